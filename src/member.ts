@@ -3,7 +3,7 @@
  * topology (`topologyLog`), run requests (`coordinator`), and make replicas equal (`repair`). A
  * standalone node has no `ClusterMember`: see router/standalone.ts.
  *
- * The class has no thread. Entries go to `coordinator`, and other requests to `router` and `change`.
+ * The class has no thread. Requests go to `coordinator`, and other requests to `router` and `change`.
  * `receive` handles messages of peers, `receiveResponse` handles responses of shards, and `tick` runs timers.
  */
 
@@ -11,8 +11,8 @@ import { u32At, u64At } from './base/bytes.ts'
 import { SunwiseError } from './base/errors.ts'
 import type { HashSeed } from './base/key-hash.ts'
 import { ReceivedBatch } from './batch/batch.ts'
-import { KeyEntry } from './batch/entry.ts'
 import { FrameKind } from './batch/frame.ts'
+import { RequestFrame } from './batch/request-frame.ts'
 import { Coordinator } from './buckets/coordinator.ts'
 import { KeyInspector } from './buckets/key-inspector.ts'
 import { Router } from './buckets/router.ts'
@@ -43,7 +43,6 @@ import {
 } from './replication/repair/reports.ts'
 import { ResyncList } from './replication/repair/resync-list.ts'
 import { Congestion } from './replication/replica/congestion.ts'
-import { EntryServer } from './replication/replica/entry-server.ts'
 import { LocalShards } from './replication/replica/local-shards.ts'
 import {
   decodePartitionMessage,
@@ -60,6 +59,7 @@ import {
   type Peer,
   type Respond,
 } from './replication/replica/peer-network.ts'
+import { PeerRequestServer } from './replication/replica/peer-request-server.ts'
 import type { HintSink } from './replication/replica/replica.ts'
 import { ReplicaServer } from './replication/replica/replica-server.ts'
 import { Replicas } from './replication/replica/replicas.ts'
@@ -114,7 +114,7 @@ export interface ClusterMemberOptions extends LeadershipOptions, PeerSettings, R
   readonly describe: (sinceMs: number | undefined) => NodeDescription
   /** Shows all threads of this node which requests need no other node. */
   readonly sharedRouting: SharedRouting
-  /** Lets the entries and results of one turn of the event loop share a batch. */
+  /** Lets the requests and results of one turn of the event loop share a batch. */
   readonly defer: Defer
   /** Allocates memory for values and contexts of responses. Default: a new array for each. */
   readonly allocate?: Allocate
@@ -161,7 +161,7 @@ export class ClusterMember {
   readonly #chosenRecords: ChosenRecords
   readonly #resyncList: ResyncList
   readonly #server: ReplicaServer
-  readonly #entryServer: EntryServer
+  readonly #requestServer: PeerRequestServer
   readonly #handlers: ChannelHandlers
   readonly #received = new ReceivedBatch()
   readonly #routes: Routes
@@ -313,7 +313,7 @@ export class ClusterMember {
       handedOverEpoch: () => replicaManager.handedOverEpoch,
       send: this.peers.sendData,
     })
-    this.#entryServer = new EntryServer({
+    this.#requestServer = new PeerRequestServer({
       clock,
       crc32,
       routing,
@@ -551,13 +551,13 @@ export class ClusterMember {
     const { nodeId } = from
     if (!batch.load(bytes, dataBodyStart)) return void this.malformed++
     if (batch.hasResults) this.peers.reachability.responded(nodeId)
-    if (batch.hasEntries) this.wake()
+    if (batch.hasRequests) this.wake()
     const isAdmitted = this.#admits(from, bytes, batch.epoch)
     const nowMs = this.#options.clock.monotonicMs()
     for (let frame = batch.next(); frame !== undefined && isAdmitted !== undefined; frame = batch.next()) {
-      if (!(frame instanceof KeyEntry)) {
+      if (!(frame instanceof RequestFrame)) {
         if (isAdmitted) this.peers.batches.receive(nodeId, frame)
-      } else if (isAdmitted) this.#entryServer.receive(nodeId, batch, frame, nowMs)
+      } else if (isAdmitted) this.#requestServer.receive(nodeId, batch, frame, nowMs)
       else this.peers.batches.respond(nodeId, frame.id, notServing)
     }
     batch.release()

@@ -358,7 +358,13 @@ format(
   { encode: encodeNotificationMessage, decode: decodeNotificationMessage },
   [
     { type: 'subscribe', ...noticeHead, items: [{ kind: ItemKind.prefix, id: 7, bucketId: 1, key: 'flags/' }] },
-    { type: 'notice', ...noticeHead, items: [{ kind: ItemKind.changed, id: 7, bucketId: 0, key: 'flags/\xff' }] },
+    { type: 'notification', ...noticeHead, items: [{ kind: ItemKind.changed, id: 7, bucketId: 0, key: 'flags/\xff' }] },
   ],
-  [{ type: 'notice', ...noticeHead, items: [{ kind: ItemKind.changed, id: 7, bucketId: 0, key: 'k'.repeat(2049) }] }],
+  [
+    {
+      type: 'notification',
+      ...noticeHead,
+      items: [{ kind: ItemKind.changed, id: 7, bucketId: 0, key: 'k'.repeat(2049) }],
+    },
+  ],
 )

@@ -1,21 +1,21 @@
 /**
- * A **batch** is what one node sends to another in one turn of its event loop: entries (entry.ts) and
+ * A **batch** is what one node sends to another in one turn of its event loop: requests (request-frame.ts) and
  * results (response-frame.ts) for any buckets and partitions, in one buffer. Between threads, the ring buffer
  * is that buffer, and publishing it ends the batch. Version 6, little-endian:
  *
  *     0 u32 version   4 u32 epoch of the sender
  *     8 u64 when the batch began, in store time
- *    16 i32 the same on the clock of the deadlines   20 entries and results, without gaps
+ *    16 i32 the same on the clock of the deadlines   20 requests and results, without gaps
  *
- * The version covers the bodies of all kinds of entries, too.
+ * The version covers the bodies of all kinds of requests, too.
  */
 import { slotOfKey } from '../cluster/slots.ts'
 import { DurabilityNumber, hintBucketId, Limits } from '../config.ts'
 import type { FrameTarget } from '../env.ts'
 import { isU53 } from '../storage/portable-record.ts'
 import { putTwoWords, twoWordsAt } from '../storage/record.ts'
-import { entryHeaderBytes, KeyEntry, peerFlags } from './entry.ts'
 import { Frame, FrameKind, isResponseKind } from './frame.ts'
+import { peerFlags, RequestFrame, requestHeaderBytes } from './request-frame.ts'
 import { ResponseFrame, responseHeaderBytes } from './response-frame.ts'
 
 export const batchVersion = 7
@@ -73,15 +73,15 @@ export class FrameWriter {
   }
 }
 
-/** Steps through entries and results that follow each other. */
+/** Steps through requests and results that follow each other. */
 export class FrameReader {
-  readonly #entry = new KeyEntry()
+  readonly #frame = new RequestFrame()
   readonly #result = new ResponseFrame()
   #at = 0
   #end = 0
 
   open({ u8, i32 }: Pick<FrameTarget, 'u8' | 'i32'>, start: number, end: number): this {
-    this.#entry.moveTo(u8, i32, start)
+    this.#frame.moveTo(u8, i32, start)
     this.#result.moveTo(u8, i32, start)
     this.#at = start
     this.#end = end
@@ -94,10 +94,10 @@ export class FrameReader {
   }
 
   /** Returns the next frame, which is valid until the next call. Undefined at the end, or at a wrong length. */
-  next(): KeyEntry | ResponseFrame | undefined {
+  next(): RequestFrame | ResponseFrame | undefined {
     const left = this.#end - this.#at
     if (left < responseHeaderBytes) return undefined
-    const frame = isResponseKind(this.#entry.u8[this.#at]!) ? this.#result : this.#entry
+    const frame = isResponseKind(this.#frame.u8[this.#at]!) ? this.#result : this.#frame
     frame.start = this.#at
     if (frame.bodyBytes < 0 || frame.bodyBytes > left || frame.bytes > left) return undefined
     this.#at += frame.bytes
@@ -109,21 +109,21 @@ export class FrameReader {
 export class ReceivedBatch extends FrameReader {
   readonly #buffer = new Frame()
   #bytes = 0
-  hasEntries = false
+  hasRequests = false
   hasResults = false
 
   /** Copies and checks a batch. Returns false for any other bytes, and never throws. */
   load(bytes: Uint8Array, start = 0): boolean {
     this.#bytes = bytes.length - start
-    this.hasEntries = this.hasResults = false
+    this.hasRequests = this.hasResults = false
     if (this.#bytes < batchHeaderBytes) return false
     const { u8, i32 } = this.#buffer.allocate(this.#bytes)
     u8.set(bytes.subarray(start))
     if (i32[0] !== batchVersion || !isU53(this.beganAtMs)) return false
     this.rewind()
     for (let frame = this.next(); frame !== undefined; frame = this.next()) {
-      if (!(frame instanceof KeyEntry ? isPeerEntry(frame) : isResult(frame))) return false
-      if (frame instanceof KeyEntry) this.hasEntries = true
+      if (!(frame instanceof RequestFrame ? isPeerRequest(frame) : isResult(frame))) return false
+      if (frame instanceof RequestFrame) this.hasRequests = true
       else this.hasResults = true
     }
     if (!this.isAtEnd) return false
@@ -144,9 +144,9 @@ export class ReceivedBatch extends FrameReader {
     return twoWordsAt(this.#buffer.i32, 2)
   }
 
-  /** Returns the time that an entry had left when the batch began. */
-  timeoutMsOf(entry: KeyEntry): number {
-    return Math.max(1, Math.min((entry.deadline - this.#buffer.i32[4]!) | 0, 2 * Limits.timeoutMsMax))
+  /** Returns the time that a request had left when the batch began. */
+  timeoutMsOf(frame: RequestFrame): number {
+    return Math.max(1, Math.min((frame.deadline - this.#buffer.i32[4]!) | 0, 2 * Limits.timeoutMsMax))
   }
 
   release(): void {
@@ -155,22 +155,22 @@ export class ReceivedBatch extends FrameReader {
   }
 }
 
-function isPeerEntry(entry: KeyEntry): boolean {
-  const { kind, keyBytes, keyStart } = entry
+function isPeerRequest(frame: RequestFrame): boolean {
+  const { kind, keyBytes, keyStart } = frame
   const isOfKey =
     kind >= FrameKind.read &&
     kind <= FrameKind.edit &&
     keyBytes > 0 &&
-    entry.slot === slotOfKey(entry.u8, keyStart, keyStart + keyBytes)
+    frame.slot === slotOfKey(frame.u8, keyStart, keyStart + keyBytes)
   return (
-    (isOfKey || (kind === FrameKind.list && entry.slot < Limits.slots)) &&
-    entry.bytes > entryHeaderBytes &&
+    (isOfKey || (kind === FrameKind.list && frame.slot < Limits.slots)) &&
+    frame.bytes > requestHeaderBytes &&
     keyBytes <= Limits.keyBytesMax &&
     // Reserved buckets are private to each node.
-    entry.bucketId < hintBucketId &&
-    entry.flags <= peerFlags &&
-    entry.durability <= DurabilityNumber.sync &&
-    isU53(entry.term)
+    frame.bucketId < hintBucketId &&
+    frame.flags <= peerFlags &&
+    frame.durability <= DurabilityNumber.sync &&
+    isU53(frame.term)
   )
 }
 

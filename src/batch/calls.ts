@@ -4,7 +4,7 @@
  * after its call has ended matches no other call.
  */
 import type { SunwiseError } from '../base/errors.ts'
-import type { Handler } from './entry.ts'
+import type { Handler } from './request-frame.ts'
 import type { ResponseFrame } from './response-frame.ts'
 
 const idMask = 0x3fff_ffff

@@ -1,15 +1,15 @@
 /**
- * The state of an entry that needs several calls, such as a quorum read. An entry gets no object,
+ * The state of a request that needs several calls, such as a quorum read. A request gets no object,
  * closure or timer of its own: it borrows an operation from a pool, and one `tick` serves them all.
  *
  * A call may end before it returns, and so may the whole operation. That is safe. An operation keeps
- * its buffers until none of its methods is running, and serves the next entry only once all its calls
+ * its buffers until none of its methods is running, and serves the next request only once all its calls
  * have ended.
  */
 import { assert } from '../base/assert.ts'
 import type { ByteBudget } from '../base/byte-budget.ts'
 import type { SunwiseError } from '../base/errors.ts'
-import { type Handler, KeyEntry, type Service } from './entry.ts'
+import { type Handler, RequestFrame, type Service } from './request-frame.ts'
 import type { ResponseFrame } from './response-frame.ts'
 
 /** A token has the index of a call in its low bits, and the attempt of the operation above them. */
@@ -19,7 +19,7 @@ const attemptMask = (1 << (31 - indexBits)) - 1
 const idleMax = 4096
 
 export abstract class Operation implements Handler {
-  readonly entry = new KeyEntry()
+  readonly frame = new RequestFrame()
   /** Set by the pool: its own place, and the operation's place among the running ones. */
   pool!: OperationPool<this>
   position = -1
@@ -48,11 +48,11 @@ export abstract class Operation implements Handler {
     return this.#handler === undefined
   }
 
-  /** Runs the operation. The caller has filled `entry`. */
+  /** Runs the operation. The caller has filled `frame`. */
   start(handler: Handler, token: number): void {
     this.#handler = handler
     this.#token = token
-    this.hold(this.entry.capacity)
+    this.hold(this.frame.capacity)
     this.#depth++
     try {
       this.begin()
@@ -88,8 +88,8 @@ export abstract class Operation implements Handler {
     return (this.#attempt << indexBits) | index
   }
 
-  protected call(service: Service, entry: KeyEntry, index = 0): void {
-    service.submit(entry, this, this.tokenFor(index))
+  protected call(service: Service, frame: RequestFrame, index = 0): void {
+    service.submit(frame, this, this.tokenFor(index))
   }
 
   /** Changes whenever the results of the calls so far stop to count. */
@@ -130,11 +130,11 @@ export abstract class Operation implements Handler {
   }
 
   /** Ends the operation, and lets another service respond to its handler. */
-  protected handOver(service: Service, entry: KeyEntry): void {
+  protected handOver(service: Service, frame: RequestFrame): void {
     const handler = this.#handler!
     this.#handler = undefined
     this.end()
-    service.submit(entry, handler, this.#token)
+    service.submit(frame, handler, this.#token)
   }
 
   protected end(): void {
@@ -149,7 +149,7 @@ export abstract class Operation implements Handler {
   #leave(): void {
     if (--this.#depth > 0 || this.position >= 0 || this.position === Place.idle) return
     if (this.position === Place.ended) {
-      this.entry.release()
+      this.frame.release()
       this.clear()
       this.position = Place.cleared
     }
@@ -179,10 +179,10 @@ export class OperationPool<Type extends Operation> {
     return operation
   }
 
-  /** Starts an operation with a copy of `entry`. */
-  submit(entry: KeyEntry, handler: Handler, token: number): void {
+  /** Starts an operation with a copy of `frame`. */
+  submit(frame: RequestFrame, handler: Handler, token: number): void {
     const operation = this.take()
-    operation.entry.copy(entry)
+    operation.frame.copy(frame)
     operation.start(handler, token)
   }
 

@@ -1,5 +1,5 @@
 /**
- * The response to an entry (entry.ts) or a command, with the same bytes between threads and nodes.
+ * The response to an entry (request-frame.ts) or a command, with the same bytes between threads and nodes.
  * Each entry has its own, so entries fail alone, and a slow one delays no other.
  *
  *      0 u8 FrameKind   2 u16 ResponseFlag   4 u32 id   8 u32 bodyBytes

@@ -6,7 +6,7 @@
  *    28 the context without its mac (versions/context.ts) | the key
  *
  * The body is empty if the key has no record. A time of 0 means none. The mac covers the key, which the
- * summary repeats so that a write need not keep its entry while it waits.
+ * summary repeats so that a write need not keep its request while it waits.
  */
 import { copyBytes } from '../base/bytes.ts'
 import { putTwoWords } from '../storage/record.ts'
@@ -22,7 +22,7 @@ import {
   type Seen,
   type Version,
 } from '../versions/version-set.ts'
-import type { KeyEntry } from './entry.ts'
+import type { RequestFrame } from './request-frame.ts'
 import type { ResponseFrame } from './response-frame.ts'
 
 export const SummaryAt = { siblings: 0, digest: 4, expiresAtMs: 12, modifiedAtMs: 20, context: 28 } as const
@@ -30,32 +30,32 @@ const sum = new DigestSum()
 
 function write(
   result: ResponseFrame,
-  entry: KeyEntry,
+  frame: RequestFrame,
   seen: Seen,
   actors: ActorTable,
   siblings: number,
   etag: Digest,
 ): number {
   const keyAt = SummaryAt.context + seenBytes(seen)
-  const { u8, i32, bodyStart } = result.create(0, keyAt + entry.keyBytes)
+  const { u8, i32, bodyStart } = result.create(0, keyAt + frame.keyBytes)
   const word = bodyStart >>> 2
   i32[word] = siblings
   i32[word + 1] = etag.low
   i32[word + 2] = etag.high
-  encodeSeen(u8, bodyStart + SummaryAt.context, entry.partition, seen, actors)
-  copyBytes(entry.u8, entry.keyStart, u8, bodyStart + keyAt, entry.keyBytes)
+  encodeSeen(u8, bodyStart + SummaryAt.context, frame.partition, seen, actors)
+  copyBytes(frame.u8, frame.keyStart, u8, bodyStart + keyAt, frame.keyBytes)
   return word + 3
 }
 
 /** Writes the summary of a common record that a write has made. */
 export function summarizeRecord(
   result: ResponseFrame,
-  entry: KeyEntry,
+  frame: RequestFrame,
   record: RecordCursor,
   isLive: boolean,
 ): ResponseFrame {
   record.digest(sum, false)
-  const word = write(result, entry, record.seen, record, isLive ? 1 : 0, sum)
+  const word = write(result, frame, record.seen, record, isLive ? 1 : 0, sum)
   const modifiedAtMs = record.isTombstone || !record.hasStamp ? 0 : Math.floor(record.stamp.timeUs / 1000)
   putTwoWords(result.i32, putTwoWords(result.i32, word, isLive ? record.expiresAtMs : 0), modifiedAtMs)
   return result
@@ -64,14 +64,14 @@ export function summarizeRecord(
 /** Writes the summary of any set. `returned` is from `returnedToWriter`, and `live` is what a read returns. */
 export function summarizeSet(
   result: ResponseFrame,
-  entry: KeyEntry,
+  frame: RequestFrame,
   returned: ReturnedSet,
   actors: ActorTable,
   live: readonly Version[],
   written: Version | undefined,
 ): ResponseFrame {
   const seen = { ...returned, vector: contextVectorOf(returned) }
-  const word = write(result, entry, seen, actors, live.length, digest(returned, actors))
+  const word = write(result, frame, seen, actors, live.length, digest(returned, actors))
   const expiresAtMs = live.length === 1 ? live[0]!.expiresAtMs : 0
   putTwoWords(result.i32, putTwoWords(result.i32, word, expiresAtMs), modifiedAtMsOf(written) ?? 0)
   return result

@@ -1,16 +1,16 @@
 /**
- * Takes the entries that this node received from its clients. It checks that the node has capacity for
+ * Takes the requests that this node received from its clients. It checks that the node has capacity for
  * them, and passes each to the coordinator for its kind of bucket (kind.ts), which runs it on the replicas
  * of its key. A cluster member has one such object, on its node thread.
  *
- * The class has no thread: the caller submits entries, and drives them with `tick`.
+ * The class has no thread: the caller submits requests, and drives them with `tick`.
  */
 import { ByteBudget } from '../base/byte-budget.ts'
 import { SunwiseError } from '../base/errors.ts'
-import type { Handler, KeyEntry, Service } from '../batch/entry.ts'
 import { FrameKind } from '../batch/frame.ts'
 import { KeyRecord } from '../batch/key-record.ts'
 import { OperationPool } from '../batch/operation.ts'
+import type { Handler, RequestFrame, Service } from '../batch/request-frame.ts'
 import { Limits, ThreadLimits } from '../config.ts'
 import { Relays } from '../replication/coordinator/replications.ts'
 import { type CoordinatorOptions, type CoordinatorParts, noSettlements } from '../replication/coordinator-parts.ts'
@@ -74,22 +74,25 @@ export class Coordinator implements Service {
     return bucket && forKind<BucketCoordinator>(bucket, this.kinds).scopeOf(levelCodeOf(bucket.r))
   }
 
-  /** Runs an entry of the router, which has checked it. */
-  submit(entry: KeyEntry, handler: Handler, token: number): void {
+  /** Runs a request of the router, which has checked it. */
+  submit(frame: RequestFrame, handler: Handler, token: number): void {
     // The router's copy of the bucket may be older or newer than the topology.
-    const bucket = this.parts.bucketOf(entry.bucketId)
-    if (bucket === undefined) return handler.onResult(bucketNotHere(entry.bucketId, true), token)
+    const bucket = this.parts.bucketOf(frame.bucketId)
+    if (bucket === undefined) return handler.onResult(bucketNotHere(frame.bucketId, true), token)
     const coordinator = forKind<BucketCoordinator>(bucket, this.kinds)
-    const service = coordinator.serviceOf(entry)
+    const service = coordinator.serviceOf(frame)
     const problem =
-      this.#checkLevel(entry, bucket) ?? this.#refusal(entry.bytes) ?? this.#farRefusal(entry, coordinator)
+      this.#checkLevel(frame, bucket) ?? this.#refusal(frame.bytes) ?? this.#farRefusal(frame, coordinator)
     if (problem !== undefined) handler.onResult(problem, token)
     else if (service === undefined) handler.onResult(bucketsChanged(), token)
-    else service.submit(entry, handler, token)
+    else service.submit(frame, handler, token)
   }
 
   /** Checks a level against the number of replicas that the key has now. */
-  #checkLevel({ level, kind, partition }: KeyEntry, { replicationFactor }: ResolvedBucket): SunwiseError | undefined {
+  #checkLevel(
+    { level, kind, partition }: RequestFrame,
+    { replicationFactor }: ResolvedBucket,
+  ): SunwiseError | undefined {
     if (level <= 1 || level > Limits.replicasMax) return undefined
     const { groups, readGroups } = this.parts.routes.of(partition, 'site')
     const isRead = kind === FrameKind.read
@@ -110,10 +113,10 @@ export class Coordinator implements Service {
   }
 
   /** Keeps half of the budget from requests that wait for another site, so that a slow link fails no others. */
-  #farRefusal(entry: KeyEntry, coordinator: BucketCoordinator): SunwiseError | undefined {
+  #farRefusal(frame: RequestFrame, coordinator: BucketCoordinator): SunwiseError | undefined {
     const { budget, routes } = this.parts
     if (2 * budget.requests < ThreadLimits.pendingRequestsMax && 2 * budget.bytes < budget.bytesMax) return undefined
-    const { writers, near } = routes.of(entry.partition, coordinator.scopeOf(entry.level))
+    const { writers, near } = routes.of(frame.partition, coordinator.scopeOf(frame.level))
     if ((writers & ~near) === 0) return undefined
     const message = `Cannot accept a request that needs another site: ${budget.requests} requests are in progress; try again`
     return new SunwiseError('OVERLOADED', message, { outcome: 'none' })

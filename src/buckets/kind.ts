@@ -5,7 +5,7 @@
  *     merging/     has counters, sets and maps whose concurrent changes merge
  *     strong/      orders all requests for a key, by Paxos
  *
- * Each folder has the same three entry points, one for each place that a request passes:
+ * Each folder has the same three request points, one for each place that a request passes:
  *
  *     request.ts       on the thread that serves the client   `BucketRequests`      chosen in router.ts
  *     coordinator.ts   on the node thread of a member         `BucketCoordinator`   chosen in coordinator.ts
@@ -13,7 +13,7 @@
  *
  * They are built on replication/ and shard/, which know none of them.
  */
-import type { KeyEntry, Service } from '../batch/entry.ts'
+import type { RequestFrame, Service } from '../batch/request-frame.ts'
 import type { QuorumList } from '../replication/coordinator/quorum-list.ts'
 import type { ScopeKind } from '../replication/replica/routing.ts'
 import type {
@@ -36,7 +36,7 @@ export function forKind<Part>({ consistency, conflict }: ResolvedBucket, parts: 
 }
 
 /**
- * Turns requests into entries, and their results into responses (replication/requests.ts: DataRequests).
+ * Turns requests into requests, and their results into responses (replication/requests.ts: DataRequests).
  * The router has checked the limits that all buckets share.
  */
 export type BucketRequests = {
@@ -51,11 +51,11 @@ export type BucketRequests = {
   list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>, lists: QuorumList): void
 }
 
-/** Runs those entries on the replicas of their keys. */
+/** Runs those requests on the replicas of their keys. */
 export type BucketCoordinator = {
-  /** Returns what runs an entry. Undefined if the entry was made for another kind of bucket. */
-  serviceOf(entry: KeyEntry): Service | undefined
-  /** Returns which replicas count for the level of an entry. */
+  /** Returns what runs a request. Undefined if the request was made for another kind of bucket. */
+  serviceOf(frame: RequestFrame): Service | undefined
+  /** Returns which replicas count for the level of a request. */
   scopeOf(level: number): ScopeKind
   /** Handles the timers that belong to no operation. */
   tick?(nowMs: number): void

@@ -1,6 +1,6 @@
 /**
  * Takes the requests of clients. Every serving thread has one router, in an embedded store, a single
- * server and a cluster member alike. It checks a request, writes it as an entry (batch/entry.ts), and
+ * server and a cluster member alike. It checks a request, writes it as an entry (batch/request-frame.ts), and
  * builds the response from the entry's result. It does so through the part for the bucket's kind (kind.ts).
  *
  * A single node gives the entries to its shards, whose ack meets every level. A member gives them to
@@ -33,7 +33,7 @@ import type {
   WriteResponse,
 } from '../replication/requests.ts'
 import { type BatchTarget, runBatch } from '../replication/router/batch.ts'
-import type { EntryOptions, RouterParts } from '../replication/router/client-entry.ts'
+import type { RouterParts, RouterServices } from '../replication/router/client-request.ts'
 import type { ReadOrder } from '../replication/router/key-reads.ts'
 import { Mutations, noWriteOptions } from '../replication/router/mutations.ts'
 import { ResponseBuilder } from '../replication/router/response-builder.ts'
@@ -43,7 +43,7 @@ import { MergingRequests } from './merging/request.ts'
 import { checkReserved } from './strong/checks.ts'
 import { StrongRequests } from './strong/request.ts'
 
-export type RouterOptions = EntryOptions & {
+export type RouterOptions = RouterServices & {
   /** Lists the replicas, or has the node thread do so. */
   readonly lists: QuorumList | Pick<DataRequests, 'list'>
 }

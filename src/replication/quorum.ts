@@ -13,7 +13,7 @@ import type { QuorumLevel, ResolvedBucket } from './requests.ts'
 
 export { acksNeeded }
 
-/** A level in an entry (batch/entry.ts) is one of these, or a number of replicas. */
+/** A level in an entry (batch/request-frame.ts) is one of these, or a number of replicas. */
 export const quorumLevel = 0
 export const preferQuorumLevel = 13
 export const eachLevel = 14

@@ -9,14 +9,14 @@
  */
 import { ByteBudget } from '../base/byte-budget.ts'
 import type { SunwiseError } from '../base/errors.ts'
-import { EntryFlag, type KeyEntry, type Service } from '../batch/entry.ts'
 import { handlerOf, nobody, Operation, OperationPool } from '../batch/operation.ts'
+import { RequestFlag, type RequestFrame, type Service } from '../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../batch/response-frame.ts'
 import { RepairLimits } from '../config.ts'
 import type { Clock } from '../env.ts'
 import { preferQuorumLevel } from './quorum.ts'
 import { CallError } from './replica/peer-calls.ts'
-import { type HintSink, hintEntryOf } from './replica/replica.ts'
+import { type HintSink, hintRequestOf } from './replica/replica.ts'
 import type { Routes, SiteReplicas } from './replica/routes.ts'
 import type { Routing } from './replica/routing.ts'
 
@@ -46,13 +46,13 @@ class CrossSiteWrite extends Operation {
   }
 
   protected begin(): void {
-    const { entry } = this
+    const { frame } = this
     this.beganMs = this.#options.clock.monotonicMs()
-    entry.flags = EntryFlag.relay
-    entry.level = preferQuorumLevel
+    frame.flags = RequestFlag.relay
+    frame.level = preferQuorumLevel
     // The replicas there decide nothing for a strong bucket. They merge its records like repairs.
-    entry.term = 0
-    entry.deadline = this.beganMs + responseTimeoutMs
+    frame.term = 0
+    frame.deadline = this.beganMs + responseTimeoutMs
     this.#isSent = false
   }
 
@@ -67,24 +67,24 @@ class CrossSiteWrite extends Operation {
     if (!this.#options.routing().isAlive(this.relay)) return this.#giveUp()
     if (this.#isSent) return
     this.#isSent = true
-    this.call(this.#options.replicas.of(this.relay), this.entry)
+    this.call(this.#options.replicas.of(this.relay), this.frame)
   }
 
   #giveUp(): void {
     this.end()
-    storeHint(this.#options, this.entry, this.site.target, this.holder)
+    storeHint(this.#options, this.frame, this.site.target, this.holder)
   }
 }
 
 /** Leaves the hint to the replica that has the record, because only a replica can compare instead if hints overflow. */
-function storeHint(options: SiteLinksOptions, entry: KeyEntry, target: string, holder: string | undefined): void {
+function storeHint(options: SiteLinksOptions, frame: RequestFrame, target: string, holder: string | undefined): void {
   const { self, clock, hints, replicas } = options
-  const { bucketId } = entry
-  if (holder === self) return hints.missed(target, bucketId, entry.key)
-  const [key, record] = [entry.key.slice(), entry.body.slice()]
+  const { bucketId } = frame
+  if (holder === self) return hints.missed(target, bucketId, frame.key)
+  const [key, record] = [frame.key.slice(), frame.body.slice()]
   const keepHere = (): void => hints.keep(target, bucketId, key, record, 'os', () => {})
   if (holder === undefined) return keepHere()
-  const hint = hintEntryOf(entry, target)
+  const hint = hintRequestOf(frame, target)
   hint.deadline = clock.monotonicMs() + responseTimeoutMs
   replicas.of(holder).submit(
     hint,
@@ -110,18 +110,18 @@ export class SiteLinks {
     return count
   }
 
-  /** Sends a `replicate` entry to a site. `holder` is a replica that has its record, if one is known. */
-  send(entry: KeyEntry, site: SiteReplicas, holder: string | undefined): void {
+  /** Sends a `replicate` request to a site. `holder` is a replica that has its record, if one is known. */
+  send(frame: RequestFrame, site: SiteReplicas, holder: string | undefined): void {
     const { target } = site
     const link = this.#links.get(target) ?? this.#open(target)
-    const hasCapacity = link.running.length < RepairLimits.siteWritesPendingMax && link.budget!.admits(entry.bytes)
+    const hasCapacity = link.running.length < RepairLimits.siteWritesPendingMax && link.budget!.admits(frame.bytes)
     const relay = hasCapacity ? this.#options.routes.relayOf(site) : undefined
-    if (relay === undefined) return storeHint(this.#options, entry, target, holder)
+    if (relay === undefined) return storeHint(this.#options, frame, target, holder)
     const write = link.take()
     write.site = site
     write.relay = relay
     write.holder = holder
-    write.entry.copy(entry)
+    write.frame.copy(frame)
     write.start(nobody, 0)
   }
 

@@ -16,8 +16,9 @@
  *
  * Commands with the same key hash stay in order, also if their users differ (as in waiting-commands.ts).
  */
-import { hashWord, KeyEntry } from '../batch/entry.ts'
+
 import { FrameKind } from '../batch/frame.ts'
+import { hashWord, RequestFrame } from '../batch/request-frame.ts'
 import { ConnectionLimits } from '../config.ts'
 import type { ShardClock } from './shard-responses.ts'
 import { copyOfFrame, type WaitingCommand } from './waiting-commands.ts'
@@ -82,7 +83,7 @@ export class Backlog {
    */
   admit(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): 'runs' | 'waits' | 'full' {
     if ((this.#bytes === 0 && this.#excessBytes < shardTurnBytes) || !takesTurns(u8[start]!)) return 'runs'
-    const { keyHash: hash, user, bucketId } = new KeyEntry().moveTo(u8, i32, start)
+    const { keyHash: hash, user, bucketId } = new RequestFrame().moveTo(u8, i32, start)
     const id = user >>> 0 || -bucketId
     const queue = this.#keys.get(hash)?.queue ?? this.#queues.get(id) ?? { commands: [], bytes: 0, hadExcess: false }
     // The rule of server/shared-budget.ts: a queue gets its share of what the others leave.

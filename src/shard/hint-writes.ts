@@ -1,4 +1,4 @@
-/** Applies the `keepHint` and `dropHint` entries of a shard. hint-record.ts describes their records. */
+/** Applies the `keepHint` and `dropHint` requests of a shard. hint-record.ts describes their records. */
 import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { hintBucketId } from '../config.ts'
@@ -6,45 +6,45 @@ import { RecordFlag, recordBytesOf, recordFlags } from '../storage/record.ts'
 import { ContentTypes } from '../versions/content-types.ts'
 import { versionOf } from '../versions/mutation.ts'
 import { noDedupIds } from '../versions/version-set.ts'
-import { type BlockReason, type EntryWriter, malformed } from './entry-writer.ts'
 import { isHintValue, mergeHintValues } from './hint-record.ts'
+import { type BlockReason, type KeyWriter, malformed } from './key-writer.ts'
 
 /** Stores a hint, merged with an existing one for the same key and target. @throws TABLE_CORRUPT, DISK_FAILED */
-export function keepHint(writer: EntryWriter): BlockReason {
-  const { store, entry } = writer
-  assert(entry.bucketId === hintBucketId, 'A hint must be in the hint bucket')
-  if (!isHintValue(entry.body)) return malformed('record')
+export function keepHint(writer: KeyWriter): BlockReason {
+  const { store, frame } = writer
+  assert(frame.bucketId === hintBucketId, 'A hint must be in the hint bucket')
+  if (!isHintValue(frame.body)) return malformed('record')
   if (!writer.lookup()) return 'block'
   const [old] = store.setOf(store.found).versions
   const existing = old?.tombstone === false ? old.value : undefined
-  const value = existing === undefined ? entry.body : mergeHintValues(existing, entry.body)
+  const value = existing === undefined ? frame.body : mergeHintValues(existing, frame.body)
   if (value !== existing || !writer.mayStayAsItIs) return stageHint(writer, value)
   writer.result.create(0, 0)
   return writer.respond(0, writer.isOldDurable, false)
 }
 
 /** Removes a hint. If the hint reappears after a crash, it is delivered again, which is harmless. */
-export function dropHint(writer: EntryWriter): BlockReason {
-  const { store, entry } = writer
+export function dropHint(writer: KeyWriter): BlockReason {
+  const { store, frame } = writer
   writer.find()
   const { u8, at, bytes } = store.found
   const isGone =
     bytes === 0
-      ? !store.mayBeInTables(entry.partition, entry.bucketId, entry.u8, entry.keyStart, entry.keyBytes)
+      ? !store.mayBeInTables(frame.partition, frame.bucketId, frame.u8, frame.keyStart, frame.keyBytes)
       : (recordFlags(u8, at) & RecordFlag.tombstone) !== 0
   if (!isGone || store.failure !== undefined) return stageHint(writer, undefined)
   writer.result.create(0, 0)
   return writer.respond(0, false, false)
 }
 
-function stageHint(writer: EntryWriter, value: Uint8Array | undefined): BlockReason {
-  const { store, entry } = writer
+function stageHint(writer: KeyWriter, value: Uint8Array | undefined): BlockReason {
+  const { store, frame } = writer
   // No write has the counter 0, so a hint uses no dot.
   const dot = { actor: store.actor, counter: 0 }
   const content = value && { expiresAtMs: 0, contentType: ContentTypes[0]!, value }
   const version = versionOf(content, dot, value && { timeUs: 1000 * Math.floor(writer.time.epochMs()), id: 0 }, false)
   const set = { versions: [version], vector: [dot], lastBlindStamp: undefined, dedupIds: noDedupIds }
-  const bytes = recordBytesOf(set, entry.keyBytes)
+  const bytes = recordBytesOf(set, frame.keyBytes)
   if (bytes > store.recordBytesMax) {
     const message = `Cannot keep versions of ${bytes} bytes: a segment holds at most ${store.recordBytesMax}`
     return new SunwiseError('VERSION_SET_TOO_LARGE', message)

@@ -1,5 +1,5 @@
 /**
- * A `list` entry (batch/entry.ts) asks for the next keys of partitions, until a limit is reached. Its key
+ * A `list` request (batch/request-frame.ts) asks for the next keys of partitions, until a limit is reached. Its key
  * is the prefix, which may be empty, and its slot is in its first partition. The body, little-endian:
  *
  *     0 u8 ListFlag   1 u16 count   3 count x u16 partition
@@ -14,8 +14,8 @@
  * that flag and with a `now`, the record of a key with a single version is left out.
  */
 import { ByteReader, ByteWriter, copyBytes, copyOf, noBytes, u16At } from '../base/bytes.ts'
-import { KeyEntry } from '../batch/entry.ts'
 import { FrameKind } from '../batch/frame.ts'
+import { RequestFrame } from '../batch/request-frame.ts'
 import type { ResponseFrame } from '../batch/response-frame.ts'
 import { Limits } from '../config.ts'
 import type { KeySelection } from './key-range.ts'
@@ -59,8 +59,8 @@ export type ShardPage = {
   readonly checksum?: number | undefined
 }
 
-/** Returns the entry for a request. The caller sets its deadline, and releases it. */
-export function encodeList(request: ReplicaListRequest): KeyEntry {
+/** Returns the request for a request. The caller sets its deadline, and releases it. */
+export function encodeList(request: ReplicaListRequest): RequestFrame {
   const { partitions, bucketId, prefix, after, bounds, limit, bytesMax, withValues, isValueless, sole } = request
   writer.clear(Number.POSITIVE_INFINITY)
   writer.u8(
@@ -74,24 +74,24 @@ export function encodeList(request: ReplicaListRequest): KeyEntry {
   writer.u32(limit)
   writer.u64(Math.floor(sole?.nowMs ?? 0))
   for (const key of [after, bounds?.from, bounds?.to]) writer.bytes(key ?? noBytes)
-  const entry = new KeyEntry().create(FrameKind.list, bucketId, prefix, writer.length)
-  entry.u8.set(writer.written, entry.bodyStart)
-  entry.slot = partitions[0]! * (Limits.slots / Limits.partitions)
-  entry.bytesMax = bytesMax
-  return entry
+  const frame = new RequestFrame().create(FrameKind.list, bucketId, prefix, writer.length)
+  frame.u8.set(writer.written, frame.bodyStart)
+  frame.slot = partitions[0]! * (Limits.slots / Limits.partitions)
+  frame.bytesMax = bytesMax
+  return frame
 }
 
-/** Returns undefined if the entry is malformed. The request shares no memory with it. */
-export function decodeList(entry: KeyEntry): ReplicaListRequest | undefined {
-  const { u8, keyStart, bodyStart, bucketId, bytesMax } = entry
-  const reader = new ByteReader(u8, bodyStart, bodyStart + entry.bodyBytes)
+/** Returns undefined if the request is malformed. The request shares no memory with it. */
+export function decodeList(frame: RequestFrame): ReplicaListRequest | undefined {
+  const { u8, keyStart, bodyStart, bucketId, bytesMax } = frame
+  const reader = new ByteReader(u8, bodyStart, bodyStart + frame.bodyBytes)
   const flags = reader.u8()
   const partitions = partitionsIn(reader)
   const limit = reader.u32()
   const nowMs = reader.u64()
   const [after, from, to] = [keyIn(reader), keyIn(reader), keyIn(reader)]
-  if (reader.failed || reader.remaining > 0 || partitions[0] !== entry.partition) return undefined
-  const prefix = copyOf(u8, keyStart, keyStart + entry.keyBytes)
+  if (reader.failed || reader.remaining > 0 || partitions[0] !== frame.partition) return undefined
+  const prefix = copyOf(u8, keyStart, keyStart + frame.keyBytes)
   const bounds = from && to && { from, to, isReverse: (flags & ListFlag.reverse) !== 0 }
   const sole = nowMs === 0 ? undefined : { nowMs, wholePartitions: (flags & ListFlag.whole) !== 0 }
   const withValues = (flags & ListFlag.withValues) !== 0
@@ -99,8 +99,8 @@ export function decodeList(entry: KeyEntry): ReplicaListRequest | undefined {
   return { partitions, bucketId, prefix, after, bounds, limit, bytesMax, withValues, isValueless, sole }
 }
 
-/** Returns the partitions of a `list` entry that is well formed. */
-export function partitionsOfList({ u8, bodyStart }: KeyEntry): readonly number[] {
+/** Returns the partitions of a `list` request that is well formed. */
+export function partitionsOfList({ u8, bodyStart }: RequestFrame): readonly number[] {
   return partitionsIn(new ByteReader(u8, bodyStart + 1))
 }
 

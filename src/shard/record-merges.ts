@@ -1,13 +1,13 @@
 /**
- * Applies the `replicate` entries of a shard: merges the record of another replica into this one's. Hints
- * and repair send such entries too, so the shard goes by the records alone, and need not know their bucket.
+ * Applies the `replicate` requests of a shard: merges the record of another replica into this one's. Hints
+ * and repair send such requests too, so the shard goes by the records alone, and need not know their bucket.
  *
  * If both are common records and the new one simply replaces the old one, it is stored as it is. Otherwise
  * both are decoded, and the pure functions of versions/ decide.
  */
 import { noBytes, pad4 } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { EntryFlag } from '../batch/entry.ts'
+import { RequestFlag } from '../batch/request-frame.ts'
 import { ResponseFlag } from '../batch/response-frame.ts'
 import { decodeSet, encodeSet, portableBytesAt } from '../storage/portable-record.ts'
 import { recordBytesOf, recordHeaderBytes } from '../storage/record.ts'
@@ -19,15 +19,15 @@ import { isInTransactionAt } from '../versions/strong/key-metadata.ts'
 import { contentOf } from '../versions/strong/step.ts'
 import type { VersionSet } from '../versions/version-set.ts'
 import { agreesWith, counterOf, hasValue, isDeleted, joinWithDotSet } from '../versions/version-set.ts'
-import { type BlockReason, type EntryWriter, malformed, noActorIndex, uncommon } from './entry-writer.ts'
+import { type BlockReason, type KeyWriter, malformed, noActorIndex, uncommon } from './key-writer.ts'
 import { needsMoreSpace } from './record-growth.ts'
 import { isReservedKey } from './reserved-keys.ts'
 
 export class RecordMerges {
-  readonly #writer: EntryWriter
+  readonly #writer: KeyWriter
   readonly #incoming = new RecordCursor()
 
-  constructor(writer: EntryWriter) {
+  constructor(writer: KeyWriter) {
     this.#writer = writer
   }
 
@@ -37,7 +37,7 @@ export class RecordMerges {
    */
   merge(): BlockReason {
     const writer = this.#writer
-    const { partition } = writer.entry
+    const { partition } = writer.frame
     const dotSet = writer.store.dotSetOf(partition)
     if (dotSet === undefined) {
       return new SunwiseError('NOT_READY', `Cannot merge into partition ${partition}: it is not marked as replicated`)
@@ -50,10 +50,10 @@ export class RecordMerges {
   /** Stores the incoming record as it is, if it has seen all of the old one, and no stamp contradicts that. */
   #replaceOld(dotSet: DotSet): BlockReason | typeof uncommon {
     const writer = this.#writer
-    const { store, entry, record: old } = writer
+    const { store, frame, record: old } = writer
     const next = this.#incoming
     const exists = old.count > 0
-    if (!next.loadPortable(entry.u8, entry.i32, entry.bodyStart, entry.bodyBytes)) return uncommon
+    if (!next.loadPortable(frame.u8, frame.i32, frame.bodyStart, frame.bodyBytes)) return uncommon
     if (exists && next.isBlind !== old.isBlind) return uncommon
     if (exists && next.isBlind && compareStamps(next.stamp, old.stamp) <= 0) return uncommon
     // A delete in a merging bucket looks like a value that has expired.
@@ -62,11 +62,11 @@ export class RecordMerges {
     if (!next.resolve(store.actors) || !next.descends(old)) return uncommon
     const actor = next.actors[next.writer]!
     if (old.covers(actor, next.counter) || dotSet.covers(actor, next.counter)) return uncommon
-    if (next.covers(store.actor, store.nextCounter(entry.partition))) return uncommon
+    if (next.covers(store.actor, store.nextCounter(frame.partition))) return uncommon
     const { metadata, value } = next
     const hasBallot = metadata.length > 0
-    const bytes = next.bytes(entry.keyBytes)
-    if (bytes > store.recordBytesMax || (hasBallot && isReservedKey(entry.u8, entry.keyStart))) return uncommon
+    const bytes = next.bytes(frame.keyBytes)
+    if (bytes > store.recordBytesMax || (hasBallot && isReservedKey(frame.u8, frame.keyStart))) return uncommon
     const grows = !next.isTombstone && (!exists || old.isTombstone || value.length > old.value.length)
     const isNeeded = hasBallot && (!grows || isInTransactionAt(metadata.u8, metadata.start))
     return this.#storeMerged(next, bytes, next.isTombstone, isNeeded, hasBallot, undefined, 0)
@@ -74,8 +74,8 @@ export class RecordMerges {
 
   #mergeDecoded(dotSet: DotSet): BlockReason {
     const writer = this.#writer
-    const { store, entry } = writer
-    const { u8, bodyStart, bodyBytes, partition } = entry
+    const { store, frame } = writer
+    const { u8, bodyStart, bodyBytes, partition } = frame
     const bodyEnd = bodyStart + bodyBytes
     const recordEnd =
       bodyBytes < recordHeaderBytes ? bodyEnd : Math.min(bodyEnd, bodyStart + portableBytesAt(u8, bodyStart))
@@ -89,7 +89,7 @@ export class RecordMerges {
     const sent = writer.withoutOldIds(incoming)
     const merged = joinWithDotSet(local, sent, dotSet, theirs)
     const next = merged === local ? local : writer.withoutOldIds(merged)
-    const knowsMore = entry.has(EntryFlag.checked) && !agreesWith(next, sent)
+    const knowsMore = frame.has(RequestFlag.checked) && !agreesWith(next, sent)
     const causalContext = knowsMore ? encodeSet(withoutContent(next), store.actors) : undefined
     const flags = knowsMore && hasValue(local, writer.time.epochMs()) ? ResponseFlag.hadValue : 0
     // A set with dedup ids is stored even if it has no versions. Otherwise a repeated delete would
@@ -99,7 +99,7 @@ export class RecordMerges {
       const stored = knowsMore ? encodeSet(withoutContent(local), store.actors) : undefined
       return this.#respondToMerge(stored, flags, writer.isOldDurable, false)
     }
-    const bytes = recordBytesOf(next, entry.keyBytes)
+    const bytes = recordBytesOf(next, frame.keyBytes)
     if (bytes > store.recordBytesMax) {
       const message = `Cannot merge versions of ${bytes} bytes: a segment holds at most ${store.recordBytesMax}`
       return new SunwiseError('VERSION_SET_TOO_LARGE', message)
@@ -109,7 +109,7 @@ export class RecordMerges {
     const isNeeded =
       metadata === undefined
         ? isEmptied && store.found.bytes > 0
-        : theirs === undefined && (isInTransactionAt(metadata, 0) || !needsMoreSpace(entry.key, local, contentOf(next)))
+        : theirs === undefined && (isInTransactionAt(metadata, 0) || !needsMoreSpace(frame.key, local, contentOf(next)))
     const isDelete = isEmptied || isDeleted(next)
     return this.#storeMerged(next, bytes, isDelete, isNeeded, metadata !== undefined, causalContext, flags)
   }

@@ -10,8 +10,8 @@
  * On a single node, a strong request also waits while a script has locked its slot.
  */
 import { pad4 } from '../base/bytes.ts'
-import { hashWord, KeyEntry } from '../batch/entry.ts'
 import { isKeyKind } from '../batch/frame.ts'
+import { hashWord, RequestFrame } from '../batch/request-frame.ts'
 import type { ShardStore } from '../storage/store.ts'
 import { type LoadedBlock, noBlocks } from '../storage/tables/loaded-blocks.ts'
 import { slotLockAt } from '../versions/strong/request-codec.ts'
@@ -202,11 +202,11 @@ export class WaitingCommands {
   }
 }
 
-/** The `apply` entries that wait for a slot lock (versions/strong/slot-locks.ts). */
-export class LockedEntries {
+/** The `apply` requests that wait for a slot lock (versions/strong/slot-locks.ts). */
+export class LockedRequests {
   readonly #clock: ShardClock
   readonly #slotLocks = new SlotLocks<WaitingCommand>()
-  readonly #entry = new KeyEntry()
+  readonly #frame = new RequestFrame()
   #bytes = 0
 
   constructor(clock: ShardClock) {
@@ -217,23 +217,23 @@ export class LockedEntries {
     return this.#bytes === 0
   }
 
-  /** Says whether an entry may run now. It `waits` as a copy, unless the table is `full`. */
+  /** Says whether a request may run now. It `waits` as a copy, unless the table is `full`. */
   admit(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): 'runs' | 'waits' | 'full' {
-    const entry = this.#entry.moveTo(u8, i32, start)
+    const frame = this.#frame.moveTo(u8, i32, start)
     // The leader has admitted the requests with a term.
-    if (entry.hasTerm) return 'runs'
-    const slotLock = slotLockAt(u8, entry.bodyStart)
+    if (frame.hasTerm) return 'runs'
+    const slotLock = slotLockAt(u8, frame.bodyStart)
     if (slotLock === undefined && this.#slotLocks.isEmpty) return 'runs'
-    const key = slotLockKeyOf(entry.bucketId, entry.slot)
+    const key = slotLockKeyOf(frame.bucketId, frame.slot)
     const nowMs = this.#clock.monotonicMs()
     if (this.#slotLocks.admits(key, slotLock, nowMs)) return 'runs'
     if (this.#bytes >= shardLockWaitBytesMax) return 'full'
-    this.#slotLocks.wait(key, slotLock, entry.deadlineMs(nowMs), copyOfFrame(thread, u8, start, bytes))
+    this.#slotLocks.wait(key, slotLock, frame.deadlineMs(nowMs), copyOfFrame(thread, u8, start, bytes))
     this.#bytes += pad4(bytes)
     return 'waits'
   }
 
-  /** Removes and returns an entry that may run now. */
+  /** Removes and returns a request that may run now. */
   next(): WaitingCommand | undefined {
     const command = this.isEmpty ? undefined : this.#slotLocks.next(this.#clock.monotonicMs())
     if (command !== undefined) this.#bytes -= command.u8.length

@@ -1,6 +1,6 @@
 /**
  * Carries requests from other threads to the node thread of a cluster member, and their results back.
- * A request for a key is an entry (batch/entry.ts). Lists and the requests of operators are `request`
+ * A request for a key is a request (batch/request-frame.ts). Lists and the requests of operators are `request`
  * frames, and `cancel` frames have the same head:
  *
  *    0 u8 FrameKind   4 u32 id   8 u32 messageBytes
@@ -10,16 +10,16 @@
  * The node thread responds to every request by its deadline. If the ring buffer has no space for a
  * result, the request times out at its sender a little later.
  *
- * The sender polls the signals of its entries at each tick, and sends a cancel frame for each whose
+ * The sender polls the signals of its requests at each tick, and sends a cancel frame for each whose
  * client has gone.
  */
 import { AssertionError } from '../base/assert.ts'
 import { noBytes, pad4 } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { Calls } from '../batch/calls.ts'
-import { EntryFlag, type Handler, KeyEntry, type Service } from '../batch/entry.ts'
 import { FrameKind } from '../batch/frame.ts'
 import { handlerOf } from '../batch/operation.ts'
+import { type Handler, RequestFlag, RequestFrame, type Service } from '../batch/request-frame.ts'
 import { ResponseFrame, responseHeaderBytes } from '../batch/response-frame.ts'
 import type { ClusterRequest } from '../cluster/admin-requests.ts'
 import { Limits, ThreadLimits } from '../config.ts'
@@ -51,7 +51,7 @@ export class RequestLink implements NodeThread {
   readonly #links: Pick<ThreadLinks, 'beginTo' | 'commitTo'>
   readonly #clock: Clock
   readonly #calls = new Calls()
-  /** The ids of the waiting entries that were cancelled. */
+  /** The ids of the waiting requests that were cancelled. */
   #cancelled: readonly number[] = []
   readonly #received = new ResponseFrame()
 
@@ -64,12 +64,12 @@ export class RequestLink implements NodeThread {
     return this.#calls.count
   }
 
-  submit(entry: KeyEntry, handler: Handler, token: number): void {
-    const target = this.#begin(entry.bytes)
+  submit(frame: RequestFrame, handler: Handler, token: number): void {
+    const target = this.#begin(frame.bytes)
     if (target instanceof SunwiseError) return handler.onResult(target, token)
-    const isWrite = entry.kind === FrameKind.write || entry.kind === FrameKind.edit || entry.has(EntryFlag.changes)
-    entry.id = this.#calls.start(handler, token, nodeThread, entry.deadline + graceMs, isWrite)
-    entry.copyTo(target)
+    const isWrite = frame.kind === FrameKind.write || frame.kind === FrameKind.edit || frame.has(RequestFlag.changes)
+    frame.id = this.#calls.start(handler, token, nodeThread, frame.deadline + graceMs, isWrite)
+    frame.copyTo(target)
     this.#links.commitTo(nodeThread)
   }
 
@@ -112,7 +112,7 @@ export class RequestLink implements NodeThread {
     this.#calls.end(result.id, result.orError())
   }
 
-  /** Cancels entries whose client has gone, and fails requests whose deadline has passed. */
+  /** Cancels requests whose client has gone, and fails requests whose deadline has passed. */
   tick(): void {
     if (this.#calls.count === 0) return
     const before = new Set(this.#cancelled)
@@ -155,9 +155,9 @@ export type RequestServerOptions = {
   readonly log: (thrown: unknown) => void
 }
 
-/** Sends results to another thread. The token of each is the id of its entry. */
+/** Sends results to another thread. The token of each is the id of its request. */
 class Caller implements Handler {
-  /** The ids of the entries whose client has gone. */
+  /** The ids of the requests whose client has gone. */
   readonly #cancelled = new Set<number>()
   readonly #caller: number
   readonly #options: RequestServerOptions
@@ -201,17 +201,17 @@ class Caller implements Handler {
  */
 export class RequestServer implements NodeThread, Handler {
   readonly #options: RequestServerOptions
-  /** The entries of this thread's own clients. The member has their deadlines. */
+  /** The requests of this thread's own clients. The member has their deadlines. */
   readonly #calls = new Calls()
   readonly #callers = new Map<number, Caller>()
-  readonly #received = new KeyEntry()
+  readonly #received = new RequestFrame()
 
   constructor(options: RequestServerOptions) {
     this.#options = options
   }
 
-  submit(entry: KeyEntry, handler: Handler, token: number): void {
-    this.#run(entry, this, this.#calls.start(handler, token, nodeThread, 0, false))
+  submit(frame: RequestFrame, handler: Handler, token: number): void {
+    this.#run(frame, this, this.#calls.start(handler, token, nodeThread, 0, false))
   }
 
   onResult(result: ResponseFrame | SunwiseError, id: number): void {
@@ -227,9 +227,9 @@ export class RequestServer implements NodeThread, Handler {
   }
 
   /** If the member throws after it has responded, the second result matches no call. */
-  #run(entry: KeyEntry, handler: Handler, id: number): void {
+  #run(frame: RequestFrame, handler: Handler, id: number): void {
     try {
-      this.#options.member.submit(entry, handler, id)
+      this.#options.member.submit(frame, handler, id)
     } catch (thrown) {
       handler.onResult(errorOf(thrown, this.#options.log), id)
     }

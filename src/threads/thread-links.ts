@@ -24,8 +24,8 @@ import type { ThreadId } from '../base/ids.ts'
 import type { RingRegion } from '../base/ring-buffer.ts'
 import { RingConsumer, type RingHandler, stopDrain } from '../base/ring-consumer.ts'
 import { RingProducer } from '../base/ring-producer.ts'
-import { KeyEntry } from '../batch/entry.ts'
 import { FrameKind, isResponseKind } from '../batch/frame.ts'
+import { RequestFrame } from '../batch/request-frame.ts'
 import { ThreadLimits } from '../config.ts'
 import type { FrameTarget, Shards } from '../env.ts'
 import { performance } from '../os/real-time.ts'
@@ -49,10 +49,10 @@ const drainsPerIteration = 8
 
 /** Frames up to this size are quick, unless they are commands or may run a command sequence. */
 const quickBytesMax = 4096
-const entry = new KeyEntry()
+const frame = new RequestFrame()
 
 function isQuickRequest(u8: Uint8Array, i32: Int32Array, start: number): boolean {
-  const { bodyStart, bodyBytes } = entry.moveTo(u8, i32, start)
+  const { bodyStart, bodyBytes } = frame.moveTo(u8, i32, start)
   return (
     isSingleRequest(u8, bodyStart, bodyBytes) &&
     u8[bodyStart + RequestAt.mutation] !== MutationKinds.commandSequence.code

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { batchHeaderBytes, FrameWriter, ReceivedBatch } from '../../src/batch/batch.ts'
-import { EntryFlag, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
+import { RequestFlag, RequestFrame } from '../../src/batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../src/batch/response-frame.ts'
 import { summarizeRecord, summarizeSet } from '../../src/batch/write-summary.ts'
 import { hintBucketId, Limits } from '../../src/config.ts'
@@ -14,7 +14,7 @@ import { RecordCursor, Span } from '../../src/storage/record-cursor.ts'
 import { fuzz } from '../fuzz/fuzzing.ts'
 import { bytesOf, hex, toHex } from '../support/bytes.ts'
 import { digestOfDot } from '../support/dot-digest.ts'
-import { applyEntry, bytesOfFrame, entryOf, mergeEntry, writeEntry } from '../support/entries.ts'
+import { applyEntry, bytesOfFrame, entryOf, mergeEntry, writeEntry } from '../support/request-frames.ts'
 import { setOf, versionOf } from '../versions/sets.ts'
 import { putOf, writerOf } from '../versions/strong/requests.ts'
 
@@ -62,12 +62,15 @@ const error = new SunwiseError('NOT_LEADER', 'ä', { outcome: 'none', extra: { t
 const failure = new ResponseFrame().createFailure(error, error.message)
 const writer = writerOf({ id: 0x71, sequence: 0x73, openFrom: 0x72, timeMs: 0x74 })
 
-const golden: readonly (readonly [KeyEntry | ResponseFrame, string])[] = [
+const golden: readonly (readonly [RequestFrame | ResponseFrame, string])[] = [
   [
-    entryOf(FrameKind.read, key, bytesOf('low.highepoc'), { ...fields, flags: EntryFlag.hasDigest | EntryFlag.inTerm }),
+    entryOf(FrameKind.read, key, bytesOf('low.highepoc'), {
+      ...fields,
+      flags: RequestFlag.hasDigest | RequestFlag.inTerm,
+    }),
     `${head('01', '05c00000', '0c')} 6c6f772e 68696768 65706f63`,
   ],
-  [entryOf(FrameKind.prepare, key, none, { ...fields, flags: EntryFlag.repair }), head('02', '05100000', '00')],
+  [entryOf(FrameKind.prepare, key, none, { ...fields, flags: RequestFlag.repair }), head('02', '05100000', '00')],
   [
     writeEntry(key, 0, { operand: bytesOf('v'), contentType: '', stamp, isBlind: true }, { ...fields, flags: 0 }),
     `${head('03', '05000000', '28')} 01 00 0300 01000000 0000000000000000 00000000 76000000 ${stampHex}`,
@@ -75,7 +78,7 @@ const golden: readonly (readonly [KeyEntry | ResponseFrame, string])[] = [
   [
     applyEntry(
       { writer, operations: [putOf('key-1', 'v')] },
-      { ...fields, flags: EntryFlag.mayGrow | EntryFlag.ignoresClock },
+      { ...fields, flags: RequestFlag.mayGrow | RequestFlag.ignoresClock },
     ),
     hex(
       head('04', '05000c00', '40'),
@@ -84,16 +87,16 @@ const golden: readonly (readonly [KeyEntry | ResponseFrame, string])[] = [
     ),
   ],
   [
-    mergeEntry(key, record, { ...fields, flags: EntryFlag.checked | EntryFlag.handoff }),
+    mergeEntry(key, record, { ...fields, flags: RequestFlag.checked | RequestFlag.handoff }),
     `${head('05', '05200100', '3c')} ${recordHex}`,
   ],
   [
-    mergeEntry(key, Buffer.concat([record, bytesOf('n1')]), { ...fields, flags: EntryFlag.hint }),
+    mergeEntry(key, Buffer.concat([record, bytesOf('n1')]), { ...fields, flags: RequestFlag.hint }),
     `${head('05', '05000200', '3e')} ${recordHex} 6e310000`,
   ],
   [entryOf(FrameKind.takeOver, key, none, fields), head('06', '05000000', '00')],
   [entryOf(FrameKind.edit, key, none, fields), head('07', '05000000', '00')],
-  [entryOf(FrameKind.read, key, none, { ...fields, flags: EntryFlag.digestOnly }), head('01', '05002000', '00')],
+  [entryOf(FrameKind.read, key, none, { ...fields, flags: RequestFlag.digestOnly }), head('01', '05002000', '00')],
   [
     result,
     hex(
@@ -107,17 +110,17 @@ const golden: readonly (readonly [KeyEntry | ResponseFrame, string])[] = [
   ],
 ]
 
-function batchOf(...frames: readonly (KeyEntry | ResponseFrame)[]): Uint8Array {
+function batchOf(...frames: readonly (RequestFrame | ResponseFrame)[]): Uint8Array {
   const batch = new FrameWriter()
   batch.begin(8, 2 ** 40 + 0.5, 0x11)
   for (const frame of frames) frame.copyTo(batch.append(frame.bytes))
   return batch.written.slice()
 }
 
-function framesOf(batch: ReceivedBatch): (KeyEntry | ResponseFrame)[] {
-  const frames: (KeyEntry | ResponseFrame)[] = []
+function framesOf(batch: ReceivedBatch): (RequestFrame | ResponseFrame)[] {
+  const frames: (RequestFrame | ResponseFrame)[] = []
   for (let frame = batch.next(); frame !== undefined; frame = batch.next()) {
-    frames.push(frame instanceof KeyEntry ? new KeyEntry().copy(frame) : new ResponseFrame().copy(frame))
+    frames.push(frame instanceof RequestFrame ? new RequestFrame().copy(frame) : new ResponseFrame().copy(frame))
   }
   return frames
 }
@@ -134,10 +137,14 @@ test('Batch: every kind of frame between nodes has a fixed encoding', () => {
 test('ReceivedBatch: returns the header and the frames that were written', () => {
   const batch = new ReceivedBatch()
   assert.ok(batch.load(Uint8Array.of(0xee, ...whole), 1))
-  assert.deepEqual([batch.epoch, batch.beganAtMs, batch.hasEntries, batch.hasResults], [8, 2 ** 40, true, true])
+  assert.deepEqual([batch.epoch, batch.beganAtMs, batch.hasRequests, batch.hasResults], [8, 2 ** 40, true, true])
   const frames = framesOf(batch)
   assert.deepEqual(batchOf(...frames), whole)
-  const [entry, acked, failed] = [frames[0], frames.at(-2), frames.at(-1)] as [KeyEntry, ResponseFrame, ResponseFrame]
+  const [entry, acked, failed] = [frames[0], frames.at(-2), frames.at(-1)] as [
+    RequestFrame,
+    ResponseFrame,
+    ResponseFrame,
+  ]
   const { began, ...others } = fields
   for (const [name, value] of Object.entries({ ...others, durability: 2, key }))
     assert.deepEqual(entry[name as 'id'], value, name)
@@ -155,7 +162,7 @@ test('ReceivedBatch: returns the header and the frames that were written', () =>
 })
 
 test('ReceivedBatch: refuses a batch with a frame that no peer may send', () => {
-  const changed = (change: Partial<KeyEntry>, ofKey = key): KeyEntry =>
+  const changed = (change: Partial<RequestFrame>, ofKey = key): RequestFrame =>
     Object.assign(entryOf(FrameKind.read, ofKey, none), change)
   const refused = {
     'another version': whole.with(0, 1),
@@ -163,10 +170,10 @@ test('ReceivedBatch: refuses a batch with a frame that no peer may send', () => 
     'a short header': whole.subarray(0, batchHeaderBytes - 1),
     'a step': batchOf(changed({ kind: FrameKind.step })),
     'no kind': batchOf(changed({ kind: 0 })),
-    'a notice': batchOf(Object.assign(new ResponseFrame().create(0, 0), { kind: FrameKind.notice })),
+    'a notice': batchOf(Object.assign(new ResponseFrame().create(0, 0), { kind: FrameKind.notification })),
     'the slot of another key': batchOf(changed({ slot: 1 })),
     'a list in no slot': batchOf(changed({ kind: FrameKind.list, slot: Limits.slots })),
-    'a flag of the node': batchOf(changed({ flags: EntryFlag.repeat })),
+    'a flag of the node': batchOf(changed({ flags: RequestFlag.repeat })),
     'an unknown durability': batchOf(changed({ durability: 3 })),
     'a term that is too high': batchOf(changed({ term: 2 ** 53 })),
     'an empty key': batchOf(changed({}, none)),
@@ -194,7 +201,7 @@ test('Write summary: has a fixed encoding, which is the same for a cursor and fo
     `01000000 ${etag} 6100000000000000 8000000000000000`,
     `03 0e00 0100 ${stampHex} a1000000 a2000000 090000000000 6b`,
   )
-  const entry = new KeyEntry().create(FrameKind.write, 1, Uint8Array.of(0x6b), 0)
+  const entry = new RequestFrame().create(FrameKind.write, 1, Uint8Array.of(0x6b), 0)
   entry.slot = 14 * (Limits.slots / Limits.partitions)
   assert.equal(toHex(summarizeRecord(new ResponseFrame(), entry, cursor, true).body), expected)
   assert.equal(
@@ -215,7 +222,7 @@ fuzz('a batch of any bytes is refused, or has frames, failures and receipts that
       for (let frame = batch.next(); frame !== undefined; frame = batch.next()) {
         bytes += frame.bytes
         assert.ok(frame.bodyStart + frame.body.length <= bytes && frame.body.length === frame.bodyBytes)
-        if (frame instanceof KeyEntry) assert.ok(batch.timeoutMsOf(frame) > 0)
+        if (frame instanceof RequestFrame) assert.ok(batch.timeoutMsOf(frame) > 0)
         else {
           assert.equal(frame.orError() instanceof SunwiseError, frame.kind === FrameKind.failure)
           const [cached, fresh] = [receipts, new ReceiptCache()].map((cache) => cache.of(frame.receiptIn(new Span())))

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { Calls } from '../../src/batch/calls.ts'
-import type { Handler } from '../../src/batch/entry.ts'
+import type { Handler } from '../../src/batch/request-frame.ts'
 import { scale, seed } from '../tier.ts'
 
 type Call = { readonly token: number; readonly target: number; readonly deadlineMs: number; readonly isWrite: boolean }

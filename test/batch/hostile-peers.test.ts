@@ -8,8 +8,8 @@ import { test } from 'node:test'
 import { ErrorTable } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { batchHeaderBytes } from '../../src/batch/batch.ts'
-import { KeyEntry, peerFlags } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
+import { peerFlags, RequestFrame } from '../../src/batch/request-frame.ts'
 import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import type { Router } from '../../src/buckets/router.ts'
 import { Channel, dataBodyStart } from '../../src/replication/replica/peer-network.ts'
@@ -18,7 +18,7 @@ import { Span } from '../../src/storage/record-cursor.ts'
 import { framesIn } from '../sim/cluster/batches.ts'
 import { ClusterSim } from '../sim/cluster/cluster-sim.ts'
 import { bytesOf } from '../support/bytes.ts'
-import { bytesOfFrame } from '../support/entries.ts'
+import { bytesOfFrame } from '../support/request-frames.ts'
 import { scale, seed } from '../tier.ts'
 
 const numbers = [0, 1, 2 ** 31, 2 ** 32 + 1, 2 ** 48, 2 ** 53 - 1]
@@ -45,15 +45,16 @@ class Tamperer {
     return new Uint8Array(Buffer.concat([message.subarray(0, dataBodyStart + batchHeaderBytes), ...changed]))
   }
 
-  #changed(frame: KeyEntry | ResponseFrame): KeyEntry | ResponseFrame {
+  #changed(frame: RequestFrame | ResponseFrame): RequestFrame | ResponseFrame {
     const random = this.#random
     this.changes++
     const draw = random.below(10)
     if (draw < 3) frame.u8[random.below(frame.bytes)]! ^= 1 << random.below(8)
     else if (draw < 6) return withBody(frame, this.#bodyFor(frame.body))
-    else if (draw === 6) frame.flags ^= random.u32() & random.u32() & (frame instanceof KeyEntry ? peerFlags : 0xffff)
+    else if (draw === 6)
+      frame.flags ^= random.u32() & random.u32() & (frame instanceof RequestFrame ? peerFlags : 0xffff)
     else if (draw === 7) frame.term = random.pick(numbers)
-    else if (frame instanceof KeyEntry) frame.kind = random.between(FrameKind.read, FrameKind.takeOver)
+    else if (frame instanceof RequestFrame) frame.kind = random.between(FrameKind.read, FrameKind.takeOver)
     else if (draw === 8) frame.closedMs = random.pick(numbers)
     else {
       const extra = Object.fromEntries(
@@ -79,9 +80,9 @@ class Tamperer {
   }
 }
 
-function withBody(frame: KeyEntry | ResponseFrame, body: Uint8Array): KeyEntry | ResponseFrame {
-  if (frame instanceof KeyEntry) {
-    const entry = new KeyEntry().derive(frame, frame.kind, frame.flags, body.length)
+function withBody(frame: RequestFrame | ResponseFrame, body: Uint8Array): RequestFrame | ResponseFrame {
+  if (frame instanceof RequestFrame) {
+    const entry = new RequestFrame().derive(frame, frame.kind, frame.flags, body.length)
     entry.u8.set(body, entry.bodyStart)
     return entry
   }

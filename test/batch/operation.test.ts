@@ -3,12 +3,12 @@ import { test } from 'node:test'
 import { ByteBudget } from '../../src/base/byte-budget.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import type { Handler, Service } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { Operation, OperationPool } from '../../src/batch/operation.ts'
+import type { Handler, Service } from '../../src/batch/request-frame.ts'
 import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
-import { entryOf } from '../support/entries.ts'
+import { entryOf } from '../support/request-frames.ts'
 import { scale, seed } from '../tier.ts'
 
 /** What the test knows of one entry. `wanted` has the calls of the current attempt that have no result yet. */
@@ -88,7 +88,7 @@ class RandomOperation extends Operation {
   protected begin(): void {
     assert.ok(this.#isCleared && (this.#request?.calls ?? 0) === 0, 'An operation is reused only after its calls')
     this.#isCleared = false
-    const request = this.#world.requests[Number(textOf(this.entry.key))]!
+    const request = this.#world.requests[Number(textOf(this.frame.key))]!
     this.#request = request
     this.count()
     if (this.#world.random.chance(1, 20)) {
@@ -136,7 +136,7 @@ class RandomOperation extends Operation {
       }
     }
     if (!this.hasEnded && (world.isEnding || random.chance(1, 3))) this.#stop(request)
-    assert.equal(textOf(this.entry.key), `${request.id}`, 'The entry stays while a method runs')
+    assert.equal(textOf(this.frame.key), `${request.id}`, 'The entry stays while a method runs')
     this.#running--
   }
 
@@ -146,7 +146,7 @@ class RandomOperation extends Operation {
     request.calls++
     this.call(
       { submit: (_entry, handler, token) => this.#world.calls.push({ request, id, handler, token }) },
-      this.entry,
+      this.frame,
       id % 1024,
     )
   }
@@ -158,7 +158,7 @@ class RandomOperation extends Operation {
     request.wanted.clear()
     if (this.hasResponded) this.end()
     else if (draw === 0) this.finish(failure)
-    else this.handOver(other, this.entry)
+    else this.handOver(other, this.frame)
   }
 }
 

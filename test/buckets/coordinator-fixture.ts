@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { type ErrorCode, type Outcome, SunwiseError } from '../../src/base/errors.ts'
 import { PauseMonitor } from '../../src/base/pause-monitor.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { EntryFlag, type Handler, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { KeyRecord } from '../../src/batch/key-record.ts'
+import { type Handler, RequestFlag, RequestFrame } from '../../src/batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../src/batch/response-frame.ts'
 import { Coordinator } from '../../src/buckets/coordinator.ts'
 import { Router } from '../../src/buckets/router.ts'
@@ -44,7 +44,7 @@ export function digestResultOf(result: ResponseFrame, isInTerm = false): Respons
 
 export const nodesIn = ({ nodes = [] }: Receipt): string => nodes.map(({ node }) => node).join('')
 
-type Asked = { readonly node: string; readonly entry: KeyEntry; readonly handler: Handler; readonly token: number }
+type Asked = { readonly node: string; readonly entry: RequestFrame; readonly handler: Handler; readonly token: number }
 
 /** Entries that have no result yet. */
 export class AskedEntries {
@@ -56,12 +56,12 @@ export class AskedEntries {
     return this.waiting.map(({ node }) => node)
   }
 
-  add(node: string, entry: KeyEntry, handler: Handler, token: number): void {
-    const known = entry.has(EntryFlag.hasDigest) ? this.#records.get(node) : undefined
+  add(node: string, entry: RequestFrame, handler: Handler, token: number): void {
+    const known = entry.has(RequestFlag.hasDigest) ? this.#records.get(node) : undefined
     this.#records.delete(node)
     if (known !== undefined) return handler.onResult(known, token)
     const u8 = entry.u8.slice(entry.start, entry.start + entry.bytes)
-    this.waiting.push({ node, entry: new KeyEntry().moveTo(u8, new Int32Array(u8.buffer), 0), handler, token })
+    this.waiting.push({ node, entry: new RequestFrame().moveTo(u8, new Int32Array(u8.buffer), 0), handler, token })
   }
 
   take(node: string): Asked {
@@ -71,9 +71,9 @@ export class AskedEntries {
 
   respond(node: string, result: ResponseFrame | SunwiseError): void {
     const { entry, handler, token } = this.take(node)
-    if (!(result instanceof ResponseFrame && entry.has(EntryFlag.digestOnly))) return handler.onResult(result, token)
+    if (!(result instanceof ResponseFrame && entry.has(RequestFlag.digestOnly))) return handler.onResult(result, token)
     this.#records.set(node, result)
-    handler.onResult(digestResultOf(result, entry.has(EntryFlag.inTerm)), token)
+    handler.onResult(digestResultOf(result, entry.has(RequestFlag.inTerm)), token)
   }
 }
 
@@ -123,7 +123,7 @@ export class CoordinatorFixture {
   constructor(self = 'a', pendingBytesMax = 10_000) {
     this.self = self
     const { clock, random, routing } = this
-    const entriesOf = ({ kind }: KeyEntry): AskedEntries =>
+    const entriesOf = ({ kind }: RequestFrame): AskedEntries =>
       kind === FrameKind.read ? this.reads : kind === FrameKind.replicate ? this.merges : this.writes
     const common = { clock, random, localShards: {} as LocalShards, durability: 'sync' } as const
     this.options = {

@@ -1,7 +1,7 @@
 /** Runs a router without shards. Tests respond to the frames that it sends, or ignore them. */
 import assert from 'node:assert/strict'
 import { type ErrorCode, type Outcome, SunwiseError } from '../../src/base/errors.ts'
-import { KeyEntry } from '../../src/batch/entry.ts'
+import { RequestFrame } from '../../src/batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../src/batch/response-frame.ts'
 import { summarizeSet } from '../../src/batch/write-summary.ts'
 import type { Router } from '../../src/buckets/router.ts'
@@ -82,7 +82,7 @@ export class RouterFixture {
 
   /** Responds that the key has seen the counter 9 of one actor. */
   respondToWrite(frame: SentFrame, isDurable = true): void {
-    const entry = new KeyEntry().moveTo(frame.u8, frame.i32, 0)
+    const entry = new RequestFrame().moveTo(frame.u8, frame.i32, 0)
     const set = { ...emptyVersionSet, vector: [{ actor: 0, counter: 9 }] }
     const result = summarizeSet(new ResponseFrame(), entry, set, actors, [], undefined)
     result.flags = isDurable ? ResponseFlag.durable : 0

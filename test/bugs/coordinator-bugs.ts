@@ -2,19 +2,19 @@
 
 import { keyText } from '../../src/base/bytes.ts'
 import { SunwiseError, withOutcome } from '../../src/base/errors.ts'
-import type { Service } from '../../src/batch/entry.ts'
-import { EntryFlag } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { handlerOf } from '../../src/batch/operation.ts'
+import type { Service } from '../../src/batch/request-frame.ts'
+import { RequestFlag } from '../../src/batch/request-frame.ts'
 import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { Writes } from '../../src/buckets/available/writes.ts'
 import { Router } from '../../src/buckets/router.ts'
 import { LeaderRequests } from '../../src/buckets/strong/leader-requests.ts'
 import { QuorumList } from '../../src/replication/coordinator/quorum-list.ts'
 import { Replications } from '../../src/replication/coordinator/replications.ts'
-import { EntryServer } from '../../src/replication/replica/entry-server.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { PeerBatches } from '../../src/replication/replica/peer-batches.ts'
+import { PeerRequestServer } from '../../src/replication/replica/peer-request-server.ts'
 import { mergePages } from '../../src/replication/replica/replica-pages.ts'
 import { SharedRouting } from '../../src/replication/replica/shared-routing.ts'
 import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
@@ -94,7 +94,7 @@ export const bugs: readonly Bug[] = [
     name: 'confirms digests in a partition that lost data',
     plant() {
       const submitting = during(LocalShards, 'submit')
-      stubIf(() => submitting()?.[0].has(EntryFlag.hasDigest), LocalShards, 'isResyncing', false)
+      stubIf(() => submitting()?.[0].has(RequestFlag.hasDigest), LocalShards, 'isResyncing', false)
     },
     test: batchesTest('a replica that lost its disk does not confirm that a key is absent'),
   },
@@ -368,7 +368,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'lists a partition that has moved away',
     plant() {
-      const receiving = during(EntryServer, 'receive')
+      const receiving = during(PeerRequestServer, 'receive')
       const isList = () => receiving()?.[2].kind === FrameKind.list
       stubIf(isList, TopologyRouting, 'accepts', true)
       stubIf(isList, TopologyRouting, 'holds', true)

@@ -10,8 +10,8 @@ type MethodName<Instance> = {
   [Name in keyof Instance]: Instance[Name] extends AnyFunction ? Name : never
 }[keyof Instance]
 type Args<Callee> = Callee extends (...args: infer List) => unknown ? List : never
-type ResponseFrame<Callee> = Callee extends (...args: never[]) => infer Value ? Value : never
-type Wrapper<Callee, This = unknown> = (this: This, original: Callee, ...args: Args<Callee>) => ResponseFrame<Callee>
+type Result<Callee> = Callee extends (...args: never[]) => infer Value ? Value : never
+type Wrapper<Callee, This = unknown> = (this: This, original: Callee, ...args: Args<Callee>) => Result<Callee>
 
 /** Sends all calls of a method to `wrapper`, which gets the bound original and the arguments. */
 export function wrap<Instance, Name extends MethodName<Instance>>(
@@ -98,7 +98,7 @@ export function stubIf<Instance, Name extends MethodName<Instance>>(
   condition: () => unknown,
   owner: Class<Instance>,
   name: Name,
-  result: NoInfer<ResponseFrame<Instance[Name]>>,
+  result: NoInfer<Result<Instance[Name]>>,
 ): void {
   wrap(owner, name, (original, ...args) =>
     condition() ? result : Reflect.apply(original as AnyFunction, undefined, args),

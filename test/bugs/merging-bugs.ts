@@ -159,7 +159,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'edits a key on a replica that has lost data',
-    patch: inShard('entry.has(EntryFlag.resyncing) || store.partitions.resyncGeneration(partition) !== 0', 'false'),
+    patch: inShard('entry.has(RequestFlag.resyncing) || store.partitions.resyncGeneration(partition) !== 0', 'false'),
     test: simTest('a replica that has lost data applies no edit'),
   },
   {

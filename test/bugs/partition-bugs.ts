@@ -8,9 +8,9 @@ import { PartitionReplica } from '../../src/replication/repair/partition-replica
 import { RepairTracker } from '../../src/replication/repair/repair-tracker.ts'
 import { ReplicaManager } from '../../src/replication/repair/replica-manager.ts'
 import { ResyncList } from '../../src/replication/repair/resync-list.ts'
-import { EntryServer } from '../../src/replication/replica/entry-server.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { encodePartitionMessage } from '../../src/replication/replica/partition-messages.ts'
+import { PeerRequestServer } from '../../src/replication/replica/peer-request-server.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
 import { CompareVerb } from '../../src/shard/command.ts'
 import { PartitionCompare } from '../../src/shard/partition-compare.ts'
@@ -200,7 +200,7 @@ export const bugs: readonly Bug[] = [
     plant() {
       withOptions(ReplicaManager, () => ({ repairFirst: () => {} }))
       withOptions(ReplicaServer, () => ({ repairFirst: () => {} }))
-      withOptions(EntryServer, () => ({ repairFirst: () => {} }))
+      withOptions(PeerRequestServer, () => ({ repairFirst: () => {} }))
       wrap(ShardPartitions, 'hasWrites', () => false)
     },
     test: lossTest('replacing a dead node completes although the new nodes lose their disks'),

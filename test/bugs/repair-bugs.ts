@@ -10,9 +10,9 @@ import { RepairBudget } from '../../src/replication/repair/repair-budget.ts'
 import { RepairTracker } from '../../src/replication/repair/repair-tracker.ts'
 import { ResyncList } from '../../src/replication/repair/resync-list.ts'
 import { RollbackCheck } from '../../src/replication/repair/rollback-check.ts'
-import { EntryServer } from '../../src/replication/replica/entry-server.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { PeerCalls } from '../../src/replication/replica/peer-calls.ts'
+import { PeerRequestServer } from '../../src/replication/replica/peer-request-server.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
 import type { Bug } from './bug.ts'
 import {
@@ -146,7 +146,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'accepts hints for a lost partition before it knows the deletes',
     plant() {
-      const receiving = during(EntryServer, 'receive')
+      const receiving = during(PeerRequestServer, 'receive')
       stubIf(() => receiving()?.[2].kind === FrameKind.replicate, LocalShards, 'isResyncing', false)
     },
     test: regression('a very late hint to a replica that lost its disk does not undo a delete'),

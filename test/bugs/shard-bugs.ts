@@ -1,7 +1,7 @@
 /** Deliberate bugs in the commands, lists and memory of a shard. */
 
-import { EntryFlag, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
+import { RequestFlag, RequestFrame } from '../../src/batch/request-frame.ts'
 import { AvailableRequests } from '../../src/buckets/available/request.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { hintBucketId } from '../../src/config.ts'
@@ -51,11 +51,11 @@ const listsEqualModel = filteredLists(
 )
 
 /** Returns a probe that gives the entry that a shard is handling, if it is of one of these kinds. */
-function handling(...kinds: number[]): () => KeyEntry | undefined {
+function handling(...kinds: number[]): () => RequestFrame | undefined {
   const receiving = during(Shard, 'receive')
   return () => {
     const args = receiving()
-    const entry = args && new KeyEntry().moveTo(args[1], args[2], args[3])
+    const entry = args && new RequestFrame().moveTo(args[1], args[2], args[3])
     return entry && kinds.includes(entry.kind) ? entry : undefined
   }
 }
@@ -63,7 +63,7 @@ function handling(...kinds: number[]): () => KeyEntry | undefined {
 /** Hides the tables from the writes of a shard: from deletes in available buckets, or from all others. */
 function hideTables(fromDeletes: boolean): void {
   const writing = handling(FrameKind.write, FrameKind.apply, FrameKind.step)
-  const isDelete = ({ kind, body }: KeyEntry): boolean =>
+  const isDelete = ({ kind, body }: RequestFrame): boolean =>
     kind === FrameKind.write && body[0] === MutationKinds.delete.code
   stubIf(() => writing() && isDelete(writing()!) === fromDeletes, TableFinder, 'seek', Seek.absent)
 }
@@ -94,8 +94,8 @@ const clusterOfOne = (name: string) => ({
   name: `Cluster of one: ${name}`,
 })
 const bothWays = {
-  file: 'test/shard/entry-writer.test.ts',
-  name: 'EntryWriter: entries give the same results and records in place as when they are decoded',
+  file: 'test/shard/key-writer.test.ts',
+  name: 'KeyWriter: entries give the same results and records in place as when they are decoded',
 }
 
 function ignoreUnknownOwnDots(): void {
@@ -415,7 +415,7 @@ export const bugs: readonly Bug[] = [
     plant() {
       writeAlone()
       const writing = handling(FrameKind.write)
-      stubIf(() => writing()?.has(EntryFlag.replicated) === false, TableFinder, 'seek', Seek.absent)
+      stubIf(() => writing()?.has(RequestFlag.replicated) === false, TableFinder, 'seek', Seek.absent)
     },
     test: clusterOfOne('a founder that starts from old files replaces the values in its tables'),
   },

@@ -3,9 +3,9 @@
  * simulator must find each one.
  */
 
-import { EntryFlag } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { KeyRecord } from '../../src/batch/key-record.ts'
+import { RequestFlag } from '../../src/batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../src/batch/response-frame.ts'
 import { StepKind } from '../../src/buckets/strong/apply.ts'
 import { Prepares } from '../../src/buckets/strong/prepare.ts'
@@ -88,7 +88,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
           isResyncing: () => false,
           submit(entry, handler, token) {
             const { flags } = entry
-            if (entry.kind <= FrameKind.prepare) entry.flags |= EntryFlag.repair
+            if (entry.kind <= FrameKind.prepare) entry.flags |= RequestFlag.repair
             localShards.submit(entry, handler, token)
             if (entry.bytes > 0) entry.flags = flags
           },
@@ -191,7 +191,7 @@ export const bugs: readonly Bug[] = [
       file: 'src/buckets/strong/leader.ts',
       find: 'request.keys = keys',
       replace:
-        '$&, request.queue = request.queue.alone ??= { ...request.queue, waiting: [], runs: 0, isExclusive: false }',
+        '$&, request.queue = request.queue.alone ??= { ...request.queue, waiting: [], proposals: 0, isExclusive: false }',
     },
     test: runTest('a write waits for a running transaction, and a transaction for a running write'),
   },
@@ -238,8 +238,8 @@ export const bugs: readonly Bug[] = [
     name: 'leaves the proof out of a read that the shard serves',
     patch: {
       file: 'src/replication/replica/local-shards.ts',
-      find: 'this.#complete(own, entry, proof,',
-      replace: 'this.#complete(own, entry, undefined,',
+      find: 'this.#complete(own, frame, proof,',
+      replace: 'this.#complete(own, frame, undefined,',
     },
     test: chosenTest('a read that a shard serves carries the proof, too'),
   },

@@ -2,9 +2,10 @@
  * Deliberate bugs in writes that were chosen without a look at the simulator's checkers. They show
  * whether it finds mistakes that it was not built for.
  */
-import type { Handler } from '../../src/batch/entry.ts'
+
 import { FrameKind } from '../../src/batch/frame.ts'
 import { handlerOf, nobody } from '../../src/batch/operation.ts'
+import type { Handler } from '../../src/batch/request-frame.ts'
 import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { Replications } from '../../src/replication/coordinator/replications.ts'
 import { apply, seenIn } from '../../src/versions/mutation.ts'
@@ -75,7 +76,7 @@ export const bugs: readonly Bug[] = [
     name: 'does not say in an ack that the replica lost data',
     patch: {
       file: 'src/replication/replica/local-shards.ts',
-      find: 'sent.flags |= EntryFlag.resyncing',
+      find: 'sent.flags |= RequestFlag.resyncing',
       replace: 'sent.flags |= 0',
     },
     test: {

@@ -143,7 +143,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
     name: 'sends each entry in a message of its own',
     patch: {
       file: 'src/replication/replica/peer-batches.ts',
-      find: 'peer.hasEntries = true',
+      find: 'peer.hasRequests = true',
       replace: '$&; this.#send(peer)',
     },
     test: batchesTest('puts on five nodes share their messages, and each reaches its own replicas'),
@@ -252,7 +252,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   {
     name: 'assigns a dot to a write whose stamp is before the closed time',
     patch: {
-      file: 'src/shard/entry-writer.ts',
+      file: 'src/shard/key-writer.ts',
       find: 'closedMs(nowMs: number): number {',
       replace: '$& return 0;',
     },

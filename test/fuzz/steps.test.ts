@@ -19,7 +19,7 @@ import {
 import { refusal } from '../../src/versions/strong/responses.ts'
 import { runStep } from '../../src/versions/strong/step.ts'
 import { metadataHeadBytes } from '../../src/versions/version-set.ts'
-import { encodeRequest } from '../support/entries.ts'
+import { encodeRequest } from '../support/request-frames.ts'
 import { setOf, versionOf } from '../versions/sets.ts'
 import { nowMs, operationOf, putOf, requestOf, writerOf } from '../versions/strong/requests.ts'
 import { fuzz } from './fuzzing.ts'

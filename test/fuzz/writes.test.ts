@@ -4,8 +4,8 @@
  */
 
 import assert from 'node:assert/strict'
-import { EntryFlag } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
+import { RequestFlag } from '../../src/batch/request-frame.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { decodeSet, encodeSet } from '../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
@@ -15,7 +15,7 @@ import { emptyKeyMetadata, encodeKeyMetadata } from '../../src/versions/strong/k
 import { counterOf, emptyVersionSet, join, type VersionSet } from '../../src/versions/version-set.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
-import { entryOf, mergeEntry } from '../support/entries.ts'
+import { entryOf, mergeEntry } from '../support/request-frames.ts'
 import { ShardFixture } from '../support/shard-fixture.ts'
 import { dedupIdOf, mutationOf, plainActors, setOf, versionOf } from '../versions/sets.ts'
 import { fuzz } from './fuzzing.ts'
@@ -115,8 +115,10 @@ fuzz('a shard applies or refuses any mutation and any version set of a peer', ()
       // Extreme stamps and counters stay in a key, and then most writes would lose.
       if (++executions % 500 === 0) fixture = open()
       const key = keys[random.below(keys.length)]!
-      const written = fixture.run(entryOf(FrameKind.write, key, input, { flags: EntryFlag.replicated, bytesMax: 2000 }))
-      const merged = fixture.run(mergeEntry(key, input, { flags: EntryFlag.checked }))
+      const written = fixture.run(
+        entryOf(FrameKind.write, key, input, { flags: RequestFlag.replicated, bytesMax: 2000 }),
+      )
+      const merged = fixture.run(mergeEntry(key, input, { flags: RequestFlag.checked }))
       for (const { error } of [written, merged]) assert.notEqual(error?.code, 'INTERNAL')
       for (const set of [written.response?.body, merged.response?.body]) {
         if (set !== undefined && set.length > 0) decoded(set, new ActorRegistry())

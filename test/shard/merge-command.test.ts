@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'
-import type { KeyEntry } from '../../src/batch/entry.ts'
+import type { RequestFrame } from '../../src/batch/request-frame.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import type { Topology } from '../../src/cluster/topology/topology.ts'
 import { BucketLimits, Limits, versionSetBytesMax } from '../../src/config.ts'
@@ -19,8 +19,8 @@ import type { SimNode } from '../sim/cluster/sim-node.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { toHex } from '../support/bytes.ts'
-import { mergeEntry, submit, writeEntry } from '../support/entries.ts'
 import { isWholeTree } from '../support/hash-trees.ts'
+import { mergeEntry, submit, writeEntry } from '../support/request-frames.ts'
 import { ShardFixture } from '../support/shard-fixture.ts'
 
 const key = Buffer.from('{tag}key')
@@ -60,7 +60,7 @@ function setOf(
 }
 
 /** Submits an entry and waits. Returns its error, if any. */
-function run(sim: ClusterSim, node: SimNode, entry: KeyEntry): SunwiseError | undefined {
+function run(sim: ClusterSim, node: SimNode, entry: RequestFrame): SunwiseError | undefined {
   const errors: (SunwiseError | undefined)[] = []
   node.act(({ localShards }) => submit(localShards, node.clock, entry, (error) => errors.push(error)))
   assert.ok(sim.passUntil(() => errors.length > 0, 3000))

@@ -14,7 +14,7 @@ import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { decodeListing, keysFromScratch } from '../storage/partitions/partition-scan.ts'
 import { bytesOf } from '../support/bytes.ts'
-import { writeEntry } from '../support/entries.ts'
+import { writeEntry } from '../support/request-frames.ts'
 import { type Result, ShardFixture, send } from '../support/shard-fixture.ts'
 
 const partition = partitionOfSlot(slotOfKey(bytesOf('{tag}'), 0, 5))

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { EntryFlag, type KeyEntry } from '../../src/batch/entry.ts'
+import { RequestFlag, type RequestFrame } from '../../src/batch/request-frame.ts'
 import type { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { BucketLimits, Limits } from '../../src/config.ts'
@@ -17,8 +17,8 @@ import { emptyVersionSet, type VersionSet } from '../../src/versions/version-set
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf } from '../support/bytes.ts'
-import { mergeEntry, writeEntry } from '../support/entries.ts'
 import { lowerLimits } from '../support/limits.ts'
+import { mergeEntry, writeEntry } from '../support/request-frames.ts'
 import { ShardFixture } from '../support/shard-fixture.ts'
 import { dedupIdOf } from '../versions/sets.ts'
 
@@ -67,7 +67,7 @@ class Replica {
     return set
   }
 
-  #run(entry: KeyEntry): ResponseFrame {
+  #run(entry: RequestFrame): ResponseFrame {
     const { error, response } = this.fixture.run(entry)
     assert.ifError(error)
     return response!
@@ -78,7 +78,7 @@ class Replica {
   }
 
   merge(set: VersionSet, isChecked = true): ResponseFrame {
-    const flags = isChecked ? EntryFlag.checked : 0
+    const flags = isChecked ? RequestFlag.checked : 0
     return this.#run(mergeEntry(key, encodeSet(set, this.#actors), { flags, durability: 'sync' }))
   }
 

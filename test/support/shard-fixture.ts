@@ -8,8 +8,8 @@ import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { bucketIdOf } from '../../src/base/ids.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import type { KeyEntry } from '../../src/batch/entry.ts'
-import type { ResponseFrame as EntryResult } from '../../src/batch/response-frame.ts'
+import type { RequestFrame } from '../../src/batch/request-frame.ts'
+import type { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { appliersOf } from '../../src/buckets/appliers.ts'
 import type { Router } from '../../src/buckets/router.ts'
 import { partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
@@ -40,7 +40,7 @@ import type { SimClock } from '../sim/sim-clock.ts'
 import type { SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
 import { bucketOf as anyBucketOf } from './bucket.ts'
-import { submit } from './entries.ts'
+import { submit } from './request-frames.ts'
 import {
   closeStore,
   crc32,
@@ -109,7 +109,7 @@ export type ShardFixtureOptions = {
 type Frame = { readonly thread: number; readonly u8: Uint8Array; readonly i32: Int32Array }
 
 /** The result of a request. Empty until it gets a response. */
-export type ResponseFrame<Response> = { error: SunwiseError | undefined; response: Response | undefined; calls: number }
+export type Result<Response> = { error: SunwiseError | undefined; response: Response | undefined; calls: number }
 
 /** The links between threads use the same batch size. */
 const framesPerPortion = 64
@@ -402,13 +402,13 @@ export class ShardFixture {
   }
 
   /** Sends an entry to the shards, as the node thread does. */
-  submit(entry: KeyEntry, done: Callback<EntryResult>, timeoutMs?: number): void {
+  submit(entry: RequestFrame, done: Callback<ResponseFrame>, timeoutMs?: number): void {
     submit(this.replica, this.options.clock, entry, done, timeoutMs)
   }
 
   // Requests that run iterations until they get responses.
 
-  run(entry: KeyEntry): ResponseFrame<EntryResult> {
+  run(entry: RequestFrame): Result<ResponseFrame> {
     return this.wait((done) => this.submit(entry, done))
   }
 
@@ -417,11 +417,11 @@ export class ShardFixture {
     value: Uint8Array,
     options: WriteRequestOptions = {},
     bucket = bucketOf(),
-  ): ResponseFrame<WriteResponse> {
+  ): Result<WriteResponse> {
     return this.wait((done) => this.router.mutate(bucket, { op: 'put', key, value, options }, done))
   }
 
-  delete(key: Uint8Array, options: WriteRequestOptions = {}, bucket = bucketOf()): ResponseFrame<WriteResponse> {
+  delete(key: Uint8Array, options: WriteRequestOptions = {}, bucket = bucketOf()): Result<WriteResponse> {
     return this.wait((done) => this.router.mutate(bucket, { op: 'delete', key, options }, done))
   }
 
@@ -434,7 +434,7 @@ export class ShardFixture {
   /** Starts a request and runs iterations until it gets a response. */
   wait<Response>(
     start: (done: (error: SunwiseError | undefined, response: Response | undefined) => void) => void,
-  ): ResponseFrame<Response> {
+  ): Result<Response> {
     const result = send(start)
     this.settle()
     assert.equal(result.calls, 1, 'The callback runs once')
@@ -445,8 +445,8 @@ export class ShardFixture {
 /** Starts a request. The result is filled in when the response arrives. */
 export function send<Response>(
   start: (done: (error: SunwiseError | undefined, response: Response | undefined) => void) => void,
-): ResponseFrame<Response> {
-  const result: ResponseFrame<Response> = { error: undefined, response: undefined, calls: 0 }
+): Result<Response> {
+  const result: Result<Response> = { error: undefined, response: undefined, calls: 0 }
   start((error, response) => {
     result.calls++
     assert.equal(result.calls, 1, 'The callback runs once')

@@ -4,16 +4,16 @@ import { spawnSync } from 'node:child_process'
 import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'
 import type { EpochMs, MonotonicMs } from '../../src/base/ids.ts'
-import { EntryFlag, type Handler, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { handlerOf } from '../../src/batch/operation.ts'
+import { type Handler, RequestFlag, RequestFrame } from '../../src/batch/request-frame.ts'
 import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { ThreadLimits } from '../../src/config.ts'
 import type { FrameTarget } from '../../src/env.ts'
 import type { Callback, ListRequestOptions } from '../../src/replication/requests.ts'
 import { type NodeThread, type NodeThreadRequest, RequestLink, RequestServer } from '../../src/threads/request-link.ts'
-import { bytesOfFrame, entryOf } from '../support/entries.ts'
 import { fc } from '../support/property.ts'
+import { bytesOfFrame, entryOf } from '../support/request-frames.ts'
 
 const key = Uint8Array.of(1, 2)
 
@@ -25,10 +25,10 @@ class Fixture {
   /** Time that a request waits in the ring buffer. */
   waitMs = 0
   readonly requested: { readonly request: NodeThreadRequest; readonly done: Callback<unknown> }[] = []
-  readonly entries: { readonly entry: KeyEntry; readonly handler: Handler; readonly token: number }[] = []
+  readonly entries: { readonly entry: RequestFrame; readonly handler: Handler; readonly token: number }[] = []
   readonly member: NodeThread = {
     request: (request, done) => this.requested.push({ request, done }),
-    submit: (entry, handler, token) => this.entries.push({ entry: new KeyEntry().copy(entry), handler, token }),
+    submit: (entry, handler, token) => this.entries.push({ entry: new RequestFrame().copy(entry), handler, token }),
   }
   readonly responses: unknown[] = []
   readonly logged: unknown[] = []
@@ -64,7 +64,7 @@ class Fixture {
   }
 
   /** Sends an entry that may take 100 ms. Its response is the body of its result. */
-  submit(kind: number, signal = { aborted: false }, flags = 0): KeyEntry {
+  submit(kind: number, signal = { aborted: false }, flags = 0): RequestFrame {
     const entry = entryOf(kind, key, key, { flags, deadline: Math.ceil(this.nowMs + 100) })
     const { onResult } = handlerOf((result) =>
       this.responses.push(result instanceof ResponseFrame ? [...result.body] : result),
@@ -142,7 +142,7 @@ test('RequestLink settles each request exactly once, even when the response is l
   assert.deepEqual(fixture.takeErrors(), ['OVERLOADED none', 'OVERLOADED none'])
   fixture.isFull = false
   for (const kind of [FrameKind.write, FrameKind.read, FrameKind.apply]) fixture.submit(kind)
-  fixture.submit(FrameKind.apply, undefined, EntryFlag.changes)
+  fixture.submit(FrameKind.apply, undefined, RequestFlag.changes)
   fixture.request(list({ timeoutMs: 100 }))
   fixture.nowMs += 101
   fixture.link.tick()
@@ -164,7 +164,7 @@ test('RequestLink settles each request exactly once, even when the response is l
 test('RequestLink refuses a request that is too large for a ring buffer', () => {
   const fixture = new Fixture()
   const { onResult } = handlerOf((error) => fixture.responses.push(error))
-  fixture.link.submit({ bytes: ThreadLimits.ringMessageBytesMax + 4 } as KeyEntry, { onResult }, 0)
+  fixture.link.submit({ bytes: ThreadLimits.ringMessageBytesMax + 4 } as RequestFrame, { onResult }, 0)
   assert.deepEqual(fixture.takeErrors(), ['REQUEST_TOO_LARGE none'])
   assert.deepEqual([fixture.entries.length, fixture.link.pendingCount], [0, 0])
 })

@@ -6,13 +6,13 @@
  * the pure functions of versions/ decide.
  */
 import { type ErrorCode, messageOf, SunwiseError } from '../../base/errors.ts'
-import { EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
+import { RequestFlag } from '../../batch/request-frame.ts'
 import { ResponseFlag } from '../../batch/response-frame.ts'
 import { summarizeRecord, summarizeSet } from '../../batch/write-summary.ts'
 import { BucketLimits } from '../../config.ts'
-import type { Applier } from '../../shard/entry-writer.ts'
-import { type BlockReason, type EntryWriter, malformed, noActorIndex, uncommon } from '../../shard/entry-writer.ts'
+import type { Applier } from '../../shard/key-writer.ts'
+import { type BlockReason, type KeyWriter, malformed, noActorIndex, uncommon } from '../../shard/key-writer.ts'
 import { encodeSet } from '../../storage/portable-record.ts'
 import { asViews, recordBytesOf, twoWordsAt } from '../../storage/record.ts'
 import type { ContextEntry } from '../../versions/context.ts'
@@ -33,18 +33,18 @@ import {
 
 export class AvailableApplier implements Applier {
   readonly kinds = [FrameKind.write]
-  readonly #writer: EntryWriter
+  readonly #writer: KeyWriter
   readonly #counts: { siblingWarnings: number }
 
-  constructor(writer: EntryWriter, counts: { siblingWarnings: number }) {
+  constructor(writer: KeyWriter, counts: { siblingWarnings: number }) {
     this.#counts = counts
     this.#writer = writer
   }
 
   apply(): BlockReason {
     const writer = this.#writer
-    const { u8, i32, bodyStart: at, bodyBytes } = writer.entry
-    const isReplicated = writer.entry.has(EntryFlag.replicated)
+    const { u8, i32, bodyStart: at, bodyBytes } = writer.frame
+    const isReplicated = writer.frame.has(RequestFlag.replicated)
     const isDelete = u8[at + MutationAt.kind] === MutationKinds.delete.code
     const plainBytes =
       isDelete || u8[at + MutationAt.kind] === MutationKinds.put.code ? plainMutationBytes(u8, at, bodyBytes) : -1
@@ -73,9 +73,9 @@ export class AvailableApplier implements Applier {
 
   #overwrite(plainBytes: number, isDelete: boolean, isDamaged: boolean, nowMs: number): BlockReason | typeof uncommon {
     const writer = this.#writer
-    const { store, entry, record, result } = writer
-    const { u8, i32, bodyStart: at, partition } = entry
-    const isReplicated = entry.has(EntryFlag.replicated)
+    const { store, frame, record, result } = writer
+    const { u8, i32, bodyStart: at, partition } = frame
+    const isReplicated = frame.has(RequestFlag.replicated)
     const exists = record.count > 0
     const counter = store.nextCounter(partition)
     if (record.metadata.length > 0 || record.covers(store.actor, counter)) return uncommon
@@ -99,7 +99,7 @@ export class AvailableApplier implements Applier {
     if (isDelete) record.setTombstone()
     else record.setContentOfMutation(u8, i32, at)
     record.setDot(store.actor, counter, store.actors)
-    const bytes = record.bytes(entry.keyBytes)
+    const bytes = record.bytes(frame.keyBytes)
     // The router of a single node has checked the size of the value.
     if (!record.isValid || (isReplicated && bytes > store.recordBytesMax)) return uncommon
     const growth = bytes - writer.oldMemoryBytes
@@ -109,16 +109,16 @@ export class AvailableApplier implements Applier {
     if (isReplicated) {
       result.create(0, record.portableBytes).closedMs = closedMs
       record.storePortable(result.u8, result.i32, result.bodyStart)
-    } else summarizeRecord(result, entry, record, record.isLive(nowMs))
+    } else summarizeRecord(result, frame, record, record.isLive(nowMs))
     return writer.respond((hadValue ? ResponseFlag.hadValue : 0) | writer.resyncingFlag, sync, true)
   }
 
   #writeDecoded(nowMs: number): BlockReason {
     const writer = this.#writer
-    const { store, entry } = writer
-    const { partition } = entry
-    const isReplicated = entry.has(EntryFlag.replicated)
-    const mutation = decodeMutation(entry.body)
+    const { store, frame } = writer
+    const { partition } = frame
+    const isReplicated = frame.has(RequestFlag.replicated)
+    const mutation = decodeMutation(frame.body)
     if (mutation === undefined || needsStrongBucket(mutation)) return malformed('write')
     const isDelete = mutation.kind === 'delete'
     const oldBytes = store.found.bytes
@@ -149,13 +149,13 @@ export class AvailableApplier implements Applier {
       return writer.respond(flags, writer.isOldDurable, false)
     }
     if (liveVersions(next, nowMs).length >= BucketLimits.siblingsWarn) this.#counts.siblingWarnings++
-    const bytes = recordBytesOf(next, entry.keyBytes)
+    const bytes = recordBytesOf(next, frame.keyBytes)
     const isDotAssigned = covers(next.vector, dot.actor, dot.counter)
     // A replicated put must not exceed the limit even if it shrinks the record. Otherwise the
     // sets of all replicas would not fit into one record.
     const isSmaller = bytes <= oldBytes && (isDelete || !isReplicated)
     const code = isDotAssigned
-      ? this.#limitExceeded(set, next, bytes, isSmaller ? Infinity : entry.bytesMax)
+      ? this.#limitExceeded(set, next, bytes, isSmaller ? Infinity : frame.bytesMax)
       : undefined
     if (code !== undefined) {
       // The failure reveals the key's ETag, so it waits until the key's record is published.
@@ -173,14 +173,14 @@ export class AvailableApplier implements Applier {
 
   /** Writes the result of a write that has left `set`, and made its version under `actor`. */
   #describe(set: VersionSet | undefined, actor: ActorIndex, nowMs: number): void {
-    const { store, entry, result } = this.#writer
+    const { store, frame, result } = this.#writer
     if (set === undefined) result.create(0, 0)
-    else if (entry.has(EntryFlag.replicated))
+    else if (frame.has(RequestFlag.replicated))
       result.createWith(0, encodeSet(set, store.actors)).closedMs = this.#writer.closedMs(nowMs)
     else {
       const written = set.versions.findLast((version) => version.actor === actor)
       const returned = returnedToWriter(set, written)
-      summarizeSet(result, entry, returned, store.actors, liveVersions(set, nowMs), written)
+      summarizeSet(result, frame, returned, store.actors, liveVersions(set, nowMs), written)
     }
   }
 
@@ -188,8 +188,8 @@ export class AvailableApplier implements Applier {
   #isCounterKnown(counter: number, set: VersionSet, { context }: Mutation): boolean {
     const { actor, actors } = this.#writer.store
     if (covers(set.vector, actor, counter)) return true
-    const isKnown = (entry: ContextEntry): boolean =>
-      entry.counter >= counter && actors.find(entry.low, entry.high) === actor
+    const isKnown = (frame: ContextEntry): boolean =>
+      frame.counter >= counter && actors.find(frame.low, frame.high) === actor
     return (
       context !== undefined && (context.vector.some(isKnown) || (context.dot !== undefined && isKnown(context.dot)))
     )

@@ -11,8 +11,8 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { type Handler, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
+import { type Handler, RequestFrame } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { DurabilityNumber } from '../../config.ts'
 import { QuorumCall } from '../../replication/coordinator/quorum-call.ts'
@@ -38,7 +38,7 @@ export type Divergence = {
   readonly withOtherVersions: number
   readonly isForWrite: boolean
   /** Repeats the read. */
-  readonly reads: { submit(entry: KeyEntry, handler: Handler, token: number, excluded: readonly string[]): void }
+  readonly reads: { submit(frame: RequestFrame, handler: Handler, token: number, excluded: readonly string[]): void }
 }
 
 /** If a stale replica takes longer than this, another one gets the record too. */
@@ -51,12 +51,12 @@ export class ReadRepair extends QuorumCall {
   #fullCode = ''
   readonly #result = new ResponseFrame()
 
-  /** Repairs what the `read` entry has found. The result is that of the read. */
-  repair(divergence: Divergence, read: KeyEntry, handler: Handler, token: number): void {
+  /** Repairs what the `read` request has found. The result is that of the read. */
+  repair(divergence: Divergence, read: RequestFrame, handler: Handler, token: number): void {
     const { bucketOf, durability } = this.parts
-    const entry = this.entry.derive(read, FrameKind.replicate, 0, divergence.record.length)
-    entry.u8.set(divergence.record, entry.bodyStart)
-    entry.durability = DurabilityNumber[bucketOf(read.bucketId)?.durability ?? durability]
+    const frame = this.frame.derive(read, FrameKind.replicate, 0, divergence.record.length)
+    frame.u8.set(divergence.record, frame.bodyStart)
+    frame.durability = DurabilityNumber[bucketOf(read.bucketId)?.durability ?? durability]
     this.#divergence = divergence
     this.start(handler, token)
   }
@@ -69,7 +69,7 @@ export class ReadRepair extends QuorumCall {
     this.excluded = excluded
     this.count()
     this.open(nowMs, false)
-    this.select(route, groups, this.entry.level)
+    this.select(route, groups, this.frame.level)
     for (const position of positionsIn(current))
       this.recordAck(position, hasPosition(durable, position) ? ResponseFlag.durable : 0)
     this.refresh()
@@ -100,7 +100,7 @@ export class ReadRepair extends QuorumCall {
     const { isDegraded, withOtherVersions } = this.#divergence!
     const repaired = countOf(acks & withOtherVersions & ~this.#full)
     const receipt = route.receiptOf(route.readers, acks, this.durable, isDegraded || this.isDegraded(acks), repaired)
-    this.finish(this.#result.createWith(0, this.entry.body).setReceipt(receipt))
+    this.finish(this.#result.createWith(0, this.frame.body).setReceipt(receipt))
   }
 
   /** Other replicas may have other records. */
@@ -123,7 +123,7 @@ export class ReadRepair extends QuorumCall {
 
   #readAgain(excluded: readonly string[]): void {
     const { reads } = this.#divergence!
-    const read = new KeyEntry().deriveRead(this.entry, FrameKind.read, 0)
+    const read = new RequestFrame().deriveRead(this.frame, FrameKind.read, 0)
     this.handOver({ submit: (...call) => reads.submit(...call, excluded) }, read)
     read.release()
   }

@@ -12,8 +12,9 @@
  * **Other records that differ** are merged, and a quorum gets the merged record before the client does
  * (read-repair.ts).
  */
-import type { Handler, KeyEntry, Service } from '../../batch/entry.ts'
+
 import type { OperationPool } from '../../batch/operation.ts'
+import type { Handler, RequestFrame, Service } from '../../batch/request-frame.ts'
 import { noNodes } from '../../replication/coordinator/quorum-call.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
@@ -91,7 +92,7 @@ class AvailableRead extends QuorumRead {
       reads: this.#reads,
     }
     this.parts.settledReads.repair++
-    this.handOver({ submit: (...call) => this.#reads.repairs.take().repair(divergence, ...call) }, this.entry)
+    this.handOver({ submit: (...call) => this.#reads.repairs.take().repair(divergence, ...call) }, this.frame)
   }
 }
 
@@ -115,11 +116,11 @@ export class AvailableReads implements Service {
     this.repairs = parts.poolOf(() => new ReadRepair(parts))
   }
 
-  /** Runs a `read` entry, without the replicas of `excluded`. */
-  submit(entry: KeyEntry, handler: Handler, token: number, excluded = noNodes): void {
+  /** Runs a `read` request, without the replicas of `excluded`. */
+  submit(frame: RequestFrame, handler: Handler, token: number, excluded = noNodes): void {
     const read = this.#reads.take()
     read.excluded = excluded
-    read.entry.copy(entry)
+    read.frame.copy(frame)
     read.start(handler, token)
   }
 }

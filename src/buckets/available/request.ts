@@ -1,8 +1,8 @@
-/** Turns the requests to an available bucket into entries, and their results into responses. */
+/** Turns the requests to an available bucket into requests, and their results into responses. */
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
+import { RequestFlag } from '../../batch/request-frame.ts'
 import { ResponseFrame } from '../../batch/response-frame.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
@@ -16,7 +16,12 @@ import type {
   WriteRequestOptions,
   WriteResponse,
 } from '../../replication/requests.ts'
-import { ClientEntries, ClientEntry, checkWriteLevel, type RouterParts } from '../../replication/router/client-entry.ts'
+import {
+  ClientRequest,
+  ClientRequestPool,
+  checkWriteLevel,
+  type RouterParts,
+} from '../../replication/router/client-request.ts'
 import { KeyReads } from '../../replication/router/key-reads.ts'
 import type { Writable } from '../../replication/router/mutations.ts'
 import { noWriteOptions } from '../../replication/router/mutations.ts'
@@ -34,7 +39,7 @@ export const availableFormat: RecordFormat = {
   etagOf: digestETagOf,
 }
 
-class KeyWrite extends ClientEntry<WriteResponse> {
+class KeyWrite extends ClientRequest<WriteResponse> {
   #partition = 0
   #keyBytes = 0
   #isDelete = false
@@ -48,9 +53,9 @@ class KeyWrite extends ClientEntry<WriteResponse> {
     options: WriteRequestOptions,
     done: Callback<WriteResponse>,
   ): void {
-    const entry = this.createWrite(FrameKind.write, bucket, key, mutation, options)
-    if (entry.has(EntryFlag.replicated) && options.identity?.isRepeat === true) entry.flags |= EntryFlag.repeat
-    this.#partition = entry.partition
+    const frame = this.createWrite(FrameKind.write, bucket, key, mutation, options)
+    if (frame.has(RequestFlag.replicated) && options.identity?.isRepeat === true) frame.flags |= RequestFlag.repeat
+    this.#partition = frame.partition
     this.#keyBytes = key.length
     this.#isDelete = mutation.kind === 'delete'
     this.#needsResponse = options.needsResponse !== false
@@ -61,7 +66,7 @@ class KeyWrite extends ClientEntry<WriteResponse> {
   protected override begin(): void {
     super.begin()
     // The next request gets the same buffer, while it is still in the processor's cache.
-    this.entry.release()
+    this.frame.release()
   }
 
   onResult(result: ResponseFrame | SunwiseError): void {
@@ -86,13 +91,13 @@ class KeyWrite extends ClientEntry<WriteResponse> {
 }
 
 export class AvailableRequests extends KeyReads implements BucketRequests {
-  /** The mutation of each write, until it has become an entry. */
+  /** The mutation of each write, until it has become a request. */
   readonly #mutation: Writable<Mutation> = bareMutation('put')
-  readonly #writes: ClientEntries<KeyWrite>
+  readonly #writes: ClientRequestPool<KeyWrite>
 
   constructor(parts: RouterParts) {
     super(parts, availableFormat)
-    this.#writes = new ClientEntries(() => new KeyWrite(parts))
+    this.#writes = new ClientRequestPool(() => new KeyWrite(parts))
   }
 
   mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void {

@@ -18,9 +18,9 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
-import { EntryFlag, type Handler, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { decodedSet } from '../../batch/key-record.ts'
 import type { OperationPool } from '../../batch/operation.ts'
+import { type Handler, RequestFlag, type RequestFrame, type Service } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { summarizeRecord, summarizeSet } from '../../batch/write-summary.ts'
 import { BucketLimits } from '../../config.ts'
@@ -81,13 +81,13 @@ class Write extends ReplicatedWrite {
 
   protected run(nowMs: number): void {
     // A single replica recognizes an earlier attempt by itself.
-    if (this.entry.has(EntryFlag.repeat) && countOf(this.route.writers) > 1) this.#findEarlierAttempt()
+    if (this.frame.has(RequestFlag.repeat) && countOf(this.route.writers) > 1) this.#findEarlierAttempt()
     else this.assignDot(nowMs)
   }
 
-  /** The mutation of the current pass. Its operand is a view of the entry. */
+  /** The mutation of the current pass. Its operand is a view of the request. */
   get #mutation(): Stamped {
-    const mutation = decodeMutation(this.entry.body)
+    const mutation = decodeMutation(this.frame.body)
     assert(mutation?.stamp !== undefined, 'A replicated write must have a stamp')
     return mutation as Stamped
   }
@@ -113,30 +113,30 @@ class Write extends ReplicatedWrite {
     const decode = (found: ResponseFrame | SunwiseError): void =>
       done(found instanceof ResponseFrame ? decodedSet(found.body, this.parts.actors) : found)
     // The value that a context names may not have left another site yet.
-    if (this.entry.level >= eachLevel) this.readAt(eachLevel, deadlineMs, decode)
+    if (this.frame.level >= eachLevel) this.readAt(eachLevel, deadlineMs, decode)
     else this.read(deadlineMs, decode)
   }
 
   // The dot.
 
   protected onDotAssigned(result: ResponseFrame, replica: string): void {
-    const { entry } = this
+    const { frame } = this
     const { record, span } = this.#writes
     const { clock } = this.parts
     this.#hadValue ??= result.has(ResponseFlag.hadValue)
     // The stamp is the last part of a first pass.
-    const stampWord = (entry.bodyStart + entry.bodyBytes - stampBytes) >>> 2
+    const stampWord = (frame.bodyStart + frame.bodyBytes - stampBytes) >>> 2
     const isAlone =
-      entry.i32[entry.bodyStart >>> 2]! >>> 16 === blindFlags &&
+      frame.i32[frame.bodyStart >>> 2]! >>> 16 === blindFlags &&
       record.loadPortable(result.u8, result.i32, result.bodyStart, result.bodyBytes) &&
       record.isBlind &&
-      record.stamp.timeUs === twoWordsAt(entry.i32, stampWord) &&
-      record.stamp.id === twoWordsAt(entry.i32, stampWord + 2)
+      record.stamp.timeUs === twoWordsAt(frame.i32, stampWord) &&
+      record.stamp.id === twoWordsAt(frame.i32, stampWord + 2)
     if (!isAlone) return this.#onDecodedDot(result, replica)
     this.outcome = 'partial'
     this.#incomplete = undefined
     const isLive = record.isLive(record.expiresAtMs === 0 ? 0 : clock.epochMs())
-    summarizeRecord(this.#summary, entry, record, isLive)
+    summarizeRecord(this.#summary, frame, record, isLive)
     this.replicate(result.bodyIn(span), replica, result.flags, record.stamp.timeUs)
   }
 
@@ -168,7 +168,7 @@ class Write extends ReplicatedWrite {
    * `seen`, or else what the last one would have replaced.
    */
   #stampAgain(seen: Seen | undefined, closedMs: number): void {
-    const { entry } = this
+    const { frame } = this
     const { clock, actors, pauses } = this.parts
     const nowMs = pauses.poll()
     if (!this.mayTakeStamp(nowMs, () => this.#stampAgain(seen, closedMs))) return
@@ -189,7 +189,7 @@ class Write extends ReplicatedWrite {
       stamp: { timeUs: Math.min(timeUs, Number.MAX_SAFE_INTEGER), id: stamp.id },
       context: vector === undefined ? context : { vector, lastBlindStamp: seen?.lastBlindStamp, dot: undefined },
     })
-    entry.resizeBody(bytes.length).u8.set(bytes, entry.bodyStart)
+    frame.resizeBody(bytes.length).u8.set(bytes, frame.bodyStart)
     if (decodeMutation(bytes) === undefined)
       return this.fail(new SunwiseError('INTERNAL', 'No later stamp is left for the key'))
     this.assignDot(nowMs)
@@ -230,7 +230,7 @@ class Write extends ReplicatedWrite {
     const isOwn = (version: VersionSet['versions'][number]): boolean => version.stamp?.id === stamp.id
     const written = set.versions.find(isOwn)
     const returned = returnedToWriter(set, written, replaced)
-    summarizeSet(this.#summary, this.entry, returned, actors, live, live.find(isOwn) ?? written)
+    summarizeSet(this.#summary, this.frame, returned, actors, live, live.find(isOwn) ?? written)
   }
 
   protected onReplicated(result: ResponseFrame): void {
@@ -242,7 +242,7 @@ class Write extends ReplicatedWrite {
       return seen instanceof SunwiseError ? this.fail(seen) : this.#stampAgain(seen, result.closedMs)
     }
     if (this.#incomplete !== undefined) return this.#stampAgain(this.#incomplete, 0)
-    const isDelete = this.entry.u8[this.entry.bodyStart + MutationAt.kind] === MutationKinds.delete.code
+    const isDelete = this.frame.u8[this.frame.bodyStart + MutationAt.kind] === MutationKinds.delete.code
     this.#summary.flags = isDelete && this.#hadValue === true ? ResponseFlag.hadValue : 0
     this.finish(this.#summary.setReceipt(result.receiptIn(this.#writes.span)))
   }
@@ -272,8 +272,8 @@ export class Writes implements Service, WriteServices {
     this.#writes = parts.poolOf(() => new Write(this, parts))
   }
 
-  /** Runs a `write` entry with a stamp, in a bucket that exists. The result is its summary. */
-  submit(entry: KeyEntry, handler: Handler, token: number): void {
-    this.#writes.submit(entry, handler, token)
+  /** Runs a `write` request with a stamp, in a bucket that exists. The result is its summary. */
+  submit(frame: RequestFrame, handler: Handler, token: number): void {
+    this.#writes.submit(frame, handler, token)
   }
 }

@@ -1,14 +1,14 @@
 /**
- * Applies the `edit` entries of a shard. It merges the record that the receiver has read, joins
+ * Applies the `edit` requests of a shard. It merges the record that the receiver has read, joins
  * the states of all siblings, applies the edits, and replaces the siblings with one new version
  * (versions/merging/state.ts). Other replicas merge that version like any other (shard/record-merges.ts).
  */
 import { isSameBytes, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
+import { RequestFlag } from '../../batch/request-frame.ts'
 import { BucketLimits } from '../../config.ts'
-import { type Applier, type BlockReason, type EntryWriter, malformed, noActorIndex } from '../../shard/entry-writer.ts'
+import { type Applier, type BlockReason, type KeyWriter, malformed, noActorIndex } from '../../shard/key-writer.ts'
 import { decodeSet, encodeSet } from '../../storage/portable-record.ts'
 import { asViews, recordBytesOf } from '../../storage/record.ts'
 import { mergingContentType } from '../../versions/content-types.ts'
@@ -21,15 +21,15 @@ import { decodeMutation } from '../../versions/mutation-codec.ts'
 import { noId } from '../../versions/stamp.ts'
 import { add, covers, digest, joinWithDotSet, type VersionSet } from '../../versions/version-set.ts'
 
-/** The edits of an entry share the dot of their version. Within the state, each has a counter of its own. */
+/** The edits of a request share the dot of their version. Within the state, each has a counter of its own. */
 const countersPerDot = BucketLimits.editsPerBatchMax + 1
 const noDigest = { low: 0, high: 0 }
 
 export class MergingApplier implements Applier {
   readonly kinds = [FrameKind.edit]
-  readonly #writer: EntryWriter
+  readonly #writer: KeyWriter
 
-  constructor(writer: EntryWriter) {
+  constructor(writer: KeyWriter) {
     this.#writer = writer
   }
 
@@ -37,14 +37,14 @@ export class MergingApplier implements Applier {
 
   apply(): BlockReason {
     const writer = this.#writer
-    const { store, entry } = writer
-    const { partition } = entry
+    const { store, frame } = writer
+    const { partition } = frame
     // The replica may have old versions of keys that were deleted and purged since. Repair drops
     // them by their dots, but a new version would keep their values.
-    if (entry.has(EntryFlag.resyncing) || store.partitions.resyncGeneration(partition) !== 0)
+    if (frame.has(RequestFlag.resyncing) || store.partitions.resyncGeneration(partition) !== 0)
       return new SunwiseError('RESYNCING', `Partition ${partition} lost data on this node and is being repaired`)
     if (!writer.lookup()) return 'block'
-    const mutation = decodeMutation(entry.body)
+    const mutation = decodeMutation(frame.body)
     const edits = mutation && decodeEdits(mutation.operand)
     if (edits === undefined) return malformed('edit')
     const { record } = edits
@@ -64,9 +64,9 @@ export class MergingApplier implements Applier {
   #edit(edits: EditOperand, set: VersionSet, readStampUs: number): BlockReason {
     const { writes, valueBytesMax } = edits
     const writer = this.#writer
-    const { store, entry, result } = writer
+    const { store, frame, result } = writer
     const { actors, actor } = store
-    const { partition } = entry
+    const { partition } = frame
     const dot = { actor, counter: store.nextCounter(partition) }
     if (covers(set.vector, actor, dot.counter) || !Number.isSafeInteger(countersPerDot * (dot.counter + 1)))
       return 'actor'
@@ -98,16 +98,16 @@ export class MergingApplier implements Applier {
       value: encodeState(state, editor.hasValue),
     }
     const next = add({ ...set, versions: [] }, versionOf(content, dot, { timeUs: state.stampUs, id: noId }, false))
-    const bytes = recordBytesOf(next, entry.keyBytes)
+    const bytes = recordBytesOf(next, frame.keyBytes)
     // Each replica may use only its share of a record, so that the siblings of all can be merged.
-    if (bytes > (editor.hasValue ? Math.min(entry.bytesMax, store.recordBytesMax) : store.recordBytesMax))
+    if (bytes > (editor.hasValue ? Math.min(frame.bytesMax, store.recordBytesMax) : store.recordBytesMax))
       return new SunwiseError('VERSION_SET_TOO_LARGE', `Cannot store ${bytes} bytes for the key`)
     const growth = bytes - writer.oldMemoryBytes
     const isRemoval = store.found.bytes > 0 && !writes.some(({ edit }) => addsFields(edit))
     const sync = writer.mustSync()
     if (!writer.stage(next, bytes, growth, growth <= 0 || isRemoval, sync)) return 'space'
     store.useCounter(partition, dot.counter)
-    const record = entry.has(EntryFlag.replicated) ? encodeSet(next, actors) : noBytes
+    const record = frame.has(RequestFlag.replicated) ? encodeSet(next, actors) : noBytes
     result.createWith(0, encodeOutcomes(outcomes, digest(next, actors), record))
     return writer.respond(0, sync, true)
   }

@@ -19,8 +19,8 @@
 import { assert } from '../../base/assert.ts'
 import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { type Handler, KeyEntry, type Service } from '../../batch/entry.ts'
 import type { OperationPool } from '../../batch/operation.ts'
+import { type Handler, RequestFrame, type Service } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { BucketLimits } from '../../config.ts'
 import { ReplicatedWrite, type WriteServices } from '../../replication/coordinator/replicated-write.ts'
@@ -44,23 +44,23 @@ const editBatchBytesMax = BucketLimits.mergingValueBytesMax
 
 /** A client's write. It has no handler once it has a response. */
 class Request {
-  readonly entry = new KeyEntry()
+  readonly frame = new RequestFrame()
   handler: Handler | undefined
   readonly token: number
   readonly deadlineMs: number
   /** Whether a replica may have got it. */
   isSent = false
 
-  constructor(entry: KeyEntry, handler: Handler, token: number, nowMs: number) {
-    this.entry.copy(entry)
+  constructor(frame: RequestFrame, handler: Handler, token: number, nowMs: number) {
+    this.frame.copy(frame)
     this.handler = handler
     this.token = token
-    this.deadlineMs = entry.deadlineMs(nowMs)
+    this.deadlineMs = frame.deadlineMs(nowMs)
   }
 
   /** A view of the encoded write. */
   get write(): Uint8Array {
-    const { u8, i32, bodyStart } = this.entry
+    const { u8, i32, bodyStart } = this.frame
     const operandStart = bodyStart + MutationAt.type
     return u8.subarray(operandStart + editsStart, operandStart + i32[(bodyStart + MutationAt.operandBytes) >>> 2]!)
   }
@@ -103,7 +103,7 @@ class EditBatch extends ReplicatedWrite {
 
   /** The replica stamps the writes above the record that was read. So their clients must still be waiting. */
   #send(): void {
-    const { entry, queue } = this
+    const { frame, queue } = this
     const edits = this.#edits
     const nowMs = this.parts.pauses.poll()
     if (!this.mayTakeStamp(nowMs, () => this.#send())) return
@@ -121,13 +121,13 @@ class EditBatch extends ReplicatedWrite {
     this.mayDuplicate = !isFull(record)
     const receiver = this.mayDuplicate ? this.#assignNumber(writes.length) : noIdentity
     const mutation = bareMutation('edit', joinEdits(this.bucket.valueBytesMax, receiver, record, writes))
-    writeMutation(entry.resizeBody(mutationBytes(mutation)).u8, entry.bodyStart, mutation)
-    this.hold(entry.capacity)
+    writeMutation(frame.resizeBody(mutationBytes(mutation)).u8, frame.bodyStart, mutation)
+    this.hold(frame.capacity)
     this.assignDot(nowMs)
   }
 
   #assignNumber(count: number): EditIdentity {
-    const number = this.#edits.numbers.open(new WriteNumber(), laneOf(this.entry), count)
+    const number = this.#edits.numbers.open(new WriteNumber(), laneOf(this.frame), count)
     // Only the key's next batch can confirm this one, and it begins after this one has ended. If the
     // number stayed open, a slow batch would keep the other keys of its lane from forgetting theirs.
     number.close()
@@ -195,7 +195,7 @@ function isFull(record: Uint8Array): boolean {
 }
 
 /** The batches of one key follow each other only if they agree in these. So each lane needs its own writer. */
-const laneOf = ({ partition, level, durability }: KeyEntry): number => (partition << 8) | (durability << 4) | level
+const laneOf = ({ partition, level, durability }: RequestFrame): number => (partition << 8) | (durability << 4) | level
 
 export class Edits implements Service, WriteServices {
   readonly reads: WriteServices['reads']
@@ -217,12 +217,12 @@ export class Edits implements Service, WriteServices {
     this.#batches = parts.poolOf(() => new EditBatch(this, parts))
   }
 
-  /** Runs an `edit` entry with one edit, in a bucket that exists. The result is its outcome. */
-  submit(entry: KeyEntry, handler: Handler, token: number): void {
-    const request = new Request(entry, handler, token, this.#parts.clock.monotonicMs())
-    const name = `${entry.bucketId} ${laneOf(entry)} ${keyText(entry.key)}`
+  /** Runs an `edit` request with one edit, in a bucket that exists. The result is its outcome. */
+  submit(frame: RequestFrame, handler: Handler, token: number): void {
+    const request = new Request(frame, handler, token, this.#parts.clock.monotonicMs())
+    const name = `${frame.bucketId} ${laneOf(frame)} ${keyText(frame.key)}`
     const queue = this.#queues.get(name)
-    this.#parts.budget.enter(request.entry.capacity)
+    this.#parts.budget.enter(request.frame.capacity)
     if (queue !== undefined) queue.waiting.push(request)
     else this.#nextBatch({ name, sent: [], waiting: [request] })
   }
@@ -235,15 +235,15 @@ export class Edits implements Service, WriteServices {
     const waiting = queue.waiting.filter(({ handler }) => handler !== undefined)
     if (waiting.length === 0) return void this.#queues.delete(queue.name)
     let count = 1
-    let { bytes } = waiting[0]!.entry
+    let { bytes } = waiting[0]!.frame
     for (; count < Math.min(waiting.length, BucketLimits.editsPerBatchMax); count++) {
-      bytes += waiting[count]!.entry.bytes
+      bytes += waiting[count]!.frame.bytes
       if (bytes > editBatchBytesMax) break
     }
     queue.waiting = waiting.splice(count)
     queue.sent = waiting
     this.#queues.set(queue.name, queue)
-    const [{ entry: first }] = waiting as [Request]
+    const [{ frame: first }] = waiting as [Request]
     if (this.#parts.bucketOf(first.bucketId) === undefined) {
       const error = bucketNotHere(first.bucketId, true)
       for (const request of waiting) this.respond(request, error)
@@ -251,18 +251,18 @@ export class Edits implements Service, WriteServices {
     }
     const batch = this.#batches.take()
     batch.queue = queue
-    batch.entry.derive(first, first.kind, first.flags, 0)
-    batch.entry.deadline = waiting.reduce((latestMs, { deadlineMs }) => Math.max(latestMs, deadlineMs), 0)
+    batch.frame.derive(first, first.kind, first.flags, 0)
+    batch.frame.deadline = waiting.reduce((latestMs, { deadlineMs }) => Math.max(latestMs, deadlineMs), 0)
     batch.start({ onResult: () => this.#nextBatch(queue) }, 0)
   }
 
   /** For `EditBatch` only. Does nothing if the request has its response already. */
   respond(request: Request, result: ResponseFrame | SunwiseError): void {
-    const { handler, entry } = request
+    const { handler, frame } = request
     if (handler === undefined) return
     request.handler = undefined
-    this.#parts.budget.leave(entry.capacity)
-    entry.release()
+    this.#parts.budget.leave(frame.capacity)
+    frame.release()
     handler.onResult(result, request.token)
   }
 

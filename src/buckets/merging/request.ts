@@ -1,4 +1,4 @@
-/** Turns the requests to a merging bucket into entries, and their results into responses. */
+/** Turns the requests to a merging bucket into requests, and their results into responses. */
 import { messageOf, SunwiseError } from '../../base/errors.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
@@ -16,7 +16,12 @@ import type {
   WriteRequestOptions,
   WriteResponse,
 } from '../../replication/requests.ts'
-import { ClientEntries, ClientEntry, checkWriteLevel, type RouterParts } from '../../replication/router/client-entry.ts'
+import {
+  ClientRequest,
+  ClientRequestPool,
+  checkWriteLevel,
+  type RouterParts,
+} from '../../replication/router/client-request.ts'
 import { KeyReads } from '../../replication/router/key-reads.ts'
 import { noWriteOptions } from '../../replication/router/mutations.ts'
 import { digestETagOf, type RecordFormat } from '../../replication/router/response-builder.ts'
@@ -62,7 +67,7 @@ function tooLarge(isPut: boolean, { name, valueBytesMax }: ResolvedBucket): { me
   return { message, limit }
 }
 
-class KeyEdit extends ClientEntry<WriteResponse> {
+class KeyEdit extends ClientRequest<WriteResponse> {
   /** The names of the fields that are incremented. Undefined if the key is no hash. */
   #counters: string[] | undefined = undefined
   #isRepeat = false
@@ -100,7 +105,7 @@ class KeyEdit extends ClientEntry<WriteResponse> {
     if (outcome.isPartial && isHedged) return this.deliver(new SunwiseError('TIMEOUT', unevenHedge), undefined)
     const { existed, exists, digest, totals } = outcome
     const siblings = exists ? 1 : 0
-    const confirmation = responses.confirmationOf(result, sharedRouting.at(this.entry.partition))
+    const confirmation = responses.confirmationOf(result, sharedRouting.at(this.frame.partition))
     const ofWrite = confirmation.receiptFor(ReceiptUse.write, siblings)
     const receipt = result.has(ResponseFlag.degraded) ? { ...ofWrite, degraded: true } : ofWrite
     if (receipt.degraded) onDegraded?.('write')
@@ -173,11 +178,11 @@ function needsNoContext({ name }: ResolvedBucket): SunwiseError {
 }
 
 export class MergingRequests extends KeyReads implements BucketRequests {
-  readonly #edits: ClientEntries<KeyEdit>
+  readonly #edits: ClientRequestPool<KeyEdit>
 
   constructor(parts: RouterParts) {
     super(parts, formatOf(parts.clock))
-    this.#edits = new ClientEntries(() => new KeyEdit(parts))
+    this.#edits = new ClientRequestPool(() => new KeyEdit(parts))
   }
 
   mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void {

@@ -1,34 +1,34 @@
 /**
- * Applies the `apply` and `step` entries of a shard: loads the keys, runs the requests
+ * Applies the `apply` and `step` requests of a shard: loads the keys, runs the requests
  * (versions/strong/step.ts), and stages all their records at once. So they are in one group of the
  * log, and a crash keeps all of them or none. common-request.ts runs a common request in place.
  *
  * That makes a transaction atomic on a single node. In a cluster, repair copies records one by one,
  * so a transaction writes only its intent at first (buckets/strong/leader.ts).
  *
- * An `apply` entry is a step with one request. The body of a `step` entry has further entries:
+ * An `apply` request is a step with one request. The body of a `step` request has further requests:
  *
  *     apply       a request. They run in their order
  *     replicate   a record of another replica, which may be newer than this one's
  *     read        a key whose record may lack a majority, so that it must be written again
  *     prepare     the digest of a record that all replicas have, so that it need not be written again
  *
- * On a single node, entries have no term, and the result is the response. With a term, the body of the
- * result has a result for each request that was run, and then a `replicate` entry for each new record.
+ * On a single node, requests have no term, and the result is the response. With a term, the body of the
+ * result has a result for each request that was run, and then a `replicate` request for each new record.
  */
 import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { KeyHash } from '../../base/key-hash.ts'
 import { FrameReader, FrameWriter } from '../../batch/batch.ts'
-import { EntryFlag, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
+import { RequestFlag, RequestFrame } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { partitionOfKey, slotOfKey } from '../../cluster/slots.ts'
 import { storeTimeOffsetMsOf } from '../../cluster/time/store-clock.ts'
 import { Limits } from '../../config.ts'
 import { runCommandSequence } from '../../redis/command-sequence.ts'
-import type { Applier } from '../../shard/entry-writer.ts'
-import { type BlockReason, type EntryWriter, malformed, noActorIndex, uncommon } from '../../shard/entry-writer.ts'
+import type { Applier } from '../../shard/key-writer.ts'
+import { type BlockReason, type KeyWriter, malformed, noActorIndex, uncommon } from '../../shard/key-writer.ts'
 import { needsMoreSpace } from '../../shard/record-growth.ts'
 import { intentKeyOf, isReservedKey } from '../../shard/reserved-keys.ts'
 import { type FoundRecord, KeptRecords } from '../../storage/found-record.ts'
@@ -104,7 +104,7 @@ const workBytesPerMs = 128 * 1024
 
 export class StrongApplier implements Applier {
   readonly kinds = [FrameKind.apply, FrameKind.step]
-  readonly #writer: EntryWriter
+  readonly #writer: KeyWriter
   readonly #store: ShardStore
   readonly #commandFailed: (thrown: unknown) => void
   readonly #hash: KeyHash
@@ -114,14 +114,14 @@ export class StrongApplier implements Applier {
   /** The body of the result of a step with a term, and cursors for its frames. */
   readonly #frames = new FrameWriter()
   readonly #response = new ResponseFrame()
-  readonly #record = new KeyEntry()
+  readonly #record = new RequestFrame()
   readonly #span = new Span()
   /** The highest term of a step, by partition. */
   readonly #terms = new Float64Array(Limits.partitions)
   /** The last sequence of a ballot. -1 until the first step of this proposal. */
   #sequence = -1
 
-  constructor(writer: EntryWriter, commandFailed: (thrown: unknown) => void) {
+  constructor(writer: KeyWriter, commandFailed: (thrown: unknown) => void) {
     this.#writer = writer
     this.#store = writer.store
     this.#commandFailed = commandFailed
@@ -134,15 +134,15 @@ export class StrongApplier implements Applier {
   }
 
   apply(): BlockReason {
-    const { entry, clock, time } = this.#writer
-    const { partition, term } = entry
+    const { frame, clock, time } = this.#writer
+    const { partition, term } = frame
     if (term > 0 && this.#store.partitions.resyncGeneration(partition) !== 0) {
       return new SunwiseError('RESYNCING', `Partition ${partition} may lack data on this node`)
     }
     if (term > 0 && term < this.#terms[partition]!) return laterLeader(this.#terms[partition]!)
     this.#terms[partition] = term
     if (this.#store.staged.isNearlyFull) return new SunwiseError('OVERLOADED', 'Too many writes wait for the disk')
-    const blockReason = entry.kind === FrameKind.apply ? this.#applyInPlace() : uncommon
+    const blockReason = frame.kind === FrameKind.apply ? this.#applyInPlace() : uncommon
     if (blockReason !== uncommon) return blockReason
     const beganMs = clock.monotonicMs()
     const decoded = this.#applyDecoded()
@@ -153,15 +153,15 @@ export class StrongApplier implements Applier {
 
   #applyInPlace(): BlockReason | typeof uncommon {
     const writer = this.#writer
-    const { store, entry, record } = writer
-    const { term, partition } = entry
+    const { store, frame, record } = writer
+    const { term, partition } = frame
     if (!writer.lookup()) return 'block'
-    if (!writer.loadOld() || isReservedKey(entry.u8, entry.keyStart)) return uncommon
+    if (!writer.loadOld() || isReservedKey(frame.u8, frame.keyStart)) return uncommon
     const exists = record.count > 0
     if (exists && record.metadata.length === 0) return uncommon
     const oldTerm = exists ? record.term : 0
     if (term > 0 && oldTerm > term) return laterLeader(oldTerm)
-    if (term > oldTerm && !entry.has(EntryFlag.prepared)) return this.#askToPrepare()
+    if (term > oldTerm && !frame.has(RequestFlag.prepared)) return this.#askToPrepare()
     const counter = store.nextCounter(partition)
     if (record.covers(store.actor, counter)) return 'actor'
     const ballotTerm = term > 0 ? term : oldTerm
@@ -171,10 +171,10 @@ export class StrongApplier implements Applier {
     const { horizonMs } = store.times.current
     const nowMs = Math.max(epochMs, horizonMs)
     const closedMs = term > 0 ? horizonMs : undefined
-    if (!this.#common.run(record, entry, ballotTerm, sequence, nowMs, closedMs)) return uncommon
+    if (!this.#common.run(record, frame, ballotTerm, sequence, nowMs, closedMs)) return uncommon
     record.setBallot(ballotTerm, sequence + 1)
     record.setDot(store.actor, counter, store.actors)
-    const bytes = record.bytes(entry.keyBytes)
+    const bytes = record.bytes(frame.keyBytes)
     if (!record.isValid || bytes > store.recordBytesMax) return uncommon
     this.#useSequence(sequence + 1)
     const grows = !record.isTombstone && record.value.length > oldLength
@@ -186,27 +186,27 @@ export class StrongApplier implements Applier {
     response.copyTo(result.i32, result.bodyStart >>> 2)
     if (term === 0) return writer.respond(0, true, true)
     result.copyTo(this.#frames.append(result.bytes))
-    const next = this.#record.derive(entry, FrameKind.replicate, 0, record.portableBytes)
+    const next = this.#record.derive(frame, FrameKind.replicate, 0, record.portableBytes)
     record.storePortable(next.u8, next.i32, next.bodyStart)
     next.copyTo(this.#frames.append(next.bytes))
     return this.#respondWithFrames(0, true)
   }
 
   #askToPrepare(): undefined {
-    const { parts, thread, entry, result } = this.#writer
-    parts.results.send(thread, entry.id, result.create(ResponseFlag.needsPrepare, 0))
+    const { parts, thread, frame, result } = this.#writer
+    parts.results.send(thread, frame.id, result.create(ResponseFlag.needsPrepare, 0))
     return undefined
   }
 
   #respondWithFrames(flags: number, hasStaged: boolean): undefined {
-    const { parts, thread, entry, result } = this.#writer
+    const { parts, thread, frame, result } = this.#writer
     const { u8, i32, length } = this.#frames
     this.#span.set(u8, i32, 0, length)
     this.#span.copyTo(result.create(flags | ResponseFlag.durable, length).i32, result.bodyStart >>> 2)
     this.#frames.clear()
     this.#response.release()
     this.#record.release()
-    parts.results.whenPublished(thread, entry.id, result, hasStaged)
+    parts.results.whenPublished(thread, frame.id, result, hasStaged)
     return undefined
   }
 
@@ -223,8 +223,8 @@ export class StrongApplier implements Applier {
   }
 
   #applyDecoded(): BlockReason {
-    const { entry, time } = this.#writer
-    const step = stepOf(entry)
+    const { frame, time } = this.#writer
+    const step = stepOf(frame)
     if (step === undefined) return malformed('request')
     const intentKey = intentKeyOf(step.partition)
     const keys = step.kind === StepKind.run ? step.requests.flatMap(keysOfRequest) : [intentKey]
@@ -233,7 +233,7 @@ export class StrongApplier implements Applier {
     let blockReason = this.#load(step, keys)
     if (blockReason !== undefined) return blockReason
     const isStale = ({ set }: Loaded): boolean => termOfStamp(set.lastBlindStamp) < step.term
-    if (!entry.has(EntryFlag.prepared) && step.keys.values().some(isStale)) return this.#askToPrepare()
+    if (!frame.has(RequestFlag.prepared) && step.keys.values().some(isStale)) return this.#askToPrepare()
     const installed = decodeIntent(
       (step.kind === StepKind.installIntent && contentOf(intentSetOf(step))?.value) || new Uint8Array(0),
     )
@@ -253,7 +253,7 @@ export class StrongApplier implements Applier {
       Math.floor(time.epochMs()),
     )
     const nextETag = (): Ballot => ({ term, sequence: sequence++ })
-    const bytesMax = Math.min(entry.bytesMax, this.#store.recordBytesMax - spareBytes)
+    const bytesMax = Math.min(frame.bytesMax, this.#store.recordBytesMax - spareBytes)
     const output = step.kind === StepKind.run ? this.#run(step, nextETag, bytesMax) : ofIntent(step, installed)
     return this.#write(step, output, stampOfBallot(term, sequence))
   }
@@ -382,10 +382,10 @@ export class StrongApplier implements Applier {
 
   /** `sets` are those of the step's writes. */
   #respond({ term, bucketId }: Step, { responses, writes }: StepOutput, sets: readonly VersionSet[]): undefined {
-    const { parts, thread, entry, result } = this.#writer
+    const { parts, thread, frame, result } = this.#writer
     if (term === 0) {
       result.createWith(ResponseFlag.response | ResponseFlag.durable, responses[0]!)
-      parts.results.whenPublished(thread, entry.id, result, sets.length > 0)
+      parts.results.whenPublished(thread, frame.id, result, sets.length > 0)
       return undefined
     }
     for (const response of responses) {
@@ -394,7 +394,7 @@ export class StrongApplier implements Applier {
     for (const [index, set] of sets.entries()) {
       const record = encodeSet(set, this.#store.actors)
       const next = this.#record.create(FrameKind.replicate, bucketId, writes[index]!.key, record.length)
-      next.user = entry.user
+      next.user = frame.user
       next.u8.set(record, next.bodyStart)
       next.copyTo(this.#frames.append(next.bytes))
     }
@@ -403,11 +403,11 @@ export class StrongApplier implements Applier {
   }
 }
 
-/** Decodes an `apply` or `step` entry. Returns undefined if a request is malformed. */
-function stepOf(entry: KeyEntry): Step | undefined {
-  const { term, partition, bucketId, start, bodyStart, bodyBytes } = entry
-  const isStep = entry.kind === FrameKind.step
-  const kind = isStep ? entry.stepKind : StepKind.run
+/** Decodes an `apply` or `step` request. Returns undefined if a request is malformed. */
+function stepOf(frame: RequestFrame): Step | undefined {
+  const { term, partition, bucketId, start, bodyStart, bodyBytes } = frame
+  const isStep = frame.kind === FrameKind.step
+  const kind = isStep ? frame.stepKind : StepKind.run
   const step: Step = {
     kind,
     term,
@@ -420,9 +420,9 @@ function stepOf(entry: KeyEntry): Step | undefined {
     keys: new Map(),
   }
   const parts = isStep
-    ? reader.open(entry, bodyStart, bodyStart + bodyBytes)
-    : reader.open(entry, start, start + entry.bytes)
-  for (let part = parts.next(); part instanceof KeyEntry; part = parts.next()) {
+    ? reader.open(frame, bodyStart, bodyStart + bodyBytes)
+    : reader.open(frame, start, start + frame.bytes)
+  for (let part = parts.next(); part instanceof RequestFrame; part = parts.next()) {
     if (part.kind === FrameKind.read) step.unconfirmed.add(keyText(part.key))
     else if (part.kind === FrameKind.prepare) {
       const word = part.bodyStart >>> 2

@@ -21,10 +21,11 @@
  * while replicas are down. It does not say that the record is the latest: a majority must still have it.
  * Proofs are only in memory, so they take a few rounds after a start.
  */
-import { digestBytes, KeyEntry, type Service } from '../../batch/entry.ts'
+
 import { FrameKind } from '../../batch/frame.ts'
 import { type Dots, KeyRecord } from '../../batch/key-record.ts'
 import { handlerOf } from '../../batch/operation.ts'
+import { digestBytes, RequestFrame, type Service } from '../../batch/request-frame.ts'
 import { ResponseFrame } from '../../batch/response-frame.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
@@ -56,7 +57,7 @@ export class ChosenRecords {
   readonly #progress = new Map<number, Progress>()
   /** By strong bucket and partition: the dots that have passed step 3. */
   #proofs = new Map<number, (Dots | undefined)[]>()
-  readonly #entry = new KeyEntry()
+  readonly #frame = new RequestFrame()
   readonly #intent = new KeyRecord()
   /** Number of reads that found no proof for their partition, as after a start. */
   misses = 0
@@ -110,11 +111,11 @@ export class ChosenRecords {
   /** Calls `done` unless the read fails. The next round then reads again. */
   #readIntent(bucketId: number, partition: number, done: (intent: KeyRecord) => void): void {
     const { localShards, clock } = this.#options
-    const entry = this.#entry.create(FrameKind.read, bucketId, intentKeyOf(partition), digestBytes)
-    entry.deadline = Math.ceil(clock.monotonicMs() + Limits.timeoutMsDefault)
+    const frame = this.#frame.create(FrameKind.read, bucketId, intentKeyOf(partition), digestBytes)
+    frame.deadline = Math.ceil(clock.monotonicMs() + Limits.timeoutMsDefault)
     const handler = handlerOf((result) => {
       if (result instanceof ResponseFrame && this.#intent.loadBody(result) === undefined) done(this.#intent)
     })
-    localShards.submit(entry, handler, 0)
+    localShards.submit(frame, handler, 0)
   }
 }

@@ -3,8 +3,8 @@
  * a common record. It must produce the same record and response as versions/strong/step.ts does.
  */
 import { putU32, putU64 } from '../../base/bytes.ts'
-import type { KeyEntry } from '../../batch/entry.ts'
 import { Frame } from '../../batch/frame.ts'
+import type { RequestFrame } from '../../batch/request-frame.ts'
 import { twoWordsAt } from '../../storage/record.ts'
 import { type RecordCursor, Span } from '../../storage/record-cursor.ts'
 import { contentTypeCodeOf, DefaultType } from '../../versions/content-types.ts'
@@ -12,7 +12,7 @@ import { smallCounterAt, writeSmallCounter } from '../../versions/counter.ts'
 import { MutationKinds } from '../../versions/mutation.ts'
 import { MutationAt, plainMutationBytes } from '../../versions/mutation-codec.ts'
 import { timeMsMax } from '../../versions/strong/key-metadata.ts'
-import { RequestAt, RequestFlag, ResultBit } from '../../versions/strong/request-codec.ts'
+import { RequestAt, ResultBit, StepRequestFlag } from '../../versions/strong/request-codec.ts'
 import { type NextChange, writeNextMetadata } from '../../versions/strong/responses.ts'
 
 /** Key metadata of more bytes is decoded. */
@@ -37,21 +37,21 @@ export class CommonRequest {
 
   /**
    * Turns `record` into the key's next record, except for its dot and stamp. The request is the body
-   * of `entry`, and its change gets the ETag (`term`, `sequence`). Returns false if it is not common.
+   * of `frame`, and its change gets the ETag (`term`, `sequence`). Returns false if it is not common.
    */
   run(
     record: RecordCursor,
-    entry: KeyEntry,
+    frame: RequestFrame,
     term: number,
     sequence: number,
     nowMs: number,
     closedMs: number | undefined,
   ): boolean {
-    const { u8, i32, bodyStart: start, bodyBytes } = entry
+    const { u8, i32, bodyStart: start, bodyBytes } = frame
     const at = start + RequestAt.mutation
     const mutationBytes = bodyBytes - RequestAt.mutation
     if (mutationBytes < MutationAt.type || i32[(start >>> 2) + 1] !== mutationBytes) return false
-    if ((i32[start >>> 2]! & ~RequestFlag.writer) !== 0 || i32[at >>> 2]! >>> 16 !== 0) return false
+    if ((i32[start >>> 2]! & ~StepRequestFlag.writer) !== 0 || i32[at >>> 2]! >>> 16 !== 0) return false
     if (plainMutationBytes(u8, at, mutationBytes) !== mutationBytes || record.metadata.length > metadataBytesMax)
       return false
     const existed = record.count > 0 && record.isLive(nowMs)

@@ -4,8 +4,9 @@
  *     read    a majority responds if its record is sure to stay (strong-read.ts). With r=one, any replica does
  *     apply   goes to the leader of its partition (leader-requests.ts), which may be this node (leader.ts)
  */
-import { EntryFlag } from '../../batch/entry.ts'
+
 import { FrameKind } from '../../batch/frame.ts'
+import { RequestFlag } from '../../batch/request-frame.ts'
 import { Replications } from '../../replication/coordinator/replications.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { AvailableReads } from '../available/reads.ts'
@@ -28,7 +29,7 @@ export function strongCoordinator(parts: CoordinatorParts & StrongOptions): Stro
     leader,
     serviceOf(entry) {
       if (entry.kind === FrameKind.apply) return leaderRequests
-      return entry.has(EntryFlag.inTerm) ? reads : entry.isPlainRead && entry.level === 1 ? staleReads : undefined
+      return entry.has(RequestFlag.inTerm) ? reads : entry.isPlainRead && entry.level === 1 ? staleReads : undefined
     },
     scopeOf: (level) => (level === 1 ? 'site' : 'strong'),
     tick: (nowMs) => leader.tick(nowMs),

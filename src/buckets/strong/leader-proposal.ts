@@ -35,9 +35,9 @@ import { assert } from '../../base/assert.ts'
 import { keyText } from '../../base/bytes.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { FrameReader, FrameWriter } from '../../batch/batch.ts'
-import { EntryFlag, type Handler, KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { Operation } from '../../batch/operation.ts'
+import { type Handler, RequestFlag, RequestFrame, type Service } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { DurabilityNumber, Limits } from '../../config.ts'
 import type { Replications } from '../../replication/coordinator/replications.ts'
@@ -56,7 +56,7 @@ import type { Term, Terms } from './terms.ts'
 
 /** A request that this node leads. It gets its response or its failure through `onResult`. */
 export type LedRequest = Handler & {
-  readonly entry: KeyEntry
+  readonly frame: RequestFrame
   readonly token: number
   /** Its keys, if it has several or is not about a client's key. */
   readonly keys: readonly Uint8Array[] | undefined
@@ -162,7 +162,7 @@ export class LeaderProposal extends Operation {
     const first = this.requests[0]
     this.#deadlineMs = Math.max(
       nowMs + Limits.timeoutMsDefault,
-      first === undefined ? 0 : first.entry.deadlineMs(nowMs),
+      first === undefined ? 0 : first.frame.deadlineMs(nowMs),
     )
     this.#phase = 'new'
     this.#mayHaveWritten = false
@@ -224,17 +224,17 @@ export class LeaderProposal extends Operation {
   }
 
   /** The request that is the whole step. Undefined if there are several, or it has several keys. */
-  get #single(): KeyEntry | undefined {
+  get #single(): RequestFrame | undefined {
     const [first] = this.requests
     return this.#kind === StepKind.run && this.requests.length === 1 && first!.keys === undefined
-      ? first!.entry
+      ? first!.frame
       : undefined
   }
 
   /** Returns the keys of the step, each once. */
   #keysOfStep(): readonly Uint8Array[] {
     if (this.#kind !== StepKind.run) return [intentKeyOf(this.queue.partition)]
-    const keys = this.requests.flatMap(({ keys, entry }) => keys ?? [entry.key])
+    const keys = this.requests.flatMap(({ keys, frame }) => keys ?? [frame.key])
     return [...new Map(keys.map((key) => [keyText(key), key])).values()]
   }
 
@@ -245,41 +245,41 @@ export class LeaderProposal extends Operation {
     this.nextAttempt()
     this.#kind = kind
     const single = this.#known.length === 0 && term.unconfirmed.size === 0 ? this.#single : undefined
-    const entry = single ?? this.#stepEntry()
+    const frame = single ?? this.#stepRequest()
     // A sole replica has nobody to read. The keys of an intent need no read either: nothing else is
     // written to them until the intent is deleted.
     if (isPrepared || this.#followsIntent || countOf(routes.of(queue.partition, 'strong').writers) === 1)
-      entry.flags |= EntryFlag.prepared
-    entry.bytesMax = this.bytesMax
+      frame.flags |= RequestFlag.prepared
+    frame.bytesMax = this.bytesMax
     this.#enter('stepping')
     this.#mayHaveWritten = true
     this.#diskSinceMs = this.#parts.pauses.awakeMs
-    this.call(localShards, this.#inTerm(entry))
+    this.call(localShards, this.#inTerm(frame))
   }
 
-  #inTerm(entry: KeyEntry): KeyEntry {
-    entry.term = this.term.number
-    entry.level = quorumLevel
-    entry.durability = DurabilityNumber.sync
-    entry.deadline = this.#deadlineMs
-    return entry
+  #inTerm(frame: RequestFrame): RequestFrame {
+    frame.term = this.term.number
+    frame.level = quorumLevel
+    frame.durability = DurabilityNumber.sync
+    frame.deadline = this.#deadlineMs
+    return frame
   }
 
-  #stepEntry(): KeyEntry {
+  #stepRequest(): RequestFrame {
     const { bucketId, partition } = this.queue
     const parts = this.#known
     const requests = this.#kind === StepKind.run ? this.requests : noRequests
-    for (const { entry } of requests) entry.copyTo(parts.append(entry.bytes))
+    for (const { frame } of requests) frame.copyTo(parts.append(frame.bytes))
     for (const key of requests.length > 0 && this.term.unconfirmed.size > 0 ? this.#keysOfStep() : []) {
       if (this.term.unconfirmed.has(nameOf(bucketId, key)))
-        this.entry.create(FrameKind.read, bucketId, key, 0).copyTo(parts.append(this.entry.bytes))
+        this.frame.create(FrameKind.read, bucketId, key, 0).copyTo(parts.append(this.frame.bytes))
     }
-    const entry = this.entry.create(FrameKind.step, bucketId, intentKeyOf(partition), parts.length)
-    entry.u8.set(parts.written, entry.bodyStart)
-    entry.stepKind = this.#kind
-    entry.user = requests[0]?.entry.user ?? 0
+    const frame = this.frame.create(FrameKind.step, bucketId, intentKeyOf(partition), parts.length)
+    frame.u8.set(parts.written, frame.bodyStart)
+    frame.stepKind = this.#kind
+    frame.user = requests[0]?.frame.user ?? 0
     parts.clear()
-    return entry
+    return frame
   }
 
   /** The result of the current step. */
@@ -309,7 +309,7 @@ export class LeaderProposal extends Operation {
     let excessBytes = 0
     const frames = this.#framesOf(this.#stepped)
     for (let frame = frames.next(); frame !== undefined; frame = frames.next()) {
-      if (frame instanceof ResponseFrame) excessBytes -= 2 * this.requests[responses++]!.entry.bodyBytes
+      if (frame instanceof ResponseFrame) excessBytes -= 2 * this.requests[responses++]!.frame.bodyBytes
       else {
         records++
         excessBytes += frame.bodyBytes
@@ -352,7 +352,7 @@ export class LeaderProposal extends Operation {
     if (this.#phase === 'preparing') {
       for (let index = 0; index < this.#callCount && this.attempt === attempt; index++) {
         const group = this.#groups[index % this.#groups.length]!
-        if (!this.#hasResponded[index]) prepares.prepare(this.#prepareEntry(index), group, this, this.tokenFor(index))
+        if (!this.#hasResponded[index]) prepares.prepare(this.#prepareRequest(index), group, this, this.tokenFor(index))
       }
       return
     }
@@ -366,28 +366,28 @@ export class LeaderProposal extends Operation {
     }
   }
 
-  /** Returns an entry that makes a replica check the term, and store nothing. */
-  #noRecord(): KeyEntry {
+  /** Returns a request that makes a replica check the term, and store nothing. */
+  #noRecord(): RequestFrame {
     const { bucketId, partition } = this.queue
-    const entry = this.entry.create(FrameKind.replicate, bucketId, intentKeyOf(partition), emptyRecord.length)
-    entry.u8.set(emptyRecord, entry.bodyStart)
-    return entry
+    const frame = this.frame.create(FrameKind.replicate, bucketId, intentKeyOf(partition), emptyRecord.length)
+    frame.u8.set(emptyRecord, frame.bodyStart)
+    return frame
   }
 
-  #prepareEntry(index: number): KeyEntry {
+  #prepareRequest(index: number): RequestFrame {
     const groups = this.#groups
-    const entry =
+    const frame =
       this.#keys === undefined
-        ? this.entry.derive(this.#single!, FrameKind.prepare, 0, 0)
-        : this.entry.create(FrameKind.prepare, this.queue.bucketId, this.#keys[Math.floor(index / groups.length)]!, 0)
-    return this.#inTerm(entry)
+        ? this.frame.derive(this.#single!, FrameKind.prepare, 0, 0)
+        : this.frame.create(FrameKind.prepare, this.queue.bucketId, this.#keys[Math.floor(index / groups.length)]!, 0)
+    return this.#inTerm(frame)
   }
 
   #onPrepared(result: ResponseFrame | SunwiseError, index: number): void {
     // A call that was repeated has two responses.
     if (this.#hasResponded[index] || !this.#succeeded(result)) return
     if (result.has(ResponseFlag.unanimous) || !result.has(ResponseFlag.same)) {
-      const known = this.#prepareEntry(index).resizeBody(result.bodyBytes)
+      const known = this.#prepareRequest(index).resizeBody(result.bodyBytes)
       if (!result.has(ResponseFlag.unanimous)) known.kind = FrameKind.replicate
       result.bodyIn(span).copyTo(known.i32, known.bodyStart >>> 2)
       known.copyTo(this.#known.append(known.bytes))
@@ -429,7 +429,7 @@ export class LeaderProposal extends Operation {
     const names: string[] = []
     const frames = this.#framesOf(this.#stepped)
     for (let frame = frames.next(); frame !== undefined; frame = frames.next()) {
-      if (frame instanceof KeyEntry) names.push(nameOf(frame.bucketId, frame.key))
+      if (frame instanceof RequestFrame) names.push(nameOf(frame.bucketId, frame.key))
     }
     return names
   }
@@ -512,4 +512,4 @@ export class LeaderProposal extends Operation {
 
 const separatesMs = 10_000
 
-export const mayGrow = ({ entry }: LedRequest): boolean => entry.has(EntryFlag.mayGrow)
+export const mayGrow = ({ frame }: LedRequest): boolean => frame.has(RequestFlag.mayGrow)

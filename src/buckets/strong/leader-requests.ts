@@ -16,8 +16,8 @@
 
 import { assert } from '../../base/assert.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
-import { EntryFlag, type Handler, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { Operation, type OperationPool } from '../../batch/operation.ts'
+import { type Handler, RequestFlag, type RequestFrame, type Service } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import type { Reachability } from '../../cluster/membership/reachability.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
@@ -30,7 +30,7 @@ import { concernsOneReplica, isTransient, lacksCapacity, tooLate } from '../../r
 import { WriteNumber, WriteNumbers } from '../../replication/write-numbers.ts'
 import { putTwoWords, twoWordsAt } from '../../storage/record.ts'
 import { idOfHash } from '../../versions/stamp.ts'
-import { decodeResponse, RequestAt, RequestFlag } from '../../versions/strong/request-codec.ts'
+import { decodeResponse, RequestAt, StepRequestFlag } from '../../versions/strong/request-codec.ts'
 import { Backoff } from './backoff.ts'
 import { leaderOf } from './term.ts'
 
@@ -85,24 +85,24 @@ class LeaderRequest extends Operation {
   }
 
   protected begin(): void {
-    const { entry } = this
+    const { frame } = this
     const nowMs = this.#parts.pauses.poll()
-    const isWrite = entry.has(EntryFlag.changes)
+    const isWrite = frame.has(RequestFlag.changes)
     this.#startedMs = nowMs
-    this.#deadlineMs = entry.deadlineMs(nowMs)
-    this.#askedMs = isWrite ? entry.beganMs(nowMs) : Number.POSITIVE_INFINITY
-    this.#route = this.#parts.routes.of(entry.partition, 'strong')
+    this.#deadlineMs = frame.deadlineMs(nowMs)
+    this.#askedMs = isWrite ? frame.beganMs(nowMs) : Number.POSITIVE_INFINITY
+    this.#route = this.#parts.routes.of(frame.partition, 'strong')
     this.#silent = this.#failing = this.#transients = this.#unknown = 0
     this.#failure = undefined
-    this.#isWriter = isWrite && (entry.u8[entry.bodyStart]! & RequestFlag.writer) === 0
+    this.#isWriter = isWrite && (frame.u8[frame.bodyStart]! & StepRequestFlag.writer) === 0
     if (this.#isWriter) this.#assignNumber()
     this.#send(nowMs)
   }
 
   #assignNumber(): void {
-    const { u8, i32, bodyStart, partition } = this.entry
+    const { u8, i32, bodyStart, partition } = this.frame
     const { writeId, sequence, openFrom } = this.#requests.numbers.open(this.#number, partition)
-    u8[bodyStart]! |= RequestFlag.writer
+    u8[bodyStart]! |= StepRequestFlag.writer
     putTwoWords(i32, (bodyStart + RequestAt.id) >>> 2, writeId)
     putTwoWords(i32, (bodyStart + RequestAt.sequence) >>> 2, sequence)
     putTwoWords(i32, (bodyStart + RequestAt.openFrom) >>> 2, openFrom)
@@ -112,7 +112,7 @@ class LeaderRequest extends Operation {
   /** Follows the topology and the health of the replicas. Positions of an earlier stage mean nothing in a later one. */
   #refresh(): PartitionRoute {
     const { routes, routing } = this.#parts
-    const route = routes.of(this.entry.partition, 'strong')
+    const route = routes.of(this.frame.partition, 'strong')
     if (route !== this.#route) {
       const { nodes } = this.#route
       this.#silent = maskOf(route.nodes, nodesIn(nodes, this.#silent))
@@ -140,7 +140,7 @@ class LeaderRequest extends Operation {
   /** Whether a replica is the leader, and so new that it must not be displaced yet. */
   #isProtected(position: number, nowMs: number): boolean {
     if (hasPosition(this.#failing, position)) return false
-    const { partition } = this.entry
+    const { partition } = this.frame
     const term = this.#parts.promises.of(partition)
     return (
       this.#requests.backoff.protects(partition, term, nowMs) &&
@@ -149,7 +149,7 @@ class LeaderRequest extends Operation {
   }
 
   #send(nowMs: number): void {
-    const { entry } = this
+    const { frame } = this
     const { routes, promises, pauses, replicas } = this.#parts
     if (this.isAborted()) return this.#fail(new SunwiseError('ABORTED', 'The client stopped waiting for the request'))
     // During a long pause, the client may have retried on another node, and the cached reply may have expired.
@@ -162,11 +162,11 @@ class LeaderRequest extends Operation {
       const minority = routes.notMet(route.nodes, route.groups, quorumLevel, this.#health.up, 'none')
       return plan === 'wait' ? this.#wait(minority, nowMs) : this.#fail(minority)
     }
-    const term = promises.of(entry.partition)
-    const position = this.#choose(leaderOf(routes, entry.partition, term), nowMs)
+    const term = promises.of(frame.partition)
+    const position = this.#choose(leaderOf(routes, frame.partition, term), nowMs)
     if (position < 0) return this.#wait(this.#failure, nowMs)
     assert(hasPosition(route.candidates, position), 'Only a candidate may be asked to lead')
-    entry.term = this.#term = term
+    frame.term = this.#term = term
     this.#position = position
     this.#attempt = (this.#attempt + 1) & attemptsMask
     this.#askedMs = Number.POSITIVE_INFINITY
@@ -175,21 +175,21 @@ class LeaderRequest extends Operation {
     const isLocal = bitOf(position) === route.self
     // This node's own leader counts the request in the same budget.
     this.count(!isLocal)
-    this.call(isLocal ? this.#requests.leader : replicas.of(route.nodes[position]!), entry, this.#attempt)
+    this.call(isLocal ? this.#requests.leader : replicas.of(route.nodes[position]!), frame, this.#attempt)
   }
 
-  /** Returns the replica to ask, or -1. Names those that it may displace in the entry. */
+  /** Returns the replica to ask, or -1. Names those that it may displace in the request. */
   #choose(leader: number, nowMs: number): number {
-    const { entry } = this
+    const { frame } = this
     const { up, stalled } = this.#health
     const { candidates, self } = this.#route
     if (leader < 0) return -1
-    entry.silent = 0
+    frame.silent = 0
     if (this.#isProtected(leader, nowMs)) return hasPosition(up, leader) ? leader : -1
     const silent = this.#silent | this.#avoided
-    entry.silent = this.#silent
+    frame.silent = this.#silent
     if (!hasPosition(silent, leader)) return leader
-    entry.silent = silent & candidates
+    frame.silent = silent & candidates
     const others = candidates & ~silent
     // All nodes learn of a stalled disk, so they can choose the same successor.
     const preferred = (hasPosition(stalled, leader) ? others : others & ~self) || others
@@ -204,7 +204,7 @@ class LeaderRequest extends Operation {
 
   protected override tick(nowMs: number): void {
     const { promises, routes, reachability } = this.#parts
-    const { partition } = this.entry
+    const { partition } = this.frame
     const { nodes } = this.#refresh()
     const position = this.#position
     // The leader must go on responding to pings, even if it has responded to other calls since.
@@ -218,7 +218,7 @@ class LeaderRequest extends Operation {
   }
 
   protected receive(result: ResponseFrame | SunwiseError, attempt: number): void {
-    const { entry } = this
+    const { frame } = this
     if (result instanceof ResponseFrame || result.outcome === 'none') this.#unknown--
     assert(this.#unknown >= 0, 'Only an attempt that was sent can end')
     if (result instanceof ResponseFrame) return this.#onResponse(result)
@@ -227,12 +227,12 @@ class LeaderRequest extends Operation {
     if (attempt !== this.#attempt) return
     if (this.#position < 0) return this.#wait(result, nowMs)
     this.#failure = result
-    if (result.code === 'TIMEOUT' && result.outcome === 'none' && !entry.has(EntryFlag.ignoresClock)) {
+    if (result.code === 'TIMEOUT' && result.outcome === 'none' && !frame.has(RequestFlag.ignoresClock)) {
       // A leader refused the request as expired before its deadline here, so their clocks differ.
-      entry.flags |= EntryFlag.ignoresClock
+      frame.flags |= RequestFlag.ignoresClock
       if (nowMs < this.#deadlineMs) return this.#send(nowMs)
     }
-    if (result.code === 'NOT_LEADER' && this.#parts.promises.of(entry.partition) > this.#term) this.#send(nowMs)
+    if (result.code === 'NOT_LEADER' && this.#parts.promises.of(frame.partition) > this.#term) this.#send(nowMs)
     else if (result.code === 'NOT_LEADER' || (isTransient(result) && ++this.#transients < transientsMax))
       this.#wait(result, nowMs)
     else if (concernsOneReplica(result) && !this.#isFullEverywhere(result)) {
@@ -242,13 +242,13 @@ class LeaderRequest extends Operation {
   }
 
   #onResponse(result: ResponseFrame): void {
-    const { u8, i32, bodyStart } = this.entry
-    const mayHaveApplied = this.entry.has(EntryFlag.changes) && this.#unknown > 0
+    const { u8, i32, bodyStart } = this.frame
+    const mayHaveApplied = this.frame.has(RequestFlag.changes) && this.#unknown > 0
     // Only a failure starts with another byte.
     const failure = result.u8[result.bodyStart] === 0 || mayHaveApplied ? undefined : decodeResponse(result.body)
     const flags = u8[bodyStart]!
     const mayTakeTime =
-      flags & RequestFlag.writer && (flags & RequestFlag.recordKey || (flags & RequestFlag.repeat) === 0)
+      flags & StepRequestFlag.writer && (flags & StepRequestFlag.recordKey || (flags & RequestFlag.repeat) === 0)
     const timeWord = (bodyStart + RequestAt.timeMs) >>> 2
     if (
       failure !== undefined &&
@@ -269,16 +269,16 @@ class LeaderRequest extends Operation {
 
   /** Whether further leaders would find no majority with capacity either. */
   #isFullEverywhere({ code, extra }: SunwiseError): boolean {
-    const { entry } = this
+    const { frame } = this
     // After the factor was lowered, a partition keeps its replicas until it has moved.
     const replicas = Math.max(
-      this.#parts.bucketOf(entry.bucketId)?.replicationFactor ?? 0,
+      this.#parts.bucketOf(frame.bucketId)?.replicationFactor ?? 0,
       countOf(this.#route.readers),
     )
     const tried = countOf(this.#silent) + 1
     // Full replicas keep refusing what a failed write has left with their leader. As leaders they
     // complete or defeat it, so reads and deletes turn to them.
-    if (extra?.['refusals'] !== undefined) return entry.has(EntryFlag.mayGrow) || tried >= replicas
+    if (extra?.['refusals'] !== undefined) return frame.has(RequestFlag.mayGrow) || tried >= replicas
     return lacksCapacity(code) && tried >= Math.min(2, replicas)
   }
 
@@ -300,11 +300,11 @@ class LeaderRequest extends Operation {
   #timedOut(): SunwiseError {
     const failure = this.#failure
     if (this.#position < 0 && failure !== undefined && failure.code !== 'NOT_LEADER') return failure
-    return new SunwiseError('TIMEOUT', `No leader of partition ${this.entry.partition} responded before the deadline`)
+    return new SunwiseError('TIMEOUT', `No leader of partition ${this.frame.partition} responded before the deadline`)
   }
 
   #fail(error: SunwiseError): void {
-    this.#finish(withOutcome(error, this.entry.has(EntryFlag.changes) && this.#unknown > 0 ? 'unknown' : 'none'))
+    this.#finish(withOutcome(error, this.frame.has(RequestFlag.changes) && this.#unknown > 0 ? 'unknown' : 'none'))
   }
 
   #finish(result: ResponseFrame | SunwiseError): void {
@@ -328,8 +328,8 @@ export class LeaderRequests implements Service {
     this.numbers = new WriteNumbers(newWriteId, newWriteId())
   }
 
-  /** Has the leader of its partition run an `apply` entry. */
-  submit(entry: KeyEntry, handler: Handler, token: number): void {
-    this.#requests.submit(entry, handler, token)
+  /** Has the leader of its partition run an `apply` request. */
+  submit(frame: RequestFrame, handler: Handler, token: number): void {
+    this.#requests.submit(frame, handler, token)
   }
 }

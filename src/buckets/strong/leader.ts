@@ -16,9 +16,9 @@ import { assert } from '../../base/assert.ts'
 import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { IntMap } from '../../base/int-map.ts'
-import type { Handler, KeyEntry, Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { nobody, Operation, OperationPool } from '../../batch/operation.ts'
+import type { Handler, RequestFrame, Service } from '../../batch/request-frame.ts'
 import type { ResponseFrame } from '../../batch/response-frame.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits, versionSetBytesMax } from '../../config.ts'
@@ -79,7 +79,7 @@ class Request extends Operation implements LedRequest {
   }
 
   protected receive(result: ResponseFrame | SunwiseError): void {
-    this.#leader.busy[this.entry.partition]!--
+    this.#leader.busy[this.frame.partition]!--
     this.finish(result)
   }
 }
@@ -125,46 +125,46 @@ export class Leader implements Service {
     this.#proposals = new OperationPool(() => new LeaderProposal(proposalParts), parts.budget)
   }
 
-  /** Runs an `apply` entry as the leader of its partition, or a `takeOver` entry. */
-  submit(entry: KeyEntry, handler: Handler, token: number): void {
-    if (entry.kind === FrameKind.takeOver) return this.leadership.takeOver(entry, handler, token)
+  /** Runs an `apply` request as the leader of its partition, or a `takeOver` request. */
+  submit(frame: RequestFrame, handler: Handler, token: number): void {
+    if (frame.kind === FrameKind.takeOver) return this.leadership.takeOver(frame, handler, token)
     const { bucketOf, refusal, promises } = this.#parts
-    const { partition, bucketId } = entry
+    const { partition, bucketId } = frame
     const bucket = bucketOf(bucketId)
     if (bucket?.consistency !== 'strong')
       return handler.onResult(bucket ? malformed() : bucketNotHere(bucketId, false), token)
     const problem = this.leadership.isTransferring(partition)
       ? notLeader(partition, promises.of(partition))
-      : (refusal(entry.bytes) ?? this.#terms.take(partition, entry.term, entry.silent))
+      : (refusal(frame.bytes) ?? this.#terms.take(partition, frame.term, frame.silent))
     if (problem !== undefined) handler.onResult(problem, token)
-    else this.#requests.submit(entry, handler, token)
+    else this.#requests.submit(frame, handler, token)
   }
 
   /** For `Request` only. */
   admit(request: Request): void {
-    const { entry } = request
-    this.busy[entry.partition]!++
-    request.queue = this.#queueOf(entry.bucketId, entry.partition)
-    request.hash = this.#parts.localShards.hashOf(entry)
+    const { frame } = request
+    this.busy[frame.partition]!++
+    request.queue = this.#queueOf(frame.bucketId, frame.partition)
+    request.hash = this.#parts.localShards.hashOf(frame)
     const isPlain =
-      isSingleRequest(entry.u8, entry.bodyStart, entry.bodyBytes) && !isReservedKey(entry.u8, entry.keyStart)
+      isSingleRequest(frame.u8, frame.bodyStart, frame.bodyBytes) && !isReservedKey(frame.u8, frame.keyStart)
     if (isPlain && this.#slotLocks.isEmpty) this.#enqueue(request)
     else this.#admitDecoded(request, isPlain)
   }
 
   #admitDecoded(request: Request, isPlain: boolean): void {
-    const { entry } = request
-    const decoded = isPlain ? undefined : decodeRequest(entry.key, entry.body)
+    const { frame } = request
+    const decoded = isPlain ? undefined : decodeRequest(frame.key, frame.body)
     const keys = decoded && keysOfRequest(decoded)
-    if (!isPlain && keys?.every((key) => partitionOfKey(key) === entry.partition) !== true) {
+    if (!isPlain && keys?.every((key) => partitionOfKey(key) === frame.partition) !== true) {
       return request.onResult(malformed(), request.token)
     }
     if (keys !== undefined && (keys.length > 1 || isReservedKey(keys[0]!))) request.keys = keys
     const slotLock = decoded?.slotLock
-    const lockKey = slotLockKeyOf(entry.bucketId, entry.slot)
+    const lockKey = slotLockKeyOf(frame.bucketId, frame.slot)
     const nowMs = this.#parts.clock.monotonicMs()
     if (!this.#slotLocks.admits(lockKey, slotLock, nowMs))
-      return this.#slotLocks.wait(lockKey, slotLock, entry.deadlineMs(nowMs), request)
+      return this.#slotLocks.wait(lockKey, slotLock, frame.deadlineMs(nowMs), request)
     request.queue.waiting.push(request)
     if (slotLock?.ends === true) this.#resumeUnlocked(nowMs)
     this.#proposeNext(request.queue)
@@ -259,7 +259,7 @@ export class Leader implements Service {
     }
     const nowMs = clock.monotonicMs()
     const taken = takeRequests(waiting, isExclusive, nowMs < queue.separatesUntilMs)
-    const late = taken.filter(({ entry }) => entry.deadlineMs(nowMs) <= nowMs)
+    const late = taken.filter(({ frame }) => frame.deadlineMs(nowMs) <= nowMs)
     const inTime = taken.filter((request) => !late.includes(request))
     if (inTime.length > 0) this.#start(queue, term, inTime, isExclusive)
     if (late.length > 0) refuse(late, tooLate())
@@ -331,8 +331,8 @@ function takeRequests(waiting: Request[], isExclusive: boolean, separates: boole
   for (const request of waiting) {
     if (!isExclusive && (request.keys !== undefined || request.hash !== first.hash)) break
     if (separates && mayGrow(request) !== mayGrow(first)) break
-    if (isExclusive) for (const key of request.keys ?? [request.entry.key]) keys.add(keyText(key))
-    bytes += request.entry.bodyBytes
+    if (isExclusive) for (const key of request.keys ?? [request.frame.key]) keys.add(keyText(key))
+    bytes += request.frame.bodyBytes
     if (count > 0 && (keys.size > proposalKeysMax || bytes > proposalBytesMax || count === proposalRequestsMax)) break
     count++
   }

@@ -3,15 +3,15 @@
  * partitions again.
  *
  * Once the preferred replica of a partition has been healthy for a while, the leader lets its requests
- * finish, and sends that replica a `takeOver` entry. Meanwhile new requests get NOT_LEADER, so their
+ * finish, and sends that replica a `takeOver` request. Meanwhile new requests get NOT_LEADER, so their
  * receivers try again a moment later, and none fails. The leader waits only briefly for each of the two
  * steps, because any change of leader is safe. If the replica is displaced again soon, the next return
  * waits twice as long.
  */
 import { ExponentialBackoff } from '../../base/backoff.ts'
-import { type Handler, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { handlerOf } from '../../batch/operation.ts'
+import { type Handler, RequestFrame } from '../../batch/request-frame.ts'
 import { ResponseFrame } from '../../batch/response-frame.ts'
 import { Limits } from '../../config.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
@@ -149,10 +149,10 @@ export class Leadership {
     const node = this.#successorOf(partition)
     if (node === undefined) return void this.#transfers.delete(partition)
     this.#transfers.set(partition, { untilMs: nowMs + pauseMsMax, isAsked: true })
-    const entry = new KeyEntry().create(FrameKind.takeOver, 0, intentKeyOf(partition), 0)
-    entry.term = promises.of(partition)
-    entry.silent = routes.of(partition, 'strong').self
-    entry.deadline = nowMs + takeOverMsMax
+    const frame = new RequestFrame().create(FrameKind.takeOver, 0, intentKeyOf(partition), 0)
+    frame.term = promises.of(partition)
+    frame.silent = routes.of(partition, 'strong').self
+    frame.deadline = nowMs + takeOverMsMax
     const handler = handlerOf((result) => {
       const preferred = this.#preferredOf(node, nowMs)
       this.#transfers.delete(partition)
@@ -162,12 +162,12 @@ export class Leadership {
         preferred.returnedMs = clock.monotonicMs()
       } else if (result.code !== 'NOT_LEADER') preferred.healthySinceMs = clock.monotonicMs()
     })
-    replicas.of(node).submit(entry, handler, 0)
-    entry.release()
+    replicas.of(node).submit(frame, handler, 0)
+    frame.release()
   }
 
-  /** Runs a `takeOver` entry: takes a new term, unless this node could not serve the partition well. */
-  takeOver({ partition, term: known, silent }: KeyEntry, handler: Handler, token: number): void {
+  /** Runs a `takeOver` request: takes a new term, unless this node could not serve the partition well. */
+  takeOver({ partition, term: known, silent }: RequestFrame, handler: Handler, token: number): void {
     const { promises, localShards } = this.#parts
     promises.learn(partition, known)
     const isFit = localShards.readerOf(partition).isFull !== true && this.#reachesAll(partition)

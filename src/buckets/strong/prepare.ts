@@ -1,5 +1,5 @@
 /**
- * The first phase of Paxos for one key: a majority of a group promises the entry's term, and returns its
+ * The first phase of Paxos for one key: a majority of a group promises the request's term, and returns its
  * records. The result is their join, or `same` if this node's own record is that join. A prepare repeats
  * nothing and waits for nobody, because its proposal does (leader-proposal.ts).
  *
@@ -9,9 +9,9 @@
  */
 import { assert } from '../../base/assert.ts'
 import type { SunwiseError } from '../../base/errors.ts'
-import { EntryFlag, type Handler, type KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import type { OperationPool } from '../../batch/operation.ts'
+import { type Handler, RequestFlag, type RequestFrame } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
@@ -35,7 +35,7 @@ class Prepare extends QuorumRead {
   }
 
   protected override onReachable(nowMs: number): void {
-    assert(this.entry.hasTerm, 'A prepare must have a term')
+    assert(this.frame.hasTerm, 'A prepare must have a term')
     this.#hasFullReplica = false
     super.onReachable(nowMs)
   }
@@ -67,7 +67,7 @@ class Prepare extends QuorumRead {
     const { record } = this.parts
     record.loadBody(agreed)
     // A replica of another stage may have a later record that none of these has seen.
-    return epochOf(record.term) === epochOf(this.entry.term) && this.route.groups.length === 1
+    return epochOf(record.term) === epochOf(this.frame.term) && this.route.groups.length === 1
   }
 
   protected reconcile(): void {
@@ -88,10 +88,10 @@ export class Prepares {
     this.#prepares = parts.poolOf(() => new Prepare(parts))
   }
 
-  /** Prepares the key of any entry in its term, on a majority of the replicas in the mask `group`. */
-  prepare(entry: KeyEntry, group: number, handler: Handler, token: number): void {
+  /** Prepares the key of any request in its term, on a majority of the replicas in the mask `group`. */
+  prepare(frame: RequestFrame, group: number, handler: Handler, token: number): void {
     const prepare = this.#prepares.take()
-    prepare.entry.deriveRead(entry, FrameKind.prepare, EntryFlag.inTerm)
+    prepare.frame.deriveRead(frame, FrameKind.prepare, RequestFlag.inTerm)
     prepare.group[0] = group
     prepare.start(handler, token)
   }

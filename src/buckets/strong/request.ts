@@ -1,13 +1,13 @@
 /**
- * Turns the requests to a strong bucket into entries, and their results into responses. Writes, transactions
- * and command sequences become `apply` entries. A single node gives these to its shard, and a member to
+ * Turns the requests to a strong bucket into requests, and their results into responses. Writes, transactions
+ * and command sequences become `apply` requests. A single node gives these to its shard, and a member to
  * their leader (leader-requests.ts).
  */
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
+import { RequestFlag } from '../../batch/request-frame.ts'
 import { ResponseFrame } from '../../batch/response-frame.ts'
 import { ClusterLimits } from '../../config.ts'
 import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
@@ -29,7 +29,7 @@ import type {
   WriteOperation,
   WriteResponse,
 } from '../../replication/requests.ts'
-import { ClientEntries, ClientEntry, type RouterParts } from '../../replication/router/client-entry.ts'
+import { ClientRequest, ClientRequestPool, type RouterParts } from '../../replication/router/client-request.ts'
 import { KeyReads, type ReadOrder } from '../../replication/router/key-reads.ts'
 import type { Writable } from '../../replication/router/mutations.ts'
 import { noWriteOptions } from '../../replication/router/mutations.ts'
@@ -56,11 +56,11 @@ type Build<Response> = (results: readonly StrongOperationResult[], confirmation:
 
 const none: readonly number[] = []
 const onlyFirst: readonly number[] = [0]
-/** The request of each single write, until it has become an entry. */
+/** The request of each single write, until it has become a request. */
 const singleOperation = { key: noBytes as Uint8Array, mutation: bareMutation('put') as Writable<Mutation> }
 const single: Writable<StepRequest> = { writer: undefined, operations: [singleOperation] }
 
-class StrongRequest extends ClientEntry<unknown> {
+class StrongRequest extends ClientRequest<unknown> {
   /** Undefined: the caller needs no response. */
   build: Build<unknown> | undefined = undefined
   /** Whether the request is a single write, whose errors must not name an operation. */
@@ -80,8 +80,8 @@ class StrongRequest extends ClientEntry<unknown> {
     const { clock } = this.parts
     const { operations } = request
     const tail = encodeRequestTail(request)
-    const entry = this.entry.create(FrameKind.apply, bucket.id, operations[0]!.key, requestBytes(request, tail))
-    writeRequest(entry.u8, entry.bodyStart, request, tail)
+    const frame = this.frame.create(FrameKind.apply, bucket.id, operations[0]!.key, requestBytes(request, tail))
+    writeRequest(frame.u8, frame.bodyStart, request, tail)
     let expiries: number[] | undefined
     this.#withValue = none
     this.#conditions = undefined
@@ -93,14 +93,14 @@ class StrongRequest extends ClientEntry<unknown> {
       }
       const { isRead, returnsValue, mayGrow } = MutationKinds[kind]
       if (isRead === true) continue
-      entry.flags |= EntryFlag.changes | (mayGrow === true && !this.neverGrows ? EntryFlag.mayGrow : 0)
+      frame.flags |= RequestFlag.changes | (mayGrow === true && !this.neverGrows ? RequestFlag.mayGrow : 0)
       if (returnsValue === true) this.#withValue = index === 0 ? onlyFirst : [...this.#withValue, index]
       if (expiresAtMs === 0 || kind !== 'put') continue
       expiries ??= new Array<number>(operations.length)
       expiries[index] = expiresAtMs - clock.epochMs() + clock.monotonicMs()
     }
     this.#expiries = expiries ?? none
-    this.#partition = entry.partition
+    this.#partition = frame.partition
     this.#count = operations.length
     this.#isRepeat = options.identity?.isRepeat === true
     this.run(bucket, options, done as Callback<unknown>)
@@ -109,7 +109,7 @@ class StrongRequest extends ClientEntry<unknown> {
   protected override begin(): void {
     super.begin()
     // The next request gets the same buffer, while it is still in the processor's cache.
-    this.entry.release()
+    this.frame.release()
   }
 
   protected override clear(): void {
@@ -156,13 +156,13 @@ class StrongRequest extends ClientEntry<unknown> {
 
 export class StrongRequests implements BucketRequests {
   readonly #parts: RouterParts
-  readonly #requests: ClientEntries<StrongRequest>
+  readonly #requests: ClientRequestPool<StrongRequest>
   readonly #gets: KeyReads
   readonly #staleGets: KeyReads
 
   constructor(parts: RouterParts) {
     this.#parts = parts
-    this.#requests = new ClientEntries(() => new StrongRequest(parts))
+    this.#requests = new ClientRequestPool(() => new StrongRequest(parts))
     this.#gets = new LinearizableGets(parts)
     this.#staleGets = new KeyReads(parts, staleFormat, StrongGet)
   }

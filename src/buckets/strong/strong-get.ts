@@ -3,12 +3,12 @@
  * transaction, cannot be returned. The read then becomes a request that is ordered with the key's writes.
  */
 import { SunwiseError } from '../../base/errors.ts'
-import { digestBytes, EntryFlag, type KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
+import { digestBytes, RequestFlag, type RequestFrame } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { quorumLevel } from '../../replication/quorum.ts'
 import { isSoleHolder } from '../../replication/replica/shared-routing.ts'
-import type { RouterParts } from '../../replication/router/client-entry.ts'
+import type { RouterParts } from '../../replication/router/client-request.ts'
 import { KeyRead, KeyReads } from '../../replication/router/key-reads.ts'
 import { putTwoWords } from '../../storage/record.ts'
 import { bareMutation } from '../../versions/mutation.ts'
@@ -19,28 +19,28 @@ import { resultsIn } from './results.ts'
 const noBytes = new Uint8Array(0)
 const request = { writer: undefined, operations: [{ key: noBytes, mutation: bareMutation('get') }] }
 
-/** Changes a `read` entry that owns its buffer into an `apply` entry. */
-export function toStrongGet(entry: KeyEntry): KeyEntry {
-  entry.resizeBody(requestBytes(request, noBytes))
-  writeRequest(entry.u8, entry.bodyStart, request, noBytes)
-  entry.kind = FrameKind.apply
-  entry.flags = entry.level = entry.term = 0
-  return entry
+/** Changes a `read` request that owns its buffer into an `apply` request. */
+export function toStrongGet(frame: RequestFrame): RequestFrame {
+  frame.resizeBody(requestBytes(request, noBytes))
+  writeRequest(frame.u8, frame.bodyStart, request, noBytes)
+  frame.kind = FrameKind.apply
+  frame.flags = frame.level = frame.term = 0
+  return frame
 }
 
 export class StrongGet extends KeyRead {
   protected override begin(): void {
-    const { entry } = this
-    if (entry.has(EntryFlag.inTerm)) {
-      entry.level = quorumLevel
+    const { frame } = this
+    if (frame.has(RequestFlag.inTerm)) {
+      frame.level = quorumLevel
       putTwoWords(
-        entry.i32,
-        (entry.bodyStart + digestBytes) >>> 2,
-        entry.has(EntryFlag.hasDigest) ? this.reads.record.term : 0,
+        frame.i32,
+        (frame.bodyStart + digestBytes) >>> 2,
+        frame.has(RequestFlag.hasDigest) ? this.reads.record.term : 0,
       )
     }
     // A record that is not settled would have to be read again, after later writes.
-    if (entry.has(EntryFlag.afterWrites)) toStrongGet(entry)
+    if (frame.has(RequestFlag.afterWrites)) toStrongGet(frame)
     super.begin()
   }
 
@@ -58,15 +58,15 @@ export class StrongGet extends KeyRead {
   protected override onRecord(result: ResponseFrame): void {
     const { service, clock } = this.parts
     // With a receipt, the coordinator has checked the record.
-    const isChecked = !this.entry.has(EntryFlag.inTerm) || result.receiptBytes > 0
+    const isChecked = !this.frame.has(RequestFlag.inTerm) || result.receiptBytes > 0
     if (isChecked || this.reads.record.isSettled(clock)) return super.onRecord(result)
     this.isLocal = false
-    service.submit(toStrongGet(this.entry), this, 0)
+    service.submit(toStrongGet(this.frame), this, 0)
   }
 }
 
 export class LinearizableGets extends KeyReads {
-  override readonly entryFlags = EntryFlag.inTerm
+  override readonly entryFlags = RequestFlag.inTerm
   /** The term of this node's record follows its digest. */
   override readonly bodyBytes = digestBytes + 8
 

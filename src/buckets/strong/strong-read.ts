@@ -7,7 +7,7 @@
  * have may still lose against the intent of a transaction that found the key absent.
  */
 import type { SunwiseError } from '../../base/errors.ts'
-import { digestBytes, type Service } from '../../batch/entry.ts'
+import { digestBytes, type Service } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
@@ -29,16 +29,16 @@ export class StrongRead extends QuorumRead {
   /** The replicas that have proved their record chosen. */
   #chosen = 0
 
-  /** `leaders` takes an `apply` entry to the leader of its partition. */
+  /** `leaders` takes an `apply` request to the leader of its partition. */
   constructor(parts: CoordinatorParts, leaders: Service) {
     super(parts)
     this.#leaders = leaders
   }
 
   protected override begin(): void {
-    const { entry } = this
-    this.#preReadTerm = twoWordsAt(entry.i32, (entry.bodyStart + digestBytes) >>> 2)
-    entry.resizeBody(digestBytes)
+    const { frame } = this
+    this.#preReadTerm = twoWordsAt(frame.i32, (frame.bodyStart + digestBytes) >>> 2)
+    frame.resizeBody(digestBytes)
     super.begin()
   }
 
@@ -51,20 +51,20 @@ export class StrongRead extends QuorumRead {
   }
 
   protected override onReachable(nowMs: number): void {
-    const { entry } = this
+    const { frame } = this
     const { routing, promises } = this.parts
     // During a move there are two groups of replicas, and the next leader may read only the group
     // that this read would skip.
     if (this.groups.length > 1) return this.#askLeader()
-    this.#stage = routing().changedAt(entry.partition)
+    this.#stage = routing().changedAt(frame.partition)
     this.#promisedMax = this.#chosen = 0
-    entry.term = promises.highestOf(entry.partition)
+    frame.term = promises.highestOf(frame.partition)
     super.onReachable(nowMs)
   }
 
   protected override onPreRead(): void {
     // The promise is read after the record, so it is at least the one that held then.
-    this.#promisedMax = this.parts.promises.of(this.entry.partition)
+    this.#promisedMax = this.parts.promises.of(this.frame.partition)
   }
 
   protected override interpret(response: ResponseFrame | SunwiseError, position: number): SunwiseError | undefined {
@@ -85,7 +85,7 @@ export class StrongRead extends QuorumRead {
     const isOfLatestTerm = this.#promisedMax <= term
     // After a promise of a later stage, other replicas may have accepted later records.
     const isProved = (this.#chosen & acks) !== 0 && epochOf(this.#promisedMax) <= this.#stage
-    const isChosen = (isOfLatestTerm || isProved) && routing().changedAt(this.entry.partition) === this.#stage
+    const isChosen = (isOfLatestTerm || isProved) && routing().changedAt(this.frame.partition) === this.#stage
     // The router has no proofs, but this node may have the only one.
     if (!isChosen && this.isPreRead) return this.askAgain(this.route.self)
     if (!isChosen || (agreed !== undefined && !record.isSettled(clock))) return this.#askLeader()
@@ -114,6 +114,6 @@ export class StrongRead extends QuorumRead {
 
   #askLeader(): void {
     this.parts.settledReads.leader++
-    this.handOver(this.#leaders, toStrongGet(this.entry))
+    this.handOver(this.#leaders, toStrongGet(this.frame))
   }
 }

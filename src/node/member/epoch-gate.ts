@@ -5,7 +5,7 @@
 
 import { SunwiseError } from '../../base/errors.ts'
 import type { PauseMonitor } from '../../base/pause-monitor.ts'
-import { type Handler, KeyEntry } from '../../batch/entry.ts'
+import { type Handler, RequestFrame } from '../../batch/request-frame.ts'
 import { catchUpMs, EpochSync, fetchMsMax } from '../../cluster/topology/epoch-sync.ts'
 import type { ChangeOutcome, TopologyChange } from '../../cluster/topology/proposals.ts'
 import { memberLabel } from '../../cluster/topology/topology.ts'
@@ -15,7 +15,7 @@ import type { ClusterMember } from '../../member.ts'
 import { Channel, framed } from '../../replication/replica/peer-network.ts'
 import { bucketsChanged, tooLate } from '../../replication/request-errors.ts'
 import type { Callback } from '../../replication/requests.ts'
-import { settingsHashOf } from '../../replication/router/client-entry.ts'
+import { settingsHashOf } from '../../replication/router/client-request.ts'
 import { decodeMessage, encodeMessage } from '../../threads/request-codec.ts'
 import type { ListRequest } from '../../threads/request-link.ts'
 
@@ -91,27 +91,27 @@ export class EpochGate {
     return { outcome, unconfirmed: others.map((nodeId) => memberLabel(member.topology!.members, nodeId)) }
   }
 
-  /** Passes a client's entry to the coordinator. */
-  submit(entry: KeyEntry, handler: Handler, token: number): void {
+  /** Passes a client's request to the coordinator. */
+  submit(frame: RequestFrame, handler: Handler, token: number): void {
     const nowMs = this.#options.clock.monotonicMs()
-    if (this.sync.isCatchingUp(nowMs)) this.#submitLater(new KeyEntry().copy(entry), handler, token, nowMs)
-    else if (entry.beganMs(nowMs) <= this.#outdatedUntilMs) this.#submitIfCurrent(entry, handler, token)
-    else this.#options.member.coordinator.submit(entry, handler, token)
+    if (this.sync.isCatchingUp(nowMs)) this.#submitLater(new RequestFrame().copy(frame), handler, token, nowMs)
+    else if (frame.beganMs(nowMs) <= this.#outdatedUntilMs) this.#submitIfCurrent(frame, handler, token)
+    else this.#options.member.coordinator.submit(frame, handler, token)
   }
 
-  #submitLater(entry: KeyEntry, handler: Handler, token: number, nowMs: number): void {
-    this.#runLater(entry.bucketId, entry.capacity, entry.deadlineMs(nowMs) - nowMs, (error) => {
-      if (error === undefined) this.#submitIfCurrent(entry, handler, token)
+  #submitLater(frame: RequestFrame, handler: Handler, token: number, nowMs: number): void {
+    this.#runLater(frame.bucketId, frame.capacity, frame.deadlineMs(nowMs) - nowMs, (error) => {
+      if (error === undefined) this.#submitIfCurrent(frame, handler, token)
       else handler.onResult(error, token)
     })
   }
 
-  /** Refuses an entry that its thread made with settings of the bucket that no longer hold. */
-  #submitIfCurrent(entry: KeyEntry, handler: Handler, token: number): void {
+  /** Refuses a request that its thread made with settings of the bucket that no longer hold. */
+  #submitIfCurrent(frame: RequestFrame, handler: Handler, token: number): void {
     const { member } = this.#options
-    const bucket = member.bucket(entry.bucketId)
-    if (bucket !== undefined && settingsHashOf(bucket) !== entry.settingsHash) handler.onResult(bucketsChanged(), token)
-    else member.coordinator.submit(entry, handler, token)
+    const bucket = member.bucket(frame.bucketId)
+    if (bucket !== undefined && settingsHashOf(bucket) !== frame.settingsHash) handler.onResult(bucketsChanged(), token)
+    else member.coordinator.submit(frame, handler, token)
   }
 
   /** Runs a list with the current settings of its bucket. */

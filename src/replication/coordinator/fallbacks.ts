@@ -7,9 +7,9 @@
  * being lost with the disk of A. So the write succeeds without them, if they fail or there are none.
  */
 import type { SunwiseError } from '../../base/errors.ts'
-import type { KeyEntry } from '../../batch/entry.ts'
+import type { RequestFrame } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
-import { hintEntryOf } from '../replica/replica.ts'
+import { hintRequestOf } from '../replica/replica.ts'
 import { type Routing, stalledLast } from '../replica/routing.ts'
 import type { ReceiptNode } from '../requests.ts'
 
@@ -25,15 +25,19 @@ export class Fallbacks {
   /** Number of fallbacks that have not responded yet. */
   waiting = 0
   readonly #routing: () => Routing
-  readonly #entry: KeyEntry
-  readonly #send: (node: string, hint: KeyEntry, index: number) => void
+  readonly #frame: RequestFrame
+  readonly #send: (node: string, hint: RequestFrame, index: number) => void
   readonly #calls: Call[] = []
   readonly #replaced = new Set<string>()
 
-  /** `entry` has the record. The response to what `send` sends must go to `receive`, with the same index. */
-  constructor(routing: () => Routing, entry: KeyEntry, send: (node: string, hint: KeyEntry, index: number) => void) {
+  /** `frame` has the record. The response to what `send` sends must go to `receive`, with the same index. */
+  constructor(
+    routing: () => Routing,
+    frame: RequestFrame,
+    send: (node: string, hint: RequestFrame, index: number) => void,
+  ) {
     this.#routing = routing
-    this.#entry = entry
+    this.#frame = frame
     this.#send = send
   }
 
@@ -49,11 +53,11 @@ export class Fallbacks {
   #askFor(replica: string): void {
     const routing = this.#routing()
     const unused = routing
-      .fallbacksOf(this.#entry.partition, replica)
+      .fallbacksOf(this.#frame.partition, replica)
       .filter((node) => routing.isAlive(node) && !this.#calls.some(({ fallback }) => fallback === node))
     const [fallback] = stalledLast(unused, routing)
     if (fallback === undefined || this.#calls.length === askedMax) return
-    const hint = hintEntryOf(this.#entry, replica)
+    const hint = hintRequestOf(this.#frame, replica)
     this.waiting++
     this.#send(fallback, hint, this.#calls.push({ fallback, replica }) - 1)
     hint.release()

@@ -93,11 +93,11 @@ export abstract class QuorumCall extends Operation {
   }
 
   protected get scope(): RouteScope {
-    return scopeOfLevelCode(this.entry.level)
+    return scopeOfLevelCode(this.frame.level)
   }
 
   protected get currentRoute(): PartitionRoute {
-    return this.parts.routes.of(this.entry.partition, this.scope)
+    return this.parts.routes.of(this.frame.partition, this.scope)
   }
 
   /** The acks that count towards the level. */
@@ -119,7 +119,7 @@ export abstract class QuorumCall extends Operation {
 
   /** Starts the time of the call. A request waits for suspects only in its first step. */
   protected open(nowMs: number, isFirstStep: boolean): void {
-    this.deadlineMs = this.entry.deadlineMs(nowMs)
+    this.deadlineMs = this.frame.deadlineMs(nowMs)
     // A later step counts as having waited long enough.
     this.#beganMs = isFirstStep ? nowMs : nowMs - suspectWaitMs
     this.hasWaited = false
@@ -129,7 +129,7 @@ export abstract class QuorumCall extends Operation {
   protected readonly awaitQuorum = (nowMs: number): void => {
     const route = this.currentRoute
     const waitedMs = nowMs - this.#beganMs
-    this.select(route, this.groupsOf(route), this.entry.level)
+    this.select(route, this.groupsOf(route), this.frame.level)
     this.refresh()
     const plan = planQuorum(this.wanted, this.level, this.health, waitedMs, this.deadlineMs - nowMs)
     // If this node was the one that was away, its buckets and its topology may be out of date.
@@ -252,7 +252,7 @@ export abstract class QuorumCall extends Operation {
   }
 
   protected send(position: number): void {
-    this.call(this.parts.replicas.of(this.nodes[position]!), this.entry, position)
+    this.call(this.parts.replicas.of(this.nodes[position]!), this.frame, position)
   }
 
   /** Makes replicas that have acknowledged askable again. */
@@ -297,7 +297,7 @@ export abstract class QuorumCall extends Operation {
     this.health.resyncing = flags & ResponseFlag.resyncing ? this.health.resyncing | bit : this.health.resyncing & ~bit
   }
 
-  /** Whether a replica that refused will probably accept the same entry in a moment. */
+  /** Whether a replica that refused will probably accept the same request in a moment. */
   protected mayRetry(failure: SunwiseError): boolean {
     return isTransient(failure) || isStarting(this.level, failure)
   }
@@ -305,7 +305,7 @@ export abstract class QuorumCall extends Operation {
   #recordFailure(failure: SunwiseError, position: number): void {
     const bit = bitOf(position)
     const mayRetry = this.mayRetry(failure)
-    // QUORUM_NOT_MET says only that the entry could not be sent.
+    // QUORUM_NOT_MET says only that the request could not be sent.
     if (mayRetry || (this.toRetry === 0 && failure.code !== 'QUORUM_NOT_MET')) this.failure = failure
     if (failure.code === 'RESYNCING') this.health.resyncing |= bit
     // A replica whose connection was lost has refused nothing. It may be asked again if it returns.
@@ -346,7 +346,7 @@ export abstract class QuorumCall extends Operation {
     this.refresh()
     if (this.#hasRegrouped) {
       this.#hasRegrouped = false
-      // A replica that was gone may have lost its entry, and may now be one of the few that count.
+      // A replica that was gone may have lost its request, and may now be one of the few that count.
       if (this.suffice(this.counted)) this.advance()
       else this.startOver(nowMs)
     } else if (isDue) {

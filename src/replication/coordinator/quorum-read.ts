@@ -3,7 +3,7 @@
  * whether they agree.
  *
  * Replicas nearly always agree, so each is sent the digest of a record that this node has already, and
- * returns its own only if that differs. The router may have read this node's replica. The entry then has
+ * returns its own only if that differs. The router may have read this node's replica. The request then has
  * that digest, and the result is `same`.
  *
  * A node that is no replica has no record to start from. It asks one replica for the record, and the others
@@ -11,8 +11,8 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { digestBytes, EntryFlag } from '../../batch/entry.ts'
 import { decodedSet } from '../../batch/key-record.ts'
+import { digestBytes, RequestFlag } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { encodeSet } from '../../storage/portable-record.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
@@ -68,7 +68,7 @@ export abstract class QuorumRead extends QuorumCall {
   }
 
   protected begin(): void {
-    assert(this.entry.bodyBytes === digestBytes, 'A read must have space for a digest')
+    assert(this.frame.bodyBytes === digestBytes, 'A read must have space for a digest')
     const nowMs = this.parts.clock.monotonicMs()
     this.count()
     this.open(nowMs, this.isRequest)
@@ -86,20 +86,20 @@ export abstract class QuorumRead extends QuorumCall {
   }
 
   protected override onReachable(nowMs: number): void {
-    const { entry, route } = this
-    const word = entry.bodyStart >>> 2
+    const { frame, route } = this
+    const word = frame.bodyStart >>> 2
     this.#calledMs = nowMs
     this.#compared = this.#digestsOnly = this.#held = 0
     this.isPreRead =
       !this.hasWaited &&
-      entry.has(EntryFlag.hasDigest) &&
-      entry.i32[word + 2] === route.epoch &&
+      frame.has(RequestFlag.hasDigest) &&
+      frame.i32[word + 2] === route.epoch &&
       (route.self & route.readers) !== 0
     if (this.isPreRead) {
       const position = firstPosition(route.self)
-      this.#digests[2 * position] = entry.i32[word]!
-      this.#digests[2 * position + 1] = entry.i32[word + 1]!
-      this.recordAck(position, entry.has(EntryFlag.durable) ? ResponseFlag.durable : 0)
+      this.#digests[2 * position] = frame.i32[word]!
+      this.#digests[2 * position + 1] = frame.i32[word + 1]!
+      this.recordAck(position, frame.has(RequestFlag.durable) ? ResponseFlag.durable : 0)
       this.onPreRead()
     }
     this.#isFirstCall = true
@@ -111,19 +111,19 @@ export abstract class QuorumRead extends QuorumCall {
   protected onPreRead(): void {}
 
   protected override send(position: number): void {
-    const { entry } = this
+    const { frame } = this
     const bit = bitOf(position)
     const known = this.usesDigests ? this.#held & this.acks || this.acks & ~this.#digestsOnly : 0
     // A later call replaces a replica that is slow or has failed, so it must bring the record.
     const isRecordComing = this.#isFirstCall && (this.waiting & ~this.#digestsOnly & ~bit) !== 0
-    const flag = known !== 0 ? EntryFlag.hasDigest : this.usesDigests && isRecordComing ? EntryFlag.digestOnly : 0
-    entry.flags = (entry.flags & ~(EntryFlag.hasDigest | EntryFlag.digestOnly)) | flag
-    this.#compared = flag === EntryFlag.hasDigest ? this.#compared | bit : this.#compared & ~bit
-    this.#digestsOnly = flag === EntryFlag.digestOnly ? this.#digestsOnly | bit : this.#digestsOnly & ~bit
+    const flag = known !== 0 ? RequestFlag.hasDigest : this.usesDigests && isRecordComing ? RequestFlag.digestOnly : 0
+    frame.flags = (frame.flags & ~(RequestFlag.hasDigest | RequestFlag.digestOnly)) | flag
+    this.#compared = flag === RequestFlag.hasDigest ? this.#compared | bit : this.#compared & ~bit
+    this.#digestsOnly = flag === RequestFlag.digestOnly ? this.#digestsOnly | bit : this.#digestsOnly & ~bit
     if (known !== 0) {
       const from = 2 * firstPosition(known)
-      entry.i32[entry.bodyStart >>> 2] = this.#digests[2 * position] = this.#digests[from]!
-      entry.i32[(entry.bodyStart >>> 2) + 1] = this.#digests[2 * position + 1] = this.#digests[from + 1]!
+      frame.i32[frame.bodyStart >>> 2] = this.#digests[2 * position] = this.#digests[from]!
+      frame.i32[(frame.bodyStart >>> 2) + 1] = this.#digests[2 * position + 1] = this.#digests[from + 1]!
     }
     super.send(position)
   }
@@ -144,7 +144,7 @@ export abstract class QuorumRead extends QuorumCall {
     const { record } = this.parts
     const malformed = record.loadBody(response)
     if (malformed !== undefined) return malformed
-    record.readDigest(sum, this.entry.has(EntryFlag.inTerm))
+    record.readDigest(sum, this.frame.has(RequestFlag.inTerm))
     this.#digests[2 * position] = sum.low
     this.#digests[2 * position + 1] = sum.high
     this.#records[position] ??= new ResponseFrame()
@@ -237,7 +237,7 @@ export abstract class QuorumRead extends QuorumCall {
   /** Joins the records of all acks, and writes the join into `result`. Fails the read if one is malformed. */
   protected merge(): MergedRecords | undefined {
     const { actors } = this.parts
-    const isInTerm = this.entry.has(EntryFlag.inTerm)
+    const isInTerm = this.frame.has(RequestFlag.inTerm)
     const positions = positionsIn(this.acks)
     const sets: VersionSet[] = []
     let set = emptyVersionSet

@@ -5,7 +5,7 @@
  * 1. The write waits until it can reach its quorum, or may degrade (quorum-call.ts). If it fails here,
  *    no replica has seen it.
  * 2. One replica assigns a dot, and returns the key's record. If it fails or is slow, the next gets the
- *    same entry, and the first result counts. So several replicas may each make a duplicate of the write.
+ *    same request, and the first result counts. So several replicas may each make a duplicate of the write.
  * 3. The other replicas merge that record, until W of them have it (replications.ts).
  *
  * A subclass may read the key before step 2, and repeat steps 2 and 3.
@@ -16,8 +16,8 @@
 
 import { assert } from '../../base/assert.ts'
 import { type Outcome, SunwiseError, withOutcome } from '../../base/errors.ts'
-import { KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
+import { RequestFrame, type Service } from '../../batch/request-frame.ts'
 import { ResponseFrame } from '../../batch/response-frame.ts'
 import { versionSetBytesMax } from '../../config.ts'
 import type { Span } from '../../storage/record-cursor.ts'
@@ -77,10 +77,10 @@ export abstract class ReplicatedWrite extends QuorumCall {
 
   protected begin(): void {
     const nowMs = this.parts.pauses.poll()
-    this.bucket = this.parts.bucketOf(this.entry.bucketId)!
+    this.bucket = this.parts.bucketOf(this.frame.bucketId)!
     this.outcome = 'none'
     this.#step = 'preparing'
-    this.#sentMs = this.entry.beganMs(nowMs)
+    this.#sentMs = this.frame.beganMs(nowMs)
     this.#primary = undefined
     this.open(nowMs, true)
     this.awaitQuorum(nowMs)
@@ -93,7 +93,7 @@ export abstract class ReplicatedWrite extends QuorumCall {
 
   protected override onReachable(nowMs: number): void {
     // The mutation depends on the bucket's settings, which this node may learn while the write waits.
-    if (this.hasWaited && this.parts.bucketOf(this.entry.bucketId) !== this.bucket) this.fail(bucketsChanged())
+    if (this.hasWaited && this.parts.bucketOf(this.frame.bucketId) !== this.bucket) this.fail(bucketsChanged())
     else if (this.mayTakeStamp(nowMs, this.awaitQuorum)) this.run(nowMs)
   }
 
@@ -131,7 +131,7 @@ export abstract class ReplicatedWrite extends QuorumCall {
 
   /** Reads a quorum. A write that can do without a quorum reads one replica if none responds soon. */
   protected read(deadlineMs: number, done: Found): void {
-    const { level, partition } = this.entry
+    const { level, partition } = this.frame
     if (level === preferQuorumLevel) return this.readAt(preferQuorumLevel, deadlineMs, done)
     const replicas = countOf(this.parts.routes.of(partition, 'site').readers)
     if (acksOfLevel(level, replicas) >= acksOfLevel(quorumLevel, replicas))
@@ -143,7 +143,7 @@ export abstract class ReplicatedWrite extends QuorumCall {
   }
 
   protected readAt(level: number, deadlineMs: number, done: Found): void {
-    const read = new KeyEntry().deriveRead(this.entry, FrameKind.read, 0)
+    const read = new RequestFrame().deriveRead(this.frame, FrameKind.read, 0)
     read.level = level
     read.deadline = deadlineMs
     this.#enter('reading')
@@ -169,7 +169,7 @@ export abstract class ReplicatedWrite extends QuorumCall {
     const route = this.currentRoute
     // After the factor was lowered, a partition keeps its replicas until it has moved.
     const replicas = Math.max(replicationFactor, countOf(route.groups[0]!)) * (1 + route.otherSites.length)
-    this.entry.bytesMax = versionSetBytesMax(valueBytesMax, replicas)
+    this.frame.bytesMax = versionSetBytesMax(valueBytesMax, replicas)
     this.#enter('assigning')
     this.#assigners[0] = this.assignersOf(route)
     this.select(route, this.#assigners, 1)
@@ -240,6 +240,6 @@ export abstract class ReplicatedWrite extends QuorumCall {
   /** See `Replications.replicate`. */
   protected replicate(record: Span, holder: string | undefined, holderFlags: number, stampUs: number): void {
     this.#enter('replicating')
-    this.#services.replications.replicate(this.entry, record, holder, holderFlags, stampUs, this, this.tokenFor(0))
+    this.#services.replications.replicate(this.frame, record, holder, holderFlags, stampUs, this, this.tokenFor(0))
   }
 }

@@ -7,16 +7,16 @@
  * If the topology changes meanwhile, the response waits for the current replicas. If the write degrades,
  * it first waits briefly for other nodes to keep copies for the replicas that are gone (fallbacks.ts).
  *
- * The operation goes on after its response, until no ack is outstanding. After a `checked` entry, the
+ * The operation goes on after its response, until no ack is outstanding. After a `checked` request, the
  * result says whether a replica reported a `conflict`. Its body then has what all replicas have seen of
  * the key, and it is `same` if none has seen more than the record.
  */
 import { ByteBudget } from '../../base/byte-budget.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { EntryFlag, type Handler, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { decodedSet } from '../../batch/key-record.ts'
 import type { OperationPool } from '../../batch/operation.ts'
+import { type Handler, RequestFlag, type RequestFrame, type Service } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { RepairLimits } from '../../config.ts'
 import { emptyRecord, encodeSet } from '../../storage/portable-record.ts'
@@ -74,22 +74,22 @@ class Replication extends QuorumCall {
   }
 
   protected begin(): void {
-    const { entry, holder } = this
+    const { frame, holder } = this
     const nowMs = this.parts.clock.monotonicMs()
     const route = this.currentRoute
     this.#writers = route.writers
     this.#hinted = 0
     this.#isLate = false
     this.open(nowMs, false)
-    this.select(route, route.groups, entry.level)
+    this.select(route, route.groups, frame.level)
     if (holder !== undefined) {
       // The holder may have lost the key in an epoch that began while it assigned the dot.
       if (!this.nodes.includes(holder)) this.nodes = [...this.nodes, holder]
       this.recordAck(this.nodes.indexOf(holder), this.holderFlags)
     }
     // An empty record only confirms a term.
-    for (let at = 0; at < route.relayed.length && entry.bodyBytes > emptyRecord.length; at++)
-      this.parts.siteLinks.send(entry, route.relayed[at]!, holder)
+    for (let at = 0; at < route.relayed.length && frame.bodyBytes > emptyRecord.length; at++)
+      this.parts.siteLinks.send(frame, route.relayed[at]!, holder)
     this.refresh()
     this.callReplicas(nowMs)
   }
@@ -128,7 +128,7 @@ class Replication extends QuorumCall {
       if (lacksCapacity(code)) this.#refusals = [...(this.#refusals ?? []), { node: this.nodes[position]!, code }]
       return response
     }
-    if (this.entry.has(EntryFlag.checked) && (response.bodyBytes > 0 || this.stampUs < 1000 * response.closedMs)) {
+    if (this.frame.has(RequestFlag.checked) && (response.bodyBytes > 0 || this.stampUs < 1000 * response.closedMs)) {
       this.#conflict ??= { contexts: [], hadValue: false, closedMs: 0 }
       this.#conflict.closedMs = Math.max(this.#conflict.closedMs, response.closedMs)
       this.#conflict.hadValue ||= response.has(ResponseFlag.hadValue)
@@ -144,7 +144,7 @@ class Replication extends QuorumCall {
   protected override get counted(): number {
     const { acks, wanted, level } = this
     const complete = acks & ~this.health.resyncing
-    if (complete === acks || !this.entry.has(EntryFlag.checked)) return acks
+    if (complete === acks || !this.frame.has(RequestFlag.checked)) return acks
     if (!meetsLevel(wanted, level, acks) || meetsLevel(wanted, level, complete)) return acks
     return this.#mayMissEarlier(complete) || (this.waiting !== 0 && !this.#isLate) ? complete : acks
   }
@@ -182,7 +182,7 @@ class Replication extends QuorumCall {
     const nowMs = clock.monotonicMs()
     if (this.#fallbacks === undefined) {
       this.#fallbacksUntilMs = nowMs + Math.min(lateMs, (this.deadlineMs - nowMs) / 2)
-      this.#fallbacks = new Fallbacks(routing, this.entry, (node, hint, index) =>
+      this.#fallbacks = new Fallbacks(routing, this.frame, (node, hint, index) =>
         this.call(replicas.of(node), hint, positionsMax + index),
       )
     }
@@ -207,7 +207,7 @@ class Replication extends QuorumCall {
   #resultOf({ contexts, hadValue, closedMs }: Conflict): ResponseFrame | SunwiseError {
     const { actors } = this.parts
     let seen: VersionSet = emptyVersionSet
-    for (const bytes of [this.entry.body, ...contexts]) {
+    for (const bytes of [this.frame.body, ...contexts]) {
       const set = decodedSet(bytes, actors)
       if (set instanceof SunwiseError) return set
       seen = {
@@ -290,7 +290,7 @@ class Replication extends QuorumCall {
   /** Stores hints for the replicas that missed the record or are still silent. */
   #storeHints(): void {
     const { self, hints } = this.parts
-    const { bucketId, key, body } = this.entry
+    const { bucketId, key, body } = this.frame
     const covered = maskOf(this.nodes, this.#fallbacks?.covered ?? [])
     const lacking = this.#writers & ~(this.acks | this.#hinted | covered)
     const holders = nodesIn(this.nodes, this.acks)
@@ -307,18 +307,18 @@ class Replication extends QuorumCall {
 export class Replications {
   readonly #replications: OperationPool<Replication>
 
-  /** Without a `scope`, the level of each entry decides which replicas count. */
+  /** Without a `scope`, the level of each request decides which replicas count. */
   constructor(parts: CoordinatorParts, scope?: ScopeKind) {
     this.#replications = parts.poolOf(() => new Replication(parts, scope))
   }
 
   /**
-   * Replicates `record` with the key, level, term and deadline of `entry`. If `holder` is given, that
+   * Replicates `record` with the key, level, term and deadline of `frame`. If `holder` is given, that
    * replica has the record already, and responded with `holderFlags`. If `stampUs` is not 0, the record
    * is the first pass of a write with that stamp, and the replicas check it.
    */
   replicate(
-    entry: KeyEntry,
+    frame: RequestFrame,
     record: Span,
     holder: string | undefined,
     holderFlags: number,
@@ -327,8 +327,8 @@ export class Replications {
     token: number,
   ): void {
     const replication = this.#replications.take()
-    const flags = stampUs === 0 ? 0 : EntryFlag.checked
-    const own = replication.entry.derive(entry, FrameKind.replicate, flags, record.length)
+    const flags = stampUs === 0 ? 0 : RequestFlag.checked
+    const own = replication.frame.derive(frame, FrameKind.replicate, flags, record.length)
     record.copyTo(own.i32, own.bodyStart >>> 2)
     replication.holder = holder
     replication.holderFlags = holderFlags
@@ -346,15 +346,15 @@ export class Relays implements Service {
     this.#relays = parts.poolOf(() => new Replication(parts, 'relay'), new ByteBudget(relayBytesMax))
   }
 
-  submit(entry: KeyEntry, handler: Handler, token: number): void {
+  submit(frame: RequestFrame, handler: Handler, token: number): void {
     const { running, budget } = this.#relays
-    if (running.length >= RepairLimits.siteWritesPendingMax || !budget!.admits(entry.bytes)) {
+    if (running.length >= RepairLimits.siteWritesPendingMax || !budget!.admits(frame.bytes)) {
       const message = 'Cannot relay the write: too many writes of other sites are in progress'
       return handler.onResult(new SunwiseError('OVERLOADED', message, { outcome: 'none' }), token)
     }
     const replication = this.#relays.take()
-    const own = replication.entry.copy(entry)
-    own.flags &= EntryFlag.repair | EntryFlag.handoff
+    const own = replication.frame.copy(frame)
+    own.flags &= RequestFlag.repair | RequestFlag.handoff
     own.level = preferQuorumLevel
     own.term = 0
     replication.start(handler, token)

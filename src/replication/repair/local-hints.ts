@@ -1,9 +1,9 @@
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { noBytes } from '../../base/bytes.ts'
 import type { SunwiseError } from '../../base/errors.ts'
-import { EntryFlag, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { handlerOf } from '../../batch/operation.ts'
+import { RequestFlag, RequestFrame } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { slotOfKey } from '../../cluster/slots.ts'
 import { type Durability, DurabilityNumber, hintBucketId, Limits, StorageLimits } from '../../config.ts'
@@ -91,27 +91,27 @@ export class LocalHints {
     decode: (result: ResponseFrame) => Response,
     done: Callback<Response>,
   ): void {
-    const entry = new KeyEntry().create(kind, hintBucketId, encodeHintKey(hint), value.length)
-    entry.u8.set(value, entry.bodyStart)
+    const frame = new RequestFrame().create(kind, hintBucketId, encodeHintKey(hint), value.length)
+    frame.u8.set(value, frame.bodyStart)
     // The record has a key of its own, but is in the slot of the key that the hint is about.
-    entry.slot = slotOfKey(hint.key, 0, hint.key.length)
-    entry.flags = EntryFlag.afterWrites
-    entry.durability = DurabilityNumber[durability]
-    this.#send(entry, timeoutMs, decode, done)
+    frame.slot = slotOfKey(hint.key, 0, hint.key.length)
+    frame.flags = RequestFlag.afterWrites
+    frame.durability = DurabilityNumber[durability]
+    this.#send(frame, timeoutMs, decode, done)
   }
 
   #send<Response>(
-    entry: KeyEntry,
+    frame: RequestFrame,
     timeoutMs: number,
     decode: (result: ResponseFrame) => Response,
     done: Callback<Response>,
   ): void {
-    entry.deadline = Math.ceil(this.#clock.monotonicMs() + timeoutMs)
+    frame.deadline = Math.ceil(this.#clock.monotonicMs() + timeoutMs)
     const handler = handlerOf((result) =>
       result instanceof ResponseFrame ? done(undefined, decode(result)) : done(result, undefined),
     )
-    this.#shards.submit(entry, handler, 0)
-    entry.release()
+    this.#shards.submit(frame, handler, 0)
+    frame.release()
   }
 }
 
@@ -123,10 +123,10 @@ function hintIn({ u8, i32, bodyStart }: ResponseFrame): StoredHint | undefined {
 
 function hintPageOf(firstPartition: number, { entries, covered, end }: ShardPage): HintPage {
   const hints: ListedHint[] = []
-  for (const entry = new EntryReader(entries, 0, entries.length, StorageLimits.storedKeyBytesMax); entry.next(); ) {
-    const key = decodeHintKey(entry.key.slice())
+  for (const frame = new EntryReader(entries, 0, entries.length, StorageLimits.storedKeyBytesMax); frame.next(); ) {
+    const key = decodeHintKey(frame.key.slice())
     // The copy is aligned.
-    const u8 = pooledCopyOf(entry.set)
+    const u8 = pooledCopyOf(frame.set)
     const { stamp, value } = decodeRecord(u8, new Int32Array(u8.buffer, u8.byteOffset, u8.length >>> 2), 0, asViews)
       .versions[0]!
     if (key !== undefined) hints.push({ ...key, storedAtMs: (stamp?.timeUs ?? 0) / 1000, set: value })

@@ -1,8 +1,8 @@
 /** Implements `Replica` with the shards of this node. */
 import { keyText, noBytes } from '../../base/bytes.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
-import { EntryFlag, type Handler, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
+import { type Handler, RequestFlag, RequestFrame } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { DurabilityNumber } from '../../config.ts'
 import type { Clock } from '../../env.ts'
@@ -47,33 +47,33 @@ export class OwnReplica extends Replica {
     return this.#shards.isResyncing(partition)
   }
 
-  submit(entry: KeyEntry, handler: Handler, token: number): void {
-    const { kind } = entry
-    if (kind === FrameKind.prepare) return this.#prepare(entry, handler, token)
-    if (kind === FrameKind.replicate && entry.has(EntryFlag.hint)) return this.#keepHint(entry, handler, token)
-    if (kind === FrameKind.read && entry.hasTerm) this.#promises!.learn(entry.partition, entry.term)
-    this.#shards.submit(entry, handler, token)
+  submit(frame: RequestFrame, handler: Handler, token: number): void {
+    const { kind } = frame
+    if (kind === FrameKind.prepare) return this.#prepare(frame, handler, token)
+    if (kind === FrameKind.replicate && frame.has(RequestFlag.hint)) return this.#keepHint(frame, handler, token)
+    if (kind === FrameKind.read && frame.hasTerm) this.#promises!.learn(frame.partition, frame.term)
+    this.#shards.submit(frame, handler, token)
   }
 
-  /** Reads a key once the entry's term is promised durably. */
-  #prepare(entry: KeyEntry, handler: Handler, token: number): void {
+  /** Reads a key once the request's term is promised durably. */
+  #prepare(frame: RequestFrame, handler: Handler, token: number): void {
     const promises = this.#promises!
-    const { partition, term } = entry
+    const { partition, term } = frame
     const refusal = promises.admit(partition, term)
     if (refusal !== undefined) return handler.onResult(refusal, token)
-    if (promises.hasPromised(partition, term)) this.#shards.submit(entry, handler, token)
-    else this.#promiseFirst(new KeyEntry().copy(entry), handler, token)
+    if (promises.hasPromised(partition, term)) this.#shards.submit(frame, handler, token)
+    else this.#promiseFirst(new RequestFrame().copy(frame), handler, token)
   }
 
-  #promiseFirst(entry: KeyEntry, handler: Handler, token: number): void {
-    this.#promises!.promise(entry.partition, entry.term, (error) => {
-      if (error === undefined) this.#shards.submit(entry, handler, token)
+  #promiseFirst(frame: RequestFrame, handler: Handler, token: number): void {
+    this.#promises!.promise(frame.partition, frame.term, (error) => {
+      if (error === undefined) this.#shards.submit(frame, handler, token)
       else handler.onResult(withOutcome(error, 'none'), token)
-      entry.release()
+      frame.release()
     })
   }
 
-  #keepHint({ bucketId, key, body, durability }: KeyEntry, handler: Handler, token: number): void {
+  #keepHint({ bucketId, key, body, durability }: RequestFrame, handler: Handler, token: number): void {
     const end = portableBytesAt(body, 0)
     if (!(end < body.length))
       return handler.onResult(new SunwiseError('UNPROCESSABLE', 'The hint names no replica'), token)

@@ -1,13 +1,13 @@
 /**
- * Sends entries and results to other nodes, in one batch for each peer and turn of the event loop
- * (batch/batch.ts). Passes the results that come back to their handlers. An entry ends with its result,
+ * Sends requests and results to other nodes, in one batch for each peer and turn of the event loop
+ * (batch/batch.ts). Passes the results that come back to their handlers. A request ends with its result,
  * at its deadline, or when the connection to its node is lost. Every error is a `CallError`.
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import { batchHeaderBytes, FrameReader, FrameWriter, type ReceivedBatch } from '../../batch/batch.ts'
 import { Calls } from '../../batch/calls.ts'
-import { EntryFlag, type Handler, KeyEntry, peerFlags } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
+import { type Handler, peerFlags, RequestFlag, RequestFrame } from '../../batch/request-frame.ts'
 import { ResponseFrame } from '../../batch/response-frame.ts'
 import { Limits } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
@@ -31,7 +31,7 @@ export type PeerBatchesOptions = {
   readonly congestion: Pick<Congestion, 'recordLatency'>
   readonly defer: Defer
   /** Queues a copy of a batch for a node. Returns false if it cannot be sent now. */
-  readonly send: (node: string, bytes: Uint8Array, hasEntries: boolean) => boolean
+  readonly send: (node: string, bytes: Uint8Array, hasRequests: boolean) => boolean
 }
 
 /** A batch of this size is sent at once. */
@@ -39,7 +39,7 @@ const batchBytesMax = 256 * 1024
 /** Maximum number of batches per peer whose round trips are being timed. */
 const timedMax = 16
 
-/** Beyond this many nodes, their states are dropped once no entry waits. */
+/** Beyond this many nodes, their states are dropped once no request waits. */
 const peersMax = 1024
 
 /** What is sent to one node. */
@@ -47,13 +47,13 @@ type Peer = {
   readonly node: string
   /** The target of its calls. */
   readonly index: number
-  /** Sends the results of the node's entries. Their ids are the tokens. */
+  /** Sends the results of the node's requests. Their ids are the tokens. */
   readonly responder: Handler
   /** The open batch, if it has any bytes. */
   frames: FrameWriter
   epoch: number
-  hasEntries: boolean
-  /** The first entry for a client in the open batch, or -1. */
+  hasRequests: boolean
+  /** The first request for a client in the open batch, or -1. */
   timedId: number
   /** Those of earlier batches, and when they were sent. */
   readonly timed: { readonly id: number; readonly sentMs: number }[]
@@ -65,7 +65,7 @@ export class PeerBatches {
   readonly #byNode = new Map<string, Peer>()
   readonly #peers: Peer[] = []
   #isFlushDue = false
-  readonly #entry = new KeyEntry()
+  readonly #frame = new RequestFrame()
   readonly #result = new ResponseFrame()
   readonly #failure = new ResponseFrame()
 
@@ -74,7 +74,7 @@ export class PeerBatches {
     this.#calls = new Calls(options.random.u32())
   }
 
-  /** Number of entries that wait for a result. */
+  /** Number of requests that wait for a result. */
   get pendingCount(): number {
     return this.#calls.count
   }
@@ -88,7 +88,7 @@ export class PeerBatches {
         responder: { onResult: (result, id) => this.respond(node, id, result) },
         frames: new FrameWriter(),
         epoch: 0,
-        hasEntries: false,
+        hasRequests: false,
         timedId: -1,
         timed: [],
       }
@@ -99,31 +99,32 @@ export class PeerBatches {
   }
 
   /** Like `Service.submit`, for a node. */
-  submit(node: string, entry: KeyEntry, handler: Handler, token: number): void {
+  submit(node: string, frame: RequestFrame, handler: Handler, token: number): void {
     const peer = this.#peerOf(node)
-    const { u8, i32, start } = this.#append(peer, entry.bytes)
-    const copy = this.#entry.moveTo(u8, i32, start)
-    entry.copyTo(copy)
+    const { u8, i32, start } = this.#append(peer, frame.bytes)
+    const copy = this.#frame.moveTo(u8, i32, start)
+    frame.copyTo(copy)
     copy.flags &= peerFlags
-    copy.minEpoch = this.#minEpochOf(entry)
-    copy.id = this.#calls.start(handler, token, peer.index, entry.deadline, entry.mayWrite)
-    if (peer.timedId < 0 && !entry.has(EntryFlag.repair | EntryFlag.handoff | EntryFlag.relay)) peer.timedId = copy.id
-    peer.hasEntries = true
+    copy.minEpoch = this.#minEpochOf(frame)
+    copy.id = this.#calls.start(handler, token, peer.index, frame.deadline, frame.mayWrite)
+    if (peer.timedId < 0 && !frame.has(RequestFlag.repair | RequestFlag.handoff | RequestFlag.relay))
+      peer.timedId = copy.id
+    peer.hasRequests = true
     if (peer.frames.length >= batchBytesMax) this.#send(peer)
   }
 
-  #minEpochOf(entry: KeyEntry): number {
+  #minEpochOf(frame: RequestFrame): number {
     const { routes } = this.#options
-    if (entry.kind !== FrameKind.list) return routes.minEpochOf(entry.partition)
-    return partitionsOfList(entry).reduce((highest, each) => Math.max(highest, routes.minEpochOf(each)), 0)
+    if (frame.kind !== FrameKind.list) return routes.minEpochOf(frame.partition)
+    return partitionsOfList(frame).reduce((highest, each) => Math.max(highest, routes.minEpochOf(each)), 0)
   }
 
-  /** Returns a handler that sends results to a node. The token of each is the id of its entry. */
+  /** Returns a handler that sends results to a node. The token of each is the id of its request. */
   responderOf(node: string): Handler {
     return this.#peerOf(node).responder
   }
 
-  /** Sends the result of a node's entry `id`. */
+  /** Sends the result of a node's request `id`. */
   respond(node: string, id: number, response: ResponseFrame | SunwiseError): void {
     const peer = this.#peerOf(node)
     const result = response instanceof ResponseFrame ? response : this.#failureOf(response)
@@ -140,10 +141,10 @@ export class PeerBatches {
     return this.#failure.createFailure({ code, outcome, extra: isForPeers ? extra : undefined })
   }
 
-  #append(peer: Peer, bytes: number): Pick<KeyEntry, 'u8' | 'i32' | 'start'> {
+  #append(peer: Peer, bytes: number): Pick<RequestFrame, 'u8' | 'i32' | 'start'> {
     const { clock, defer } = this.#options
     const epoch = this.#options.epoch()
-    // Each entry is routed by the epoch of its batch.
+    // Each request is routed by the epoch of its batch.
     if (peer.frames.length > 0 && peer.epoch !== epoch) this.#send(peer)
     if (peer.frames.length === 0) {
       peer.epoch = epoch
@@ -163,12 +164,12 @@ export class PeerBatches {
   }
 
   #send(peer: Peer): void {
-    const { frames, hasEntries, timedId, timed } = peer
-    peer.hasEntries = false
+    const { frames, hasRequests, timedId, timed } = peer
+    peer.hasRequests = false
     peer.timedId = -1
-    if (!this.#options.send(peer.node, frames.written, hasEntries)) {
+    if (!this.#options.send(peer.node, frames.written, hasRequests)) {
       peer.frames = new FrameWriter()
-      // Later, so that no handler runs while another entry is being appended.
+      // Later, so that no handler runs while another request is being appended.
       this.#options.defer(() => this.#onNotSent(peer, frames))
       return
     }
@@ -177,14 +178,14 @@ export class PeerBatches {
     if (timed.push({ id: timedId, sentMs: this.#options.clock.monotonicMs() }) > timedMax) timed.shift()
   }
 
-  /** Fails the entries of a batch that found the send queue full. Its results may fit without their bodies. */
+  /** Fails the requests of a batch that found the send queue full. Its results may fit without their bodies. */
   #onNotSent(peer: Peer, frames: FrameWriter): void {
     const error = cannotReach(peer.node)
     const reader = new FrameReader().open(frames, batchHeaderBytes, frames.length)
     const short = new FrameWriter()
     short.begin(this.#options.epoch(), this.#options.clock.epochMs(), 0)
     for (let frame = reader.next(); frame !== undefined; frame = reader.next()) {
-      if (frame instanceof KeyEntry) this.#calls.end(frame.id, error)
+      if (frame instanceof RequestFrame) this.#calls.end(frame.id, error)
       else {
         const isShort = frame.bodyBytes === 0 || frame.kind === FrameKind.failure
         const result = isShort
@@ -219,19 +220,19 @@ export class PeerBatches {
     this.#calls.end(id, refusedBy(peer.node, response))
   }
 
-  /** Fails the entries of a batch that no process has received. */
+  /** Fails the requests of a batch that no process has received. */
   returned(node: string, batch: ReceivedBatch): void {
     const error = refusedBy(node, { code: 'SHARD_UNAVAILABLE', outcome: 'none' })
     for (let frame = batch.next(); frame !== undefined; frame = batch.next()) {
-      if (frame instanceof KeyEntry) this.#calls.end(frame.id, error)
+      if (frame instanceof RequestFrame) this.#calls.end(frame.id, error)
     }
   }
 
-  /** Fails the entries for a node after a lost connection. */
+  /** Fails the requests for a node after a lost connection. */
   lost(node: string): void {
     const peer = this.#byNode.get(node)
     if (peer === undefined) return
-    // An entry must not be sent after it has failed.
+    // A request must not be sent after it has failed.
     if (peer.frames.length > 0) this.#send(peer)
     this.#fail(this.#calls.ids(), 'lost', peer)
   }
@@ -245,7 +246,7 @@ export class PeerBatches {
   }
 
   #fail(ids: readonly number[], reason: 'timeout' | 'lost', only: Peer | undefined): void {
-    // Thousands of entries may fail at once, and an error is slow to create.
+    // Thousands of requests may fail at once, and an error is slow to create.
     const errors: CallError[] = []
     this.#calls.fail(ids, (target, isWrite) => {
       if (only !== undefined && target !== only.index) return undefined

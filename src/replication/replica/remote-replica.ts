@@ -3,7 +3,7 @@
  * the partition's minEpoch, so the other node can refuse it if their topologies are too far apart.
  * Every error is a `CallError` (peer-calls.ts).
  */
-import type { Handler, KeyEntry } from '../../batch/entry.ts'
+import type { Handler, RequestFrame } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
@@ -39,8 +39,8 @@ export class RemoteReplica extends Replica {
     this.#options = options
   }
 
-  submit(entry: KeyEntry, handler: Handler, token: number): void {
-    this.#options.batches.submit(this.#node, entry, handler, token)
+  submit(frame: RequestFrame, handler: Handler, token: number): void {
+    this.#options.batches.submit(this.#node, frame, handler, token)
   }
 
   page(request: ReplicaListRequest, call: ReplicaCall, done: Callback<StoredPage>): void {

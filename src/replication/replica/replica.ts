@@ -3,16 +3,16 @@
  * `replicas.of(node)` and need not know where it is:
  *
  *   this node               own-replica.ts -> shards
- *   another node, entries   remote-replica.ts -> peer-batches.ts -> entry-server.ts -> own-replica.ts
+ *   another node, requests   remote-replica.ts -> peer-batches.ts -> peer-request-server.ts -> own-replica.ts
  *   its partitions          remote-replica.ts -> peer-calls.ts -> replica-server.ts -> own-replica.ts
  *
  * Each call runs its callback exactly once, possibly before it returns.
  */
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import type { SunwiseError } from '../../base/errors.ts'
-import { digestBytes, EntryFlag, type Handler, KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { handlerOf } from '../../batch/operation.ts'
+import { digestBytes, type Handler, RequestFlag, RequestFrame, type Service } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { type Durability, DurabilityNumber } from '../../config.ts'
 import type { Clock } from '../../env.ts'
@@ -28,7 +28,7 @@ import type {
   SummaryRequest,
 } from './partition-messages.ts'
 
-const flagsByPurpose = { client: 0, repair: EntryFlag.repair, handoff: EntryFlag.handoff } as const
+const flagsByPurpose = { client: 0, repair: RequestFlag.repair, handoff: RequestFlag.handoff } as const
 const noDotSet = new Uint8Array(0)
 
 export abstract class Replica implements Service {
@@ -38,7 +38,7 @@ export abstract class Replica implements Service {
     this.#clock = clock
   }
 
-  abstract submit(entry: KeyEntry, handler: Handler, token: number): void
+  abstract submit(frame: RequestFrame, handler: Handler, token: number): void
   /** Returns the next keys of partitions, including deleted keys. */
   abstract page(request: ReplicaListRequest, call: ReplicaCall, done: Callback<StoredPage>): void
   /** Returns the root and the dot set of each partition. Leaves out those that cannot be compared now. */
@@ -50,11 +50,11 @@ export abstract class Replica implements Service {
   /** Whether a call's throttle applies. */
   protected abstract readonly isRemote: boolean
 
-  /** Submits a `read` entry, for work in the background. */
+  /** Submits a `read` request, for work in the background. */
   read({ bucketId, key }: ReplicaKey, call: ReplicaCall, done: Callback<ReplicaReadResponse>): void {
-    const entry = new KeyEntry().create(FrameKind.read, bucketId, key, digestBytes)
-    entry.u8.fill(0, entry.bodyStart, entry.bytes)
-    this.call(entry, call, (result) => {
+    const frame = new RequestFrame().create(FrameKind.read, bucketId, key, digestBytes)
+    frame.u8.fill(0, frame.bodyStart, frame.bytes)
+    this.call(frame, call, (result) => {
       if (!(result instanceof ResponseFrame)) return done(result, undefined)
       done(undefined, {
         set: pooledCopyOf(result.body),
@@ -65,7 +65,7 @@ export abstract class Replica implements Service {
   }
 
   /**
-   * Submits a `replicate` entry, for work in the background. With the `dotSet` of the record's source,
+   * Submits a `replicate` request, for work in the background. With the `dotSet` of the record's source,
    * the replica also removes the versions that were deleted there.
    */
   merge(
@@ -74,42 +74,42 @@ export abstract class Replica implements Service {
     done: Callback<MergeResponse>,
     dotSet: Uint8Array = noDotSet,
   ): void {
-    const entry = new KeyEntry().create(FrameKind.replicate, bucketId, key, set.length + dotSet.length)
-    entry.durability = DurabilityNumber[durability]
-    if (isRelayed === true) entry.flags = EntryFlag.relay
-    entry.u8.set(set, entry.bodyStart)
-    entry.u8.set(dotSet, entry.bodyStart + set.length)
-    this.call(entry, call, (result) =>
+    const frame = new RequestFrame().create(FrameKind.replicate, bucketId, key, set.length + dotSet.length)
+    frame.durability = DurabilityNumber[durability]
+    if (isRelayed === true) frame.flags = RequestFlag.relay
+    frame.u8.set(set, frame.bodyStart)
+    frame.u8.set(dotSet, frame.bodyStart + set.length)
+    this.call(frame, call, (result) =>
       result instanceof ResponseFrame
         ? done(undefined, { isDegraded: result.has(ResponseFlag.degraded) })
         : done(result, undefined),
     )
   }
 
-  /** Submits an entry, and releases it. */
-  protected call(entry: KeyEntry, call: ReplicaCall, done: (result: ResponseFrame | SunwiseError) => void): void {
+  /** Submits a request, and releases it. */
+  protected call(frame: RequestFrame, call: ReplicaCall, done: (result: ResponseFrame | SunwiseError) => void): void {
     const throttle = this.isRemote ? call.throttle : undefined
     const handler = handlerOf((result) => {
       if (result instanceof ResponseFrame) throttle?.charge(result.bytes)
       done(result)
     })
     const send = (): void => {
-      entry.flags |= flagsByPurpose[call.purpose]
-      entry.deadline = Math.ceil(this.#clock.monotonicMs() + call.timeoutMs)
-      this.submit(entry, handler, 0)
-      entry.release()
+      frame.flags |= flagsByPurpose[call.purpose]
+      frame.deadline = Math.ceil(this.#clock.monotonicMs() + call.timeoutMs)
+      this.submit(frame, handler, 0)
+      frame.release()
     }
     if (throttle === undefined) send()
-    else throttle.admit(entry.bytes, send)
+    else throttle.admit(frame.bytes, send)
   }
 }
 
-/** Returns an entry that asks a node to keep the record of a `replicate` entry for `target`. The caller releases it. */
-export function hintEntryOf(entry: KeyEntry, target: string): KeyEntry {
-  const hint = new KeyEntry().derive(entry, FrameKind.replicate, EntryFlag.hint, entry.bodyBytes + target.length)
+/** Returns a request that asks a node to keep the record of a `replicate` request for `target`. The caller releases it. */
+export function hintRequestOf(frame: RequestFrame, target: string): RequestFrame {
+  const hint = new RequestFrame().derive(frame, FrameKind.replicate, RequestFlag.hint, frame.bodyBytes + target.length)
   hint.term = 0
-  hint.u8.set(entry.body, hint.bodyStart)
-  for (let at = 0; at < target.length; at++) hint.u8[hint.bodyStart + entry.bodyBytes + at] = target.charCodeAt(at)
+  hint.u8.set(frame.body, hint.bodyStart)
+  for (let at = 0; at < target.length; at++) hint.u8[hint.bodyStart + frame.bodyBytes + at] = target.charCodeAt(at)
   return hint
 }
 

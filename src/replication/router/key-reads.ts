@@ -1,13 +1,13 @@
 /**
  * Reads a key for a client. If this node is a replica, the thread first reads its shared memory. That
- * is the response if one replica is enough. Otherwise the entry carries the record's digest, and the
+ * is the response if one replica is enough. Otherwise the request carries the record's digest, and the
  * other replicas need only confirm it (../coordinator/quorum-read.ts).
  */
 
 import type { SunwiseError } from '../../base/errors.ts'
-import { digestBytes, EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { KeyRecord } from '../../batch/key-record.ts'
+import { digestBytes, RequestFlag } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { DigestSum } from '../../versions/version-set.ts'
@@ -15,7 +15,7 @@ import { checkLevel, levelCodeOf } from '../quorum.ts'
 import type { Peeked } from '../replica/local-shards.ts'
 import { epochInRoute, isOneEnough } from '../replica/shared-routing.ts'
 import type { Callback, QuorumLevel, ReadOptions, ReadResponse, ResolvedBucket } from '../requests.ts'
-import { ClientEntries, ClientEntry, type RouterParts } from './client-entry.ts'
+import { ClientRequest, ClientRequestPool, type RouterParts } from './client-request.ts'
 import type { RecordFormat } from './response-builder.ts'
 
 const digest = new DigestSum()
@@ -26,14 +26,14 @@ const digest = new DigestSum()
  */
 export type ReadOrder = 'before' | 'after' | undefined
 
-export class KeyRead extends ClientEntry<ReadResponse> {
+export class KeyRead extends ClientRequest<ReadResponse> {
   protected readonly reads: KeyReads
   protected options!: ReadOptions
   /** The partition's word in the shared routing when the read began. */
   protected routeWord = 0
   /** Whether this thread reads the only replica that is needed. */
   protected isLocal = false
-  /** This node's record, if the entry has its digest. */
+  /** This node's record, if the request has its digest. */
   readonly #own = new ResponseFrame()
 
   constructor(parts: RouterParts, reads: KeyReads) {
@@ -51,20 +51,21 @@ export class KeyRead extends ClientEntry<ReadResponse> {
     done: Callback<ReadResponse>,
   ): void {
     const { record, entryFlags, bodyBytes } = this.reads
-    const entry = this.entry.create(FrameKind.read, bucket.id, key, bodyBytes)
-    const word = entry.bodyStart >>> 2
-    entry.level = levelCodeOf(options.r ?? bucket.r)
-    entry.flags = entryFlags | (way === 'ordered' ? EntryFlag.afterWrites : 0)
+    const frame = this.frame.create(FrameKind.read, bucket.id, key, bodyBytes)
+    const word = frame.bodyStart >>> 2
+    frame.level = levelCodeOf(options.r ?? bucket.r)
+    frame.flags = entryFlags | (way === 'ordered' ? RequestFlag.afterWrites : 0)
     digest.low = digest.high = 0
     if (way === 'peeked') {
-      record.readDigest(digest, entry.has(EntryFlag.inTerm))
+      record.readDigest(digest, frame.has(RequestFlag.inTerm))
       this.parts.heldRecords.reserve(record.toResult(this.#own, 0).capacity)
-      entry.flags |=
-        EntryFlag.hasDigest | (this.parts.localShards.readerOf(entry.partition).mayHoldUnsynced ? 0 : EntryFlag.durable)
+      frame.flags |=
+        RequestFlag.hasDigest |
+        (this.parts.localShards.readerOf(frame.partition).mayHoldUnsynced ? 0 : RequestFlag.durable)
     }
-    entry.i32[word] = digest.low
-    entry.i32[word + 1] = digest.high
-    entry.i32[word + 2] = epochInRoute(routeWord)
+    frame.i32[word] = digest.low
+    frame.i32[word + 1] = digest.high
+    frame.i32[word + 2] = epochInRoute(routeWord)
     this.options = options
     this.routeWord = routeWord
     this.isLocal = way === 'local'
@@ -73,7 +74,7 @@ export class KeyRead extends ClientEntry<ReadResponse> {
 
   protected override begin(): void {
     const service = this.isLocal ? this.parts.localShards : this.parts.service
-    service.submit(this.entry, this, 0)
+    service.submit(this.frame, this, 0)
   }
 
   protected override clear(): void {
@@ -87,10 +88,10 @@ export class KeyRead extends ClientEntry<ReadResponse> {
     if (
       this.isLocal &&
       member !== undefined &&
-      (!isResult || sharedRouting.at(this.entry.partition) !== this.routeWord)
+      (!isResult || sharedRouting.at(this.frame.partition) !== this.routeWord)
     ) {
       this.isLocal = false
-      return this.parts.service.submit(this.entry, this, 0)
+      return this.parts.service.submit(this.frame, this, 0)
     }
     const failure = isResult ? this.reads.record.loadBody(result.has(ResponseFlag.same) ? this.#own : result) : result
     if (failure === undefined) this.onRecord(result as ResponseFrame)
@@ -101,7 +102,7 @@ export class KeyRead extends ClientEntry<ReadResponse> {
   protected onRecord(result: ResponseFrame): void {
     const { responses, onDegraded } = this.parts
     const { record, format } = this.reads
-    const { u8, keyStart, keyBytes, partition } = this.entry
+    const { u8, keyStart, keyBytes, partition } = this.frame
     const confirmation = responses.confirmationOf(result, this.routeWord)
     if (confirmation.isDegraded) onDegraded?.('read')
     this.deliverRead(
@@ -122,12 +123,12 @@ export class KeyReads {
   readonly entryFlags: number = 0
   readonly bodyBytes: number = digestBytes
   protected readonly parts: RouterParts
-  readonly #reads: ClientEntries<KeyRead>
+  readonly #reads: ClientRequestPool<KeyRead>
 
   constructor(parts: RouterParts, format: RecordFormat, Read = KeyRead) {
     this.parts = parts
     this.format = format
-    this.#reads = new ClientEntries(() => new Read(parts, this))
+    this.#reads = new ClientRequestPool(() => new Read(parts, this))
   }
 
   /** Whether this node's replica is enough for a level. `routeWord` is from the shared routing. */

@@ -7,7 +7,7 @@ import { QuorumList } from '../coordinator/quorum-list.ts'
 import { OwnReplica } from '../replica/own-replica.ts'
 import type { Routing } from '../replica/routing.ts'
 import { SharedRouting } from '../replica/shared-routing.ts'
-import type { EntryOptions } from './client-entry.ts'
+import type { RouterServices } from './client-request.ts'
 
 const self = 'this node'
 const replicas = [self]
@@ -32,9 +32,9 @@ const routing: Routing = {
 
 /** Returns the options of its router that differ from those of a member. The caller ticks `lists`. */
 export function standalone(
-  { clock, localShards }: Pick<EntryOptions, 'clock' | 'localShards'>,
+  { clock, localShards }: Pick<RouterServices, 'clock' | 'localShards'>,
   clusterKey: Uint8Array,
-): Pick<EntryOptions, 'member' | 'sharedRouting' | 'service'> & { readonly lists: QuorumList } {
+): Pick<RouterServices, 'member' | 'sharedRouting' | 'service'> & { readonly lists: QuorumList } {
   const own = new OwnReplica({ clock, localShards })
   // Lists never buffer responses for other replicas here, so the usual lower limit is not needed.
   const listsMax = ThreadLimits.pendingRequestsMax

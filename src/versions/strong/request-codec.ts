@@ -1,9 +1,9 @@
 /**
  * The requests to a strong bucket, their responses, and the intent of a transaction. Requests and
- * responses travel in batches (batch/entry.ts). Responses and intents are also stored, with the
+ * responses travel in batches (batch/request-frame.ts). Responses and intents are also stored, with the
  * version of the record. Little-endian; "bytes" is a u32 length and the bytes.
  *
- *   request    0 u32 RequestFlag   4 u32 mutationBytes
+ *   request    0 u32 StepRequestFlag   4 u32 mutationBytes
  *              8 u64 id  16 u64 sequence  24 u64 openFrom  32 u64 timeMs: the writer, or zeros
  *              40 mutation (../mutation-codec.ts) of the first operation, whose key is the entry's
  *              | (slot lock) u64 id | (record key) bytes | operations, each { bytes key, bytes mutation }
@@ -86,7 +86,7 @@ export type KeyState = {
   readonly metadata: KeyMetadata
 }
 
-export const RequestFlag = { writer: 1, recordKey: 2, repeat: 4, slotLock: 8, endsLock: 16 } as const
+export const StepRequestFlag = { writer: 1, recordKey: 2, repeat: 4, slotLock: 8, endsLock: 16 } as const
 export const RequestAt = { mutationBytes: 4, id: 8, sequence: 16, openFrom: 24, timeMs: 32, mutation: 40 } as const
 /** The flags of a result in a response. */
 export const ResultBit = { existed: 1, etag: 2, live: 4, expiry: 8, value: 16 } as const
@@ -134,8 +134,9 @@ export function writeRequest(into: Uint8Array, at: number, request: StepRequest,
   const { writer: by, slotLock, operations } = request
   const { mutation } = operations[0]!
   const writerFlags =
-    by && RequestFlag.writer | (by.recordKey ? RequestFlag.recordKey : 0) | (by.isRepeat ? RequestFlag.repeat : 0)
-  const lockFlags = slotLock && RequestFlag.slotLock | (slotLock.ends ? RequestFlag.endsLock : 0)
+    by &&
+    StepRequestFlag.writer | (by.recordKey ? StepRequestFlag.recordKey : 0) | (by.isRepeat ? StepRequestFlag.repeat : 0)
+  const lockFlags = slotLock && StepRequestFlag.slotLock | (slotLock.ends ? StepRequestFlag.endsLock : 0)
   const bytes = mutationBytes(mutation)
   putU32(into, at, (writerFlags ?? 0) | (lockFlags ?? 0))
   putU32(into, at + RequestAt.mutationBytes, bytes)
@@ -156,10 +157,10 @@ export function decodeRequest(key: Uint8Array, bytes: Uint8Array): StepRequest |
   const first = decodeMutation(reader.view(firstBytes))
   if (first === undefined) return undefined
   const slotLock =
-    flags & RequestFlag.slotLock ? { id: reader.u64(), ends: (flags & RequestFlag.endsLock) !== 0 } : undefined
-  const recordKey = flags & RequestFlag.recordKey ? reader.view() : undefined
-  const isRepeat = (flags & RequestFlag.repeat) !== 0
-  const by = flags & RequestFlag.writer ? { id, sequence, openFrom, timeMs, recordKey, isRepeat } : undefined
+    flags & StepRequestFlag.slotLock ? { id: reader.u64(), ends: (flags & StepRequestFlag.endsLock) !== 0 } : undefined
+  const recordKey = flags & StepRequestFlag.recordKey ? reader.view() : undefined
+  const isRepeat = (flags & StepRequestFlag.repeat) !== 0
+  const by = flags & StepRequestFlag.writer ? { id, sequence, openFrom, timeMs, recordKey, isRepeat } : undefined
   const operations: StrongOperation[] = [{ key, mutation: first }]
   while (reader.remaining > 0 && operations.length < Limits.transactionOperationsMax) {
     const key = reader.view()
@@ -167,8 +168,8 @@ export function decodeRequest(key: Uint8Array, bytes: Uint8Array): StepRequest |
     if (mutation === undefined || !isKey(key)) return undefined
     operations.push({ key, mutation })
   }
-  const writerFlags = by === undefined ? 0 : RequestFlag.writer | RequestFlag.recordKey | RequestFlag.repeat
-  const lockFlags = slotLock === undefined ? 0 : RequestFlag.slotLock | RequestFlag.endsLock
+  const writerFlags = by === undefined ? 0 : StepRequestFlag.writer | StepRequestFlag.recordKey | StepRequestFlag.repeat
+  const lockFlags = slotLock === undefined ? 0 : StepRequestFlag.slotLock | StepRequestFlag.endsLock
   const isValid = by === undefined ? id + sequence + openFrom + timeMs === 0 : isValidWriter(by)
   if (reader.failed || reader.remaining !== 0 || !isValid || (flags & ~(writerFlags | lockFlags)) !== 0)
     return undefined
@@ -177,9 +178,9 @@ export function decodeRequest(key: Uint8Array, bytes: Uint8Array): StepRequest |
 
 /** Returns the slot lock of the request at `at`, without decoding the rest. The request must be valid. */
 export function slotLockAt(u8: Uint8Array, at: number): SlotLock | undefined {
-  if ((u8[at]! & RequestFlag.slotLock) === 0) return undefined
+  if ((u8[at]! & StepRequestFlag.slotLock) === 0) return undefined
   const id = u64At(u8, at + RequestAt.mutation + u32At(u8, at + RequestAt.mutationBytes))
-  return { id, ends: (u8[at]! & RequestFlag.endsLock) !== 0 }
+  return { id, ends: (u8[at]! & StepRequestFlag.endsLock) !== 0 }
 }
 
 /** Whether the request of `bytes` at `at` has one operation and nothing else. */
@@ -187,7 +188,7 @@ export function isSingleRequest(u8: Uint8Array, at: number, bytes: number): bool
   return (
     bytes > RequestAt.mutation &&
     RequestAt.mutation + u32At(u8, at + RequestAt.mutationBytes) === bytes &&
-    u8[at]! < RequestFlag.slotLock
+    u8[at]! < StepRequestFlag.slotLock
   )
 }
 

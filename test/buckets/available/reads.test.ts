@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { EntryFlag } from '../../../src/batch/entry.ts'
+import { RequestFlag } from '../../../src/batch/request-frame.ts'
 import { ResponseFlag, type ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { retryDelayMs } from '../../../src/replication/quorum.ts'
 import type { Receipt } from '../../../src/replication/requests.ts'
@@ -32,12 +32,12 @@ function divergedRead(): CoordinatorFixture {
 function respondTo({ reads }: CoordinatorFixture, node: string, result: ResponseFrame): number {
   const { entry, handler, token } = reads.take(node)
   handler.onResult(result, token)
-  return entry.flags & (EntryFlag.hasDigest | EntryFlag.digestOnly)
+  return entry.flags & (RequestFlag.hasDigest | RequestFlag.digestOnly)
 }
 
 test('Reads: a node that is no replica gets the record once, and a digest from the other replica', () => {
   const fixture = new CoordinatorFixture('elsewhere').get()
-  assert.equal(respondTo(fixture, 'b', digestResultOf(newer)), EntryFlag.digestOnly)
+  assert.equal(respondTo(fixture, 'b', digestResultOf(newer)), RequestFlag.digestOnly)
   assert.equal(respondTo(fixture, 'a', newer), 0)
   assert.deepEqual([fixture.results, fixture.reads.nodes], [['ab'], []])
   fixture.assertReleased()
@@ -48,7 +48,7 @@ test('Reads: a replica with another digest is asked for its record', () => {
   respondTo(fixture, 'a', older)
   respondTo(fixture, 'b', digestResultOf(newer))
   assert.deepEqual(fixture.results, [])
-  assert.equal(respondTo(fixture, 'b', newer), EntryFlag.hasDigest)
+  assert.equal(respondTo(fixture, 'b', newer), RequestFlag.hasDigest)
   assert.deepEqual(fixture.merges.nodes, ['a'])
 })
 
@@ -75,7 +75,7 @@ test('Reads: a late, stale replica counts for a read only after it was repaired'
   const { reads, merges, results } = fixture
   reads.respond('a', newer)
   fixture.pass(50)
-  assert.ok(reads.waiting[1]!.entry.has(EntryFlag.hasDigest), 'The third replica gets the digest of the first')
+  assert.ok(reads.waiting[1]!.entry.has(RequestFlag.hasDigest), 'The third replica gets the digest of the first')
   reads.respond('c', older)
   reads.respond('b', older)
   assert.deepEqual(results, [])

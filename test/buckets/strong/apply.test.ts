@@ -5,8 +5,8 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { SipHash } from '../../../src/base/siphash.ts'
 import { FrameReader } from '../../../src/batch/batch.ts'
-import { EntryFlag, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
+import { RequestFlag, RequestFrame } from '../../../src/batch/request-frame.ts'
 import { ResponseFlag } from '../../../src/batch/response-frame.ts'
 import { StepKind } from '../../../src/buckets/strong/apply.ts'
 import { recordKeyOf } from '../../../src/buckets/strong/idempotency.ts'
@@ -32,7 +32,7 @@ import type { VersionSet } from '../../../src/versions/version-set.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
-import { applyEntry, bytesOfFrame, entryOf, mergeEntry, writeEntry } from '../../support/entries.ts'
+import { applyEntry, bytesOfFrame, entryOf, mergeEntry, writeEntry } from '../../support/request-frames.ts'
 import { clusterKey, directoryOf, type Result, ShardFixture, strongBucket } from '../../support/shard-fixture.ts'
 import { seal } from '../../support/sim-store.ts'
 import { operationOf, putOf, requestOf, writerOf } from '../../versions/strong/requests.ts'
@@ -304,7 +304,7 @@ test('Steps: idempotency records count as no keys, and leave the tables after th
 })
 
 type KeyedSet = { readonly key: Uint8Array; readonly set: Uint8Array }
-type StepParts = { kind?: number; known?: readonly KeyedSet[]; entries?: readonly KeyEntry[]; flags?: number }
+type StepParts = { kind?: number; known?: readonly KeyedSet[]; entries?: readonly RequestFrame[]; flags?: number }
 type Stepped = { code: string | undefined; responses: Uint8Array[]; written: KeyedSet[] }
 
 /** A replica in a cluster. */
@@ -318,7 +318,7 @@ class Replica extends Run {
   /** Sends a step as a leader does: a single request is a step by itself. */
   attempt(
     term: number,
-    { kind = StepKind.run, known = [], entries = [], flags = EntryFlag.prepared }: StepParts,
+    { kind = StepKind.run, known = [], entries = [], flags = RequestFlag.prepared }: StepParts,
   ): Stepped {
     const parts = [...known.map(({ key, set }) => mergeEntry(key, set)), ...entries]
     const fields = {
@@ -341,7 +341,7 @@ class Replica extends Run {
     }
     const frames = response && new FrameReader().open(response, response.bodyStart, response.receiptStart)
     for (let frame = frames?.next(); frame !== undefined; frame = frames?.next()) {
-      if (frame instanceof KeyEntry) stepped.written.push({ key: frame.key, set: frame.body })
+      if (frame instanceof RequestFrame) stepped.written.push({ key: frame.key, set: frame.body })
       else stepped.responses.push(frame.body)
     }
     return stepped

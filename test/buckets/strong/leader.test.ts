@@ -6,9 +6,9 @@ import { ByteBudget } from '../../../src/base/byte-budget.ts'
 import { bucketIdOf } from '../../../src/base/ids.ts'
 import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
 import { FrameWriter } from '../../../src/batch/batch.ts'
-import { KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { handlerOf } from '../../../src/batch/operation.ts'
+import { RequestFrame } from '../../../src/batch/request-frame.ts'
 import { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { StepKind } from '../../../src/buckets/strong/apply.ts'
 import { Leader } from '../../../src/buckets/strong/leader.ts'
@@ -26,9 +26,9 @@ const record = new Uint8Array(1024 * 1024)
 const ack = new ResponseFrame().create(0, 0)
 
 /** Returns the result of a step. A request gets a response, and writes `record`. */
-function stepped({ stepKind, bucketId, key }: KeyEntry): ResponseFrame {
+function stepped({ stepKind, bucketId, key }: RequestFrame): ResponseFrame {
   const frames = new FrameWriter()
-  const written = new KeyEntry().create(FrameKind.replicate, bucketId, key, record.length)
+  const written = new RequestFrame().create(FrameKind.replicate, bucketId, key, record.length)
   for (const frame of stepKind === StepKind.run ? [ack, written] : []) frame.copyTo(frames.append(frame.bytes))
   return new ResponseFrame().createWith(0, frames.written)
 }
@@ -89,7 +89,7 @@ function leaderFixture() {
     const checks = others.map((other) => ({ key: bytesOf(other), mutation: bareMutation('check') }))
     const request = { writer: undefined, operations: [{ key, mutation: bareMutation('put', value) }, ...checks] }
     const tail = encodeRequestTail(request)
-    const entry = new KeyEntry().create(FrameKind.apply, bucket.id, key, requestBytes(request, tail))
+    const entry = new RequestFrame().create(FrameKind.apply, bucket.id, key, requestBytes(request, tail))
     writeRequest(entry.u8, entry.bodyStart, request, tail)
     entry.deadline = parts.clock!.monotonicMs() + 1000
     leader.submit(entry, handler, 0)

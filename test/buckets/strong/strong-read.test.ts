@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { digestBytes, EntryFlag, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
+import { digestBytes, RequestFlag, RequestFrame } from '../../../src/batch/request-frame.ts'
 import type { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { ResponseFlag } from '../../../src/batch/response-frame.ts'
 import { firstTerm, nextTerm } from '../../../src/buckets/strong/term.ts'
@@ -62,8 +62,8 @@ test('Reads: the proof of a replica does not hold for another record that it ret
   fixture.groups = [[...'bacde']]
   fixture.bucket = { ...fixture.bucket, consistency: 'strong', replicationFactor: 5 }
   // The router has read a record of the early term in epoch 1, and b proves that one chosen.
-  const entry = new KeyEntry().create(FrameKind.read, fixture.bucket.id, fixture.key, digestBytes + 8)
-  entry.flags = EntryFlag.inTerm | EntryFlag.hasDigest
+  const entry = new RequestFrame().create(FrameKind.read, fixture.bucket.id, fixture.key, digestBytes + 8)
+  entry.flags = RequestFlag.inTerm | RequestFlag.hasDigest
   entry.deadline = fixture.clock.monotonicMs() + 5000
   entry.i32.set([11, 12, 1], entry.bodyStart >>> 2)
   putTwoWords(entry.i32, (entry.bodyStart + digestBytes) >>> 2, early)

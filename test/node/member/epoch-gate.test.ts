@@ -2,8 +2,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
-import type { Handler, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
+import type { Handler, RequestFrame } from '../../../src/batch/request-frame.ts'
 import { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { catchUpMs } from '../../../src/cluster/topology/epoch-sync.ts'
 import { ThreadLimits } from '../../../src/config.ts'
@@ -11,9 +11,9 @@ import type { Clock } from '../../../src/env.ts'
 import type { ClusterMember } from '../../../src/member.ts'
 import { EpochGate } from '../../../src/node/member/epoch-gate.ts'
 import type { ResolvedBucket } from '../../../src/replication/requests.ts'
-import { settingsHashOf } from '../../../src/replication/router/client-entry.ts'
+import { settingsHashOf } from '../../../src/replication/router/client-request.ts'
 import { created, idOf } from '../../cluster/topology/topology-fixture.ts'
-import { entryOf } from '../../support/entries.ts'
+import { entryOf } from '../../support/request-frames.ts'
 
 type Learned = { usersVersion: number; bucket: object | undefined }
 
@@ -23,7 +23,7 @@ function gateOf(state: Learned): EpochGate {
     topology: created(2),
     bucket: () => state.bucket,
     coordinator: {
-      submit: ({ key }: KeyEntry, handler: Handler, token: number) => {
+      submit: ({ key }: RequestFrame, handler: Handler, token: number) => {
         assert.deepEqual([key[0], handler.isAborted?.(token)], [1, true], 'The copy has the key and the signal')
         handler.onResult(new ResponseFrame(), token)
       },

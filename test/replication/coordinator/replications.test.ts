@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { EntryFlag, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { handlerOf } from '../../../src/batch/operation.ts'
+import { RequestFlag, RequestFrame } from '../../../src/batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { Replications } from '../../../src/replication/coordinator/replications.ts'
 import { allLevel, preferQuorumLevel, quorumLevel, retryDelayMs } from '../../../src/replication/quorum.ts'
@@ -26,7 +26,7 @@ class Fixture extends CoordinatorFixture {
 
   /** Sends a record whose dot replica a has assigned. It may take 5 s. */
   start({ level = quorumLevel, term = 0, isChecked = false, holderFlags = ack.flags } = {}): this {
-    const entry = new KeyEntry().create(FrameKind.write, 1, this.key, 0)
+    const entry = new RequestFrame().create(FrameKind.write, 1, this.key, 0)
     Object.assign(entry, {
       level,
       term,
@@ -136,8 +136,8 @@ test('Replications asks fallbacks only for a degraded write, and tries the next 
     textOf(entry.body.subarray(emptyRecord.length)),
   ])
   assert.deepEqual(asked, [
-    ['g', EntryFlag.hint, 'c'],
-    ['h', EntryFlag.hint, 'b'],
+    ['g', RequestFlag.hint, 'c'],
+    ['h', RequestFlag.hint, 'b'],
   ])
   fixture.ackAll()
   assert.deepEqual([results, fixture.hinted], [['agh degraded'], []])
@@ -193,7 +193,7 @@ test('Replications: each record has its own acks, conflict, durability and resyn
   const { results, merges } = fixture
   const responses = [conflict, ack, resultOf(0), resyncing, failure('DISK_FULL')]
   for (const _ of responses) fixture.start({ isChecked: true })
-  assert.ok(merges.waiting.every(({ entry }) => entry.has(EntryFlag.checked)))
+  assert.ok(merges.waiting.every(({ entry }) => entry.has(RequestFlag.checked)))
   for (const response of responses) merges.respond('b', response)
   assert.deepEqual(results.splice(0), ['ab in conflict', 'ab', 'ab unsynced'])
   fixture.ackAll()

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import type { KeyEntry } from '../../../src/batch/entry.ts'
+import type { RequestFrame } from '../../../src/batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
@@ -49,7 +49,7 @@ function valuesOf(set: Uint8Array): string[] {
   return decoded.versions.map(({ value }) => textOf(value)).sort()
 }
 
-type Sent = { readonly to: string; readonly entry: KeyEntry }
+type Sent = { readonly to: string; readonly entry: RequestFrame }
 
 let starts = 0
 

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.ts'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { Calls } from '../../../src/batch/calls.ts'
-import type { Handler, KeyEntry } from '../../../src/batch/entry.ts'
+import type { Handler, RequestFrame } from '../../../src/batch/request-frame.ts'
 import type { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { PartitionState, Stage, Topology } from '../../../src/cluster/topology/topology.ts'
@@ -148,7 +148,7 @@ class Fixture {
     return result.toBytes()
   }
 
-  #send(to: string, entry: KeyEntry, handler: Handler, token: number): void {
+  #send(to: string, entry: RequestFrame, handler: Handler, token: number): void {
     const request = decodeList(entry)!
     const { after, bucketId } = request
     const id = this.#calls.start(handler, token, 0, entry.deadline, false)

@@ -3,9 +3,9 @@ import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { ReceivedBatch } from '../../../src/batch/batch.ts'
-import { EntryFlag, type KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { handlerOf } from '../../../src/batch/operation.ts'
+import { RequestFlag, type RequestFrame } from '../../../src/batch/request-frame.ts'
 import { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { notLeader } from '../../../src/buckets/strong/promises.ts'
 import { PeerBatches } from '../../../src/replication/replica/peer-batches.ts'
@@ -13,7 +13,7 @@ import type { CallError } from '../../../src/replication/replica/peer-calls.ts'
 import { framesIn } from '../../sim/cluster/batches.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bytesOf } from '../../support/bytes.ts'
-import { type EntryFields, entryOf } from '../../support/entries.ts'
+import { type EntryFields, entryOf } from '../../support/request-frames.ts'
 
 const ack = new ResponseFrame().create(0, 0)
 
@@ -25,7 +25,7 @@ class Fixture {
   readonly sent: {
     readonly node: string
     readonly batch: ReceivedBatch
-    readonly frames: (KeyEntry | ResponseFrame)[]
+    readonly frames: (RequestFrame | ResponseFrame)[]
   }[] = []
   /** 'ack', or the reason and the outcome of a failure. */
   readonly results: string[] = []
@@ -81,12 +81,12 @@ test('PeerBatches sends one message for each peer and turn, whatever the buckets
   const fixture = new Fixture()
   for (let index = 0; index < 100; index++) {
     const kind = index % 3 === 0 ? FrameKind.read : FrameKind.replicate
-    fixture.submit(index % 2 === 0 ? 'b' : 'c', kind, { bucketId: 1 + (index % 7), flags: EntryFlag.repeat })
+    fixture.submit(index % 2 === 0 ? 'b' : 'c', kind, { bucketId: 1 + (index % 7), flags: RequestFlag.repeat })
   }
   fixture.batches.respond('b', 1, ack)
   assert.deepEqual(fixture.sizes, [])
   assert.deepEqual(fixture.endTurn().submit('c').endTurn().sizes, ['b 51', 'c 50', 'c 1'])
-  const entries = fixture.sent[1]!.frames as KeyEntry[]
+  const entries = fixture.sent[1]!.frames as RequestFrame[]
   assert.ok(new Set(entries.map(({ partition }) => partition)).size > 40)
   assert.ok(entries.every(({ minEpoch, partition, flags }) => minEpoch === partition && flags === 0))
 })
@@ -193,7 +193,7 @@ test('PeerBatches learns the term in a refusal, unless it is invalid', () => {
 
 test('PeerBatches times the first entry of a client in each batch', () => {
   const fixture = new Fixture()
-    .submit('b', FrameKind.read, { flags: EntryFlag.repair })
+    .submit('b', FrameKind.read, { flags: RequestFlag.repair })
     .submit('b')
     .submit('b')
     .endTurn()

@@ -3,16 +3,16 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { EntryFlag } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { handlerOf } from '../../../src/batch/operation.ts'
+import { RequestFlag } from '../../../src/batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { Limits } from '../../../src/config.ts'
 import { MemtableReader } from '../../../src/storage/memory/memtable-reader.ts'
 import { digestResultOf } from '../../buckets/coordinator-fixture.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { entryOf } from '../../support/entries.ts'
+import { entryOf } from '../../support/request-frames.ts'
 import { bucketOf, ShardFixture } from '../../support/shard-fixture.ts'
 
 for (const keyBytes of [1, 176, 177, Limits.keyBytesMax]) {
@@ -32,12 +32,12 @@ for (const keyBytes of [1, 176, 177, Limits.keyBytesMax]) {
     }
     const whole = read(0)
     assert.ok(whole.bodyBytes > 3000)
-    assert.deepEqual(read(EntryFlag.hasDigest).body, whole.body)
+    assert.deepEqual(read(RequestFlag.hasDigest).body, whole.body)
 
     const { mock } = t.mock.method(MemtableReader.prototype, 'readRecord')
-    const digest = read(EntryFlag.digestOnly).body
+    const digest = read(RequestFlag.digestOnly).body
     assert.deepEqual(digest, digestResultOf(whole).body)
-    assert.ok(read(EntryFlag.hasDigest, digest).has(ResponseFlag.same))
+    assert.ok(read(RequestFlag.hasDigest, digest).has(ResponseFlag.same))
     const hasSpaceForValue = mock.calls.map((call) => call.arguments[6].byteLength > 3000)
     assert.deepEqual(hasSpaceForValue, [keyBytes > 176, keyBytes > 176])
   })

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { EntryFlag, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
+import { RequestFlag, RequestFrame } from '../../../src/batch/request-frame.ts'
 import { Router } from '../../../src/buckets/router.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
@@ -47,7 +47,7 @@ class Fixture {
   reads = 0
   readonly router: Router
   /** Entries that went to the node thread. */
-  readonly sent: KeyEntry[] = []
+  readonly sent: RequestFrame[] = []
 
   constructor(epoch = 7, replicas: readonly string[] = [second, self, third]) {
     const options = {
@@ -63,7 +63,7 @@ class Fixture {
       localShards: new LocalShards(options),
       sharedRouting: this.sharedRouting,
       durability: 'sync',
-      service: { submit: (entry) => this.sent.push(new KeyEntry().copy(entry)) },
+      service: { submit: (entry) => this.sent.push(new RequestFrame().copy(entry)) },
       lists: { list: () => assert.fail('No list is expected') },
     })
     this.publish(epoch, replicas)
@@ -117,7 +117,7 @@ test('A worker leaves reads that need other replicas to the node thread', () => 
   for (const options of [...others, ...invalid]) assert.equal(fixture.read(options), undefined)
   assert.deepEqual(
     fixture.sent.splice(0).map(({ level, flags }) => [level, flags]),
-    [quorumLevel, 2, quorumLevel, allLevel].map((level) => [level, EntryFlag.hasDigest]),
+    [quorumLevel, 2, quorumLevel, allLevel].map((level) => [level, RequestFlag.hasDigest]),
   )
   for (const result of [ReadResult.contended, ReadResult.notResident, ReadResult.unavailable]) {
     fixture.result = result

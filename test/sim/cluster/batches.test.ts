@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
-import { EntryFlag, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
+import { RequestFlag, RequestFrame } from '../../../src/batch/request-frame.ts'
 import { ResponseFlag, type ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { nextTerm } from '../../../src/buckets/strong/term.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
@@ -15,10 +15,10 @@ import { type Attempt, diskFull, refuseEntries, SimClient } from './sim-client.t
 import type { SimNode } from './sim-node.ts'
 
 const keys = Array.from({ length: 40 }, (_, index) => `key${index}`)
-const keyOf = ({ key }: KeyEntry): string => Buffer.from(key).toString()
+const keyOf = ({ key }: RequestFrame): string => Buffer.from(key).toString()
 const textOf = ({ values }: ReadResponse): string => values.map(({ value }) => Buffer.from(value).toString()).join()
 
-type Batch = { readonly to: string; readonly bytes: number; readonly frames: readonly (KeyEntry | ResponseFrame)[] }
+type Batch = { readonly to: string; readonly bytes: number; readonly frames: readonly (RequestFrame | ResponseFrame)[] }
 
 /** A cluster without exchanges, in which every replica has every key with the value `old`. */
 class Fixture {
@@ -82,16 +82,16 @@ class Fixture {
     return this.batches.filter(({ frames }) => frames.some((frame) => frame.kind === kind)).map(({ to }) => to)
   }
 
-  entriesOf(kind: number): KeyEntry[] {
-    return this.batches.flatMap(({ frames }) => frames.filter((frame) => frame.kind === kind) as KeyEntry[])
+  entriesOf(kind: number): RequestFrame[] {
+    return this.batches.flatMap(({ frames }) => frames.filter((frame) => frame.kind === kind) as RequestFrame[])
   }
 
   /** The keys of which a replica returned its record to a read. */
   get returnedKeys(): string[] {
     const results = this.batches.flatMap(({ frames }) =>
-      frames.filter((frame): frame is ResponseFrame => !(frame instanceof KeyEntry)),
+      frames.filter((frame): frame is ResponseFrame => !(frame instanceof RequestFrame)),
     )
-    const isReturned = ({ id }: KeyEntry): boolean =>
+    const isReturned = ({ id }: RequestFrame): boolean =>
       results.some((each) => each.id === id && !each.has(ResponseFlag.same))
     return [...new Set(this.entriesOf(FrameKind.read).filter(isReturned).map(keyOf))].sort()
   }
@@ -206,7 +206,7 @@ test('Batches: a batch has a largest size, and the records that reads hold have 
   const submit = coordinator.submit.bind(coordinator)
   let unread = 0
   coordinator.submit = (entry, handler, token) => {
-    if (!entry.has(EntryFlag.hasDigest)) unread++
+    if (!entry.has(RequestFlag.hasDigest)) unread++
     submit(entry, handler, token)
   }
   for (const _round of ['first', 'after the memory was released']) {
@@ -225,7 +225,7 @@ test('Batches: a strong read asks more than a majority once a replica has promis
       node.promises.learn(partition, nextTerm(node.promises.of(partition), 0))
     assert.deepEqual(fixture.read(at, ['key0', 'key1']).map(textOf), ['old', 'old'])
     const asked = fixture.batches.flatMap(({ frames }) =>
-      frames.filter((frame) => frame instanceof KeyEntry).map(keyOf),
+      frames.filter((frame) => frame instanceof RequestFrame).map(keyOf),
     )
     assert.ok(asked.slice(2).includes('key0') && !asked.slice(2).includes('key1'), asked.join())
   }

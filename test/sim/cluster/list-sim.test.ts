@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ErrorCode, SunwiseError } from '../../../src/base/errors.ts'
 import { FrameWriter } from '../../../src/batch/batch.ts'
-import { EntryFlag } from '../../../src/batch/entry.ts'
+import { RequestFlag } from '../../../src/batch/request-frame.ts'
 import type { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
@@ -84,7 +84,7 @@ function divided(seed: string): SimClient {
     sim.network.mend()
   }
   // Drops hints, because they would repair the replicas.
-  tapData(sim, ({ type, entry }) => type !== 'replicate' || !entry!.has(EntryFlag.handoff | EntryFlag.repair))
+  tapData(sim, ({ type, entry }) => type !== 'replicate' || !entry!.has(RequestFlag.handoff | RequestFlag.repair))
   const options = { timeoutMs: 600_000 }
   for (const [index, key] of all.entries()) {
     without(key, 1 + (index % 2), (at) => client.put(at, key, `${key}!`, options))

@@ -4,8 +4,8 @@
 
 import type { ErrorCode } from '../../../src/base/errors.ts'
 import { batchHeaderBytes } from '../../../src/batch/batch.ts'
-import { KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
+import { RequestFrame } from '../../../src/batch/request-frame.ts'
 import { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { decodePartitionMessage, type PartitionMessage } from '../../../src/replication/replica/partition-messages.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
@@ -44,8 +44,8 @@ export type DataItem = {
   readonly from: string
   readonly to: string
   /** The type of a result is `result` if its entry arrived before the tap was there. */
-  readonly type: EntryType | `${EntryType}ResponseFrame` | PartitionMessage['type']
-  readonly entry?: KeyEntry
+  readonly type: EntryType | `${EntryType}Result` | PartitionMessage['type']
+  readonly entry?: RequestFrame
   readonly result?: ResponseFrame
   readonly message?: PartitionMessage
 }
@@ -60,10 +60,10 @@ const entryTypes = new Map(Object.entries(FrameKind).map(([type, kind]) => [kind
 export function tapData(sim: ClusterSim, observe: (item: DataItem) => boolean | ErrorCode | ResponseFrame): () => void {
   const { deliver } = sim.network
   const resultTypes = new Map<string, DataItem['type']>()
-  const pass = (from: string, to: string, frame: KeyEntry | ResponseFrame): Uint8Array[] => {
-    if (frame instanceof KeyEntry) {
+  const pass = (from: string, to: string, frame: RequestFrame | ResponseFrame): Uint8Array[] => {
+    if (frame instanceof RequestFrame) {
       const type = entryTypes.get(frame.kind)!
-      resultTypes.set(`${to} ${from} ${frame.id}`, `${type}ResponseFrame`)
+      resultTypes.set(`${to} ${from} ${frame.id}`, `${type}Result`)
       return observe({ from, to, type, entry: frame }) ? [frame.u8] : []
     }
     const fate = observe({ from, to, type: resultTypes.get(`${from} ${to} ${frame.id}`) ?? 'result', result: frame })

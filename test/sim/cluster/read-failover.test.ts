@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
-import { EntryFlag } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
+import { RequestFlag } from '../../../src/batch/request-frame.ts'
 import { hasKind } from './batches.ts'
 import { ClusterSim } from './cluster-sim.ts'
 import { Channel, tapData } from './message-tap.ts'
@@ -136,7 +136,7 @@ test('Coordinator: a value that a quorum read showed as replaced stays away, alt
     tapData(
       sim,
       ({ from, to, entry }) =>
-        [from, to].every((end) => linked.some(({ name }) => name === end)) && !entry?.has(EntryFlag.handoff),
+        [from, to].every((end) => linked.some(({ name }) => name === end)) && !entry?.has(RequestFlag.handoff),
     )
     /** Lets data pass only between these nodes, and no hints. */
     const connect = (...nodes: readonly SimNode[]): void => {

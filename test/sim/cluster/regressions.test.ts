@@ -6,7 +6,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { EntryFlag } from '../../../src/batch/entry.ts'
+import { RequestFlag } from '../../../src/batch/request-frame.ts'
 import { Limits } from '../../../src/config.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { tapData } from './message-tap.ts'
@@ -377,7 +377,7 @@ function watchHintsTo(client: SimClient, target: SimNode): { first: number; all:
   const underWay = new Set<string>()
   let beganMs = Number.POSITIVE_INFINITY
   tapData(sim, ({ from, to, entry, result }) => {
-    if (entry?.has(EntryFlag.handoff) && to === target.name) {
+    if (entry?.has(RequestFlag.handoff) && to === target.name) {
       beganMs = Math.min(beganMs, sim.events.nowMs)
       underWay.add(`${from} ${entry.id}`)
       most.all = Math.max(most.all, underWay.size)

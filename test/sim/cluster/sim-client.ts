@@ -1,8 +1,8 @@
 /** A client for step-by-step tests. Each call advances time until it gets a response. */
 import assert from 'node:assert/strict'
 import { SunwiseError } from '../../../src/base/errors.ts'
-import type { KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
+import type { RequestFrame } from '../../../src/batch/request-frame.ts'
 import type { ChangeOutcome, TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { BucketLimits } from '../../../src/config.ts'
@@ -207,7 +207,7 @@ export function requestChange(at: SimNode, apply: TopologyChange): { outcome: Ch
  */
 export function refuseEntries(
   { node: { localShards } }: SimNode,
-  why: (entry: KeyEntry) => SunwiseError | 'silent' | undefined,
+  why: (entry: RequestFrame) => SunwiseError | 'silent' | undefined,
 ): () => void {
   const { submit } = localShards
   localShards.submit = (entry, handler, token) => {

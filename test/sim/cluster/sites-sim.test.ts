@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ReceivedBatch } from '../../../src/batch/batch.ts'
-import { KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
+import { RequestFrame } from '../../../src/batch/request-frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { changeHome, changeMembers, forceRemove } from '../../../src/cluster/topology/transitions.ts'
 import { ThreadLimits } from '../../../src/config.ts'
@@ -54,7 +54,7 @@ function countCrossings({ network, sites }: ClusterSim): { count: number } {
   network.deliver = (from, to, bytes) => {
     if (sites.of(from) !== sites.of(to) && batch.load(bytes, dataBodyStart)) {
       for (let frame = batch.next(); frame !== undefined; frame = batch.next())
-        if (frame instanceof KeyEntry && frame.kind === FrameKind.replicate) crossings.count++
+        if (frame instanceof RequestFrame && frame.kind === FrameKind.replicate) crossings.count++
     }
     deliver(from, to, bytes)
   }

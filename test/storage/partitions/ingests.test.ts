@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ByteWriter, u32At } from '../../../src/base/bytes.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { EntryFlag } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
+import { RequestFlag } from '../../../src/batch/request-frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { Callback } from '../../../src/replication/requests.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
@@ -18,7 +18,7 @@ import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
-import { entryOf, mergeEntry } from '../../support/entries.ts'
+import { entryOf, mergeEntry } from '../../support/request-frames.ts'
 import { ShardFixture, send } from '../../support/shard-fixture.ts'
 import { crc32, hashSeed, tableJobs } from '../../support/sim-store.ts'
 import { treeFromScratch } from './partition-scan.ts'
@@ -138,7 +138,7 @@ class Fixture {
   }
 
   held(name: string): string {
-    const read = entryOf(FrameKind.read, keyOf(name), new Uint8Array(0), { flags: EntryFlag.repair })
+    const read = entryOf(FrameKind.read, keyOf(name), new Uint8Array(0), { flags: RequestFlag.repair })
     const { body } = send<{ body: Uint8Array }>((done) => this.node.submit(read, done)).response!
     const { versions } = decodeSet(body, 0, body.length, new ActorRegistry().indexOf) as VersionSet
     return versions.map(({ tombstone, value }) => (tombstone ? '†' : Buffer.from(value).toString())).join(' ')

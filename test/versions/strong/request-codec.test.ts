@@ -11,7 +11,7 @@ import {
   type StepRequest,
 } from '../../../src/versions/strong/request-codec.ts'
 import { bytesOf, toHex } from '../../support/bytes.ts'
-import { encodeRequest } from '../../support/entries.ts'
+import { encodeRequest } from '../../support/request-frames.ts'
 import { operationOf, requestOf, writerOf } from './requests.ts'
 
 const etag = { term: 1, sequence: 2 }

@@ -1,7 +1,8 @@
-/** Builds entries (src/batch/entry.ts) as the layers above a shard do, and submits them. */
-import { EntryFlag, KeyEntry, type Service } from '../../src/batch/entry.ts'
+/** Builds entries (src/batch/request-frame.ts) as the layers above a shard do, and submits them. */
+
 import { FrameKind } from '../../src/batch/frame.ts'
 import { handlerOf } from '../../src/batch/operation.ts'
+import { RequestFlag, RequestFrame, type Service } from '../../src/batch/request-frame.ts'
 import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { type Durability, DurabilityNumber } from '../../src/config.ts'
 import type { Clock } from '../../src/env.ts'
@@ -30,11 +31,11 @@ type Numbers =
   | 'keyHash'
   | 'settingsHash'
   | 'term'
-export type EntryFields = Partial<Pick<KeyEntry, Numbers> & { readonly durability: Durability }>
+export type EntryFields = Partial<Pick<RequestFrame, Numbers> & { readonly durability: Durability }>
 
-export function entryOf(kind: number, key: Uint8Array, body: Uint8Array, fields: EntryFields = {}): KeyEntry {
+export function entryOf(kind: number, key: Uint8Array, body: Uint8Array, fields: EntryFields = {}): RequestFrame {
   const { bucketId = 1, durability = 'os', ...numbers } = fields
-  const entry = new KeyEntry().create(kind, bucketId, key, body.length)
+  const entry = new RequestFrame().create(kind, bucketId, key, body.length)
   entry.u8.set(body, entry.bodyStart)
   return Object.assign(entry, numbers, { durability: DurabilityNumber[durability] })
 }
@@ -47,13 +48,13 @@ export function writeEntry(
   nowMs: number,
   parts: Partial<Mutation>,
   fields: EntryFields = {},
-): KeyEntry {
+): RequestFrame {
   const stamp = { timeUs: 1000 * Math.floor(nowMs), id: ++lastId }
   const mutation = encodeMutation({ ...bareMutation('put'), contentType: 'text/plain', stamp, ...parts })
-  return entryOf(FrameKind.write, key, mutation, { flags: EntryFlag.replicated, bytesMax: 1024, ...fields })
+  return entryOf(FrameKind.write, key, mutation, { flags: RequestFlag.replicated, bytesMax: 1024, ...fields })
 }
 
-export function mergeEntry(key: Uint8Array, record: Uint8Array, fields: EntryFields = {}): KeyEntry {
+export function mergeEntry(key: Uint8Array, record: Uint8Array, fields: EntryFields = {}): RequestFrame {
   return entryOf(FrameKind.replicate, key, record, fields)
 }
 
@@ -64,19 +65,19 @@ export function encodeRequest(request: StepRequest): Uint8Array {
   return bytes
 }
 
-export function applyEntry(request: StepRequest, fields: EntryFields = {}): KeyEntry {
+export function applyEntry(request: StepRequest, fields: EntryFields = {}): RequestFrame {
   return entryOf(FrameKind.apply, request.operations[0]!.key, encodeRequest(request), { bytesMax: 1 << 20, ...fields })
 }
 
 /** Returns a view of all bytes of a frame. */
-export const bytesOfFrame = ({ u8, start, bytes }: KeyEntry | ResponseFrame): Uint8Array =>
+export const bytesOfFrame = ({ u8, start, bytes }: RequestFrame | ResponseFrame): Uint8Array =>
   u8.subarray(start, start + bytes)
 
 /** Sets the deadline of an entry and submits it. `done` gets a copy of the result. */
 export function submit(
   service: Service,
   clock: Clock,
-  entry: KeyEntry,
+  entry: RequestFrame,
   done: Callback<ResponseFrame>,
   timeoutMs = 1000,
 ): void {

@@ -3,20 +3,20 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { FrameWriter, ReceivedBatch } from '../../../src/batch/batch.ts'
-import { EntryFlag, type KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
+import { RequestFlag, type RequestFrame } from '../../../src/batch/request-frame.ts'
 import { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { firstTerm, nextTerm } from '../../../src/buckets/strong/term.ts'
 import { ClusterLimits } from '../../../src/config.ts'
-import { EntryServer } from '../../../src/replication/replica/entry-server.ts'
 import { LocalShards, type LocalShardsOptions } from '../../../src/replication/replica/local-shards.ts'
+import { PeerRequestServer } from '../../../src/replication/replica/peer-request-server.ts'
 import { Routes } from '../../../src/replication/replica/routes.ts'
 import type { Routing } from '../../../src/replication/replica/routing.ts'
 import { ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
 import { emptyRecord } from '../../../src/storage/portable-record.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
-import { type EntryFields, entryOf } from '../../support/entries.ts'
+import { type EntryFields, entryOf } from '../../support/request-frames.ts'
 import { promisesOf, replicasOf } from '../replicas-double.ts'
 
 const floor = firstTerm(1)
@@ -60,7 +60,7 @@ class Fixture {
       accepts: ({ epoch }) => epoch >= this.epoch - 1,
       holds: () => this.isHeld,
     }) satisfies Partial<Routing> as unknown as Routing
-  readonly #server = new EntryServer({
+  readonly #server = new PeerRequestServer({
     clock: this.clock,
     routing: this.#routing,
     routes: new Routes('self', this.#routing),
@@ -93,13 +93,13 @@ class Fixture {
     frames.begin(1, this.clock.epochMs() - ageMs, 0)
     entry.copyTo(frames.append(entry.bytes))
     assert.ok(batch.load(frames.written))
-    const received = batch.next() as KeyEntry
+    const received = batch.next() as RequestFrame
     this.#server.receive('peer', batch, received, this.clock.monotonicMs())
     received.u8.fill(0xdd)
   }
 
   prepare(term: number, kind: number = FrameKind.prepare): void {
-    this.receive(kind, { term, flags: EntryFlag.inTerm })
+    this.receive(kind, { term, flags: RequestFlag.inTerm })
   }
 
   merge(term: number): void {
@@ -118,7 +118,7 @@ class Fixture {
   }
 }
 
-test('EntryServer reads a key for a leader only after its promise is stored', () => {
+test('PeerRequestServer reads a key for a leader only after its promise is stored', () => {
   const fixture = new Fixture()
   fixture.prepare(first)
   assert.equal(fixture.commands.length, 0)
@@ -128,7 +128,7 @@ test('EntryServer reads a key for a leader only after its promise is stored', ()
   assert.deepEqual(fixture.settle(), ['DISK_FULL'])
 })
 
-test('EntryServer refuses an earlier leader, but not repair', () => {
+test('PeerRequestServer refuses an earlier leader, but not repair', () => {
   const fixture = new Fixture()
   fixture.prepare(second)
   fixture.settle()
@@ -140,14 +140,14 @@ test('EntryServer refuses an earlier leader, but not repair', () => {
   assert.deepEqual(fixture.settle(), ['NOT_LEADER', 'NOT_LEADER', 'ack', 'ack'])
 })
 
-test('EntryServer does not acknowledge a merge that ends after a later promise', () => {
+test('PeerRequestServer does not acknowledge a merge that ends after a later promise', () => {
   const fixture = new Fixture()
   fixture.merge(first)
   fixture.prepare(second)
   assert.deepEqual(fixture.settle(), ['NOT_LEADER', second])
 })
 
-test('EntryServer tells a reader the promise at the end of the read, and promises it nothing', () => {
+test('PeerRequestServer tells a reader the promise at the end of the read, and promises it nothing', () => {
   const fixture = new Fixture()
   fixture.prepare(floor, FrameKind.read)
   assert.deepEqual([fixture.settle(), fixture.catalog.commits], [[floor], 0])
@@ -156,7 +156,7 @@ test('EntryServer tells a reader the promise at the end of the read, and promise
   assert.deepEqual(fixture.settle(), [first, 'ack'])
 })
 
-test('EntryServer accepts nothing from a leader once it has lost data, even a merge that began before', () => {
+test('PeerRequestServer accepts nothing from a leader once it has lost data, even a merge that began before', () => {
   const fixture = new Fixture()
   fixture.merge(first)
   fixture.isResyncing = true
@@ -165,14 +165,14 @@ test('EntryServer accepts nothing from a leader once it has lost data, even a me
   assert.deepEqual(fixture.settle(), ['RESYNCING', 'RESYNCING'])
 })
 
-test('EntryServer refuses a hint once it has lost data, but takes a write', () => {
+test('PeerRequestServer refuses a hint once it has lost data, but takes a write', () => {
   const fixture = new Fixture()
   fixture.isResyncing = true
-  for (const flags of [EntryFlag.handoff, 0]) fixture.receive(FrameKind.replicate, { flags })
+  for (const flags of [RequestFlag.handoff, 0]) fixture.receive(FrameKind.replicate, { flags })
   assert.deepEqual(fixture.settle(), ['NOT_READY', 'ack'])
 })
 
-test('EntryServer refuses entries of deleted buckets and distant epochs, and keys of others except as a fallback', () => {
+test('PeerRequestServer refuses entries of deleted buckets and distant epochs, and keys of others except as a fallback', () => {
   const fixture = new Fixture()
   fixture.receive(FrameKind.replicate, { bucketId: 9 })
   assert.deepEqual(fixture.settle(), ['BUCKET_NOT_FOUND'])
@@ -187,14 +187,14 @@ test('EntryServer refuses entries of deleted buckets and distant epochs, and key
   Object.assign(fixture, { epoch: 1, isHeld: false })
   fixture.merge(0)
   for (const target of [[0x63], []])
-    fixture.receive(FrameKind.replicate, { flags: EntryFlag.hint }, Uint8Array.of(...emptyRecord, ...target))
+    fixture.receive(FrameKind.replicate, { flags: RequestFlag.hint }, Uint8Array.of(...emptyRecord, ...target))
   assert.deepEqual(fixture.settle(), ['WRONG_EPOCH', 'hint for c', 'ack', 'UNPROCESSABLE'])
 })
 
-test('EntryServer passes no request to the leader whose deadline has passed on its way', () => {
+test('PeerRequestServer passes no request to the leader whose deadline has passed on its way', () => {
   const fixture = new Fixture()
   const lateMs = 1000 + 2 * ClusterLimits.clockOffsetMsMax
   for (const ageMs of [lateMs, lateMs + 1]) fixture.receive(FrameKind.apply, {}, undefined, ageMs)
-  fixture.receive(FrameKind.apply, { flags: EntryFlag.ignoresClock }, undefined, lateMs + 1)
+  fixture.receive(FrameKind.apply, { flags: RequestFlag.ignoresClock }, undefined, lateMs + 1)
   assert.deepEqual(fixture.results, ['leader', 'TIMEOUT', 'leader'])
 })

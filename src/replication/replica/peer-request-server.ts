@@ -1,13 +1,13 @@
 /**
- * Serves the entries of other nodes (peer-batches.ts) from this node's own replica, or as a leader.
- * An entry fails with WRONG_EPOCH, before anything is done, if the nodes disagree on who holds its key.
+ * Serves the requests of other nodes (peer-batches.ts) from this node's own replica, or as a leader.
+ * A request fails with WRONG_EPOCH, before anything is done, if the nodes disagree on who holds its key.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { ReceivedBatch } from '../../batch/batch.ts'
-import type { Handler } from '../../batch/entry.ts'
-import { EntryFlag, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { handlerOf, nobody, Operation, OperationPool } from '../../batch/operation.ts'
+import type { Handler } from '../../batch/request-frame.ts'
+import { RequestFlag, type RequestFrame, type Service } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { ClusterLimits } from '../../config.ts'
 import type { Clock, Crc32 } from '../../env.ts'
@@ -24,7 +24,7 @@ import type { Replicas } from './replicas.ts'
 import type { Routes } from './routes.ts'
 import type { Routing } from './routing.ts'
 
-export type EntryServerOptions = {
+export type PeerRequestServerOptions = {
   readonly clock: Clock
   readonly crc32: Crc32
   readonly congestion: Pick<Congestion, 'recordChunk'>
@@ -33,9 +33,9 @@ export type EntryServerOptions = {
   readonly replicas: Pick<Replicas, 'own'>
   readonly batches: Pick<PeerBatches, 'respond' | 'responderOf'>
   readonly promises: Pick<Acceptor, 'admit'>
-  /** Runs `apply` and `takeOver` entries (buckets/strong/leader.ts). */
+  /** Runs `apply` and `takeOver` requests (buckets/strong/leader.ts). */
   readonly leader: Service
-  /** Runs entries with the flag `relay` (../coordinator/replications.ts). */
+  /** Runs requests with the flag `relay` (../coordinator/replications.ts). */
   readonly relays: Service
   readonly server: Pick<ReplicaServer, 'bootIdOf'>
   /** Called if another node needs a partition that lost data here. It is then compared at once. */
@@ -51,47 +51,47 @@ export type EntryServerOptions = {
 
 const ignored = new ResponseFrame().create(ResponseFlag.durable, 0)
 
-/** A `replicate` entry of a peer. Its bytes stay in the batch, so they are valid only in `begin`. */
+/** A `replicate` request of a peer. Its bytes stay in the batch, so they are valid only in `begin`. */
 class PeerMerge extends Operation {
-  readonly #options: EntryServerOptions
+  readonly #options: PeerRequestServerOptions
   peer = ''
-  /** Why the entry is not served. */
+  /** Why the request is not served. */
   refusal: SunwiseError | undefined = undefined
   #id = 0
   #partition = 0
   /** The term of a leader's record, or 0. */
   #term = 0
 
-  constructor(options: EntryServerOptions) {
+  constructor(options: PeerRequestServerOptions) {
     super()
     this.#options = options
   }
 
   protected begin(): void {
-    const { entry } = this
+    const { frame } = this
     const { replicas, relays } = this.#options
-    this.#id = entry.id
-    this.#partition = entry.partition
-    this.#term = entry.term
+    this.#id = frame.id
+    this.#partition = frame.partition
+    this.#term = frame.term
     const refusal = this.refusal ?? this.#whyNotMerged()
     if (refusal !== undefined) this.#send(refusal)
-    else this.call(entry.has(EntryFlag.relay) ? relays : replicas.own, entry)
+    else this.call(frame.has(RequestFlag.relay) ? relays : replicas.own, frame)
   }
 
   #whyNotMerged(): ResponseFrame | SunwiseError | undefined {
-    const { entry } = this
+    const { frame } = this
     const { replicas, routes, repairFirst } = this.#options
     const partition = this.#partition
     if (this.#term > 0) return this.#whyNotAccepted()
     // The key of a late hint may have been deleted long ago. A resyncing replica cannot tell, so it
     // refuses the hint.
-    if (entry.has(EntryFlag.handoff) && replicas.own.isResyncing(partition)) {
+    if (frame.has(RequestFlag.handoff) && replicas.own.isResyncing(partition)) {
       repairFirst(partition)
       return notCompared(partition)
     }
     // Ignore strong records from a former replica. The move has copied every record that a majority
     // accepted. Any other record may be older than a tombstone that was purged since.
-    if (entry.bodyBytes < recordHeaderBytes || !recordHasMetadata(entry.u8, entry.bodyStart)) return undefined
+    if (frame.bodyBytes < recordHeaderBytes || !recordHasMetadata(frame.u8, frame.bodyStart)) return undefined
     const { nodes, writers } = routes.of(partition, 'everySite')
     return nodes.includes(this.peer) && hasPosition(writers, nodes.indexOf(this.peer)) ? undefined : ignored
   }
@@ -122,45 +122,46 @@ class PeerMerge extends Operation {
   }
 }
 
-export class EntryServer {
-  readonly #options: EntryServerOptions
+export class PeerRequestServer {
+  readonly #options: PeerRequestServerOptions
   readonly #merges: OperationPool<PeerMerge>
 
-  constructor(options: EntryServerOptions) {
+  constructor(options: PeerRequestServerOptions) {
     this.#options = options
     this.#merges = new OperationPool(() => new PeerMerge(options))
   }
 
-  /** Serves an entry of `batch`, and changes its bytes. `nowMs` is on the monotonic clock. */
-  receive(peer: string, batch: ReceivedBatch, entry: KeyEntry, nowMs: number): void {
+  /** Serves a request of `batch`, and changes its bytes. `nowMs` is on the monotonic clock. */
+  receive(peer: string, batch: ReceivedBatch, frame: RequestFrame, nowMs: number): void {
     const { replicas, leader, batches } = this.#options
-    const { kind, id } = entry
-    const timeoutMs = batch.timeoutMsOf(entry)
-    const refusal = this.#refusal(batch, entry, timeoutMs)
-    entry.deadline = nowMs + timeoutMs
-    if (kind === FrameKind.replicate) return this.#merge(peer, entry, refusal)
-    // The other entries need no state here: their results go straight into the batch for the peer.
+    const { kind, id } = frame
+    const timeoutMs = batch.timeoutMsOf(frame)
+    const refusal = this.#refusal(batch, frame, timeoutMs)
+    frame.deadline = nowMs + timeoutMs
+    if (kind === FrameKind.replicate) return this.#merge(peer, frame, refusal)
+    // The other requests need no state here: their results go straight into the batch for the peer.
     const responder = batches.responderOf(peer)
     if (refusal !== undefined) return responder.onResult(refusal, id)
-    if (kind === FrameKind.list) return this.#list(batch, entry, timeoutMs, responder)
-    if (kind === FrameKind.read && entry.has(EntryFlag.repair)) return this.#readForRepair(entry, timeoutMs, responder)
-    if (kind === FrameKind.write || kind === FrameKind.edit) entry.flags |= EntryFlag.replicated
+    if (kind === FrameKind.list) return this.#list(batch, frame, timeoutMs, responder)
+    if (kind === FrameKind.read && frame.has(RequestFlag.repair))
+      return this.#readForRepair(frame, timeoutMs, responder)
+    if (kind === FrameKind.write || kind === FrameKind.edit) frame.flags |= RequestFlag.replicated
     const service = kind === FrameKind.apply || kind === FrameKind.takeOver ? leader : replicas.own
-    service.submit(entry, responder, id)
+    service.submit(frame, responder, id)
   }
 
-  #merge(peer: string, { u8, i32, start }: KeyEntry, refusal: SunwiseError | undefined): void {
+  #merge(peer: string, { u8, i32, start }: RequestFrame, refusal: SunwiseError | undefined): void {
     const merge = this.#merges.take()
     merge.peer = peer
     merge.refusal = refusal
-    merge.entry.moveTo(u8, i32, start)
+    merge.frame.moveTo(u8, i32, start)
     merge.start(nobody, 0)
   }
 
   /** Adds the boot id to the result. It is read after the record, so it shows any loss before that. */
-  #readForRepair(entry: KeyEntry, timeoutMs: number, responder: Handler): void {
+  #readForRepair(frame: RequestFrame, timeoutMs: number, responder: Handler): void {
     const { replicas, server } = this.#options
-    const { id, partition } = entry
+    const { id, partition } = frame
     const handler = handlerOf((found) => {
       if (!(found instanceof ResponseFrame)) return responder.onResult(found, id)
       const result = new ResponseFrame().copy(found)
@@ -170,22 +171,22 @@ export class EntryServer {
         result.release()
       })
     })
-    replicas.own.submit(entry, handler, 0)
+    replicas.own.submit(frame, handler, 0)
   }
 
   /** Lists the requested partitions, up to the first that this node does not serve. */
-  #list({ epoch }: ReceivedBatch, entry: KeyEntry, timeoutMs: number, responder: Handler): void {
+  #list({ epoch }: ReceivedBatch, frame: RequestFrame, timeoutMs: number, responder: Handler): void {
     const { replicas, crc32, congestion, clock } = this.#options
-    const { id } = entry
-    const request = decodeList(entry)
+    const { id } = frame
+    const request = decodeList(frame)
     if (request === undefined || !isWithinLimits(request))
       return responder.onResult(new SunwiseError('UNPROCESSABLE', 'The list is malformed'), id)
     const routing = this.#options.routing()
     const isRefused = (partition: number): boolean =>
-      !routing.accepts({ epoch, minEpoch: entry.minEpoch }, partition) || !routing.holds(partition)
+      !routing.accepts({ epoch, minEpoch: frame.minEpoch }, partition) || !routing.holds(partition)
     const partitions = upTo(request.partitions, isRefused)
     if (partitions.length === 0) return responder.onResult(wrongEpoch(), id)
-    const isChunk = entry.has(EntryFlag.repair)
+    const isChunk = frame.has(RequestFlag.repair)
     replicas.own.page(
       { ...request, partitions },
       { purpose: isChunk ? 'repair' : 'client', timeoutMs },
@@ -202,15 +203,15 @@ export class EntryServer {
     )
   }
 
-  #refusal({ epoch, beganAtMs }: ReceivedBatch, entry: KeyEntry, timeoutMs: number): SunwiseError | undefined {
+  #refusal({ epoch, beganAtMs }: ReceivedBatch, frame: RequestFrame, timeoutMs: number): SunwiseError | undefined {
     const { routes, clock, isRetiredBucket } = this.#options
     const routing = this.#options.routing()
-    const { partition, bucketId, minEpoch, kind } = entry
-    const isHint = kind === FrameKind.replicate && entry.has(EntryFlag.hint)
+    const { partition, bucketId, minEpoch, kind } = frame
+    const isHint = kind === FrameKind.replicate && frame.has(RequestFlag.hint)
     if (epoch !== routing.epoch && !routing.accepts({ epoch, minEpoch }, partition)) return wrongEpoch()
     if (!isHint && !routes.holds(partition)) return wrongEpoch()
     if (kind !== FrameKind.takeOver && isRetiredBucket(bucketId)) return bucketNotHere(bucketId, true)
-    if (kind !== FrameKind.apply || entry.has(EntryFlag.ignoresClock)) return undefined
+    if (kind !== FrameKind.apply || frame.has(RequestFlag.ignoresClock)) return undefined
     // The batch may have waited during a pause, and the client may have written the key again.
     return clock.epochMs() > beganAtMs + timeoutMs + 2 * ClusterLimits.clockOffsetMsMax ? tooLate() : undefined
   }

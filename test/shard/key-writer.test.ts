@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { FrameReader } from '../../src/batch/batch.ts'
-import { EntryFlag, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
+import { RequestFlag, RequestFrame } from '../../src/batch/request-frame.ts'
 import type { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { BucketLimits, Limits } from '../../src/config.ts'
@@ -20,7 +20,7 @@ import type { Writer } from '../../src/versions/strong/request-codec.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf, toHex } from '../support/bytes.ts'
-import { applyEntry, bytesOfFrame, entryOf, mergeEntry, writeEntry } from '../support/entries.ts'
+import { applyEntry, bytesOfFrame, entryOf, mergeEntry, writeEntry } from '../support/request-frames.ts'
 import { ShardFixture, send, strongBucket } from '../support/shard-fixture.ts'
 import { scale, seed } from '../tier.ts'
 import { operationOf, putOf, requestOf, writerOf } from '../versions/strong/requests.ts'
@@ -32,7 +32,7 @@ const noBytes = new Uint8Array(0)
 function hexOf(result: ResponseFrame, isStep: boolean): string {
   const frames = new FrameReader().open(result, result.bodyStart, isStep ? result.receiptStart : result.bodyStart)
   for (let frame = frames.next(); frame !== undefined; frame = frames.next()) {
-    if (frame instanceof KeyEntry)
+    if (frame instanceof RequestFrame)
       Object.assign(frame, { id: 0, durability: 0, keyHash: 0, bytesMax: 0, deadline: 0, term: 0 })
   }
   result.id = 0
@@ -86,18 +86,18 @@ class Node {
   }
 
   /** Returns the record of an entry's key as it is in memory, or no bytes. */
-  inMemory(entry: KeyEntry): Uint8Array {
+  inMemory(entry: RequestFrame): Uint8Array {
     const { store, replica } = this.fixture
     store.find(entry.partition, replica.hashOf(entry), entry.bucketId, entry.key, 0, entry.keyBytes)
     return store.found.u8.slice(store.found.at, store.found.at + store.found.bytes)
   }
 
-  portable({ key, bucketId }: KeyEntry): Uint8Array {
+  portable({ key, bucketId }: RequestFrame): Uint8Array {
     return this.fixture.run(entryOf(FrameKind.read, key, noBytes, { bucketId })).response!.body
   }
 
   /** Runs an entry, and returns all that it caused. */
-  run(entry: KeyEntry) {
+  run(entry: RequestFrame) {
     this.wasInPlace = false
     const { error, response } = this.fixture.run(entry)
     const { store } = this.fixture
@@ -120,7 +120,7 @@ class Draws {
     this.#others = others
   }
 
-  next(): [way: string, entry: KeyEntry] {
+  next(): [way: string, entry: RequestFrame] {
     const random = this.#random
     const name = random.pick(['a', 'bb', 'cccc'])
     const way = random.pick([
@@ -148,7 +148,7 @@ class Draws {
     const { bucketId } = entry
     if (random.chance(5, 6)) other.run(mergeEntry(entry.key, this.#own.portable(entry), { bucketId }))
     if (random.chance(5, 6)) other.run(entry)
-    const flags = random.pick([0, EntryFlag.checked, EntryFlag.checked | EntryFlag.resyncing])
+    const flags = random.pick([0, RequestFlag.checked, RequestFlag.checked | RequestFlag.resyncing])
     return [way, mergeEntry(entry.key, other.portable(entry), { bucketId, flags, durability: this.#durability() })]
   }
 
@@ -166,7 +166,7 @@ class Draws {
     }
   }
 
-  #write(key: string, isReplicated: boolean): KeyEntry {
+  #write(key: string, isReplicated: boolean): RequestFrame {
     const random = this.#random
     const nowMs = this.#own.clock.epochMs()
     const ageMs = random.chance(1, 10) ? BucketLimits.stampAgeMsMax + random.below(2) : random.below(3)
@@ -179,12 +179,12 @@ class Draws {
         }
       : { stamp: undefined }
     const parts = random.chance(1, 3) ? { kind: 'delete' as const, contentType: '' } : this.#content()
-    const flags = isReplicated ? EntryFlag.replicated : 0
+    const flags = isReplicated ? RequestFlag.replicated : 0
     return writeEntry(bytesOf(key), nowMs, { ...parts, ...order }, { flags, durability: this.#durability() })
   }
 
   /** Its record replaces others by its vector alone, without a blind stamp. */
-  #edit(key: string): KeyEntry {
+  #edit(key: string): RequestFrame {
     const nowMs = this.#own.clock.epochMs()
     const increment = { type: 'string', fields: new Map([['', fieldIncrement(1n)]]) } as const
     const edit = { ...noEdit, ...(this.#random.chance(1, 4) ? { clears: true } : increment) }
@@ -193,13 +193,13 @@ class Draws {
     return Object.assign(writeEntry(bytesOf(key), nowMs, mutation), { kind: FrameKind.edit })
   }
 
-  #apply(key: string, term: number): KeyEntry {
+  #apply(key: string, term: number): RequestFrame {
     const random = this.#random
     const kind = random.pick(['put', 'put', 'delete', 'increment', 'increment', 'get'] as const)
     const operation = operationOf(kind, key, kind === 'put' || kind === 'increment' ? this.#content() : {})
     // A transaction leaves a mark in the key metadata. Only a single node writes its keys at once.
     const operations = term === 0 && random.chance(1, 10) ? [operation, putOf('{alone}d', '1')] : [operation]
-    const flags = random.chance(7, 8) ? EntryFlag.prepared : 0
+    const flags = random.chance(7, 8) ? RequestFlag.prepared : 0
     return applyEntry({ writer: this.#writer(), operations }, { ...strong, term, flags })
   }
 
@@ -217,7 +217,7 @@ class Draws {
   }
 }
 
-test('EntryWriter: entries give the same results and records in place as when they are decoded', (t) => {
+test('KeyWriter: entries give the same results and records in place as when they are decoded', (t) => {
   const inPlace = new Map<string, number>()
   for (let round = 0; round < 4 * scale; round++) {
     const random = new SeededRandom(`in place ${seed} ${round}`)
@@ -248,10 +248,10 @@ test('EntryWriter: entries give the same results and records in place as when th
   assert.equal(inPlace.size, 14, 'Each kind of entry ran in place, on records in memory and in tables')
 })
 
-test('EntryWriter: common entries are applied in place', () => {
+test('KeyWriter: common entries are applied in place', () => {
   const [node, other] = [new Node(0), new Node(100)]
   let sequence = 0
-  const assertInPlace = (entry: KeyEntry, what: string): void => {
+  const assertInPlace = (entry: RequestFrame, what: string): void => {
     node.run(entry)
     assert.ok(node.wasInPlace, what)
   }
@@ -265,12 +265,12 @@ test('EntryWriter: common entries are applied in place', () => {
     if (index === 4) node.restart()
     for (const each of [node, other]) each.clock.advance(1)
     const nowMs = node.clock.epochMs()
-    const apply = (key: string, term: number): KeyEntry => {
+    const apply = (key: string, term: number): RequestFrame => {
       const writer = writerOf({ id: index % 2, sequence: ++sequence, timeMs: nowMs })
       const operations = [operationOf('put', key, parts)]
-      return applyEntry({ writer, operations }, { ...strong, term, flags: EntryFlag.prepared })
+      return applyEntry({ writer, operations }, { ...strong, term, flags: RequestFlag.prepared })
     }
-    const assertReplicated = (what: string, next: (isLater: number) => KeyEntry): void => {
+    const assertReplicated = (what: string, next: (isLater: number) => RequestFrame): void => {
       const [own, later] = [next(0), next(1)]
       const { key, bucketId } = own
       assertInPlace(own, `${what} ${index}`)
@@ -278,7 +278,7 @@ test('EntryWriter: common entries are applied in place', () => {
       if (parts.kind === 'delete' && bucketId === strongBucket.id) return
       other.run(later)
       assertInPlace(
-        mergeEntry(key, other.portable(own), { bucketId, flags: EntryFlag.checked }),
+        mergeEntry(key, other.portable(own), { bucketId, flags: RequestFlag.checked }),
         `merge of ${what} ${index}`,
       )
     }
@@ -294,22 +294,22 @@ test('EntryWriter: common entries are applied in place', () => {
 })
 
 /** Sends entries that share one iteration, and returns their error codes. */
-function codesOf({ fixture }: Node, entries: readonly KeyEntry[]): (string | undefined)[] {
+function codesOf({ fixture }: Node, entries: readonly RequestFrame[]): (string | undefined)[] {
   const results = entries.map((entry) => send((done) => fixture.submit(entry, done)))
   fixture.iterate()
   return results.map(({ calls, error }) => (calls === 0 ? 'no result' : error && `${error.code} ${error.outcome}`))
 }
 
-const putEntry = (node: Node, key: string, text: string): KeyEntry =>
+const putEntry = (node: Node, key: string, text: string): RequestFrame =>
   writeEntry(bytesOf(key), node.clock.epochMs(), { operand: bytesOf(text), isBlind: true })
 
 test('Shard: a refused entry does not affect the other entries of its iteration', () => {
   const [node, undisturbed] = [new Node(0), new Node(0)]
   const key = bytesOf('{shared}')
-  const inTerm = (term: number, text: string): KeyEntry =>
-    applyEntry(requestOf(putOf('{shared}', text)), { ...strong, term, flags: EntryFlag.prepared })
-  const refused: [KeyEntry, string][] = [
-    [entryOf(FrameKind.write, key, key, { flags: EntryFlag.replicated }), 'UNPROCESSABLE'],
+  const inTerm = (term: number, text: string): RequestFrame =>
+    applyEntry(requestOf(putOf('{shared}', text)), { ...strong, term, flags: RequestFlag.prepared })
+  const refused: [RequestFrame, string][] = [
+    [entryOf(FrameKind.write, key, key, { flags: RequestFlag.replicated }), 'UNPROCESSABLE'],
     [entryOf(FrameKind.apply, key, key, { ...strong, term: 2 }), 'UNPROCESSABLE'],
     [mergeEntry(key, key), 'UNPROCESSABLE'],
     [mergeEntry(bytesOf('{alone}'), key), 'NOT_READY'],
@@ -331,7 +331,7 @@ test('Shard: a refused entry does not affect the other entries of its iteration'
 test('Shard: a full disk refuses the entries that grow, and serves the deletes and reads between them', () => {
   const node = new Node(0)
   const { fixture, clock } = node
-  const apply = (...request: Parameters<typeof operationOf>): KeyEntry =>
+  const apply = (...request: Parameters<typeof operationOf>): RequestFrame =>
     applyEntry(requestOf(operationOf(...request)), strong)
   const [operand, keys] = [bytesOf('value'), ['kept', 'deleted']]
   codesOf(
@@ -346,7 +346,7 @@ test('Shard: a full disk refuses the entries that grow, and serves the deletes a
   const served = [
     writeEntry(bytesOf('deleted'), clock.epochMs(), { kind: 'delete', isBlind: true }),
     apply('delete', 'deleted'),
-    entryOf(FrameKind.read, bytesOf('kept'), noBytes, { flags: EntryFlag.afterWrites }),
+    entryOf(FrameKind.read, bytesOf('kept'), noBytes, { flags: RequestFlag.afterWrites }),
     apply('get', 'kept'),
   ]
   const growing = [putEntry(node, 'kept', 'x'.repeat(100)), apply('put', 'new', { operand })]

@@ -1,8 +1,8 @@
 /** What the requests of all buckets share on the thread that serves their client. */
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import type { SunwiseError } from '../../base/errors.ts'
-import type { Handler } from '../../batch/entry.ts'
-import { EntryFlag, KeyEntry, type Service } from '../../batch/entry.ts'
+import type { Handler } from '../../batch/request-frame.ts'
+import { RequestFlag, RequestFrame, type Service } from '../../batch/request-frame.ts'
 import type { ResponseFrame } from '../../batch/response-frame.ts'
 import { type Durability, DurabilityNumber, Limits, versionSetBytesMax } from '../../config.ts'
 import type { Random } from '../../env.ts'
@@ -14,10 +14,10 @@ import type { Callback, ClientSignal, ResolvedBucket, WriteRequestOptions } from
 import type { Mutations } from './mutations.ts'
 import type { ResponseBuilder, ResponseBuilderOptions } from './response-builder.ts'
 
-export type EntryOptions = ResponseBuilderOptions & {
+export type RouterServices = ResponseBuilderOptions & {
   readonly random: Random
   readonly localShards: LocalShards
-  /** Runs entries on the local shards (single node), or sends them to the coordinator (cluster). */
+  /** Runs requests on the local shards (single node), or sends them to the coordinator (cluster). */
   readonly service: Service
   /** Durability for buckets that set none. */
   readonly durability: Durability
@@ -25,7 +25,7 @@ export type EntryOptions = ResponseBuilderOptions & {
   readonly onDegraded?: (operation: 'read' | 'write') => void
 }
 
-export type RouterParts = EntryOptions & {
+export type RouterParts = RouterServices & {
   readonly mutations: Mutations
   readonly responses: ResponseBuilder
   /**
@@ -48,7 +48,7 @@ export function checkWriteLevel(
 const idleMax = 4096
 
 /** Reuses the objects of requests, so that a request makes no garbage. */
-export class ClientEntries<Type extends { idle: unknown[] }> {
+export class ClientRequestPool<Type extends { idle: unknown[] }> {
   readonly #idle: Type[] = []
   readonly #create: () => Type
 
@@ -65,13 +65,13 @@ export class ClientEntries<Type extends { idle: unknown[] }> {
 }
 
 /**
- * A client's request, from the moment it becomes an entry until its callback has the response. It waits for
- * one result at a time, and the service that runs the entry enforces the deadline. So it needs no `Operation`.
+ * A client's request, from the moment it becomes a request until its callback has the response. It waits for
+ * one result at a time, and the service that runs the request enforces the deadline. So it needs no `Operation`.
  */
-export abstract class ClientEntry<Response> implements Handler {
+export abstract class ClientRequest<Response> implements Handler {
   /** Where it goes once it has ended. */
   idle: unknown[] = []
-  protected readonly entry = new KeyEntry()
+  protected readonly frame = new RequestFrame()
   protected readonly parts: RouterParts
   protected bucket!: ResolvedBucket
   #done: Callback<Response> | undefined = undefined
@@ -83,45 +83,45 @@ export abstract class ClientEntry<Response> implements Handler {
 
   abstract onResult(result: ResponseFrame | SunwiseError): void
 
-  /** Fills the rest of the entry's header, and starts the request. */
+  /** Fills the rest of the request's header, and starts the request. */
   protected run(
     bucket: ResolvedBucket,
     options: Pick<WriteRequestOptions, 'timeoutMs' | 'signal' | 'user' | 'beganMs'>,
     done: Callback<Response>,
   ): void {
-    const { entry } = this
+    const { frame } = this
     const nowMs = this.parts.clock.monotonicMs()
-    entry.deadline = Math.ceil(nowMs + (options.timeoutMs ?? Limits.timeoutMsDefault))
-    entry.began = options.beganMs ?? nowMs
-    entry.user = hashOfText(options.user)
-    if (this.parts.member !== undefined) entry.settingsHash = settingsHashOf(bucket)
-    entry.bytesMax = versionSetBytesMax(bucket.valueBytesMax)
+    frame.deadline = Math.ceil(nowMs + (options.timeoutMs ?? Limits.timeoutMsDefault))
+    frame.began = options.beganMs ?? nowMs
+    frame.user = hashOfText(options.user)
+    if (this.parts.member !== undefined) frame.settingsHash = settingsHashOf(bucket)
+    frame.bytesMax = versionSetBytesMax(bucket.valueBytesMax)
     this.bucket = bucket
     this.#done = done
     this.#signal = options.signal
     this.begin()
   }
 
-  /** Writes an entry of a kind that has a mutation as its body, with the client's level and durability. */
+  /** Writes a request of a kind that has a mutation as its body, with the client's level and durability. */
   protected createWrite(
     kind: number,
     bucket: ResolvedBucket,
     key: Uint8Array,
     mutation: Mutation,
     options: WriteRequestOptions,
-  ): KeyEntry {
-    const entry = this.entry.create(kind, bucket.id, key, mutationBytes(mutation))
-    writeMutation(entry.u8, entry.bodyStart, mutation)
-    entry.level = levelCodeOf(options.w ?? bucket.w)
-    entry.durability = DurabilityNumber[options.durability ?? bucket.durability ?? this.parts.durability]
+  ): RequestFrame {
+    const frame = this.frame.create(kind, bucket.id, key, mutationBytes(mutation))
+    writeMutation(frame.u8, frame.bodyStart, mutation)
+    frame.level = levelCodeOf(options.w ?? bucket.w)
+    frame.durability = DurabilityNumber[options.durability ?? bucket.durability ?? this.parts.durability]
     // Even the only member of a cluster replicates: it may have been started from old files, and
     // wrongly believe that it is alone.
-    if (this.parts.member !== undefined) entry.flags = EntryFlag.replicated
-    return entry
+    if (this.parts.member !== undefined) frame.flags = RequestFlag.replicated
+    return frame
   }
 
   protected begin(): void {
-    this.parts.service.submit(this.entry, this, 0)
+    this.parts.service.submit(this.frame, this, 0)
   }
 
   isAborted(): boolean {
@@ -138,7 +138,7 @@ export abstract class ClientEntry<Response> implements Handler {
     try {
       done(error, response)
     } finally {
-      this.entry.release()
+      this.frame.release()
       this.clear()
       if (this.idle.length < idleMax) this.idle.push(this)
     }
@@ -147,7 +147,7 @@ export abstract class ClientEntry<Response> implements Handler {
 
 const settingsHashes = new WeakMap<ResolvedBucket, number>()
 
-/** Returns a hash of the settings of a bucket that go into an entry. */
+/** Returns a hash of the settings of a bucket that go into a request. */
 export function settingsHashOf(bucket: ResolvedBucket): number {
   const known = settingsHashes.get(bucket)
   if (known !== undefined) return known

@@ -1,10 +1,10 @@
 /**
- * An **entry** is a request about one key, or about the keys with a prefix. It has the same bytes in a
+ * A **request** is a request about one key, or about the keys with a prefix. It has the same bytes in a
  * ring buffer and between nodes, and is the only form in which such a request travels. batch.ts has the
  * version of this format.
  *
  *      0 u8 FrameKind   1 u8 level (bits 0-3) and durability (bits 4-5)   2 u16 slot   4 u32 id
- *      8 u32 bucketId   12 u32 keyHash   16 u32 bytesMax   20 u32 keyBytes (bits 0-11) and EntryFlag
+ *      8 u32 bucketId   12 u32 keyHash   16 u32 bytesMax   20 u32 keyBytes (bits 0-11) and RequestFlag
  *     24 u32 bodyBytes   28 i32 deadline   32 u32 user   36 i32 began   40 u64 term
  *     48 u32 minEpoch   52 u32 settingsHash   56 u16 silent   58 u16 stepKind
  *     60 key padded | body padded
@@ -20,7 +20,7 @@
  *     replicate  merge a record               record | dot set or node      causal context, or empty
  *     takeOver   lead the key's partition     empty                         empty
  *     edit       change a merging value       merging/edit-codec.ts         outcomes, and record
- *     step       run several strong requests  entries (buckets/strong/)     results and entries
+ *     step       run several strong requests  requests (buckets/strong/)     results and requests
  *     keepHint   store a hint                 its value (hint-record.ts)    empty
  *     dropHint   remove a hint                empty                         empty
  *     list       list keys with this prefix   shard/list-codec.ts           page
@@ -37,13 +37,13 @@ import type { Span } from '../storage/record-cursor.ts'
 import { Frame, FrameKind } from './frame.ts'
 import type { ResponseFrame } from './response-frame.ts'
 
-export const entryHeaderBytes = 60
+export const requestHeaderBytes = 60
 export const digestBytes = 12
 /** Position of `keyHash`, in words. */
 export const hashWord = 3
 
-export const EntryFlag = {
-  /** The entry repairs a replica, or hands a hint over to it. Otherwise it serves a client. */
+export const RequestFlag = {
+  /** The request repairs a replica, or hands a hint over to it. Otherwise it serves a client. */
   repair: 1 << 0,
   handoff: 1 << 1,
   /** Read: the body has the digest of a record that the sender holds. */
@@ -84,26 +84,26 @@ export const EntryFlag = {
   changes: 1 << 16,
 } as const
 /** The flags that a peer may set. */
-export const peerFlags = EntryFlag.repeat - 1
+export const peerFlags = RequestFlag.repeat - 1
 
-/** Gets the result of an entry. */
+/** Gets the result of a request. */
 export type Handler = {
-  /** Called once for each entry, possibly before `submit` returns. A `ResponseFrame` is valid until this returns. */
+  /** Called once for each request, possibly before `submit` returns. A `ResponseFrame` is valid until this returns. */
   onResult(result: ResponseFrame | SunwiseError, token: number): void
-  /** Whether the client of the entry has gone. */
+  /** Whether the client of the request has gone. */
   isAborted?(token: number): boolean
 }
 
-/** Anything that runs entries: a shard, a replica, the coordinator, or the way to one of them. */
+/** Anything that runs requests: a shard, a replica, the coordinator, or the way to one of them. */
 export type Service = {
-  /** Runs an entry, whose memory the caller may reuse afterwards. `token` is passed to the handler. */
-  submit(entry: KeyEntry, handler: Handler, token: number): void
+  /** Runs a request, whose memory the caller may reuse afterwards. `token` is passed to the handler. */
+  submit(frame: RequestFrame, handler: Handler, token: number): void
 }
 
-/** Returns the time whose low bits an entry has. It is within 24 days of `nowMs`. */
+/** Returns the time whose low bits a request has. It is within 24 days of `nowMs`. */
 const timeNear = (lowBits: number, nowMs: number): number => Math.floor(nowMs) + ((lowBits - Math.floor(nowMs)) | 0)
 
-export class KeyEntry extends Frame {
+export class RequestFrame extends Frame {
   /** How many replicas must respond (replication/quorum.ts: levelCodeOf). */
   get level(): number {
     return this.u8[this.start + 1]! & 15
@@ -147,7 +147,7 @@ export class KeyEntry extends Frame {
     this.i32[(this.start >>> 2) + hashWord] = hash
   }
 
-  /** For a peer: the oldest epoch at which it may serve the entry (cluster/topology/replica-sets.ts). */
+  /** For a peer: the oldest epoch at which it may serve the request (cluster/topology/replica-sets.ts). */
   get minEpoch(): number {
     return this.i32[(this.start >>> 2) + 12]! >>> 0
   }
@@ -156,7 +156,7 @@ export class KeyEntry extends Frame {
     this.i32[(this.start >>> 2) + 12] = epoch
   }
 
-  /** For the coordinator: a hash of the bucket's settings with which the router made the entry. */
+  /** For the coordinator: a hash of the bucket's settings with which the router made the request. */
   get settingsHash(): number {
     return this.i32[(this.start >>> 2) + 13]!
   }
@@ -186,14 +186,14 @@ export class KeyEntry extends Frame {
     return (this.flags & flag) !== 0
   }
 
-  /** Whether the entry may change something. Its outcome is then unknown if no result comes. */
+  /** Whether the request may change something. Its outcome is then unknown if no result comes. */
   get mayWrite(): boolean {
     return this.kind > FrameKind.prepare && this.kind !== FrameKind.list
   }
 
-  /** Whether the entry is a read whose records no terms order. */
+  /** Whether the request is a read whose records no terms order. */
   get isPlainRead(): boolean {
-    return this.kind === FrameKind.read && !this.has(EntryFlag.inTerm)
+    return this.kind === FrameKind.read && !this.has(RequestFlag.inTerm)
   }
 
   /** The low bits of the deadline. Set it to a time of the monotonic clock, in whole milliseconds. */
@@ -259,7 +259,7 @@ export class KeyEntry extends Frame {
   }
 
   get keyStart(): number {
-    return this.start + entryHeaderBytes
+    return this.start + requestHeaderBytes
   }
 
   get keyBytes(): number {
@@ -276,7 +276,7 @@ export class KeyEntry extends Frame {
 
   /** Size of the whole frame. */
   get bytes(): number {
-    return entryHeaderBytes + pad4(this.keyBytes) + pad4(this.bodyBytes)
+    return requestHeaderBytes + pad4(this.keyBytes) + pad4(this.bodyBytes)
   }
 
   /** A view of the key, for code that may allocate. */
@@ -289,20 +289,20 @@ export class KeyEntry extends Frame {
     return this.u8.subarray(this.bodyStart, this.bodyStart + this.bodyBytes)
   }
 
-  /** Writes a new entry into an own buffer. The caller fills the body. All other fields are 0. */
+  /** Writes a new request into an own buffer. The caller fills the body. All other fields are 0. */
   create(kind: number, bucketId: number, key: Uint8Array, bodyBytes: number): this {
-    const { u8, i32 } = this.allocate(entryHeaderBytes + pad4(key.length) + pad4(bodyBytes))
-    for (let word = 0; word < entryHeaderBytes / 4; word++) i32[word] = 0
+    const { u8, i32 } = this.allocate(requestHeaderBytes + pad4(key.length) + pad4(bodyBytes))
+    for (let word = 0; word < requestHeaderBytes / 4; word++) i32[word] = 0
     i32[0] = kind | (slotOfKey(key, 0, key.length) << 16)
     i32[2] = bucketId
     i32[5] = key.length
-    if (key.length & 3) i32[(entryHeaderBytes + key.length) >>> 2] = 0
-    copyBytes(key, 0, u8, entryHeaderBytes, key.length)
+    if (key.length & 3) i32[(requestHeaderBytes + key.length) >>> 2] = 0
+    copyBytes(key, 0, u8, requestHeaderBytes, key.length)
     return this.#setBodyBytes(bodyBytes)
   }
 
-  /** Like `create`, with the header and the key of another entry. */
-  derive(from: KeyEntry, kind: number, flags: number, bodyBytes: number): this {
+  /** Like `create`, with the header and the key of another request. */
+  derive(from: RequestFrame, kind: number, flags: number, bodyBytes: number): this {
     const headBytes = from.bodyStart - from.start
     this.allocate(headBytes + pad4(bodyBytes))
     copyWords(from.i32, from.start >>> 2, this.i32, 0, headBytes >>> 2)
@@ -312,12 +312,12 @@ export class KeyEntry extends Frame {
   }
 
   /** Like `derive`, for a `read` or a `prepare` that has no digest yet. */
-  deriveRead(from: KeyEntry, kind: number, flags: number): this {
+  deriveRead(from: RequestFrame, kind: number, flags: number): this {
     this.derive(from, kind, flags, digestBytes).u8.fill(0, this.bodyStart, this.bytes)
     return this
   }
 
-  /** Changes the size of the body of an entry that owns its buffer. The caller fills it. */
+  /** Changes the size of the body of a request that owns its buffer. The caller fills it. */
   resizeBody(bodyBytes: number): this {
     return this.allocate(this.bodyStart + pad4(bodyBytes), this.bodyStart).#setBodyBytes(bodyBytes)
   }
@@ -335,8 +335,8 @@ export class KeyEntry extends Frame {
     return span
   }
 
-  /** Copies another entry into an own buffer. */
-  copy(from: KeyEntry): this {
+  /** Copies another request into an own buffer. */
+  copy(from: RequestFrame): this {
     from.copyTo(this.allocate(from.bytes))
     return this
   }
