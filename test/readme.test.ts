@@ -134,6 +134,8 @@ test('The table of limits shows the values of the configuration', () => {
     min: 6e4,
     d: 864e5,
   }
+  rows.delete('Limit')
+  rows.delete('---')
   const all = Object.values(limitGroups).flatMap((group) => Object.entries(group))
   const limits = new Map(all)
   assert.equal(limits.size, all.length, 'No two groups have a limit of the same name')

@@ -76,12 +76,12 @@ export const bugs: readonly Bug[] = [
   {
     name: 'gives a removal the identity of the increments around it',
     patch: inEdit(' && !removesValues(write.edit)', ''),
-    test: stateTest('the increments of a round are one recent write, and count once'),
+    test: stateTest('the increments of a batch are one recent write, and count once'),
   },
   {
     name: 'counts the duplicate that lacks a part of its round',
     patch: inWrites('b.edits - a.edits || ', ''),
-    test: stateTest('if one replica refuses a part of a round, the whole duplicate counts'),
+    test: stateTest('if one replica refuses a part of a batch, the whole duplicate counts'),
   },
   {
     name: 'acknowledges a hedged round of which a part was refused',
@@ -159,7 +159,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'edits a key on a replica that has lost data',
-    patch: inShard('entry.has(RequestFlag.resyncing) || store.partitions.resyncGeneration(partition) !== 0', 'false'),
+    patch: inShard('frame.has(RequestFlag.resyncing) || store.partitions.resyncGeneration(partition) !== 0', 'false'),
     test: simTest('a replica that has lost data applies no edit'),
   },
   {
@@ -217,6 +217,6 @@ export const bugs: readonly Bug[] = [
   {
     name: 'lets an increment expire with an earlier one of its round',
     patch: inEdit('write.edit.expiresAtMs !== 0', 'false'),
-    test: stateTest('an increment does not expire with one of its round that had expired before it arrived'),
+    test: stateTest('an increment does not expire with one of its batch that had expired before it arrived'),
   },
 ]

@@ -273,7 +273,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'trusts a unanimous record of an earlier stage',
-    patch: { file: prepare, find: 'epochOf(record.term) === epochOf(this.entry.term)', replace: 'true' },
+    patch: { file: prepare, find: 'epochOf(record.term) === epochOf(this.frame.term)', replace: 'true' },
     test: runTest('with full replicas, a record is written again if a former replica may have a later one'),
   },
   {

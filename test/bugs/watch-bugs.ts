@@ -9,7 +9,7 @@ const subscriberTest = (name: string) => ({
   name: `Subscriber: ${name}`,
 })
 const watchersTest = (name: string) => ({ file: 'test/replication/watch/watchers.test.ts', name: `Watchers${name}` })
-const lossy = subscriberTest('every change is followed by its notice or by a reset, whatever the links lose')
+const lossy = subscriberTest('every change is followed by its notification or by a reset, whatever the links lose')
 const converge = watchersTest(' converge, and never go back, through slow reads, pauses, failures, expiry and resets')
 
 export const bugs: readonly Bug[] = [

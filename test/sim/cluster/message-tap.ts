@@ -66,7 +66,7 @@ export function tapData(sim: ClusterSim, observe: (item: DataItem) => boolean | 
       resultTypes.set(`${to} ${from} ${frame.id}`, `${type}Result`)
       return observe({ from, to, type, entry: frame }) ? [frame.u8] : []
     }
-    const fate = observe({ from, to, type: resultTypes.get(`${from} ${to} ${frame.id}`) ?? 'result', result: frame })
+    const fate = observe({ from, to, type: resultTypes.get(`${from} ${to} ${frame.id}`) ?? 'response', result: frame })
     if (typeof fate === 'boolean') return fate ? [frame.u8] : []
     const other =
       fate instanceof ResponseFrame
