@@ -47,7 +47,7 @@ function write(
   return word + 3
 }
 
-/** Writes the summary of a common record that a write has made. */
+/** Writes the summary of a single-version record that a write has made. */
 export function summarizeRecord(
   result: ResponseFrame,
   frame: RequestFrame,

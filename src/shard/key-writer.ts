@@ -28,8 +28,8 @@ export type Applier = {
   tick?(): void
 }
 
-/** The request has no common record or no common request, so it must be decoded. */
-export const uncommon = 'uncommon'
+/** The request has no single-version record or no common request, so it must be decoded. */
+export const notInPlace = 'notInPlace'
 
 export type KeyWriterParts = {
   readonly store: ShardStore
@@ -58,7 +58,7 @@ export class KeyWriter {
   /** The key's record, after `loadOld`. The caller may turn it into the next one. */
   readonly record = new RecordCursor()
   readonly result = new ResponseFrame()
-  /** Whether common records are read and written in place. Tests turn it off, to compare both ways. */
+  /** Whether single-version records are read and written in place. Tests turn it off, to compare both ways. */
   worksInPlace = true
 
   constructor(parts: KeyWriterParts) {

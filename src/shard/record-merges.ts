@@ -2,7 +2,7 @@
  * Applies the `replicate` requests of a shard: merges the record of another replica into this one's. Hints
  * and repair send such requests too, so the shard goes by the records alone, and need not know their bucket.
  *
- * If both are common records and the new one simply replaces the old one, it is stored as it is. Otherwise
+ * If both are single-version records and the new one simply replaces the old one, it is stored as it is. Otherwise
  * both are decoded, and the pure functions of versions/ decide.
  */
 import { noBytes, pad4 } from '../base/bytes.ts'
@@ -19,7 +19,7 @@ import { isInTransactionAt } from '../versions/strong/key-metadata.ts'
 import { contentOf } from '../versions/strong/step.ts'
 import type { VersionSet } from '../versions/version-set.ts'
 import { agreesWith, counterOf, hasValue, isDeleted, joinWithDotSet } from '../versions/version-set.ts'
-import { type BlockReason, type KeyWriter, malformed, noActorIndex, uncommon } from './key-writer.ts'
+import { type BlockReason, type KeyWriter, malformed, noActorIndex, notInPlace } from './key-writer.ts'
 import { needsMoreSpace } from './record-growth.ts'
 import { isReservedKey } from './reserved-keys.ts'
 
@@ -43,30 +43,30 @@ export class RecordMerges {
       return new SunwiseError('NOT_READY', `Cannot merge into partition ${partition}: it is not marked as replicated`)
     }
     if (!writer.lookup()) return 'block'
-    const blockReason = writer.loadOld() ? this.#replaceOld(dotSet) : uncommon
-    return blockReason === uncommon ? this.#mergeDecoded(dotSet) : blockReason
+    const blockReason = writer.loadOld() ? this.#replaceOld(dotSet) : notInPlace
+    return blockReason === notInPlace ? this.#mergeDecoded(dotSet) : blockReason
   }
 
   /** Stores the incoming record as it is, if it has seen all of the old one, and no stamp contradicts that. */
-  #replaceOld(dotSet: DotSet): BlockReason | typeof uncommon {
+  #replaceOld(dotSet: DotSet): BlockReason | typeof notInPlace {
     const writer = this.#writer
     const { store, frame, record: old } = writer
     const next = this.#incoming
     const exists = old.count > 0
-    if (!next.loadPortable(frame.u8, frame.i32, frame.bodyStart, frame.bodyBytes)) return uncommon
-    if (exists && next.isBlind !== old.isBlind) return uncommon
-    if (exists && next.isBlind && compareStamps(next.stamp, old.stamp) <= 0) return uncommon
+    if (!next.loadPortable(frame.u8, frame.i32, frame.bodyStart, frame.bodyBytes)) return notInPlace
+    if (exists && next.isBlind !== old.isBlind) return notInPlace
+    if (exists && next.isBlind && compareStamps(next.stamp, old.stamp) <= 0) return notInPlace
     // A delete in a merging bucket looks like a value that has expired.
     if (!next.isBlind && (next.expiresAtMs !== 0 || next.metadata.length > 0 || old.metadata.length > 0))
-      return uncommon
-    if (!next.resolve(store.actors) || !next.descends(old)) return uncommon
+      return notInPlace
+    if (!next.resolve(store.actors) || !next.descends(old)) return notInPlace
     const actor = next.actors[next.writer]!
-    if (old.covers(actor, next.counter) || dotSet.covers(actor, next.counter)) return uncommon
-    if (next.covers(store.actor, store.nextCounter(frame.partition))) return uncommon
+    if (old.covers(actor, next.counter) || dotSet.covers(actor, next.counter)) return notInPlace
+    if (next.covers(store.actor, store.nextCounter(frame.partition))) return notInPlace
     const { metadata, value } = next
     const hasBallot = metadata.length > 0
     const bytes = next.bytes(frame.keyBytes)
-    if (bytes > store.recordBytesMax || (hasBallot && isReservedKey(frame.u8, frame.keyStart))) return uncommon
+    if (bytes > store.recordBytesMax || (hasBallot && isReservedKey(frame.u8, frame.keyStart))) return notInPlace
     const grows = !next.isTombstone && (!exists || old.isTombstone || value.length > old.value.length)
     const isNeeded = hasBallot && (!grows || isInTransactionAt(metadata.u8, metadata.start))
     return this.#storeMerged(next, bytes, next.isTombstone, isNeeded, hasBallot, undefined, 0)

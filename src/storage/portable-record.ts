@@ -7,7 +7,7 @@
  *       Each actor index is a position in the list that follows
  *       for each entry of the vector { u32 actorLow, u32 actorHigh }, ascending as u64
  *
- * The functions here convert any version set. record-cursor.ts converts the common record without
+ * The functions here convert any version set. record-cursor.ts converts the single-version record without
  * allocating. The decoders never throw, because a peer's bytes are not trusted.
  */
 import { pooledBytes, pooledCopyOf } from '../base/byte-pool.ts'

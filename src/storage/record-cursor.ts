@@ -1,5 +1,5 @@
 /**
- * Reads and writes the **common record** in place, without allocating. That is a record with one
+ * Reads and writes the **single-version record** in place, without allocating. That is a record with one
  * version, any short vector and any key metadata, but no dedup ids and no last blind stamp of its
  * own. Nearly all records are common. For the others, `load` returns false, and the caller decodes
  * the version set instead.

@@ -324,7 +324,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'drops the expiry of a counter that is incremented in place',
-    patch: { file: 'src/buckets/strong/common-request.ts', find: 'if (existed) record', replace: 'if (false) record' },
+    patch: {
+      file: 'src/buckets/strong/in-place-request.ts',
+      find: 'if (existed) record',
+      replace: 'if (false) record',
+    },
     test: bothWays,
   },
   {

@@ -1,4 +1,4 @@
-/** A shard rewrites common records in place, and decodes all others. Both ways must give the same bytes. */
+/** A shard rewrites single-version records in place, and decodes all others. Both ways must give the same bytes. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

@@ -231,7 +231,7 @@ const arbitraryCommonSet = fc
     return version.isBlind ? { ...set, lastBlindStamp: version.stamp, ...(metadata && { metadata }) } : set
   })
 
-test('RecordCursor converts a common record to the same bytes and digests as its version set', () => {
+test('RecordCursor converts a single-version record to the same bytes and digests as its version set', () => {
   const cursor = new RecordCursor()
   fc.assert(
     fc.property(arbitraryCommonSet, (set) => {

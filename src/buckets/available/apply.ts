@@ -1,7 +1,7 @@
 /**
  * Applies a put or a delete in a shard, and assigns its dot.
  *
- * There are two ways with the same result. If the key has a common record and the write simply replaces
+ * There are two ways with the same result. If the key has a single-version record and the write simply replaces
  * its version, a cursor rewrites the record in place. Otherwise the record and the write are decoded, and
  * the pure functions of versions/ decide.
  */
@@ -12,7 +12,7 @@ import { ResponseFlag } from '../../batch/response-frame.ts'
 import { summarizeRecord, summarizeSet } from '../../batch/write-summary.ts'
 import { BucketLimits } from '../../config.ts'
 import type { Applier } from '../../shard/key-writer.ts'
-import { type BlockReason, type KeyWriter, malformed, noActorIndex, uncommon } from '../../shard/key-writer.ts'
+import { type BlockReason, type KeyWriter, malformed, noActorIndex, notInPlace } from '../../shard/key-writer.ts'
 import { encodeSet } from '../../storage/portable-record.ts'
 import { asViews, recordBytesOf, twoWordsAt } from '../../storage/record.ts'
 import type { ContextEntry } from '../../versions/context.ts'
@@ -67,27 +67,33 @@ export class AvailableApplier implements Applier {
       }
     }
     const nowMs = writer.time.epochMs()
-    const blockReason = isPlain && writer.loadOld() ? this.#overwrite(plainBytes, isDelete, isDamaged, nowMs) : uncommon
-    return blockReason === uncommon ? this.#writeDecoded(nowMs) : blockReason
+    const blockReason =
+      isPlain && writer.loadOld() ? this.#overwrite(plainBytes, isDelete, isDamaged, nowMs) : notInPlace
+    return blockReason === notInPlace ? this.#writeDecoded(nowMs) : blockReason
   }
 
-  #overwrite(plainBytes: number, isDelete: boolean, isDamaged: boolean, nowMs: number): BlockReason | typeof uncommon {
+  #overwrite(
+    plainBytes: number,
+    isDelete: boolean,
+    isDamaged: boolean,
+    nowMs: number,
+  ): BlockReason | typeof notInPlace {
     const writer = this.#writer
     const { store, frame, record, result } = writer
     const { u8, i32, bodyStart: at, partition } = frame
     const isReplicated = frame.has(RequestFlag.replicated)
     const exists = record.count > 0
     const counter = store.nextCounter(partition)
-    if (record.metadata.length > 0 || record.covers(store.actor, counter)) return uncommon
-    if (exists ? record.isBlind !== isReplicated : isDelete && !isReplicated && !isDamaged) return uncommon
-    if (isDelete && !isReplicated && exists && record.isTombstone) return uncommon
+    if (record.metadata.length > 0 || record.covers(store.actor, counter)) return notInPlace
+    if (exists ? record.isBlind !== isReplicated : isDelete && !isReplicated && !isDamaged) return notInPlace
+    if (isDelete && !isReplicated && exists && record.isTombstone) return notInPlace
     const hadValue = isDelete && (isDamaged || (exists && record.isLive(nowMs)))
     const closedMs = writer.closedMs(nowMs)
     const { stamp } = record
     if (isReplicated) {
       const timeUs = twoWordsAt(i32, (at + plainBytes) >>> 2)
       const id = twoWordsAt(i32, ((at + plainBytes) >>> 2) + 2)
-      if (timeUs < 1000 * closedMs || (exists && (timeUs - stamp.timeUs || id - stamp.id) <= 0)) return uncommon
+      if (timeUs < 1000 * closedMs || (exists && (timeUs - stamp.timeUs || id - stamp.id) <= 0)) return notInPlace
       stamp.timeUs = timeUs
       stamp.id = id
     } else {
@@ -101,7 +107,7 @@ export class AvailableApplier implements Applier {
     record.setDot(store.actor, counter, store.actors)
     const bytes = record.bytes(frame.keyBytes)
     // The router of a single node has checked the size of the value.
-    if (!record.isValid || (isReplicated && bytes > store.recordBytesMax)) return uncommon
+    if (!record.isValid || (isReplicated && bytes > store.recordBytesMax)) return notInPlace
     const growth = bytes - writer.oldMemoryBytes
     const sync = writer.mustSync()
     if (!writer.stage(record, bytes, growth, growth <= 0 || (isDelete && (exists || isDamaged)), sync)) return 'space'

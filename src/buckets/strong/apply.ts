@@ -1,7 +1,7 @@
 /**
  * Applies the `apply` and `step` requests of a shard: loads the keys, runs the requests
  * (versions/strong/step.ts), and stages all their records at once. So they are in one group of the
- * log, and a crash keeps all of them or none. common-request.ts runs a common request in place.
+ * log, and a crash keeps all of them or none. in-place-request.ts runs a common request in place.
  *
  * That makes a transaction atomic on a single node. In a cluster, repair copies records one by one,
  * so a transaction writes only its intent at first (buckets/strong/leader.ts).
@@ -28,7 +28,7 @@ import { storeTimeOffsetMsOf } from '../../cluster/time/store-clock.ts'
 import { Limits } from '../../config.ts'
 import { runCommandSequence } from '../../redis/command-sequence.ts'
 import type { Applier } from '../../shard/key-writer.ts'
-import { type BlockReason, type KeyWriter, malformed, noActorIndex, uncommon } from '../../shard/key-writer.ts'
+import { type BlockReason, type KeyWriter, malformed, noActorIndex, notInPlace } from '../../shard/key-writer.ts'
 import { needsMoreSpace } from '../../shard/record-growth.ts'
 import { intentKeyOf, isReservedKey } from '../../shard/reserved-keys.ts'
 import { type FoundRecord, KeptRecords } from '../../storage/found-record.ts'
@@ -63,7 +63,7 @@ import {
   noDedupIds,
   type VersionSet,
 } from '../../versions/version-set.ts'
-import { CommonRequest } from './common-request.ts'
+import { InPlaceRequest } from './in-place-request.ts'
 import { UndoLogs } from './undo-logs.ts'
 
 export const StepKind = {
@@ -110,7 +110,7 @@ export class StrongApplier implements Applier {
   readonly #hash: KeyHash
   readonly #undoLogs = new UndoLogs()
   readonly #kept = new KeptRecords()
-  readonly #common = new CommonRequest()
+  readonly #inPlace = new InPlaceRequest()
   /** The body of the result of a step with a term, and cursors for its frames. */
   readonly #frames = new FrameWriter()
   readonly #response = new ResponseFrame()
@@ -142,8 +142,8 @@ export class StrongApplier implements Applier {
     if (term > 0 && term < this.#terms[partition]!) return laterLeader(this.#terms[partition]!)
     this.#terms[partition] = term
     if (this.#store.staged.isNearlyFull) return new SunwiseError('OVERLOADED', 'Too many writes wait for the disk')
-    const blockReason = frame.kind === FrameKind.apply ? this.#applyInPlace() : uncommon
-    if (blockReason !== uncommon) return blockReason
+    const blockReason = frame.kind === FrameKind.apply ? this.#applyInPlace() : notInPlace
+    if (blockReason !== notInPlace) return blockReason
     const beganMs = clock.monotonicMs()
     const decoded = this.#applyDecoded()
     this.#store.workBytes += Math.floor(workBytesPerMs * (clock.monotonicMs() - beganMs))
@@ -151,14 +151,14 @@ export class StrongApplier implements Applier {
     return decoded
   }
 
-  #applyInPlace(): BlockReason | typeof uncommon {
+  #applyInPlace(): BlockReason | typeof notInPlace {
     const writer = this.#writer
     const { store, frame, record } = writer
     const { term, partition } = frame
     if (!writer.lookup()) return 'block'
-    if (!writer.loadOld() || isReservedKey(frame.u8, frame.keyStart)) return uncommon
+    if (!writer.loadOld() || isReservedKey(frame.u8, frame.keyStart)) return notInPlace
     const exists = record.count > 0
-    if (exists && record.metadata.length === 0) return uncommon
+    if (exists && record.metadata.length === 0) return notInPlace
     const oldTerm = exists ? record.term : 0
     if (term > 0 && oldTerm > term) return laterLeader(oldTerm)
     if (term > oldTerm && !frame.has(RequestFlag.prepared)) return this.#askToPrepare()
@@ -171,17 +171,17 @@ export class StrongApplier implements Applier {
     const { horizonMs } = store.times.current
     const nowMs = Math.max(epochMs, horizonMs)
     const closedMs = term > 0 ? horizonMs : undefined
-    if (!this.#common.run(record, frame, ballotTerm, sequence, nowMs, closedMs)) return uncommon
+    if (!this.#inPlace.run(record, frame, ballotTerm, sequence, nowMs, closedMs)) return notInPlace
     record.setBallot(ballotTerm, sequence + 1)
     record.setDot(store.actor, counter, store.actors)
     const bytes = record.bytes(frame.keyBytes)
-    if (!record.isValid || bytes > store.recordBytesMax) return uncommon
+    if (!record.isValid || bytes > store.recordBytesMax) return notInPlace
     this.#useSequence(sequence + 1)
     const grows = !record.isTombstone && record.value.length > oldLength
     const isNew = !exists || (store.found.isInTable && !record.isTombstone)
     if (!writer.stage(record, bytes, grows ? bytes - writer.oldMemoryBytes : 0, !grows && !isNew, true)) return 'space'
     store.useCounter(partition, counter)
-    const { response } = this.#common
+    const { response } = this.#inPlace
     const result = (term > 0 ? this.#response : writer.result).create(ResponseFlag.response, response.length)
     response.copyTo(result.i32, result.bodyStart >>> 2)
     if (term === 0) return writer.respond(0, true, true)

@@ -116,7 +116,7 @@ class IngestJob {
   readonly #unmerged: number[] = []
   #u8 = new Uint8Array(4096)
   #i32 = new Int32Array(this.#u8.buffer)
-  /** Converts common records that fit into `#portable`, where they are aligned. */
+  /** Converts single-version records that fit into `#portable`, where they are aligned. */
   readonly #cursor = new RecordCursor()
   readonly #portable = new Uint8Array(16 * 1024)
   readonly #portableWords = new Int32Array(this.#portable.buffer)
@@ -174,7 +174,7 @@ class IngestJob {
       this.#lastStart = keyStart
       this.#lastEnd = keyEnd
       let isNew = !needsLog && !this.#mayHold(chunk, keyStart, keyEnd)
-      if (isNew && this.#loadCommon(keyEnd, reader.end)) {
+      if (isNew && this.#loadInPlace(keyEnd, reader.end)) {
         const cursor = this.#cursor
         isNew =
           !dotSet.covers(cursor.actors[cursor.writer]!, cursor.counter) &&
@@ -197,7 +197,7 @@ class IngestJob {
   }
 
   /** Loads a portable record into the cursor. False: it is large, not common or malformed. */
-  #loadCommon(start: number, end: number): boolean {
+  #loadInPlace(start: number, end: number): boolean {
     if (end - start > this.#portable.length) return false
     copyBytes(this.#input.bytes, start, this.#portable, 0, end - start)
     const cursor = this.#cursor

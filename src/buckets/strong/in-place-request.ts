@@ -1,6 +1,6 @@
 /**
  * Runs the most frequent strong request in place: one put, delete or increment without a condition, on
- * a common record. It must produce the same record and response as versions/strong/step.ts does.
+ * a single-version record. It must produce the same record and response as versions/strong/step.ts does.
  */
 import { putU32, putU64 } from '../../base/bytes.ts'
 import { Frame } from '../../batch/frame.ts'
@@ -20,7 +20,7 @@ const metadataBytesMax = 16 * 1024
 const responseBytesMax = 128
 const jsonCode = contentTypeCodeOf(DefaultType.json)
 
-export class CommonRequest {
+export class InPlaceRequest {
   /** The encoded response of the last request. */
   readonly response = new Span()
   readonly #response = new Frame().allocate(responseBytesMax)
