@@ -628,10 +628,14 @@ test('Ring buffers allocate nothing for small messages', () => {
     }
   }
   run(200_000)
-  collect()
-  const before = process.memoryUsage().heapUsed
-  run(1_000_000)
-  const grownBytes = process.memoryUsage().heapUsed - before
+  const measure = (): number => {
+    collect()
+    const before = process.memoryUsage().heapUsed
+    run(1_000_000)
+    return process.memoryUsage().heapUsed - before
+  }
+  // The compiler's threads also add to the heap, with code for earlier tests of this process.
+  const grownBytes = Math.min(measure(), measure(), measure())
   console.log(`heap growth over 10^6 messages: ${grownBytes} bytes (${sum})`)
   assert.ok(grownBytes < 1_000_000, `${grownBytes} bytes were allocated: one per message or more`)
 })

@@ -83,7 +83,7 @@ test('The format version of the data directory is raised with the version of any
   const parts = [logFormatVersion, tableFormatVersion, rowFormatVersion, statsFormatVersion]
   assert.deepEqual(
     { directory: directoryFormatVersion, parts: [...parts, portableRecordVersion, dotSetFormatVersion] },
-    { directory: 16, parts: [6, 7, 1, 5, 5, 1] },
+    { directory: 17, parts: [6, 7, 1, 5, 5, 1] },
     'Raise directoryFormatVersion too, then update both here',
   )
 })

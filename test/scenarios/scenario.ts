@@ -181,7 +181,7 @@ class Scenario {
         return this.#members()
       case 'place':
         return this.#place(first)
-      case 'notification':
+      case 'notice':
         this.#cluster.passUntilNotificationd()
         return []
       case 'wait':

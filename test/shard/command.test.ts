@@ -78,7 +78,7 @@ test('Command: frame kinds and header sizes have fixed values', () => {
       dropHint: 10,
     },
     ...{ list: 16, track: 17, compare: 18, drop: 19, subscribe: 20, request: 29, cancel: 30, broadcast: 31 },
-    ...{ result: 128, failure: 129, notification: 131 },
+    ...{ response: 128, failure: 129, notification: 131 },
   })
 })
 
@@ -139,13 +139,13 @@ test('Command: results of a shard have a fixed encoding', () => {
     `80 00 ${u16(flags)} 00000000 ${u32(bodyBytes)} ${'00'.repeat(24)}`
   const summary = (counter: number, isLive: boolean, expiresAtMs: number): string => {
     const { low, high } = digestOfDot(0x1111_1111, 0x9222_2222, counter, !isLive)
-    const context = `01 ${u16(partitionOfSlot(slot))} 0100 11111111 22222292 ${u32(counter)} 0000 00`
+    const context = `01 ${u16(partitionOfSlot(slot))} 0100 11111111 22222292 ${u32(counter)} 0000 ${toHex(key)}`
     return hex(u32(Number(isLive)), u32(low), u32(high), u64(expiresAtMs), u64(isLive ? clock.epochMs() : 0), context)
   }
   assert.deepEqual(responses, [
-    hex(head(1, 47), summary(1, true, 0)), // durable
-    hex(head(1, 47), summary(2, true, clock.epochMs() + 1000)),
-    hex(head(3, 47), summary(3, false, 0)), // also had a value
+    hex(head(1, 52), summary(1, true, 0)), // durable
+    hex(head(1, 52), summary(2, true, clock.epochMs() + 1000)),
+    hex(head(3, 52), summary(3, false, 0)), // also had a value
     hex(head(1, 0)),
     hex(head(0, emptyRecord.length), toHex(emptyRecord)),
   ])

@@ -303,14 +303,13 @@ class KeyChecker {
     const successors = (this.#successors.get(value.id) ?? []).filter(
       ({ context }) => value.hasOneVersion || (isComplete(value) && this.#isStrict && isOnAReplicaOf(value, context!)),
     )
-    const isComplete = ({ context }: WriteRecord): boolean => context!.isPartial !== true
-    const byContext = new Set(successors.filter(isComplete))
+    const isWhole = ({ context }: WriteRecord): boolean => context!.isPartial !== true
+    const byContext = new Set(successors.filter(isWhole))
     // A context also covers all that the writers of its values had seen.
     for (const { id } of byContext)
-      for (const next of this.#successors.get(id)?.filter(isComplete) ?? []) byContext.add(next)
+      for (const next of this.#successors.get(id)?.filter(isWhole) ?? []) byContext.add(next)
     const undisturbed = successors.filter(
-      (by) =>
-        !isComplete(by) && by.hasOneVersion && 2 * by.witnesses > by.space.replicationFactor && shareSite(by, value),
+      (by) => !isWhole(by) && by.hasOneVersion && 2 * by.witnesses > by.space.replicationFactor && shareSite(by, value),
     )
     const blind = this.#writes.filter(
       (by) => by.outcome === 'acked' && isBlind(by) && (this.#follows(by, value) || this.#replacesUnseen(by, value)),
