@@ -20,7 +20,7 @@ export class ByteAccumulator {
   /** Expected number of bytes, or 0 if unknown. */
   readonly #expectedBytes: number
   readonly #ownsChunks: boolean
-  #whole: Buffer | undefined = undefined
+  #buffer: Buffer | undefined = undefined
   length = 0
   #owned = false
 
@@ -33,19 +33,19 @@ export class ByteAccumulator {
   /** Appends a chunk. Its bytes must not change until `take`. */
   add(chunk: Buffer): void {
     const length = this.length + chunk.length
-    if (this.#whole === undefined) {
-      this.#whole = chunk
+    if (this.#buffer === undefined) {
+      this.#buffer = chunk
     } else {
-      if (!this.#owned || length > this.#whole.length) {
+      if (!this.#owned || length > this.#buffer.length) {
         const expected = this.#expectedBytes
         const capacity = expected === 0 ? 2 * this.length : capacityFor(length, expected)
         const grown = Buffer.allocUnsafeSlow(Math.max(length, capacity))
-        this.#whole.copy(grown, 0, 0, this.length)
-        if (this.#owned || this.#ownsChunks) freeBuffer(this.#whole)
-        this.#whole = grown
+        this.#buffer.copy(grown, 0, 0, this.length)
+        if (this.#owned || this.#ownsChunks) freeBuffer(this.#buffer)
+        this.#buffer = grown
         this.#owned = true
       }
-      chunk.copy(this.#whole, this.length)
+      chunk.copy(this.#buffer, this.length)
       if (this.#ownsChunks) freeBuffer(chunk)
     }
     this.length = length
@@ -53,8 +53,8 @@ export class ByteAccumulator {
 
   /** Returns the joined bytes and resets this object. */
   take(): Buffer {
-    const bytes = this.#whole === undefined ? Buffer.alloc(0) : this.#whole.subarray(0, this.length)
-    this.#whole = undefined
+    const bytes = this.#buffer === undefined ? Buffer.alloc(0) : this.#buffer.subarray(0, this.length)
+    this.#buffer = undefined
     this.length = 0
     this.#owned = false
     return bytes

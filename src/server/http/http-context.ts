@@ -116,7 +116,7 @@ export class HttpContext {
   hasBodyCapacity(user: string, bytes: number, ownBytes: number): boolean {
     const { bodies } = this.admission
     if (bodies.fits(user, bytes)) return true
-    this.#dismissSlowBodies()
+    this.#refuseSlowBodies()
     return ownBytes + bytes <= bodies.max && bodies.admits(user, bytes, ownBytes)
   }
 
@@ -145,7 +145,7 @@ export class HttpContext {
     }
   }
 
-  #dismissSlowBodies(): void {
+  #refuseSlowBodies(): void {
     const nowMs = this.clock.monotonicMs()
     for (const body of this.arriving) {
       if (body.bytesIn() < (nowMs - body.sinceMs - bodyGraceMs) * bodyBytesPerMsMin) body.giveWay()

@@ -89,20 +89,20 @@ export class JsonElements {
   readonly #splitter: JsonSplitter
   readonly #take: (element: unknown) => void
   /** Adjacent elements that are not parsed yet: their buffer, and `from, to, topMembers` of each. */
-  #runBytes: Buffer | undefined
-  #run: number[] = []
+  #pendingBytes: Buffer | undefined
+  #pending: number[] = []
 
   /** `take` receives each parsed element in order. It can throw a SunwiseError to stop. */
   constructor(form: 'array' | 'lines', limits: JsonLimits, take: (element: unknown) => void) {
     this.#take = take
     this.#splitter = new JsonSplitter(form, limits, {
       element: (bytes, from, to, topMembers) => {
-        if (form === 'lines' || bytes !== this.#runBytes) this.#parseRun()
-        this.#runBytes = bytes
-        this.#run.push(from, to, topMembers)
+        if (form === 'lines' || bytes !== this.#pendingBytes) this.#parsePending()
+        this.#pendingBytes = bytes
+        this.#pending.push(from, to, topMembers)
       },
       fault: (fault) => {
-        this.#parseRun()
+        this.#parsePending()
         throw errorOf(fault, limits)
       },
     })
@@ -114,7 +114,7 @@ export class JsonElements {
    */
   feed(chunk: Buffer): void {
     this.#splitter.push(chunk)
-    this.#parseRun()
+    this.#parsePending()
   }
 
   /**
@@ -123,26 +123,26 @@ export class JsonElements {
    */
   end(): void {
     this.#splitter.end()
-    this.#parseRun()
+    this.#parsePending()
   }
 
   /**
    * Parses all waiting elements with one call. If that fails, parses them one by one to find the
    * faulty element.
    */
-  #parseRun(): void {
-    const bytes = this.#runBytes
+  #parsePending(): void {
+    const bytes = this.#pendingBytes
     if (bytes === undefined) return
-    const run = this.#run
-    this.#runBytes = undefined
-    this.#run = []
-    const values = run.length > 3 ? parseList(bytes.subarray(run[0], run.at(-2))) : undefined
-    for (let at = 0; at < run.length; at += 3) {
-      const topMembers = run[at + 2]!
+    const pending = this.#pending
+    this.#pendingBytes = undefined
+    this.#pending = []
+    const values = pending.length > 3 ? parseList(bytes.subarray(pending[0], pending.at(-2))) : undefined
+    for (let at = 0; at < pending.length; at += 3) {
+      const topMembers = pending[at + 2]!
       this.#take(
-        values?.length === run.length / 3
+        values?.length === pending.length / 3
           ? checkNames(values[at / 3], topMembers)
-          : parseElement(bytes.subarray(run[at], run[at + 1]), topMembers),
+          : parseElement(bytes.subarray(pending[at], pending[at + 1]), topMembers),
       )
     }
   }

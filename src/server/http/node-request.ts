@@ -17,7 +17,7 @@ import type { ResponseSource, StreamConnection } from './stream-connection.ts'
  * If at most this much of a refused body is missing, the server reads the rest and keeps the
  * connection open.
  */
-const dumpBytesMax = 64 * 1024
+const discardBytesMax = 64 * 1024
 
 export class NodeHttpRequest extends HttpRequest {
   readonly incoming: IncomingMessage
@@ -52,7 +52,7 @@ export class NodeHttpRequest extends HttpRequest {
 
   respond(status: number, headers: string[], body: Uint8Array | undefined): void {
     const bytes = body === undefined ? 0 : body.length
-    if (this.#hasLongRest()) this.connection.dismiss()
+    if (this.#hasLargeUnreadBody()) this.connection.dismiss()
     if (!this.begin(headers)) return
     if (status !== 204 && status !== 304) headers.push('Content-Length', String(bytes))
     const response = this.response
@@ -101,9 +101,9 @@ export class NodeHttpRequest extends HttpRequest {
   }
 
   /** Returns whether the unread part of the body is too long to read it and go on. */
-  #hasLongRest(): boolean {
+  #hasLargeUnreadBody(): boolean {
     if (!this.hasBody || this.incoming.complete) return false
     const length = this.fields.contentLength
-    return length === undefined || Number(length) - this.bytesIn > dumpBytesMax
+    return length === undefined || Number(length) - this.bytesIn > discardBytesMax
   }
 }
