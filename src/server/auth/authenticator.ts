@@ -1,9 +1,10 @@
 /**
  * Turns credentials into a `Caller`, for one serving thread and any protocol.
  *
- * `known` accepts tokens, sessions, and passwords that the same source has already proved. `verify`
- * sends all other passwords through a queue. If `known` accepted a password from any source, its
- * quick response would let an attacker test guesses without waiting in that queue.
+ * `known` is the quick check. It accepts tokens, sessions, and passwords that were already verified
+ * for the same source, which is the client's address (login-queue.ts). `verify` sends all other
+ * passwords through a queue to scrypt. If `known` accepted a verified password from any source, an
+ * attacker could test guesses without waiting in that queue: a right guess would succeed at once.
  *
  * Both look up the user at each call, so a change of users needs no invalidation here.
  */
@@ -18,24 +19,30 @@ import { createToken, matchesTokenHash, tokenIdOf } from './tokens.ts'
 import { VerifiedPasswords } from './verified-passwords.ts'
 
 /**
- * Requests of one thread that wait for password checks. Further ones get 429 TOO_MANY_LOGINS. The
- * same limit applies to delayed refusals, beyond which refusals are sent at once.
+ * Limits the requests of one thread that wait for password checks. Beyond it, a request that would
+ * join a pending check gets 429 TOO_MANY_LOGINS. It also limits the refusals that wait for their
+ * delay. Further refusals are sent at once, so that a flood cannot accumulate timers.
  */
 export const loginRequestsMax = 1024
 
 export type UserLookup = Pick<UserAdmin, 'version' | 'isOpen' | 'find' | 'findToken'>
 
 type Password = { readonly type: 'password'; readonly name: string; readonly password: string }
-/** Only HTTP takes a session, because a Redis connection would stay logged in after its expiry. */
+/** Only HTTP accepts sessions, because a Redis connection would stay logged in after the expiry. */
 export type Secret = Password | { readonly type: 'token' | 'session'; readonly token: string }
 
 export type VerifyCallback = (error: SunwiseError | undefined, caller: Caller | undefined) => void
 
 export type AuthenticatorOptions = {
   readonly users: UserLookup
-  /** Whether a store without users serves everybody: the listener is on loopback, or `--insecure`. */
+  /**
+   * Whether a store without users serves everybody: the listener is on loopback, or `--insecure`.
+   */
   readonly allowsOpenStore: boolean
-  /** The caller of all requests, if reaching the listener already proves who the client is. */
+  /**
+   * The caller of all requests, if reaching the listener already proves who the client is. That is
+   * so for the socket in the data directory.
+   */
   readonly soleCaller?: Caller | undefined
   /** From `createLoginMemory`. All threads of a node share it. */
   readonly memory: SharedArrayBuffer
@@ -86,13 +93,13 @@ export class Authenticator {
     return this.#users.version
   }
 
-  /** The caller of all requests if they need no credentials, whatever credentials they have. */
+  /** The caller of all requests if no login is required. Any credentials are then ignored. */
   get anonymous(): Caller | undefined {
     const { soleCaller, allowsOpenStore } = this.#options
     return soleCaller ?? (allowsOpenStore && this.#users.isOpen ? Caller.anonymous : undefined)
   }
 
-  /** Returns an authenticator that accepts nothing but a new token, which may write one bucket. */
+  /** Returns an authenticator for the warm-up. It accepts only a new token, for one bucket. */
   withSoleToken(bucketName: string): { readonly authenticator: Authenticator; readonly token: string } {
     const { id, hash, secret } = createToken()
     const user = { name: id, role: 'write', buckets: [bucketName], passwordHash: decoyHash } as const
@@ -114,11 +121,15 @@ export class Authenticator {
       return token !== undefined && matchesTokenHash(secret.token, token.hash) ? this.#ownerOf(token.id) : undefined
     }
     const user = this.#users.find(secret.name)
+    // An unknown user takes the same steps with `decoyHash`, here and in `verify`. Otherwise the
+    // response time would tell an attacker which user names exist.
     const proof = this.#fingerprintOf(secret, user?.passwordHash ?? decoyHash, sourceOf(remoteAddress))
     return this.#verified.has(proof) && user !== undefined ? new Caller(user) : undefined
   }
 
-  /** Returns a session with the caller's rights. Undefined if the caller is no user. */
+  /**
+   * Returns a session with the caller's rights, or undefined if the caller is not a stored user.
+   */
   createSession(caller: Caller): { readonly session: string; readonly expiresAtMs: number } | undefined {
     const { name, tokenId } = caller.requester
     const user = this.#users.find(name)
@@ -132,11 +143,15 @@ export class Authenticator {
     if (claims === undefined || user === undefined) return undefined
     if (claims.expiresAtMs <= this.#options.clock.epochMs()) return undefined
     if (claims.tokenId === undefined) return new Caller(user)
+    // A session that was created with a token ends when that token is revoked.
     const owner = this.#ownerOf(claims.tokenId)
     return owner?.name === user.name ? owner : undefined
   }
 
-  /** Returns the present rights of an earlier caller. Undefined if its token or password is no longer valid. */
+  /**
+   * Returns the present rights of an earlier caller. Undefined if its token or password is no
+   * longer valid.
+   */
   renew({ requester: { name, tokenId, passwordHash } }: Caller): Caller | undefined {
     if (tokenId !== undefined) return this.#ownerOf(tokenId)
     const user = this.#users.find(name)
@@ -166,13 +181,15 @@ export class Authenticator {
     const hash = this.#users.find(secret.name)?.passwordHash ?? decoyHash
     const id = this.#fingerprintOf(secret, hash, source).toString('base64')
     const same = this.#attempts.get(id)
-    // This limit applies only to requests that join an existing attempt. Otherwise many requests
-    // with the same guess could keep new attempts out. The queue limits new attempts.
+    // This limit applies only to requests that join an existing attempt. If it applied to all, an
+    // attacker could reach it with copies of one guess and lock every other user out. The queue
+    // limits the number of new attempts.
     if (same !== undefined && this.#waiting >= loginRequestsMax) return this.#refuseUnchecked(source, done)
     this.#waiting++
     if (same !== undefined) return void same.waiters.push(done)
     const nameId = this.#verified.fingerprintOf(secret.name).toString('base64')
     const attempt: Attempt = { id, source, nameId, secret, hash, waiters: [done] }
+    // This source has just failed with the same password, so scrypt need not run again.
     if (this.#queue.isRepeatedFailure(attempt)) return this.#reject(attempt)
     this.#attempts.set(id, attempt)
     const dropped = this.#queue.add(attempt)
@@ -204,8 +221,9 @@ export class Authenticator {
     }
     this.#verified.add(proof)
     this.#verified.add(this.#fingerprintOf(secret, hash, source))
-    // The user may have changed meanwhile, so each request looks it up again. That happens outside
-    // the lock, where an exception of `done` cannot stop the queue.
+    // The password may have been changed during the check, so each request is verified again.
+    // `setImmediate` does that outside the lock, where an exception of `done` cannot stop the
+    // queue.
     this.#finish(attempt, (done) => setImmediate(() => this.verify(secret, source, done)))
   }
 

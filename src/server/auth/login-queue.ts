@@ -1,10 +1,11 @@
 /**
- * Decides which password is checked next, and how long a refusal is delayed.
+ * Decides which password is checked next, and how long a refusal is delayed. A node checks only one
+ * password at a time, so with a FIFO queue a flood of guesses would delay every real login.
  *
- * The next attempt is from the source with the fewest recent failures and waiting attempts. Within
- * a source, such as a proxy, the same rule applies to user names. A full queue drops the attempt
- * that would be last. Failures never bar a source or a name: that would let an attacker lock users
- * out.
+ * The next attempt is from the source (the client's address) with the fewest recent failures and
+ * waiting attempts. Within a source, such as a proxy, the same rule applies to user names. A full
+ * queue drops the attempt that would be last. Failures never block a source or a name, because an
+ * attacker could then lock a user out by sending wrong passwords.
  */
 
 import { isIPv6 } from 'node:net'
@@ -12,8 +13,8 @@ import { backoffDelay } from '../../base/backoff.ts'
 import { ConnectionLimits } from '../../config.ts'
 
 /**
- * Addresses, and user names at an address, whose failures one thread counts. Each takes less than
- * 300 bytes. Beyond it, the least recently used is forgotten.
+ * Maximum number of tallies that one thread keeps, each of less than 300 bytes. Beyond it, the
+ * least recently used tally is evicted.
  */
 export const loginSourcesMax = 4096
 
@@ -32,7 +33,8 @@ type Entry<T> = { readonly login: T; readonly source: Tally; readonly name: Tall
 
 /**
  * Returns the source under which an address is counted. For IPv6 that is its /64 network, because
- * one host often has a whole one. Passing a source returns it unchanged.
+ * one host often has a whole /64 and could send each guess from a new address. Passing a source
+ * returns it unchanged.
  */
 export function sourceOf(remoteAddress: string | undefined): string {
   const address = remoteAddress?.split('%')[0] ?? ''
@@ -57,7 +59,9 @@ export class LoginQueue<T extends QueuedLogin> {
     return this.#entries.length
   }
 
-  /** Adds an attempt. If the queue is full, returns the attempt that it dropped, possibly this one. */
+  /**
+   * Adds an attempt. If the queue is full, returns the attempt that it dropped, possibly this one.
+   */
   add(login: T): T | undefined {
     const source = this.#tallyOf(login.source)
     const name = this.#tallyOf(`${login.source} ${login.nameId}`)

@@ -15,9 +15,11 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
 import { ConnectionLimits } from '../../config.ts'
 
-/** Memory that the parameters of a stored hash may ask for. A node computes one hash at a time. */
+/** Maximum memory of one scrypt call, whatever the parameters of the stored hash are. */
 const passwordHashBytesMax = 160 * 1024 * 1024
-/** New passwords that wait for their hash on one thread. Further ones get 503 OVERLOADED. */
+/**
+ * Maximum number of new passwords that wait to be hashed on a thread. Further ones get OVERLOADED.
+ */
 export const passwordHashesWaitingMax = 16
 
 type Cost = { readonly ln: number; readonly r: number; readonly p: number }
@@ -53,13 +55,15 @@ export function shareHashLock(shared: BigInt64Array): void {
 /** Runs `work` while no other hash runs. */
 export async function withHashLock<T>(work: () => Promise<T>): Promise<T> {
   const word = lock
-  // Without this pause, a thread with many attempts would take the lock again before others see it.
+  // Other threads poll for the lock. Without this delay, a thread with many attempts would take it
+  // again before they see it free, and their logins would starve.
   if (performance.now() - releasedAtMs < 2 * lockPollMs) await delay(2 * lockPollMs)
   let lease = tryLock(word)
   for (; lease === undefined; lease = tryLock(word)) await delay(lockPollMs)
   try {
     return await work()
   } finally {
+    // If the lease has expired, another thread may hold the lock now. Do not release its lease.
     Atomics.compareExchange(word, 0, lease, 0n)
     releasedAtMs = performance.now()
   }
@@ -103,7 +107,10 @@ export function checkNewPassword(password: string): void {
   }
 }
 
-/** A hash that no password matches. Checking it takes as long as checking a real one. */
+/**
+ * A hash that no password matches, used for unknown users. Checking it takes as long as checking a
+ * real one, so the response time does not reveal whether a user exists.
+ */
 export const decoyHash = formatHash(Buffer.alloc(saltBytes), Buffer.alloc(keyBytes))
 
 /** Returns whether a password has this hash. Call it inside `withHashLock`. */
@@ -114,7 +121,10 @@ export async function matchesHash(password: string, hash: string): Promise<boole
   return timingSafeEqual(derived, Buffer.from(key, 'base64'))
 }
 
-/** Whether a hash from a backup has this format, and costs no more to check than a new one. */
+/**
+ * Returns whether a hash from a backup has this format, and costs no more to check than a new one.
+ * A costlier hash would hold the lock for longer at each attempt, and delay all other logins.
+ */
 export function isPasswordHash(hash: string): boolean {
   const [, ln, r, p] = hashPattern.exec(hash) ?? []
   const isUpTo = (text: string | undefined, most: number): boolean => Number(text) >= 1 && Number(text) <= most
@@ -133,7 +143,8 @@ function base64Of(bytes: Buffer): string {
 function deriveKey(password: string, salt: Buffer, { ln, r, p }: Cost): Promise<Buffer> {
   const options = { N: 2 ** ln, r, p, maxmem: passwordHashBytesMax }
   return new Promise((resolve, reject) => {
-    // Keyboards differ in how they compose accents (RFC 8265).
+    // One keyboard sends an accented letter as one code point, another as two. Normalizing makes
+    // both match the same hash (RFC 8265).
     scrypt(password.normalize('NFC'), salt, keyBytes, options, (error, key) => (error ? reject(error) : resolve(key)))
   })
 }

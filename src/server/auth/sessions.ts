@@ -4,8 +4,8 @@
  *
  *     sunwise_session.NAME.TOKEN_ID.EXPIRES.SIGNATURE     NAME and SIGNATURE in base64url
  *
- * The signature is an HMAC whose key is the user's stored hash (passwords.ts). So every node accepts
- * the session, also after a restart, and a new password ends it.
+ * The signature is an HMAC whose key is the user's stored hash (passwords.ts). So every node
+ * accepts the session, also after a restart, and a new password ends it.
  */
 import { createHmac, timingSafeEqual } from 'node:crypto'
 

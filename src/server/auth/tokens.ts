@@ -10,7 +10,7 @@ import { createHash, randomBytes, timingSafeEqual } from 'node:crypto'
 
 const tokenPattern = /^sunwise_([0-9a-f]{16})_[A-Za-z0-9_-]{43}$/
 
-/** `id` and `hash` are for the record. `secret` is shown once, and never stored. */
+/** The store keeps `id` and `hash`. `secret` is shown to the user once, and never stored. */
 export type NewToken = { readonly id: string; readonly hash: string; readonly secret: string }
 
 export function createToken(): NewToken {
@@ -24,7 +24,7 @@ export function tokenIdOf(secret: string): string | undefined {
   return tokenPattern.exec(secret)?.[1]
 }
 
-/** Returns whether a token has this hash. The time does not depend on where they differ. */
+/** Returns whether a token has this hash. Compares in constant time, against timing attacks. */
 export function matchesTokenHash(secret: string, hash: string): boolean {
   const stored = Buffer.from(hash, 'hex')
   const digest = digestOf(secret)

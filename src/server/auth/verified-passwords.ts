@@ -6,15 +6,16 @@
  *     8     a random key, 32 bytes
  *     40    `verifiedPasswordsMax` slots of 16 bytes: a fingerprint, or zeros
  *
- * A fingerprint is a keyed digest of the password and its stored hash. So the memory holds no
- * password, and a new password ends the old entries without a message between threads. Threads
- * write without a lock: a half-written slot matches nothing, which costs one more hash.
+ * A fingerprint is a keyed digest of the password and its stored hash, so the memory holds no
+ * password. When a user's password changes, so does the stored hash, and the old entries match
+ * nothing. No thread has to invalidate them. Threads write without a lock, because a half-written
+ * slot also matches nothing, which only costs one more run of scrypt.
  */
 import { createHmac, randomFillSync, timingSafeEqual } from 'node:crypto'
 
 /**
- * Verified passwords that a node remembers, 16 bytes each. A password takes one entry, and one
- * more for each address that uses it. A forgotten one is checked again.
+ * Number of slots. A password takes one, and one more for each source that uses it. An evicted
+ * password is checked again.
  */
 const verifiedPasswordsMax = 16_384
 

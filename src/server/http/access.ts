@@ -1,4 +1,8 @@
-/** Checks the credentials and the role of a request. */
+/**
+ * Checks the credentials and the role of a request that fastify serves (app.ts), and sends the
+ * refusals. The fast path hands a request over to fastify if it cannot accept its credentials at
+ * once.
+ */
 import { SunwiseError } from '../../base/errors.ts'
 import { tooManyConnections } from '../admission.ts'
 import type { Action, Caller } from '../auth/caller.ts'
@@ -14,7 +18,7 @@ export function forbidden(caller: Caller, action: Action, bucket: string | undef
   return new SunwiseError('FORBIDDEN', detail, { extra: { role: action, bucket } })
 }
 
-/** Responds with an error, and with the challenge if the credentials were at fault. */
+/** Responds with an error. A 401 also gets the `WWW-Authenticate` header. */
 export function refuse(request: HttpRequest, thrown: unknown): void {
   if (!(thrown instanceof SunwiseError) || thrown.code !== 'UNAUTHENTICATED') request.crash(thrown)
   else request.failWith(thrown.code, thrown.message, 'none', undefined, ['WWW-Authenticate', challenge])
@@ -22,11 +26,12 @@ export function refuse(request: HttpRequest, thrown: unknown): void {
 
 /**
  * Calls `proceed` if the request's credentials allow an action now. `segment` is the bucket's
- * segment of the path, or undefined for the whole store. Refusals and the exceptions of `proceed` go
- * to `fail`.
+ * segment of the path, or undefined for the whole store. Refusals and the exceptions of `proceed`
+ * go to `fail`.
  *
- * For credentials that were accepted before, this costs one lookup. So a request calls it again
- * after each wait that its client controls, and cannot outlast a revocation.
+ * Call it again after each wait that the client controls. Otherwise a client could send its
+ * headers, hold back the body until its token is revoked, and still have the write applied. For
+ * credentials that were accepted before, a call costs only a lookup.
  */
 export function authorize(
   request: NodeHttpRequest,
@@ -39,14 +44,16 @@ export function authorize(
   const { credentials } = request.httpContext
   const { authorization = '' } = request.fields
   const isKnown = credentials.known(request.fields.authorization, remoteAddress) !== undefined
+  // The credentials are missing, revoked or not checked yet, so the limits for unauthenticated
+  // connections apply again. Otherwise a client with a revoked token would keep its user's share.
   if (!isKnown) connection.permit.logOut()
-  // Refuse a token at once if it was just refused on this connection. Each checked refusal is
-  // delayed, so a client with a full pipeline would otherwise wait too long.
+  // The authenticator delays each refusal. A client that has pipelined many requests with the same
+  // wrong token would wait for that delay once per request, so only the first one is delayed.
   const refused = connection.refusedToken
   if (refused?.authorization === authorization && !isKnown) return fail(refused.error)
   credentials.verify(request.fields.authorization, remoteAddress, (error, caller) => {
     if (error !== undefined && /^bearer /i.test(authorization)) connection.refusedToken = { authorization, error }
-    // The check may have taken long.
+    // The client may have disconnected while its password waited for the check.
     if (request.over || request.gone) return request.abandon()
     try {
       if (caller === undefined) throw error
@@ -55,7 +62,8 @@ export function authorize(
         connection.dismiss()
         throw tooManyConnections
       }
-      // The connection did not read the body before the login, so schedule it again.
+      // An unauthenticated connection leaves the body in the socket (handover.ts). Wake the
+      // connection, so that it reads the body now.
       if (wasUnauthenticated) request.httpContext.scheduler.add(connection)
       const bucket = segment === undefined ? undefined : bucketNameOf(segment)
       if (!caller.may(action, bucket)) throw forbidden(caller, action, bucket)
@@ -66,7 +74,7 @@ export function authorize(
   })
 }
 
-/** Calls `use` with the user of a request. Every user may monitor the store. */
+/** Calls `use` with the caller of a request. It requires only `monitor`, which every user has. */
 export function withCaller(request: NodeHttpRequest, use: (caller: Caller) => void): void {
   authorize(request, 'monitor', undefined, use)
 }

@@ -34,8 +34,8 @@ declare module 'fastify' {
 }
 
 /**
- * Property that holds the `NodeHttpRequest` while fastify has it. A `WeakMap` would keep all later
- * requests in memory until the next major collection.
+ * The property of Node's message that holds the `NodeHttpRequest` while fastify routes it. With a
+ * `WeakMap`, finished requests would stay in memory until the next major garbage collection.
  */
 const requestKey: unique symbol = Symbol('request')
 type KnownMessage = IncomingMessage & { [requestKey]?: NodeHttpRequest }
@@ -60,13 +60,18 @@ function takeOver(routed: FastifyRequest, reply: FastifyReply): NodeHttpRequest 
  */
 function routedPathOf({ url = '', method }: IncomingMessage): string {
   const [path = ''] = url.split('?', 1)
-  // A health check without a configured path requests `*`, or `/` (console-routes.ts).
+  // A load balancer whose health check has no configured path requests `*` or `/`.
+  // console-routes.ts serves `/`.
   if (path === '*' && ['GET', 'HEAD', 'OPTIONS'].includes(method ?? '')) return '/readyz'
-  // The router would accept an absolute URL, which `checkRequest` refuses.
+  // The router would match an absolute URL (`GET http://host/path`) by its path. Send it to a path
+  // without a route, where `checkRequest` refuses it.
   return path.startsWith('/') ? path.replace(/[%#]/g, encodeURIComponent) : '/no-route'
 }
 
-/** Runs before any body is read, and before a response shows whether a route or a bucket exists. */
+/**
+ * Checks the headers and the credentials. It runs before any body is read, and also if no route
+ * matches, so that a client without credentials cannot learn which routes or buckets exist.
+ */
 function onRequest(routed: FastifyRequest, reply: FastifyReply, proceed: () => void): void {
   const request = requestOf(routed)
   const { route } = routed.routeOptions.config
@@ -76,8 +81,9 @@ function onRequest(routed: FastifyRequest, reply: FastifyReply, proceed: () => v
   } catch (thrown) {
     return fail(thrown)
   }
-  // Close the connection after the response. Without a login it would soon be closed anyway,
-  // perhaps just when the next health check arrives.
+  // A load balancer would reuse this unauthenticated connection for its next health check. The
+  // login deadline (admission.ts) could close it just when that check arrives, and the check would
+  // fail. So close the connection right after the response.
   if (route?.access === 'public' && request.connection.user === undefined) request.connection.dismiss()
   ifAllowed(routed, route?.access ?? 'monitor', proceed, fail)
 }
@@ -130,8 +136,8 @@ export function createFastify(served: readonly Route[]): FastifyInstance {
     exposeHeadRoutes: false,
     rewriteUrl: (incoming) => routedPathOf(incoming) + /\?.*|$/.exec(incoming.url ?? '')![0],
     routerOptions: {
-      // Node itself refuses longer targets. The router must accept all others, so that they get an
-      // error that names their fault.
+      // Node refuses a target above this length. The router must match all shorter ones, so that a
+      // key that is too long gets an error that says so, and not "no such route".
       maxParamLength: ConnectionLimits.headerBytesMax,
       // The validator parses the query, because it knows the parameters of the route.
       querystringParser: (text) => ({ text }),
@@ -142,6 +148,7 @@ export function createFastify(served: readonly Route[]): FastifyInstance {
     },
     frameworkErrors: fail,
   })
+  // Declare that no method has a body, so that fastify leaves all bodies to request-body.ts.
   for (const method of ['PUT', 'DELETE', 'POST', 'PATCH', 'OPTIONS', 'QUERY']) {
     fastify.addHttpMethod(method, { hasBody: false, overrideExisting: true })
   }

@@ -55,22 +55,28 @@ const fieldTypes = {
 } satisfies Readonly<Record<string, FieldType>>
 
 const allOptions = optionsIn('operations')
-/** An option that a whole transaction takes is not a field of its operations. */
+/** Omits the options that apply to a transaction as a whole. Its operations cannot set them. */
 const transactionOptions = allOptions.filter(({ calls, routes }) => !(calls ?? routes)?.includes('transaction'))
 const batchOperations = ['get', ...writeKindNames] as const
 const transactionOperations = [...batchOperations.filter((op) => op !== 'edit'), 'check'] as const
 
-/** Whether a field is a write option by itself, and not a part of the operand or the identity. */
+/**
+ * Returns whether a field maps directly to a write option. The fields of an increment and those of
+ * a write's identity do not, because each group is combined into one value.
+ */
 const isWriteOption = ({ type }: RequestOption): boolean => type !== 'counter' && type !== 'identity'
 
-/** The parsers of options by their JSON names. `option` is undefined for a field that is only checked. */
+/**
+ * The parsers of options by their JSON names. `option` is undefined for a field that is only
+ * checked.
+ */
 const parsers = new Map(
   allOptions.map((each) => [
     each.http,
     { option: isWriteOption(each) ? each.name : undefined, parse: fieldTypes[each.type].parse },
   ]),
 )
-/** Copies of this object give the options of all operations one shape. */
+/** Each operation's options start as a copy of this object, so that V8 gives them all one shape. */
 const noWriteOptions = Object.fromEntries(
   [...allOptions.filter(isWriteOption).map(({ name }) => name), 'identity'].map((name) => [name, undefined]),
 )
@@ -108,7 +114,10 @@ const batchFields = fieldTableOf(batchOperations, allOptions)
 const transactionFields = fieldTableOf(transactionOperations, transactionOptions)
 
 export const batchOperationSchema = schemaOf('BatchOperation', batchOperations, allOptions)
-/** A context is parsed only so that its refusal can say that strong buckets have none. */
+/**
+ * The schema omits `context`, because strong buckets have no contexts. The parser still accepts the
+ * field, so that the client gets that explanation and not an error about an unknown field.
+ */
 export const transactionOperationSchema = schemaOf(
   'TransactionOperation',
   transactionOperations,
@@ -156,7 +165,11 @@ function editOf(object: Readonly<Record<string, unknown>>): Uint8Array {
   return Buffer.from(JSON.stringify(Object.fromEntries(editParts.map((part) => [part, object[part]])), exactNumbers))
 }
 
-/** The batch has been parsed to doubles, so a longer number has lost digits. From 1e21 on, doubles have an exponent. */
+/**
+ * Refuses numbers that `JSON.parse` may have rounded. For example, 9007199254740993 has become
+ * 9007199254740992, and the edit would store that as if it were exact. A number from 1e21 on
+ * passes, because it is written with an exponent and so does not look like an exact integer.
+ */
 function exactNumbers(name: string, value: unknown): unknown {
   const magnitude = typeof value === 'number' ? Math.abs(value) : 0
   if (magnitude <= Number.MAX_SAFE_INTEGER || (magnitude >= 1e21 && Number.isFinite(magnitude))) return value
@@ -197,7 +210,8 @@ function writeOptionsOf(object: Readonly<Record<string, unknown>>, isRepeat: boo
 }
 
 /**
- * Returns the operation described by a parsed JSON element. `isRepeat` applies if it has an id.
+ * Returns the operation described by a parsed JSON element. `isRepeat` says that the client is
+ * retrying the batch. It applies only to operations that have a `writeId`.
  * @throws SunwiseError `UNPROCESSABLE`, or the code of a field (`BAD_KEY`, `BAD_CONTEXT`,
  * `BAD_TTL`, `VALUE_TOO_LARGE`)
  */

@@ -34,7 +34,7 @@ import { type Route, type RouteInput, responding, writeErrors } from './route.ts
 import { integer, listOf, named, object, text, versionMembers } from './schemas.ts'
 import { readMembers, receiptMembers, valueBytesOf, writeMembers } from './stored-value.ts'
 
-/** An operation has a dozen fields and a list of etags as members. */
+/** Limits of one operation. `membersMax` allows for its dozen fields and a list of etags. */
 const elementLimits = { bytesMax: Limits.batchBytesMax, depthMax: ConnectionLimits.jsonDepthMax, membersMax: 256 }
 
 type Result = DataOperationResult | { readonly op: 'check' }
@@ -121,7 +121,7 @@ export const batchRoute: Route = {
   operationId: 'batch',
   method: 'POST',
   path: '/v1/batch/{bucket}',
-  // Each write also needs `write`.
+  // The handler checks the role `write` for each operation that writes.
   access: 'read',
   summary: 'Runs up to 1,000 operations. Not atomic',
   query: parametersOf('batch'),
@@ -158,7 +158,10 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
   const valueBytesMax = Math.min(httpContext.limits.valueBytesMax, bucket.valueBytesMax)
   /** The operations to apply. */
   const operations: DataOperation[] = []
-  /** For each operation of the request, in order: the error that refuses it, or undefined if it is applied. */
+  /**
+   * For each operation of the request, in order: the error that refuses it, or undefined if it is
+   * applied.
+   */
   const errors: (SunwiseError | undefined)[] = []
 
   const add = (element: unknown): void => {
@@ -176,7 +179,9 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
     }
   }
 
-  /** Combines the results of the applied operations with the errors of the others, in request order. */
+  /**
+   * Combines the results of the applied operations with the errors of the others, in request order.
+   */
   const respond = responding(request, (results: readonly DataOperationResult[]) => {
     recordReads(httpContext, results)
     httpContext.counters.batch(results)
@@ -206,11 +211,15 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
     add,
     // Refuses the whole request and names the faulty operation.
     fault: ({ code, message, extra }) => request.failWith(code, message, 'none', { index: errors.length, ...extra }),
+    // Check access again, because the credentials may have been revoked while the body arrived.
     end: () => authorize(request, operations.every(({ op }) => op === 'get') ? 'read' : 'write', bucket.name, run),
   })
 }
 
-/** Like `BodySink`. `add` receives each parsed element, and can throw a SunwiseError to refuse the request. */
+/**
+ * Like `BodySink`. `add` receives each parsed element, and can throw a SunwiseError to refuse the
+ * request.
+ */
 type OperationSink = Pick<BodySink, 'end' | 'fault'> & { add(element: unknown): void }
 
 /** Parses the body of a batch or a transaction while it arrives. */
@@ -238,6 +247,7 @@ export function bytesExpected({ batchReadBytes }: HttpContext, operations: reado
   return Math.min(Limits.responseBytesMax, Math.ceil(reads * batchReadBytes)) + reads * readObjectBytes
 }
 
+/** Updates the moving average of the bytes per read, which `bytesExpected` uses. */
 function recordReads(httpContext: HttpContext, results: readonly DataOperationResult[]): void {
   let reads = 0
   let bytes = 0
@@ -253,7 +263,9 @@ const bytesRead = (result: Result): number =>
   result.op === 'get' && 'response' in result ? valueBytesOf(result.response) : 0
 
 /**
- * If there is no capacity for the response, refuses only the reads. Writes were applied already.
+ * Reserves memory for the response. If there is none, replaces the values that were read with
+ * OVERLOADED. The writes keep their results, because they were applied already and the client must
+ * learn that.
  */
 function withinBudget(request: NodeHttpRequest, results: readonly Result[]): readonly Result[] {
   const bytes = results.reduce((sum, result) => sum + bytesRead(result), 0)

@@ -1,6 +1,6 @@
 /**
- * Buckets and their properties as JSON. The schema checks the names and types of fields. The node
- * thread checks that the values are consistent.
+ * The routes that list, create, change and delete buckets. The schema here checks the names and
+ * types of a bucket's properties. The node thread checks that their values are consistent.
  */
 import { formatDurationMs } from '../../base/duration.ts'
 import { hasProperties, type RequestedBucketProperties } from '../../cluster/topology/buckets.ts'
@@ -97,7 +97,8 @@ const putBucket: Route<Omit<RequestedBucketProperties, 'ttlMs'> & { readonly ttl
     withCaller(request, (caller) => {
       if (caller.may('admin', params.bucket))
         return buckets.put(params.bucket, changed, request.requester, responding(request, respond))
-      // Applications declare their buckets at every start. The response tells no more than a GET.
+      // An application declares its buckets at every start, and should not need the role `admin`
+      // for that. So a PUT that changes nothing succeeds. Its response reveals no more than a GET.
       const bucket = buckets.find(params.bucket)
       if (bucket === undefined || !hasProperties(bucket, changed)) throw forbidden(caller, 'admin', params.bucket)
       respond({ created: false, bucket })

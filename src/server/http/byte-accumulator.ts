@@ -1,10 +1,10 @@
 /**
- * Joins chunks into one Buffer. A single chunk is not copied. With the second one, all are copied
- * into a larger buffer. When full, it at least doubles, up to the expected length. A list of chunks
- * would need less copying. But a client that sends one byte per chunk could make such a list a
- * hundred times larger than its data.
+ * Joins the chunks of a request body or a JSON element into one Buffer. A single chunk is not
+ * copied. From the second chunk on, the bytes are copied into a buffer that at least doubles when
+ * it is full, up to the expected length. A list of chunks would need less copying, but a client
+ * that sends one byte per chunk could make that list a hundred times larger than its data.
  *
- * Memory of copied chunks is freed at once if nothing else uses it.
+ * The memory of a copied chunk is freed at once if nothing else uses it.
  */
 import { freeBuffer } from '../../os/free-memory.ts'
 
@@ -22,6 +22,7 @@ export class ByteAccumulator {
   readonly #ownsChunks: boolean
   #buffer: Buffer | undefined = undefined
   length = 0
+  /** Whether this object allocated `#buffer`. Otherwise `#buffer` is the caller's first chunk. */
   #owned = false
 
   /** With `ownsChunks` the caller must not use a chunk after adding it. */

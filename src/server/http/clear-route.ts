@@ -1,6 +1,7 @@
 /**
- * `DELETE /v1/kv/{bucket}?prefix=`: deletes the keys of a list, page by page. It is not atomic. After
- * half of its timeout it responds with a cursor, with which the client continues.
+ * `DELETE /v1/kv/{bucket}?prefix=`: deletes all keys with a prefix. It lists a page of keys,
+ * deletes them in a batch, and repeats, so it is not atomic. Once half of the timeout has passed,
+ * it starts no further page and responds with a cursor. The client sends that cursor to continue.
  */
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
@@ -40,7 +41,7 @@ export const clearRoute: Route = {
     const bucket = findBucket(request.httpContext, params.bucket)
     checkQuorum('r', query.r, bucket)
     checkQuorum('w', query.w, bucket)
-    // A client that forgets the key of a delete must not empty the bucket.
+    // Without this check, a client that omits the key from a DELETE would empty the whole bucket.
     if (query.prefix === undefined) {
       const message = 'The request names no key. Add /KEY for one key, ?prefix=TEXT for many, or ?prefix= for all'
       throw new SunwiseError('BAD_REQUEST', message)
@@ -57,6 +58,7 @@ function clear(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly
   let deleted = 0
   let hasDeleted = false
   let degraded = false
+  // Once a key may have been deleted, an error must not tell the client that nothing has changed.
   const fail = (thrown: unknown): void =>
     refuse(request, hasDeleted && thrown instanceof SunwiseError ? withOutcome(thrown, 'partial') : thrown)
 
@@ -83,6 +85,7 @@ function clear(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly
         if (result.op === 'delete' && 'response' in result && result.response.existed) deleted++
       hasDeleted ||= errors.length < results.length
       degraded ||= results.some(isDegraded)
+      // Prefer the error of a delete that may have been applied, so that its outcome is reported.
       if (errors.length > 0) fail(errors.find(({ outcome }) => outcome !== 'none') ?? errors[0])
       else if (cursor !== undefined && leftMs() > timeoutMs / 2) nextPage(cursor)
       else respond(cursor)

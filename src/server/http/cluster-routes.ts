@@ -33,8 +33,9 @@ function clusterOf(request: NodeHttpRequest): ClusterRequests {
 }
 
 /**
- * Declares a route that returns a document about the whole cluster. Clients need members and ring to
- * find replicas, so every user gets these documents. They must not name a bucket or a key.
+ * Declares a route that returns a document about the whole cluster. Clients need the members and
+ * the ring to find replicas, so every user may read these documents. They must therefore not name a
+ * bucket or a key, which a user without a role in that bucket would see.
  */
 function queryRoute(operationId: string, about: ClusterSubject, summary: string): Route {
   return {

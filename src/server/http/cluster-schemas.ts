@@ -1,4 +1,4 @@
-/** The schemas of the documents about the cluster. */
+/** The JSON Schemas of the responses about the cluster and its status, for the OpenAPI document. */
 import { healthLevels, impactEffects, impactOperations, taskKinds } from '../../cluster/status.ts'
 import { integer, listOf, named, type ObjectSchema, object, type Schema, text, whole } from './schemas.ts'
 
@@ -98,7 +98,7 @@ const plan = named(
 
 const repair = whole({ epoch: integer, silent: nodeIds })
 
-/** Returns the schema of a list of objects. `required` are all fields but the `optional` ones. */
+/** Returns the schema of a list of objects with these required and optional fields. */
 function rows(required: ObjectSchema['properties'], optional: ObjectSchema['properties'] = {}): Schema {
   return listOf(object({ ...required, ...optional }, Object.keys(required)))
 }

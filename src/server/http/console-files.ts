@@ -1,4 +1,7 @@
-/** The files of the web console (src/console/). A thread loads each one when it is first requested. */
+/**
+ * Loads and caches the files of the web console (src/console/) for console-routes.ts. A thread
+ * loads each file when it is first requested.
+ */
 import { createHash } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { promisify } from 'node:util'
@@ -37,7 +40,8 @@ async function load(name: ConsoleFileName): Promise<ConsoleFile> {
 async function contentOf(name: ConsoleFileName): Promise<Uint8Array> {
   const here = import.meta.url
   if (!here.endsWith('.ts')) return readFile(new URL(`console/${name}`, here))
-  // The node runs from the sources. The computed address keeps the build out of the package.
+  // The node runs from the sources, so build the file now. The import's URL is computed, so that
+  // the bundler does not include the build script in the package.
   const { buildConsoleFile } = await import(new URL('../../../deploy/build-console.ts', here).href)
   return buildConsoleFile(name)
 }

@@ -6,7 +6,9 @@ import type { NodeHttpRequest } from './node-request.ts'
 import type { Route, RouteResponse } from './route.ts'
 import { text } from './schemas.ts'
 
-/** Trusted types make the browser refuse `innerHTML`, so no mistake can turn a value into markup. */
+/**
+ * Trusted types make the browser refuse `innerHTML`, so no mistake can turn a value into markup.
+ */
 const policy = [
   "default-src 'self'",
   "base-uri 'none'",
@@ -60,7 +62,8 @@ export const consoleRoutes: readonly Route[] = [
     method: 'GET',
     path: '/',
     access: 'public',
-    // A health check without a configured path requests `/`. Browsers show the page with any status.
+    // A load balancer whose health check has no configured path requests `/`, so the page has the
+    // status of `/readyz`. Browsers show it even with 503.
     isProbe: true,
     summary: 'Returns the web console, with the status of /readyz',
     responses: {

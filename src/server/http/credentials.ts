@@ -6,8 +6,9 @@ import type { Authenticator, Secret, VerifyCallback } from '../auth/authenticato
 import type { Caller } from '../auth/caller.ts'
 import { sessionPrefix } from '../auth/sessions.ts'
 
-/** Accepted Authorization headers that one thread keeps for a quick lookup, and for how long. */
+/** Maximum size of a thread's cache of accepted Authorization headers. */
 const acceptedHeadersMax = 4096
+/** The cache keeps a header for at most this long. */
 export const acceptedHeaderMs = 2000
 
 /** The `WWW-Authenticate` header of a response with status 401. */
@@ -22,10 +23,12 @@ type Accepted = { readonly caller: Caller; readonly addresses: Set<string | unde
 export class HttpCredentials {
   readonly #authenticator: Authenticator
   /**
-   * Headers that were accepted a moment ago. They are secrets, so a timer removes them. Refilling
-   * the map costs a digest and never scrypt, so any change of users simply clears it.
+   * Caches the headers that were accepted recently. They contain secrets, so a timer removes them
+   * from memory. Any change of users clears the whole cache, because a revoked token would
+   * otherwise stay valid. That is cheap: accepting a header again costs a digest, not scrypt.
    */
   readonly #accepted = new Map<string, Accepted>()
+  /** Size of the cache. A password counts once for each of its addresses. */
   #entries = 0
   #version = -1
   #timer: NodeJS.Timeout | undefined
@@ -35,9 +38,9 @@ export class HttpCredentials {
   }
 
   /**
-   * Returns the caller of a request whose credentials need no slow check, and in an open store the
-   * anonymous caller. Otherwise the request must go to `verify`, with the same address. Allocates
-   * nothing for a header that is in steady use.
+   * Returns the caller of a request whose credentials need no slow check, or the anonymous caller
+   * in an open store. If it returns undefined, call `verify` with the same address. Allocates
+   * nothing for a cached header.
    */
   known(authorization: string | undefined, remoteAddress: string | undefined): Caller | undefined {
     const authenticator = this.#authenticator
@@ -77,7 +80,8 @@ export class HttpCredentials {
     const addresses =
       secret.type !== 'password' ? undefined : (this.#accepted.get(authorization)?.addresses ?? new Set())
     addresses?.add(remoteAddress)
-    // A copy, because a substring would keep the whole request alive.
+    // Copy the header. It may be a V8 substring, which would keep the text of all headers in
+    // memory.
     this.#accepted.set(structuredClone(authorization), { caller, addresses })
     this.#timer ??= setTimeout(() => {
       this.#timer = undefined
@@ -94,7 +98,8 @@ export class HttpCredentials {
 
 /**
  * Returns the credentials in a header, or undefined if it is malformed. It uses no regular
- * expression, because the engine keeps the text of the latest match.
+ * expression, because V8 keeps the input of the latest match, and a password would stay in the
+ * heap.
  */
 export function secretOf(authorization: string): Secret | undefined {
   if (authorization.length > ConnectionLimits.authorizationCharactersMax) return undefined
@@ -105,7 +110,7 @@ export function secretOf(authorization: string): Secret | undefined {
   if (scheme.toLowerCase() !== 'basic') return undefined
   const bytes = Buffer.from(value, 'base64')
   const colon = bytes.indexOf(':')
-  // The decoder skips characters that are not base64.
+  // Node's decoder skips characters that are not base64, so encode the bytes again and compare.
   const isValid = colon !== -1 && isUtf8(bytes) && bytes.toString('base64').startsWith(value)
   const name = bytes.toString('utf8', 0, colon)
   const password = bytes.toString('utf8', colon + 1)

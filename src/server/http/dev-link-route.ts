@@ -1,4 +1,7 @@
-/** The route behind the console's button. Only the nodes of `dev --sites` have it. */
+/**
+ * The route that simulates a network partition between the sites of `sunwise dev --sites`, and
+ * heals it. A button in the web console calls it. Other nodes do not have this route.
+ */
 import { bodySchema } from './json-body.ts'
 import { jsonResponse, type Route, responding } from './route.ts'
 import { flag, integer, text, whole } from './schemas.ts'

@@ -1,6 +1,7 @@
 /**
- * Refuses header fields that request something the server would not do. A write must not be applied
- * without the condition or the expiry that its client sent.
+ * Refuses header fields that the server would otherwise ignore. For example, a client that sends
+ * `If-Unmodified-Since` or `Sunwise-TTL` with a PUT expects a condition or an expiry. Neither field
+ * is supported, and the write must not be applied without them.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
@@ -21,8 +22,9 @@ function adviceFor(name: string): string {
 }
 
 /**
- * Checks the fields that no route supports. Reads ignore other conditions, because caches add them
- * and RFC 9110 requires that of a resource without a modification time.
+ * Refuses the fields that no route supports. A read ignores unsupported conditions such as
+ * `If-Modified-Since`, because caches add them, and RFC 9110 requires a resource without a
+ * modification time to ignore them.
  * @throws SunwiseError `BAD_REQUEST`
  */
 export function checkUnknownFields({ unknownName, otherCondition }: RequestFields, isRead: boolean): void {
@@ -37,8 +39,9 @@ export function checkUnknownFields({ unknownName, otherCondition }: RequestField
 }
 
 /**
- * Checks that the route of a write reads each condition and context of the request.
- * @throws SunwiseError `BAD_REQUEST`. For an edit, the code that other writes get in a merging bucket
+ * Refuses a write with a condition, a context or an idempotency key that its route does not use.
+ * @throws SunwiseError `BAD_REQUEST`. An edit gets `BAD_CONTEXT` or `NEEDS_STRONG_BUCKET`, like
+ * other writes to a merging bucket
  */
 export function checkWriteFields(fields: RequestFields, route: Route): void {
   for (const [name, value, member] of [

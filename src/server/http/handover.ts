@@ -1,11 +1,11 @@
 /**
- * Hands single requests of a connection to Node's parser, and so to fastify. To Node this object is
- * the socket. It gets the bytes of one request and no more, so that the connection can return to the
- * fast path afterwards.
+ * Hands single requests of a connection to Node's parser, and so to fastify. Node's HTTP server
+ * uses a `Handover` as its socket. It gets the bytes of one request and no more, so that the
+ * connection can return to the fast path afterwards.
  *
- * Only Node decides where that request ends. A request can end only after an empty line, or after
- * Content-Length bytes. So the input is cut at each such place, and `incoming.complete` is checked
- * after each piece.
+ * Only Node's parser decides where that request ends, because two parsers that disagree would allow
+ * request smuggling. A request can end only after an empty line, or after Content-Length bytes. So
+ * the input is split at each such place, and `incoming.complete` is checked after each piece.
  */
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import { Duplex } from 'node:stream'
@@ -35,11 +35,12 @@ export function createNodeServer(keepAliveMs: number, serve: (request: NodeHttpR
     keepAliveTimeout: keepAliveMs,
     maxHeaderSize: ConnectionLimits.headerBytesMax,
     insecureHTTPParser: false,
-    // `checkRequest` checks the field and returns a problem.
+    // `checkRequest` refuses a missing Host with a problem document. Node would send a bare 400.
     requireHostHeader: false,
     optimizeEmptyRequests: true,
   })
-  // Node would otherwise drop fields beyond the first thousand, although its parser obeys them.
+  // No limit. By default, Node hides the fields beyond the first thousand from the server's checks,
+  // although its parser still obeys a Content-Length among them.
   server.maxHeadersCount = 0
   const onRequest = (incoming: IncomingMessage, response: ServerResponse): void => {
     const request = (incoming.socket as Duplex as Handover).accept(incoming, response)
@@ -89,7 +90,7 @@ export class Handover extends Duplex {
   /** Bytes of the request's head that Node has received. */
   headBytes = 0
   #isInFirstLine = true
-  /** Bytes of the empty lines before the request. -1 once it has begun. */
+  /** Bytes of the empty lines before the request, or -1 once the request line has begun. */
   #emptyLineBytes = 0
   #queuedMs = 0
   #bodyBytesLeft = 0
@@ -120,7 +121,9 @@ export class Handover extends Duplex {
     this.#hasResponded = false
   }
 
-  /** Passes input on, as far as it belongs to the request. Returns true when the request is over. */
+  /**
+   * Passes input on, as far as it belongs to the request. Returns true when the request is over.
+   */
   feed(input: InputQueue): boolean {
     while (!input.isEmpty && this.#takesInput && this.#httpContext.scheduler.mayWork(this.#connection)) {
       const piece = input.chunk.subarray(input.start, this.#endOfPiece(input))
@@ -141,8 +144,9 @@ export class Handover extends Duplex {
       freeBuffer(piece)
     }
     if (this.needsInput || !this.#hasResponded) return false
-    // Node ended the request before its announced body, or ignored garbage after it, as it does
-    // after a request for an upgrade. So the start of the next request is unclear.
+    // After a request for an upgrade, Node may end the request before its announced body, or ignore
+    // garbage after the body. The start of the next request is then unknown, and bytes of the body
+    // could be run as a request. So close the connection.
     if (this.#bodyBytesLeft !== 0) this.#connection.dismiss()
     this.isActive = false
     this.request = undefined
@@ -150,7 +154,10 @@ export class Handover extends Duplex {
     return true
   }
 
-  /** A body waits in the socket until its sender has logged in, or was refused. */
+  /**
+   * Whether Node's parser may get more input now. The body stays in the socket until the client has
+   * logged in or was refused, so that an unauthenticated client cannot make the server buffer it.
+   */
   get #takesInput(): boolean {
     const awaitsLogin = this.#connection.user === undefined && this.request?.begun === false
     return this.needsInput && !awaitsLogin && !this.isPaused() && this.writable
@@ -168,8 +175,8 @@ export class Handover extends Duplex {
   #endOfPiece({ chunk, start }: InputQueue): number {
     if (this.#bodyBytesLeft > 0) {
       const end = Math.min(chunk.length, start + this.#bodyBytesLeft)
-      // If garbage follows the body, pass on one byte of it. Node then finds the error before the
-      // request is applied.
+      // Garbage after the body means that Content-Length was too short. Pass on one byte of it, so
+      // that Node reports the error before the truncated value is stored.
       return end < chunk.length && !canBeginRequest(chunk[end]) ? end + 1 : end
     }
     // An empty line may have begun in the previous piece.
@@ -178,16 +185,20 @@ export class Handover extends Duplex {
     return found === -1 ? chunk.length : found + emptyLine.length
   }
 
-  /** Called when Node has parsed the headers. Returns undefined if the request must not be served. */
+  /**
+   * Called when Node has parsed the headers. Returns undefined if the request must not be served.
+   */
   accept(incoming: IncomingMessage, response: ServerResponse): NodeHttpRequest | undefined {
-    // Node found a second request in one piece. It must not run out of order.
+    // Each piece should hold at most one request. If Node finds a second, it would run before the
+    // first has finished, so close the connection.
     if (this.request !== undefined) return void this.destroy()
     const request = new NodeHttpRequest(this.#httpContext, this.#connection, incoming, response)
     request.queuedMs = this.#queuedMs
     this.request = request
     this.#httpContext.counters.add(Counter.handedOver)
-    // The request may wait before its access is checked. Log in now if possible, so that the limits
-    // for connections without a login do not apply meanwhile.
+    // The request may wait before its access is checked, for example while fastify loads. Log in
+    // now if possible, or the limits for unauthenticated connections could close this one
+    // meanwhile.
     const caller = this.#httpContext.credentials.known(request.fields.authorization, request.remoteAddress)
     if (caller !== undefined) this.#connection.permit.logIn(caller.name)
     const { contentLength = '0', transferEncoding } = request.fields
@@ -214,7 +225,8 @@ export class Handover extends Duplex {
     if (!this.writable) return
     this.#httpContext.counters.add(Counter.malformed)
     const { request } = this
-    // The request already has a response, or may have been applied.
+    // Send no error if the request already has a response, or may have been applied. The error
+    // would tell the client that nothing has changed.
     if (request?.begun === true || request?.bodyTaken === true) return void this.end()
     request?.abandon()
     this.#connection.refuse(code, detail, request?.requestId)

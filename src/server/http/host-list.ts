@@ -1,10 +1,10 @@
 /**
- * Which names clients may use for a node.
+ * Checks the Host header against the node's names, to prevent DNS rebinding.
  *
  * A node without users serves only on loopback addresses. A web page can still reach it if the
- * page's own host name resolves to 127.0.0.1 (DNS rebinding). Requests with an unknown name in the
- * Host field are therefore refused. IP addresses in that field are always allowed, because no
- * attacker can redirect them.
+ * attacker makes the page's own host name resolve to 127.0.0.1. The browser then sends that name in
+ * the Host field, so requests with an unknown name are refused. IP addresses are always allowed,
+ * because they involve no DNS lookup that an attacker could redirect.
  */
 import { isIP, isIPv6 } from 'node:net'
 import { SunwiseError } from '../../base/errors.ts'

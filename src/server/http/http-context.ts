@@ -19,8 +19,8 @@ import { HostList } from './host-list.ts'
 import { WatchEvents } from './watch-events.ts'
 
 /**
- * Lists and batches of one thread that can wait for memory for their responses. Further ones get
- * 503 OVERLOADED.
+ * Maximum number of lists and batches that wait in one thread's `bulkQueue`. Further ones get 503
+ * OVERLOADED.
  */
 const responseBudgetWaitingMax = 1024
 
@@ -33,8 +33,8 @@ export type ArrivingBody = {
 }
 
 /**
- * If memory for bodies is short, bodies slower than this rate are refused. The grace period
- * protects new ones.
+ * If memory for bodies is short, bodies that arrive more slowly than this are refused. Otherwise a
+ * few slow uploads could hold all of that memory. The first `bodyGraceMs` of a body do not count.
  */
 const bodyBytesPerMsMin = 64
 const bodyGraceMs = 1000
@@ -56,7 +56,10 @@ export type HttpContextOptions = RequestServices & {
 
 /** The shared state of one server's requests. */
 export class HttpContext {
-  /** The services that requests for keys use are also fields below. `router` adds JSON collections. */
+  /**
+   * All services of the thread. Those that requests for keys need are repeated as fields below. The
+   * router is omitted, because requests must use `router`, which wraps it (json-collections.ts).
+   */
   readonly services: Omit<RequestServices, 'router'>
   readonly health: HealthSource
   readonly hosts: HostList
@@ -82,7 +85,7 @@ export class HttpContext {
   requests = 0
   /** Whether a client has requested a key. */
   hasServedKeys = false
-  /** Bodies that can be refused to free memory. */
+  /** The bodies that are still arriving. Slow ones are refused when memory is short. */
   readonly arriving = new Set<ArrivingBody>()
   /**
    * Memory of the running lists and batches. Finished responses that a client has not received yet
@@ -110,8 +113,8 @@ export class HttpContext {
   }
 
   /**
-   * Returns whether a user may reserve `bytes` more for a body that has `ownBytes`. If necessary,
-   * refuses bodies that arrive too slowly.
+   * Returns whether a user may reserve `bytes` more for a body that has already reserved
+   * `ownBytes`. If memory is short, first refuses the bodies that arrive too slowly.
    */
   hasBodyCapacity(user: string, bytes: number, ownBytes: number): boolean {
     const { bodies } = this.admission
@@ -121,8 +124,9 @@ export class HttpContext {
   }
 
   /**
-   * Returns what a list or a batch reserves before it reads anything. Each can be large, so a few at
-   * once could exhaust the node's memory. One request of a user is always allowed, whatever its size.
+   * Returns what a list or a batch reserves before it reads anything. Each can be large, so a few
+   * at once could exhaust the node's memory. One request of a user is always allowed, whatever its
+   * size.
    */
   bulkResources(user: string, readBytes: number, operations: number): Resources {
     const memory = this.#bulkMemory
@@ -130,8 +134,9 @@ export class HttpContext {
     const bytes = readBytes + bulkRequestBytes
     return {
       tryReserve() {
-        // The user's first request ignores the limit on operations. Requests outside of the queue may hold
-        // them all, and their end would not wake it.
+        // A user with no running list or batch is exempt from the limit on operations. Requests for
+        // single keys may have used up that limit, and `bulkQueue` does not retry when they end. So
+        // this request would wait in vain.
         const hasOperations = memory.heldBy(user) === 0 || mayPipeline(requests, user, operations)
         if (!hasOperations || !memory.admits(user, bytes)) return false
         memory.reserve(user, bytes)

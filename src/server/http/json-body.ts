@@ -1,4 +1,6 @@
-/** Reads the small JSON bodies of administrative routes, and validates them against their schemas. */
+/**
+ * Reads the small JSON bodies of administrative routes, and validates them against their schemas.
+ */
 
 import type { Ajv, ErrorObject } from 'ajv'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
@@ -20,7 +22,9 @@ const limits = {
 
 let ajv: Ajv | undefined
 
-/** Loads ajv with the first body, because most threads never get one. It caches what it compiles. */
+/**
+ * Loads ajv with the first body, because most threads never get one. It caches what it compiles.
+ */
 function loadAjv(): Ajv {
   const { Ajv } = packageRequire()('ajv') as typeof import('ajv')
   return new Ajv({ allErrors: true, meta: false, validateSchema: false, allowUnionTypes: true, keywords: ['x-error'] })
@@ -31,7 +35,7 @@ export function bodySchema(properties: ObjectSchema['properties'], required: rea
   return { type: 'object', properties, required, additionalProperties: false }
 }
 
-/** Names the field at fault, but never shows its value, which may be a password. */
+/** Returns an error that names the invalid field. It omits the value, which may be a password. */
 function errorOf(schema: ObjectSchema, faults: readonly ErrorObject[]): SunwiseError {
   // A misspelled field causes two errors: unknown and missing. Prefer "unknown", which suggests the
   // right name.

@@ -33,7 +33,9 @@ function errorOf(fault: JsonFault, { bytesMax, depthMax }: JsonLimits): SunwiseE
   return refuse(details[fault])
 }
 
-/** @throws SunwiseError `BAD_REQUEST` if it is not UTF-8 or not JSON, or an object repeats a name */
+/**
+ * @throws SunwiseError `BAD_REQUEST` if it is not UTF-8 or not JSON, or an object repeats a name
+ */
 function parseElement(bytes: Buffer, topMembers: number): unknown {
   if (!isUtf8(bytes)) throw refuse('The JSON is not valid UTF-8')
   let value: unknown
@@ -88,7 +90,10 @@ function parseList(bytes: Buffer): readonly unknown[] | undefined {
 export class JsonElements {
   readonly #splitter: JsonSplitter
   readonly #take: (element: unknown) => void
-  /** Adjacent elements that are not parsed yet: their buffer, and `from, to, topMembers` of each. */
+  /**
+   * Adjacent elements that are not parsed yet. All are in `#pendingBytes`, and `#pending` has three
+   * numbers for each: `from`, `to` and `topMembers`.
+   */
   #pendingBytes: Buffer | undefined
   #pending: number[] = []
 
@@ -102,6 +107,7 @@ export class JsonElements {
         this.#pending.push(from, to, topMembers)
       },
       fault: (fault) => {
+        // Deliver the earlier elements first, so that the error is reported for the right one.
         this.#parsePending()
         throw errorOf(fault, limits)
       },

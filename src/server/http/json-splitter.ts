@@ -10,7 +10,9 @@
  */
 import { ByteAccumulator } from './byte-accumulator.ts'
 
-/** `detect` skips a byte order mark. The text is an array if it begins with `[`, otherwise lines. */
+/**
+ * `detect` skips a byte order mark. The text is an array if it begins with `[`, otherwise lines.
+ */
 export type JsonForm = 'array' | 'lines' | 'document' | 'detect'
 
 /** Limits of one element. */
@@ -66,11 +68,16 @@ export class JsonSplitter {
   #state: State
   #byteOrderBytes = 0
   #line = 1
-  /** The part of the element in earlier chunks, unless that is too long, and its length. */
+  /**
+   * The bytes of the current element from earlier chunks. Beyond `bytesMax` they are no longer
+   * kept, but `#carriedBytes` still counts them.
+   */
   readonly #carried = new ByteAccumulator()
   #carriedBytes = 0
   #depth = 0
-  /** Colons and commas outside strings, and the colons at depth 1 among them. */
+  /**
+   * `#members` counts the colons and commas outside strings, `#topMembers` the colons at depth 1.
+   */
   #members = 0
   #topMembers = 0
   #isInString = false
@@ -99,8 +106,8 @@ export class JsonSplitter {
   }
 
   /**
-   * The chunk must not change afterwards. If `textAfterArray` is found in it, returns the position
-   * after the first byte of that text.
+   * Processes a chunk, which must not change afterwards. If `textAfterArray` is found in it,
+   * returns the position after the first byte of that text.
    */
   push(chunk: Buffer): number {
     let at = 0

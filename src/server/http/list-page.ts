@@ -1,4 +1,7 @@
-/** One page of a list, on the fast path (key-routes.ts) or from fastify (list-route.ts). */
+/**
+ * Requests one page of a list within the thread's memory budget, and encodes it as JSON. The fast
+ * path (key-routes.ts) and fastify's routes (list-route.ts, clear-route.ts) share this code.
+ */
 import { Limits } from '../../config.ts'
 import type { ListPage, ListRequestOptions, ListResponseKey, ResolvedBucket } from '../../replication/requests.ts'
 import { encodeBase64Url } from './base64.ts'
@@ -33,7 +36,8 @@ export function bytesOf(page: ListPage): number {
 
 /**
  * Returns the maximum memory that a page needs while it is built. Keys and values count twice,
- * because they are copied once. With values even one key can fill a page, because it may have siblings.
+ * because they are copied once. With values even one key can fill a page, because it may have
+ * siblings.
  */
 function pageBytesMax({ limit, values }: ListRequestOptions): number {
   const { listResponseBytesMax, keyBytesMax } = Limits
@@ -43,9 +47,12 @@ function pageBytesMax({ limit, values }: ListRequestOptions): number {
 }
 
 /**
- * Requests a page when there is memory for it. `done` has to reserve memory for the finished page.
- * The page then waits for its user's share of pages, in another queue. In one queue for both, a few slow
- * lists would hold up the user's batches and transactions even if memory were free.
+ * Requests a page when there is memory to build it. `done` has to reserve memory for the finished
+ * page.
+ *
+ * The request waits in two queues: first for memory, and then for its user's share of the pages in
+ * progress (`queuedList` in services.ts). With a single queue, a few slow lists would block the
+ * user's batches and transactions even if memory were free.
  */
 export function requestPage(
   request: HttpRequest,

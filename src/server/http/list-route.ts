@@ -1,10 +1,12 @@
 /**
- * `GET /v1/kv/{bucket}`: one page of keys or, with `Accept: application/x-ndjson`, the whole bucket
- * with one key per line. A stream requests the next page only when the client has received the one
- * before. It stops when the client disconnects, or loses its role or its credentials. A stream that
- * fails ends with a line `{"problem":...}` and closes the connection in the middle of the response, so
- * that it does not look complete. A stream may degrade after its headers were sent. So it has one line
- * `{"degraded":true}`, before the keys of its first degraded page.
+ * `GET /v1/kv/{bucket}`: returns one page of keys or, with `Accept: application/x-ndjson`, streams
+ * all keys with one per line. A stream requests the next page only when the client has received the
+ * previous one. It stops when the client disconnects, or loses its role or its credentials.
+ *
+ * A stream cannot change its status or headers once they are sent. So if it fails, it sends a line
+ * `{"problem":...}` and closes the connection in the middle of the response, so that the list does
+ * not look complete. If it degrades, it sends one line `{"degraded":true}` before the keys of its
+ * first degraded page.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
@@ -85,7 +87,7 @@ function streamKeys(request: NodeHttpRequest, bucket: ResolvedBucket, query: Rea
     const options = { ...listOptionsOf(query, Math.min(pageKeys, left), cursor), wholePartitions }
     requestPage(request, bucket, options, (error, page) => {
       try {
-        // At most one part of the previous page is still unsent.
+        // Release the memory of the previous page. At most one part of it is still unsent.
         request.releaseResponse()
         if (page === undefined || !request.reserveResponse(bytesOf(page))) {
           return fail(page === undefined ? error : new SunwiseError('OVERLOADED', slowClientsDetail))

@@ -14,8 +14,8 @@ import { RequestFields } from './request-fields.ts'
 import type { ResponseSource, StreamConnection } from './stream-connection.ts'
 
 /**
- * If at most this much of a refused body is missing, the server reads the rest and keeps the
- * connection open.
+ * If at most this much of a refused body has not arrived yet, the server reads and discards it, and
+ * keeps the connection open. Otherwise it closes the connection after the response.
  */
 const discardBytesMax = 64 * 1024
 
@@ -58,20 +58,22 @@ export class NodeHttpRequest extends HttpRequest {
     const response = this.response
     response.writeHead(status, headers)
     if (body === undefined || this.method === 'HEAD') response.end()
-    // Node joins a text with the headers into one plain write instead of a gathered one.
+    // Node sends a string together with the headers in one plain write. A Buffer needs a vectored
+    // write.
     else if (bytes <= smallResponseBytesMax) response.end(bufferOf(body).toString('latin1'), 'latin1')
     else response.end(body)
     this.settle(status, this.method === 'HEAD' ? 0 : bytes)
   }
 
   respondWithLines(status: number, lines: Output, body: Uint8Array | undefined): void {
-    // A small body may be borrowed from the router, and Node keeps what it is given.
+    // Copy a small body. The router reuses its memory for the next read (`borrows`), while Node may
+    // still be waiting to send it.
     this.respond(status, takeFields(lines), body && body.length <= scratchBytesMax ? Buffer.from(body) : body)
   }
 
   /**
-   * Responds with status 200 and a body that lasts as long as the connection. The request ends with this call.
-   * Returns undefined if the client has gone.
+   * Responds with status 200 and a body that lasts as long as the connection. The request ends with
+   * this call. Returns undefined if the client has gone.
    */
   stream(headers: string[], source: ResponseSource): StreamConnection | undefined {
     this.connection.dismiss()
@@ -100,7 +102,7 @@ export class NodeHttpRequest extends HttpRequest {
     if (!this.over) this.#onDisconnect?.()
   }
 
-  /** Returns whether the unread part of the body is too long to read it and go on. */
+  /** Returns whether the unread part of the body is too large to discard, or of unknown length. */
   #hasLargeUnreadBody(): boolean {
     if (!this.hasBody || this.incoming.complete) return false
     const length = this.fields.contentLength

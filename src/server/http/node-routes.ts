@@ -1,4 +1,4 @@
-/** Information about the node itself: its health, metrics, version and limits. */
+/** The routes that describe a node: its health checks, status, metrics, version and limits. */
 
 import { BucketLimits, ClusterLimits, Limits, transactionBytesMax } from '../../config.ts'
 import { pipelineDepthMax } from '../reply-queue.ts'
@@ -49,7 +49,9 @@ export const nodeRoutes: readonly Route[] = [
     path: '/readyz',
     summary: 'Returns 200 if the node should get requests',
     handle(request) {
-      // Tells clients to pipeline. Proxies, which serve requests one by one, remove such headers.
+      // Tells the client library how many requests it may pipeline. Keep-Alive is a hop-by-hop
+      // header, so a proxy removes it. A client thus does not pipeline through a proxy, which would
+      // serve the requests one by one.
       const headers = ['Keep-Alive', `pipeline=${pipelineDepthMax}`]
       const warnings = request.httpContext.health.readyWarnings?.()
       respondWithHealth(request, reasonsNotReady(request.httpContext), warnings, headers)

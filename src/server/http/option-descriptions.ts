@@ -1,6 +1,6 @@
 /**
- * What the OpenAPI document says about the options of requests. The texts are not in the table of
- * options, because that table is part of every bundle of the client.
+ * The descriptions of request options for the OpenAPI document. They are not in the table of
+ * options (replication/request-options.ts), because they would enlarge every bundle of the client.
  */
 import { formatDurationMs } from '../../base/duration.ts'
 import { Limits } from '../../config.ts'

@@ -77,7 +77,7 @@ export function problemOf(fields: ProblemFields): Record<string, unknown> {
   if (fields.requestId !== undefined) problem['requestId'] = fields.requestId
   if (fields.target !== undefined) {
     const [path = ''] = fields.target.split('?', 1)
-    // A client may send a token in place of its id.
+    // A client may mistakenly put the secret token in the path instead of its id. Do not echo it.
     const shown = path.startsWith('/v1/tokens/') ? '/v1/tokens' : path
     problem['instance'] = shown.slice(0, instanceCharactersMax)
   }

@@ -21,7 +21,7 @@ export type BodySink = {
   /** Receives a chunk and owns its memory. Throws a SunwiseError to refuse the body. */
   chunk(bytes: Buffer): void
   end(): void
-  /** The body was refused. The receiver has to send the error. */
+  /** The body was refused. The sink has to send the error to the client. */
   fault(error: SunwiseError): void
 }
 
@@ -98,7 +98,8 @@ export function readBody(request: NodeHttpRequest, bytesMax: number, tooLarge: E
       return
     }
     if (!request.reserveBody(announced < 0 ? request.bytesIn : capacityFor(request.bytesIn, announced))) {
-      // This may be the slow body that was just refused.
+      // `reserveBody` refuses slow bodies to free memory. If this was one, it has its error
+      // already.
       if (!isEnded) stop(refuseLoad())
       return
     }
@@ -117,8 +118,8 @@ export function readBody(request: NodeHttpRequest, bytesMax: number, tooLarge: E
   }
   const onEnd = (): void => {
     arrived()
-    // The parser may find an error after the body, at the end of the message. In that case the
-    // request is already completed and must not be applied.
+    // Node's parser may have found garbage after the body. The client has then received an error,
+    // so the request must not be applied.
     if (request.over) return
     request.unlessAbandoned(take)
   }

@@ -1,4 +1,7 @@
-/** The checks that every request passes on both paths, except health checks and scrapes. */
+/**
+ * Checks the target and the headers of a request before its route runs, on the fast path and on
+ * fastify's path. Routes with `isProbe`, such as health checks and metrics, are exempt.
+ */
 import { SunwiseError } from '../../base/errors.ts'
 import { ConnectionLimits } from '../../config.ts'
 import { checkUnknownFields } from './field-checks.ts'
@@ -35,14 +38,16 @@ export function checkRequest(request: HttpRequest): void {
   if (fields.repeated !== undefined) {
     throw new SunwiseError('BAD_REQUEST', `The header field ${fields.repeated} is given twice`)
   }
-  // The field is optional in HTTP/1.0. Browsers always send it, so this allows no DNS rebinding.
+  // HTTP/1.0 may omit the Host field. That allows no DNS rebinding, because browsers always send
+  // it.
   const needsHost = fields.host !== undefined || request.needsHost
   if (needsHost && !request.httpContext.hosts.allows(fields.host)) throw badHost(fields.host)
   if (isFromOtherOrigin(fields)) {
     const advice = 'If you followed a link, enter its address in the address bar'
     throw new SunwiseError('ORIGIN_REFUSED', `Web pages of other origins may not use this server. ${advice}`)
   }
-  // Node's parser would remove only the chunks, and leave the other codings in the value.
+  // With `gzip, chunked`, Node's parser would decode only the chunks, and the value would be stored
+  // compressed.
   if (fields.transferEncoding !== undefined && fields.transferEncoding.toLowerCase() !== 'chunked') {
     throw new SunwiseError('BAD_REQUEST', 'The Transfer-Encoding header supports only chunked')
   }

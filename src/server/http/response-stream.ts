@@ -1,8 +1,8 @@
 /**
- * A text response of unknown length. Text is collected into parts of 64 KiB. Each part waits until
- * the one before was sent (backpressure), and each is a unit of work for the scheduler, so that no
- * response occupies the thread. A response that fits into one part is sent with its length, like
- * any other.
+ * Streams a text response of unknown length, such as a list or the results of a batch. Text is
+ * collected into parts of 64 KiB. Each part waits until the previous one was sent (backpressure).
+ * Each is also a unit of work for the scheduler, so that a large response cannot block the thread.
+ * A response that fits into one part is sent with a Content-Length, like any other.
  *
  * After the first part a failure can no longer change the status. `abort` then closes the
  * connection in the middle of the response, so that the client does not mistake it for a complete
@@ -50,8 +50,8 @@ export class ResponseStream {
   }
 
   /**
-   * Writes the text of each item, and waits for the client after each part. Then calls `done`, unless
-   * the client has disconnected during a wait.
+   * Writes the text of each item, and waits for the client after each part. Then calls `done`,
+   * unless the client has disconnected during a wait.
    */
   writeEach<Item>(items: readonly Item[], textOf: (item: Item, index: number) => string, done: () => void): void {
     const writeFrom = (first: number): void => {

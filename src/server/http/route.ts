@@ -36,15 +36,16 @@ export type RouteResponse = {
 
 export type Route<Body = unknown> = {
   readonly operationId: string
-  /** A GET route also serves HEAD, unless the path has a HEAD route before it. */
+  /** A GET route also serves HEAD, unless the path has its own HEAD route. */
   readonly method: 'GET' | 'HEAD' | 'PUT' | 'DELETE' | 'POST' | 'PATCH'
   /** The path in OpenAPI form. `{key}` matches the rest of the path, slashes included. */
   readonly path: string
   readonly access: Access
   readonly summary: string
   /**
-   * Whether balancers and scrapers call the route. They send no Host or their own name, some add
-   * parameters against caches, and haproxy uses OPTIONS. A probe accepts all of that.
+   * Whether the route accepts requests as load balancers and metrics scrapers send them. These send
+   * no Host or their own name, some add query parameters to bypass caches, and haproxy uses
+   * OPTIONS. The usual checks would refuse such a request, and the node would look unhealthy.
    */
   readonly isProbe?: true
   /** The names of the route's query parameters, from `parametersOf`. */

@@ -1,7 +1,13 @@
-/** JSON Schema fragments that several routes share. The fast path loads this file, but no validator. */
+/**
+ * JSON Schema fragments that several routes share. The fast path also loads this file, so it
+ * imports no validator.
+ */
 import { levelNames } from '../../cluster/names.ts'
 
-/** A JSON Schema. In a request body, a field's `description` completes "The field x is not ...". */
+/**
+ * A JSON Schema. In a request body, a field's `description` is also part of its error message, "The
+ * field x is not DESCRIPTION" (json-body.ts).
+ */
 export type Schema = Readonly<Record<string, unknown>>
 export type ObjectSchema = Schema & {
   readonly properties: Readonly<Record<string, Schema>>
@@ -39,7 +45,7 @@ export function listOf(items: Schema): Schema {
   return { type: 'array', items }
 }
 
-/** Gives a schema of responses its name among the components of the OpenAPI document. */
+/** Names a schema, so that the OpenAPI document lists it once as a component and refers to it. */
 export function named($id: string, schema: Schema): Schema {
   return { $id, ...schema }
 }

@@ -54,7 +54,8 @@ export class HttpServer {
     const address = await this.#listener.listen(where)
     this.#httpContext.hosts.add(where.host)
     this.#httpContext.hosts.setCertificateNames(where.certificate?.hostNames ?? [])
-    // Load soon, because an upgrade may replace the files of a running node.
+    // Do not wait for the first request that needs fastify. By then, an upgrade of the package may
+    // have replaced the files, and this node would load modules of another version.
     setTimeout(() => {
       if (!this.#listener.isListening) return
       this.#loadApp().catch((error) =>

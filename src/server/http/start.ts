@@ -1,4 +1,7 @@
-/** HTTP as a row of protocols.ts: the server of one thread, and its warm-up. */
+/**
+ * The entry point of HTTP for ../protocols.ts. It creates the server of one thread and starts its
+ * warm-up (warm-up.ts), during which `/readyz` reports that the node is not ready.
+ */
 import { setTimeout as delay } from 'node:timers/promises'
 import type { ProtocolServer, Services } from '../services.ts'
 import { HttpServer, type HttpServerOptions } from './server.ts'
@@ -22,7 +25,8 @@ export function createServer(services: Services): ProtocolServer {
   const server = new HttpServer(options)
 
   /**
-   * Starts when the node can serve. Stops when the first client arrives, to free the CPU for it.
+   * Starts the warm-up when the node can serve. The warm-up stops after `warmUpMs`, or when the
+   * first client requests a key, so that it takes no CPU time from clients.
    */
   async function warmUpWhenReady(): Promise<void> {
     while (isWarmingUp() && health.readyProblems().length > 0) await delay(warmUpPollMs, undefined, { ref: false })

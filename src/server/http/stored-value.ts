@@ -1,7 +1,7 @@
 /**
- * How stored values appear in responses: a Content-Type that is safe to send, and the JSON form. In
- * JSON, a value is text (`value`) only if it is valid UTF-8, so that no byte is changed, and has no
- * control characters that JSON would inflate. Otherwise it is base64 (`value64`).
+ * Encodes stored values and their receipts for responses, as headers and as JSON. In JSON, a value
+ * is text (`value`) only if it is valid UTF-8, so that no byte is changed, and has no control
+ * characters, whose escapes would inflate it. Otherwise it is base64 (`value64`).
  */
 import { isUtf8 } from 'node:buffer'
 import { isPlainText } from '../../base/control-characters.ts'
@@ -13,9 +13,10 @@ import { isHeaderText } from './request-fields.ts'
 export const octetStream = 'application/octet-stream'
 
 /**
- * Appends the Content-Type of a stored value, and headers that stop browsers from running the value
- * as a page of this origin. Types that browsers never execute do not need the policy, which saves
- * bytes.
+ * Appends the Content-Type of a stored value, and headers that stop browsers from executing it.
+ * Otherwise a user could store HTML with a script, which would run in the origin of the web console
+ * when another user opens the key. Types that browsers never execute get no sandbox policy, which
+ * saves bytes.
  */
 export function pushContentType(headers: string[], contentType: string): void {
   const safe = contentType.length > 0 && isHeaderText(contentType) ? contentType : octetStream
@@ -41,8 +42,8 @@ const acksMembers = Array.from({ length: 8 }, (_, acks) =>
 )
 
 /**
- * Appends the acknowledgements that a request got. `isComplete` adds the full receipt, which names the
- * replicas.
+ * Appends the acknowledgements that a request got. `isComplete` adds the full receipt, which names
+ * the replicas.
  */
 export function pushReceipt(headers: string[], receipt: Receipt, isComplete = false): void {
   headers.push('Sunwise-Acks', `${receipt.acks}/${receipt.replicas}`)

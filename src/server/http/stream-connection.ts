@@ -1,13 +1,14 @@
 /**
- * A connection whose only job is one response without an end. It takes the socket over from the HTTP
- * connection (connection.ts), so that an idle stream keeps no parser, no pipeline and no request.
+ * The connection of a watch (watch-route.ts), which sends one endless response. It takes the socket
+ * over from the HTTP connection (connection.ts), so that an idle stream keeps no parser, no
+ * pipeline and no request in memory.
  */
 import type { Socket } from 'node:net'
 import type { Permit } from '../admission.ts'
 import type { ProtocolConnection } from '../protocol.ts'
 import { Schedule, type ScheduledConnection } from '../scheduler.ts'
 
-/** What writes the body of the response. */
+/** The producer of the response's body. */
 export type ResponseSource = {
   /** Called every few seconds while no write is in progress, with the time since the last one. */
   tick(silentMs: number): void
@@ -27,7 +28,10 @@ function destroy(this: Socket): void {
   this.destroy()
 }
 
-/** A client has nothing more to say, except perhaps an empty line after its request. */
+/**
+ * Closes the connection if the client sends more input, because no further request can be served.
+ * Two bytes are allowed, because some clients send an empty line after their request.
+ */
 function refuseInput(this: Socket, chunk: Buffer): void {
   if (chunk.length > 2) this.destroy()
 }
@@ -53,7 +57,10 @@ export class StreamConnection implements ProtocolConnection, ScheduledConnection
     return this.#permit.user
   }
 
-  /** Calls `sent` when the operating system has taken the bytes, or never. */
+  /**
+   * Calls `sent` when the operating system has taken the bytes. Does not call it if the write
+   * fails.
+   */
   write(bytes: Uint8Array, sent?: () => void): void {
     this.#writtenAtMs = Math.floor(this.#options.clock.monotonicMs())
     this.socket.write(bytes, (error) => {
@@ -77,7 +84,7 @@ export class StreamConnection implements ProtocolConnection, ScheduledConnection
     this.#source.stop()
   }
 
-  // It has no requests. The scheduler only runs the tasks of its source.
+  // This connection has no requests to start. The scheduler only runs its source's deferred tasks.
   startRequests(): void {}
   advance(): void {}
 

@@ -78,8 +78,8 @@ export class KeyDecoder {
   readonly #views: (Uint8Array | undefined)[] = new Array(Limits.keyBytesMax + 1).fill(undefined)
 
   /**
-   * Decodes the key in `target[start, end)`. The result is valid until the next call. Routers
-   * copy it before they return, and all other callers must do the same.
+   * Decodes the key in `target[start, end)`. The next call overwrites the result, so a caller that
+   * keeps the key must copy it. The router does so before it returns.
    * @throws SunwiseError `BAD_KEY`
    */
   decode(target: string, start: number, end: number): Uint8Array {

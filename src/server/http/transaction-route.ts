@@ -1,7 +1,7 @@
 /**
- * `POST /v1/transaction/{bucket}`: operations on keys with one `{tag}` that apply together or not at
- * all. Body and response are those of a batch, with one more operation: `check`. A faulty or failed
- * operation fails the whole request, and the problem has its index as `operation`.
+ * `POST /v1/transaction/{bucket}`: operations on keys with one `{tag}` that apply together or not
+ * at all. Body and response are those of a batch, with one more operation: `check`. A faulty or
+ * failed operation fails the whole request, and the problem has its index as `operation`.
  */
 
 import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
@@ -96,6 +96,8 @@ function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInp
       request.failWith(code, message, 'none', { ...extra, operation: operations.length }),
     end() {
       const isWrite = operations.some(({ op }) => op !== 'get' && op !== 'check')
+      // Only now is it known which role is needed. The credentials may also have been revoked while
+      // the body arrived.
       authorize(request, isWrite ? 'write' : 'read', bucket.name, run)
     },
   })

@@ -1,7 +1,7 @@
 /**
- * Users, their tokens and sessions. An admin of all buckets manages all of them. Other users manage only their
- * own password and tokens. Only the routes for backups have hashes, and only the response that
- * creates a token has its secret.
+ * The routes that manage users, tokens and sessions. An admin of all buckets may manage every user.
+ * Other users may manage only their own password and tokens. Only the backup routes return hashes,
+ * and only the response that creates a token contains its secret.
  */
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { bucketNameRule, type Role, roles } from '../../cluster/names.ts'
@@ -63,8 +63,9 @@ function change(request: NodeHttpRequest, change: UserChange, document: object =
 const credentialTypeOf = (request: NodeHttpRequest) => secretOf(request.fields.authorization ?? '')?.type
 
 /**
- * Checks that the caller may give a user a new password or token. A user needs its password for
- * that. Otherwise a stolen token could create credentials that outlast its revocation.
+ * Checks that the caller may give a user a new password or token. A caller who is no admin must
+ * have sent its password. Otherwise the thief of a token could create new credentials, which would
+ * stay valid after that token is revoked.
  * @throws SunwiseError `FORBIDDEN`
  */
 function checkMayIssue(request: NodeHttpRequest, caller: Caller, user: string): void {
@@ -75,7 +76,10 @@ function checkMayIssue(request: NodeHttpRequest, caller: Caller, user: string): 
   throw new SunwiseError('FORBIDDEN', detail)
 }
 
-/** Calls `use` with the hash of a password. Hashes wait in a queue, so `use` checks access again. */
+/**
+ * Calls `use` with the hash of a password. `use` must check access again, because the caller may
+ * have lost its rights while the password waited to be hashed.
+ */
 function withHash(request: NodeHttpRequest, password: string, use: (passwordHash: string) => void): void {
   hashPassword(password)
     .then(use)
@@ -115,6 +119,7 @@ const postSession: Route = {
   errors: ['USER_NOT_FOUND'],
   handle: (request) =>
     withCaller(request, (caller) => {
+      // If a session could create another one, a stolen session would never have to expire.
       if (credentialTypeOf(request) === 'session')
         throw new SunwiseError('FORBIDDEN', 'A session cannot be extended. Log in with your password or token')
       const created = request.httpContext.services.authenticator.createSession(caller)
@@ -182,6 +187,7 @@ const setPassword: Route<{ readonly password: string }> = {
       })
     const set = (passwordHash: string): void =>
       ifAllowed(() => change(request, { type: 'setPassword', name, passwordHash }))
+    // Check before hashing too, so that a forbidden request cannot occupy the queue of hashes.
     ifAllowed(() => withHash(request, body.password, set))
   },
 }

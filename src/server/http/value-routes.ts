@@ -1,4 +1,7 @@
-/** The routes of single keys. Their handlers are in key-routes.ts, which the fast path also calls. */
+/**
+ * Declares the routes of single keys. Their handlers are in key-routes.ts, which the fast path also
+ * calls.
+ */
 import { handleKey } from './key-routes.ts'
 import { keyParameters } from './query.ts'
 import { type Route, readErrors, writeErrors } from './route.ts'

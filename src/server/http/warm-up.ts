@@ -1,10 +1,11 @@
 /**
- * Sends requests through a new node, so that V8 compiles the hot paths before clients arrive.
+ * Sends requests through a node that has just started, so that V8 compiles the hot paths before
+ * clients arrive.
  *
- * The requests store nothing. They read random keys, and write others with `If-Match: *`, which
- * the router refuses. They go to a temporary server on loopback, so the metrics of requests do
- * not count them. Other processes can reach that server, so it accepts only a token that never leaves
- * this file.
+ * The requests store nothing. They read random keys, and write others with `If-Match: *`, which the
+ * router refuses. They go to a temporary server on loopback, so the request metrics do not count
+ * them. Other local processes can reach that server too, so it accepts only a token that never
+ * leaves this file.
  */
 import { randomUUID } from 'node:crypto'
 import { connect } from 'node:net'

@@ -1,8 +1,9 @@
 /**
- * Encodes the events of watches (watch-route.ts), and counts those that wait for their clients.
+ * Encodes the events of watches (watch-route.ts), and accounts for the memory of unsent events.
  *
- * The watchers of a thread share their reads, and so they share the bytes of an event. Those count once in
- * the thread's budget for responses. Large events may fill half of it, and are refused beyond that.
+ * The watchers of a thread share their reads, and so they share the bytes of an event. Those bytes
+ * count once in the thread's budget for responses. Large events are refused once half of that
+ * budget is used, so that slow watchers leave memory for other responses.
  */
 import { lastExpiryOf } from '../../base/key-state.ts'
 import { bytesOf } from '../../redis/binary-text.ts'
@@ -18,7 +19,10 @@ const [withValues, withReceipts] = [1, 2]
 export const formOf = (values: boolean, receipts: boolean): EventForm =>
   (values ? withValues : 0) | (receipts ? withReceipts : 0)
 
-/** `holders` is the number of queues that have the event. It counts for the `user` of the first one. */
+/**
+ * `holders` is the number of streams that have queued the event. Its bytes count against the budget
+ * of `user`, who owns the first of those streams.
+ */
 export type EncodedEvent = { readonly bytes: Buffer; holders: number; user: string }
 
 export const eventText = (name: string, data: string): string => `event: ${name}\ndata: ${data}\n\n`
@@ -39,6 +43,7 @@ export class WatchEvents {
     this.#budget = budget
   }
 
+  /** Returns whether an event fits the budget. A small or an already encoded event always does. */
   hasSpaceFor(response: ReadResponse, form: EventForm, user: string): boolean {
     const bytes = form & withValues ? valueBytesOf(response) : 0
     if (bytes <= smallBufferBytes || this.#changes.get(response)?.[form] !== undefined) return true

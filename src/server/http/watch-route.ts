@@ -1,7 +1,8 @@
 /**
- * `GET /v1/watch/{bucket}`: the events of a watcher (replication/watch/watcher.ts) as server-sent events
- * (https://html.spec.whatwg.org/multipage/server-sent-events.html). A stream has no ids, because a new
- * connection to any node starts with a reset.
+ * `GET /v1/watch/{bucket}`: streams the events of a watcher (replication/watch/watcher.ts) as
+ * server-sent events (https://html.spec.whatwg.org/multipage/server-sent-events.html). Events have
+ * no ids, because a client never resumes a stream: each new connection starts with a reset, and
+ * then gets the current state.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { anonymous } from '../../cluster/topology/requester.ts'
@@ -24,7 +25,9 @@ import type { ResponseSource, StreamConnection } from './stream-connection.ts'
 import { type EncodedEvent, type EventForm, eventText, formOf, heartbeat } from './watch-events.ts'
 
 const eventsType = 'text/event-stream'
-/** The watcher pauses when this much waits for the client. It is also the most that one write takes. */
+/**
+ * The watcher pauses when this many bytes wait for the client. Also the maximum size of one write.
+ */
 const unsentBytesMax = 16 * 1024
 
 export const watchRoute: Route = {
@@ -49,7 +52,7 @@ export const watchRoute: Route = {
       throw new SunwiseError('BAD_REQUEST', 'The request has both ?key= and ?prefix=; give one of them')
     if (request.hasBody) throw new SunwiseError('BAD_REQUEST', 'A watch takes no body')
     if (request.failWithoutQuorum()) return
-    // nginx would otherwise collect the events.
+    // Without `X-Accel-Buffering`, nginx would buffer the response and so delay the events.
     const headers = ['Content-Type', eventsType, 'X-Accel-Buffering', 'no']
     if (request.method === 'HEAD') return request.respond(200, headers, undefined)
     const key = query.key ?? query.prefix ?? new Uint8Array(0)
@@ -73,7 +76,9 @@ class WatchStream implements WatchConsumer, ResponseSource {
   #unsentBytes = 0
   /** How much of the first event in the queue is sent. */
   #sentBytes = 0
-  /** Whether an event waits for its turn, for the check of the credentials, or for the client. */
+  /**
+   * Whether a write is waiting for the scheduler, for the check of credentials, or for the client.
+   */
   #isSending = false
   #isEnded = false
 
@@ -102,6 +107,7 @@ class WatchStream implements WatchConsumer, ResponseSource {
   take(event: WatcherEvent): boolean {
     const isDegraded =
       event.type === 'change' ? event.response.receipt.degraded : event.type === 'ready' && event.isDegraded
+    // A client that sent `Sunwise-Quorum` would rather try another node than get degraded events.
     const missing = isDegraded && this.#requiresQuorum ? missingQuorum(this.#httpContext.health) : undefined
     if (missing !== undefined) {
       this.fail(missing)
@@ -115,7 +121,9 @@ class WatchStream implements WatchConsumer, ResponseSource {
     if (this.#isEnded) return
     this.close()
     this.#httpContext.counters.error(error.code)
-    // A client drops an event that breaks off. It learns of the error when it connects again.
+    // If an event is partly sent, the problem would be appended to its data and corrupt it. So just
+    // close the stream. The client discards the incomplete event, and learns of the error when it
+    // reconnects.
     const last = this.#sentBytes > 0 ? '' : eventText('problem', JSON.stringify(problemOfError(error)))
     this.#connection.end(Buffer.from(last))
   }
@@ -132,7 +140,10 @@ class WatchStream implements WatchConsumer, ResponseSource {
     this.#watch.close()
   }
 
-  /** The comment shows clients and proxies that the stream lives. Sending it also checks the credentials. */
+  /**
+   * Sends a heartbeat on an idle stream, so that clients and proxies do not time it out. Each write
+   * also checks the credentials, so an idle stream ends after its token is revoked.
+   */
   tick(silentMs: number): void {
     if (silentMs >= ThreadLimits.watchHeartbeatMs && !this.#isSending && !this.#isEnded) this.#send(heartbeat)
   }
@@ -166,7 +177,10 @@ class WatchStream implements WatchConsumer, ResponseSource {
     })
   }
 
-  /** Takes the bytes of the next write from the queue. A large event goes in pieces, so that no socket holds a copy. */
+  /**
+   * Takes the bytes of the next write from the queue. A large event is sent in pieces, so that the
+   * sockets of its watchers do not each hold a copy of it.
+   */
   #takePiece(): Buffer {
     const parts: Buffer[] = []
     for (let left = unsentBytesMax; left > 0 && this.#queue.length > 0; ) {
