@@ -1,10 +1,10 @@
 /**
- * Joins chunks into one Buffer. A single chunk is not copied. With the second one, all are copied
- * into a larger buffer. When full, it at least doubles, up to the expected length. A list of chunks
- * would need less copying. But a client that sends one byte per chunk could make such a list a
- * hundred times larger than its data.
+ * Joins the chunks of a request body or a JSON element into one Buffer. A single chunk is not
+ * copied. From the second chunk on, the bytes are copied into a buffer that at least doubles when
+ * it is full, up to the expected length. A list of chunks would need less copying, but a client
+ * that sends one byte per chunk could make that list a hundred times larger than its data.
  *
- * Memory of copied chunks is freed at once if nothing else uses it.
+ * The memory of a copied chunk is freed at once if nothing else uses it.
  */
 import { freeBuffer } from '../../os/free-memory.ts'
 
@@ -20,8 +20,9 @@ export class ByteAccumulator {
   /** Expected number of bytes, or 0 if unknown. */
   readonly #expectedBytes: number
   readonly #ownsChunks: boolean
-  #whole: Buffer | undefined = undefined
+  #buffer: Buffer | undefined = undefined
   length = 0
+  /** Whether this object allocated `#buffer`. Otherwise `#buffer` is the caller's first chunk. */
   #owned = false
 
   /** With `ownsChunks` the caller must not use a chunk after adding it. */
@@ -33,19 +34,19 @@ export class ByteAccumulator {
   /** Appends a chunk. Its bytes must not change until `take`. */
   add(chunk: Buffer): void {
     const length = this.length + chunk.length
-    if (this.#whole === undefined) {
-      this.#whole = chunk
+    if (this.#buffer === undefined) {
+      this.#buffer = chunk
     } else {
-      if (!this.#owned || length > this.#whole.length) {
+      if (!this.#owned || length > this.#buffer.length) {
         const expected = this.#expectedBytes
         const capacity = expected === 0 ? 2 * this.length : capacityFor(length, expected)
         const grown = Buffer.allocUnsafeSlow(Math.max(length, capacity))
-        this.#whole.copy(grown, 0, 0, this.length)
-        if (this.#owned || this.#ownsChunks) freeBuffer(this.#whole)
-        this.#whole = grown
+        this.#buffer.copy(grown, 0, 0, this.length)
+        if (this.#owned || this.#ownsChunks) freeBuffer(this.#buffer)
+        this.#buffer = grown
         this.#owned = true
       }
-      chunk.copy(this.#whole, this.length)
+      chunk.copy(this.#buffer, this.length)
       if (this.#ownsChunks) freeBuffer(chunk)
     }
     this.length = length
@@ -53,8 +54,8 @@ export class ByteAccumulator {
 
   /** Returns the joined bytes and resets this object. */
   take(): Buffer {
-    const bytes = this.#whole === undefined ? Buffer.alloc(0) : this.#whole.subarray(0, this.length)
-    this.#whole = undefined
+    const bytes = this.#buffer === undefined ? Buffer.alloc(0) : this.#buffer.subarray(0, this.length)
+    this.#buffer = undefined
     this.length = 0
     this.#owned = false
     return bytes
