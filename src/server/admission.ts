@@ -1,11 +1,12 @@
 /**
- * Limits the connections of a thread and what they hold, whatever their protocol. Each connection
- * has a `Permit`.
+ * Limits the number of client connections of a thread and their memory, for all protocols. Each
+ * connection has a `Permit`, which tracks what it uses.
  *
- * **Before its login**, a connection has `loginMs`, a few requests, and a few KB of input. All such
- * connections share one budget. At its limit the oldest is closed, never the newest, so a flood
- * cannot keep a user out. Connections with more input are closed first: a read from a socket can
- * return 64 KiB, and its sender may be a user that does not wait for its login.
+ * **Before its login**, a connection is limited to `loginMs`, a few requests and a few KB of input.
+ * All unauthenticated connections share one memory budget. When it is full, the oldest one is
+ * closed. If the newest were refused instead, an attacker could lock users out by holding
+ * connections open. Much input is no reason by itself to close a connection, because a legitimate
+ * client may send requests right behind its login, and one socket read can return 64 KiB.
  *
  * **After its login**, a connection counts towards its user's share of the thread's connections,
  * memory and running requests (shared-budget.ts).
@@ -16,9 +17,9 @@ import { anonymous } from '../cluster/topology/requester.ts'
 import { ConnectionLimits, ThreadLimits } from '../config.ts'
 import { Reservation, SharedBudget } from './shared-budget.ts'
 
-/** Buffers up to this size count as part of the connection. */
+/** Buffers up to this size are included in `connectionBytes`, and are not counted separately. */
 export const smallBufferBytes = 4 * 1024
-/** Memory of a connection with such buffers. */
+/** Approximate memory of a connection that has only small buffers. */
 const connectionBytes = 12 * 1024
 /** A paused socket still reads once, up to this much. */
 const socketReadBytes = 64 * 1024
@@ -33,8 +34,9 @@ export const tooManyRequests = new SunwiseError('OVERLOADED', 'Too many requests
 })
 
 /**
- * Returns whether a connection may start `count` requests beside its running ones. Otherwise it waits for
- * them, which leaves a part of `Admission.requests` to connections that have none.
+ * Returns whether a connection that already has running requests may start `count` more. If not, it
+ * waits for its own requests to finish. This keeps a quarter of `Admission.requests` free, so that
+ * a few long pipelines cannot cause OVERLOADED for clients that send one request at a time.
  */
 export function mayPipeline(requests: SharedBudget, user: string | undefined, count = 1): boolean {
   return requests.fits(user ?? anonymous.name, count + requests.max / 4)
@@ -85,9 +87,9 @@ export class Admission {
   }
 
   /**
-   * Returns the permit of a new connection. If the thread is full, or `lacksDescriptor`, the new
-   * connection replaces the oldest connection without a login. Returns undefined if there is none.
-   * `onClosed` is called if a limit closes the connection.
+   * Returns the permit of a new connection. If the thread is full, or `lacksDescriptor`, the oldest
+   * unauthenticated connection is closed to make space. Returns undefined if all connections have
+   * logged in. `onClosed` is called if a limit closes the new connection later.
    */
   admit(socket: Socket, lacksDescriptor: boolean, onClosed: () => void): Permit | undefined {
     const isFull = this.connections.used + this.unauthenticated.count >= this.options.limits.connectionsMax
@@ -96,13 +98,16 @@ export class Admission {
   }
 }
 
-/** The connections without a login, and their memory. */
+/**
+ * Tracks the memory of the unauthenticated connections, and closes some when they exceed their
+ * budget.
+ */
 class UnauthenticatedConnections {
   /** The memory of each connection, oldest first. */
   readonly #bytesOf = new Map<Permit, number>()
   /**
-   * The connections that hold much input, and have not logged in with their first request. Oldest
-   * first.
+   * The connections that hold much input and are still unauthenticated after their first request,
+   * oldest first.
    */
   readonly #large = new Set<Permit>()
   bytes = 0
@@ -111,14 +116,19 @@ class UnauthenticatedConnections {
     return this.#bytesOf.size
   }
 
-  /** Adds a connection or changes its memory. Closes connections until all fit, possibly this one. */
+  /**
+   * Adds a connection or updates its memory. Then closes connections, possibly this one, until the
+   * rest fit. `hasTried` means that the connection has already sent a request.
+   */
   set(permit: Permit, bytes: number, hasTried: boolean): void {
     this.bytes += bytes - (this.#bytesOf.get(permit) ?? 0)
     this.#bytesOf.set(permit, bytes)
     if (hasTried && bytes > socketReadBytes) this.#large.add(permit)
     else this.#large.delete(permit)
     while (this.bytes > ConnectionLimits.unauthenticatedBytesMax) {
-      // A flood of small connections must not keep out a user whose first request is large.
+      // Large connections are closed first only if they hold a quarter of the budget. If they
+      // always were, a flood of small connections would lock out a user whose first request is
+      // large. If they never were, a few hundred large connections would displace all small ones.
       if (this.#large.size * socketReadBytes < ConnectionLimits.unauthenticatedBytesMax / 4) this.closeOldest()
       else this.#large.values().next().value!.close()
     }
@@ -138,7 +148,7 @@ class UnauthenticatedConnections {
   }
 }
 
-/** What one connection may use. */
+/** Tracks one connection's login and memory, and closes the connection when it exceeds a limit. */
 export class Permit {
   /** Undefined until the connection has logged in. */
   user: string | undefined = undefined
@@ -174,7 +184,10 @@ export class Permit {
     return true
   }
 
-  /** Applies the limits before a login again. Does nothing if they apply already. */
+  /**
+   * Makes the connection unauthenticated again, with a new login deadline. Does nothing if it
+   * already is.
+   */
   logOut(): void {
     if (this.user === undefined || this.#isReleased) return
     this.#leave()
@@ -199,14 +212,18 @@ export class Permit {
 
   /**
    * Returns how many bytes the connection may buffer before it stops reading or starting requests.
-   * That is `wantedBytes` after a login, while the user's connections have ample memory.
+   * That is `wantedBytes` if it has logged in and its user could still reserve half of the buffer
+   * budget. Otherwise it is `smallBufferBytes`, so that clients are slowed down before the budget
+   * runs out and connections have to be closed.
    */
   bufferBytesMax(wantedBytes: number): number {
     const { buffers } = this.#admission
     return this.user !== undefined && buffers.fits(this.user, buffers.max / 2) ? wantedBytes : smallBufferBytes
   }
 
-  /** Sets the size of the input and output that no other budget counts. May close the connection. */
+  /**
+   * Sets the size of the input and output that no other budget counts. May close the connection.
+   */
   setBuffered(bytes: number, isPaused: boolean): void {
     if (this.#isReleased) return
     const counted = (bytes > smallBufferBytes ? bytes : 0) + (isPaused ? socketReadBytes : 0)
@@ -216,7 +233,7 @@ export class Permit {
     else if (!this.#buffers.resize(this.user, counted)) this.close()
   }
 
-  /** Closes the connection if its time for a login is over. */
+  /** Closes the connection if it has missed its login deadline. */
   tick(nowMs: number): void {
     if (this.user === undefined && nowMs >= this.#loginByMs) this.close()
   }

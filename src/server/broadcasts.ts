@@ -1,11 +1,13 @@
 /**
- * How a serving thread reaches all serving threads of the cluster, itself included. A message
- * arrives at most once, and those of one thread arrive in order. Nothing is stored.
- * threads/thread-broadcasts.ts implements it.
+ * The interface through which a serving thread sends a message to all serving threads of the
+ * cluster, itself included. Redis pub/sub, the script cache and SCAN cursors use it.
+ *
+ * A message arrives at most once, and the messages of one thread arrive in order. Nothing is
+ * stored. threads/thread-broadcasts.ts implements it.
  */
 import type { Callback } from '../replication/requests.ts'
 
-/** Each kind has its own listeners. At most 32. */
+/** Each kind of message has its own listeners. There can be at most 32 kinds. */
 export const BroadcastKind = { pubsub: 0, scripts: 1, scanCursors: 2 } as const
 export type BroadcastKind = (typeof BroadcastKind)[keyof typeof BroadcastKind]
 
@@ -19,9 +21,10 @@ export type Broadcasts = {
   /** Sets the listener of this thread. It gets all messages of the kind from now on. */
   listen(kind: BroadcastKind, listener: BroadcastListener | undefined): void
   /**
-   * Sends a message to the kind's listeners in the cluster. Calls `done`, possibly at once, with the
-   * parts of all responses from the `awaited` scope. A thread or member that is silent is left out.
-   * Fails with REQUEST_TOO_LARGE, RESPONSE_LIMIT or OVERLOADED.
+   * Sends a message to the kind's listeners in the whole cluster. Calls `done`, possibly at once,
+   * with the concatenated responses of this node's threads or of all threads, as `awaited` says. A
+   * thread or member that does not respond in time is left out. Fails with REQUEST_TOO_LARGE,
+   * RESPONSE_LIMIT or OVERLOADED.
    */
   send(kind: BroadcastKind, message: Parts, awaited: 'node' | 'cluster', done: Callback<Parts>): void
 }

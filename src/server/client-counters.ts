@@ -20,7 +20,7 @@ import { type ErrorCode, ErrorTable, errorNumberOf, type SunwiseError } from '..
 import { performance } from '../os/real-time.ts'
 import type { DataOperationResult } from '../replication/requests.ts'
 
-/** Stands for the calls of an application that has opened the store itself. */
+/** The protocol name under which the calls of an application that embeds the store are counted. */
 export const embeddedProtocol = 'embedded'
 
 /** The blocks of a node: one for each protocol, for each thread. */
@@ -71,12 +71,12 @@ const durationsAt = inBatchesAt + operationNames.length * resultCount
 const sumOffset = boundsMs.length + 1
 const durationStride = sumOffset + 1
 const errorsAt = durationsAt + operationNames.length * durationStride
-/** Whole cache lines of 128 bytes, so that threads share none. */
+/** A block fills whole cache lines of 128 bytes, which avoids false sharing between threads. */
 const blockLength = 16 * Math.ceil((errorsAt + Object.keys(ErrorTable).length + 1) / 16)
 
 /**
- * Only one in this many calls is timed. The number is prime, so that an application that alternates
- * operations has all of them timed.
+ * Only one in this many calls is timed. With an even number, an application that alternates `get`
+ * and `put` would have only one of the two timed. So the number is prime.
  */
 const callsPerTimedCall = 17
 
@@ -157,7 +157,9 @@ export class ClientCounters {
     return performance.now()
   }
 
-  /** Makes `beginCall` time the next call. Called regularly, so that rare calls have durations too. */
+  /**
+   * Makes `beginCall` time the next call. Called regularly, so that rare calls have durations too.
+   */
   timeNextCall(): void {
     this.#untimedCalls = 0
   }

@@ -2,9 +2,9 @@
  * Limits the tasks that run at a time, so that no user can keep the others waiting.
  *
  * Suppose the capacity is 3, and one user may have 2. Alice sends 100 tasks, and two of them start.
- * Bob's first task starts at once. When one of Alice's ends while Carol also waits, Carol goes next,
- * because free capacity goes to the user with the fewest running tasks. Among equals it goes to the
- * user that has waited longest. The tasks of one user start in order.
+ * Bob's first task starts at once. When one of Alice's ends while Carol also waits, Carol goes
+ * next, because free capacity goes to the user with the fewest running tasks. Among equals it goes
+ * to the user that has waited longest. The tasks of one user start in order.
  */
 import type { SunwiseError } from '../base/errors.ts'
 import { ConnectionLimits } from '../config.ts'
@@ -14,7 +14,10 @@ import { SharedBudget } from './shared-budget.ts'
 export type FairQueueOptions = {
   /** Maximum number of running tasks. Default: infinite. */
   readonly capacity?: number
-  /** The same for one user. It must be at least 1. Default: `ConnectionLimits.userShare` of the capacity. */
+  /**
+   * Maximum number of running tasks of one user, at least 1. Default: `ConnectionLimits.userShare`
+   * of the capacity.
+   */
   readonly userCapacity?: number
   /** Maximum number of waiting tasks. Users share it like any `SharedBudget`. Default: infinite. */
   readonly waitingMax?: number
@@ -23,8 +26,9 @@ export type FairQueueOptions = {
 }
 
 /**
- * What else a task holds while it runs, such as memory. `tryReserve` may fail only while other tasks
- * of the queue run, because only their end makes the queue try again.
+ * Other resources that a task holds while it runs, such as memory. `tryReserve` may fail only while
+ * other tasks of the queue are running. The queue retries when one of them ends, so a task that
+ * fails to reserve in an idle queue would not be started.
  */
 export type Resources = { tryReserve(): boolean; release(): void }
 
@@ -48,7 +52,10 @@ export class FairQueue {
     return this.#running.used < capacity && this.#running.heldBy(user) < userCapacity
   }
 
-  /** Calls `task`, at once or in its turn. Rejects with the refusal if it has not started after `waitMs`. */
+  /**
+   * Calls `task`, at once or in its turn. Rejects with the refusal if it has not started after
+   * `waitMs`.
+   */
   async run<Result>(
     user: string,
     task: () => Promise<Result>,
@@ -84,7 +91,7 @@ export class FairQueue {
     const timer = setTimeout(() => {
       this.#remove(user, waiting)
       reject(refusal)
-      // The next task may need less.
+      // The removed task may have blocked a later one that needs fewer resources.
       this.#startWaiting()
     }, waitMs)
     return promise.then(() => clearTimeout(timer))
@@ -101,7 +108,7 @@ export class FairQueue {
     }
   }
 
-  /** Also moves the user behind the other waiting users. */
+  /** Removes a waiting task, and moves its user behind the other waiting users. */
   #remove(user: string, waiting: Waiting): void {
     const queue = this.#waiting.get(user)!
     queue.splice(queue.indexOf(waiting), 1)

@@ -1,10 +1,16 @@
-/** The bytes that a connection has received and not yet parsed. */
+/** Buffers the bytes that a connection has received and not yet parsed. */
 import { freeBuffer } from '../os/free-memory.ts'
 
 const empty = Buffer.alloc(0)
-/** A chunk counts as at least this many bytes, because each has its own objects. */
+/**
+ * A chunk counts as at least this many bytes, because of the objects that it needs. Otherwise a
+ * client that sends single bytes could use far more memory than is counted.
+ */
 const chunkBytesMin = 1024
-/** A longer request gets space to grow, so that not every further chunk copies all of it. */
+/**
+ * Beyond this size, `join` doubles its buffer. Otherwise each chunk of a large request would copy
+ * all earlier ones again, which takes quadratic time.
+ */
 const copiedBytesMax = 16 * 1024
 
 /** The queue never overwrites bytes, so a request may keep ranges of `chunk`. */
@@ -16,7 +22,7 @@ export class InputQueue {
   arrivedAtMs = 0
   #later: { readonly chunk: Buffer; readonly atMs: number }[] = []
   #laterBytes = 0
-  /** The buffer at whose start `chunk` lies, if `join` has made it. */
+  /** The buffer that `join` has allocated, if any. `chunk` is then a view of its first bytes. */
   #joined: Buffer = empty
 
   get isEmpty(): boolean {

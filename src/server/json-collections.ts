@@ -1,6 +1,7 @@
 /**
- * The requests for data as HTTP and the library make them: a Redis hash or set is JSON. A put gains
- * the index of the stored form (versions/collection-format.ts).
+ * Wraps the router for HTTP and the library, whose clients read and write a Redis hash or set as
+ * plain JSON. The store keeps such a value with an index in front of the JSON
+ * (versions/collection-format.ts), so the wrapper converts the value of each put to that form.
  */
 import { storedFormOf } from '../redis/collection.ts'
 import { typeOf } from '../redis/values.ts'
@@ -23,13 +24,17 @@ export function withJsonCollections(store: DataRequests): DataRequests {
 const putsCollection = (operation: TransactOperation): operation is WriteOperation =>
   operation.op === 'put' && isCollectionType(operation.options?.contentType)
 
-/** All puts of a request share one limit on work, because nothing else runs on the thread meanwhile. */
+/**
+ * Returns the operations with their hashes and sets in the stored form. All puts of a request share
+ * one work limit, because building the indexes blocks the thread.
+ */
 function indexed<Operation extends TransactOperation>(
   { consistency }: ResolvedBucket,
   operations: readonly Operation[],
 ): readonly Operation[] {
   if (!operations.some(putsCollection)) return operations
-  // In an available bucket, the limit on a key's versions may leave no space for an index.
+  // In an available bucket, a work limit of 0 stores the value without an index. With the index,
+  // the key's versions together could exceed their size limit.
   const work = new WorkMeter(consistency === 'strong' ? undefined : 0)
   return operations.map((operation) => {
     if (!putsCollection(operation) || operation.value === undefined) return operation

@@ -1,7 +1,7 @@
 /**
- * One thread's socket for clients, whatever protocol they speak. It binds the address, admits
- * connections (admission.ts), notices pauses of the thread, and drains at a stop. A protocol only
- * turns the bytes of a connection into requests.
+ * Listens for the clients of one protocol on one thread. It binds the address, admits connections
+ * (admission.ts), detects pauses of the thread, and drains the connections at shutdown. The
+ * protocol only has to turn the bytes of a connection into requests.
  */
 
 import { once } from 'node:events'
@@ -17,8 +17,8 @@ import type { Scheduler } from './scheduler.ts'
 import { type ServerCertificate, TlsAcceptor, type TlsProfile } from './tls-acceptor.ts'
 
 /** When the listener stops, it waits at most this long for clients to close their connections. */
-const leaveMs = 500
-const leaveCheckMs = 10
+const clientCloseMsMax = 500
+const drainPollMs = 10
 /** A paused socket stops reading once it holds this much. */
 const socketBufferBytes = 4096
 const ignore = (): void => {}
@@ -63,7 +63,9 @@ export class Listener {
   readonly pauses: PauseDetector
   /** Whether the listener is stopping. Connections then close after their last response. */
   isDraining = false
-  /** Counts connections and reads. A stop waits until this number no longer grows. */
+  /**
+   * Counts accepted connections and socket reads. `drain` waits until this number stops growing.
+   */
   arrivals = 0
   readonly #options: ListenerOptions
   readonly #protocol: Protocol
@@ -106,7 +108,10 @@ export class Listener {
     }
   }
 
-  /** Lets another object serve the socket of a permit. */
+  /**
+   * Replaces the object that serves a permit's socket, for example when the connection becomes a
+   * stream.
+   */
   replace(permit: Permit, connection: ProtocolConnection): void {
     const served = this.#connections.get(permit)
     if (served !== undefined) served.connection = connection
@@ -122,19 +127,19 @@ export class Listener {
    * 1. Connections close after their last response, so that clients go to another node. For a
    *    moment new requests are still served.
    * 2. New connections are refused, and idle ones are closed.
-   * 3. After `graceMs` the remaining connections are cut.
+   * 3. After `graceMs` the remaining connections are destroyed.
    */
   async drain(graceMs: number): Promise<void> {
     this.isDraining = true
     if (this.#server.listening) {
-      const cutAtMs = performance.now() + graceMs
-      await this.#letLeave(Math.min(graceMs, leaveMs))
+      const deadlineMs = performance.now() + graceMs
+      await this.#waitForClients(Math.min(graceMs, clientCloseMsMax))
       const closed = new Promise((resolve) => this.#server.close(resolve))
       const closeSome = (): void => {
         for (const { connection } of this.#connections.values()) connection.closeIfIdle()
-        if (performance.now() >= cutAtMs) for (const { socket } of this.#connections.values()) socket.destroy()
+        if (performance.now() >= deadlineMs) for (const { socket } of this.#connections.values()) socket.destroy()
       }
-      const timer = setInterval(closeSome, leaveCheckMs)
+      const timer = setInterval(closeSome, drainPollMs)
       closeSome()
       await closed
       clearInterval(timer)
@@ -144,12 +149,13 @@ export class Listener {
   }
 
   /** Waits up to about `limitMs` for all connections to close. */
-  async #letLeave(limitMs: number): Promise<void> {
+  async #waitForClients(limitMs: number): Promise<void> {
     const byMs = performance.now() + limitMs
     while (performance.now() < byMs && this.#connections.size > 0)
-      await new Promise((resolve) => setTimeout(resolve, leaveCheckMs))
-    // Then accept the connections and requests that have already arrived. Each iteration accepts
-    // one connection.
+      await new Promise((resolve) => setTimeout(resolve, drainPollMs))
+    // Closing the server would reset the connections that wait in the kernel's backlog. The event
+    // loop accepts one of them per iteration, so continue until an iteration brings no connection
+    // and no input.
     for (let arrivals = -1; arrivals !== this.arrivals && performance.now() < byMs + limitMs; ) {
       arrivals = this.arrivals
       await new Promise((resolve) => setImmediate(resolve))
@@ -172,7 +178,8 @@ export class Listener {
   }
 
   #tick(): void {
-    // After a pause, requests that arrived in time have not been read yet.
+    // After a pause, requests that arrived in time are still unread. Checking timeouts now would
+    // close their connections for a delay that the server has caused.
     this.pauses.poll()
     if (this.pauses.isCatchingUp) return
     const nowMs = this.#options.clock.monotonicMs()

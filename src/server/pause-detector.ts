@@ -1,9 +1,9 @@
 /**
  * Detects when a listener has caught up after a pause of its thread (base/pause-monitor.ts).
- * Requests that arrived during the pause wait in the sockets. Their clients may have given
- * up and written the same keys through another node, so these old writes must not be applied. Such
- * clients have closed their connections, but the event loop reads the end of a connection only
- * after the request. Writes therefore wait until the loop has caught up.
+ * Requests that arrived during the pause wait in the sockets. Their clients may have timed out and
+ * written the same keys through another node. If the old writes were applied now, they could
+ * replace the newer ones. Such clients have closed their connections, but the event loop reads the
+ * end of a connection only after the request. Writes therefore wait until the loop has caught up.
  *
  * In each iteration the loop accepts one waiting connection. It reads the request in the next
  * iteration, and the end of the connection in the iteration after that. So it has caught up after
@@ -16,8 +16,9 @@ import { onIdleTicks } from '../os/ticker.ts'
 
 const quietIterations = 2
 /**
- * New connections could keep the detector waiting forever. At most this many can have queued up during
- * the stall, because that is the maximum backlog of a listener.
+ * A steady stream of new connections would keep the detector waiting forever, so it ignores those
+ * beyond this number. No more can have queued up during the pause, because this is the listener's
+ * maximum backlog.
  */
 const acceptedMax = 512
 
@@ -33,7 +34,7 @@ export class PauseDetector {
   #quietIterations = 0
   /** Callbacks of waiting writes, at most one per connection. */
   #waiting: ((waitedMs: number) => void)[] = []
-  /** Whether requests that are read now may have waited during a stall. */
+  /** Whether requests that are read now may have waited through a pause. */
   isCatchingUp = false
 
   constructor(clock: Clock, pauses: PauseMonitor) {

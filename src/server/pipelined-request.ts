@@ -1,4 +1,7 @@
-/** A request of a client connection (connection.ts), whatever its protocol. */
+/**
+ * The base class of a request on a client connection (connection.ts). It holds the state with which
+ * the connection orders requests and their replies, for all protocols.
+ */
 import { anonymous } from '../cluster/topology/requester.ts'
 import type { Output } from './output.ts'
 
@@ -11,29 +14,41 @@ export const unordered = -2
 export abstract class PipelinedRequest {
   // The protocol sets these fields before it calls `add`.
 
-  /** A natural number, `alone` or `unordered`. A collision only costs concurrency. */
+  /**
+   * Requests with the same value run in order. It is a hash of the key, `alone` or `unordered`. If
+   * two keys have the same hash, their requests merely lose concurrency.
+   */
   orderKey = unordered
-  /** Requests of one `orderKey` run together if they have the same kind here. */
+  /**
+   * Consecutive requests with the same `orderKey` and the same kind run concurrently, such as two
+   * reads of a key.
+   */
   sharedKind: string | undefined = undefined
-  /** Whether it starts only after the input was parsed, so that later requests can join it. */
+  /**
+   * Whether the request starts only after the available input is parsed, so that later requests can
+   * be batched with it.
+   */
   awaitsNeighbours = false
-  /** Whether it takes microseconds to start, so that the turn's time need not be checked after it. */
+  /**
+   * Whether the request starts in microseconds, so that the connection need not read the clock
+   * after it.
+   */
   isCheap = false
   mayHaveLargeReply = false
   bytes = 0
-  /** What it counts in `Admission.requests`. */
+  /** The amount that the request reserves in `Admission.requests`. */
   weight = 0
 
   // The connection, its `RequestOrder` and its `ReplyQueue` set these fields.
 
   state: 'waiting' | 'ready' | 'running' | 'finished' = 'finished'
-  /** Whether it could not start when it was parsed. */
+  /** Whether the request had to wait for an earlier one when it was parsed. */
   hasWaited = false
   user: string = anonymous.name
   /** The next request of the connection, and the next one that is ready. */
   next: this | undefined = undefined
   nextReady: this | undefined = undefined
-  /** The neighbours in its chain of the hash table. */
+  /** The request's neighbours in its chain of the hash table of `RequestOrder`. */
   earlier: this | undefined = undefined
   later: this | undefined = undefined
   /** Holds the reply while earlier requests are unfinished. */

@@ -1,4 +1,4 @@
-/** What a listener needs from the protocol that its clients speak. */
+/** The interface between a listener and the protocol that its clients speak. */
 import type { Socket } from 'node:net'
 import type { Permit } from './admission.ts'
 

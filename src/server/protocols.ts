@@ -1,4 +1,7 @@
-/** The protocols for clients. The code of each loads only in threads that serve it. */
+/**
+ * Lists the client protocols. A thread loads the code of a protocol only if it serves that
+ * protocol.
+ */
 import type { ProtocolServer, Services } from './services.ts'
 
 export const protocols = {

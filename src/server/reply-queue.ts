@@ -1,7 +1,7 @@
 /**
  * Keeps the replies of one connection in the order of their requests, and counts their memory. The
- * reply to the oldest request is encoded straight into the output. A later one waits in a buffer of its
- * own until all earlier requests have finished.
+ * reply to the oldest request is encoded straight into the output. A later one waits in a buffer of
+ * its own until all earlier requests have finished.
  */
 import { ThreadLimits } from '../config.ts'
 import { smallBufferBytes } from './admission.ts'
@@ -11,7 +11,10 @@ import { Reservation, type SharedBudget } from './shared-budget.ts'
 
 /** Maximum number of requests of one connection whose replies are not in its output yet. */
 export const pipelineDepthMax = 256
-/** If more bytes of replies wait for earlier ones or for the client, no request is parsed. */
+/**
+ * The connection stops parsing while more bytes of replies than this wait for earlier replies or
+ * for the client.
+ */
 export const unsentBytesMax = 256 * 1024
 /** Maximum expected size of the replies to the unfinished requests. */
 const expectedBytesMax = 8 * 1024 * 1024
@@ -31,7 +34,11 @@ export class ReplyQueue<Request extends PipelinedRequest> {
   #depth = 0
   /** Number of unfinished requests that may have a large reply. */
   #expectedReplies = 0
-  /** Expected size of such a reply. It follows recent ones, and starts cautiously. */
+  /**
+   * Expected size of such a reply: a decaying maximum of the recent sizes. It starts high, so that
+   * a new connection cannot start hundreds of reads of large values before the first reply shows
+   * their size.
+   */
   #expectedBytes = expectedBytesMax / 32
   /** Length of the output before the reply that is being encoded. */
   #replyStart = 0
@@ -41,7 +48,10 @@ export class ReplyQueue<Request extends PipelinedRequest> {
     this.memory = new Reservation(responses)
   }
 
-  /** Whether no further request may be added, because too many replies or too large ones are expected. */
+  /**
+   * Whether no further request may be added, because too many replies or too large ones are
+   * expected.
+   */
   get isFull(): boolean {
     return this.#depth >= pipelineDepthMax || this.#expectedReplies * this.#expectedBytes >= expectedBytesMax
   }
@@ -54,7 +64,10 @@ export class ReplyQueue<Request extends PipelinedRequest> {
     if (request.mayHaveLargeReply) this.#expectedReplies++
   }
 
-  /** Returns where to encode the reply to a request. Call `Connection.finish` right after encoding it. */
+  /**
+   * Returns where to encode the reply to a request. Call `Connection.finish` right after encoding
+   * it.
+   */
   outputFor(request: Request): Output {
     this.#replyStart = this.#output.length
     if (request === this.first) return this.#output
@@ -74,7 +87,10 @@ export class ReplyQueue<Request extends PipelinedRequest> {
     return bytes > smallBufferBytes
   }
 
-  /** If the oldest request has finished, moves its reply to the output, and removes and returns the request. */
+  /**
+   * If the oldest request has finished, moves its reply to the output, and removes and returns the
+   * request.
+   */
   shift(): Request | undefined {
     const request = this.first
     if (request?.state !== 'finished') return undefined
@@ -92,7 +108,10 @@ export class ReplyQueue<Request extends PipelinedRequest> {
     return request
   }
 
-  /** Reserves large replies, and piles of small ones, in `memory`. Returns the bytes that it does not cover. */
+  /**
+   * Reserves the large replies in `memory`, or all unsent replies if they exceed `unsentBytesMax`.
+   * Returns the unsent bytes that are not reserved, which the connection's permit must count.
+   */
   reserve(user: string | undefined, unsentBytes: number): number {
     this.largeBytes = Math.min(this.largeBytes, unsentBytes)
     const reservedBytes = unsentBytes > unsentBytesMax ? unsentBytes : this.largeBytes

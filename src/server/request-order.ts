@@ -1,7 +1,8 @@
 /**
- * Decides when the unfinished requests of one connection may start. Requests run concurrently, except
- * that those with the same `orderKey` run in the order of their arrival. In the pipeline
- * `SET a, GET b, GET a`, the first two start at once, and the third becomes ready when the first ends.
+ * Decides when the unfinished requests of one connection may start. Requests run concurrently,
+ * except that those with the same `orderKey` run in the order of their arrival. In the pipeline
+ * `SET a, GET b, GET a`, the first two start at once, and the third becomes ready when the first
+ * ends.
  */
 import { alone, type PipelinedRequest, unordered } from './pipelined-request.ts'
 
@@ -16,7 +17,11 @@ export class RequestOrder<Request extends PipelinedRequest> {
   /** The request that `takeReady` returns next. */
   firstReady: Request | undefined = undefined
   #lastReady: Request | undefined = undefined
-  /** For each hash of an `orderKey`, the latest unfinished request. Watchers and subscribers need none. */
+  /**
+   * The latest unfinished request for each hash of an `orderKey`. The table is allocated on first
+   * use, so that connections that never pipeline, such as watchers and subscribers, do not pay for
+   * it.
+   */
   #chains: (Request | undefined)[] | undefined = undefined
   /**
    * A request that began as the only unfinished one. It enters `#chains` only if another follows
@@ -24,7 +29,10 @@ export class RequestOrder<Request extends PipelinedRequest> {
    */
   #unchained: Request | undefined = undefined
 
-  /** Adds a request. Returns whether the caller must start it now. Otherwise `takeReady` returns it in its turn. */
+  /**
+   * Adds a request. Returns whether the caller must start it now. Otherwise `takeReady` returns it
+   * in its turn.
+   */
   add(request: Request): boolean {
     this.size++
     request.state = 'waiting'

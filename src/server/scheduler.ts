@@ -1,21 +1,22 @@
 /**
- * Shares the time of a thread among its connections, whatever their protocol.
+ * Shares the time of a thread fairly among its client connections, for all protocols.
  *
  * Connections work in **turns**, one in each iteration of the event loop. A turn ends after
- * `ConnectionLimits.turnMs`, however many connections have input. So the thread's shard, its timers and its
- * heartbeat always get to run. A connection asks `mayWork` before each unit of work, such as one
- * command. A unit is never interrupted, so each needs a limit of its own.
+ * `ConnectionLimits.turnMs`, however many connections have input, so that clients cannot starve the
+ * thread's shard, its timers and its heartbeat. A connection calls `mayWork` before each unit of
+ * work, such as one command. A unit is never interrupted, so each needs a limit of its own.
  *
- * Connections wait in queues, which get equal parts of a turn. Each user has two: one for its heavy
- * connections and one for the others. All connections without a login count as one user. So many
- * connections give a user no more time, and short requests do not wait behind long ones.
+ * Connections wait in queues, which get equal parts of a turn. Each user has two queues: one for
+ * its heavy connections and one for the others. All unauthenticated connections count as one user.
+ * A user therefore gains no time by opening more connections, and short requests do not wait behind
+ * long ones.
  *
- * Within a queue, a batch of connections start their requests, and then all write their responses.
- * A system call evicts much of the processor's caches and branch history. A request that is served
- * between its own read and write therefore takes longer than one that follows another request.
- * Under low load, batching only adds latency, so connections are served immediately.
+ * Within a queue, a batch of connections first start their requests, and then all write their
+ * responses. This is faster than alternating the two, because each system call evicts much of the
+ * processor's caches and branch history. Under low load, batching only adds latency, so connections
+ * are served immediately.
  *
- * If the work of a connection throws, that connection is closed, and the thread goes on.
+ * If the work of a connection throws, that connection is closed, and the thread continues.
  */
 import { stackOf } from '../base/events.ts'
 import { ClusterLimits, ConnectionLimits } from '../config.ts'
@@ -24,11 +25,15 @@ import type { Logger } from '../env.ts'
 /** Number of `serve` calls that skip batching after a turn with only one connection. */
 const servedAtOnceMax = 16
 const batchMax = 64
-/** Length of a turn while connections arrive. */
+/**
+ * Length of a turn after a connection was accepted. The event loop accepts only one connection per
+ * iteration, so with full turns a burst of new connections would wait long in the backlog.
+ */
 const acceptingTurnMs = 0.5
 /**
- * Connections without a login that a turn serves even if its time is over. Logins must be faster than
- * new connections arrive, or they would be closed while they wait.
+ * Number of unauthenticated connections that a turn serves even if its time is over. Logins must be
+ * served faster than new connections arrive. Otherwise the waiting ones would fill their budget,
+ * and the oldest would be closed before its login was checked (admission.ts).
  */
 const unauthenticatedPerTurnMin = 8
 /** A connection counts as heavy if it took longer than this when it was last served. */
@@ -59,7 +64,7 @@ class Queue {
   first: ScheduledConnection | undefined = undefined
   last: ScheduledConnection | undefined = undefined
   length = 0
-  /** Whether the queue is in the round, or is being served. */
+  /** Whether the queue is in `Scheduler.#round`, or is being served. */
   isActive = false
 
   push(connection: ScheduledConnection): void {
@@ -79,12 +84,15 @@ class Queue {
 }
 
 export class Scheduler {
-  /** The time at which the latest unit of work was allowed. Saves a look at the clock. */
+  /**
+   * The scheduler's latest reading of the clock. Callers of `mayWork` use it instead of reading the
+   * clock again.
+   */
   nowMs = 0
   readonly #clock: { monotonicMs(): number }
   readonly #logger: Logger | undefined
   readonly #queues = new Map<string | undefined, { readonly light: Queue; readonly heavy: Queue }>()
-  /** The queues that have connections, in the order in which they are served. */
+  /** The queues that have connections, in round-robin order. */
   readonly #round: Queue[] = []
   /** No work begins after this time. */
   #untilMs = 0
@@ -125,7 +133,7 @@ export class Scheduler {
     return true
   }
 
-  /** Serves a connection now if it is likely to be the only one, or else like `add`. */
+  /** Serves a connection immediately under low load. Otherwise queues it, like `add`. */
   serve(connection: ScheduledConnection): void {
     if (this.#servedAtOnceLeft === 0 || this.#round.length > 0) return this.add(connection)
     this.#servedAtOnceLeft--
@@ -139,7 +147,7 @@ export class Scheduler {
     this.#entitled = undefined
   }
 
-  /** Lets a connection do at once what it can. */
+  /** Calls the connection's `advance` now, and closes the connection if that throws. */
   advance(connection: ScheduledConnection): void {
     this.#guard(connection, advance)
   }
@@ -157,7 +165,10 @@ export class Scheduler {
     this.#requestTurn()
   }
 
-  /** Call this for each new connection. The event loop accepts only one in an iteration, and more may wait. */
+  /**
+   * Call this for each new connection. It shortens the next turn, because more connections may be
+   * waiting.
+   */
   accepted(): void {
     this.#turnMs = acceptingTurnMs
   }
@@ -172,7 +183,8 @@ export class Scheduler {
   }
 
   #addUser(user: string | undefined): { readonly light: Queue; readonly heavy: Queue } {
-    // Forgets removed users. Queues in the round are still served.
+    // Without this, the map would keep the queues of removed users forever. Queues that are in
+    // `#round` are still served.
     if (this.#queues.size > 2 * ClusterLimits.usersMax) this.#queues.clear()
     const queues = { light: new Queue(), heavy: new Queue() }
     this.#queues.set(user, queues)

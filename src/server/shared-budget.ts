@@ -1,5 +1,6 @@
 /**
- * A limit that the users of a thread share, in bytes or any other unit.
+ * Divides a limit, in bytes or any other unit, among the users of a thread, so that no user can
+ * exhaust it.
  *
  * A user may hold at most three times as much as stays free. So one user gets up to 3/4 of the
  * budget, a second one 3/4 of the rest, and so on. No list of users is needed, and a user that
@@ -23,7 +24,10 @@ export class SharedBudget {
    * adds and removes one.
    */
   readonly #held = new Map<string, { amount: number }>()
-  /** The entry of the latest user, which most calls ask for. */
+  /**
+   * Caches the entry of the latest user, because most calls are for the same user as the call
+   * before.
+   */
   #latestUser: string | undefined
   #latest = { amount: 0 }
 
@@ -48,8 +52,8 @@ export class SharedBudget {
 
   /**
    * Like `fits`, but admits any amount for a user that holds nothing else, unless the budget is
-   * used up. So even the largest request is admitted eventually. `own` is what the same request
-   * holds already.
+   * used up. Otherwise a request that is larger than a user's share could never run. `own` is the
+   * amount that the same request already holds.
    */
   admits(user: string, amount: number, own = 0): boolean {
     return this.fits(user, amount) || (this.heldBy(user) === own && this.#used - own < this.max)
@@ -72,7 +76,7 @@ export class SharedBudget {
   #entryOf(user: string): { amount: number } {
     if (user === this.#latestUser) return this.#latest
     const held = this.#held
-    // Forgets removed users.
+    // Without this, the map would keep the entries of removed users forever.
     if (held.size > 2 * ClusterLimits.usersMax)
       for (const [name, { amount }] of held) if (amount === 0) held.delete(name)
     this.#latestUser = user
@@ -99,7 +103,10 @@ export class Reservation {
     return this.#amount
   }
 
-  /** Changes the amount. Returns false, and changes nothing, if it would grow beyond the user's share. */
+  /**
+   * Changes the amount. Returns false, and changes nothing, if it would grow beyond the user's
+   * share.
+   */
   resize(user: string, amount: number): boolean {
     const own = user === this.#user ? this.#amount : 0
     if (amount === own && user === this.#user) return true

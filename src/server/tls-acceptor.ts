@@ -1,9 +1,10 @@
 /**
- * Runs the TLS handshake on the sockets that a listener has accepted, for any protocol. The listener
- * keeps the port, so its limits count a connection from before the handshake.
+ * Runs the TLS handshake on the sockets that a listener has accepted, for any protocol. The
+ * listener keeps the port, so its limits count a connection from before the handshake.
  *
- * The response to a client's hello needs a signature, which takes milliseconds with a large RSA key.
- * So hellos wait until they are complete, and one is answered in each iteration of the event loop.
+ * The response to a client's hello needs a signature, which takes milliseconds with a large RSA
+ * key. A burst of hellos would block the thread. So each hello is buffered until it is complete,
+ * and only one is answered in each iteration of the event loop.
  */
 import type { Socket } from 'node:net'
 import type { SecureContextOptions, Server } from 'node:tls'
@@ -44,7 +45,7 @@ const addressesOf = ({ localAddress, remoteAddress, remotePort }: Socket): strin
   `${localAddress} ${remoteAddress} ${remotePort}`
 
 function contextOptionsOf({ cert, key }: ServerCertificate): SecureContextOptions {
-  // Renegotiation would let one connection demand any number of handshakes.
+  // With renegotiation, one client could keep the thread busy with any number of handshakes.
   const secureOptions = process.getBuiltinModule('node:crypto').constants.SSL_OP_NO_RENEGOTIATION
   return { cert, key, minVersion: 'TLSv1.2', secureOptions }
 }
@@ -70,7 +71,7 @@ export class TlsAcceptor {
       // The client has reset the connection meanwhile.
       if (accepted === undefined) return void socket.destroy()
       this.#handshakes.delete(addresses)
-      // Node reports a damaged record, but leaves the connection open.
+      // After a damaged TLS record, Node emits an error but leaves the connection open.
       socket.on('error', () => socket.destroy())
       socket.allowHalfOpen = true
       accepted.connection = protocol(socket, accepted.permit)
@@ -108,7 +109,8 @@ export class TlsAcceptor {
     const chunk: Buffer | null = socket.read()
     if (chunk === null) return void socket.destroy()
     const bytes = Buffer.concat([before, chunk])
-    // Reads on, because closing with unread bytes would reset the connection and lose the response.
+    // The client does not speak TLS, so it gets a hint in plain text. Keep reading, because closing
+    // a socket with unread bytes resets the connection, and the client could lose the hint.
     if (bytes[0] !== handshakeRecord) return void socket.end(this.#profile.refusePlain()).resume()
     if (bytes.length > handshakeBytesMax) return permit.close()
     if (before.length === 0) permit.addTls(sessionBytes)
@@ -139,7 +141,8 @@ export class TlsAcceptor {
     socket.once('close', () => {
       if (this.#handshakes.get(addresses) === accepted) this.#handshakes.delete(addresses)
     })
-    // Until the handshake is complete, a client that closes its side has given up.
+    // A client that half-closes its socket can no longer complete the handshake, so close the
+    // socket too.
     socket.allowHalfOpen = false
     this.#server.emit('connection', socket)
   }

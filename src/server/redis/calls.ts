@@ -18,7 +18,7 @@ const notSelected = new Refusal('ERR no database is selected, because SELECT has
 const quotedBytesMax = 128
 const nameBytesMax = 32
 
-/** Returns a command with its keys, or why the client cannot run it. */
+/** Returns the command with its keys, or a Refusal that says why the client cannot run it. */
 export function callOf(client: RedisClient, args: Args): CommandCall | Refusal {
   const command = commandOf(client, args)
   if (command instanceof Refusal) return client.caller === undefined ? noLogin : command
@@ -34,8 +34,8 @@ export function namesCommand(client: RedisClient, args: Args): boolean {
 }
 
 /**
- * Refuses keys that are too long. The store would refuse them too, but only after they were put
- * into a hash table, which is slow for very long keys (redis/work.ts).
+ * Refuses keys that are too long. The store would refuse them too, but only after this thread had
+ * put them into a hash table, which is slow for very long strings (redis/work.ts).
  */
 function longKeyRefusal(keys: readonly string[]): Refusal | undefined {
   for (const key of keys) if (key.length > Limits.keyBytesMax) return refusalOf(checkKey(bytesOf(key)))
@@ -43,8 +43,8 @@ function longKeyRefusal(keys: readonly string[]): Refusal | undefined {
 }
 
 /**
- * Returns why the client's user may not run a command now, if so. Call it again after each wait: the
- * user may have lost its rights meanwhile.
+ * Returns a Refusal if the client's user may not run the command now. Call it again after each
+ * wait, because the user may have lost its rights meanwhile.
  */
 export function permissionRefusal(
   client: RedisClient,
@@ -72,11 +72,16 @@ export function checkStillAllowed(client: RedisClient, role: Role, database = cl
   throw new SunwiseError('FORBIDDEN', `The user has lost the role ${role} in the bucket "${bucket}"`)
 }
 
-/** The latest data command, and its name as it was sent. Most pipelines repeat it. */
+/**
+ * Caches the latest data command under its name as the client spelled it. Most pipelines repeat one
+ * command.
+ */
 let latest: { readonly name: string; readonly command: Command } | undefined
 
 function commandOf({ server: { commands } }: RedisClient, args: Args): Command | Refusal {
   if (latest !== undefined && latest.name === args[0]) return latest.command
+  // The table lists subcommands under names such as `client|list`, which a client must not use
+  // directly.
   const name = args[0]!.length > nameBytesMax || args[0]!.includes('|') ? '' : args[0]!.toLowerCase()
   const command = commands.get(name)
   if (command !== undefined && 'run' in command) {

@@ -1,4 +1,7 @@
-/** What the handler of a server command sees: its connection, and the server of its thread. */
+/**
+ * Defines the types that the handlers of Redis commands work with: the client's connection, the
+ * state that the connections of a thread share, and the commands themselves.
+ */
 import type { Args, DataCommand, Declaration } from '../../redis/command.ts'
 import type { Reply, RespVersion } from '../../redis/reply.ts'
 import type { ClientSignal } from '../../replication/requests.ts'
@@ -15,7 +18,7 @@ import type { ScriptCache } from './scripts/script-cache.ts'
 import type { ScriptRunner } from './scripts/script-runner.ts'
 import type { Subscriptions } from './subscriptions.ts'
 
-/** What the connections of one thread share. */
+/** The state that the Redis connections of one thread share. */
 export type RedisServer = {
   readonly services: Services
   readonly listener: Listener
@@ -28,7 +31,7 @@ export type RedisServer = {
   readonly scanCursors: ScanCursors
   readonly keyEstimates: KeyEstimates
   readonly heavyWork: HeavyWork
-  /** Bytes of the messages that other threads have not confirmed yet. */
+  /** Bytes of published messages that the other threads have not acknowledged yet. */
   readonly publishing: SharedBudget
 }
 
@@ -65,9 +68,15 @@ export type RedisClient = ScheduledConnection & {
   /** Checks a secret, and then uses it for all further commands. Rejects with a SunwiseError. */
   logIn(secret: Secret): Promise<void>
   logOut(): void
-  /** Sends a message after the finished replies, if the user may read channels. Closes a client that reads too slowly. */
+  /**
+   * Sends a pub/sub message after the finished replies, if the user may read channels. Closes the
+   * connection if its client reads too slowly.
+   */
   push(message: Reply): void
-  /** Like `push`, but in the connection's turn. Until then the message keeps `bytes` of memory. */
+  /**
+   * Like `push`, but waits for the connection's turn in the scheduler. Until then the message
+   * counts as `bytes` of the connection's memory.
+   */
   pushLater(message: Reply, bytes: number): void
   /** Makes messages wait until the reply to the running command is written. */
   holdMessages(): void
@@ -93,9 +102,9 @@ export type Transaction = {
 export type Watched = { readonly database: number; readonly key: string; readonly etag: string | undefined }
 
 /**
- * A command that needs more than its keys. Without keys it runs alone: after all earlier commands
- * of its connection, and before all later ones. With keys it is ordered among the commands of their
- * slot.
+ * A command that needs the connection or the server, and not just the values of its keys. If it has
+ * no keys, it runs alone: after all earlier commands of its connection, and before all later ones.
+ * If it has keys, it is ordered among the commands of their slot.
  */
 export type ServerCommand = Declaration & {
   /** Whether the command runs at once or is refused within MULTI. By default it is queued. */

@@ -1,12 +1,16 @@
 /**
- * Runs data commands on the store:
+ * Runs Redis data commands, such as HSET or MGET, by turning them into requests to the router. The
+ * requests depend on the command and its bucket:
  *
- *   reads                 fetch the keys, and run on this thread
- *   with a write          travel to the leader of their slot as a sequence (redis/command-sequence.ts)
- *   in several slots      are split, if the command allows that
- *   in available buckets  become puts and deletes, if they do not depend on a value
- *   in merging buckets    become edits, if they need no order (merging-keyspace.ts)
- *   heavy ones            change nothing at first, and run again when it is their turn (heavy-work.ts)
+ * - A read fetches its keys, and runs on this thread.
+ * - In a strong bucket, commands that include a write travel to the leader of their slot as one
+ *   command sequence (redis/command-sequence.ts).
+ * - In an available bucket, a write becomes puts and deletes, if it does not depend on a stored
+ *   value.
+ * - In a merging bucket, a write becomes edits, if it needs no total order (merging-keyspace.ts).
+ * - A command with keys in several slots is split by slot, if the command allows that.
+ * - A command that exceeds the light work limit changes nothing, and is retried with the full limit
+ *   when its turn comes (heavy-work.ts).
  */
 
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
@@ -41,8 +45,9 @@ export type DataRun = {
   readonly calls: readonly DataCall[]
   readonly watched: readonly Watched[]
   /**
-   * Whether the run may stop early if the commands are much work. False for a transaction, whose
-   * commands must all run (redis/command-sequence.ts: runCommands).
+   * Whether the later commands may be left for another request if the commands are much work. True
+   * for a pipeline. False for a transaction, whose commands must all run
+   * (redis/command-sequence.ts: runCommands).
    */
   readonly mayStop: boolean
 }
@@ -57,7 +62,7 @@ const noOptions = {}
 const storedForm = { isStoredForm: true }
 const watchCommand = { name: 'watch', role: 'read' } as const
 export const nothingWatched: readonly Watched[] = []
-/** Slots of one command that run at a time. */
+/** Maximum number of slots or keys that one command reads or writes concurrently. */
 export const partsMax = 64
 
 export const isDataCall = (call: CommandCall): call is DataCall => 'run' in call.command
@@ -146,7 +151,10 @@ function optionsOf(client: RedisClient, isHeavy: boolean, contentOf: KeyspaceOpt
   return { nowMs: clock.epochMs(), valueBytesMax, seed: newSeed(), contentOf, unitsMax: unitsMaxOf(isHeavy) }
 }
 
-/** Never throws, because it runs within callbacks of the router. */
+/**
+ * Runs commands on keys that were already fetched. It never throws, because it runs within
+ * callbacks of the router.
+ */
 function runReads(
   client: RedisClient,
   run: DataRun,
@@ -228,7 +236,11 @@ function write(client: RedisClient, bucket: ResolvedBucket, run: DataRun, isHeav
   )
 }
 
-/** The keyspace of an available bucket. A write may look at its keys only to count deletes. */
+/**
+ * The keyspace of an available bucket. It refuses a write that depends on the stored value, such as
+ * INCR, because another client could change the value between the read and the write. Only a delete
+ * may read its keys, to count them for its reply.
+ */
 class BlindKeyspace extends Keyspace {
   #isBlind = false
 
@@ -281,13 +293,17 @@ async function writeMerging(
 ): Promise<readonly Reply[]> {
   if (run.watched.length > 0) throw needsOneOrder('WATCH', bucket.name)
   const { router } = client.server.services
-  // A read of the copy could return less than the increment before it. So in a pipeline it waits for the next run.
+  // Suppose a pipeline has INCR and then GET. The reply to INCR comes from the replica, and
+  // includes the increments of other clients. GET would read the older copy, and could return less.
+  // So a read that follows a write is left for the next request, which fetches the key again.
   const firstWrite = run.calls.findIndex(isWriteCall)
   const end = run.mayStop ? run.calls.findIndex((call, at) => at > firstWrite && !isWriteCall(call)) : -1
   const calls = end < 0 ? run.calls : run.calls.slice(0, end)
   const contents = await fetch(client, bucket, distinctKeysOf(calls), nothingWatched)
   const options = optionsOf(client, isHeavy, (key) => contents.get(key))
-  // A write of a key that has expired since the read would vanish from the copy, and a later EXPIRE would miss it.
+  // Drop the keys that have expired since they were read. Otherwise, in a MULTI with INCR and
+  // EXPIRE, the incremented value would inherit the past expiry and vanish from the copy. EXPIRE
+  // would find no key, and the edit would create a counter that never expires.
   for (const [key, content] of contents)
     if (content?.expiresAtMs && content.expiresAtMs <= options.nowMs) contents.delete(key)
   const keyspace = new MergingKeyspace({ ...options, valueBytesMax: Number.POSITIVE_INFINITY, ttlMs: bucket.ttlMs })
@@ -295,7 +311,9 @@ async function writeMerging(
   const replies = runCommands(keyspace, { calls, mayStop: run.mayStop })
   if (replies.length === 0) return replies
   const { edits } = keyspace
-  // The removal could take a write that came after the read, and no client would ever see that write.
+  // Suppose a MULTI reads a key and then deletes it, and another client writes the key between this
+  // node's read and its edit. The edit would remove that write too, although no client has ever
+  // read it. So such a transaction is refused.
   const readFirst = distinctKeysOf(
     calls.slice(0, calls.findLastIndex(isWriteCall)).filter((call) => !isWriteCall(call)),
   )
@@ -314,7 +332,9 @@ async function writeMerging(
     })
   } catch (thrown) {
     const isRefused = thrown instanceof SunwiseError && thrown.outcome === 'none' && !thrown.retryable
-    // The commands of a pipeline fail alone, so the first one must run by itself.
+    // The store has refused the combined edit, perhaps because of only one command. That must not
+    // fail the other commands of a pipeline, so retry the first command by itself. The others run
+    // afterwards.
     if (!isRefused || !run.mayStop || run.calls.length === 1) throw thrown
     return writeMerging(client, bucket, { ...run, calls: run.calls.slice(0, 1) }, isHeavy).catch((ofFirst) => [
       refusalOf(ofFirst),
@@ -361,7 +381,9 @@ function integerIn(reply: Reply): number {
   return typeof reply === 'number' ? reply : Number(textOf((reply as { bytes: Uint8Array }).bytes).slice(1))
 }
 
-/** Returns the commands for each slot. A slot with many keys has several, which must run in order. */
+/**
+ * Returns the commands for each slot. A slot with many keys has several, which must run in order.
+ */
 function splitBySlot({ command, args, keys }: DataCall, step: number): DataCall[][] {
   const slots = new Map<number, { command: DataCommand; args: string[]; keys: string[] }[]>()
   for (const [index, key] of keys.entries()) {
@@ -376,7 +398,10 @@ function splitBySlot({ command, args, keys }: DataCall, step: number): DataCall[
   return [...slots.values()]
 }
 
-/** Like `inParts`. After a failure other parts may have been written, and the error says so. */
+/**
+ * Like `inParts`, for writes. If one of several items fails, others may have been written, so the
+ * error reports an unknown outcome.
+ */
 async function writeInParts<Item>(
   client: RedisClient,
   items: readonly Item[],

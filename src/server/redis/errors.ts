@@ -24,14 +24,17 @@ const words: Readonly<Partial<Record<ErrorCode, string>>> = {
 }
 
 /**
- * Returns the first word of the Redis error. Cluster clients send a command again after TRYAGAIN.
- * No client knows UNKNOWN, so none retries after it.
+ * Returns the first word of the Redis error. Cluster clients resend a command after TRYAGAIN, so
+ * that word is used only if nothing was applied. A write that may have been applied gets UNKNOWN,
+ * which no client recognizes or retries. A retry could apply an increment twice.
  */
 function wordOf({ code, outcome, retryable }: SunwiseError): string {
   return outcome === 'none' ? (words[code] ?? (retryable ? 'TRYAGAIN' : 'ERR')) : 'UNKNOWN'
 }
 
-/** Returns the reply for whatever a command has thrown. Anything unexpected is an INTERNAL error. */
+/**
+ * Returns the reply for whatever a command has thrown. Anything unexpected is an INTERNAL error.
+ */
 export function refusalOf(thrown: unknown): Refusal {
   if (thrown instanceof Refusal) return thrown
   const known = thrown instanceof SunwiseError

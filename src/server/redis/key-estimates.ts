@@ -1,7 +1,8 @@
 /**
- * The estimated sizes of all buckets, for the Redis connections of one thread. They come from the
- * status, which asks every node. Many clients send INFO with each new connection, so all
- * connections share one request, and its result for a moment.
+ * Provides the estimated sizes of all buckets, for INFO and DBSIZE. They come from the cluster
+ * status, which queries every node. Many clients send INFO with each new connection, and a burst of
+ * connections must not cause a burst of such queries. So the connections of a thread share one
+ * request, and briefly reuse its response.
  */
 import type { BucketSize, ClusterStatus } from '../../cluster/status.ts'
 import { directoryOwner } from '../../cluster/topology/requester.ts'
@@ -9,10 +10,13 @@ import { settled } from '../../os/settled.ts'
 import type { Services } from '../services.ts'
 
 const reusedMs = 1000
-/** Time for which `soon` waits for a request. The status waits much longer for a silent node. */
-const patienceMs = 250
+/**
+ * Maximum time that `soon` waits for the status, which itself waits much longer for an unresponsive
+ * node.
+ */
+const waitMsMax = 250
 
-/** They cover all buckets. Show a user only those that it may read. */
+/** The sizes of all buckets. Callers must show a user only the buckets that it may read. */
 type Sizes = readonly BucketSize[]
 type SharedRequest = { readonly current: Promise<Sizes>; readonly soon: Promise<Sizes> }
 
@@ -32,7 +36,10 @@ export class KeyEstimates {
     return this.#sharedRequest(0).current
   }
 
-  /** Like `current`, but returns the latest known sizes if they are recent, or if the request is slow or fails. */
+  /**
+   * Like `current`, but returns the latest known sizes if they are recent, or if the request is
+   * slow or fails.
+   */
   soon(): Promise<Sizes> {
     return this.#sharedRequest(reusedMs).soon
   }
@@ -42,7 +49,7 @@ export class KeyEstimates {
       return this.#request
     const current = this.#gather()
     const waited = new Promise((resolve) => {
-      setTimeout(resolve, patienceMs).unref()
+      setTimeout(resolve, waitMsMax).unref()
       current.then(resolve, resolve)
     })
     this.#request = { current, soon: waited.then(() => this.#latest) }

@@ -1,4 +1,8 @@
-/** The user of a connection. A client logs in once, so its rights must follow later changes of the users. */
+/**
+ * Tracks the user of a Redis connection. A client logs in only once, so its rights are looked up
+ * again whenever the users change. Otherwise a removed user would keep its access for as long as it
+ * stays connected.
+ */
 
 import { isDeepStrictEqual } from 'node:util'
 import { settled } from '../../os/settled.ts'
@@ -22,7 +26,10 @@ export class RedisLogin {
     this.#caller = authenticator.anonymous
   }
 
-  /** The user's rights at this moment. Undefined without a login, and once its credentials are revoked. */
+  /**
+   * The user's rights at this moment. Undefined without a login, and once its credentials are
+   * revoked.
+   */
   get caller(): Caller | undefined {
     if (this.#version === this.#authenticator.version) return this.#caller
     const before = this.#caller
@@ -38,6 +45,8 @@ export class RedisLogin {
     const { version, anonymous } = authenticator
     this.#caller =
       anonymous ?? (await settled<Caller>((done) => authenticator.verify(secret, this.#remoteAddress, done)))
+    // This is the version from before the wait. If the users have changed during the check,
+    // `caller` then looks up the rights again.
     this.#version = version
   }
 

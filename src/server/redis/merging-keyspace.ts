@@ -1,6 +1,9 @@
 /**
- * Runs commands on a copy of keys of a merging bucket, and reduces their writes to one edit for each key.
- * The replies come from that copy. Only the totals of counters come from the replica that applies the edit.
+ * Translates Redis commands into the edits of a merging bucket. It runs the commands on a local
+ * copy of their keys, and reduces their writes to one edit for each key.
+ *
+ * The replies come from that copy. Only the totals of counters come from the replica that applies
+ * the edit, so they include the increments that other clients have made since the copy was read.
  */
 import type { Args, CommandEdit, DataCommand } from '../../redis/command.ts'
 import { expiryEdit } from '../../redis/commands/edits.ts'
@@ -20,7 +23,10 @@ type Reduced = Pick<CommandEdit, 'type' | 'clears'> & {
   readonly increments: Map<string, number[]>
 }
 
-/** Returns the error for something that cannot work while sites are cut off from each other. */
+/**
+ * Returns the error for a feature that needs a total order of writes. A merging bucket has none,
+ * because its sites accept writes during a network partition.
+ */
 export function needsOneOrder(what: string, bucket: string): Refusal {
   return new Refusal(
     `ERR ${what} needs one order of all writes, but the bucket "${bucket}" merges concurrent ones. ` +
@@ -29,10 +35,14 @@ export function needsOneOrder(what: string, bucket: string): Refusal {
 }
 
 export class MergingKeyspace extends Keyspace {
-  /** For errors. */
+  /** The bucket's name, for error messages. */
   bucketName = ''
   readonly #reduced = new Map<string, Reduced>()
-  /** The keys whose expiry EXPIRE NX has left alone. If one ends before its edit, that must not create it for ever. */
+  /**
+   * The keys whose expiry a command such as EXPIRE NX has left unchanged. Their edits carry the old
+   * expiry. If such a key expired between the read and the edit, the edit would otherwise recreate
+   * it without an expiry.
+   */
   readonly #keptExpiries = new Set<string>()
   #commands = 0
 
@@ -55,7 +65,8 @@ export class MergingKeyspace extends Keyspace {
     const head = this.headOf(key)
     // An expiry in the past deletes the key, also the value that comes with it.
     const isDeleted = setsExpiry && head === undefined
-    // The command has succeeded, so a value of another type is gone.
+    // If earlier edits were for another type, their value no longer exists, or this command would
+    // have failed with WRONGTYPE. So those edits are dropped.
     const startsOver = clears || isDeleted || (type !== undefined && (before?.type ?? type) !== type)
     const earlier = startsOver ? undefined : before
     const hasNewExpiry = setsExpiry || (before?.isEmptied === true && head !== undefined)
@@ -91,7 +102,10 @@ export class MergingKeyspace extends Keyspace {
     })
   }
 
-  /** Corrects the replies of a key's increments, by the totals that its edit has had. */
+  /**
+   * Adjusts the replies to a key's increments, so that the last reply for each counter equals the
+   * total that the replica has returned.
+   */
   correct(replies: Reply[], key: string, totals: readonly bigint[]): void {
     const counters = [...this.#reduced.get(key)!.increments.values()].filter((indices) => indices.length > 0)
     for (const [at, total] of totals.entries()) {

@@ -1,11 +1,15 @@
 /**
- * The arguments of a command as ranges of the input. A string for each argument costs more than all
- * the parsing, and the most frequent commands need none (key-call.ts).
+ * Represents the arguments of a command as byte ranges of the input. Creating a string for each
+ * argument costs more than all the parsing, and the most frequent commands need no strings
+ * (key-call.ts).
  */
 import { hasTextAt } from '../../base/bytes.ts'
 import type { Args } from '../../redis/command.ts'
 
-/** No longer name, and the bounds of no more arguments, are kept for the next command. */
+/**
+ * Limits what stays allocated between commands: the length of the cached name, and the number of
+ * arguments in `#bounds`.
+ */
 const keptLengthMax = 32
 const noInput = Buffer.alloc(0)
 const { latin1Slice } = Buffer.prototype
@@ -16,8 +20,8 @@ export class RawArgs {
   /** Where the command begins in `input`. */
   #offset = 0
   /**
-   * The start and the end of each argument. They count from the command's start, because that may
-   * move.
+   * The start and the end of each argument, relative to the command's start. An incomplete command
+   * may move to another buffer when more input arrives.
    */
   #bounds: number[] = []
   /** The name of the latest command. Most pipelines repeat it. */

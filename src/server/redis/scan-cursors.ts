@@ -1,13 +1,16 @@
 /**
- * The cursors of `SCAN`. Clients need a number, and a position has a whole key. So a cursor is
+ * Stores the cursors of `SCAN`. Redis clients expect a cursor to be a number, but a position in a
+ * scan includes a whole key. So a cursor is
  *
  *     id * 1024 + partition      below 2^53
  *
- * where the id names a key in the table of the thread that gave it out. The id 0 is the start of the
- * partition. Ids are random, so that no other thread or node mistakes one for its own.
+ * where the id refers to a key in the table of the thread that issued the cursor. The id 0 means
+ * the start of the partition. Ids are random, so that no thread mistakes another thread's cursor
+ * for its own.
  *
- * A thread that does not know a cursor broadcasts its user, database and number, and the thread that has it
- * responds with the key. Starting the partition again would never end if it has more keys than fit into a reply.
+ * A thread that does not know a cursor broadcasts the user, the database and the cursor, and the
+ * thread that has it responds with the key. If the thread restarted the partition instead, a scan
+ * could never get past a partition whose keys do not fit into one reply.
  */
 import { randomInt } from 'node:crypto'
 import { Limits, RedisLimits } from '../../config.ts'
@@ -47,7 +50,10 @@ export class ScanCursors {
     return cursor
   }
 
-  /** Stores the position of a cursor. A call that fails puts its cursor back, so that the client can repeat it. */
+  /**
+   * Stores the position of a cursor. A call that fails puts its cursor back, so that the client can
+   * repeat it.
+   */
   put(user: string, database: number, cursor: number, { after }: CursorPosition): void {
     if (after !== undefined) this.#entries.set(user, cursor, { database, after: textOf(after) })
   }

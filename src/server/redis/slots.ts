@@ -1,10 +1,13 @@
-/** The slots of keys that are binary text. */
+/** Computes the slots of keys that are binary text: strings with one character per byte. */
 import { slotOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 
 const scratch = new Uint8Array(Limits.keyBytesMax)
 
-/** A longer key than the store allows has the slot of its beginning. */
+/**
+ * Returns the slot of a key. If the key is longer than the store allows, only its first bytes are
+ * hashed.
+ */
 export function slotOf(key: string): number {
   const length = Math.min(key.length, scratch.length)
   for (let index = 0; index < length; index++) scratch[index] = key.charCodeAt(index)

@@ -1,4 +1,7 @@
-/** The Redis protocol as a row of protocols.ts: a `Listener` whose connections speak RESP (connection.ts). */
+/**
+ * Creates the Redis server of one thread: a `Listener` whose connections speak RESP
+ * (connection.ts), and the state that they share. ../protocols.ts loads this file.
+ */
 import { ThreadLimits } from '../../config.ts'
 import { Listener } from '../listener.ts'
 import type { ProtocolServer, Services } from '../services.ts'
@@ -18,7 +21,10 @@ const tlsProfile = {
   alpn: undefined,
   refusePlain: () => '-ERR This port accepts only TLS. Use rediss://, or redis-cli --tls\r\n',
 }
-/** The ids of clients leave space for this many threads. */
+/**
+ * A client's id includes the number of its thread, which keeps ids unique for up to this many
+ * threads.
+ */
 const threadsMax = 128
 
 export function createServer(services: Services): ProtocolServer {

@@ -1,6 +1,7 @@
 /**
- * The subscriptions of one thread's clients. No other thread knows them: messages and questions
- * reach this table as broadcasts (../broadcasts.ts), whose first part is an `Operation` and a `Kind`.
+ * Stores the pub/sub subscriptions of one thread's clients, and delivers messages to them. No other
+ * thread knows these subscriptions. Messages and queries reach this table as broadcasts
+ * (../broadcasts.ts), whose first part is an `Operation` and a `Kind`.
  *
  *   operation   further parts       response
  *   publish     channel, payload    the number of deliveries
@@ -18,14 +19,17 @@ import { Refusal, type Reply, type RespVersion, replyBytes, writeReply } from '.
 import { BroadcastKind, type Broadcasts, type Parts } from '../broadcasts.ts'
 import { SharedBudget } from '../shared-budget.ts'
 
-/** PSUBSCRIBE fails if the patterns of a thread could need more comparisons of bytes for one message. */
+/**
+ * Maximum number of byte comparisons that matching one message against all patterns of a thread may
+ * need. PSUBSCRIBE fails beyond it, because a subscriber could otherwise make every PUBLISH slow.
+ */
 const channelComparisonsMax = 8_000_000
 
 export const Kind = { channel: 0, pattern: 1, shardChannel: 2 } as const
 export type Kind = (typeof Kind)[keyof typeof Kind]
 export const Operation = { publish: 0, count: 1, list: 2 } as const
 
-/** The fields of `Client` (client.ts) that this file needs. */
+/** The fields of `RedisClient` (client.ts) that this file needs. */
 export type Subscriber = {
   readonly user: string | undefined
   readonly version: RespVersion
@@ -40,13 +44,13 @@ type Held = { readonly user: string; readonly names: readonly Set<string>[]; byt
 
 /** Memory of a subscription besides its name. */
 const overheadBytes = 256
-/** Bytes of one message that are copied to subscribers without a break. */
+/** Maximum bytes of one message that are copied to subscribers synchronously. */
 const sentAtOnceBytesMax = 4 * 1024 * 1024
 /**
  * A work meter without a limit. `checkCapacity` has already limited the cost of all patterns, so a
  * message is never refused.
  */
-const paidBySubscription = { spend: () => {} }
+const unlimitedMeter = { spend: () => {} }
 
 export class Subscriptions {
   readonly #broadcasts: Pick<Broadcasts, 'listen'>
@@ -164,12 +168,16 @@ export class Subscriptions {
     if (subscribers !== undefined) delivery.send(subscribers, [kind === Kind.channel ? 'message' : 'smessage', channel])
     if (kind !== Kind.channel) return delivery.count
     for (const [pattern, clients] of this.#subscribers[Kind.pattern]!)
-      if (matchesGlob(pattern, channel, paidBySubscription)) delivery.send(clients, ['pmessage', pattern, channel])
+      if (matchesGlob(pattern, channel, unlimitedMeter)) delivery.send(clients, ['pmessage', pattern, channel])
     return delivery.count
   }
 }
 
-/** Sends one message to its subscribers. Beyond `sentAtOnceBytesMax`, they get it in their own turns. */
+/**
+ * Sends one message to its subscribers. Copying a large message to thousands of them would block
+ * the thread. So after `sentAtOnceBytesMax`, the remaining subscribers get it in their own turns of
+ * the scheduler.
+ */
 class Delivery {
   count = 0
   readonly #payload: Uint8Array

@@ -1,4 +1,7 @@
-/** `CLIENT` and `ACL`: a connection's names and user, and the other connections of its thread. */
+/**
+ * Implements `CLIENT` and `ACL WHOAMI`, which name, describe and close the connections of one
+ * thread.
+ */
 
 import { RedisLimits } from '../../../config.ts'
 import { integerOf, syntaxError } from '../../../redis/arguments.ts'
@@ -13,7 +16,9 @@ export function nameOf(text: string, what = 'Client names'): string {
   throw new Refusal(`ERR ${what} cannot have more than ${RedisLimits.nameBytesMax} bytes.`)
 }
 
-/** Refuses a caller that is no admin of the whole store. */
+/**
+ * Throws a Refusal unless the caller is an admin of the whole store, and not just of some buckets.
+ */
 export function checkStoreAdmin({ caller }: RedisClient, command: string): void {
   if (caller?.may('admin') === true) return
   throw new Refusal(
@@ -30,8 +35,8 @@ function addressOf(host = '', port = 0): string {
 }
 
 /**
- * Fields that are always 0, but without which redis-py fails. Patterns are counted in `sub`, and
- * memory is not counted by connection.
+ * Fields of CLIENT INFO that are always 0, but without which redis-py fails. Patterns are counted
+ * in `sub`, and memory is not reported per connection.
  */
 const uncounted = { psub: 0, qbuf: 0, 'qbuf-free': 0, 'argv-mem': 0, obl: 0, oll: 0, omem: 0, 'tot-mem': 0 }
 

@@ -1,10 +1,14 @@
 /**
- * What clients in cluster mode read. Any node serves any key, so no reply is ever MOVED.
+ * Implements the `CLUSTER` commands, from which Redis clients in cluster mode learn the topology.
+ * Any node serves any key, so no reply is ever MOVED.
  *
- * Such a client sends SCAN, KEYS and DBSIZE to every master, and each of these covers the whole
- * cluster. So the cluster appears as one master with all slots, and the other nodes as its replicas.
- * The client's IP address chooses the master. That spreads the clients' hosts over the nodes, and
- * every node gives a client the same master.
+ * Such a client sends SCAN, KEYS and DBSIZE to every master and combines the replies. Here each of
+ * these commands covers the whole cluster, so with several masters the client would see every key
+ * several times. The cluster therefore appears as one master with all slots, and the other nodes as
+ * its replicas.
+ *
+ * The master is chosen by the client's IP address. That spreads the clients' hosts over the nodes,
+ * and every node reports the same master to a client.
  */
 
 import type { ClusterLeaders, RedisAddress } from '../../../cluster/admin-requests.ts'

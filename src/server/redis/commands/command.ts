@@ -1,4 +1,4 @@
-/** `COMMAND` and `ACL CAT`, which describe the command table. */
+/** Implements `COMMAND` and `ACL CAT`, which describe the command table to clients. */
 import { RedisLimits } from '../../../config.ts'
 import { distinctNamesOf, patternOf, syntaxError } from '../../../redis/arguments.ts'
 import { type Args, hasArity, keysOf } from '../../../redis/command.ts'
@@ -27,8 +27,8 @@ function entryOf(command: Command): Entry {
 }
 
 /**
- * Returns the entries that the arguments name, or else all. Repeated names are ignored, which
- * limits the size of the reply.
+ * Returns the entries that the arguments name, or else all. Repeated names are ignored. Otherwise a
+ * client could get a huge reply by repeating one name.
  */
 function namedEntriesOf(client: RedisClient, args: Args): (Entry | undefined)[] {
   const entries = entriesOf(client)
@@ -89,7 +89,10 @@ function infoOf({ name, command, subcommands }: Entry): Reply {
   ]
 }
 
-/** Returns the name and the documentation. The syntax is one argument, which redis-cli shows as its hint. */
+/**
+ * Returns the name and the documentation. The syntax is one argument, which redis-cli shows as its
+ * hint.
+ */
 function docsOf({ name, command, subcommands }: Entry): Reply[] {
   const fields: Reply[] = [
     'summary',

@@ -1,4 +1,7 @@
-/** The commands with which a client opens its connection, checks it and closes it. */
+/**
+ * Implements the commands with which a client sets up, checks and closes its connection, such as
+ * HELLO and PING.
+ */
 
 import { SunwiseError } from '../../../base/errors.ts'
 import { integerOf, syntaxError, wrongArity } from '../../../redis/arguments.ts'
@@ -62,7 +65,8 @@ async function hello(client: RedisClient, args: Args): Promise<Reply> {
 }
 
 function select(client: RedisClient, args: Args): Reply {
-  // Some clients only log a failure, and would go on writing to the previous database.
+  // If `databaseOf` throws, no database stays selected. Some clients only log a failed SELECT, and
+  // would otherwise continue to write to the previous database.
   client.database = noDatabase
   client.database = databaseOf(args[1]!)
   return ok

@@ -1,4 +1,7 @@
-/** `INFO`. It has only the fields that clients and tools read, and that have a true value here. */
+/**
+ * Implements `INFO`. It reports only the fields that clients and tools read, and that are
+ * meaningful for Sunwise.
+ */
 
 import type { BucketSize } from '../../../cluster/status.ts'
 import { distinctNamesOf } from '../../../redis/arguments.ts'
@@ -48,8 +51,9 @@ function sectionsOf({ server: { services, listener }, socket }: RedisClient): Re
       evicted_keys: 0,
     },
     Replication: { role: 'master', connected_slaves: 0 },
-    // With 1, or with the mode "cluster", tools would bypass the address that they were given, and
-    // show only database 0. Clients in cluster mode need only the commands of cluster.ts.
+    // If this were 1, or `redis_mode` were "cluster", tools would bypass the address that they were
+    // given, and show only database 0. Clients in cluster mode need only the commands of
+    // cluster.ts.
     Cluster: { cluster_enabled: 0 },
   }
 }
@@ -69,7 +73,8 @@ async function info(client: RedisClient, args: Args): Promise<Reply> {
   const wanted = distinctNamesOf(args.slice(1))
   const wantsAll = wanted.size === 0 || ['default', 'all', 'everything'].some((name) => wanted.has(name))
   const { keyEstimates } = client.server
-  // Clients send a plain INFO with each new connection, so that must neither fail nor wait for a silent node.
+  // Many clients send a plain INFO when they connect, so it must neither fail nor wait for an
+  // unresponsive node. Only an explicit `INFO keyspace` waits for current sizes.
   const buckets = wanted.has('keyspace') ? await keyEstimates.current() : wantsAll ? await keyEstimates.soon() : []
   const sections = { ...sectionsOf(client), Keyspace: keyspaceOf(client, buckets) }
   const texts = Object.entries(sections)

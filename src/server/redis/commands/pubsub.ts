@@ -1,6 +1,6 @@
 /**
- * The commands of pub/sub. Channels belong to the whole store and to no database, so a user who is
- * limited to some buckets cannot use them.
+ * Implements the pub/sub commands. Channels belong to the whole store and to no database, so a user
+ * who is limited to some buckets cannot use them.
  */
 import { RedisLimits } from '../../../config.ts'
 import { bytesOf, textOf } from '../../../redis/binary-text.ts'
@@ -22,8 +22,9 @@ function checkChannels(client: RedisClient, action: 'read' | 'write', names: rea
 }
 
 /**
- * Sends an operation to the subscriptions of all threads, and replies with what `combine` makes of
- * their responses. It returns no promise unless it has to wait, which keeps a pipeline fast.
+ * Sends an operation to the subscription tables of all threads, and returns the reply that
+ * `combine` builds from their responses. Returns a promise only if it has to wait, which keeps a
+ * pipeline fast.
  */
 function broadcast(
   client: RedisClient,
@@ -92,14 +93,18 @@ function unsubscribe(name: string, kind: Kind, noun: string, summary: string): S
   return { ...forSubscribers, name, arity: -1, syntax: `[${noun} ...]`, summary, serve }
 }
 
-/** The work of matching patterns grows with the length of a channel. Beyond this, it may be heavy. */
+/**
+ * Matching patterns takes longer for a longer channel name. Beyond this length, a PUBLISH counts as
+ * heavy work.
+ */
 const lightChannelBytesMax = RedisLimits.channelBytesMax / 8
 
 const messageBytesOf = ([, channel, message]: Args): number => channel!.length + message!.length
 
 /**
- * Returns whether a PUBLISH must wait for its turn: if its channel is long, or its user has too
- * many bytes in flight. A full queue would drop the messages of other users.
+ * Returns whether a PUBLISH must queue as heavy work: if its channel name is long, or its user has
+ * too many bytes in flight. One user could otherwise fill the broadcast queue, which would then
+ * drop the messages of other users.
  */
 function mustWait(client: RedisClient, kind: Kind, args: Args): boolean {
   if (kind === Kind.channel && args[1]!.length > lightChannelBytesMax) return true
@@ -109,7 +114,8 @@ function mustWait(client: RedisClient, kind: Kind, args: Args): boolean {
 function publish(name: string, kind: Kind, summary: string): ServerCommand {
   const send: ServerCommand['serve'] = (client, args) => {
     checkChannels(client, 'write', [args[1]!])
-    // A client that gets its own message gets it after the reply.
+    // A client that subscribes to this channel must get the reply to PUBLISH before its own
+    // message.
     if (client.subscriptions > 0) client.holdMessages()
     const reply = broadcast(client, Operation.publish, kind, args.slice(1), (counts) =>
       counts.reduce((sum, count) => sum + Number(count), 0),
@@ -133,7 +139,10 @@ function countSubscribers(client: RedisClient, kind: Kind, channels: readonly st
   })
 }
 
-/** Other threads compare only the literal start of the pattern, so that their work stays small. */
+/**
+ * Serves PUBSUB CHANNELS and SHARDCHANNELS. The other threads filter only by the pattern's literal
+ * prefix, and this thread matches the rest, so an expensive pattern cannot slow down every thread.
+ */
 function listChannels(client: RedisClient, kind: Kind, args: Args): Reply | Promise<Reply> {
   const [, subcommand, pattern = '*'] = args
   if (args.length > 3)
@@ -150,7 +159,10 @@ function countPatterns(client: RedisClient): Promise<Reply> {
   return withNames(client, Kind.pattern, '', (patterns) => patterns.size)
 }
 
-/** Collects the subscribed names with a prefix. That is heavy work, because each thread looks at all its names. */
+/**
+ * Collects the subscribed names with a prefix. That is heavy work, because each thread looks at all
+ * its names.
+ */
 function withNames(
   client: RedisClient,
   kind: Kind,

@@ -1,9 +1,14 @@
 /**
- * The commands that list keys. Each covers the whole cluster, from any node.
+ * Implements SCAN, KEYS and RANDOMKEY, and the counting for DBSIZE. Each covers the whole cluster,
+ * from any node.
  *
- * Behind a proxy, each call of SCAN may reach a thread that must ask the others for its cursor
- * (scan-cursors.ts). To make this rare, a call ends between two partitions if it can. If no thread knows
- * the cursor any more, the call starts the partition again and finishes it, so the scan advances all the same.
+ * A cursor within a partition is stored on the thread that issued it (scan-cursors.ts). Behind a
+ * proxy, the next SCAN may reach another thread, which must then ask all others for the cursor. To
+ * make this rare, a call ends at a partition boundary if it can, because such a cursor needs no
+ * stored state.
+ *
+ * If no thread has the cursor any more, the call restarts the partition and reads it to its end. If
+ * it stopped within the partition, a scan that keeps losing its cursors would never advance.
  */
 
 import { randomInt } from 'node:crypto'
@@ -54,7 +59,11 @@ export async function* pagesOf(
   }
 }
 
-/** Counts by listing. Tools ask again and again, so a large database gets the estimate instead. */
+/**
+ * Counts the keys of the selected database by listing them. Tools poll DBSIZE, and would keep the
+ * cluster listing a large database. So beyond `RedisLimits.countedKeysMax` keys, it returns an
+ * estimate.
+ */
 export async function countKeys(client: RedisClient): Promise<number> {
   let count = 0
   const pages = pagesOf(client, client.database, 'read', { limit: pageKeys, values: false })
@@ -127,6 +136,8 @@ async function scan(client: RedisClient, args: Args): Promise<Reply> {
   })
   if (next === undefined) return ['0', keys]
   if (!hasAdvanced(next)) return [String(server.scanCursors.add(user, database, next)), keys]
+  // The cursor is the start of a partition, so the next call returns all keys of that partition.
+  // Leave them out here, or the client would get them twice.
   return [String(next.partition), keys.filter((key) => partitionOfKey(bytesOf(key)) < next.partition)]
 }
 

@@ -1,4 +1,7 @@
-/** EVAL and SCRIPT. ../scripts/script-runner.ts explains how a script runs. */
+/**
+ * Implements the EVAL and SCRIPT commands: finds each script, checks its keys and its user's
+ * rights, and submits it to the runner. ../scripts/script-runner.ts explains how a script runs.
+ */
 import { Limits } from '../../../config.ts'
 import { integerOf } from '../../../redis/arguments.ts'
 import type { Args } from '../../../redis/command.ts'
@@ -41,14 +44,20 @@ async function fetchScripts(client: RedisClient, commands: readonly Args[]): Pro
     await heavyWork.run(client, () => scriptCache.fetch(user, sha, holder))
 }
 
-/** Finds a cache that has each script. Every thread looks up each SHA-1, so a long list counts as heavy work. */
+/**
+ * Finds a cache that has each script. Every thread looks up each SHA-1, so a long list counts as
+ * heavy work.
+ */
 function locate(client: RedisClient, shas: readonly string[]): Promise<ReadonlyMap<string, string>> {
   const { scriptCache, heavyWork } = client.server
   const ask = () => scriptCache.locate(userOf(client), shas)
   return shas.length > lightLookupsMax ? heavyWork.run(client, ask) : ask()
 }
 
-/** Returns what a command of the EVAL family runs. @throws Refusal */
+/**
+ * Parses a command of the EVAL family into its script, keys and arguments.
+ * @throws Refusal
+ */
 function scriptCallOf(client: RedisClient, args: Args): ScriptCall {
   const [name, source, count, ...rest] = args
   const { server, caller } = client
@@ -110,7 +119,10 @@ async function runJob(
  */
 const published = new WeakMap<RedisClient, Promise<void>>()
 
-/** Publishes one message at a time, as a client would. A script may have thousands, and each can be much work. */
+/**
+ * Publishes the messages of a script one at a time, as a client would. A script may have thousands
+ * of messages, each with many subscribers, so publishing them all at once would block the thread.
+ */
 function publishInOrder(client: RedisClient, messages: readonly Args[]): Promise<void> {
   const earlier = published.get(client)
   const publish = async (): Promise<void> => {
@@ -124,12 +136,16 @@ function publishInOrder(client: RedisClient, messages: readonly Args[]): Promise
   return published.get(client)!
 }
 
-/** For each connection that waits for a script, a promise that resolves when its latest command may start. */
+/**
+ * For each connection that is fetching a script from another thread, a promise that resolves when
+ * the connection's latest script may start.
+ */
 const fetching = new WeakMap<RedisClient, Promise<void>>()
 
 async function evaluate(client: RedisClient, args: Args): Promise<Reply> {
   const earlier = fetching.get(client)
-  // The scripts of a pipeline must start in order, so later ones wait for a fetch too.
+  // While one script of a pipeline is being fetched, the later ones wait too. Otherwise a cached
+  // script would overtake it.
   if (earlier !== undefined || missingShaOf(client, args) !== undefined) {
     const fetch = (): Promise<void> => fetchScripts(client, [args])
     const fetched = earlier?.then(fetch, fetch) ?? fetch()
@@ -146,7 +162,10 @@ async function evaluate(client: RedisClient, args: Args): Promise<Reply> {
 
 export const isScriptCall = ({ command }: CommandCall): boolean => 'serve' in command && command.serve === evaluate
 
-/** Runs the scripts and data commands of a transaction, which have keys of one slot. Returns their replies. */
+/**
+ * Runs the scripts and data commands of a transaction, which have keys of one slot. Returns their
+ * replies.
+ */
 export async function runWithScripts(
   client: RedisClient,
   calls: readonly CommandCall[],

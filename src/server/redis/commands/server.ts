@@ -1,4 +1,7 @@
-/** Commands about the server and its databases as a whole. */
+/**
+ * Implements the commands about the server and whole databases, such as CONFIG GET, FLUSHDB and
+ * WAIT.
+ */
 
 import { SunwiseError, withOutcome } from '../../../base/errors.ts'
 import { Limits, RedisLimits } from '../../../config.ts'

@@ -1,10 +1,10 @@
 /**
- * MULTI, EXEC and WATCH. The data commands of a transaction run as one command sequence, which
- * makes them atomic. If the transaction has scripts, its scripts and data commands run as one job
- * (scripting.ts). Its other commands, such as PUBLISH, run after that.
+ * Implements MULTI, EXEC and WATCH. The data commands of a transaction run as one command sequence,
+ * which makes them atomic. If the transaction has scripts, its scripts and data commands run as one
+ * job (scripting.ts). Its other commands, such as PUBLISH, run after that.
  *
- * A transaction that cannot be atomic is refused. If its bucket has `nonAtomicMulti` and it watches no
- * key, its commands run one after another instead.
+ * A transaction that cannot be atomic is refused. If its bucket has `nonAtomicMulti` and it watches
+ * no key, its commands run one after another instead.
  */
 
 import { SunwiseError } from '../../../base/errors.ts'
@@ -88,7 +88,8 @@ export function queueInTransaction(client: RedisClient, call: CommandCall | Refu
 const isInSequence = (call: CommandCall): boolean => isScriptCall(call) || (isDataCall(call) && call.keys.length > 0)
 
 /**
- * Whether a command depends on the data or the scripts, but cannot be part of a command sequence.
+ * Returns whether a command uses the data or the scripts, but cannot be part of a command sequence.
+ * KEYS and FLUSHDB are examples.
  */
 function isOutsideSequence(call: CommandCall, hasScripts: boolean): boolean {
   const { role, group } = call.command
@@ -96,7 +97,10 @@ function isOutsideSequence(call: CommandCall, hasScripts: boolean): boolean {
   return group === 'generic' || group === 'server' || (group === 'scripting' && hasScripts)
 }
 
-/** Returns the start of an error that says why a transaction cannot be atomic, if so. */
+/**
+ * Returns the start of an error message if the transaction cannot be atomic, and otherwise
+ * undefined.
+ */
 function whyNotAtomic(
   client: RedisClient,
   calls: readonly CommandCall[],
@@ -168,7 +172,8 @@ async function runQueued(
   } finally {
     client.database = selected
   }
-  // A message must not arrive before the reply that confirms its subscription.
+  // If the transaction subscribes to a channel, the confirmation is part of EXEC's reply. Hold
+  // messages back, or the client could get one before it knows that it has subscribed.
   if (calls.some(({ command }) => command.group === 'pubsub')) client.holdMessages()
   return runInOrder(client, calls, replies)
 }
@@ -230,7 +235,9 @@ async function watch(client: RedisClient, [, ...keys]: readonly string[]): Promi
   const transaction = transactionOf(client)
   const { database, server } = client
   const { watched } = transaction
-  // A client that sends EXEC in spite of a failure here must not get a transaction without a guard.
+  // The transaction counts as spoiled until WATCH has succeeded. A client may ignore an error of
+  // WATCH, or may have pipelined its EXEC already. That EXEC must fail, or it would commit without
+  // checking the keys.
   const wasSpoiled = transaction.isSpoiled
   transaction.isSpoiled = true
   if (commonSlotOf([...keys, ...watched.map(({ key }) => key)]) === undefined) throw crossSlot

@@ -1,7 +1,10 @@
-/** The commands of Redis that Sunwise does not have, so that their error can say so. */
+/**
+ * Lists the Redis commands that Sunwise does not support, so that their error can name the missing
+ * feature instead of saying "unknown command".
+ */
 import { Refusal } from '../../../redis/reply.ts'
 
-/** The names of commands and subcommands, by what they need. */
+/** The names of commands and subcommands, by the feature that they need. */
 export const unsupportedCommands: Readonly<Record<string, readonly string[]>> = Object.fromEntries(
   Object.entries({
     lists: `blmove blmpop blpop brpop brpoplpush lindex linsert llen lmove lmpop lpop lpos lpush lpushx lrange lrem
@@ -37,7 +40,10 @@ const featuresByName = new Map(
   Object.entries(unsupportedCommands).flatMap(([feature, names]) => names.map((name) => [name, feature] as const)),
 )
 
-/** Returns the refusal of a command that is not in the table, if Redis has it. The names are in lower case. */
+/**
+ * Returns the refusal of a command that is not in the table, if Redis has it. The names are in
+ * lower case.
+ */
 export function unsupportedRefusalOf(name: string, subcommand: string | undefined): Refusal | undefined {
   const known = featuresByName.has(name) ? name : `${name}|${subcommand}`
   const feature = featuresByName.get(known)

@@ -1,6 +1,7 @@
 /**
  * Runs one script after another in a sandbox (sandbox.ts), and converts between Lua's values and
- * replies. Nothing that comes from the sandbox is trusted: a reply is checked before a client gets it.
+ * replies. Nothing that comes from the sandbox is trusted: a reply is checked before a client gets
+ * it.
  */
 import type { ReplyValue } from 'lua-redis-wasm'
 import { RedisLimits } from '../../../config.ts'
@@ -28,8 +29,8 @@ const wrapperBytes = bufferOf(wrapper)
 const malformed = new Refusal('ERR The script has run, but its reply is malformed')
 
 /**
- * An engine's memory may keep data of earlier scripts, so it must serve only one user in one
- * bucket.
+ * An engine must serve only one user in one bucket, because its memory may keep data of earlier
+ * scripts.
  */
 export class Engine {
   readonly #sandbox = new Sandbox()
@@ -89,7 +90,10 @@ function isOneReply(text: string, mode: Evaluation['mode']): boolean {
   return at === text.length
 }
 
-/** `command` is the one whose error has ended the script, if any. */
+/**
+ * Returns the reply for a script that has failed. The last parameter is the command whose error
+ * ended the script, or empty.
+ */
 function errorOf({ sha, body }: Script, line: number, message: string, [name, key]: Args): Refusal {
   if (line < 0) return compileError(message)
   // The line is unknown after a tail call. Use the last line, where a tail call usually is.

@@ -1,15 +1,17 @@
 /**
- * One instance of Lua 5.1, which `lua-redis-wasm` has compiled to WebAssembly. This file assumes that a
- * script controls the instance: all its memory, and the arguments of every function that it imports.
+ * Isolates untrusted scripts in an instance of Lua 5.1, which `lua-redis-wasm` has compiled to
+ * WebAssembly. This file assumes that a malicious script can take control of the instance: all its
+ * memory, and the arguments of every function that it imports.
  *
  * So the instance does not get the package's own imports, which include a file system, the standard
  * streams and `exit`. It can call a command, and compute a SHA-1. Anything else stops the script.
  *
- *   memory    static data | unused stack | Lua's first state | stack (grows down) | heap
+ *   memory    static data | unused stack | Lua's initial state | stack (grows down) | heap
  *   argument  u32 count, count x { u32 length, bytes }, little-endian
  *   result    u32 address, u32 length of { u8 type, u32 length, bytes }
  *
- * The functions and these layouts are not public, so package.json names the package's exact version.
+ * The functions and these layouts are not public, so package.json names the package's exact
+ * version.
  */
 import { hash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
@@ -38,8 +40,9 @@ declare const WebAssembly: {
 }
 
 /**
- * The package's stack has 64 KiB, and overwrites static data when it overflows. Lua limits the nesting
- * of C calls to 200, and of `cjson` to 8,000. Together those take less than 2 MiB.
+ * Size of the stack that replaces the package's own. That one has 64 KiB, and overwrites static
+ * data when a deeply nested script overflows it. Lua limits the nesting of C calls to 200, and of
+ * `cjson` to 8,000. Together those take less than 2 MiB.
  */
 const stackBytes = 4 * 1024 * 1024
 /** Covers what the allocator has written behind the stack. */
@@ -86,6 +89,9 @@ export class Sandbox {
     // Like Redis 7.2: no `print` or `os`. The wrapper adds `server`.
     lua.set_compat(0)
     if (lua.init() !== 0) fail('could not start')
+    // The package does not export the allocator's variable for the end of the heap. To find it,
+    // allocate the stack, and see which word of the static data has changed to the highest
+    // plausible address.
     const staticData = new Uint32Array(lua.memory.buffer, 0, lua.emscripten_stack_get_current() / 4)
     const before = staticData.slice()
     const stack = lua.alloc(stackBytes)
@@ -96,8 +102,8 @@ export class Sandbox {
   }
 
   /**
-   * Runs Lua code that returns a string, and then sets Lua back to its first state. What the code saw
-   * may remain in free memory, so a sandbox must serve only one user in one bucket.
+   * Runs Lua code that returns a string, and then resets Lua to its initial state. What the code
+   * saw may remain in free memory, so a sandbox must serve only one user in one bucket.
    *
    * @throws what `call` throws, or an error if Lua has run out of memory or has misbehaved
    */

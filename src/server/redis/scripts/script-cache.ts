@@ -1,6 +1,7 @@
 /**
- * The scripts that EVALSHA finds. Each user has its own. Each serving thread has a cache, and the
- * caches of a cluster exchange broadcasts (../../broadcasts.ts) of binary text:
+ * Caches scripts by their SHA-1, for EVALSHA. Each user sees only its own scripts. Each serving
+ * thread has a cache, and the caches of a cluster exchange broadcasts (../../broadcasts.ts) of
+ * binary text:
  *
  *   message                 effect                        response
  *   add, user, text         keeps the script
@@ -8,8 +9,9 @@
  *   locate, user, SHA-1s                                  its id, then the SHA-1s that it has
  *   fetch, user, SHA-1, id                                the text, only from the cache with that id
  *
- * A cache can lack a script: it has restarted, has missed the broadcast, or the script came with an
- * EVAL elsewhere. It then locates the script first, so that only one cache sends the text.
+ * A cache can lack a script because its thread has restarted, it has missed the broadcast, or the
+ * script came with an EVAL on another thread. It then sends `locate` before `fetch`. Otherwise
+ * every cache that has the script would respond with the whole text.
  */
 import { randomUUID } from 'node:crypto'
 import { RedisLimits } from '../../../config.ts'
@@ -40,7 +42,7 @@ export class ScriptCache {
     broadcasts.listen(BroadcastKind.scripts, (message) => this.#receive(message.map(textOf)).map(bytesOf))
   }
 
-  // This cache.
+  // Methods that use only this thread's cache.
 
   find(user: string, sha: string): Script | undefined {
     const entry = this.#entries.get(user, sha)
@@ -60,7 +62,7 @@ export class ScriptCache {
     this.#entries.delete(user, sha)
   }
 
-  // All caches that respond in time. These methods reject with the errors of a broadcast.
+  // Methods that reach all caches that respond in time. They reject with the errors of a broadcast.
 
   async share(user: string, { sha, shebang, body }: Script): Promise<void> {
     if (!this.isShared(user, sha)) await this.#send('add', user, [shebang + body])
@@ -82,7 +84,10 @@ export class ScriptCache {
     return holders
   }
 
-  /** Fetches a script from the cache that `locate` found. Does nothing if that cache has evicted it since. */
+  /**
+   * Fetches a script from the cache that `locate` found. Does nothing if that cache has evicted it
+   * since.
+   */
   async fetch(user: string, sha: string, holder: string): Promise<void> {
     if (this.find(user, sha) !== undefined) return
     for (const text of await this.#send('fetch', user, [sha, holder])) this.add(user, scriptOf(text))
@@ -122,7 +127,8 @@ export class ScriptCache {
       const script = scriptOf(text)
       this.#entries.set(user, script.sha, { script, isShared: true })
     } catch (thrown) {
-      // A malformed message of another node must not end this thread.
+      // Ignore an invalid script from another node, because an exception here would crash this
+      // thread.
       if (!(thrown instanceof Refusal)) throw thrown
     }
   }

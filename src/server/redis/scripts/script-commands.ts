@@ -1,4 +1,7 @@
-/** The commands that a script may call: data commands, and a few that need no keys. It checks each call. */
+/**
+ * Checks and runs the commands that a script calls with `redis.call`: the data commands, and a few
+ * that need no keys.
+ */
 import { RedisLimits } from '../../../config.ts'
 import { type Args, hasArity, keysOf } from '../../../redis/command.ts'
 import { dataCommands } from '../../../redis/data-commands.ts'
@@ -91,7 +94,10 @@ export class ScriptCommands {
     }
   }
 
-  /** Queues a message until the commit. So the reply cannot have the real number of receivers. */
+  /**
+   * Queues a message until the commit, because the script may still be aborted or run again. The
+   * number of subscribers is not known yet, so the reply is always 0.
+   */
   #publish(args: Args): Reply {
     if (this.#script.lacksChannels) return noChannels
     this.#messageBytes += messageOverheadBytes + args[1]!.length + args[2]!.length

@@ -1,9 +1,10 @@
 /**
- * The threads in which the scripts of one serving thread run. They start with the first script.
+ * Runs the scripts of one serving thread in a pool of worker threads. The pool starts with the
+ * first script.
  *
- * Nothing in Lua can interrupt a pattern that backtracks, so the thread of a script that runs too
- * long is terminated. The script's time is counted in timer ticks, so that a pause of the process
- * does not count against it.
+ * Nothing within Lua can interrupt a pattern match that backtracks, so the thread of a script that
+ * runs too long is terminated. The script's time is counted in timer ticks instead of by the clock.
+ * Otherwise a pause of the process would make a fast script exceed its limit.
  */
 import type { Piscina } from 'piscina'
 import { SunwiseError } from '../../../base/errors.ts'
@@ -70,8 +71,9 @@ async function makePool(): Promise<Piscina> {
     idleTimeout: idleMs,
     resourceLimits: { maxYoungGenerationSizeMb: 4, maxOldGenerationSizeMb: 256 },
   })
-  // A thread could not start. The next task starts another thread, and waiting tasks have a
-  // deadline.
+  // The pool emits this error if a thread cannot start, and an unhandled one would crash the
+  // serving thread. It is safe to ignore: the next task starts another thread, and waiting tasks
+  // have a deadline.
   pool.on('error', () => {})
   return pool
 }

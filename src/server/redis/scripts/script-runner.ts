@@ -1,15 +1,17 @@
 /**
- * Runs scripts atomically. The jobs of one user that wait for one slot on this thread form a **batch**:
+ * Runs Lua scripts atomically, with optimistic concurrency control. A **job** is one EVAL, or one
+ * EXEC that has scripts. The jobs of one user that wait for one slot on this thread form a
+ * **batch**:
  *
  * 1. One transaction reads their keys with the ETags, and locks the slot
  *    (versions/strong/slot-locks.ts).
- * 2. The pool runs the jobs on that copy.
- *    If the first job needs a key that it has not declared, steps 1 and 2 are repeated with that key.
- * 3. One transaction writes their changes if no key's ETag has changed by then, and releases the
- *    lock.
+ * 2. The pool runs the jobs on that copy. If the first job needs a key that it has not declared,
+ *    steps 1 and 2 are repeated with that key.
+ * 3. One transaction writes their changes if no key's ETag has changed, and releases the lock.
  *
- * Only that condition makes a script atomic. If it fails, the batch runs again. A batch whose
- * commit has an unknown outcome never runs again.
+ * The check of the ETags makes a script atomic, and the lock only makes conflicts rare. If the
+ * check fails, the batch runs again. If the outcome of the commit is unknown, the batch does not
+ * run again, because its scripts could then apply twice.
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import { ClusterLimits, Limits, RedisLimits } from '../../../config.ts'
@@ -31,13 +33,18 @@ import { quoted } from './script.ts'
 import { ScriptPool } from './script-pool.ts'
 import type { Job, Missing, ScriptJobResult, TaskResult } from './task.ts'
 
-/** Slots whose scripts one serving thread runs at a time, each on a copy of its keys. Further ones wait. */
+/**
+ * Maximum number of batches that one serving thread runs at a time. Each holds a copy of its keys.
+ */
 const scriptSlotsMax = 64
 
 export type Submission = {
   readonly user: string
   readonly database: number
-  /** Submissions with the same user, database and queue run in order. They have keys of the same slot. */
+  /**
+   * Submissions with the same user, database and queue run in order. They have keys of the same
+   * slot.
+   */
   readonly queue: string
   /**
    * Returns the bucket, and creates it if the job may write. A job that only reads may find no
@@ -95,8 +102,10 @@ export class ScriptRunner {
   readonly #batches = new FairQueue({ capacity: scriptSlotsMax })
   readonly #threads = new FairQueue({ capacity: RedisLimits.scriptThreadsMax })
   /**
-   * Runs jobs without declared keys one at a time, once their slot is known. They share no queue,
-   * so one user could otherwise line up many locks for a slot.
+   * Runs the jobs without declared keys one at a time for each user and slot, once their slot is
+   * known. Such jobs are queued by connection instead of by slot. A user with many connections
+   * could otherwise queue many locks on one slot, and all other requests for the slot would wait
+   * behind them.
    */
   readonly #foundSlots = new FairQueue({ capacity: scriptSlotsMax, userCapacity: 1 })
 
@@ -120,7 +129,9 @@ export class ScriptRunner {
     return promise
   }
 
-  /** Runs the batches of a queue. The jobs that have not ended after their batch stay at its front. */
+  /**
+   * Runs the batches of a queue. The jobs that have not ended after their batch stay at its front.
+   */
   async #drain(user: string, name: string): Promise<void> {
     for (let queue = this.#queues.get(name)!; queue.length > 0; this.#queues.set(name, queue)) {
       await this.#batches.run(user, () => this.#runNext(queue))
@@ -175,6 +186,8 @@ export class ScriptRunner {
         if (bucket !== undefined && slotLock !== undefined) lockedKey ??= keys[0]
         const read = (): Promise<Copy> => this.#read(bucket, keys, { user, slotLock })
         let copy: Copy | undefined = await read()
+        // Many batches may wait for a thread, and large copies for all of them would use too much
+        // memory.
         if (copy.bytes > waitingCopyBytesMax && !this.#threads.hasCapacity(user)) {
           countDropped(copy.bytes)
           copy = undefined
@@ -193,10 +206,13 @@ export class ScriptRunner {
           return await this.#foundSlots.run(slot, () => this.#runBatch(jobs, first, fixed))
         }
         const ran = batch.slice(0, outcome.results.length)
-        // Do not commit for a client that has gone: it may have written the keys elsewhere since. A
-        // job that has only passed its deadline may still commit.
+        // Do not commit for a client that has disconnected. It may have written the keys through
+        // another node since, and this commit would replace those writes. A job that has only
+        // passed its deadline may still commit.
         if (this.#stillWanted(ran, Number.NEGATIVE_INFINITY).length < ran.length) return
-        // The scripts have computed their expiries from the time before a jump, so they must run again.
+        // The wall clock has jumped, so the scripts must run again. They computed their expiries
+        // from the old time: after a jump of an hour, a key set with a TTL of 10 s would be stored
+        // as already expired.
         if (Math.abs(this.#originMs() - fixed.originMs) > ClusterLimits.clockOffsetMsMax) return
         if (outcome.changes.size > 0) {
           const operations = keys.map((key) => commitOf(key, copy!.etags.get(key), outcome.changes))
@@ -226,7 +242,8 @@ export class ScriptRunner {
     for (const [index, result] of response.results.entries()) {
       if (result.op !== 'get' || result.response.values.length === 0) continue
       const { value, contentType, expiresAtMs = 0 } = result.response.values[0]!
-      // The value may be a view of a pool, which would be copied whole to the other thread.
+      // The value may be a view of a larger pooled buffer. Copy it, or the whole buffer would be
+      // cloned to the script's thread.
       copy.contents.set(keys[index]!, { value: new Uint8Array(value), contentType, expiresAtMs })
       copy.bytes += value.length
       copy.etags.set(keys[index]!, result.response.etag!)
@@ -234,7 +251,10 @@ export class ScriptRunner {
     return copy
   }
 
-  /** Runs the jobs on the copy. Returns undefined if one of them has failed, and the others must run again. */
+  /**
+   * Runs the jobs on the copy. Returns undefined if one of them has failed, and the others must run
+   * again.
+   */
   async #compute(
     batch: readonly Waiting[],
     bucket: ResolvedBucket | undefined,
@@ -249,10 +269,13 @@ export class ScriptRunner {
     }
     fixed.nowMs ??= Math.floor(clock.epochMs())
     let { nowMs } = fixed
-    // Only the leader decides that a value has expired, whatever the clock of this node says.
+    // The leader has returned these values, so they have not expired. If this node's clock is
+    // ahead, the script would treat them as missing, and could take a lock that is still held. So
+    // the script's time stays before every expiry.
     for (const content of contents.values()) if (content?.expiresAtMs) nowMs = Math.min(nowMs, content.expiresAtMs - 1)
     const valueBytesMax = bucket?.valueBytesMax ?? limits.valueBytesMax
-    // The version is part of the owner, because a user's name may be reused for another person.
+    // Scripts of one owner share an engine, whose memory may keep their data. The owner includes
+    // the version of the users, because a removed user's name may be given to another person.
     const owner = `${first.user} ${first.database} ${authenticator.version}`
     const jobs = batch.map(({ job }) => job)
     const task = { owner, jobs, contents, seed: fixed.seed, nowMs, valueBytesMax, ttlMs: bucket?.ttlMs }
@@ -282,7 +305,8 @@ function batchOf(queue: readonly Waiting[], otherKeys: readonly string[]): reado
   let count = 0
   for (const { keys: own, watched, runsAlone } of queue) {
     for (const key of own) keys.add(key)
-    // The copy does not show what an earlier job of the batch does to a watched key.
+    // Watched keys are checked against the copy, which does not show what earlier jobs of the batch
+    // write. So a job that watches keys must be the first of its batch.
     const mayJoin = !runsAlone && !first!.runsAlone && watched.length === 0
     if (count > 0 && (!mayJoin || keys.size > Limits.transactionOperationsMax || count === batchJobsMax)) break
     count++
@@ -290,7 +314,9 @@ function batchOf(queue: readonly Waiting[], otherKeys: readonly string[]): reado
   return queue.slice(0, count)
 }
 
-/** Returns all undeclared keys that a job needs. Fails the job if one transaction cannot have them. */
+/**
+ * Returns all undeclared keys that a job needs. Fails the job if one transaction cannot have them.
+ */
 function withMissingKeys(job: Waiting, undeclared: readonly string[], { missing }: Missing): string[] | undefined {
   const keys = new Set([...job.keys, ...undeclared])
   for (const key of missing) {
@@ -327,7 +353,10 @@ function finish(batch: readonly Waiting[], results: readonly ScriptJobResult[]):
   }
 }
 
-/** Returns the operation that stores the change of a key, if any, on condition that the key is as it was read. */
+/**
+ * Returns the operation that stores the change of a key, if any, on condition that the key is as it
+ * was read.
+ */
 function commitOf(key: string, etag: ETag | undefined, changes: TaskResult['changes']): TransactOperation {
   const condition: { ifMatch?: ETag[]; ifNoneMatch?: '*' } =
     etag === undefined ? { ifNoneMatch: '*' } : { ifMatch: [etag] }
@@ -338,6 +367,9 @@ function commitOf(key: string, etag: ETag | undefined, changes: TaskResult['chan
   return { op: 'put', key: bytesOf(key), value, options: { ...condition, ...expiry, contentType } }
 }
 
+/**
+ * Handles a failed commit. After a conflict on an ETag, the jobs stay in their queue and run again.
+ */
 function failCommit(batch: readonly Waiting[], error: SunwiseError): void {
   if (error.code !== 'PRECONDITION_FAILED' || error.outcome !== 'none') failBatch(batch, error)
 }

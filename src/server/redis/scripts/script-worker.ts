@@ -1,4 +1,7 @@
-/** The entry point of a thread that runs scripts (script-pool.ts). */
+/**
+ * The entry point of a thread of the script pool (script-pool.ts). It runs the jobs of a task on a
+ * copy of their keys, and returns their replies and changes. It never accesses the store.
+ */
 import { ByteWriter } from '../../../base/bytes.ts'
 import { SeededRandom } from '../../../base/seeded-random.ts'
 import { RedisLimits } from '../../../config.ts'
@@ -12,13 +15,19 @@ import { Engine } from './engine.ts'
 import { MissingKeys, ScriptCommands } from './script-commands.ts'
 import type { Job, Missing, ScriptJobResult, TaskResult, WatchedTask } from './task.ts'
 
-/** A task begins no further job after this time or this much output, because others wait for its slot. */
+/**
+ * A task begins no further job after this time or this much output, because others wait for its
+ * slot.
+ */
 const taskMsMax = 50
 const outputBytesMax = 1024 * 1024
 const seedsMax = 0x4000_0000
 const outOfMemory = 'ERR The script ran out of memory or stack, and changed nothing'
 
-/** A new engine costs as much as 30 scripts, so a thread keeps a few small ones. */
+/**
+ * Creating an engine takes as long as running 30 scripts, so a thread caches a few engines with
+ * small heaps.
+ */
 const enginesMax = 8
 const engineBytesMax = 2 * 1024 * 1024
 

@@ -1,4 +1,7 @@
-/** A Lua script as a client has sent it, with its name and the flags of its first line. */
+/**
+ * Parses a Lua script as a client has sent it: computes its SHA-1, and reads the flags in its
+ * shebang line.
+ */
 import { hash } from 'node:crypto'
 import { RedisLimits } from '../../../config.ts'
 import { Refusal } from '../../../redis/reply.ts'

@@ -1,4 +1,7 @@
-/** What a serving thread sends to a thread of its script pool, and what it gets back. All is plain data. */
+/**
+ * Defines the messages between a serving thread and the threads of its script pool. They are plain
+ * data, so that they can be cloned between threads.
+ */
 import type { Args } from '../../../redis/command.ts'
 import type { Reply, RespVersion } from '../../../redis/reply.ts'
 import type { Content } from '../../../versions/mutation.ts'
@@ -10,7 +13,7 @@ export type ScriptCall = {
   readonly args: Args
   /** `compile` only checks the script. `forbidden` is `read` for a user who may not write. */
   readonly access: 'write' | 'read' | 'forbidden' | 'compile'
-  /** The user is limited to buckets, and so has no channels. */
+  /** Whether the user is limited to some buckets, and so may not publish. */
   readonly lacksChannels?: boolean
 }
 
@@ -24,7 +27,7 @@ export type ScriptTask = {
   readonly jobs: readonly Job[]
   /** The keys that were read. Undefined: the key has no value. */
   readonly contents: ReadonlyMap<string, Content | undefined>
-  /** With the same seed, time and contents, the jobs do the same again. */
+  /** The random seed. With the same seed, time and contents, the jobs produce the same results. */
   readonly seed: number
   /** Milliseconds since 1970. */
   readonly nowMs: number
@@ -43,7 +46,7 @@ export type ScriptJobResult = {
   readonly messages: readonly Args[]
 }
 
-/** The first job needs these keys too. Nothing was run. */
+/** The first job needs these keys too, and was aborted. No job of the task has had any effect. */
 export type Missing = { readonly missing: readonly string[] }
 
 export type TaskResult = {

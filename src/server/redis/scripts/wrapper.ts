@@ -1,13 +1,16 @@
 /**
- * The Lua code around each script. The engine alone would round the numbers in commands to 14 digits,
- * lose the text of `error{err=...}`, and overrun its stack on a reply with deeply nested tables.
+ * The Lua code around each script. The engine alone would round the numbers in commands to 14
+ * digits, lose the text of `error{err=...}`, and overrun its stack on a reply with deeply nested
+ * tables.
  *
- * The wrapper takes its input from the end of ARGV. It returns the reply in RESP, or
- * `!LINE MESSAGE` after an error. The line is 0 if a tail call has hidden it, and -1 if the script
- * does not compile.
+ * The wrapper takes its input from the end of ARGV. It returns the reply in RESP, or `!LINE
+ * MESSAGE` after an error. The line is 0 if a tail call has hidden it, and -1 if the script does
+ * not compile.
  */
 
-/** Runs the wrapper, which is the last argument, under a name that differs from that of the script. */
+/**
+ * Runs the wrapper, which is the last argument, under a name that differs from that of the script.
+ */
 export const bootstrap = "return loadstring(table.remove(ARGV), '=wrapper')()"
 
 export const wrapper = String.raw`
