@@ -14,7 +14,8 @@
  * waits until earlier responses have been sent. Otherwise its responses would fill the memory, and
  * delay the responses to other users.
  *
- * Commands with the same key hash stay in order, also if their users differ (as in waiting-commands.ts).
+ * Commands with the same key hash stay in order, also if their users differ (as in
+ * waiting-commands.ts).
  */
 
 import { FrameKind } from '../batch/frame.ts'
@@ -23,9 +24,11 @@ import { ConnectionLimits } from '../config.ts'
 import type { ShardClock } from './shard-responses.ts'
 import { copyOfFrame, type WaitingCommand } from './waiting-commands.ts'
 
-/** Work that small commands may cause a shard before other users get their turn (shard/backlog.ts). */
+/** Excess work, in bytes, that commands may cause before other users get their turn. */
 export const shardTurnBytes = 2 * 1024 * 1024
-/** Size of the commands that wait for their turn at a shard. Beyond a user's share, they get OVERLOADED. */
+/**
+ * Maximum size of all queued commands. A user whose queue has reached its share gets OVERLOADED.
+ */
 export const shardBacklogBytesMax = 64 * 1024 * 1024
 
 /** A command's work counts as excess only beyond `freeBytes` plus a multiple of its frame size. */
@@ -38,7 +41,7 @@ type Queue = { readonly commands: WaitingCommand[]; bytes: number; hadExcess: bo
 
 export type BacklogShard = {
   readonly canAccept: () => boolean
-  /** Whether commands on a key wait for the disk. */
+  /** Whether commands with this key hash wait for a table block from the disk. */
   readonly isCold: (hash: number) => boolean
   /** Returns the bytes that a new response to a thread would wait behind. */
   readonly unsentBytesOf: (thread: number) => number
@@ -86,7 +89,9 @@ export class Backlog {
     const { keyHash: hash, user, bucketId } = new RequestFrame().moveTo(u8, i32, start)
     const id = user >>> 0 || -bucketId
     const queue = this.#keys.get(hash)?.queue ?? this.#queues.get(id) ?? { commands: [], bytes: 0, hadExcess: false }
-    // The rule of server/shared-budget.ts: a queue gets its share of what the others leave.
+    // A queue may take only a share of the space that the other queues leave, so that one user
+    // cannot fill the backlog and have the commands of all others refused (as in
+    // server/shared-budget.ts).
     if (queue.bytes >= ConnectionLimits.userShare * (shardBacklogBytesMax - this.#bytes + queue.bytes)) return 'full'
     if (queue.bytes === 0) this.#queues.set(id, queue)
     const command = copyOfFrame(thread, u8, start, bytes)
@@ -118,8 +123,9 @@ export class Backlog {
   }
 
   /**
-   * Whether the first command of a queue may run. A queue stops at a cold key, because all commands
-   * that wait for a block run at once when it arrives.
+   * Whether the first command of a queue may run. A queue stops at a key that waits for a table
+   * block. Otherwise its commands would collect behind that key, and all run at once when the block
+   * arrives, however much work they cause.
    */
   #isReady({ commands: [first], hadExcess }: Queue): boolean {
     if (first === undefined || this.#shard.isCold(first.i32[hashWord]!)) return false
@@ -139,8 +145,8 @@ export class Backlog {
 }
 
 /**
- * Whether commands of this kind go through the backlog. Lists do not, because they limit their own
- * work.
+ * Whether commands of this kind go through the backlog. Only the kinds that read or write a
+ * client's key do. Lists limit their own work.
  */
 function takesTurns(kind: number): boolean {
   return kind < FrameKind.keepHint

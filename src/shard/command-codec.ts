@@ -1,3 +1,4 @@
+/** Encodes the track, drop and compare commands for a shard. command.ts has their layouts. */
 import { copyBytes, pad4 } from '../base/bytes.ts'
 import { FrameKind } from '../batch/frame.ts'
 import type { FrameTarget } from '../env.ts'

@@ -1,6 +1,6 @@
 /**
- * Stores a hint as a record, so that it survives a restart. A hint is a write that an unreachable
- * replica missed, kept by another node.
+ * Stores a hint as a record, so that it survives a restart. A hint reminds a node that a replica,
+ * the **target**, has missed a write to a key.
  *
  * Hints have a bucket of their own (`hintBucketId`), under the slot of the key that they are about.
  * They are therefore in the same shard and partition, and can share the group commit of that write.
@@ -9,15 +9,16 @@
  *      0 u8 targetBytes   1 target (printable ASCII)   then u32 bucketId | key
  *
  * The value is empty if this node is a replica of the key too. Its current versions are then sent
- * when the hint is delivered. Otherwise the value is a version set (storage/portable-record.ts). The
- * stamp has the time when the hint was stored.
+ * when the hint is delivered. Otherwise the value is a version set (storage/portable-record.ts).
+ * The stamp has the time when the hint was stored.
  *
- * Hints are local and are not versions of the partition. Their records name this run's actor with
- * the counter 0, which no write has. So they use up no dot, dot sets
- * (storage/log/partition-dot-sets.ts) and hash trees ignore them, and peers cannot name the bucket.
- * A delivered hint gets a tombstone of the same kind, which is removed like one in an unreplicated
- * partition: with its segment, or by a compaction that includes all older tables. The shard merges
- * hints for the same key and target, because only the shard sees all of them.
+ * Hints are local and are not versions of the partition. Their records have the node's current
+ * actor with the counter 0, which no write has. So they use up no dot, and dot sets
+ * (storage/log/partition-dot-sets.ts) and hash trees ignore them. Requests from other nodes cannot
+ * address the bucket. A delivered hint gets a tombstone of the same kind, which is removed like one
+ * in an unreplicated partition: with its segment, or by a compaction that includes all older
+ * tables. The shard merges hints for the same key and target, because only the shard sees all of
+ * them.
  */
 import { isSameBytes, keyText } from '../base/bytes.ts'
 import { Limits } from '../config.ts'
@@ -65,7 +66,8 @@ export function isHintValue(value: Uint8Array): boolean {
 export function mergeHintValues(existing: Uint8Array, incoming: Uint8Array): Uint8Array {
   if (incoming.length === 0) return existing
   if (existing.length === 0) return incoming
-  // Use a temporary registry: these actors need no entry in the log's table.
+  // A hint stores the full ids of its actors. So a temporary registry is enough, and the shard's
+  // table of actors does not grow.
   const actors = new ActorRegistry()
   const a = decodeSet(existing, 0, existing.length, actors.indexOf)
   const b = decodeSet(incoming, 0, incoming.length, actors.indexOf)

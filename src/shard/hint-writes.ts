@@ -1,4 +1,7 @@
-/** Applies the `keepHint` and `dropHint` requests of a shard. hint-record.ts describes their records. */
+/**
+ * Applies the `keepHint` and `dropHint` requests of a shard. hint-record.ts describes their
+ * records.
+ */
 import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { hintBucketId } from '../config.ts'
@@ -9,7 +12,10 @@ import { noDedupIds } from '../versions/version-set.ts'
 import { isHintValue, mergeHintValues } from './hint-record.ts'
 import { type BlockReason, type KeyWriter, malformed } from './key-writer.ts'
 
-/** Stores a hint, merged with an existing one for the same key and target. @throws TABLE_CORRUPT, DISK_FAILED */
+/**
+ * Stores a hint, merged with an existing one for the same key and target.
+ * @throws TABLE_CORRUPT, DISK_FAILED
+ */
 export function keepHint(writer: KeyWriter): BlockReason {
   const { store, frame } = writer
   assert(frame.bucketId === hintBucketId, 'A hint must be in the hint bucket')
@@ -23,11 +29,14 @@ export function keepHint(writer: KeyWriter): BlockReason {
   return writer.respond(0, writer.isOldDurable, false)
 }
 
-/** Removes a hint. If the hint reappears after a crash, it is delivered again, which is harmless. */
+/**
+ * Removes a hint. If the hint reappears after a crash, it is delivered again, which is harmless.
+ */
 export function dropHint(writer: KeyWriter): BlockReason {
   const { store, frame } = writer
   writer.find()
   const { u8, at, bytes } = store.found
+  // A hint that may be in a table gets a tombstone at once, which saves reading the table.
   const isGone =
     bytes === 0
       ? !store.mayBeInTables(frame.partition, frame.bucketId, frame.u8, frame.keyStart, frame.keyBytes)

@@ -3,7 +3,8 @@
  *
  * The hash table in memory is not sorted. If the partition has a key order (sorted-keys-cache.ts),
  * a page seeks its first key there. Otherwise a pass over the table keeps only the first keys.
- * Records from tables are merged in. A record in memory, dead or alive, hides those in tables.
+ * Records from tables are merged in. A record is **dead** if it is deleted or expired. A record in
+ * memory, even a dead one, hides the older records of its key in tables.
  *
  * A page ends early after too many dead records, or if it would need another read from a slow disk.
  * All of this happens within one iteration, so a page is a snapshot.
@@ -59,7 +60,7 @@ export type KeyPage = {
 /** A record of a page. Valid until the end of the iteration, or until `releasePages`. */
 export type ListedRecord = { readonly u8: Uint8Array; readonly i32: Int32Array; readonly at: number }
 
-/** Records of a range in memory, including dead ones if wanted. */
+/** The first records of a range that are in memory, including dead ones if wanted. */
 type Resident = {
   readonly records: readonly ListedRecord[]
   readonly visits: number
@@ -116,7 +117,8 @@ export class KeyLister {
     const inputs = this.#tables.reads.sourcesOf(partition, bucketId, startOf(range), options)
     const tables = inputs.length === 0 ? undefined : new MergingIterator(mergeOptions(inputs, isReverse))
     if (reads?.isCut === true) return undefined
-    // Dead records in memory hide records in tables.
+    // Keep the dead records from memory for the merge. Otherwise a deleted key would be listed with
+    // its old value from a table.
     const withDead = range.withDead || tables !== undefined
     const limit = Math.min(range.limit, residentMax)
     let resident: Resident | undefined
@@ -269,7 +271,8 @@ function mergePage(
   const sign = signOf(range)
   let hasTable = tables !== undefined && nextWithin(tables, range)
   while (records.length < range.limit) {
-    // The next record of the tables may come after one that could not be read.
+    // A table needs a block that was not fetched. Continuing could skip the keys in that block, so
+    // the page ends at the last record consumed.
     if (reads?.isCut === true) return last === undefined ? undefined : { records, visits, stoppedAt: keyOf(last) }
     const own = resident.records[next]
     let order = own === undefined ? 1 : -1
@@ -279,7 +282,8 @@ function mergePage(
       const keyEnd = keyStart + recordKeyBytes(u8, at)
       if (own !== undefined)
         order = sign * compareRecordKey(own.u8, own.i32, own.at, range.bucketId, u8, keyStart, keyEnd - keyStart)
-      // Memory may have an earlier key that `resident` does not include.
+      // `resident` is complete only up to `through`. Beyond it, memory may have keys that the page
+      // would skip, or newer records than those in the tables.
       else if (through !== undefined && sign * compareBytes(u8, keyStart, keyEnd, through, 0, through.length) > 0) break
     } else if (own === undefined) break
     const first = order <= 0 ? own! : tables!
@@ -303,8 +307,9 @@ function mergePage(
 }
 
 /**
- * Checks both the key and the presence of key metadata, which only strong buckets have. In an
- * available bucket, a client may use a key that looks reserved.
+ * Whether this is an idempotency record of a strong bucket (reserved-keys.ts). The key alone does
+ * not tell, because a client may use such a key in an available bucket, and a list must not skip
+ * it. Only the records of strong buckets have key metadata.
  */
 function isIdempotencyRecord({ u8, at }: Pick<ListedRecord, 'u8' | 'at'>): boolean {
   const keyStart = at + recordHeaderBytes

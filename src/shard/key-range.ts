@@ -1,4 +1,4 @@
-/** The keys that a list selects. Keys are ordered by their bytes. */
+/** Converts the prefix, cursor and bounds of a list into one range of keys, in byte order. */
 import { compareBytes } from '../base/bytes.ts'
 
 /** Restricts a list under one tag to the keys in [from, to). */

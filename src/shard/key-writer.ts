@@ -1,4 +1,8 @@
-/** What all kinds of requests do in a shard: find the key's record, stage the next one, and respond. */
+/**
+ * The steps that all requests for a key share in a shard: find the key's record, stage the next
+ * one, and respond. A **staged** record is in the log's memory, where later requests see it.
+ * Readers see it once it is **published**, which is when it is as durable as requested.
+ */
 import { SunwiseError } from '../base/errors.ts'
 import { RequestFlag, RequestFrame } from '../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../batch/response-frame.ts'
@@ -14,8 +18,9 @@ import { BatchClock } from './batch-clock.ts'
 import type { ShardClock, ShardResponses } from './shard-responses.ts'
 
 /**
- * Why a request was not applied: it needs a block of a table, or space (see `ShardStore.refusal`), or
- * a new actor, or it has failed. Undefined: it was applied.
+ * Why a request was not applied. `block`: a table block must be read first. `space`: the store has
+ * no space for the record (see `ShardStore.refusal`). `actor`: the node must take a new actor
+ * first. An error: the request has failed. Undefined: it was applied.
  */
 export type BlockReason = 'block' | 'space' | 'actor' | SunwiseError | undefined
 
@@ -28,7 +33,10 @@ export type Applier = {
   tick?(): void
 }
 
-/** The request has no single-version record or no common request, so it must be decoded. */
+/**
+ * Returned by a fast path that cannot handle a request in place, for example because the key has no
+ * single-version record. The caller then decodes the request and the version set.
+ */
 export const notInPlace = 'notInPlace'
 
 export type KeyWriterParts = {
@@ -49,7 +57,10 @@ export class KeyWriter {
   readonly store: ShardStore
   /** The time of the request. */
   readonly time: BatchClock
-  /** For durations. It lacks `epochMs`, so that no request sees a later time than the next one. */
+  /**
+   * For durations. It lacks `epochMs`, because a request that read the time here could see a later
+   * time than the next request, which uses the cached `time`.
+   */
   readonly clock: Pick<ShardClock, 'monotonicMs' | 'storeTimeOffsetMsAt'>
   readonly parts: KeyWriterParts
   /** The request that the shard is applying, and the thread that sent it. */
@@ -58,7 +69,10 @@ export class KeyWriter {
   /** The key's record, after `loadOld`. The caller may turn it into the next one. */
   readonly record = new RecordCursor()
   readonly result = new ResponseFrame()
-  /** Whether single-version records are read and written in place. Tests turn it off, to compare both ways. */
+  /**
+   * Whether single-version records are read and written in place. Tests turn it off, to compare
+   * both ways.
+   */
   worksInPlace = true
 
   constructor(parts: KeyWriterParts) {
@@ -68,7 +82,10 @@ export class KeyWriter {
     this.clock = parts.clock
   }
 
-  /** Finds the key's record as `store.found`. False: a block must be read first. @throws TABLE_CORRUPT, DISK_FAILED */
+  /**
+   * Finds the key's record as `store.found`. False: a block must be read first.
+   * @throws TABLE_CORRUPT, DISK_FAILED
+   */
   lookup(): boolean {
     const { u8, partition, keyHash, bucketId, keyStart, keyBytes } = this.frame
     return this.store.lookup(partition, keyHash, bucketId, u8, keyStart, keyBytes, this.parts.blocks()) !== Seek.waits
@@ -80,7 +97,10 @@ export class KeyWriter {
     this.store.find(partition, keyHash, bucketId, u8, keyStart, keyBytes)
   }
 
-  /** Loads the found record into `record`. An absent key gets an empty vector. False: it is not common. */
+  /**
+   * Loads the found record into `record`. An absent key gets an empty vector. False: it is not a
+   * single-version record.
+   */
   loadOld(): boolean {
     const { found, actors } = this.store
     if (found.bytes > 0) return this.worksInPlace && this.record.load(found.u8, found.i32, found.at, actors)
@@ -94,8 +114,9 @@ export class KeyWriter {
   }
 
   /**
-   * Stages the next record of the key, or returns false if there is no space. `frees`: the record must
-   * be accepted like a delete, although it takes space.
+   * Stages the next record of the key, or returns false if there is no space. `growth` is the
+   * increase in live data, in bytes. `frees`: the record may use the space that is reserved for
+   * deletes, so that a full store accepts it.
    */
   stage(next: RecordCursor | VersionSet, bytes: number, growth: number, frees: boolean, sync: boolean): boolean {
     const { store, frame } = this
@@ -112,8 +133,9 @@ export class KeyWriter {
   }
 
   /**
-   * No write with a stamp before this time gets a dot, in milliseconds since 1970. A tombstone that
-   * would defeat such a write may be gone (versions/stability.ts).
+   * Returns the closed timestamp, in milliseconds since 1970. A write with an earlier stamp gets no
+   * dot, because a later delete of its key may already be purged, and the write would then bring
+   * the key back (versions/stability.ts).
    */
   closedMs(nowMs: number): number {
     return Math.max(this.store.times.current.horizonMs, Math.floor(nowMs) - BucketLimits.stampAgeMsMax)
@@ -125,7 +147,7 @@ export class KeyWriter {
     return forgetDedupIds(set, 1000 * (this.store.partitions.stableMsOf(this.frame.partition) ?? this.time.epochMs()))
   }
 
-  /** The flag that a result must have if its partition lost data, or 0. */
+  /** The flag that tells the coordinator that this replica has lost data of the partition, or 0. */
   get resyncingFlag(): number {
     return this.frame.has(RequestFlag.resyncing) ? ResponseFlag.resyncing : 0
   }
@@ -136,8 +158,9 @@ export class KeyWriter {
 
   /**
    * Whether a request that changes nothing can skip writing a record. It must write if it requests
-   * `sync` and the found record is not on stable storage yet. It must also write after a log failure,
-   * because the log may have writes that are not visible yet.
+   * `sync` and the found record is not on stable storage yet, because a crash could otherwise undo
+   * what its response confirms. It must also write after a log failure, and so fails: the log may
+   * have a later write of the key, which is not visible now but appears after a restart.
    */
   get mayStayAsItIs(): boolean {
     if (this.store.failure !== undefined) return false
@@ -149,7 +172,10 @@ export class KeyWriter {
     return this.oldMemoryBytes === 0 || this.store.isDurableOncePublished
   }
 
-  /** Sends `result` once the key's record is published. */
+  /**
+   * Sends `result` once the key's record is published. A record from a table is published already,
+   * so that response need not wait for the writes of other keys.
+   */
   respond(flags: number, isDurable: boolean, hasStaged: boolean): undefined {
     const { result, frame, thread } = this
     result.flags |= flags | (isDurable ? ResponseFlag.durable : 0)

@@ -1,9 +1,9 @@
 /**
- * Lists the keys in some leaves of a hash tree, with the digests of their dots. That is the response
- * to the `leafKeys` command (command.ts).
+ * Lists the keys in some leaves of a hash tree, with the digests of their dots. That is the
+ * response to the `leafKeys` command (command.ts).
  *
- * The response and the reads for it are bounded. At either limit, the last leaves of the request are
- * left out, and the other replica must request them again.
+ * The response and the reads for it are bounded. At either limit, the last leaves of the request
+ * are left out, and the other replica must request them again.
  */
 import { ByteWriter, compareBytes, noBytes } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
@@ -15,21 +15,24 @@ import type { LeafEntry } from '../storage/tables/leaf-entry.ts'
 /** Maximum size of the keys in one response. */
 const keysBytesMax = 1024 * 1024
 /**
- * A single leaf may exceed that, up to this size. Only keys that were chosen for their hash reach it.
- * Without a limit they could exhaust the heap, or exceed the largest message.
+ * A single leaf may exceed that, up to this size. Only keys that were chosen for their hash reach
+ * it. Without a limit they could exhaust the heap, or exceed the largest message.
  */
 const leafBytesMax = 16 * keysBytesMax
 /** Bytes per key in the response, in addition to the key. */
 const entryBytes = 16
-/** A listing begins no further step once it has read the bytes of this many. */
+/**
+ * A listing reads tables in steps of `RepairLimits.repairStepBytes`. It ends once it has read this
+ * multiple of that size, if it has covered at least one leaf.
+ */
 const fullStepsMax = 3
 
 type LeafKey = { readonly bucketId: number; readonly key: Uint8Array; readonly low: number; readonly high: number }
 
 /**
- * Lists the keys in the first of these ascending leaves, as they are when `done` is called. `keys` is
- * the encoded response. Errors: UNPROCESSABLE, TABLE_CORRUPT, DISK_FAILED, and NOT_READY while a
- * table has no leaf index.
+ * Lists the keys in as many of `leaves` as the limits allow, as they are when `done` is called. The
+ * leaves must be in ascending order. `keys` is the encoded response. Errors: UNPROCESSABLE,
+ * TABLE_CORRUPT, DISK_FAILED, and NOT_READY while a table has no leaf index.
  */
 export function listLeaves(
   { passes }: ShardStore,

@@ -1,17 +1,20 @@
 /**
- * A `list` request (batch/request-frame.ts) asks for the next keys of partitions, until a limit is reached. Its key
- * is the prefix, which may be empty, and its slot is in its first partition. The body, little-endian:
+ * Encodes and decodes the requests and responses of lists. A `list` request frame
+ * (batch/request-frame.ts) asks for the next keys of partitions, until a limit is reached. Its key
+ * is the prefix, which may be empty, and its slot is in its first partition. The body,
+ * little-endian:
  *
  *     0 u8 ListFlag   1 u16 count   3 count x u16 partition
  *       u32 limit | u64 now, or 0 to include dead keys | after | from | to
  *
- * Each of the last three is a u32 length and a key, and is empty if it is not set.
- * The body of the result is a **page**:
+ * Each of the last three is a u32 length and a key, and is empty if it is not set. The body of the
+ * response is a **page**:
  *
  *     0 u16 number of partitions covered   2 u16 endBytes   4 u32 checksum   8 end | entries
  *
- * The entries are those of storage/page-entries.ts. They have values only with `ListFlag.withValues`. Without
- * that flag and with a `now`, the record of a key with a single version is left out.
+ * The entries are those of storage/page-entries.ts. They have values only with
+ * `ListFlag.withValues`. Without that flag and with a `now`, the record of a key with a single
+ * version is left out.
  */
 import { ByteReader, ByteWriter, copyBytes, copyOf, noBytes, u16At } from '../base/bytes.ts'
 import { FrameKind } from '../batch/frame.ts'
@@ -20,7 +23,7 @@ import type { ResponseFrame } from '../batch/response-frame.ts'
 import { Limits } from '../config.ts'
 import type { KeySelection } from './key-range.ts'
 
-/** `whole` does not split partitions between pages. */
+/** `whole`: a partition is not split between pages, if it fits into one. */
 const ListFlag = { withValues: 1, whole: 2, reverse: 4, valueless: 8 } as const
 const pageHeadBytes = 8
 const writer = new ByteWriter()
@@ -35,8 +38,9 @@ export type ReplicaListRequest = KeySelection & {
   readonly bytesMax: number
   readonly withValues: boolean
   /**
-   * Another replica sends the values. They still count against `bytesMax`. Otherwise this page would reach
-   * much further than the other, and its further records would be read in vain.
+   * Set if another replica sends the values. They still count against `bytesMax` here. Otherwise
+   * this page would have many more keys than that replica's. The coordinator merges pages only as
+   * far as both reach, so the extra records would be read in vain.
    */
   readonly isValueless?: boolean | undefined
   /**
@@ -59,7 +63,7 @@ export type ShardPage = {
   readonly checksum?: number | undefined
 }
 
-/** Returns the request for a request. The caller sets its deadline, and releases it. */
+/** Returns the frame for a request. The caller sets its deadline, and releases it. */
 export function encodeList(request: ReplicaListRequest): RequestFrame {
   const { partitions, bucketId, prefix, after, bounds, limit, bytesMax, withValues, isValueless, sole } = request
   writer.clear(Number.POSITIVE_INFINITY)
@@ -81,7 +85,7 @@ export function encodeList(request: ReplicaListRequest): RequestFrame {
   return frame
 }
 
-/** Returns undefined if the request is malformed. The request shares no memory with it. */
+/** Returns undefined if the frame is malformed. The request shares no memory with the frame. */
 export function decodeList(frame: RequestFrame): ReplicaListRequest | undefined {
   const { u8, keyStart, bodyStart, bucketId, bytesMax } = frame
   const reader = new ByteReader(u8, bodyStart, bodyStart + frame.bodyBytes)
@@ -134,7 +138,7 @@ export function pageBytes(parts: readonly Uint8Array[], end: Uint8Array | undefi
   return parts.reduce((bytes, part) => bytes + part.length, pageHeadBytes + (end?.length ?? 0))
 }
 
-/** Fills the body of a result, which has `pageBytes`. */
+/** Fills the body of a response, which has `pageBytes`. */
 export function writePage(
   { u8, i32, bodyStart }: ResponseFrame,
   parts: readonly Uint8Array[],
@@ -149,7 +153,7 @@ export function writePage(
   }
 }
 
-/** The page shares no memory with the result. A malformed one covers no partition. */
+/** The page shares no memory with the response. A malformed one covers no partition. */
 export function decodePage({ u8, i32, bodyStart, bodyBytes }: ResponseFrame): ShardPage {
   const endBytes = bodyBytes < pageHeadBytes ? Number.POSITIVE_INFINITY : u16At(u8, bodyStart + 2)
   if (pageHeadBytes + endBytes > bodyBytes) return { entries: noBytes, covered: 0, end: undefined }

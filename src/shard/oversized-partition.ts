@@ -1,6 +1,7 @@
 /**
- * Finds a partition that is about to outgrow its node, for the status. The usual cause is one `{tag}` with
- * too many keys. A partition cannot be split, and a compaction writes all of it as one table. That needs:
+ * Finds a partition that is about to outgrow its node, for the status. The usual cause is one
+ * `{tag}` with too many keys. A partition cannot be split, and a compaction writes all of it as one
+ * table. That needs:
  *
  *   table    a file within the limit of the format
  *   memory   a filter and an index, which the writer holds until the end, outside the budget
@@ -71,7 +72,8 @@ export class PartitionSizeCheck {
     const { shards, budgetBytes, memoryBytes = shards * budgetBytes } = options
     if (bytes > StorageLimits.partitionBytesWarn) return 'table'
     if (keys * StorageLimits.compactionBytesPerKey > memoryBytes * StorageLimits.jobMemoryShare) return 'memory'
-    // A full disk is a problem of its own.
+    // The status reports a full disk separately. Every partition would otherwise seem too large for
+    // it.
     return !budget.isDiskFull && 2 * bytes > shards * budget.diskBytes ? 'disk' : undefined
   }
 
@@ -94,7 +96,9 @@ export class PartitionSizeCheck {
     return sizes
   }
 
-  /** Returns the tag that more than half of a partition's keys have, by the samples of its tables. */
+  /**
+   * Returns the tag that more than half of a partition's keys have, by the samples of its tables.
+   */
   #commonTagOf(partition: number): string | undefined {
     const { tables, options } = this.#store
     const metas = new Map(tables.reads.metas())

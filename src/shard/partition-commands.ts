@@ -37,8 +37,9 @@ export class PartitionCommands {
   }
 
   /**
-   * Handles track commands after the log was written, because a failed write undoes the new dot
-   * sets.
+   * Responds to the waiting track commands. Call it after the log was written: a failed write
+   * undoes the new dot sets, and an earlier response would report partitions as tracked that are
+   * not.
    */
   respondToTrack(): void {
     if (this.#tracking.length === 0) return

@@ -1,6 +1,7 @@
 /**
- * The response to the `summary` command (command.ts): what two replicas compare first. All of it is
- * from one moment, so the tree has everything that the dot set covers.
+ * Encodes the response to the `summary` command (command.ts), which two replicas compare at the
+ * start of an exchange. All its parts are from the same moment, so the tree has everything that the
+ * dot set covers.
  *
  *   u32 generation | root | stable | dotSet      each of the three: u32 length, bytes
  */

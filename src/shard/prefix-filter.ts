@@ -3,9 +3,9 @@
  * and `user:42:`, as the filter of a table does (storage/tables/range-filter.ts). So a list of
  * `user:43:` skips a partition with one probe, and needs no key order for it.
  *
- * A partition is included when a list first visits it. From then on, the owner must report each of
- * its new keys with `add`. Keys that leave memory stay in the filter. A filter that is too small or
- * too full rules out fewer partitions, but never one that has a match.
+ * A partition is included when a list first visits it. From then on, sorted-keys-cache.ts must
+ * report each of its new keys with `add`. Keys that leave memory stay in the filter. A filter that
+ * is too small or too full rules out fewer partitions, but never one that has a match.
  */
 import { KeyHash } from '../base/key-hash.ts'
 import { Limits } from '../config.ts'

@@ -1,9 +1,10 @@
 /**
- * Applies the `replicate` requests of a shard: merges the record of another replica into this one's. Hints
- * and repair send such requests too, so the shard goes by the records alone, and need not know their bucket.
+ * Applies the `replicate` requests of a shard: merges another replica's record of a key into the
+ * local one. Writes, hints and repair all send such requests. The shard decides from the two
+ * records alone, and need not know the kind of their bucket.
  *
- * If both are single-version records and the new one simply replaces the old one, it is stored as it is. Otherwise
- * both are decoded, and the pure functions of versions/ decide.
+ * If both are single-version records and the new one simply replaces the old one, it is stored as
+ * it is. Otherwise both are decoded, and the pure functions of versions/ decide.
  */
 import { noBytes, pad4 } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
@@ -32,8 +33,9 @@ export class RecordMerges {
   }
 
   /**
-   * Versions that were replaced here do not return: see
-   * joinWithDotSet. @throws TABLE_CORRUPT, DISK_FAILED
+   * Merges the record of the current request. A version that this replica has already replaced or
+   * deleted does not come back (see `joinWithDotSet`).
+   * @throws TABLE_CORRUPT, DISK_FAILED
    */
   merge(): BlockReason {
     const writer = this.#writer
@@ -47,7 +49,10 @@ export class RecordMerges {
     return blockReason === notInPlace ? this.#mergeDecoded(dotSet) : blockReason
   }
 
-  /** Stores the incoming record as it is, if it has seen all of the old one, and no stamp contradicts that. */
+  /**
+   * The fast path: stores the incoming record as it is, if its vector covers the old record and,
+   * for blind writes, its stamp is later. Returns `notInPlace` for all other cases.
+   */
   #replaceOld(dotSet: DotSet): BlockReason | typeof notInPlace {
     const writer = this.#writer
     const { store, frame, record: old } = writer
@@ -56,11 +61,14 @@ export class RecordMerges {
     if (!next.loadPortable(frame.u8, frame.i32, frame.bodyStart, frame.bodyBytes)) return notInPlace
     if (exists && next.isBlind !== old.isBlind) return notInPlace
     if (exists && next.isBlind && compareStamps(next.stamp, old.stamp) <= 0) return notInPlace
-    // A delete in a merging bucket looks like a value that has expired.
+    // A delete in a merging bucket is stored as a version that has expired. Only `#mergeDecoded`
+    // recognizes it as a delete, which a full disk must accept.
     if (!next.isBlind && (next.expiresAtMs !== 0 || next.metadata.length > 0 || old.metadata.length > 0))
       return notInPlace
     if (!next.resolve(store.actors) || !next.descends(old)) return notInPlace
     const actor = next.actors[next.writer]!
+    // This replica has seen the write before, and may have deleted it and purged the tombstone
+    // since. Storing it again would bring the value back.
     if (old.covers(actor, next.counter) || dotSet.covers(actor, next.counter)) return notInPlace
     if (next.covers(store.actor, store.nextCounter(frame.partition))) return notInPlace
     const { metadata, value } = next
@@ -82,6 +90,9 @@ export class RecordMerges {
     const indexOf = (low: number, high: number): number => store.actors.indexOf(low, high)
     const incoming = decodeSet(u8, bodyStart, recordEnd, indexOf)
     if (typeof incoming === 'string') return incoming === 'actor' ? noActorIndex() : malformed('record')
+    // The other replica knows a write of this node's actor that is missing here, for example after
+    // a restore of old files. The node needs a new actor, or it would assign the same dot to
+    // another write.
     if (counterOf(incoming.vector, store.actor) >= store.nextCounter(partition)) return 'actor'
     const theirs = recordEnd === bodyEnd ? undefined : DotSet.decode(u8, pad4(recordEnd), bodyEnd, indexOf)
     if (typeof theirs === 'string') return malformed('dot set')
@@ -89,6 +100,8 @@ export class RecordMerges {
     const sent = writer.withoutOldIds(incoming)
     const merged = joinWithDotSet(local, sent, dotSet, theirs)
     const next = merged === local ? local : writer.withoutOldIds(merged)
+    // With `checked`, the coordinator asks whether this replica has versions that its write has not
+    // seen. It gets them without their values, and can repeat the write so that it replaces them.
     const knowsMore = frame.has(RequestFlag.checked) && !agreesWith(next, sent)
     const causalContext = knowsMore ? encodeSet(withoutContent(next), store.actors) : undefined
     const flags = knowsMore && hasValue(local, writer.time.epochMs()) ? ResponseFlag.hadValue : 0
@@ -115,9 +128,9 @@ export class RecordMerges {
   }
 
   /**
-   * `isNeeded`: even a full disk must accept a strong record that belongs to a transaction, or whose
-   * value does not grow. Reads and deletes cannot finish until such records are replicated. It must also
-   * accept the delete of a merging value, which can be larger than that value.
+   * `isNeeded`: even a full disk must accept a strong record that belongs to a transaction, or
+   * whose value does not grow. Reads and deletes cannot finish until such records are replicated.
+   * It must also accept the delete of a merging value, which can be larger than that value.
    */
   #storeMerged(
     next: RecordCursor | VersionSet,
@@ -131,8 +144,8 @@ export class RecordMerges {
     const writer = this.#writer
     const { oldMemoryBytes } = writer
     const frees = bytes <= oldMemoryBytes || (writer.store.found.isInTable ? isDelete : isNeeded && oldMemoryBytes > 0)
-    // Always sync a strong record. A reader counts every replica that returns the record towards
-    // its majority, so a crash must not undo the record.
+    // Always sync a strong record. A read counts every replica that returns the record towards its
+    // majority. If a crash then undid the record here, a later read could return an older value.
     const sync = hasBallot || writer.mustSync()
     if (!writer.stage(next, bytes, isNeeded ? 0 : bytes - oldMemoryBytes, frees, sync)) return 'space'
     return this.#respondToMerge(causalContext, flags, sync, true)
@@ -145,8 +158,9 @@ export class RecordMerges {
     hasStaged: boolean,
   ): undefined {
     const writer = this.#writer
-    // Report the horizon instead of the closed time, which also depends on this node's clock.
-    // Otherwise one fast clock would push all stamps into the future.
+    // Report the horizon instead of the closed timestamp, which also depends on this node's clock.
+    // The coordinator repeats a write with a stamp after the reported time, so one replica with a
+    // fast clock would otherwise push all stamps into the future.
     writer.result.createWith(0, causalContext ?? noBytes).closedMs = writer.store.times.current.horizonMs
     return writer.respond(flags | writer.resyncingFlag, isDurable, hasStaged)
   }

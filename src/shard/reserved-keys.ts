@@ -1,6 +1,7 @@
 /**
- * The keys of the records that a strong bucket keeps for itself. They begin with bytes that no client
- * may use. A tag follows, which is the lowest decimal number that puts the key into its partition.
+ * Builds and recognizes the keys of the internal records of a strong bucket. They begin with bytes
+ * that no client may use. A tag follows, which is the lowest decimal number that puts the key into
+ * its partition.
  *
  *     FF FF 00 { number }               the intent of the partition (buckets/strong/leader.ts)
  *     FF FF 00 { number } 16 bytes      an idempotency record (versions/strong/responses.ts)
@@ -21,7 +22,10 @@ export function intentKeyOf(partition: number): Uint8Array {
   return intentKeys[partition]
 }
 
-/** Returns the key of an idempotency record. `digest` is the hash of the idempotency key and its scope. */
+/**
+ * Returns the key of an idempotency record. `digest` is the hash of the idempotency key and its
+ * scope.
+ */
 export function idempotencyRecordKeyOf(partition: number, digest: Uint8Array): Uint8Array {
   const prefix = intentKeyOf(partition)
   const key = new Uint8Array(prefix.length + digest.length)
@@ -30,7 +34,10 @@ export function idempotencyRecordKeyOf(partition: number, digest: Uint8Array): U
   return key
 }
 
-/** Returns a key that is above all idempotency records of a partition, and below the keys of clients after them. */
+/**
+ * Returns a key that sorts after all idempotency records of a partition, but before any client's
+ * key that follows them. A list continues there to skip these records.
+ */
 export function endOfIdempotencyRecords(partition: number): Uint8Array {
   return idempotencyRecordKeyOf(partition, new Uint8Array(digestBytes + 1).fill(0xff))
 }

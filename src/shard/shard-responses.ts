@@ -1,6 +1,6 @@
 /**
- * Sends the results of a shard (batch/response-frame.ts). A result waits until the records that it reflects
- * are published, because a crash must not undo what a client has seen.
+ * Sends the responses of a shard (batch/response-frame.ts). A response waits until the records that
+ * it reflects are published, because a crash must not undo what a client has seen.
  */
 import { copyWords } from '../base/bytes.ts'
 import { messageOf, type SunwiseError } from '../base/errors.ts'
@@ -12,7 +12,10 @@ import { frameBytesOf, writeNotificationFrame } from '../notifications/notificat
 import { putTwoWords, twoWordsAt } from '../storage/record.ts'
 import type { ShardStore } from '../storage/store.ts'
 
-/** Results of a shard that wait for a sync. At the limit, the shard stops reading its ring buffers. */
+/**
+ * Maximum size of the responses that wait for a sync. At the limit, the shard stops reading its
+ * ring buffers.
+ */
 const waitingBytesMax = 16 * 1024 * 1024
 
 /** Destination of a shard's responses: ring buffers in a real node, arrays in the simulator. */
@@ -47,15 +50,15 @@ export type ShardClock = {
 }
 
 /**
- * Precedes each waiting result: u64 the ordinal that must be published, u32 thread, and u32 1 if the
- * entry has staged a record.
+ * Size of the header before each waiting response: u64 the ordinal up to which staged records must
+ * be published, u32 thread, and u32 1 if the request has staged a record.
  */
 const waitingHeadBytes = 16
 
 export class ShardResponses {
   readonly #store: ShardStore
   readonly #responses: Responses
-  /** The results that wait, in the order of their entries. */
+  /** The responses that wait, in the order of their requests. */
   readonly #waiting = new FrameWriter()
   readonly #cursor = new ResponseFrame()
   readonly #scratch = new ResponseFrame()
@@ -65,48 +68,57 @@ export class ShardResponses {
     this.#responses = responses
   }
 
-  /** Whether no result waits. */
+  /** Whether no response waits. */
   get isEmpty(): boolean {
     return this.#waiting.length === 0
   }
 
-  /** Whether the waiting results have reached their limit. The shard then accepts no more entries. */
+  /**
+   * Whether the waiting responses have reached their limit. The shard then accepts no more
+   * requests.
+   */
   get isFull(): boolean {
     return this.#waiting.length >= waitingBytesMax
   }
 
-  /** Returns the size of the results that wait for publication, and of the queue to a thread. */
+  /** Returns the size of the responses that wait for publication, and of the queue to a thread. */
   unsentBytesOf(thread: number): number {
     return this.#waiting.length + this.#responses.queueBytesOf(thread)
   }
 
-  /** Sends a result at once, and releases its buffer. */
-  send(thread: number, id: number, result: ResponseFrame): void {
-    result.id = id
-    this.#copy(thread, result)
-    result.release()
+  /** Sends a response at once, and releases its buffer. */
+  send(thread: number, id: number, response: ResponseFrame): void {
+    response.id = id
+    this.#copy(thread, response)
+    response.release()
   }
 
-  #copy(thread: number, result: ResponseFrame): void {
-    const target = this.#responses.beginResponse(thread, result.bytes)
+  #copy(thread: number, response: ResponseFrame): void {
+    const target = this.#responses.beginResponse(thread, response.bytes)
     if (target === undefined) return
-    result.copyTo(target)
+    response.copyTo(target)
     this.#responses.commitResponse(thread)
   }
 
-  /** Like `send`, once everything staged so far is published. `hasStaged`: by the entry itself. */
-  whenPublished(thread: number, id: number, result: ResponseFrame, hasStaged: boolean): void {
-    if (this.isEmpty && this.#store.isPublished) return this.send(thread, id, result)
-    result.id = id
-    const { i32, start } = this.#waiting.append(waitingHeadBytes + result.bytes)
+  /**
+   * Like `send`, once everything staged so far is published. `hasStaged`: the request has staged a
+   * record itself, so its write may have been applied if the log fails.
+   */
+  whenPublished(thread: number, id: number, response: ResponseFrame, hasStaged: boolean): void {
+    if (this.isEmpty && this.#store.isPublished) return this.send(thread, id, response)
+    response.id = id
+    const { i32, start } = this.#waiting.append(waitingHeadBytes + response.bytes)
     let word = putTwoWords(i32, start >>> 2, this.#store.nextOrdinal)
     i32[word++] = thread
     i32[word++] = hasStaged ? 1 : 0
-    copyWords(result.i32, result.start >>> 2, i32, word, result.bytes >>> 2)
-    result.trim()
+    copyWords(response.i32, response.start >>> 2, i32, word, response.bytes >>> 2)
+    response.trim()
   }
 
-  /** Sends a failure at once. It has the usual message for its code, because the error's own may name files. */
+  /**
+   * Sends a failure at once. The client gets the standard message for the code, because the error's
+   * own message may reveal the names of files.
+   */
   fail(thread: number, id: number, { code, extra }: SunwiseError, outcome: SunwiseError['outcome'] = 'none'): void {
     const mib = code === 'STORE_FULL' ? this.#store.budget.memoryMiBWanted : 0
     const message = mib > 0 ? `${messageOf(code)}: delete data, or start with --memory ${mib}mb` : undefined
@@ -114,28 +126,28 @@ export class ShardResponses {
     this.send(thread, id, this.#scratch.createFailure(failure, message))
   }
 
-  /** Sends the results that waited for the ordinals below `through`. */
+  /** Sends the responses that waited for the ordinals below `through`. */
   published(through: number): void {
     const { u8, i32, length } = this.#waiting
     let at = 0
     while (at < length && twoWordsAt(i32, at >>> 2) <= through) {
-      const result = this.#cursor.moveTo(u8, i32, at + waitingHeadBytes)
-      this.#copy(i32[(at >>> 2) + 2]!, result)
-      at = result.start + result.bytes
+      const response = this.#cursor.moveTo(u8, i32, at + waitingHeadBytes)
+      this.#copy(i32[(at >>> 2) + 2]!, response)
+      at = response.start + response.bytes
     }
     this.#waiting.removeFirst(at)
   }
 
-  /** Fails the results that reflect a record with an ordinal from `from` on. */
+  /** Fails the responses that reflect a record with an ordinal from `from` on. */
   failed(from: number, error: SunwiseError): void {
     const { u8, i32, length } = this.#waiting
     for (let at = 0; at < length; ) {
-      const result = this.#cursor.moveTo(u8, i32, at + waitingHeadBytes)
+      const response = this.#cursor.moveTo(u8, i32, at + waitingHeadBytes)
       if (twoWordsAt(i32, at >>> 2) > from) {
         this.#waiting.length = Math.min(this.#waiting.length, at)
-        this.fail(i32[(at >>> 2) + 2]!, result.id, error, i32[(at >>> 2) + 3] === 1 ? error.outcome : 'none')
+        this.fail(i32[(at >>> 2) + 2]!, response.id, error, i32[(at >>> 2) + 3] === 1 ? error.outcome : 'none')
       }
-      at = result.start + result.bytes
+      at = response.start + response.bytes
     }
   }
 }

@@ -1,4 +1,4 @@
-/** Publishes the statistics of a shard in the control words of shard-memory.ts. */
+/** Publishes the statistics of a shard in the control words of storage/shard-memory.ts. */
 import { ControlWord, WriteRefusal } from '../storage/shard-memory.ts'
 import type { ShardStore } from '../storage/store.ts'
 

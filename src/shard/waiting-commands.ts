@@ -1,10 +1,10 @@
 /**
- * The commands of a shard that cannot be applied yet, as copies of their frames.
+ * Holds the commands that a shard cannot apply yet, as copies of their frames.
  *
- * A command is parked if its record finds no space now, but waiting will help. All later commands
- * wait behind it.
+ * A command is **parked** if the store has no space for its record now, but will free some. All
+ * later commands wait behind it, so that none overtakes it.
  *
- * A command on a cold key needs a table block that is slow to read. Only later commands on keys
+ * A command on a **cold** key needs a table block that is slow to read. Only later commands on keys
  * with the same hash wait behind it. This keeps commands on one key in order.
  *
  * On a single node, a strong request also waits while a script has locked its slot.
@@ -19,12 +19,11 @@ import { SlotLocks, slotLockKeyOf } from '../versions/strong/slot-locks.ts'
 import type { ShardClock } from './shard-responses.ts'
 
 /**
- * Size of the requests that wait for slot locks in the shard of a single node. Further ones are
- * OVERLOADED.
+ * Maximum size of the requests that wait for slot locks. Further ones get OVERLOADED.
  */
 export const shardLockWaitBytesMax = 4 * 1024 * 1024
 /**
- * Commands of a shard that can wait for slow reads of tables, and their total size. At the limit,
+ * Maximum number and total size of the commands that wait for slow reads of tables. At the limit,
  * the shard stops reading its ring buffers.
  */
 const shardColdCommandsMax = 4096
@@ -184,7 +183,8 @@ export class WaitingCommands {
     const parkedBefore = this.#parked.length
     while (cold.commands.length > 0) {
       const command = cold.commands[0]!
-      // If a command found no space, those behind it must wait for space too.
+      // If a command found no space, the later ones of its key are parked too. A smaller write
+      // could otherwise overtake it.
       if (this.#parked.length > parkedBefore) this.#parked.push(command)
       else this.#continuation.apply(command)
       if (this.#mustLoadMore) break
@@ -217,10 +217,13 @@ export class LockedRequests {
     return this.#bytes === 0
   }
 
-  /** Says whether a request may run now. It `waits` as a copy, unless the table is `full`. */
+  /**
+   * Decides whether a request may run now. `waits`: a copy of the request was queued. `full`: too
+   * many requests wait, and the caller must refuse this one.
+   */
   admit(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): 'runs' | 'waits' | 'full' {
     const frame = this.#frame.moveTo(u8, i32, start)
-    // The leader has admitted the requests with a term.
+    // A request with a term comes from a leader, which has already checked its own slot locks.
     if (frame.hasTerm) return 'runs'
     const slotLock = slotLockAt(u8, frame.bodyStart)
     if (slotLock === undefined && this.#slotLocks.isEmpty) return 'runs'
