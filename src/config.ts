@@ -110,7 +110,7 @@ export const BucketLimits = {
   transactionBytesDefault: 4 * MiB,
   /**
    * A slot lock expires after this time (versions/strong/slot-locks.ts). The time must exceed
-   * `scriptMsMax`.
+   * `RedisLimits.scriptMsMax`.
    */
   slotLockMs: 1_000,
   /**
@@ -127,7 +127,7 @@ export const BucketLimits = {
   siblingsMax: 100,
   /**
    * A replica refuses a write whose stamp is older than this by its own clock. So a tombstone need
-   * not wait much longer for late writes (versions/stability.ts). At most `expiryGraceMs`.
+   * not wait much longer for late writes (versions/stability.ts). At most `Limits.expiryGraceMs`.
    */
   stampAgeMsMax: 60_000,
   /** Dedup ids of one key. At this number, the key refuses writes with a context. */
@@ -137,7 +137,10 @@ export const BucketLimits = {
    * merge of concurrent writes can exceed it.
    */
   mergingValueBytesMax: 128 * 1024,
-  /** Size of a value that a put may store there. It is higher, so that merged values can be restored. */
+  /**
+   * Size of a value that a put may store in a merging bucket. It exceeds `mergingValueBytesMax`, so
+   * that merged values can be restored.
+   */
   mergingPutBytesMax: 512 * 1024,
   /**
    * Size of the unconfirmed writes that a key of a merging bucket remembers, to count their repeats once.
@@ -146,7 +149,7 @@ export const BucketLimits = {
   recentWritesBytesMax: 32 * KiB,
   /** Above this size of those writes, nodes stop hedging the writes of the key, which then add nothing to it. */
   hedgedWritesBytesMax: 128 * KiB,
-  /** Waiting writes to such a key that a node sends together. */
+  /** Waiting writes to one key of a merging bucket that a node sends together. */
   editsPerBatchMax: 255,
 } as const
 
@@ -224,7 +227,7 @@ export const RepairLimits = {
   ingestsMax: 4,
   /**
    * Size of one chunk of a transfer, unless it has only one key. A chunk fits in one frame
-   * (`frameBytesMax`), because joining the pieces of a longer message copies them twice.
+   * (`PeerLimits.frameBytesMax`), because joining the pieces of a longer message copies them twice.
    */
   transferChunkBytesMax: 224 * KiB,
   /**
@@ -321,7 +324,7 @@ export const ThreadLimits = {
   /**
    * Maximum size of the keys, values and version sets in requests that a cluster member
    * coordinates. Requests beyond it get 503 OVERLOADED with outcome none. It equals
-   * `queueBytesAllMax`, because most of this data waits for peers.
+   * `queueBytesAllMax` in transport/peer-transport.ts, because most of this data waits for peers.
    */
   pendingBytesMax: 256 * MiB,
   /**
@@ -647,7 +650,7 @@ const recordOverheadBytes = 64 * KiB
  * of the smallest segment (`segmentBytesOf` in threads/memory-plan.ts), which is 1.5 times the
  * limit of a single node. With 5 replicas, each still accepts a value of the maximum size.
  *
- * With several sites, the capacity has five shares too. If more replicas are all cut off from each
+ * With several sites, the capacity has five shares too. If more replicas are all isolated from each
  * other and fill their shares, the status reports the key until a client merges its siblings.
  */
 export function versionSetBytesMax(valueBytesMax: number, replicas = 1): number {

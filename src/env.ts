@@ -186,8 +186,8 @@ export type Priority = 'bulk' | 'probe'
 export type Network = {
   /**
    * Queues a copy of a message. It arrives once, twice or not at all. Returns false if the queue of
-   * that address is full, and then does not send the message. A batch with a `write` entry must never
-   * arrive twice, because the replica would assign two dots to the write.
+   * that address is full, and then does not send the message. A batch with a `write` request must
+   * never arrive twice, because the replica would assign two dots to the write.
    */
   send(address: string, bytes: Uint8Array, priority: Priority): boolean
 }

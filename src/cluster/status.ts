@@ -37,7 +37,9 @@ export type ImpactEffect = (typeof impactEffects)[number]
 /** Operations that fail or are degraded now, at the `r` and `w` of their buckets. */
 export type Impact = {
   readonly effect: ImpactEffect
-  /** The sites whose nodes receive these operations. Nothing is known of a site that is cut off. */
+  /**
+   * The sites whose nodes receive these operations. Nothing is known of a site that is isolated.
+   */
   readonly sites: readonly string[]
   readonly operations: readonly ImpactOperation[]
   readonly buckets: readonly string[]
@@ -138,7 +140,7 @@ export type NodeStatus = Partial<NodeFacts> & {
   /** `standalone`: outside a cluster. `waiting`: not yet, or no longer, a member. */
   readonly state: 'normal' | 'joining' | 'leaving' | 'standalone' | 'waiting'
   /**
-   * `down`: the node does not respond to the serving node. It may be stopped, paused or cut off.
+   * `down`: the node does not respond to the serving node. It may be stopped, paused or isolated.
    */
   readonly liveness: 'up' | 'down'
   /** Why a node that is up does not serve in full, in a word or two: "disk full". */
@@ -176,7 +178,9 @@ export type SiteStatus = {
   readonly lagMs?: number | undefined
 }
 
-/** The simulated link of `dev --sites`. A cut separates `site` from the other sites. */
+/**
+ * The simulated link of `dev --sites`. A network partition separates `site` from the other sites.
+ */
 export type DevLink = { readonly site: string; readonly isCut: boolean; readonly roundTripMs: number }
 
 export type ClusterStatus = {

@@ -1,8 +1,8 @@
 /**
- * Reads and writes the **single-version record** in place, without allocating. That is a record with one
- * version, any short vector and any key metadata, but no dedup ids and no last blind stamp of its
- * own. Nearly all records are common. For the others, `load` returns false, and the caller decodes
- * the version set instead.
+ * Reads and writes the **single-version record** in place, without allocating. That is a record
+ * with one version, any short vector and any key metadata, but no dedup ids and no last blind stamp
+ * of its own. Nearly all records have this form. For the others, `load` returns false, and the
+ * caller decodes the version set instead.
  *
  * A cursor holds the fields of one record, and refers to its content type, value and metadata where
  * they are. The caller may change the fields, and then store them as the next record of the key.
@@ -41,7 +41,7 @@ import {
   versionHeaderBytes,
 } from './record.ts'
 
-/** A record with a longer vector is not common. */
+/** A record with a longer vector does not count as a single-version record. */
 const actorsMax = 32
 const texts = new AsciiStringCache()
 
@@ -125,7 +125,7 @@ export class RecordCursor implements ActorTable {
     this.metadata.length = 0
   }
 
-  /** Loads a shard's record. Returns false if it is not common. */
+  /** Loads a shard's record. Returns false if it is not a single-version record. */
   load(u8: Uint8Array, i32: Int32Array, at: number, actors: ActorTable): boolean {
     if (!this.#parse(u8, i32, at)) return false
     for (let entry = 0; entry < this.count; entry++) {
@@ -137,7 +137,7 @@ export class RecordCursor implements ActorTable {
 
   /**
    * Loads the portable record of `bytes` at `at`, which need not be trusted. Returns false if it is
-   * not common, or malformed. Call `resolve` before `store`.
+   * not a single-version record, or malformed. Call `resolve` before `store`.
    */
   loadPortable(u8: Uint8Array, i32: Int32Array, at: number, bytes: number): boolean {
     const word = at >>> 2

@@ -17,8 +17,7 @@ import { compactionThreads } from './memory-plan.ts'
 import { errorOf } from './thread-errors.ts'
 
 /**
- * Flushes, compactions and other jobs that can wait or run. Further ones get OVERLOADED and are
- * retried.
+ * Maximum number of jobs that wait or run. Further ones get OVERLOADED and are retried.
  */
 const jobsMax = 256
 

@@ -1,14 +1,14 @@
 /**
- * Carries requests from other threads to the node thread of a cluster member, and their results back.
- * A request for a key is a request (batch/request-frame.ts). Lists and the requests of operators are `request`
- * frames, and `cancel` frames have the same head:
+ * Carries requests from other threads to the node thread of a cluster member, and their responses
+ * back. A request for a key travels as a request frame (batch/request-frame.ts). Lists and the
+ * requests of operators travel in frames of the kind `request`, whose head `cancel` frames share:
  *
  *    0 u8 FrameKind   4 u32 id   8 u32 messageBytes
  *   12 i32 low bits of the monotonic send time in ms, which all threads of a process share
- *   16 the request (request-codec.ts). The body of its result has the response or the error
+ *   16 the request (request-codec.ts). Its response frame has the response or the error
  *
  * The node thread responds to every request by its deadline. If the ring buffer has no space for a
- * result, the request times out at its sender a little later.
+ * response, the request times out at its sender a little later.
  *
  * The sender polls the signals of its requests at each tick, and sends a cancel frame for each whose
  * client has gone.
@@ -106,7 +106,7 @@ export class RequestLink implements NodeThread {
     )
   }
 
-  /** Handles a result of the node thread. */
+  /** Handles a response of the node thread. */
   receive(u8: Uint8Array, i32: Int32Array, start: number): void {
     const result = this.#received.moveTo(u8, i32, start)
     this.#calls.end(result.id, result.orError())
@@ -155,7 +155,7 @@ export type RequestServerOptions = {
   readonly log: (thrown: unknown) => void
 }
 
-/** Sends results to another thread. The token of each is the id of its request. */
+/** Sends responses to another thread. The token of each is the id of its request. */
 class Caller implements Handler {
   /** The ids of the requests whose client has gone. */
   readonly #cancelled = new Set<number>()
@@ -168,7 +168,10 @@ class Caller implements Handler {
     this.#options = options
   }
 
-  /** A cancel frame may cross its result. Such an id stays until it is used again, or until newer ones displace it. */
+  /**
+   * A cancel frame may cross its response. Such an id stays until it is used again, or until newer
+   * ones displace it.
+   */
   cancel(id: number): void {
     if (this.#cancelled.add(id).size > ThreadLimits.pendingRequestsMax)
       this.forget(this.#cancelled.values().next().value!)
@@ -226,7 +229,7 @@ export class RequestServer implements NodeThread, Handler {
     return this.#calls.targetOf(id) !== undefined && this.#calls.isAborted(id)
   }
 
-  /** If the member throws after it has responded, the second result matches no call. */
+  /** If the member throws after it has responded, the second response matches no call. */
   #run(frame: RequestFrame, handler: Handler, id: number): void {
     try {
       this.#options.member.submit(frame, handler, id)

@@ -24,7 +24,7 @@ import type { Callback } from '../replication/requests.ts'
 import type { BroadcastKind, BroadcastListener, Broadcasts, Parts } from '../server/broadcasts.ts'
 import { type ThreadLinks, threadOfShard } from './thread-links.ts'
 
-/** Broadcasts of one thread that wait for responses. Further ones get OVERLOADED. */
+/** Maximum number of a thread's broadcasts that wait for responses. Further ones get OVERLOADED. */
 export const broadcastsWaitingMax = 16_384
 /** Time for which a broadcast waits for responses, per hop. Later responses are left out. */
 export const broadcastHopMs = 500

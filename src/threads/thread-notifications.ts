@@ -1,6 +1,7 @@
 /**
- * Brings notices to the watchers of a thread (notifications/topic.ts). On a single node they come from the shards.
- * In a cluster they come from the node thread, which collects those of all replicas.
+ * Brings notifications to the watchers of a thread (notifications/topic.ts). On a single node they
+ * come from the shards. In a cluster they come from the node thread, which collects those of all
+ * replicas.
  */
 import { FrameKind } from '../batch/frame.ts'
 import type { Clock, Random } from '../env.ts'

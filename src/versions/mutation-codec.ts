@@ -1,5 +1,5 @@
 /**
- * The binary form of a mutation (mutation.ts). Entries carry it, and the version of a batch
+ * The binary form of a mutation (mutation.ts). Request frames carry it, and the version of a batch
  * (batch/batch.ts) covers this format. Little-endian, at any offset:
  *
  *     0 u8  kind: MutationKinds   1 u8 content type code (content-types.ts)   2 u16 flags

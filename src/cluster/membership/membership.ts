@@ -42,8 +42,8 @@ import { confirmationsWanted, type SuspicionParameters, suspicionMs } from './su
 import { UpdateQueue } from './update-queue.ts'
 
 /**
- * Nodes that gossip covers, including joining and removed ones. Updates about any others are
- * ignored.
+ * Maximum number of nodes that gossip covers, including joining and removed ones. Updates about any
+ * others are ignored.
  */
 export const membersKnownMax = 2000
 
@@ -443,7 +443,7 @@ export class Membership {
     this.#send(target.address, { type: 'ping', sequence, target: target.nodeId }, 'probe', updates)
   }
 
-  /** Pings a dead member, which may only have been cut off. */
+  /** Pings a dead member, which may only have been isolated. */
   #pingLost(): void {
     for (const lost of this.#pickRandom(1, ({ state }) => state === 'dead')) this.#ping(lost, this.#nextSequence())
   }

@@ -2,11 +2,11 @@
  * Decides which members this node can reach now. Everything that chooses a node asks here.
  *
  * Gossip (membership.ts) cannot decide that. Its probes have their own connections and may go
- * through a third node, and its news may come from a node that was itself cut off. So this node
+ * through a third node, and its news may come from a node that was itself isolated. So this node
  * trusts what it observes on the bulk connections, which carry its requests and their responses:
  *
  *   response   only a response or a pong shows that both directions work. A request does not
- *   ping       a member is pinged if a response is overdue, or if it has not responded for a while
+ *   ping       a member is pinged if it is slow to respond, or if it has not responded for a while
  *   silent     a member is silent if it has not responded for `silenceMs`, or if its connection was
  *              lost. It stays silent until it responds, whatever gossip says
  *   gone       a silent member, `silenceMs` after a response was due or its connection was lost.
@@ -34,15 +34,15 @@ export type ReachabilityOptions = {
 export const silenceMs = 1500
 /** Time after its start in which this node waits for the first response of a member. */
 const firstResponseMs = 10_000
-/** Time until an expected response is overdue, and between the pings that follow. */
+/** Time after which a member that owes a response is slow, and between the pings that follow. */
 const slowMs = 250
 /** Time in which a healthy member responds to a ping. */
 const pongMs = 150
 /** Further time that a member in another site gets. It covers a round trip between continents. */
 const linkMs = 400
 /**
- * Time for which an overdue response is remembered. On a slow link, each idle ping is overdue again
- * and renews the memory.
+ * Time for which a slow response is remembered. On a slow link, each idle ping is slow again and
+ * renews the memory.
  */
 const slowMemoryMs = 3000
 /** Time without a response after which an idle member is pinged. */
@@ -59,7 +59,7 @@ type Peer = {
   /** Since when a response is expected. Infinite if none is. */
   expectedMs: number
   pingedMs: number
-  /** The latest wait for an overdue response, and when it ended. */
+  /** The latest wait for a slow response, and when it ended. */
   slowWaitMs: number
   slowAtMs: number
 }

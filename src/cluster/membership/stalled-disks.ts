@@ -2,30 +2,30 @@
  * Knows which members have a disk that hangs or is very slow (storage/disk-health.ts). Such a node
  * still responds to pings, so reachability.ts cannot tell.
  *
- * A node repeats a notice to all members while its disk is stalled. A notice expires, so neither a
- * lost message nor a restart leaves a node marked. Notices only change which replicas are asked
- * first. No guarantee depends on them.
+ * A node repeats a notification to all members while its disk is stalled. A notification expires,
+ * so neither a lost message nor a restart leaves a node marked. Notifications only change which
+ * replicas are asked first. No guarantee depends on them.
  */
 export type StalledDisksOptions = {
   readonly self: string
   readonly isOwnStalled: () => boolean
   /** Returns the other members that this node can reach. */
   readonly peers: () => readonly string[]
-  /** Sends a notice. It may be lost. */
+  /** Sends a notification. It may be lost. */
   readonly notify: (nodeId: string) => void
 }
 
 const repeatMs = 250
 const expiryMs = 1500
 /**
- * Time to wait for the notices of peers before shedding clients. Nodes on shared storage stall
- * together, and all of them send a notice within this time.
+ * Time to wait for the notifications of peers before shedding clients. Nodes on shared storage
+ * stall together, and all of them send a notification within this time.
  */
 const peerNoticeMs = 750
 
 export class StalledDisks {
   readonly #options: StalledDisksOptions
-  /** When the latest notice of each member expires. */
+  /** When the latest notification of each member expires. */
   readonly #expiriesMs = new Map<string, number>()
   #ownSinceMs: number | undefined
   #notifyAtMs = 0
@@ -45,7 +45,7 @@ export class StalledDisks {
     return this.#expiriesMs.size > 0 && this.#expiriesMs.has(nodeId)
   }
 
-  /** Handles the notice of another member. */
+  /** Handles the notification of another member. */
   receive(nodeId: string, nowMs: number): void {
     this.#expiriesMs.set(nodeId, nowMs + expiryMs)
   }

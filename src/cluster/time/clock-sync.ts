@@ -3,8 +3,8 @@
  * trip (Cristian, 1989).
  *
  * A round queries all members at once. Samples of different rounds are never mixed, because clocks
- * that were wrong one after another would look like a majority. A node sends one query per second on
- * average. It begins a round at once when its clock jumps or the generation changes.
+ * that were wrong one after another would look like a majority. A node sends one query per second
+ * on average. It begins a round at once when its clock jumps or the clock generation changes.
  *
  * The object has no thread or socket of its own: `receive` and `tick` drive it.
  */
@@ -92,7 +92,7 @@ export class ClockSync {
   admits(nodeId: string): boolean {
     const { clock } = this.#options.time
     const isAdmitted = this.#hasCompared || clock.isConfirmed
-    // A node whose clock jumped while it was cut off may have missed a generation.
+    // A node whose clock jumped while it was isolated may have missed a clock generation.
     const lacksSample = this.#round !== undefined && this.isSkewed && !this.#round.samples.has(nodeId)
     if (isAdmitted && !lacksSample) return true
     const isDue = clock.monotonicMs() >= (this.#queriedMs.get(nodeId) ?? -retryMs) + retryMs

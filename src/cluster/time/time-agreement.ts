@@ -2,8 +2,9 @@
  * Sets a node's store clock from the clocks of the members. docs/design/time.md has the reasons.
  *
  * The wall time changes only when a majority of the machines differ from it in the same direction.
- * The first node to see that begins a new **generation**, and the others adopt the latest generation. A single node
- * is its own majority. Within a generation, a node only corrects its own error.
+ * The first node to see that begins a new **clock generation**, and the others adopt the latest
+ * generation. A single node is its own majority. Within a generation, a node only corrects its own
+ * error.
  *
  * The catalog row `time` is JSON, because a single node does not load the codec: { generation, timeMs }.
  */

@@ -5,12 +5,12 @@
  *
  *   waiting      the node that made a change queries all members for their applied epoch, until each
  *                has the change or is down, at most for `waitMs`. It names the other members
- *   catching up  a member that the change did not wait for was stopped, paused or cut off. It
+ *   catching up  a member that the change did not wait for was stopped, paused or isolated. It
  *                notices each of these itself, and queries all members for their epoch. It has caught
  *                up when a majority of the voters has responded and it has applied the latest
  *                epoch. It aborts if that majority is silent for `catchUpMs`, because a node that is
- *                cut off must still serve. Requests wait meanwhile, unless the node was cut off together
- *                with its site
+ *                isolated must still serve. Requests wait meanwhile, unless the node was isolated
+ *                together with its site
  *
  * Queries are repeated on each tick, so the member that responds keeps no state for them.
  *

@@ -45,7 +45,10 @@ import { type SiteOf, siteLookupOf } from './sites.ts'
 import type { PartitionState, Stage, Topology } from './topology.ts'
 import { finish } from './transitions.ts'
 
-/** Partitions that move at the same time at first. Small batches keep barriers short and aborts cheap. */
+/**
+ * Number of partitions in the first batch of moves, and the minimum for later ones. Small batches
+ * keep barriers short and aborts cheap.
+ */
 const movingPartitionsMin = 64
 
 export type MoveDriverOptions = {

@@ -25,7 +25,7 @@ import { decodeTopology, encodeTopology } from './topology-codec.ts'
 import type { TopologyLogRequest, TopologyLogResponse } from './topology-log-messages.ts'
 import { counterCodec, type TopologyLogStore } from './topology-log-store.ts'
 
-/** Topology changes that can wait on one node. Further ones get 503 OVERLOADED. */
+/** Maximum number of topology changes that wait on one node. Further ones get 503 OVERLOADED. */
 export const topologyChangesPendingMax = 64
 
 export type ProposalParameters = {

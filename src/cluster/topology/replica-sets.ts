@@ -31,7 +31,7 @@ export function acksNeeded(level: TopologyBucket['r'], replicas: number): number
   return level === 'one' ? 1 : level === 'all' ? replicas : Math.floor(replicas / 2) + 1
 }
 
-/** Returns the scope of a level in an available bucket, for a receiver in `site`. */
+/** Returns the scope of a level in an available bucket, for a coordinator in `site`. */
 export function scopeOfLevel(level: TopologyBucket['r'], site: string): Scope {
   return level === 'each' || level === 'all' ? everySite : { kind: 'site', site }
 }

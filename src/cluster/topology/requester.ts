@@ -2,9 +2,9 @@
  * The user who requests a change of buckets, users or members.
  *
  * A serving thread checks a request against its copy of the users, which may be outdated: its node
- * may be cut off. So the change carries its requester, and is checked again against the users of the
- * very state that it is applied to. No change can then follow the revocation of its credentials in
- * the topology log, however long it has waited.
+ * may be isolated. So the change carries its requester, and is checked again against the users of
+ * the very state that it is applied to. No change can then follow the revocation of its credentials
+ * in the topology log, however long it has waited.
  *
  * Changes from an embedding application have no requester.
  */

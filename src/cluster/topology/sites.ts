@@ -1,6 +1,6 @@
 /**
- * Sites. Each has its own replicas of every partition, so it can serve requests while it is cut off. A
- * list of replicas has those of each site in a row, and those of the **home** first:
+ * Sites. Each has its own replicas of every partition, so it can serve requests while it is
+ * isolated. A list of replicas has those of each site in a row, and those of the **home** first:
  *
  *     east1 east3 east2 | west2 west1 west3 | north1
  *     `-- the home ---'
@@ -14,7 +14,7 @@ import { compareNames, defaultSiteName } from '../names.ts'
 export type SiteOf = (nodeId: string) => string
 
 export type Scope =
-  /** The replicas in the receiver's site. While that site has none, those of the home. */
+  /** The replicas in the coordinator's site. While that site has none, those of the home. */
   | { readonly kind: 'site'; readonly site: string }
   /** The replicas of each site as a group. */
   | { readonly kind: 'everySite' }

@@ -770,13 +770,13 @@ export class MemberRunner {
     this.#loop.schedule()
   }
 
-  /** Runs the entry of a client, from any thread. */
-  readonly #submit: NodeThread['submit'] = (entry, handler, token) => {
+  /** Runs the request frame of a client, from any thread. */
+  readonly #submit: NodeThread['submit'] = (frame, handler, token) => {
     const gate = this.#gateOf()
     if (gate === undefined || !this.#hasClusterUsers)
       return handler.onResult(new SunwiseError('NOT_READY', this.#whyNotReady()), token)
     this.#member!.wake()
-    gate.submit(entry, handler, token)
+    gate.submit(frame, handler, token)
   }
 
   /** Runs a list or the request of an operator, from any thread. */

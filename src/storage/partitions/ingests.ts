@@ -40,7 +40,7 @@ import type { PartitionedStore, ShardPartitions } from './shard-partitions.ts'
 /** Size of a received table: this share of a shard's memory, at most `ingestBytesMax`. */
 const ingestShare = 1 / 64
 const ingestBytesMax = 16 * 1024 * 1024
-/** Keys of a received table that are merged at a time, because the replica holds them already. */
+/** Maximum number of keys that `nextUnmerged` returns at a time, for the caller to merge. */
 const transferMergesMax = 256
 
 /** The part of the store that this class uses. */

@@ -15,9 +15,8 @@ import { RecordTree } from './record-tree.ts'
 import { type CheckedStore, type FollowedTree, TreeChecker } from './tree-checker.ts'
 
 /**
- * Share of a shard's memory for the lists of records that will leave hash trees
- * (storage/partitions/purge-list.ts). A full list omits the records that leave last, and its tree
- * is rebuilt when they do.
+ * Share of a shard's memory for the lists of records that will leave hash trees (purge-list.ts). A
+ * full list omits the records that leave last, and its tree is rebuilt when they do.
  */
 const purgeListShare = 1 / 16
 

@@ -196,7 +196,10 @@ class IngestJob {
     if (reader.failed) throw damaged(chunk, 'a length is wrong')
   }
 
-  /** Loads a portable record into the cursor. False: it is large, not common or malformed. */
+  /**
+   * Loads a portable record into the cursor. False: it is large, malformed, or not a single-version
+   * record.
+   */
   #loadInPlace(start: number, end: number): boolean {
     if (end - start > this.#portable.length) return false
     copyBytes(this.#input.bytes, start, this.#portable, 0, end - start)

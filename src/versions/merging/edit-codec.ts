@@ -1,16 +1,16 @@
 /**
- * The operand of the mutation `edit`, and the body of its result. The version of a batch covers both.
- * varint.ts has the forms of numbers and texts.
+ * The operand of the mutation `edit`, and the body of its response. The version of a batch covers
+ * both. varint.ts has the forms of numbers and texts.
  *
- *     operand   u32 valueBytesMax | identity of the receiver | u32 size, the portable record that the receiver
- *               has read, if any | for each write: identity | edit
+ *     operand   u32 valueBytesMax | identity of the coordinator | u32 size, the portable record that
+ *               the coordinator has read, if any | for each write: identity | edit
  *     identity  uint writer, sequence, openFrom
  *     edit      uint timeUs, firstMs, expiresAtMs | u8 type: 0 or 1 + its index | u8 flags | text contentType
  *               | uint count x { text name, u8 field flags, bytes value if flagged, int amount if flagged }
  *     flags     1 clears, 2 setsExpiry, 4 needsSafeTotals, 8 isRepeat
  *               of a field: 1 removes, 2 value, 4 amount, 8 isJson
  *
- *     result    for each write { u32 size, outcome padded to 4 } | the key's record, for a receiver in a cluster
+ *     response  for each write { u32 size, outcome padded to 4 } | the key's record, in a cluster
  *     outcome   u8 0, or 1 + the index of its refusal | u8 1 existed, 2 exists, 4 isPartial
  *               | u32 x 2 digest of the key | uint expiresAtMs, modifiedAtMs | uint count x int total
  */
@@ -39,7 +39,7 @@ const writer = new VarintWriter()
 
 export type EditOperand = BatchedEdits & {
   readonly valueBytesMax: number
-  /** What the receiver has read of the key. Empty on a single node. */
+  /** What the coordinator has read of the key. Empty on a single node. */
   readonly record: Uint8Array
 }
 
@@ -152,7 +152,7 @@ function readWrite(reader: VarintReader): EditWrite {
   return { edit, writer: id, sequence, openFrom, timeUs, firstMs, isRepeat: (flags & Flag.isRepeat) !== 0 }
 }
 
-/** Returns the body of a result. It is valid until the next call in this file. */
+/** Returns the body of a response. It is valid until the next call in this file. */
 export function encodeOutcomes(
   outcomes: readonly (Edited | EditRefusal)[],
   digest: Digest,

@@ -29,7 +29,10 @@ export type Edit = {
 
 /** Identifies a write in all its attempts. */
 export type EditIdentity = {
-  /** The id of the client or receiver that may send the write again. 0: the write is sent only once. */
+  /**
+   * The id of the client or coordinator that may send the write again. 0: the write is sent only
+   * once.
+   */
   readonly writer: number
   readonly sequence: number
   /** The writer's writes with lower sequences were applied once at most, and will not arrive again. */
@@ -39,7 +42,7 @@ export type EditIdentity = {
 /** One attempt of a client's edit, with the identity that the client gave it. */
 export type EditWrite = EditIdentity & {
   readonly edit: Edit
-  /** When the receiver got this attempt, in microseconds since 1970. */
+  /** When the coordinator got this attempt, in microseconds since 1970. */
   readonly timeUs: number
   /** No attempt has an earlier time than this one, in milliseconds since 1970. */
   readonly firstMs: number
@@ -48,7 +51,10 @@ export type EditWrite = EditIdentity & {
 
 /** The writes of one key that a replica applies together, in their order. */
 export type BatchedEdits = {
-  /** The receiver is the writer of those that no client has numbered. It has reserved a sequence for each. */
+  /**
+   * The coordinator is the writer of those that no client has numbered. It has reserved a sequence
+   * for each.
+   */
   readonly receiver: EditIdentity
   readonly writes: readonly EditWrite[]
 }
@@ -117,9 +123,9 @@ export function removesValues({ clears, fields }: Edit): boolean {
 export type EditGroup = { readonly identity: EditIdentity; readonly writes: EditWrite[] }
 
 /**
- * Splits a batch into groups. Consecutive increments of the receiver form one group, so that a hot counter
- * needs one recent write per batch, however many clients it has. Every replica must find the same groups,
- * so they do not depend on the state or on the clock.
+ * Splits a batch into groups. Consecutive increments of the coordinator form one group, so that a
+ * hot counter needs one recent write per batch, however many clients it has. Every replica must
+ * find the same groups, so they do not depend on the state or on the clock.
  */
 export function groupsOf({ receiver, writes }: BatchedEdits): EditGroup[] {
   const groups: EditGroup[] = []

@@ -37,7 +37,7 @@ import { StateView, totalOf } from './view.ts'
 export type EditorOptions = {
   /** The edits get the dots after this one. */
   readonly dot: EditDot
-  /** The latest stamp that their receiver has read. The edits get later ones. */
+  /** The latest stamp that their coordinator has read. The edits get later ones. */
   readonly readStampUs: number
   /** Times in milliseconds since 1970. Edits that began before `closedMs` are refused. */
   readonly nowMs: number
@@ -126,7 +126,8 @@ export class StateEditor {
       each.writer === writer && each.sequence < openFrom && each.duplicates.length === 1
     let keptBytes = this.#recentWritesBytes
     for (const each of state.recentWrites) if (isConfirmed(each)) keptBytes -= recentWriteBytes(each)
-    // The limit is for clients. A receiver stops numbering its batches by itself, at a higher one.
+    // The limit is for clients. At a higher limit, a coordinator stops numbering its batches by
+    // itself.
     if (writes[0]!.writer !== 0 && keptBytes >= BucketLimits.recentWritesBytesMax) return ['TOO_MANY_WRITERS']
 
     const dot = { actor: this.#options.dot.actor, counter: ++this.#counter }

@@ -1,8 +1,9 @@
 /**
- * Counts each write once. Say replica A applies an increment and then hangs, so the receiver sends it to
- * B as well. Neither replica can know of the other, and both add it to their subtotals. So each state
- * notes its **recent writes**, and the join finds that this one has two **duplicates**. Readers subtract
- * the second, which is the **surplus**. If one duplicate was removed or has expired, then none counts.
+ * Counts each write once. Say replica A applies an increment and then hangs, so the coordinator
+ * sends it to B as well. Neither replica can know of the other, and both add it to their subtotals.
+ * So each state notes its **recent writes**, and the join finds that this one has two
+ * **duplicates**. Readers subtract the second, which is the **surplus**. If one duplicate was
+ * removed or has expired, then none counts.
  *
  * A state never forgets a write whose duplicate can still arrive. It forgets a write when its writer
  * confirms it (editor.ts), or when the horizon has passed it.

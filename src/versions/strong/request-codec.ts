@@ -5,7 +5,7 @@
  *
  *   request    0 u32 StepRequestFlag   4 u32 mutationBytes
  *              8 u64 id  16 u64 sequence  24 u64 openFrom  32 u64 timeMs: the writer, or zeros
- *              40 mutation (../mutation-codec.ts) of the first operation, whose key is the entry's
+ *              40 mutation (../mutation-codec.ts) of the first operation, whose key is the frame's
  *              | (slot lock) u64 id | (record key) bytes | operations, each { bytes key, bytes mutation }
  *   response   u8 0 | results, each { u8 flags: 1 existed, 2 ETag, 4 live, 8 expiry, 16 value,
  *                (2) ballot, (4) u64 modifiedAtMs, (8) u64 expiresAtMs, (16) bytes type, bytes value }
@@ -148,7 +148,7 @@ export function writeRequest(into: Uint8Array, at: number, request: StepRequest,
   if (tail.length > 0) into.set(tail, at + RequestAt.mutation + bytes)
 }
 
-/** Decodes the body of an entry whose key is `key`. */
+/** Decodes the body of a request frame whose key is `key`. */
 export function decodeRequest(key: Uint8Array, bytes: Uint8Array): StepRequest | undefined {
   const reader = new ByteReader(bytes)
   const flags = reader.u32()
