@@ -547,18 +547,10 @@ export class Node {
   }
 
   #receive(message: FromThread): void {
-    switch (message.type) {
-      case 'event':
-        this.logger.emit(message.name, message.fields)
-        return
-      case 'unsyncedWanted':
-        void this.#actor.recordUnsynced().catch((error: unknown) => this.#fatal(error))
-        return
-      case 'actorIsStale':
-        void this.#actor.replace(message).catch((error: unknown) => this.#fatal(error))
-        return
-      default:
-    }
+    const fatal = (error: unknown): void => this.#fatal(error)
+    if (message.type === 'event') this.logger.emit(message.name, message.fields)
+    else if (message.type === 'unsyncedWanted') void this.#actor.recordUnsynced().catch(fatal)
+    else if (message.type === 'actorIsStale') void this.#actor.replace(message).catch(fatal)
   }
 
   #runJob(kind: string, input: unknown): Promise<unknown> {

@@ -10,7 +10,7 @@
 import { readlinkSync } from 'node:fs'
 import { setPriority } from 'node:os'
 import { PoolingAllocator } from '../base/buffer-allocator.ts'
-import { SunwiseError } from '../base/errors.ts'
+import { type ErrorCode, SunwiseError } from '../base/errors.ts'
 import { stackOf } from '../base/events.ts'
 import { slotInPartition } from '../cluster/slots.ts'
 import { StorageLimits } from '../config.ts'
@@ -50,20 +50,18 @@ function lowerPriority(): void {
   }
 }
 
+const failure = (code: ErrorCode, message: string): JobResult => ({ error: { code, message }, output: undefined })
+
 /** Runs a task. The pool calls this function by its name. */
 export function runJob(task: JobTask): JobResult {
   if (task.isThrottled) lowerPriority()
   const job = jobs[task.kind]
-  if (job === undefined)
-    return { error: { code: 'INTERNAL', message: `There is no job "${task.kind}"` }, output: undefined }
+  if (job === undefined) return failure('INTERNAL', `There is no job "${task.kind}"`)
   try {
     return { error: undefined, output: job(task.input as never, worldOf(task), tools) }
   } catch (error) {
-    if (error instanceof SunwiseError) {
-      return { error: { code: error.code, message: error.message }, output: undefined }
-    }
-    const message = `Job "${task.kind}" failed unexpectedly: ${stackOf(error)}`
-    return { error: { code: 'INTERNAL', message }, output: undefined }
+    if (error instanceof SunwiseError) return failure(error.code, error.message)
+    return failure('INTERNAL', `Job "${task.kind}" failed unexpectedly: ${stackOf(error)}`)
   } finally {
     memory.end()
   }

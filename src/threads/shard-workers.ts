@@ -379,10 +379,7 @@ export class ShardWorkers {
     const wasUp = shard.isUp
     shard.isUp = false
     shard.calls!.fail(workerFailure(cause))
-    if (this.isStopping) {
-      this.#crashedWhileStopping(shard, worker, cause)
-      return
-    }
+    if (this.isStopping) return this.#crashedWhileStopping(shard, worker, cause)
     Atomics.store(new Int32Array(shard.memory.control), ControlWord.state, ShardState.down)
     Atomics.add(new Int32Array(shard.memory.control), ControlWord.viewVersion, 1)
     if (!wasUp) {

@@ -149,13 +149,10 @@ export class ClusterAdmin {
     const topology = member.topology!
     const isAlive = (nodeId: string): boolean => member.isAlive(nodeId)
     const changed: ChangeDone = (outcome) => {
-      const event = [
-        'cluster.changed',
-        { change: describeChange(change, topology), by: requesterName(requester) },
-      ] as const
-      if (outcome.type !== 'refused')
-        logChanges(this.#options.logger, [event], outcome.type === 'failed' ? outcome.error : undefined)
       if (outcome.type === 'refused') return done(errorOfRefusal(outcome.refusal), undefined)
+      const fields = { change: describeChange(change, topology), by: requesterName(requester) }
+      const error = outcome.type === 'failed' ? outcome.error : undefined
+      logChanges(this.#options.logger, [['cluster.changed', fields]], error)
       if (outcome.type === 'failed') return done(outcome.error, undefined)
       done(undefined, {
         epoch: outcome.topology.epoch,

@@ -185,10 +185,9 @@ export class MemberRunner {
   #isStopAnnounced = false
   #isMoving = false
   #adoptedMs = 0
-  #joined: () => void = () => {}
-  #failed: (error: SunwiseError) => void = () => {}
+  readonly #joining = Promise.withResolvers<void>()
   /** Resolves when the node is a member of its cluster. Rejects if it cannot become one. */
-  readonly joined: Promise<void>
+  readonly joined: Promise<void> = this.#joining.promise
 
   /** Rejects with a coded error, and then leaves nothing running. */
   static async start(options: MemberRunnerOptions): Promise<MemberRunner> {
@@ -239,10 +238,6 @@ export class MemberRunner {
     // Read now, so that a damaged catalog makes the start fail.
     const { wasMember } = node.record
     this.#sharedStatus = new SharedStatus(node.statusMemory)
-    this.joined = new Promise((resolve, reject) => {
-      this.#joined = resolve
-      this.#failed = reject
-    })
     this.joined.catch(() => {})
     const { init } = node.attachFrontEnd({
       post: (message) => this.#receiveFromNode(message),
@@ -300,8 +295,8 @@ export class MemberRunner {
       changed: (memberStatus) => {
         this.#sharedStatus.memberStatus = memberStatus
         // Requests are refused until all threads use the cluster's users.
-        if (this.#hasClusterUsers) this.#joined()
-        else void this.#usersApplied.promise.then(this.#joined)
+        if (this.#hasClusterUsers) this.#joining.resolve()
+        else void this.#usersApplied.promise.then(this.#joining.resolve)
       },
       fail: (error) => this.#fail(error),
       logger: node.logger,
@@ -697,7 +692,7 @@ export class MemberRunner {
     if (this.#isClosed) return
     const failure =
       error instanceof SunwiseError ? error : new SunwiseError('INTERNAL', `The member failed: ${String(error)}`)
-    this.#failed(failure)
+    this.#joining.reject(failure)
     this.#options.onFatal(failure)
   }
 

@@ -26,11 +26,10 @@ export type TcpPeersOptions = {
 
 export function tcpPeers(options: TcpPeersOptions): OpenPeers {
   const { listed = [], certificates, insecure = false } = options
-  return async ({ nodeId, clusterId, received, returned, lost, foundOtherCluster, logger }) => {
+  return async ({ received, ...member }) => {
     const { listen, advertise } = await findAdvertisedAddress(options.listen, options.advertise ?? '', listed)
     return await PeerTransport.listen({
-      nodeId,
-      clusterId,
+      ...member,
       ...listen,
       ...(advertise === '' ? {} : { advertised: advertise }),
       certificates,
@@ -38,10 +37,6 @@ export function tcpPeers(options: TcpPeersOptions): OpenPeers {
       clock: new HostClock(),
       random: new HostRandom(),
       receive: received,
-      returned,
-      lost,
-      foundOtherCluster,
-      logger,
     })
   }
 }
