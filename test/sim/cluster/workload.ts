@@ -500,7 +500,7 @@ export class Workload {
     const readAcks = level === 'prefer-quorum' || write.site !== attempt.site ? 0 : majority
     write.witnesses = receipt.degraded ? 0 : lasting(Math.min(acksAt(level, space), readsFirst ? readAcks : acks))
     const isQuick = events.nowMs - write.beganMs < hedgeMsLeast && shardStops === attempt.shardStops
-    write.isCommon = write.context !== undefined && isQuick && attempt.repeats === 0
+    write.hasOneVersion = write.context !== undefined && isQuick && attempt.repeats === 0
   }
 
   /** Whether only the node that may lose data has the write. */
