@@ -1,14 +1,17 @@
 /**
- * The messages between a subscriber and a publisher. They are the same in a ring buffer and between nodes.
- * Numbers are little-endian. Both kinds have one layout:
+ * Encodes the messages between a subscriber (subscriber.ts) and a publisher (publisher.ts). They
+ * are the same in a ring buffer and between nodes. Numbers are little-endian. Both types have one
+ * layout:
  *
  *     0 u8 version   1 u8 type   2 u32 session   6 u32 sequence   10 u32 number   14 u32 items
  *     item:  u8 ItemKind   u32 id of the topic   u32 bucket   u16 bytes of the key   the key
  *
- *   subscribe   `sequence` counts the subscriber's messages from 0, which starts the session. Its items
- *               add and remove topics. Each one renews the session, and gets a notification in response.
- *   notice      `number` counts the publisher's messages from 1. The number 0 says that it does not know
- *               the session. `sequence` is that of the latest subscribe message that it has applied.
+ *   subscribe      `sequence` counts the subscriber's messages from 0, which starts the session.
+ *                  The items add and remove topics. Each message renews the session, and gets a
+ *                  notification in response.
+ *   notification   `number` counts the publisher's messages from 1. The number 0 means that the
+ *                  publisher does not know the session, or has missed one of its messages.
+ *                  `sequence` is that of the latest subscribe message that it has applied.
  *
  * In a ring buffer, a message follows `0 u8 FrameKind   4 u32 bytes of the message`.
  */

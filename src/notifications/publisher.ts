@@ -1,8 +1,10 @@
 /**
- * Sends the notifications of a source to subscribers in other threads or on other nodes (subscriber.ts).
+ * Sends the notifications of a source to subscribers in other threads or on other nodes
+ * (subscriber.ts).
  *
- * It queues nothing. A message that cannot be sent is dropped, and the subscriber notices the gap in the
- * numbers. A session ends unless its subscriber renews it.
+ * The publisher never retransmits, so a slow subscriber costs it no memory. A message that cannot
+ * be sent is dropped, and the subscriber detects the gap in the numbers. A session ends unless its
+ * subscriber renews it, so that a subscriber that has crashed leaves no subscriptions behind.
  */
 import {
   bytesOfItem,
@@ -21,7 +23,7 @@ export type NotificationPublisherOptions<Peer> = {
   readonly send: (to: Peer, message: Uint8Array) => void
 }
 
-/** A subscriber renews its session every second. */
+/** A session ends after this time without a message. Its subscriber renews it every second. */
 const sessionMsMax = 10_000
 
 class Session<Peer> {
@@ -64,7 +66,7 @@ class Subscription implements NotificationListener {
 export class NotificationPublisher<Peer> {
   readonly #options: NotificationPublisherOptions<Peer>
   readonly #sessions = new Map<Peer, Session<Peer>>()
-  /** The sessions that have to get a notification. */
+  /** The sessions that get a notification at the next `flush`. */
   readonly #due = new Set<Session<Peer>>()
 
   constructor(options: NotificationPublisherOptions<Peer>) {
@@ -75,11 +77,13 @@ export class NotificationPublisher<Peer> {
   receive(from: Peer, { session: id, sequence, items }: NotificationMessage): void {
     if (sequence === 0 && this.#sessions.get(from)?.id !== id) {
       this.#end(from)
-      // A subscriber without topics ends its session in this way.
+      // A new session without topics is how a subscriber closes its previous one.
       if (items.length === 0) return
       this.#sessions.set(from, new Session(from, id))
     }
     const session = this.#sessions.get(from)
+    // The session is unknown, for example after a restart of this publisher, or a message of it is
+    // missing. The number 0 makes the subscriber start a new session with all its topics.
     if (session?.id !== id || sequence > session.sequence + 1)
       return this.#options.send(
         from,
@@ -87,6 +91,7 @@ export class NotificationPublisher<Peer> {
       )
     session.renewedMs = this.#options.clock.monotonicMs()
     this.#setDue(session)
+    // A retransmitted message gets a response, but its items are not applied again.
     if (sequence <= session.sequence) return
     session.sequence = sequence
     const add = this.#add.bind(this, session)
@@ -99,7 +104,9 @@ export class NotificationPublisher<Peer> {
     }
   }
 
-  /** Sends the notices that are due. It is called through `later`, and may be called at any other time. */
+  /**
+   * Sends the notifications that are due. It runs through `later`, but may be called at any time.
+   */
   readonly flush = (): void => {
     if (this.#due.size > 0) for (const session of this.#due) this.#send(session)
   }

@@ -1,13 +1,18 @@
 /**
- * Gets the notifications of topics from several publishers (publisher.ts). It has one session with each, and the
- * listeners of one topic share a subscription.
+ * Subscribes to topics at several publishers (publisher.ts), over links that may lose messages. It
+ * guarantees that each change is followed by its notification or by a reset (topic.ts). It has one
+ * session with each publisher, and the listeners of one topic share a subscription.
  *
- * A session has one subscribe message in flight, and repeats it until a notification confirms it. It sends one
- * at least every second. So a lost notification shows as a gap in the numbers within that time. The session then
- * starts over, and the publisher resets each topic as it does for any new one.
+ * A session has one subscribe message in flight, and repeats it until a notification confirms it.
+ * It sends one at least every second, and the publisher responds to each. So a lost notification
+ * shows as a gap in the numbers within that time, even if no further key changes. The session then
+ * restarts, and the publisher resets each topic, as it does for any new subscription.
  *
- * Listeners also get a reset when a publisher falls silent, so that they find out whether they can still
- * read. A reset waits briefly until all other publishers have confirmed the topic. One is then enough.
+ * Listeners also get a reset when a publisher stops responding. They then read again, and so find
+ * out whether they still can.
+ *
+ * A reset waits briefly until all publishers have confirmed the topic. Otherwise each confirmation
+ * would cause its own reset, and a watcher would list its keys once for each publisher.
  */
 import type { Random } from '../env.ts'
 import {
@@ -26,7 +31,7 @@ export type NotificationSubscriberOptions<Peer> = {
   readonly later: Later
   /** Returns the publishers of a topic. Call `refresh` when that changes. */
   readonly peersOf: (topic: Topic) => readonly Peer[]
-  /** Returns false for a publisher that is known to be down. Nothing waits for it. */
+  /** Returns false for a publisher that is known to be down. Resets do not wait for it. */
   readonly isAlive: (peer: Peer) => boolean
   readonly send: (to: Peer, message: Uint8Array) => void
 }
@@ -38,13 +43,14 @@ const silentMs = 3000
 const confirmMsMax = 1000
 const never = Number.POSITIVE_INFINITY
 
+/** The subscription that all listeners of one topic share. */
 type Shared<Peer> = {
   readonly id: number
   readonly topic: Topic
   readonly listeners: Set<NotificationListener>
   peers: readonly Peer[]
   /** Whether the listeners have had their first reset. */
-  isInForce: boolean
+  isActive: boolean
 }
 
 class Session<Peer> {
@@ -53,13 +59,16 @@ class Session<Peer> {
   sequence = -1
   number = 0
   readonly topics = new Set<Shared<Peer>>()
-  /** The topics that the publisher was not told of yet, and those that it has not reset yet. */
+  /**
+   * The topics that were not sent yet, and those that the publisher has not confirmed by a reset.
+   */
   unsent = new Set<Shared<Peer>>()
   unconfirmed = new Set<Shared<Peer>>()
   /** The ids of removed topics that the publisher still has. */
   removed: number[] = []
   inFlight: Uint8Array | undefined = undefined
   sentMs = 0
+  /** When the message in flight was first sent. */
   awaitedSinceMs = never
   isSilent = false
 
@@ -87,10 +96,11 @@ export class NotificationSubscriber<Peer> implements NotificationSource {
   subscribe(topic: Topic, listener: NotificationListener): void {
     const present = this.#byName.get(nameOf(topic))
     present?.listeners.add(listener)
-    if (present !== undefined) return present.isInForce ? listener.reset() : undefined
+    // A listener that joins an active subscription needs its own first reset.
+    if (present !== undefined) return present.isActive ? listener.reset() : undefined
     do this.#lastId = (this.#lastId + 1) % 2 ** 30
     while (this.#byId.has(this.#lastId))
-    const shared = { id: this.#lastId, topic, listeners: new Set([listener]), peers: [], isInForce: false }
+    const shared = { id: this.#lastId, topic, listeners: new Set([listener]), peers: [], isActive: false }
     this.#byName.set(nameOf(topic), shared)
     this.#byId.set(shared.id, shared)
     this.#setPeers(shared, this.#options.peersOf(topic))
@@ -107,7 +117,10 @@ export class NotificationSubscriber<Peer> implements NotificationSource {
     this.#setPeers(shared, [])
   }
 
-  /** Follows a change of `peersOf`. With `mayDiffer`, the new publishers may have other data than the old ones. */
+  /**
+   * Call this when `peersOf` has changed. `mayDiffer` means that the new publishers may have other
+   * data than the old ones, and resets all topics.
+   */
   refresh(mayDiffer: boolean): void {
     for (const shared of this.#byId.values()) {
       this.#setPeers(shared, this.#options.peersOf(shared.topic))
@@ -119,6 +132,7 @@ export class NotificationSubscriber<Peer> implements NotificationSource {
   receive({ session: id, sequence, number, items }: NotificationMessage): void {
     const session = this.#sessions.values().find((each) => each.id === id)
     if (session === undefined) return
+    // A notification was lost, or the publisher does not know the session. Changes may be missing.
     if (number !== session.number + 1) return this.#start(session)
     session.number = number
     session.isSilent = false
@@ -179,7 +193,9 @@ export class NotificationSubscriber<Peer> implements NotificationSource {
     return session
   }
 
-  /** Starts a session, or starts it over. The publisher then forgets all that it had. */
+  /**
+   * Starts or restarts a session. The new id makes the publisher drop the previous subscriptions.
+   */
   #start(session: Session<Peer>): void {
     session.id = this.#options.random.u32()
     session.sequence = -1
@@ -197,7 +213,7 @@ export class NotificationSubscriber<Peer> implements NotificationSource {
   }
 
   readonly #flush = (): void => {
-    // Closing asks for a flush, so it comes while this one still counts as due.
+    // `#close` requests a flush. The flag is cleared only afterwards, so that none is scheduled.
     for (const session of this.#sessions.values()) {
       if (session.topics.size === 0) this.#close(session)
     }
@@ -207,6 +223,7 @@ export class NotificationSubscriber<Peer> implements NotificationSource {
     }
   }
 
+  /** Ends a session that has no topics, by sending the empty first message of a new one. */
   #close(session: Session<Peer>): void {
     this.#sessions.delete(session.peer)
     this.#start(session)
@@ -241,12 +258,15 @@ export class NotificationSubscriber<Peer> implements NotificationSource {
 
   #resetNow(shared: Shared<Peer>): void {
     this.#resets.delete(shared)
-    shared.isInForce = true
+    shared.isActive = true
     for (const listener of shared.listeners) listener.reset()
   }
 }
 
-/** Takes the changes of a session's topics that fit into a message. Removals come first, because an id may return. */
+/**
+ * Takes the changes of a session's topics that fit into one message. Removals come first: a topic
+ * may have been removed and added again under the same id, and must end up subscribed.
+ */
 function takeItems<Peer>({ removed, unsent }: Session<Peer>): NotificationItem[] {
   const items: NotificationItem[] = removed.splice(0).map((id) => ({ kind: ItemKind.remove, id, bucketId: 0, key: '' }))
   let bytes = 0

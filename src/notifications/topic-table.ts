@@ -1,6 +1,7 @@
 /**
- * The topics that a shard has listeners for. It matches a key in one pass and without allocation: it
- * hashes the key byte by byte, and looks the hash up at each length that any topic has.
+ * Finds the listeners of each key that a shard changes (topic.ts). That runs for every write, so it
+ * matches a key against all topics in one pass and without allocation: it hashes the key byte by
+ * byte, and looks the hash up at each length that any topic has.
  *
  * The limit on watchers bounds the table (`ThreadLimits.watchBytesMax`).
  */
@@ -53,6 +54,7 @@ export class TopicTable implements NotificationSource {
       const subscriptions = this.#lengths[length] === 0 ? undefined : this.#bySlot.get(slotOf(hash))
       if (subscriptions === undefined) continue
       for (const { topic, listener } of subscriptions) {
+        // Different topics can have the same hash, so the topic itself is compared too.
         const fits = topic.bucketId === bucketId && topic.key.length === length && (topic.isPrefix || length === bytes)
         if (fits && hasTextAt(u8, start, topic.key)) listener.changed(keyText(u8.subarray(start, start + bytes)))
       }

@@ -11,12 +11,14 @@
  *     at the end: join the peer's dot set, as it was when its root was read
  *
  * With each request, both sides also merge what either knows to be on all replicas
- * (versions/stability.ts), because their trees leave out the deletes among that.
+ * (versions/stability.ts). A tree leaves out the deletes among those writes, so the trees of equal
+ * replicas would differ if one side knew more.
  *
  * Traffic grows with the difference, not with the data. An exchange repairs all that it finds,
- * unless a transfer will bring it. The last step lets a dot set cover dots that never arrive: they
- * were replaced before they were sent, or their messages were lost and their keys repaired. The
- * step is skipped if anything was left out.
+ * unless a transfer will bring it. The last step lets this node's dot set cover dots that never
+ * arrive: they were replaced before they were sent, or their messages were lost and their keys
+ * repaired. The step is skipped if this node may still lack a key, because a write that the dot set
+ * covers and the data lacks counts as deleted.
  *
  * A resyncing replica (partition-replica.ts) is compared with all other replicas at once. It may
  * lack acknowledged writes, so an exchange with it proves nothing to a healthy peer: no move counts
@@ -25,11 +27,12 @@
  * If the peer restarts or loses data, the exchange ends, because the peer's dot set is no longer
  * valid. If this node loses data, the dot set is not joined.
  *
- * Dirty pairs (repair-tracker.ts) and those that a move waits for are urgent, and begin at once. The
- * other pairs get routine exchanges: all partitions with one peer, then a pause, then the next peer.
- * Any number of roots are compared at a time, but only a few exchanges search. A node runs at most one
- * exchange per partition. Otherwise keys that one repairs while the other reads the tree would look
- * like differences. If this node may have lost data, all its exchanges end.
+ * A pair is a partition and a peer. Dirty pairs (repair-tracker.ts) and those that a move waits for
+ * are urgent, and begin at once. The other pairs get routine exchanges: all partitions with one
+ * peer, then a pause, then the next peer. Any number of roots are compared at a time, but only a
+ * few exchanges search their trees. A node runs at most one exchange per partition. Otherwise keys
+ * that one repairs while the other reads the tree would look like differences. If this node may
+ * have lost data, all its exchanges end.
  *
  * Messages and reads count against the repair budget. The class has no thread: `tick` drives it.
  */
@@ -81,9 +84,11 @@ export type ComparedPartitions = {
   replicaOf(partition: number): PartitionReplica
 }
 
-/** Enough concurrent searches to hide the waiting times of each. Each may hold 2 MiB of listed keys. */
+/**
+ * Enough concurrent searches to hide the waiting times of each. Each may hold 2 MiB of listed keys.
+ */
 const searchesMax = { urgent: 16, routine: 4 }
-/** Retry delays for dirty and wanted pairs: after none could begin, and after one failed. */
+/** Interval at which dirty and wanted pairs are checked, and the delay after an exchange failed. */
 const urgentPauseMs = 100
 const failedPauseMs = 1000
 
@@ -93,7 +98,7 @@ export class AntiEntropy {
   readonly #common: ExchangeOptions
   readonly #toOtherSites: ExchangeOptions
   /** All exchanges that have not ended, by partition. */
-  readonly #underWay = new Map<number, ReplicaExchange>()
+  readonly #running = new Map<number, ReplicaExchange>()
   /** Those among them that wait for a search, the oldest first, and those that search. */
   readonly #waiting = new Set<ReplicaExchange>()
   readonly #searching = { urgent: new Set<ReplicaExchange>(), routine: new Set<ReplicaExchange>() }
@@ -105,7 +110,10 @@ export class AntiEntropy {
   #isDirtyFirst = true
   /** When a pair whose exchange failed may try again. */
   readonly #retryAtMs = new Map<string, number>()
-  /** Pairs that get a routine exchange once their partition is free, the oldest first. Each is listed once. */
+  /**
+   * Pairs that get a routine exchange once their partition is free, the oldest first. Each is
+   * listed once.
+   */
   readonly #due = new Map<string, Pair>()
   /**
    * Counters of exchanges that ended, that left something out and that found differences, and of
@@ -139,25 +147,28 @@ export class AntiEntropy {
 
   /** Whether no exchange is running. */
   get isIdle(): boolean {
-    return this.#underWay.size === 0
+    return this.#running.size === 0
   }
 
   /** Returns the peer that a partition is being compared with. */
   comparedWith(partition: number): string | undefined {
-    return this.#underWay.get(partition)?.peer
+    return this.#running.get(partition)?.peer
   }
 
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
     const { urgent, routine } = this.#searching
     for (const exchange of [...urgent, ...routine]) exchange.tick(nowMs)
-    // Urgent pairs come first. Otherwise frequent turns would always hold their partitions.
+    // Urgent pairs come first. Otherwise frequent routine exchanges could occupy a partition at
+    // every tick, and its urgent pair would never begin.
     if (nowMs >= this.#nextUrgentMs) this.#beginUrgent(nowMs)
     if (nowMs >= this.#nextTurnMs) this.#nextTurn(nowMs)
     if (this.#due.size > 0) this.#beginDue()
   }
 
-  /** Compares a pair before its turn, because this node's dot set has a gap that the peer's has not. */
+  /**
+   * Compares a pair before its turn, because this node's dot set has a gap that the peer's has not.
+   */
   closeGap(partition: number, peer: string): void {
     this.#due.set(pairName(partition, peer), { partition, peer })
   }
@@ -173,7 +184,7 @@ export class AntiEntropy {
     this.#lastPeer = peers.find((peer) => peer > this.#lastPeer) ?? peers[0] ?? this.#lastPeer
     const due = byPeer.get(this.#lastPeer) ?? []
     for (const pair of due) this.#due.set(pairName(pair.partition, pair.peer), pair)
-    const beginNow = due.filter(({ partition }) => !this.#underWay.has(partition))
+    const beginNow = due.filter(({ partition }) => !this.#running.has(partition))
     this.#nextTurnMs = nowMs + pauseMsAfter(Math.max(1, beginNow.length))
   }
 
@@ -187,20 +198,24 @@ export class AntiEntropy {
   #beginDue(): void {
     const exchanges: ReplicaExchange[] = []
     for (const [name, pair] of this.#due) {
-      if (this.#underWay.has(pair.partition)) continue
+      if (this.#running.has(pair.partition)) continue
       this.#due.delete(name)
       if (this.#isRoutine(pair)) exchanges.push(this.#create(pair, false))
     }
     this.#compareRoots(exchanges, 'exchanges')
   }
 
-  /** Begins the exchanges of dirty and wanted pairs. Where both need a partition, they take turns. */
+  /**
+   * Begins the exchanges of dirty pairs, and of those that moves want. The two kinds take turns to
+   * go first. Otherwise a pair that is always dirty would keep its partition's move waiting
+   * forever.
+   */
   #beginUrgent(nowMs: number): void {
     this.#nextUrgentMs = nowMs + urgentPauseMs
     for (const [name, atMs] of this.#retryAtMs) if (atMs <= nowMs) this.#retryAtMs.delete(name)
     const { tracker, partitions } = this.#options
     const dirty = [...tracker.dirtyPairs].filter(({ partition, peer }) => this.#mayTry(partition, peer))
-    for (const { partition } of [...dirty, ...partitions.wanted]) this.#hurry(partition)
+    for (const { partition } of [...dirty, ...partitions.wanted]) this.#makeUrgent(partition)
     const exchanges = this.#isDirtyFirst
       ? [...this.#createDirty(), ...this.#createWanted()]
       : [...this.#createWanted(), ...this.#createDirty()]
@@ -214,11 +229,12 @@ export class AntiEntropy {
     const exchanges: ReplicaExchange[] = []
     for (const pair of [...tracker.dirtyPairs]) {
       const { partition, peer } = pair
-      // The pair keeps its place in the queue. Otherwise other pairs of the partition might always
-      // come first.
-      if (this.#underWay.has(partition)) continue
+      // The partition is in another exchange. The pair keeps its place in the queue, because
+      // otherwise other pairs of the partition might always come first.
+      if (this.#running.has(partition)) continue
       const isHeld = partitions.othersOf(partition).includes(peer)
-      // A peer that no longer holds the partition hands over its data, which includes a comparison.
+      // The pair is forgotten if the peer no longer holds the partition. The peer then hands over
+      // its data, which includes a comparison.
       tracker.postpone(pair, isHeld)
       if (isHeld && this.#mayTry(partition, peer) && !partitions.isBusy(partition))
         exchanges.push(this.#create(pair, true))
@@ -230,8 +246,9 @@ export class AntiEntropy {
   #createWanted(): ReplicaExchange[] {
     const { partitions } = this.#options
     const due = partitions.wanted
-      // An exchange would not count before this node has settled in that epoch.
-      .filter(({ partition, since }) => !this.#underWay.has(partition) && partitions.epoch >= since)
+      // Only an exchange that begins once this node has settled in epoch `since` counts for the
+      // move (replica-manager.ts). An earlier one could miss writes that are still in flight here.
+      .filter(({ partition, since }) => !this.#running.has(partition) && partitions.epoch >= since)
       .map((wanted) => ({ ...wanted, peers: this.#peersFor(wanted) }))
     // Peers that many partitions can use come first, which saves messages.
     const uses = Map.groupBy(
@@ -245,12 +262,14 @@ export class AntiEntropy {
   }
 
   /** Makes the current exchange of a partition urgent, because another waits for it. */
-  #hurry(partition: number): void {
-    const exchange = this.#underWay.get(partition)
+  #makeUrgent(partition: number): void {
+    const exchange = this.#running.get(partition)
     if (exchange !== undefined) exchange.isUrgent = true
   }
 
-  /** Returns the live peers of which the partition must still be compared with some. */
+  /**
+   * Returns the live peers that the partition may be compared with next, for its move or hand-over.
+   */
   #peersFor({ partition, work, since, isHandingOver }: WantedPartition): string[] {
     const { tracker } = this.#options
     const isCompared = (peer: string): boolean => tracker.exchangedIn(partition, peer, isHandingOver) >= since
@@ -269,7 +288,7 @@ export class AntiEntropy {
     const begun = tracker.begin(partition, peer, partitions.epoch)
     const isNear = routing().siteOf(peer) === routing().siteOf(self)
     const exchange = new ReplicaExchange(begun, isUrgent, isNear ? this.#common : this.#toOtherSites, wanted)
-    this.#underWay.set(partition, exchange)
+    this.#running.set(partition, exchange)
     return exchange
   }
 
@@ -282,7 +301,8 @@ export class AntiEntropy {
 
   #beginSearches(): void {
     const { partitions, tracker } = this.#options
-    // A search that ends at once calls this again. The running loop then fills its place.
+    // A search that ends synchronously calls this method again. The running loop then starts the
+    // next search, which avoids deep recursion.
     if (this.#isBeginningSearches) return
     this.#isBeginningSearches = true
     for (const exchange of this.#waiting) {
@@ -298,14 +318,15 @@ export class AntiEntropy {
   }
 
   /**
-   * Compares a partition that lost data with each replica that it has not resynced from yet. Called
-   * when a request needs the partition. Checks the current replicas, because they may have changed,
-   * and nothing else compares a partition without keys.
+   * Makes a partition that lost data urgent with each replica that it has not resynced from yet.
+   * Called when a request needs the partition, and periodically (replica-manager.ts). The replicas
+   * may have changed since the resync began. Routine exchanges skip a partition without keys, so
+   * without this call its resync might never end.
    */
   repairFirst(partition: number): void {
     const { tracker, partitions } = this.#options
     if (this.#endResync(partition)) return
-    this.#hurry(partition)
+    this.#makeUrgent(partition)
     for (const other of partitions.othersOf(partition)) {
       if (this.comparedWith(partition) === other || partitions.replicaOf(partition).hasResyncedFrom(other)) continue
       if (tracker.statusOf(partition, other).state !== 'dirty') tracker.markDirty(partition, other)
@@ -320,6 +341,7 @@ export class AntiEntropy {
     }
   }
 
+  /** Counts an exchange that brought all data of the peer towards this replica's resync, if any. */
   #recordSource({ begun, partition, peer, generation, isPeerResyncing }: ReplicaExchange): void {
     if (generation === 0) return
     const source = { epoch: begun.epoch, isComplete: !isPeerResyncing }
@@ -332,8 +354,10 @@ export class AntiEntropy {
     const own = this.#options.partitions.replicaOf(partition)
     const generation = own.completedResync
     if (generation === undefined) return false
-    // The generation returns to 0, but the boot id must not return to what it was before the loss:
-    // a peer's exchange may still hold the dot set from then.
+    // Peers detect a loss by a change of the boot id, which depends on the generation and on
+    // `resets`. The generation now returns to 0. Without this increment the boot id would return to
+    // its value from before the loss, and a peer's exchange from that time would trust the old dot
+    // set.
     own.resets++
     // If the shard does not receive this, the next exchange restarts the resync.
     this.#options.localShards.compare(CompareVerb.resync, partition, u32Bytes(generation), responseTimeoutMs, () =>
@@ -345,13 +369,13 @@ export class AntiEntropy {
   /** Ends all exchanges and discards their findings, because this node may have lost data. */
   cut(): void {
     this.#waiting.clear()
-    for (const exchange of [...this.#underWay.values()]) exchange.cut()
+    for (const exchange of [...this.#running.values()]) exchange.cut()
   }
 
   #ended(exchange: ReplicaExchange): void {
     const nowMs = this.#options.clock.monotonicMs()
     this.#record(exchange, nowMs)
-    this.#underWay.delete(exchange.partition)
+    this.#running.delete(exchange.partition)
     this.#waiting.delete(exchange)
     // The partition is free for its next peer.
     if (exchange.isUrgent) this.#nextUrgentMs = nowMs
@@ -380,6 +404,7 @@ export class AntiEntropy {
     // An exchange that stopped early but repaired some keys continues without a pause. The next
     // one gets further, because those keys no longer differ.
     const continues = isCut && repaired > 0
+    // A resync needs a complete exchange with this peer, so its pair is retried as urgent too.
     if (continues || (isPartial && generation > 0)) tracker.markDirty(partition, peer)
     if (!continues) this.#retryAtMs.set(pairName(partition, peer), nowMs + (isPartial ? failedPauseMs : urgentPauseMs))
   }

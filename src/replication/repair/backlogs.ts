@@ -1,4 +1,8 @@
-/** Tracks the long-running work of this node: how much is left, how fast it goes, what blocks it. */
+/**
+ * Tracks the long-running work of this node for the status and the log: moves, full repairs,
+ * resyncs, hand-overs and hints. For each it counts how much is left, estimates the remaining time,
+ * and names the nodes that block it.
+ */
 import { durationMsOf, type MoveDriver } from '../../cluster/topology/move-driver.ts'
 import { blockedMovesOf, unsettledOf, waitsOf } from '../../cluster/topology/moves.ts'
 import { isSameSet } from '../../cluster/topology/replica-sets.ts'
@@ -28,7 +32,9 @@ export type BacklogsOptions = {
 export type PartitionRepairStatus = RepairStatus & Pair
 
 type Count = Pick<RepairBacklog, 'kind' | 'target' | 'left' | 'blocked' | 'waitsFor'>
-/** `steady`: the last time that the backlog grew, paused or was blocked. The rate counts from there. */
+/**
+ * `steady`: the last time that the backlog grew, paused or was blocked. The rate counts from there.
+ */
 type Tracked = RepairBacklog & { readonly steady: { readonly atMs: number; readonly left: number } }
 
 const countIntervalMs = 1_000
@@ -208,7 +214,8 @@ function track(before: Tracked | undefined, count: Count, isCopying: boolean, no
   const steady = hasPaused || growth > 0 ? { atMs: nowMs, left } : before.steady
   const [done, elapsedMs] = [steady.left - left, nowMs - steady.atMs]
   const isKnown = elapsedMs >= estimateAfter.ms && done >= steady.left * estimateAfter.share
-  // Batches of moves grow while they are fast, and each has a fixed cost.
+  // Moves do not advance linearly: their batches grow while they are fast, and each batch has a
+  // fixed cost. So their estimate subtracts that cost, and simulates the remaining batches.
   const etaMs = (): number =>
     kind === 'moves'
       ? durationMsOf(left, Math.max(0, elapsedMs - durationMsOf(done, 0)) / done)

@@ -44,7 +44,9 @@ export type ExchangeParts = {
   /** Whether a bucket with this id existed and was deleted. */
   readonly isRetiredBucket: (id: number) => boolean
   readonly durability: Durability
-  /** Called when many keys differ. Returns true if a transfer brings them, which ends the exchange. */
+  /**
+   * Called when many keys differ. Returns true if a transfer brings them, which ends the exchange.
+   */
   readonly leaveToTransfer: (partition: number, peer: string) => boolean
 }
 
@@ -56,7 +58,9 @@ export type ExchangeOptions = ExchangeParts & {
    * Limits `underWay.keys`. Each exchange may always repair one key, so that none waits for others.
    */
   readonly window: Pick<RepairWindow, 'size' | 'record'>
-  /** Whether the peer is in another site. It then passes what it gets on to the other replicas there. */
+  /**
+   * Whether the peer is in another site. It may then relay the keys to the other replicas there.
+   */
   readonly isToOtherSite?: boolean
   /** Called when this node has lost data of the partition, before anything is compared. */
   readonly resyncing: (exchange: ReplicaExchange) => void
@@ -125,7 +129,7 @@ export class ReplicaExchange {
     return this.lacksHere || this.lacksThere
   }
 
-  /** Whether the replicas differed by more than the writes that were on their way. */
+  /** Whether the replicas differed by more than the writes in flight. */
   get isDiffering(): boolean {
     return this.#search?.hasFound === true
   }
@@ -149,11 +153,12 @@ export class ReplicaExchange {
   /** Ends the exchange if the roots are equal. Otherwise it waits for its search. */
   onRoots(own: Summary, theirs: Summary, areEqual: boolean): void {
     if (this.#isEnded) return
+    // The replica lost data, or ended its resync, between the two summaries of this exchange.
     if (own.generation !== this.generation) return this.cut()
     this.#theirs = theirs
     this.isPeerResyncing = theirs.isResyncing
     if (!areEqual) this.#options.differs(this)
-    // Joining a dot set writes to the log, which an idle node should not do.
+    // Equal dot sets are not joined, because a join writes to the log, even on an idle node.
     else if (isSameBytes(own.dotSet, theirs.dotSet)) this.#end()
     else this.#finish()
   }
@@ -201,8 +206,8 @@ export class ReplicaExchange {
   }
 
   /**
-   * Whether too many keys have failed. If one side is full, the next exchange would fail on the same
-   * keys. So an exchange for a move or a resync continues until the other side has everything.
+   * Whether too many keys have failed. If one side is full, the next exchange would fail on the
+   * same keys. So an exchange for a move or a resync continues until the other side has everything.
    */
   get #shouldStop(): boolean {
     const mustFinish = this.#isOneFull && (this.#wanted !== undefined || this.generation > 0)
@@ -210,8 +215,9 @@ export class ReplicaExchange {
   }
 
   /**
-   * Whether a key crosses to the peer's site once for all its replicas. Moves and resyncs need the
-   * peer's own errors.
+   * Whether the peer relays each key to the other replicas of its site, so that the key crosses the
+   * link only once. Moves and resyncs do not relay, because they must learn whether the peer itself
+   * stored the key.
    */
   get #isRelayed(): boolean {
     return (
@@ -223,8 +229,9 @@ export class ReplicaExchange {
   }
 
   #repairKeys(): void {
-    // A key may fail at once, as all do when the peer is gone. The running loop then takes the next
-    // one, because there may be thousands and recursion would be too deep.
+    // A key may fail synchronously, as all do when the peer is down, and its callback calls this
+    // method again. The running loop then takes the next key, because recursing through thousands
+    // of keys would overflow the stack.
     if (this.#isBeginning) return
     this.#isBeginning = true
     const { underWay, window } = this.#options
@@ -233,8 +240,9 @@ export class ReplicaExchange {
       if (difference === undefined) break
       const bucket = this.#options.bucketOf(difference.bucketId)
       if (bucket === undefined) {
-        // The data of a deleted bucket is gone, and the peer will learn of the deletion. If this
-        // node does not know the bucket yet, it lacks data that the dot set would cover.
+        // The key of a deleted bucket needs no repair: the peer will learn of the deletion. But if
+        // this node has not learned of a new bucket yet, it lacks the key. Joining the peer's dot
+        // set would then make the key count as deleted, so the exchange is marked as partial.
         if (!this.#options.isRetiredBucket(difference.bucketId)) this.lacksHere = this.lacksThere = true
         continue
       }
@@ -275,8 +283,9 @@ export class ReplicaExchange {
         this.#options.window.record(Math.max(set.length, theirs.length))
         // Do not send back what the peer already has.
         const isThereToo = isHere ? isSameBytes(set, theirs) : this.#hasSeen(theirs, set)
-        // A record without versions is in no tree, so the peer never asks for it. But its vector may
-        // be the only trace that the peer's versions were replaced.
+        // A record without versions is in no tree, so the peer never requests it. It must still be
+        // sent if the peer has versions, because its vector may be the only evidence that they were
+        // replaced.
         const hasNews =
           recordVersionCount(set, 0) > 0 || (recordVersionCount(theirs, 0) > 0 && !isSameBytes(set, emptyRecord))
         if (!hasNews || isThereToo) return done(isHere, true)
@@ -298,7 +307,9 @@ export class ReplicaExchange {
         this.#theirs.dotSet,
       )
     const fetch = (): void => {
-      // If the peer has seen a version but no longer stores it, the version was deleted there.
+      // The peer lacks the key, so an empty set is merged under the peer's dot set. That removes
+      // the versions here that the peer has seen and no longer stores, because they were deleted
+      // there.
       if (!difference.isThere) return pull(emptyRecord)
       peer.read(where, this.#call, (_error, response) => {
         if (response === undefined || response.bootId !== this.#theirs.bootId) done(false, false)
@@ -319,11 +330,18 @@ export class ReplicaExchange {
     return known.versions.every(({ actor, counter }) => covers(knowing.vector, actor, counter))
   }
 
+  /**
+   * Joins the peer's dot set, and ends the exchange. Skips the join if this node may lack a key,
+   * because a write that the dot set covers and the data lacks counts as deleted.
+   */
   #finish(): void {
     if (this.lacksHere) return this.#end()
-    // The shard refuses the dot set after a newer loss of data, which the dot set would hide.
+    // The shard refuses the join if the generation has changed. The replica has then lost data
+    // again, and the dot set would cover writes that it no longer has.
     const payload = u32Bytes(this.generation, this.#theirs.dotSet)
     this.#options.localShards.compare(CompareVerb.joinDotSet, this.partition, payload, responseTimeoutMs, (error) => {
+      // A shard that is only full or overloaded has lost no data. What the peer received still
+      // counts, so that a full node can hand over its partitions.
       if (error !== undefined && !lacksCapacity(error.code) && error.code !== 'OVERLOADED') return this.cut()
       this.lacksHere = error !== undefined
       this.#end()

@@ -32,7 +32,7 @@ export class HintLoader {
   #isFull = false
   #slicesLeft = 0
   #notBeforeMs = 0
-  /** Partitions below this number are read one by one, so that unreadable ones can be skipped. */
+  /** Partitions below this number are read one by one, so that a damaged one can be skipped. */
   #aloneUntil = 0
 
   constructor(options: HintLoaderOptions) {
@@ -68,11 +68,16 @@ export class HintLoader {
         return
       }
       this.#notBeforeMs = 0
-      this.#cursor = this.#taken(cursor, page.hints) ?? page.next
+      this.#cursor = this.#passToStore(cursor, page.hints) ?? page.next
       if (this.#cursor !== undefined && !this.#isFull && this.#slicesLeft > 0) this.#readSlice(this.#cursor)
     })
   }
 
+  /**
+   * Handles a list that failed on a damaged table. Retrying it would fail forever, and the hints of
+   * all later partitions would never be loaded. The list covered many partitions, so the loader
+   * first repeats it one partition at a time, and then skips only those that fail.
+   */
   #skipDamage(cursor: HintCursor, isAlone: boolean): void {
     this.#aloneUntil = Limits.partitions
     if (!isAlone) return
@@ -84,7 +89,7 @@ export class HintLoader {
   }
 
   /** Passes hints to the store. If the store is full, returns the cursor to continue from. */
-  #taken(from: HintCursor, hints: readonly ListedHint[]): HintCursor | undefined {
+  #passToStore(from: HintCursor, hints: readonly ListedHint[]): HintCursor | undefined {
     let cursor = from
     for (const hint of hints) {
       if (!this.#options.take(hint)) {

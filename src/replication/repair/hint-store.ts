@@ -1,19 +1,22 @@
 /**
- * Hinted handoff (Dynamo, section 4.6): keeps the writes that a replica missed until they are
+ * Hinted handoff (Dynamo, section 4.6): stores the writes that a replica missed until they are
  * delivered. Each hint is a record in a shard of this node (shard/hint-record.ts), so it survives a
  * restart. Memory holds only its target and key.
  *
- *   kept       The record is in the shard. A fallback acknowledges a write only then.
+ * There are two kinds. If this node is a replica of the key, its own hint names only the key, and
+ * delivery sends the key's current versions. If this node is a fallback, the hint contains the
+ * version set, and may be the only copy of the write. A hint goes through these states:
+ *
+ *   stored     The record is in the shard. A fallback acknowledges a write only then.
  *              A replica's own hint is written in the background.
  *   waiting    The target is unreachable, or the hint is still queued.
  *   in flight  The record and this node's own version set are read, merged and sent.
  *   dropped    The target has it and no new write arrived. The record is deleted, then the hint.
  *
- * A hint may be sent twice or late, since the receiver merges. So a failed delivery is simply
+ * A hint may be sent twice or late, because the target merges it. So a failed delivery is simply
  * retried. If its target is no longer a replica of the key, the current replicas get hints of their
- * own. A replica's own hint names only the key. If the partition has moved away from this node
- * since, the hint has nothing to send. Then the next exchange between the new replicas repairs the
- * target.
+ * own. If the partition has moved away from this node, a hint that names only the key has nothing
+ * to send. The next exchange between the new replicas then repairs the target.
  *
  * Memory is limited to `bytesMax`. Beyond that, a replica's own hint is dropped and its partition
  * is marked dirty, so that it is soon compared with the target (repair-tracker.ts). A fallback's
@@ -26,9 +29,10 @@
  *
  * The target of a hint may be a whole site (../site-links.ts). One replica there then relays it.
  *
- * Sending waits for the repair budget, and each response starts the next hints. A window limits the hints in
- * flight to each target (repair-window.ts). A node that returns gets hints from all others at once, so the
- * window shrinks while the target is away, and whenever a hint fails.
+ * Sending waits for the repair budget, and each response starts the next hints. A window limits the
+ * hints in flight to each target (repair-window.ts). A node that returns gets hints from all other
+ * nodes at once, which could overload it. So the window shrinks while the target is down, and
+ * whenever a hint fails.
  */
 import { copyOf, keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -84,7 +88,7 @@ const hintHeadBytes = 512
 const responseTimeoutMs = 5000
 const ownCall: ReplicaCall = { purpose: 'handoff', timeoutMs: responseTimeoutMs }
 /** A hint without a response after this time counts as lost. */
-const flightMs = 2500
+const deliveryTimeoutMs = 2500
 const retryMs = 1000
 /** Maximum number of hints in flight for a target that is no longer a replica. */
 const reassignedMax = 16
@@ -102,16 +106,16 @@ type Hint = HintKey & {
   /** Incremented by each new write for the hint, because data read before is then incomplete. */
   revision: number
   /** Whether the shard has the record. If not, `#sweep` writes it again. */
-  isKept: boolean
-  isKeeping: boolean
+  isStored: boolean
+  isStoring: boolean
   /** Whether the hint is not being read, sent or dropped. */
   isWaiting: boolean
   notBeforeMs: number
   /** Monotonic time of the latest write for this hint. May predate the start of the process. */
-  leftMs: number
-  /** The same for the oldest write that was not delivered. */
+  latestMs: number
+  /** Monotonic time of the oldest write for this hint that was not delivered. */
   sinceMs: number
-  /** Number of times that it was sent. A site's hint takes another relay each time. */
+  /** Number of times that a site's hint was sent. Each attempt uses another relay. */
   attempts: number
   /** The last epoch in which the target was known to own the key. */
   epoch: number
@@ -119,12 +123,13 @@ type Hint = HintKey & {
 
 /** The hints of one target. */
 type Queue = {
-  /** The site that the target names, if it is no node. */
+  /** The site that the target names. Undefined if the target is a node. */
   readonly site: string | undefined
   readonly waiting: Set<Hint>
   /** Position in `waiting`. A new iterator would pass the slots of all deleted hints again. */
   cursor: Iterator<Hint, undefined> | undefined
   readonly window: RepairWindow
+  /** Number of hints that are not waiting, and of all hints. */
   busy: number
   count: number
 }
@@ -148,8 +153,8 @@ export class HintStore implements HintSink {
     kept: 0,
     delivered: 0,
     /**
-     * Dropped because there was no space, because they were too old, because other nodes now own the
-     * key and have the data, or because the bucket was deleted.
+     * Dropped because there was no space, because they were too old, because other nodes now own
+     * the key and have the data, or because the bucket was deleted.
      */
     droppedFull: 0,
     droppedOld: 0,
@@ -191,7 +196,9 @@ export class HintStore implements HintSink {
     return oldest
   }
 
-  /** Returns the replicas of a partition in the site that a target names. Undefined if it has none. */
+  /**
+   * Returns the replicas of a partition in the site that a target names. Undefined if it has none.
+   */
   #siteOf(target: string, partition: number): SiteReplicas | undefined {
     return this.#options.routes.of(partition, 'site').otherSites.find((site) => site.target === target)
   }
@@ -207,16 +214,18 @@ export class HintStore implements HintSink {
     const nodes = this.#nodesOf(target, partition)
     for (const node of nodes) tracker.missed(partition, node)
     const present = this.#find({ target, bucketId, key })
-    // Delivery sends the key's state at that time, which includes this write.
-    if (present?.isWaiting && present.isKept) {
-      present.leftMs = clock.monotonicMs()
+    // The stored hint is enough: its delivery will read the key's state, which includes this write.
+    if (present?.isWaiting && present.isStored) {
+      present.latestMs = clock.monotonicMs()
       return
     }
+    // A hint in flight was read before this write. It gets a new revision, so that it is sent
+    // again, and its record is written again, because a delete of that record may be under way.
     const hint = this.#put(present, { target, bucketId, key }, 0)
     if (hint === undefined) {
       this.counters.droppedFull++
       for (const node of nodes) tracker.markDirty(partition, node, clock.monotonicMs())
-    } else if (!hint.isKeeping || !hint.isWaiting) this.#keep(hint)
+    } else if (!hint.isStoring || !hint.isWaiting) this.#storeKey(hint)
   }
 
   missedHere(holder: string, key: Uint8Array): void {
@@ -231,7 +240,9 @@ export class HintStore implements HintSink {
     durability: Durability,
     done: (error: SunwiseError | undefined, isDurable: boolean) => void,
   ): void {
-    // A hint for a site is left to a replica that has the write (../site-links.ts).
+    // A site's hint is sent to a replica that has the write (../site-links.ts). If that is this
+    // node and the set cannot be stored, a hint that names only the key is enough. That cannot
+    // fail, so the caller gets no error.
     const isHeld = siteOfTarget(target) !== undefined && this.#options.routes.of(partitionOfKey(key), 'site').self !== 0
     this.#store({ target, bucketId, key }, set, durability, (error, isDurable) => {
       if (error !== undefined && isHeld) this.missed(target, bucketId, key)
@@ -254,14 +265,15 @@ export class HintStore implements HintSink {
       return done(new SunwiseError('OVERLOADED', message, { outcome: 'none' }), false)
     }
     const { revision } = hint
-    hint.isKeeping = true
+    hint.isStoring = true
     this.#options.localHints.keep(hint, set, durability, responseTimeoutMs, (error, held) => {
-      hint.isKeeping = false
+      hint.isStoring = false
       if (held !== undefined) {
-        hint.isKept = true
+        hint.isStored = true
         return done(undefined, held.isDurable)
       }
-      // Keep a hint that may have been written: delivering it is harmless.
+      // Forget the hint only if it is new, was certainly not written, and no other write or
+      // delivery uses it. Otherwise it stays, because delivering it is harmless.
       if (present === undefined && error!.outcome === 'none' && hint.revision === revision && hint.isWaiting)
         this.#forget(hint)
       done(error, false)
@@ -270,7 +282,8 @@ export class HintStore implements HintSink {
 
   /**
    * Handles a node's response to a hint. `revision` is the value of `hint.revision` when it was
-   * sent.
+   * sent. If that has changed, the target lacks a newer write, and the hint is sent again. If
+   * `from` is not the target, `#expire` has passed the data to another replica.
    */
   #responded(hint: Hint, revision: number, from: string, failure?: SunwiseError): void {
     const nowMs = this.#options.clock.monotonicMs()
@@ -280,11 +293,13 @@ export class HintStore implements HintSink {
     this.#deliverTo(hint.target, nowMs)
   }
 
-  /** Leaves a hint's write to exchanges. */
+  /**
+   * Marks the hint's partition dirty for its target, so that an exchange soon repairs the write.
+   */
   #markDirty({ target, key, sinceMs }: Hint): void {
     const partition = partitionOfKey(key)
     for (const node of this.#nodesOf(target, partition)) {
-      // The tracker does not know the hints of earlier runs.
+      // The tracker is only in memory, so it has not recorded the missed writes of earlier runs.
       this.#options.tracker.missed(partition, node)
       this.#options.tracker.markDirty(partition, node, sinceMs)
     }
@@ -332,14 +347,15 @@ export class HintStore implements HintSink {
         return
       }
       if (!hint.isWaiting || hint.notBeforeMs > nowMs) continue
-      if (nowMs - hint.leftMs > this.#ageMsMax) {
+      if (nowMs - hint.latestMs > this.#ageMsMax) {
         this.#expire(hint)
       } else if (!this.#isTargetReplica(hint)) {
         if (this.#queues.get(hint.target)!.busy >= reassignedMax) continue
-        // This hint is dropped last, so the hints for the new replicas need additional space.
+        // This hint is dropped only after the hints for the new replicas are stored. If there is no
+        // space for those, a full store could never free any, so the data goes to one replica.
         if (this.#hasCapacityFor(hint, this.#replicasOf(hint).length)) this.#deliver(hint, nowMs)
         else this.#expire(hint)
-      } else if (!hint.isKept && !hint.isKeeping) this.#keep(hint)
+      } else if (!hint.isStored && !hint.isStoring) this.#storeKey(hint)
     }
   }
 
@@ -351,13 +367,14 @@ export class HintStore implements HintSink {
     const to = replicaNodes.includes(self)
       ? self
       : replicaNodes.find((replica) => replica !== hint.target && routing().isAlive(replica))
-    // The set in the hint's record may not have been loaded yet.
+    // After a restart, a new write can create a hint that names only the key, while the loader has
+    // not reached its record yet. That record may have a set that exists nowhere else.
     if (hint.setBytes === 0 && this.isLoading) return
-    // Only this node has the data, so the hint stays.
+    // No replica can take the data now, and this may be its only copy, so the hint stays.
     if (bucket !== undefined && to === undefined && hint.setBytes > 0) return
     this.#begin(hint)
-    // Either the bucket was deleted, or the hint names only a key. This node's replica then has its
-    // state, or has handed it over.
+    // No data is lost if the bucket was deleted, or if the hint names only a key. In the latter
+    // case this node's replica has the key's versions, or has handed them over.
     if (bucket === undefined || hint.setBytes === 0) return this.#drop(hint, 'droppedOld')
     this.#send(hint, to!, bucket)
   }
@@ -395,18 +412,20 @@ export class HintStore implements HintSink {
     if (node === undefined) return retry()
     this.#readState(hint, (state) => {
       if (state === undefined) return retry()
-      const call: ReplicaCall = { purpose: 'handoff', timeoutMs: flightMs, throttle: budget.throttle('hints') }
+      const call: ReplicaCall = { purpose: 'handoff', timeoutMs: deliveryTimeoutMs, throttle: budget.throttle('hints') }
       replicas.of(node).merge({ ...this.#mergeOf(hint, bucket, state.set), isRelayed }, call, (error, response) => {
         const { window } = this.#queues.get(hint.target)!
         if (response === undefined) window.shrink()
         else window.record(state.set.length)
-        // The site's other replicas would lack the write if its relay failed now.
+        // The relay reached less than a majority of its site. If it failed now, the other replicas
+        // there would lack the write, and this hint would be gone. So an exchange must confirm it.
         if (response?.isDegraded === true) this.#markDirty(hint)
         if (response !== undefined && to === hint.target) hint.sinceMs = readMs
         if (response !== undefined) this.#responded(hint, revision, to)
         else if (!(error instanceof CallError)) retry()
         else if (error.reason === 'refused' && site !== undefined && routes.avoidRelay(site, node)) retry()
         else if (error.reason === 'refused') this.#responded(hint, revision, to, error)
+        // A hint that timed out has waited long enough, so it may be sent again at once.
         else if (error.reason === 'timeout') this.#wait(hint, clock.monotonicMs())
         else retry()
       })
@@ -488,13 +507,13 @@ export class HintStore implements HintSink {
   }
 
   /** Writes the record of a hint that names only its key. No request waits for this. */
-  #keep(hint: Hint): void {
+  #storeKey(hint: Hint): void {
     const bucket = this.#options.bucketOf(hint.bucketId)
     const durability = bucket?.durability ?? this.#options.durability
-    hint.isKeeping = true
+    hint.isStoring = true
     this.#options.localHints.keep(hint, undefined, durability, responseTimeoutMs, (_, held) => {
-      hint.isKeeping = false
-      hint.isKept = held !== undefined
+      hint.isStoring = false
+      hint.isStored = held !== undefined
     })
   }
 
@@ -511,7 +530,7 @@ export class HintStore implements HintSink {
     }
     const ageMs = Math.max(0, this.#options.clock.epochMs() - storedAtMs)
     const hint = this.#put(undefined, { target, bucketId, key }, setBytes, ageMs)
-    if (hint !== undefined) hint.isKept = true
+    if (hint !== undefined) hint.isStored = true
     return hint !== undefined
   }
 
@@ -523,17 +542,21 @@ export class HintStore implements HintSink {
     return this.#bytes + count * hintBytes(hint, hint.setBytes) <= this.#bytesMax
   }
 
-  /** Adds a hint, or updates the present one and advances its revision. Undefined: there is no space. */
+  /**
+   * Adds a hint, or updates the present one and advances its revision. Undefined: there is no
+   * space.
+   */
   #put(present: Hint | undefined, about: HintKey, setBytes: number, ageMs = 0): Hint | undefined {
     const growth = present === undefined ? hintBytes(about, setBytes) : Math.max(0, setBytes - present.setBytes)
-    // A single hint of any size is accepted. Otherwise it could never be delivered.
+    // An empty store accepts a hint of any size. Otherwise one above `bytesMax` could never be
+    // loaded and delivered.
     if (growth > 0 && this.#bytes > 0 && this.#bytes + growth > this.#bytesMax) return undefined
     this.#bytes += growth
-    const leftMs = this.#options.clock.monotonicMs() - ageMs
+    const latestMs = this.#options.clock.monotonicMs() - ageMs
     if (present !== undefined) {
       present.setBytes = Math.max(present.setBytes, setBytes)
       present.revision++
-      present.leftMs = leftMs
+      present.latestMs = latestMs
       return present
     }
     const { target, bucketId } = about
@@ -543,12 +566,12 @@ export class HintStore implements HintSink {
       key: copyOf(about.key),
       setBytes,
       revision: 0,
-      isKept: false,
-      isKeeping: false,
+      isStored: false,
+      isStoring: false,
       isWaiting: true,
       notBeforeMs: 0,
-      leftMs,
-      sinceMs: leftMs,
+      latestMs,
+      sinceMs: latestMs,
       attempts: 0,
       epoch: -1,
     }
@@ -594,15 +617,16 @@ export class HintStore implements HintSink {
       const nowMs = this.#options.clock.monotonicMs()
       const isGone = error === undefined && hint.revision === revision
       // The record may be gone despite the error. A new write then stores it again.
-      if (error !== undefined) hint.isKept = false
+      if (error !== undefined) hint.isStored = false
       this.#wait(hint, nowMs + retryMs)
       if (isGone) {
         this.counters[reason]++
         if (reason === 'droppedOld') this.#markDirty(hint)
         this.#forget(hint)
       }
-      // Continue only after a success. If the shard refuses everything, the next hint fails at
-      // once, and thousands would recurse.
+      // Start the next hint only after a success. If the shard refuses every request, each drop
+      // would fail synchronously and start the next, and thousands of hints would overflow the
+      // stack.
       if (error === undefined) this.#deliverTo(hint.target, nowMs)
     })
   }
@@ -612,7 +636,7 @@ export class HintStore implements HintSink {
     const queue = this.#queues.get(hint.target)!
     this.#hints.delete(nameOf(hint))
     queue.waiting.delete(hint)
-    // The limit of a target is remembered while there are hints for it.
+    // The queue and its window exist only while the target has hints.
     if (--queue.count === 0) this.#queues.delete(hint.target)
     this.#bytes -= hintBytes(hint, hint.setBytes)
     if (this.#bytes <= this.#bytesMax / 2) this.#loader.resumeLoading()

@@ -1,14 +1,17 @@
 /**
- * The highest counter of each actor in the hints that this node has kept since it started. A hint
- * may be the only copy of a write, and no dot set covers it. So these counters are included when a
- * peer requests the highest counter of its own writes.
+ * Tracks the highest counter of each actor in the hints that this node has stored or loaded since
+ * it started, for the rollback checks of other nodes (rollback-check.ts).
+ *
+ * Say node A stores a write only on its own disk and in a hint on this node, and A's disk is then
+ * restored from an older snapshot. No dot set covers the write any more. Unless this node reports
+ * the counter in the hint, A may assign the same dot to another write.
  */
 import type { ActorId } from '../../storage/log/log-control.ts'
 import { vectorOf } from '../../storage/portable-record.ts'
 
 /**
  * Maximum number of write counters that a node tracks for its hints. Beyond it, the node stops
- * responding to the rollback checks of other nodes.
+ * reporting counters to the rollback checks of other nodes, because they might be too low.
  */
 const hintedCountersMax = 65_536
 

@@ -1,3 +1,8 @@
+/**
+ * Stores, reads, lists and deletes the records of hints in this node's shards
+ * (shard/hint-record.ts). Each method sends one request frame to a shard. hint-store.ts decides
+ * which hints exist, and when they are delivered.
+ */
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { noBytes } from '../../base/bytes.ts'
 import type { SunwiseError } from '../../base/errors.ts'
@@ -19,14 +24,14 @@ import type { Callback } from '../requests.ts'
 /** A hint as stored in its record. Without a set it names only a key. */
 export type StoredHint = { readonly set: Uint8Array | undefined }
 
-/** A hint from a list. */
+/** A hint as `list` returns it. */
 export type ListedHint = HintKey & {
   readonly storedAtMs: number
   /** In pooled memory. Empty if the hint names only a key. */
   readonly set: Uint8Array
 }
 
-/** A page of hints and the position of the next page. Undefined: there are no more hints. */
+/** A page of hints, and the position of the next page. `next` is undefined after the last page. */
 export type HintPage = { readonly hints: readonly ListedHint[]; readonly next: HintCursor | undefined }
 
 /** A position in a partition: after a record, or at the start. */
@@ -44,7 +49,9 @@ export class LocalHints {
     this.#clock = clock
   }
 
-  /** Stores a hint with the requested durability. Merges `set` into the set it already has. */
+  /**
+   * Stores a hint with the requested durability. If it has a record already, merges `set` into it.
+   */
   keep(
     hint: HintKey,
     set: Uint8Array | undefined,
@@ -52,7 +59,7 @@ export class LocalHints {
     timeoutMs: number,
     done: Callback<{ readonly isDurable: boolean }>,
   ): void {
-    const decode = (result: ResponseFrame) => ({ isDurable: result.has(ResponseFlag.durable) })
+    const decode = (response: ResponseFrame) => ({ isDurable: response.has(ResponseFlag.durable) })
     this.#submit(FrameKind.keepHint, hint, set ?? noBytes, durability, timeoutMs, decode, done)
   }
 
@@ -63,10 +70,13 @@ export class LocalHints {
 
   /** Reads a hint, after all earlier changes to it. */
   read(hint: HintKey, timeoutMs: number, done: Callback<{ readonly hint: StoredHint | undefined }>): void {
-    this.#submit(FrameKind.read, hint, noBytes, 'os', timeoutMs, (result) => ({ hint: hintIn(result) }), done)
+    this.#submit(FrameKind.read, hint, noBytes, 'os', timeoutMs, (response) => ({ hint: hintIn(response) }), done)
   }
 
-  /** Lists one shard's hints, starting at `cursor`. `isAlone`: lists only that partition. */
+  /**
+   * Lists one shard's hints, starting at `cursor`. With `isAlone`, lists only the partition of the
+   * cursor.
+   */
   list(cursor: HintCursor, isAlone: boolean, bytesMax: number, timeoutMs: number, done: Callback<HintPage>): void {
     const { partition, after } = cursor
     const request = {
@@ -79,7 +89,7 @@ export class LocalHints {
       withValues: true,
       sole: { nowMs: Math.floor(this.#clock.epochMs()), wholePartitions: false },
     }
-    this.#send(encodeList(request), timeoutMs, (result) => hintPageOf(partition, decodePage(result)), done)
+    this.#send(encodeList(request), timeoutMs, (response) => hintPageOf(partition, decodePage(response)), done)
   }
 
   #submit<Response>(
@@ -88,12 +98,13 @@ export class LocalHints {
     value: Uint8Array,
     durability: Durability,
     timeoutMs: number,
-    decode: (result: ResponseFrame) => Response,
+    decode: (response: ResponseFrame) => Response,
     done: Callback<Response>,
   ): void {
     const frame = new RequestFrame().create(kind, hintBucketId, encodeHintKey(hint), value.length)
     frame.u8.set(value, frame.bodyStart)
-    // The record has a key of its own, but is in the slot of the key that the hint is about.
+    // The record has its own key, but uses the slot of the key that the hint is about. So both are
+    // in the same shard and partition, and can share a commit.
     frame.slot = slotOfKey(hint.key, 0, hint.key.length)
     frame.flags = RequestFlag.afterWrites
     frame.durability = DurabilityNumber[durability]
@@ -103,12 +114,12 @@ export class LocalHints {
   #send<Response>(
     frame: RequestFrame,
     timeoutMs: number,
-    decode: (result: ResponseFrame) => Response,
+    decode: (response: ResponseFrame) => Response,
     done: Callback<Response>,
   ): void {
     frame.deadline = Math.ceil(this.#clock.monotonicMs() + timeoutMs)
-    const handler = handlerOf((result) =>
-      result instanceof ResponseFrame ? done(undefined, decode(result)) : done(result, undefined),
+    const handler = handlerOf((response) =>
+      response instanceof ResponseFrame ? done(undefined, decode(response)) : done(response, undefined),
     )
     this.#shards.submit(frame, handler, 0)
     frame.release()
@@ -123,14 +134,16 @@ function hintIn({ u8, i32, bodyStart }: ResponseFrame): StoredHint | undefined {
 
 function hintPageOf(firstPartition: number, { entries, covered, end }: ShardPage): HintPage {
   const hints: ListedHint[] = []
-  for (const frame = new EntryReader(entries, 0, entries.length, StorageLimits.storedKeyBytesMax); frame.next(); ) {
-    const key = decodeHintKey(frame.key.slice())
-    // The copy is aligned.
-    const u8 = pooledCopyOf(frame.set)
+  for (const reader = new EntryReader(entries, 0, entries.length, StorageLimits.storedKeyBytesMax); reader.next(); ) {
+    const key = decodeHintKey(reader.key.slice())
+    // `decodeRecord` reads 32-bit words, but an entry of a page may be unaligned. The copy is
+    // aligned.
+    const u8 = pooledCopyOf(reader.set)
     const { stamp, value } = decodeRecord(u8, new Int32Array(u8.buffer, u8.byteOffset, u8.length >>> 2), 0, asViews)
       .versions[0]!
     if (key !== undefined) hints.push({ ...key, storedAtMs: (stamp?.timeUs ?? 0) / 1000, set: value })
   }
+  // If the page ends within its last partition, the next page continues in that partition.
   const partition = firstPartition + covered - (end === undefined ? 0 : 1)
   return { hints, next: partition >= Limits.partitions ? undefined : { partition, after: end } }
 }

@@ -14,7 +14,8 @@ export type PageChunk = { readonly partition: number; readonly entries: Uint8Arr
 export function chunksOf(page: StoredPage, partitions: readonly number[], crc32: Crc32): PageChunk[] | undefined {
   const { entries, checksum, covered } = page
   if (checksum === undefined || covered < 1 || covered > partitions.length) return undefined
-  // Most pages of much data are of one partition. A job thread checks those (storage/tables/ingest.ts).
+  // In a large transfer, most pages have only one partition. Such a page is passed on with its
+  // checksum, which a job thread verifies (storage/tables/ingest.ts). That spares the node thread.
   if (covered === 1) return entries.length === 0 ? [] : [{ partition: partitions[0]!, entries, checksum }]
   if (crc32(entries, 0, entries.length) !== checksum) return undefined
   const reader = new EntryReader(entries)
@@ -27,5 +28,6 @@ export function chunksOf(page: StoredPage, partitions: readonly number[], crc32:
       ? []
       : { partition, entries: entries.subarray(start, end), checksum: crc32(entries, start, end) }
   })
+  // An entry that is left over is out of order, or of a partition that the page does not cover.
   return hasEntry || reader.failed ? undefined : chunks
 }

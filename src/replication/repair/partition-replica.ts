@@ -2,24 +2,24 @@
  * The state machine of this node's replica of one partition. It makes the decisions and does no
  * I/O: replica-manager.ts and anti-entropy.ts report events to it and carry out what it requests.
  *
- *            assigned           filled          unassigned           handedOver
+ *            assigned           filled            unassigned            handedOver
  *     empty ---------> filling -------> complete ------------> leaving -----------> gone
- *       ^                 ^      lost     |                                        |
- *       |                 +---------------+         dropped                        |
- *       +--------------------------------------------------------------------------+
+ *       ^                 ^      lost      |                                         |
+ *       |                 +----------------+                 dropped                 |
+ *       +----------------------------------------------------------------------------+
  *
  *   state     reads            dot set counts     its data
  *   empty     no               no                 none, except hints
  *   filling   not in resync    not in resync      is completed from the other replicas
- *   complete     yes              yes                is compared with the other replicas in turn
+ *   complete  yes              yes                is compared with the other replicas in turn
  *   leaving   no               no                 is handed over to the new replicas
  *   gone      no               no                 is being deleted
  *
- * A replica fills for one of two reasons. If it is new, the topology keeps readers away until the
- * move has filled it. If it lost data, readers still come, so it resyncs: it responds only to
- * repair requests, attests no writes, and does not count toward a move. The shard starts the
- * resync, because it must empty the dot set at the same moment
- * (storage/partitions/shard-partitions.ts).
+ * A replica fills for one of two reasons. If it is new, the topology sends no reads to it until the
+ * move has filled it. If it lost data, the topology still counts it as a reader, and it would
+ * report lost keys as absent. So it resyncs: it responds only to repair requests, attests no
+ * writes, and does not count toward a move. The shard starts the resync, because it must empty the
+ * dot set at the same moment (storage/partitions/shard-partitions.ts).
  *
  * Once a compaction has removed damaged blocks, the damage is handled like any other loss: see
  * `maySalvage`. docs/design/partitions.md gives the reasons.
@@ -51,7 +51,7 @@ const transitions: Record<ReplicaState, Partial<Record<ReplicaEvent, ReplicaStat
   gone: { dropped: 'empty', assigned: 'filling' },
 }
 
-/** What the rest of the node knows. */
+/** The facts that the state machine reads from other parts of the node. */
 export type ReplicaInputs = {
   readonly self: string
   /** Whether the catalog lists the partition for a resync (resync-list.ts). */
@@ -70,8 +70,8 @@ export type ReplicaInputs = {
 export type TopologySummary = Pick<Topology, 'epoch' | 'members'>
 
 /**
- * How a dot set starts: it covers all data here, covers nothing, or covers nothing and is
- * resyncing.
+ * How a dot set starts. `all`: it covers all data here. `nothing`: it is empty. `resync`: it is
+ * empty, and the replica resyncs.
  */
 export type InitialDotSet = 'all' | 'nothing' | 'resync'
 
@@ -84,7 +84,9 @@ export type WantedPartition = {
   readonly isHandingOver: boolean
 }
 
-/** A complete exchange with a peer: the epoch in which it began, and whether the peer was complete. */
+/**
+ * A complete exchange with a peer: the epoch in which it began, and whether the peer was complete.
+ */
 type Source = { readonly epoch: number; readonly isComplete: boolean }
 
 export class PartitionReplica {
@@ -175,28 +177,31 @@ export class PartitionReplica {
   #chooseInitialDotSet(): InitialDotSet {
     const { self, isOnResyncList } = this.#inputs
     const { old } = this.#assignment
-    // A node outside the read set is filled before it is read from. A sole reader has no replica to
-    // restore data from.
+    // Only a replica that serves reads needs a resync, because a move fills any other before it is
+    // read from. A sole reader cannot resync, because it has no replica to restore data from.
     const readers = readSet(this.#assignment)
     if (isOnResyncList(this.partition) && readers.length > 1 && readers.includes(self)) return 'resync'
     // The only replica has everything ever written to the partition.
     return old.length === 1 && old[0] === self ? 'all' : 'nothing'
   }
 
+  /** Handles a topology in which this node does not hold the partition. */
   #release(before: PartitionState): void {
+    // The replicas may have changed again, so the targets of the hand-over are chosen again.
     if (this.#state === 'leaving') return this.#handOverSince(this.wanted!.since)
     if (!this.isHeld) return
     this.wanted = undefined
     if (this.#tracked === 'no') return this.#on('withdrawn')
     this.#on('unassigned')
-    // In the clean-up stage, some of the data may already have been handed over.
+    // The hand-over began with the clean-up stage, so the exchanges since that stage still count.
     this.#handOverSince(before.stage === 'cleanUp' ? before.since : this.#topology.epoch)
   }
 
   /** Call when the shard has a dot set: one from a track command, or one from an earlier run. */
   recordDotSet(started?: InitialDotSet): void {
     if (this.#state === 'gone') return
-    // The loss became known after the shard was queried, so the shard has started no resync yet.
+    // The loss became known after the command was sent, so the shard has started no resync yet.
+    // Accepting this response would let the replica serve reads with data missing.
     const needsResync = this.initialDotSet === 'resync' && started !== 'resync'
     this.#tracked = needsResync ? 'stale' : 'yes'
     if (!needsResync) this.initialDotSet = undefined
@@ -205,7 +210,10 @@ export class PartitionReplica {
     this.#handOverSince(this.#topology.epoch)
   }
 
-  /** Makes the next `adopt` tell the shard again, because it restarted or its files are old. */
+  /**
+   * Makes the next `adopt` request a new track command, because the shard restarted or its files
+   * are old.
+   */
   invalidateDotSet(): void {
     if (this.isTracked) this.#tracked = 'stale'
   }
@@ -224,8 +232,8 @@ export class PartitionReplica {
   }
 
   /**
-   * Whether tables that cannot be opened or read may be removed. They may become readable again, so
-   * they stay while the resync would wait for a dead node anyway.
+   * Whether tables that cannot be opened or read may be removed. The error may be temporary, so
+   * they stay as long as the resync cannot end anyway, because it needs a node that is down.
    */
   get mayDiscard(): boolean {
     return this.others.every(
@@ -286,10 +294,15 @@ export class PartitionReplica {
   }
 
   /**
-   * Whether the resync can skip a node that is dead. It can if they share no quorum and a neighbour may
-   * be complete, so that a site that is cut off holds up no other. Otherwise the node must be being removed,
-   * and every majority that contains it must also contain a complete replica that this one resynced from.
-   * Without this rule the dead node could never be replaced: its replacement waits for complete replicas.
+   * Returns whether the resync may end without an exchange with a node that is down. That node may
+   * have the only other copy of a write, so the resync waits for it, with two exceptions:
+   *
+   * - The node shares no quorum with this node, and another replica that does is complete or may
+   *   still turn out to be. Otherwise a network partition between two sites would block the resyncs
+   *   in both.
+   * - The node is being removed, and every majority that contains it also contains a complete
+   *   replica that this one has resynced from. Otherwise the node could never be replaced, because
+   *   its replacement waits for complete replicas.
    */
   canResyncWithout(dead: string): boolean {
     const { self, isAlive } = this.#inputs

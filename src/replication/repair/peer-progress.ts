@@ -1,6 +1,7 @@
 /**
- * The latest progress (run-history.ts) that this node has seen of each other member. It is the
- * evidence by which a member learns that its files were rolled back, so it survives restarts.
+ * Stores the latest progress (run-history.ts) that this node has seen of each other member. A
+ * member compares it with its own files to learn whether they were rolled back (rollback-check.ts).
+ * It is in the catalog, so that a restart of this node does not erase that evidence.
  *
  * Changes are stored in the background. A crash loses those of the last `saveIntervalMs`.
  */
@@ -32,7 +33,7 @@ export class PeerProgress {
     return this.#seen.get(nodeId) ?? noRunProgress
   }
 
-  /** Records a later generation of a member. Another run replaces all that was seen before. */
+  /** Records a later generation of a member. If it is of a new run, the position restarts at 0. */
   recordGeneration(nodeId: string, run: number, generation: number): void {
     const before = this.of(nodeId)
     if (generation <= before.generation) return

@@ -13,8 +13,9 @@
  * its share, and an unused share goes to the others. A request may take more tokens than there are.
  * The next ones wait until the debt is paid, so large values pass at the same average rate.
  *
- * The size of a response is known only when it arrives, and is charged then. The same holds for
- * a read of tables. It reserves a step's worth of tokens, so that not all waiting reads start at once.
+ * The size of a response is known only when it arrives, and is charged then. The same holds for a
+ * read of tables. Such a read reserves `RepairLimits.repairStepBytes` until it ends. Otherwise all
+ * waiting reads would start at once, because none has been charged yet.
  *
  * Has no thread of its own: `tick` fills the bucket and starts waiting requests. The queues are
  * bounded by what their users have in flight.
@@ -42,10 +43,11 @@ export class RepairBudget implements ReadBudget {
   readonly #tokensMax: number
   #tokens: number
   #filledMs: number
-  readonly #lines: Record<RepairKind, Waiting[]> = { hints: [], exchanges: [], moves: [], reads: [] }
+  readonly #queues: Record<RepairKind, Waiting[]> = { hints: [], exchanges: [], moves: [], reads: [] }
   /**
    * Bytes of each kind since requests began to wait. When a kind starts to wait, its count is
-   * raised to the lowest count among the waiting kinds.
+   * raised to the lowest count among the waiting kinds. Otherwise a kind that was idle would take
+   * the whole budget until it had caught up.
    */
   readonly #shares: Record<RepairKind, number> = { hints: 0, exchanges: 0, moves: 0, reads: 0 }
   /** Total bytes of each kind. */
@@ -66,7 +68,7 @@ export class RepairBudget implements ReadBudget {
 
   /** Number of waiting requests. */
   get waiting(): number {
-    return repairKinds.reduce((count, kind) => count + this.#lines[kind].length, 0)
+    return repairKinds.reduce((count, kind) => count + this.#queues[kind].length, 0)
   }
 
   get isSpent(): boolean {
@@ -85,13 +87,13 @@ export class RepairBudget implements ReadBudget {
       this.charge(kind, bytes)
       return go()
     }
-    if (this.#lines[kind].length === 0) {
-      const others = repairKinds.filter((other) => this.#lines[other].length > 0).map((other) => this.#shares[other])
+    if (this.#queues[kind].length === 0) {
+      const others = repairKinds.filter((other) => this.#queues[other].length > 0).map((other) => this.#shares[other])
       // Bytes that were used while no request waited do not count.
       if (others.length === 0) for (const other of repairKinds) this.#shares[other] = 0
       else this.#shares[kind] = Math.max(this.#shares[kind], Math.min(...others))
     }
-    this.#lines[kind].push({ bytes, go })
+    this.#queues[kind].push({ bytes, go })
   }
 
   read(timeoutMs: number, start: Parameters<ReadBudget['read']>[1], expired: (error: SunwiseError) => void): void {
@@ -102,11 +104,13 @@ export class RepairBudget implements ReadBudget {
       this.#tokens -= RepairLimits.repairStepBytes
       start((bytes) => {
         this.#tokens = Math.min(this.#tokensMax, this.#tokens + RepairLimits.repairStepBytes)
-        // The shard goes on with a read that has timed out. Other errors are mostly refusals.
+        // The shard continues a read that has timed out, so that costs a full step. Other errors
+        // are mostly refusals, which read nothing.
         this.charge(
           'reads',
           typeof bytes === 'number' ? bytes : bytes.code === 'TIMEOUT' ? RepairLimits.repairStepBytes : 0,
         )
+        // The read may have cost less than it reserved, so the next one need not wait for a tick.
         this.tick()
       })
     })
@@ -119,7 +123,7 @@ export class RepairBudget implements ReadBudget {
     this.used[kind] += bytes
   }
 
-  /** Gives up tokens without using them, so that the next requests wait. */
+  /** Discards tokens without counting them as used, so that the next requests wait. */
   forfeit(bytes: number): void {
     this.#fill()
     this.#tokens -= bytes
@@ -130,9 +134,9 @@ export class RepairBudget implements ReadBudget {
     while (this.#tokens > 0) {
       const next = this.#next()
       if (next === undefined) return
-      const { bytes, go } = this.#lines[next][0]!
+      const { bytes, go } = this.#queues[next][0]!
       this.charge(next, bytes)
-      this.#lines[next].shift()
+      this.#queues[next].shift()
       go()
     }
   }
@@ -147,7 +151,7 @@ export class RepairBudget implements ReadBudget {
   #next(): RepairKind | undefined {
     let next: RepairKind | undefined
     for (const kind of repairKinds) {
-      if (this.#lines[kind].length === 0) continue
+      if (this.#queues[kind].length === 0) continue
       if (next === undefined || this.#shares[kind] < this.#shares[next]) next = kind
     }
     return next

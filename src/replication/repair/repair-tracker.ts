@@ -1,5 +1,7 @@
 /**
- * Records how this node's replicas compare with those of other nodes, by partition and peer:
+ * Records how this node's replicas compare with those of other nodes. Anti-entropy uses this to
+ * choose what to compare first, and moves to learn when data has arrived. Each pair of a partition
+ * and a peer is in one of four states:
  *
  * unknown   They were not compared in this run. After a start everything is compared again, so the
  *           tracker is not stored.
@@ -10,10 +12,10 @@
  * dirty     A hint was dropped, or an exchange could not repair all it found. Only another
  *           exchange can settle this. Dirty pairs are compared first.
  *
- * Only a complete exchange that began after a pair became dirty clears the flag. So failed
- * exchanges do no harm.
+ * Only a complete exchange that began after a pair became dirty clears the flag. An exchange that
+ * began earlier may have passed the key before the peer missed its write.
  *
- * Deterministic except for its clock. It has at most one entry for each partition and peer.
+ * The tracker has at most one entry for each pair.
  */
 import type { Clock } from '../../env.ts'
 
@@ -43,7 +45,10 @@ type Entry = {
    */
   missed: number
   dirtiedAt: number
-  /** Monotonic time of the oldest write that the peer may lack and that has no hint. Infinite: none is known. */
+  /**
+   * Monotonic time of the oldest write that the peer may lack and that has no hint. Infinite: none
+   * is known.
+   */
   lacksSinceMs: number
 }
 
@@ -159,6 +164,8 @@ export class RepairTracker {
     entry.receivedMs = monotonicMs
     entry.receivedIn = epoch
     entry.sentIn = epoch
+    // A write that was missed during the exchange still counts, and so does a newer dirty flag. The
+    // peer then lacks only writes from after the start of the exchange.
     if (entry.missed < number) entry.missed = 0
     entry.lacksSinceMs =
       entry.dirtiedAt >= number ? Math.max(entry.lacksSinceMs, monotonicMs) : Number.POSITIVE_INFINITY
@@ -175,7 +182,10 @@ export class RepairTracker {
     return (this.#entries.get(pairName(partition, peer))?.receivedMs ?? -1) >= monotonicMs
   }
 
-  /** Returns since when a peer may lack writes that have no hint, in monotonic time. Infinite: none is known. */
+  /**
+   * Returns since when a peer may lack writes that have no hint, in monotonic time. Infinite: none
+   * is known.
+   */
   lacksSinceMs(partition: number, peer: string): number {
     return this.#entries.get(pairName(partition, peer))?.lacksSinceMs ?? Number.POSITIVE_INFINITY
   }

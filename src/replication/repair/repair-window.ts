@@ -8,8 +8,8 @@
 import { RepairLimits } from '../../config.ts'
 
 /**
- * Bytes and keys in flight: of all exchanges together, and of the hints for one node. The other
- * keys wait. The bytes are an estimate (replication/repair/repair-window.ts).
+ * Maximum bytes and keys in flight in one window. The exchanges within this site share a window, as
+ * do those with other sites, and each target of hints has its own. Further keys wait.
  */
 export const repairWindowBytes = 2 * 1024 * 1024
 export const repairWindowKeysMax = 512
@@ -22,7 +22,7 @@ export class RepairWindow {
   readonly #keysMax: number
   #bytesPerKey = repairWindowBytes / keysFirst
 
-  /** Far more keys are in flight to another site, because most of them are on the link. */
+  /** A window for another site allows more keys, because its round trips take much longer. */
   constructor(isToOtherSite = false) {
     this.#keysMax = isToOtherSite ? RepairLimits.siteWritesPendingMax : repairWindowKeysMax
   }
@@ -32,7 +32,9 @@ export class RepairWindow {
     return Math.min(this.#keysMax, Math.ceil(repairWindowBytes / this.#bytesPerKey))
   }
 
-  /** Halves the window, because the receiver is overloaded. It grows again with the next keys. */
+  /**
+   * Halves the window, because the target is overloaded or down. It grows again with the next keys.
+   */
   shrink(): void {
     this.#bytesPerKey = repairWindowBytes / Math.ceil(this.size / 2)
   }

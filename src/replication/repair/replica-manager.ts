@@ -3,8 +3,10 @@
  * and the shards' responses to them, and sends the commands that they need to the shards, in
  * batches.
  *
- * The node has settled in an epoch once its shards keep all dot sets of that epoch, and all earlier
- * requests to them have ended. Only then does it report the epoch to the driver of the moves.
+ * The node has **settled** in an epoch once its shards keep all dot sets of that epoch, and all
+ * earlier requests to them have ended. Only then does it report the epoch to the driver of the
+ * moves. Otherwise a move could compare a partition while a write of the previous epoch is still on
+ * its way to the shard, and the new replica would miss that write.
  *
  * The class has no thread: `adopt` and `tick` drive it.
  */
@@ -36,7 +38,7 @@ export type ReplicaManagerOptions = Pick<ReplicaInputs, 'self' | 'isAlive' | 'ex
 const responseTimeoutMs = 1000
 /** Maximum number of resyncs that begin per tick. */
 const resyncsPerTick = 2
-/** Ticks after which a node that knows of no other member counts as the only one. */
+/** A node that knows of no other holder of a partition trusts that only after this many ticks. */
 const ticksAlone = 400
 /** Partitions checked per tick, for lost data and for data of earlier runs. */
 const checksPerTick = 64
@@ -50,10 +52,11 @@ export class ReplicaManager implements ComparedPartitions {
   #moving: readonly PartitionReplica[] = []
   /** Requests to the shards from before the last `adopt` that have not ended. */
   #before: ReadonlySet<number> = new Set()
-  /** Commands that the shards have not responded to yet. */
+  /** Whether a command of each kind is waiting for the shards' response. */
   #isTracking = false
   #isDropping = false
   #isScanning = false
+  /** The partitions for which `#sendRequest` is waiting for a response. */
   readonly #requested = new Set<number>()
   /** The next partition to check for data after a start. */
   #nextToScan = 0
@@ -89,7 +92,8 @@ export class ReplicaManager implements ComparedPartitions {
       const each = this.replicaOf(partition)
       const wasAlone = each.isAlone
       each.adopt(assignment, topology)
-      // Any thread may have written to a partition that this node held alone.
+      // Any thread may have written to a partition that this node held alone. So it must count as
+      // having data, or routine exchanges would skip it.
       if (each.initialDotSet === 'all' || (wasAlone && each.initialDotSet !== undefined)) localShards.touch(partition)
     }
     this.held = this.#replicas.filter(({ others }) => others.length > 0)
@@ -147,7 +151,7 @@ export class ReplicaManager implements ComparedPartitions {
       .map(({ wanted }) => wanted!)
   }
 
-  /** An epoch by which this node has handed over all partitions that it had lost, or 0. */
+  /** An epoch by which this node has handed over all partitions that it no longer holds, or 0. */
   get handedOverEpoch(): number {
     return this.hasScanned && this.leftOver.length === 0 ? this.epoch : 0
   }
@@ -161,7 +165,8 @@ export class ReplicaManager implements ComparedPartitions {
   get isAtRest(): boolean {
     const left = this.#untracked.length + this.#moving.length + this.leftOver.length
     if (left > 0 || !this.hasScanned || this.epoch !== this.#topology?.epoch) return false
-    // A node that joined lists all partitions, and those of other nodes stay on the list.
+    // A node that joined with no files lists all partitions for a resync. Those that it does not
+    // hold stay on the list, and must not keep it busy forever.
     return !this.#options.resyncList.all.values().some((partition) => this.replicaOf(partition).isHeld)
   }
 
@@ -257,19 +262,21 @@ export class ReplicaManager implements ComparedPartitions {
   /** Checks the next replicas for damage, and for losses that no other node can restore. */
   #checkNext(): void {
     const { localShards, resyncList } = this.#options
-    // A node started from old files may not know of other members. After `ticksAlone` ticks, it
-    // would have learned of them.
-    const isSure = this.#ticks > ticksAlone
+    // A node that started from old files may wrongly believe that it is the only holder. If it
+    // removed the partition from the resync list now, it would never get the lost data back. After
+    // `ticksAlone` ticks, it would have learned of the other members.
+    const isSurelyAlone = this.#ticks > ticksAlone
     const first = (this.#ticks * checksPerTick) % Limits.partitions
     for (let partition = first; partition < first + checksPerTick; partition++) {
       const each = this.replicaOf(partition)
       if (localShards.isDamaged(partition) && each.maySalvage) {
-        // The salvage erases all signs of the damage, so a restart must find the loss in the list.
+        // The salvage erases all signs of the damage, so it starts only once the catalog lists the
+        // partition. Otherwise a restart would forget the loss, and serve the lost keys as deleted.
         if (resyncList.add(partition))
           this.#sendRequest(partition, each.mayDiscard ? ResyncAction.discard : ResyncAction.salvage, false)
       } else if (each.isAlone) {
-        if (each.isResyncingWithoutSource || (isSure && resyncList.has(partition)))
-          this.#sendRequest(partition, ResyncAction.end, isSure)
+        if (each.isResyncingWithoutSource || (isSurelyAlone && resyncList.has(partition)))
+          this.#sendRequest(partition, ResyncAction.end, isSurelyAlone)
       } else if (each.isResyncingWithoutSource && this.hasScanned) this.#sendRequest(partition, ResyncAction.end, false)
     }
   }
@@ -285,7 +292,9 @@ export class ReplicaManager implements ComparedPartitions {
   }
 
   /**
-   * Sends one query per partition at a time, so that a stale response cannot clear a newer loss.
+   * Has the shard take a `ResyncAction`, and asks whether the partition is complete. If it is and
+   * `mayForget` is set, the partition leaves the resync list. Only one request per partition is in
+   * flight, so that a stale response cannot clear a newer loss.
    */
   #sendRequest(partition: number, action: number, mayForget: boolean): void {
     const { resyncList, localShards } = this.#options

@@ -1,6 +1,6 @@
 /**
- * The report in which a node describes itself, and how members collect each other's, so that any of
- * them can respond for the whole cluster. Times are milliseconds since 1970.
+ * Collects the reports in which nodes describe their state, so that any member can serve the status
+ * of the whole cluster. Also declares the format of a report. Times are milliseconds since 1970.
  *
  * Concurrent callers with the same request and the same nodes share one round of messages.
  */

@@ -9,7 +9,9 @@
  *   No row: the list is empty.
  *
  * The row is committed before anything that depends on it, because nodes and shards read it when
- * they start (storage/partitions/shard-partitions.ts).
+ * they start (storage/partitions/shard-partitions.ts). If damaged blocks were removed first and the
+ * node then crashed, it would restart with no sign of the loss, and serve the missing keys as
+ * deleted.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
@@ -26,7 +28,7 @@ export class ResyncList {
   readonly #unsaved = new Set<number>()
   #isSaving = false
   #isChanged = false
-  #recorded: (() => void) | undefined
+  #onStored: (() => void) | undefined
 
   /** @throws CATALOG_CORRUPT */
   constructor(catalog: Catalog) {
@@ -55,7 +57,7 @@ export class ResyncList {
   /** Adds all partitions. `done` runs once the catalog has stored this. */
   addAll(done: () => void): void {
     for (let partition = 0; partition < Limits.partitions; partition++) this.add(partition)
-    this.#recorded = done
+    this.#onStored = done
     this.#isChanged = true
     this.tick()
   }
@@ -80,11 +82,12 @@ export class ResyncList {
       this.#isSaving = false
       if (error !== undefined) this.#isChanged = true
       else for (const partition of saved) this.#unsaved.delete(partition)
-      // The catalog may not have all partitions yet. The next commit has them.
+      // The list changed during this commit, or the commit failed. The caller of `addAll` must wait
+      // for the next one, which has all partitions.
       if (this.#isChanged) return
-      const recorded = this.#recorded
-      this.#recorded = undefined
-      recorded?.()
+      const onStored = this.#onStored
+      this.#onStored = undefined
+      onStored?.()
     })
   }
 }

@@ -3,7 +3,8 @@
  * files alone cannot show that. A node that continued from them would serve old values, break the
  * promises of its votes, and reuse dots.
  *
- * So the other members are the witnesses. They have two kinds of evidence:
+ * So the node asks the other members what they have seen of it. A **run** is the life of one
+ * process, from its start to its end. The members have two kinds of evidence:
  *
  *   progress   A node announces each start and each vote, and each data message carries its log
  *              position. The members store the latest that they have seen (peer-progress.ts)
@@ -15,9 +16,10 @@
  *   old        A member has seen more than the files contain. This verdict is final
  *   current    All members have responded, and none has seen more. The node keeps its actor
  *   unknown    Some members do not respond. The node serves, and its next write takes a new actor.
- *              It continues to query, and accepts no data from a member before that has responded
+ *              It continues to query, and accepts data only from members that have responded
  *
- * A member keeps its evidence about an earlier run until the node has checked it:
+ * A member keeps its evidence about an earlier run until the node has checked it. Otherwise the
+ * first announcement of a rolled-back node would overwrite the proof of the rollback:
  *
  *   node                                  member
  *     announce(run, generation)       ->
@@ -49,7 +51,7 @@ export type RollbackCheckOptions = {
    * counters of the actor is no sign of a rollback.
    */
   readonly isActorNew: boolean
-  /** The files have no topology, so the node has nobody to query before it serves. */
+  /** The files have no topology, so the node knows no members to query before it serves. */
   readonly isNew: boolean
   /**
    * The node founds a cluster alone, with the data that it has. Its files can be old although they
@@ -65,17 +67,22 @@ export type RollbackCheckOptions = {
   readonly calls: Pick<PeerCalls, 'side'>
   readonly localShards: Pick<LocalShards, 'countersOf' | 'recoveredPosition' | 'syncedPosition'>
   readonly hints: () => Pick<HintStore, 'hinted' | 'isLoading'>
-  /** Returns whether this node may exchange data with a member at any moment. */
+  /**
+   * Returns whether this node may need to exchange data with a member soon, so that it is queried
+   * more often.
+   */
   readonly isUrgent: (nodeId: string) => boolean
   /**
-   * Returns whether this node lost data that other replicas have not restored yet. Then it cannot
-   * say what others have written.
+   * Returns whether this node lost data that other replicas have not restored yet. The counters
+   * that it would report to other nodes may then be too low.
    */
   readonly lacksData: () => boolean
   readonly send: (nodeId: string, bytes: Uint8Array) => void
   /** Called with the verdicts `current` and `unknown`, each at most once. */
   readonly concluded: (verdict: 'current' | 'unknown') => void
-  /** Called at most once, with the verdict `old`. `stored` must be called once the loss is durable. */
+  /**
+   * Called at most once, with the verdict `old`. `stored` must be called once the loss is durable.
+   */
   readonly rolledBack: (stored: () => void) => void
 }
 
@@ -86,8 +93,8 @@ const responseTimeoutMs = 10_000
 /** Interval between two urgent queries. `lateIntervalMs` applies to the other queries. */
 const requestIntervalMs = 100
 const lateIntervalMs = 1000
-/** The node serves without the responses of members that are silent for this long. */
-const patienceMs = 1000
+/** After this time, the node serves although some members have not responded. */
+const verdictTimeoutMs = 1000
 
 export class RollbackCheck {
   readonly #options: RollbackCheckOptions
@@ -95,10 +102,13 @@ export class RollbackCheck {
   readonly #history: RunHistory
   /** What this node has seen of the other members. */
   readonly peers: PeerProgress
-  /** When the check began. The clock excludes pauses, in which this node cannot query or hear any member. */
+  /**
+   * When the check began, on a clock that excludes pauses of the process. Otherwise a node that is
+   * paused at its start would time out before it had queried any member.
+   */
   readonly #beganMs: number
   #verdict: RollbackVerdict | undefined
-  /** The history is complete once the shards have said where their logs ended. */
+  /** Whether the history is complete: the shards have reported where their logs ended. */
   #hasHistory = false
   #isAdvancing = false
   #isStoringLoss = false
@@ -147,8 +157,9 @@ export class RollbackCheck {
   }
 
   /**
-   * Returns whether data from a node may be accepted. If not, the node is a member that may know of
-   * a rollback, and is queried now.
+   * Returns whether data from a node may be accepted. Data from a member is refused until its
+   * evidence was checked, because it may know that this node's files are old. That member is
+   * queried at once.
    */
   admits(nodeId: string): boolean {
     if (!this.#mayBeOld || this.#checked.has(nodeId) || !this.#others.has(nodeId)) return true
@@ -156,7 +167,11 @@ export class RollbackCheck {
     return false
   }
 
-  /** Returns whether this node remembers all votes of its acceptor id. */
+  /**
+   * Returns whether this node can rely on its stored Paxos votes. With rolled-back files it may
+   * have forgotten a promise, and would break it. So it needs the evidence of a majority of the
+   * voters, in which it counts itself.
+   */
   remembersVotes(voters: readonly string[]): boolean {
     if (!this.#hasHistory) return false
     // After `old`, the node votes under a new acceptor id.
@@ -241,14 +256,16 @@ export class RollbackCheck {
   }
 
   /**
-   * Responds to any node, because a member that this node does not know yet also waits for the
-   * response.
+   * Records a member's announcement, and responds with what this node has seen of it. Also responds
+   * to unknown nodes, because a member that has just joined waits for the response too.
    */
   #onAnnouncement(from: string, { run, generation, isChecked }: Announcement): void {
     if (this.#others.has(from)) {
       const { run: before } = this.peers.of(from)
+      // Keep the evidence about an earlier run until the member says that it has checked it.
       if (isChecked || before === 0 || before === run) this.peers.recordGeneration(from, run, generation)
-      // The member has restarted, and may have lost what it had seen of this run.
+      // The member has restarted, and may have lost what it had seen of this run. Resetting the
+      // generation makes `tick` announce this run again.
       if (!isChecked && this.#checked.has(from)) this.#checked.set(from, 0)
     }
     this.#options.send(from, rollbackCodec.encode({ type: 'seen', run, progress: this.peers.of(from) }))
@@ -262,6 +279,7 @@ export class RollbackCheck {
     const isFirst = !this.#checked.has(from)
     this.#checked.set(from, isOfThisRun ? seen.generation : 0)
     this.#advanceIfBehind()
+    // Tell the member that its evidence was checked, so that it starts to record this run.
     if (isFirst && !isOfThisRun) this.#announce(from)
     this.#evaluate()
   }
@@ -277,6 +295,11 @@ export class RollbackCheck {
     })
   }
 
+  /**
+   * Reports the highest counters of another node's actor in this node's data and hints. Sends
+   * nothing while some may be missing: with counters that are too low, a rolled-back node could
+   * keep its actor and reuse dots. That node repeats its request.
+   */
   #sendCounters(to: string, requestId: number, actor: ActorId): void {
     const { localShards, hints, lacksData, send } = this.#options
     const isUnsure = (): boolean => hints().isLoading || hints().hinted.isFull || lacksData()
@@ -322,9 +345,10 @@ export class RollbackCheck {
   #evaluate(): void {
     if (this.#verdict === 'old' || this.#verdict === 'current') return
     const hasResponded = (other: string): boolean => this.#sentCounters.has(other) && this.#checked.has(other)
-    // Members record what this run acknowledges only after its first generation is stored.
+    // Members ignore the log positions of a run until it has announced a stored generation. Writes
+    // acknowledged before that would leave no progress as evidence, so `current` waits for it.
     const isCurrent = this.#history.storedGeneration > 0 && this.#others.values().every(hasResponded)
-    const isLate = this.#verdict === undefined && this.#options.pauses.awakeMs - this.#beganMs >= patienceMs
+    const isLate = this.#verdict === undefined && this.#options.pauses.awakeMs - this.#beganMs >= verdictTimeoutMs
     if (!isCurrent && !isLate) return
     this.#verdict = isCurrent ? 'current' : 'unknown'
     this.#options.concluded(this.#verdict)

@@ -1,4 +1,7 @@
-/** Messages of the rollback check (rollback-check.ts). */
+/**
+ * The messages by which a node asks the other members whether its files were rolled back
+ * (rollback-check.ts).
+ */
 import * as v from 'valibot'
 import { Codec } from '../../base/codec.ts'
 import { flag, type Infer, integer, list, u32, uint } from '../../base/shape.ts'
@@ -10,8 +13,9 @@ const countersShape = list(v.tuple([integer(0, Limits.partitions - 1), uint]), L
 export type Counters = Infer<typeof countersShape>
 
 /**
- * The bound is far below that of the stored generation, because a node continues counting from the
- * generation that a peer reports.
+ * A node continues counting from the highest generation that a peer reports. So this bound is far
+ * below that of a stored generation. Otherwise a peer could report one so high that the next could
+ * not be stored.
  */
 const generationShape = integer(0, 2 ** 48 - 1)
 
@@ -19,7 +23,9 @@ const announcementShape = v.object({
   run: u32,
   /** The sender's stored generation, or 0 if none is stored yet. */
   generation: generationShape,
-  /** Whether the sender has checked what the receiver had seen of the sender. */
+  /**
+   * Whether the sender has checked the recipient's evidence, which the recipient may then replace.
+   */
   isChecked: flag,
 })
 export type Announcement = Infer<typeof announcementShape>
@@ -28,7 +34,8 @@ const messageShape = v.variant('type', [
   v.object({ type: v.literal('request'), requestId: u32, actor: v.object({ low: u32, high: u32 }) }),
   v.object({ type: v.literal('response'), requestId: u32, counters: countersShape }),
   v.object({ type: v.literal('announce'), ...announcementShape.entries }),
-  // What the sender has seen of the receiver. `run` is that of the announcement.
+  // The response to an announcement: the latest progress that the sender has seen of the node that
+  // announced. `run` repeats that of the announcement.
   v.object({
     type: v.literal('seen'),
     run: u32,

@@ -1,6 +1,6 @@
 /**
- * The first step of exchanges (exchange.ts): compares the roots of many partitions with one peer, in
- * one message. For equal replicas that is the whole exchange.
+ * The first step of exchanges (exchange.ts): compares the roots of many partitions with one peer,
+ * in one message. For equal replicas that is the whole exchange.
  *
  *   this node                                 peer
  *     summarizes its partitions
@@ -8,7 +8,9 @@
  *     merges what the peer knows to be     <-   root, dot set and what is stable, of each
  *     stable, and summarizes again
  *
- * The last step is needed only where the two summaries differ.
+ * The trees leave out deletes that are stable (versions/stability.ts). So two replicas with the
+ * same data can have different roots until they agree on what is stable. The last step runs only
+ * for the partitions whose summaries differ.
  */
 import { isSameBytes, noBytes } from '../../base/bytes.ts'
 import type { Summary, SummaryRequest } from '../replica/partition-messages.ts'
@@ -18,10 +20,13 @@ import type { ReplicaExchange } from './exchange.ts'
 type Summarizer = Pick<Replica, 'summarize'>
 type Summaries = ReadonlyMap<number, Summary>
 
-/** Summaries are tens of bytes, but they grow with the actors. Beyond this they need several messages. */
+/**
+ * A summary usually has tens of bytes, but grows with the number of actors. Summaries beyond this
+ * size go into a further message.
+ */
 const messageBytesWanted = 1024 * 1024
 
-/** Calls `onRoots` or `cut` of each exchange. Their partitions must differ. */
+/** Calls `onRoots` or `cut` of each exchange. No two exchanges may have the same partition. */
 export function compareRoots(
   exchanges: readonly ReplicaExchange[],
   own: Summarizer,
@@ -71,7 +76,10 @@ export function compareRoots(
   })
 }
 
-/** A tree that is not built equals no other. */
+/**
+ * A tree that is not built yet has an empty root. Two empty roots must not count as equal, or the
+ * exchange would report replicas as equal without having compared any data.
+ */
 function hasSameRoot(a: Summary, b: Summary): boolean {
   return a.root.length > 0 && isSameBytes(a.root, b.root)
 }

@@ -1,6 +1,7 @@
 /**
- * The latest runs of this node, and how far each got. Other members report what they have seen of
- * this node (peer-progress.ts). If that is not in the history, the files were rolled back.
+ * Stores the latest runs of this node, and how far each got. A run is the life of one process.
+ * Other members report what they have seen of this node (peer-progress.ts). If that is not in the
+ * history, the files were rolled back (rollback-check.ts).
  *
  * The position of a run is stored by the next run, which reads it from the logs.
  */
@@ -65,7 +66,8 @@ export class RunHistory {
     if (run === 0 || run === this.run) return true
     const known = this.#earlier.find((earlier) => earlier.run === run)
     if (known !== undefined) return generation <= known.generation && position <= known.position
-    // The run may have been dropped from a full history.
+    // A full history drops its oldest runs. A run from before the oldest one that is left is
+    // therefore no sign of a rollback.
     return this.#earlier.length === runHistoryMax && generation < this.#earlier[0]!.generation
   }
 

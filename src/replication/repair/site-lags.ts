@@ -1,11 +1,13 @@
 /**
- * The **lag** of another site is the age of the oldest write of this node that the site has not
- * confirmed. Such a write is in flight (../site-links.ts), has a hint (hint-store.ts), or is in a
- * partition that is dirty for a majority of the site's replicas (repair-tracker.ts).
+ * Computes how far each other site is behind this node, for the status. The **lag** of a site is
+ * the age of the oldest write of this node that the site has not confirmed. Such a write is in
+ * flight (../site-links.ts), has a hint (hint-store.ts), or is in a partition that is dirty for a
+ * majority of the site's replicas (repair-tracker.ts).
  *
- * Only the node that took a write knows this, and it forgets when it stops or gives the partition away.
- * So after a start, and when another node is lost or no longer a replica, the partitions with data count
- * as unconfirmed until they were compared with the other sites.
+ * Only the node that accepted a write knows that it is unconfirmed. If that node crashes before it
+ * has sent the write, all nodes would report a lag of 0 although the other site lacks it. So after
+ * a start, and when another node becomes unreachable or stops being a replica, the partitions with
+ * data count as unconfirmed until they were compared with the other sites.
  */
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import { siteNamesOf } from '../../cluster/topology/sites.ts'
@@ -35,11 +37,14 @@ export type SiteLagsOptions = {
 
 export class SiteLags {
   readonly #options: SiteLagsOptions
-  /** When this run began, until the partitions of earlier runs are marked. */
+  /**
+   * When this process started. Undefined once the partitions with data of earlier runs are marked.
+   */
   #startedMs: number | undefined
   /** The members that were alive at the last tick. */
   readonly #reached = new Set<string>()
-  // As of the last topology: this node's replicas, the other holders by partition, and the site of each member.
+  // As of the last topology: this node's replicas, the other holders by partition, and the site of
+  // each member.
   #held: readonly PartitionReplica[] = []
   #others: ReadonlyMap<number, readonly string[]> = new Map()
   #sites: ReadonlyMap<string, string> = new Map()
@@ -61,6 +66,10 @@ export class SiteLags {
     if (replicaManager.held !== this.#held) this.#followTopology()
   }
 
+  /**
+   * Marks the partitions that another node no longer holds, because it may not have sent all
+   * writes.
+   */
   #followTopology(): void {
     const { routing, replicaManager } = this.#options
     const { members } = routing().topology
@@ -75,7 +84,10 @@ export class SiteLags {
     for (const node of this.#reached) if (!this.#sites.has(node)) this.#reached.delete(node)
   }
 
-  /** Marks partitions for comparison with the sites that `node` may still have had writes for. */
+  /**
+   * Marks partitions dirty for all other sites except that of `node`, because `node` may have
+   * accepted writes that it has not sent to them.
+   */
   #markUnconfirmed(
     replicas: readonly PartitionReplica[],
     node: string,
@@ -99,7 +111,7 @@ export class SiteLags {
     const [hinted, dirty] = [hints.oldestMs(), this.#oldestDirtyMs()]
     return sites.map((site) => {
       const target = targetOfSite(site)
-      // A write that waited for the site has hints for single nodes.
+      // A write that waited for acks from the site leaves hints for single nodes there instead.
       const nodes = members.filter((member) => member.site === site).map(({ nodeId }) => hinted.get(nodeId) ?? nowMs)
       const directMs = whenMajorityLacks(nodes, Math.min(nodes.length, replicationFactor))
       const timesMs = [links.oldestMsOf(target), hinted.get(target), directMs, dirty.get(target), this.#startedMs]
@@ -107,7 +119,9 @@ export class SiteLags {
     })
   }
 
-  /** Returns for each site since when a majority of its replicas may lack a write that has no hint. */
+  /**
+   * Returns for each site since when a majority of its replicas may lack a write that has no hint.
+   */
   #oldestDirtyMs(): ReadonlyMap<string, number> {
     const { routes, tracker } = this.#options
     const oldest = new Map<string, number>()
@@ -122,7 +136,10 @@ export class SiteLags {
   }
 }
 
-/** Returns since when no majority of `replicas` has all writes, given since when each node lacks one. */
+/**
+ * Returns the time since which no majority of `replicas` nodes has all writes. `timesMs` has for
+ * each node the time of the oldest write that it lacks.
+ */
 function whenMajorityLacks(timesMs: readonly number[], replicas: number): number {
   return timesMs.toSorted((a, b) => a - b)[replicas - majorityOf(replicas)]!
 }

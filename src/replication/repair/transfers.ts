@@ -1,8 +1,8 @@
 /**
  * Fills partitions that are new to this node, or that lost data. An exchange (anti-entropy.ts)
  * repairs differences key by key, which is too slow if all keys are missing. So the replica first
- * copies the data of another one, including dead keys, and stores it as whole tables. The exchange
- * that follows finds few differences, and proves that nothing is missing.
+ * copies the data of another one, including deleted and expired keys, and writes it directly as
+ * tables. The exchange that follows finds few differences, and proves that nothing is missing.
  *
  *   a replica that serves reads         this node                its shard
  *     next keys of a bucket, in order ->  chunk and checksum  ->   collects chunks
@@ -10,14 +10,15 @@
  *                                         merges one by one   <-   keys that it holds already
  *                                         advances the cursors
  *
- * A stream fetches the chunks for one table, from neighbouring partitions of one shard. So the
- * tables of a node overlap little. storage/partitions/ingests.ts describes the shard's part.
- * Small partitions share a request.
+ * A stream fetches the chunks for one table, from neighbouring partitions of one shard, so that the
+ * tables of a node overlap little. Small partitions share a request. storage/partitions/ingests.ts
+ * describes the shard's part.
  *
- * A chunk never replaces data, because clients write to old and new replicas meanwhile. So it may
- * come twice, and from any replica. An interrupted transfer continues after its last table, even
- * with another replica or after a restart. If no replica returns a chunk, the exchange does the
- * rest. It skips what cannot be read.
+ * Clients write to the old and the new replicas meanwhile, so a chunk may be older than the data
+ * here. It is therefore merged, and never replaces data. That also makes it safe to get a chunk
+ * twice, and from any replica. An interrupted transfer continues after its last table, even with
+ * another replica or after a restart. If no replica returns a chunk, the exchange repairs the
+ * remaining keys.
  *
  * Each chunk waits for the repair budget. A chunk from a congested replica (replica/congestion.ts)
  * costs many times its size, so transfers yield to the requests of clients, but never stop.
@@ -114,7 +115,7 @@ type Stream = {
   at: number
   /** The cursors that apply once the table is stored. */
   readonly reached: Map<Transfer, TransferCursor | undefined>
-  /** The transfers of which a chunk did not arrive, or was not stored. */
+  /** The transfers for which a chunk did not arrive, or was not stored. */
   readonly failed: Set<Transfer>
   /** The failed transfers whose source replica was only temporarily unavailable. */
   readonly unavailable: Set<Transfer>
@@ -133,11 +134,13 @@ const responseTimeoutMs = 5000
 const pauseMs = 500
 /** After this number of consecutive failures, the exchange does the rest. */
 const failuresMax = 12
-/** An unavailable replica counts as this share of a failure, so that a move outlasts short faults. */
+/**
+ * An unavailable replica counts as this share of a failure, so that a move outlasts short faults.
+ */
 const unavailableWeight = 1 / 8
 /** A replica that did not respond is avoided for this long, if there are others. */
 const avoidMs = 5000
-/** Less data than this does not explain a slow batch of moves, unless the repair rate is low. */
+/** The threshold of `hasCopiedMuch`, unless the repair rate allows fewer bytes per second. */
 const muchBytes = 8 * 1024 * 1024
 /** Congestion divides the rate by this factor. One chunk adds a pause of at most `secondsMax`. */
 const slowdown = { factor: 32, secondsMax: 0.25 }
@@ -156,7 +159,10 @@ export class Transfers {
   readonly #chunk = new ByteWriter()
   #bytesInEpoch = 0
   #streams = 0
-  /** Whether a stream has ended before its last partition. Until then the data counts as small. */
+  /**
+   * Whether any stream has ended before its last partition, because its table was full or its time
+   * was up. Until then, one stream takes all transfers: see `#choose`.
+   */
   #hasMuchData = false
   #lastId = 0
   #isBeginning = false
@@ -174,9 +180,7 @@ export class Transfers {
     this.#stored = new Map((stored ?? []).map((each) => [each.partition, each]))
   }
 
-  /**
-   * Adopts another epoch: fills new partitions, and cancels transfers that are no longer needed.
-   */
+  /** Adopts a new topology: starts to fill new partitions, and cancels obsolete transfers. */
   adopt({ partitions }: Topology): void {
     const { self } = this.#options
     this.#bytesInEpoch = 0
@@ -194,13 +198,15 @@ export class Transfers {
   }
 
   /**
-   * Returns whether a transfer brings the many keys that an exchange with `peer` found to differ. A
-   * resync starts one here. A replica that is new in a move starts its own.
+   * Called when an exchange with `peer` finds that many keys differ. Returns true if a transfer
+   * will bring them, so that the exchange can end. If this node is resyncing, the call starts that
+   * transfer. If either node is new to the partition, its move starts the transfer.
    */
   takeOver(partition: number, state: PartitionState, peer: string): boolean {
     const { self, isOnResyncList } = this.#options
     const isOwnDue = state.stage === 'writeBothReadOld' && isMovingIn(state, [self])
-    // A move waits for resyncs, so a resync must not wait for the move.
+    // Only a replica that is not resyncing may leave the keys to a move. A move waits for resyncs,
+    // so a resync that waited for the move would deadlock.
     if (!isOnResyncList(partition)) return isOwnDue || isMovingIn(state, [peer])
     this.fill(partition, state.since)
     return this.isCopying(partition)
@@ -218,7 +224,10 @@ export class Transfers {
     this.#add(partition, since, false, beginning, notBeforeMs)
   }
 
-  /** Whether this epoch's data can explain a slow batch of moves (cluster/topology/move-driver.ts). */
+  /**
+   * Whether this node has copied enough in this epoch to explain why a batch of moves was slow
+   * (cluster/topology/move-driver.ts).
+   */
   get hasCopiedMuch(): boolean {
     return this.#bytesInEpoch > Math.min(muchBytes, this.#options.budget.bytesPerSecond)
   }
@@ -251,7 +260,8 @@ export class Transfers {
     const nowMs = this.#options.clock.monotonicMs()
     this.#isReady = isReady
     for (const { partition, isMove } of this.#transfers.values()) {
-      // The resync has ended, even if a stored cursor is older. The next loss needs its own transfer.
+      // Remove the transfer of a resync that has ended, even if its stored cursor is not at the
+      // end. Otherwise `fill` would find it after the next loss, and start no new transfer.
       if (isMove || this.#options.isOnResyncList(partition)) continue
       this.#transfers.delete(partition)
       this.#isChanged = true
@@ -261,7 +271,8 @@ export class Transfers {
   }
 
   #beginSome(nowMs: number): void {
-    // A stream that ends at once calls this method again. The loop handles it without recursion.
+    // A stream that ends synchronously calls this method again. The running loop then starts the
+    // next stream, which avoids deep recursion.
     if (!this.#isReady || this.#isBeginning) return
     this.#isBeginning = true
     while (this.#streams < RepairLimits.ingestsMax) {
@@ -285,8 +296,9 @@ export class Transfers {
   }
 
   /**
-   * Returns the transfers for a new stream. With much data, it leaves an equal share to each other
-   * free stream. With little, one stream needs fewer requests and writes fewer tables.
+   * Returns the transfers for a new stream: neighbouring partitions of one shard. With much data,
+   * it leaves an equal share to each other free stream. With little data, it takes all, because one
+   * stream needs fewer requests and writes fewer tables.
    */
   #choose(nowMs: number): readonly Transfer[] {
     const isDue = ({ isUnderWay, notBeforeMs }: Transfer): boolean => !isUnderWay && notBeforeMs <= nowMs
@@ -303,7 +315,9 @@ export class Transfers {
     return upTo(open.slice(first), isApart).filter(isDue).slice(0, Math.min(share, open[first]!.shareMax))
   }
 
-  /** Requests the next chunk of a stream. Stores its table if there is none. */
+  /**
+   * Requests the next chunk of a stream. Stores its table if no chunk is left, or its time is up.
+   */
   #fetch(stream: Stream): void {
     const { self, routing, clock } = this.#options
     const { transfers, reached, failed } = stream
@@ -351,8 +365,10 @@ export class Transfers {
         stream.reached.set(each, { bucketId: bucketId + 1, after: undefined })
       if (end !== undefined) stream.reached.set(transfers[covered - 1]!, { bucketId, after: copyOf(end) })
       this.#bytesInEpoch += entries.length
+      // The source is busy with clients. Unused tokens are discarded, so that the next chunk waits.
       if (page.isCongested)
         budget.forfeit(Math.min((slowdown.factor - 1) * entries.length, slowdown.secondsMax * budget.bytesPerSecond))
+      // A new topology may have cancelled some of the transfers while the request was in flight.
       const isWanted = ({ partition }: PageChunk): boolean => transfers.includes(this.#transfers.get(partition)!)
       this.#addChunks(stream, bucketId, chunks.filter(isWanted))
     })
@@ -360,7 +376,8 @@ export class Transfers {
 
   /**
    * Returns the later transfers of a stream that can share the current request, because they are at
-   * the beginning of the same bucket. Transfers that have failed go alone.
+   * the beginning of the same bucket. A transfer that has failed shares no request, because a
+   * damaged partition would make the others fail too.
    */
   #followersOf({ transfers, at, reached }: Stream, from: string, { bucketId, after }: TransferCursor): Transfer[] {
     if (after !== undefined || transfers[at]!.failures > 0) return []
@@ -418,6 +435,7 @@ export class Transfers {
     return near.length > 0 ? near : alive
   }
 
+  /** Returns the source at `index`, or the next one if that source recently did not respond. */
   #pick(sources: readonly string[], index: number): string | undefined {
     const { node, untilMs } = this.#avoided
     const isAvoided = sources[index % sources.length] === node && this.#options.clock.monotonicMs() < untilMs
@@ -435,8 +453,8 @@ export class Transfers {
   }
 
   /**
-   * Repeats a stream in halves, because one of its chunks is damaged. In the end, only the transfer
-   * of that chunk fails.
+   * Retries a stream in halves, because the shard refused its table for a damaged chunk, and does
+   * not say which. After enough halvings, only the transfer of that chunk fails.
    */
   #split(stream: Stream): void {
     for (const transfer of stream.reached.keys()) transfer.shareMax = Math.ceil(stream.reached.size / 2)
@@ -444,7 +462,10 @@ export class Transfers {
     this.#abort(stream)
   }
 
-  /** Merges the next keys that the table lacks, because the replica may know other versions. */
+  /**
+   * Merges the next keys that the shard left out of the table, one by one. This replica may already
+   * have other versions of them, which the table would hide.
+   */
   #merge(stream: Stream): void {
     const { replicas, bucketOf } = this.#options
     this.#send(CompareVerb.unmerged, stream, (_error, entries) => {

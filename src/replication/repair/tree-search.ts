@@ -6,16 +6,18 @@
  *   2. Compares the differing leaves again a moment later.
  *   3. Lists the keys of the leaves that still differ, some leaves at a time.
  *
- * Step 2 is for writes that are on their way. Say this node has just written `a`, and the peer has
- * not received it yet. The leaf of `a` differs, but 50 ms later it is equal, and nothing is listed.
+ * Step 2 avoids listing keys that differ only because a write is in flight. Say this node has just
+ * written `a`, and the peer has not received it yet. The leaf of `a` differs, but 50 ms later it is
+ * equal, and nothing is listed.
  *
- * A leaf that is equal once needs no repair, whenever that is. The exchange took the peer's dot set
- * before the search. The peer has only gained writes since, or else its boot id has changed. So at
- * that moment its leaf had each write that the dot set covers, or what replaced it, and this node's
- * leaf had the same. Both also had everything that this node had when the exchange began.
+ * A leaf that is equal at any moment of the search needs no repair, even if it differs again later.
+ * The exchange read the peer's dot set before the search, and the peer has only gained writes since
+ * (otherwise its boot id has changed, and the search fails). So at that moment the peer's leaf had
+ * each write that the dot set covers, or the write that replaced it, and this node's leaf had the
+ * same. Both leaves also had everything that this node had when the exchange began.
  *
- * A request that times out is repeated with twice the timeout, because the disk may be slow, or the
- * peer's repair budget spent. The search loses nothing that it has found.
+ * A request that times out is retried with twice the timeout, because the disk may be slow, or the
+ * peer's repair budget exhausted. The search keeps what it has found so far.
  */
 import { backoffDelay } from '../../base/backoff.ts'
 import { ByteReader, ByteWriter, equalBytes, keyText } from '../../base/bytes.ts'
@@ -27,7 +29,7 @@ import type { Replica, ReplicaCall } from '../replica/replica.ts'
 export type KeyDifference = {
   readonly bucketId: number
   readonly key: Uint8Array
-  /** Whether this node has listed the key, and whether the peer has. */
+  /** Whether the key is in this node's listing, and whether it is in the peer's. */
   readonly isHere: boolean
   readonly isThere: boolean
 }
@@ -41,8 +43,9 @@ export type TreeSearchOptions = {
   readonly own: Pick<Replica, 'compare'>
   readonly peer: Pick<Replica, 'compare'>
   readonly call: ReplicaCall
-  /** Of the peer's summary. The search fails if the peer responds with another boot id. */
+  /** The boot id in the peer's summary. The search fails if the peer responds with another one. */
   readonly bootId: number | undefined
+  /** The writes that the peer knows to be on all replicas (versions/stability.ts). */
   readonly stable: Uint8Array
   /** Whether this node has lost data of the partition. */
   readonly isResyncing: boolean
@@ -58,11 +61,17 @@ export type TreeSearchOptions = {
 
 /** The time that a write needs to reach all replicas, apart from the link between them. */
 const confirmationPauseMs = { first: 50, max: 400 } as const
-/** Leaves that are being written are compared again after twice the pause, but at most this often. */
+/**
+ * Maximum number of times that step 2 runs, each time after twice the pause. A key that is written
+ * all the time might never look equal, so its leaf is listed in the end.
+ */
 const confirmationsMax = 4
 /** Timeouts after which a search fails. Each doubles the time that its requests may take. */
 const timeoutsMax = 4
-/** If one replica has no keys below more nodes of a level than this, a transfer is faster. */
+/**
+ * If more nodes of one level than this are empty on one of the replicas, that replica lacks most
+ * keys, and a transfer is faster than repairing them one by one.
+ */
 const emptyNodesMax = 64
 const hashBytes = 8
 const emptyHash = keyText(new Uint8Array(hashBytes))
@@ -78,7 +87,7 @@ export class TreeSearch {
   #paused: { readonly untilMs: number; readonly leaves: Differing } | undefined
   #timeouts = 0
   #isStopped = false
-  /** Whether the replicas differ by more than the writes that are on their way. */
+  /** Whether the replicas differ by more than the writes in flight. */
   hasFound = false
 
   constructor(options: TreeSearchOptions) {
@@ -126,7 +135,8 @@ export class TreeSearch {
   #confirm(before: Differing): void {
     this.#compareChildren([...new Set(before.keys().map(parentOf))], (differing) => {
       const leaves = new Map(differing.entries().filter(([leaf]) => before.has(leaf)))
-      // While writes keep arriving, the remaining leaves may differ only by slower or newer ones.
+      // If any hash has changed since the last comparison, writes are still arriving. The remaining
+      // leaves may then differ only by writes in flight, so they are compared once more.
       const hasChanged = before.entries().some(([leaf, hashes]) => hashes !== leaves.get(leaf))
       if (hasChanged && leaves.size > 0 && ++this.#confirmations < confirmationsMax) this.#pause(leaves)
       else this.#list(leaves)
@@ -161,7 +171,8 @@ export class TreeSearch {
     const { own, peer, ended } = this.#options
     this.#request(peer, 'children', nodes, this.#stable, ({ result: theirs, stable }) =>
       this.#request(own, 'children', nodes, stable, ({ result: mine }) => {
-        // A tree is not built yet. Each request advances its build.
+        // An empty result means that the replica has not built its tree yet. Each request advances
+        // the build, so the comparison is repeated until it is done.
         if (theirs.length === 0 || mine.length === 0) return this.#compareChildren(nodes, done)
         if (theirs.length !== mine.length) return ended(false)
         const differing = new Map<number, string>()
@@ -178,7 +189,9 @@ export class TreeSearch {
     )
   }
 
-  /** Sends a request to one of the replicas. If it fails, the search ends instead of calling `done`. */
+  /**
+   * Sends a request to one of the replicas. If it fails, the search ends instead of calling `done`.
+   */
   #request(
     replica: Pick<Replica, 'compare'>,
     of: CompareRequest['of'],
@@ -193,6 +206,9 @@ export class TreeSearch {
       if (this.#isStopped) return
       if (error?.code === 'TIMEOUT' && ++this.#timeouts < timeoutsMax)
         return this.#request(replica, of, numbers, stable, done)
+      // A new boot id means that the peer has restarted or lost data. Its leaves may then lack
+      // writes that its earlier dot set covers. If the exchange joined that dot set, this node
+      // would treat those writes as deleted.
       if (response === undefined || (replica !== own && response.bootId !== bootId)) return ended(false)
       if (replica === own) this.#stable = response.stable
       done(response)

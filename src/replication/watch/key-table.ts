@@ -1,12 +1,17 @@
-/** A map by key, whose memory counts in a budget. Keys are binary text. */
+/**
+ * A map that charges its keys to a memory budget, so that the watchers of a thread cannot use
+ * unbounded memory (watchers.ts). Keys are binary text, with one character for each byte.
+ */
 import type { ByteBudget } from '../../base/byte-budget.ts'
 
-/** Approximate memory of an entry beside the bytes of its key. */
+/** Approximate memory of an entry, without the bytes of its key. */
 const entryBytes = 96
 
 export class KeyTable<Value> {
   readonly #budget: ByteBudget
-  /** Undefined while it is empty, because most watchers are idle. */
+  /**
+   * Undefined while the table is empty. Most watchers are idle, and an empty `Map` costs memory.
+   */
   #map: Map<string, Value> | undefined
 
   constructor(budget: ByteBudget) {

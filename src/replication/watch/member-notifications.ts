@@ -1,6 +1,10 @@
 /**
- * The notifications of a whole cluster, on the node thread of a member (notifications/topic.ts). It subscribes to a
- * topic at every node that a read of the bucket may use, and serves such subscriptions from its own shards.
+ * Lets the watchers of a cluster member learn of changes on any node (notifications/topic.ts). It
+ * runs on the node thread, and has two roles:
+ *
+ * - It subscribes to each topic of this node's watchers at every node that holds a replica which
+ *   reads of the bucket may use. One replica would not be enough, because it may miss a write.
+ * - It serves such subscriptions, from any node, with the notifications of this node's shards.
  */
 import type { Topology } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
@@ -29,7 +33,7 @@ export class MemberNotifications {
   readonly #shards: NotificationSubscriber<number>
   readonly #publisher: NotificationPublisher<string>
   readonly #nodes: NotificationSubscriber<string>
-  /** The replicas of all partitions, in the current topology. */
+  /** For each scope, the nodes that hold any partition in it. Cached until the topology changes. */
   readonly #replicas = new Map<ScopeKind, readonly string[]>()
 
   constructor(options: MemberNotificationsOptions) {
@@ -67,7 +71,10 @@ export class MemberNotifications {
     this.#shards.receive(messageInFrame(u8, start)!)
   }
 
-  /** Follows a new topology. After a move, reads use other replicas, whose data may differ. */
+  /**
+   * Adopts a new topology. After a move, reads use other replicas, whose data may differ without
+   * any notification. So all topics are reset if a partition has entered another stage.
+   */
   adopt({ partitions }: Topology, before: Topology | undefined): void {
     this.#replicas.clear()
     this.#nodes.refresh(partitions.some(({ since }) => since > (before?.epoch ?? 0)))

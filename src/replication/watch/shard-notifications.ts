@@ -1,4 +1,8 @@
-/** The notifications of this node's shards (notifications/topic.ts). A key, or a prefix with a whole tag, needs only one shard. */
+/**
+ * Subscribes to the notifications of this node's shards, over their ring buffers
+ * (notifications/topic.ts). A key is in one shard, and so are all keys of a prefix that contains a
+ * complete hash tag. Any other prefix needs a subscription at every shard.
+ */
 import { FrameKind } from '../../batch/frame.ts'
 import { partitionOfSlot, shardOfPartition, slotOfKey, slotOfTag } from '../../cluster/slots.ts'
 import type { Shards } from '../../env.ts'
@@ -6,7 +10,7 @@ import { frameBytesOf, writeNotificationFrame } from '../../notifications/notifi
 import { NotificationSubscriber, type NotificationSubscriberOptions } from '../../notifications/subscriber.ts'
 import { bytesOf } from '../../redis/binary-text.ts'
 
-/** Pass it the shards' frames of the kind `notification`. */
+/** Returns the subscriber. The caller must pass it each `notification` frame that a shard sends. */
 export function subscriberOfShards(
   shards: Shards,
   options: Pick<NotificationSubscriberOptions<number>, 'clock' | 'random' | 'later'>,
@@ -22,6 +26,8 @@ export function subscriberOfShards(
     isAlive: (shard) => shards.isUp(shard),
     send: (shard, message) => {
       const target = shards.isUp(shard) ? shards.begin(shard, frameBytesOf(message)) : undefined
+      // The shard is down, or its ring buffer is full. The subscriber sends the message again
+      // later.
       if (target === undefined) return
       writeNotificationFrame(target, FrameKind.subscribe, message)
       shards.commit(shard)

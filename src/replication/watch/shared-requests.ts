@@ -1,6 +1,8 @@
 /**
- * A queue of reads in which equal ones share a request. So a change costs one read, however many watch the
- * key. A caller joins only a request that has not started, because an earlier one may miss the change.
+ * Queues the reads and lists of watchers, and lets equal ones share a request. So a change costs
+ * one read, however many watchers the key has. A caller joins only a request that has not started
+ * yet. One that is already running may have read the key before the change, and the watcher would
+ * never report the new value.
  *
  * Each watcher has few requests here, so the limit on watchers bounds the queue.
  */
@@ -21,7 +23,9 @@ export class SharedRequests<Response> {
     this.#later = later
   }
 
-  /** Requests with the same `name` must be equal. `done` is called after this method has returned. */
+  /**
+   * Requests with the same `name` must be equal. `done` is called after this method has returned.
+   */
   request(name: string, start: Waiting<Response>['start'], done: Callback<Response>): void {
     const waiting = this.#waiting.get(name)
     if (waiting === undefined) this.#waiting.set(name, { start, callers: [done] })
@@ -37,7 +41,8 @@ export class SharedRequests<Response> {
 
   readonly #start = (): void => {
     this.#isStartDue = false
-    // Requests that end at once add others. Those wait for the next turn.
+    // Take a copy, because a request that ends synchronously may queue further ones, and the loop
+    // might never end. Those wait for the next turn.
     const next = [...this.#waiting.entries().take(this.#runningMax - this.#running)]
     this.#running += next.length
     for (const [name, { start, callers }] of next) {

@@ -1,12 +1,17 @@
 /**
- * Turns the notifications of a topic into events with the state of its keys. Every such event is a read at the
- * bucket's level, and a key has one read at a time. So events of a key never go back if its reads do not.
+ * One watch of a key or a prefix: turns the notifications of its topic into events with the state
+ * of each changed key. A notification has no value, so the watcher reads the key at the bucket's
+ * consistency level. It reads a key only once at a time, because two reads could finish out of
+ * order. So the events of a key never go back to an older value unless its reads do.
  *
- * The watcher subscribes first. At each reset it lists the topic and reads each key, while it goes on with
- * the keys of notifications. A notification during the read of its key causes another read.
+ * The watcher subscribes before it reads anything, so that it misses no change in between. A
+ * **reset** means that any key may have changed (notifications/topic.ts). At each reset the watcher
+ * lists the topic and reads each key, while it continues to handle notifications. A notification
+ * during the read of its key causes another read, because the first may have missed the change.
  *
- * It keeps keys, and no values. While its consumer is paused, it collects the changed keys. If they are too
- * many, it forgets them and resets.
+ * The watcher stores keys, but no values. While its consumer is paused, it collects the changed
+ * keys. If there are too many, it discards them and resets, so that a slow consumer cannot exhaust
+ * the memory.
  */
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import { keyText } from '../../base/bytes.ts'
@@ -19,8 +24,9 @@ import type { Callback, ListPage, ReadResponse } from '../requests.ts'
 import { KeyTable } from './key-table.ts'
 
 /**
- * After `reset`, every key that has a value gets a `change`, and then follows `ready`. The keys that got
- * none have no value, unless `ready` is degraded. A `change` without values is a delete or an expiry.
+ * After `reset`, every key that has a value gets a `change`, and then `ready` follows. A key that
+ * got no `change` has no value, unless `ready` is degraded. A `change` without values is a delete
+ * or an expiry.
  */
 export type WatcherEvent =
   | { readonly type: 'reset' }
@@ -28,19 +34,19 @@ export type WatcherEvent =
   | { readonly type: 'ready'; readonly isDegraded: boolean }
 
 export type WatchConsumer = {
-  /** Returns an error if there is no memory for the event of a read. It counts as a failure of that read. */
+  /** Returns an error if there is no memory for a read's event. The read then counts as failed. */
   refusalOf?(response: ReadResponse): SunwiseError | undefined
-  /** Returns false to get no further event until it calls `resume`. */
+  /** Receives an event. Returns false to pause the watcher until the consumer calls `resume`. */
   take(event: WatcherEvent): boolean
-  /** The watcher has failed, and is closed. */
+  /** Called when the watcher has failed. It is closed by then. */
   fail(error: SunwiseError): void
 }
 
 /** What all watchers of a bucket share on one thread (watchers.ts). */
 export type WatchedBucket = {
-  /** Shows the wall time, as responses do. */
+  /** Shows the wall time, because the expiry times in responses are wall times. */
   readonly clock: Clock
-  /** The budgets for changed keys, and for what spares a watcher work. */
+  /** The memory budgets for changed keys, and for expiry times and recently reported versions. */
   readonly changes: ByteBudget
   readonly memos: ByteBudget
   /** Returns whether a key belongs to the store itself. */
@@ -49,7 +55,7 @@ export type WatchedBucket = {
   list(prefix: string, cursor: Uint8Array | undefined, done: Callback<ListPage>): void
   /** Returns the pause between two tests of whether a quorum has returned. */
   probeMs(): number
-  /** The watcher needs `tick` until that returns false. */
+  /** Called when a watcher has work. It then needs calls of `tick` until that returns false. */
   woke(watcher: Watcher): void
   closed(watcher: Watcher): void
 }
@@ -66,30 +72,43 @@ type Listing = {
 }
 
 const readsMax = 32
-/** The pause after a list is this long, or twice the time of the list. Moves cause many resets. */
+/**
+ * Minimum pause between two lists. It is at least twice the duration of the last list too. Moves
+ * cause many resets, and the watcher would otherwise list all the time.
+ */
 const resetPauseMsMin = 2000
-/** Each replica sends a notification of a write. Versions are remembered this long, to leave out the repeats. */
+/**
+ * Each replica sends a notification of the same write. The watcher remembers the version that it
+ * reported for this long, so that the consumer gets one event instead of one for each replica.
+ */
 const recentMs = 2000
 const recentKeysMax = 1024
 const retryMs = 100
 const never = Number.POSITIVE_INFINITY
-/** Stands for the list among the failed keys. No key is empty. */
+/**
+ * The name of a failed list in `#failures`. It cannot collide with a key, because no key is empty.
+ */
 const listKey = ''
 
 export class Watcher implements NotificationListener {
   readonly topic: Topic
   readonly #bucket: WatchedBucket
   readonly #consumer: WatchConsumer
+  /** The keys to read, the state last reported for each recent key, and the keys' expiry times. */
   readonly #changed: KeyTable<true>
   readonly #recent: KeyTable<string>
   readonly #expiries: KeyTable<number>
-  /** The keys that are being read, and how many may be. Reads for a consumer that pauses are wasted. */
+  /**
+   * The keys that are being read, and the limit on their number. A response that arrives while the
+   * consumer is paused is discarded. So the limit falls to 1 after a pause or a failure, and grows
+   * again with each successful read.
+   */
   readonly #reading: string[] = []
   #window = readsMax
   #listing: Listing | undefined = undefined
-  /** When the requests for a key began to fail. */
+  /** By key: when its requests began to fail. */
   #failures: Map<string, number> | undefined = undefined
-  /** Repeats the latest degraded request, and says whether it is still degraded. */
+  /** Repeats the latest degraded request, and reports whether it is still degraded. */
   #probe: ((done: (isDegraded: boolean) => void) => void) | undefined = undefined
   #hasStarted = false
   #needsReset = false
@@ -99,7 +118,10 @@ export class Watcher implements NotificationListener {
   #retriesFromMs = 0
   #probeAtMs = 0
   #lastEventMs = 0
-  /** Wall times: the first in `#expiries`, and the first that found no space there. */
+  /**
+   * Wall times: the earliest expiry in `#expiries`, and the earliest for which that table had no
+   * space. The key of the latter is not known, so the watcher resets at that time.
+   */
   #nextExpiryMs = never
   #untrackedExpiryMs = never
 
@@ -128,7 +150,7 @@ export class Watcher implements NotificationListener {
     this.#advance()
   }
 
-  /** Ends the events. It may be called again. */
+  /** Stops the watcher. Further calls have no effect. */
   close(): void {
     if (this.#isClosed) return
     this.#isClosed = true
@@ -142,7 +164,7 @@ export class Watcher implements NotificationListener {
     this.#consumer.fail(error)
   }
 
-  /** Returns whether anything is left that waits for a time. */
+  /** Runs the work that is due. Returns whether the watcher needs further ticks. */
   tick(nowMs: number, wallMs: number): boolean {
     if (this.#recent.size > 0 && nowMs - this.#lastEventMs > recentMs) this.#recent.clear()
     if (wallMs >= this.#nextExpiryMs) this.#collectExpired(wallMs)
@@ -159,13 +181,14 @@ export class Watcher implements NotificationListener {
     return this.#needsReset || this.#listing !== undefined || this.#changed.size > 0
   }
 
+  /** Queues a key for a read. If there is no space, a reset replaces all queued keys. */
   #collect(key: string): void {
     if (this.#changed.size < ThreadLimits.watchChangedKeysMax && this.#changed.set(key, true)) return
     this.#changed.clear()
     this.#needsReset = true
   }
 
-  /** Starts what can start now. */
+  /** Starts the next list or reads, unless the consumer is paused or a retry is not due yet. */
   #advance(): void {
     if (!this.#mayEmit) return
     this.#bucket.woke(this)
@@ -173,7 +196,8 @@ export class Watcher implements NotificationListener {
     if (nowMs < this.#retriesFromMs) return
     if (this.#listing !== undefined) this.#continueList(this.#listing, nowMs)
     else if (this.#needsReset && nowMs >= this.#resetsFromMs) {
-      // A read from before the reset could report a key after the list has found it gone.
+      // Wait for the reads in flight. Otherwise one from before the reset could report the old
+      // value of a deleted key after the list has ended, and the consumer would keep that key.
       if (this.#reading.length === 0) this.#beginList(nowMs)
       return
     }
@@ -262,7 +286,8 @@ export class Watcher implements NotificationListener {
       this.#failures?.delete(key)
       this.#window = Math.min(readsMax, this.#window + 1)
       if (response.receipt.degraded) this.#onDegraded(request, listing)
-      // A list also has the keys that were deleted lately.
+      // A list includes recently deleted keys. They need no event, because after a reset the
+      // consumer treats every key without one as absent.
       if (listing === undefined || response.values.length > 0) this.#report(key, response)
       this.#advance()
     })
@@ -278,7 +303,11 @@ export class Watcher implements NotificationListener {
     this.#emit({ type: 'change', key, response })
   }
 
-  /** Silence must mean that nothing has changed. So a key that cannot be read ends the watcher. */
+  /**
+   * Delays the next attempt after a failed request, or ends the watcher if the error is permanent
+   * or has lasted too long. The consumer takes the absence of events to mean that nothing has
+   * changed. So a watcher that cannot read a key must fail, even while it can read the others.
+   */
   #retryOrFail(key: string, error: SunwiseError, beganMs: number): void {
     const nowMs = this.#bucket.clock.monotonicMs()
     this.#failures ??= new Map()
@@ -288,7 +317,8 @@ export class Watcher implements NotificationListener {
     if (!error.retryable || nowMs - sinceMs >= Limits.timeoutMsDefault) this.fail(error)
   }
 
-  // Expiry, which no replica announces.
+  // Expiry. No replica sends a notification when a value expires, so the watcher reads the key
+  // again at that time.
 
   #trackExpiry(key: string, atMs: number): void {
     if (atMs === never) this.#expiries.delete(key)
@@ -307,12 +337,14 @@ export class Watcher implements NotificationListener {
     }
   }
 
-  // Degraded requests. A reset follows when the quorum returns.
+  // Degraded requests. They may have missed writes on the unreachable replicas. So the watcher
+  // repeats one of them periodically, and resets when the quorum is back.
 
   #onDegraded(request: (done: Callback<Pick<ListPage, 'receipt'>>) => void, listing: Listing | undefined): void {
     if (listing !== undefined) listing.isDegraded = true
     if (this.#probe === undefined) this.#probeAtMs = this.#bucket.clock.monotonicMs() + this.#bucket.probeMs()
-    // After an error, the reset shows whether the watcher can still read at all.
+    // A probe that fails also causes a reset. If the watcher cannot read at all, that reset ends
+    // it.
     this.#probe = (done) => request((_error, response) => done(response?.receipt?.degraded === true))
   }
 

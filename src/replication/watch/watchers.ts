@@ -1,10 +1,12 @@
 /**
- * The watchers of one thread (watcher.ts). They share their reads and lists, and `ThreadLimits.watchBytesMax`:
+ * Creates and drives the watchers of one thread (watcher.ts). They share their reads and lists
+ * (shared-requests.ts). They also share `ThreadLimits.watchBytesMax` of memory, in three parts:
  *
- *   a quarter for the watchers     a further one is refused with OVERLOADED
- *   a quarter for changed keys     a watcher that finds no space resets
- *   half for expiry times, and     a watcher that finds no space resets when that key expires,
- *   for recent versions            and may repeat an event
+ *   share   used for                            when it is full
+ *   1/4     the watchers themselves             a new watcher is refused with OVERLOADED
+ *   1/4     changed keys that wait for a read   the watcher resets
+ *   1/2     expiry times                        the watcher resets when that key expires
+ *           and recently reported versions      the watcher may repeat an event
  */
 import { ByteBudget } from '../../base/byte-budget.ts'
 import { keyText } from '../../base/bytes.ts'
@@ -26,7 +28,10 @@ export type WatchersOptions = {
   readonly router: () => Pick<DataRequests, 'get' | 'list'>
   /** Returns the present properties of a bucket, or undefined if it was deleted. */
   readonly current: (bucket: ResolvedBucket) => ResolvedBucket | undefined
-  /** Returns an error for the key of a record that its bucket keeps for itself. Such keys begin with the byte FF. */
+  /**
+   * Returns an error if a key names an internal record of its bucket. Such keys begin with the byte
+   * FF.
+   */
   readonly checkInternalKey: (bucket: ResolvedBucket, key: Uint8Array) => SunwiseError | undefined
   /** Default: `ThreadLimits.watchBytesMax`. */
   readonly bytesMax?: number
@@ -39,7 +44,7 @@ export type Watch = Pick<Watcher, 'resume' | 'close'>
 const runningMax = { reads: 64, lists: 4 }
 const pageKeys = 256
 const tickMs = 100
-/** Approximate memory of an idle watcher and its subscription, beside the bytes of its key. */
+/** Approximate memory of an idle watcher and its subscription, without the bytes of its key. */
 const watcherBytes = 1024
 
 export class Watchers {
@@ -68,7 +73,8 @@ export class Watchers {
   }
 
   /**
-   * Starts to watch a key, or all keys with a prefix. The consumer is first called after this returns.
+   * Starts to watch a key, or all keys with a prefix. The consumer is first called after this
+   * returns.
    * @throws SunwiseError `BAD_KEY`, `BAD_QUORUM`, `OVERLOADED`
    */
   watch(bucket: ResolvedBucket, key: Uint8Array, isPrefix: boolean, consumer: WatchConsumer): Watch {
@@ -82,6 +88,8 @@ export class Watchers {
     const watched = this.#buckets.get(bucket.id) ?? this.#open(bucket)
     const watcher = new Watcher({ bucketId: bucket.id, key: keyText(key), isPrefix }, watched, consumer)
     watched.watchers.set(watcher, false)
+    // Subscribing may call the consumer at once, before the caller has the `Watch`. So it is
+    // deferred, and the watcher may be closed by then.
     this.#options.later(() => {
       if (!watched.watchers.has(watcher)) return
       watched.watchers.set(watcher, true)
@@ -123,12 +131,14 @@ export class Watchers {
       read: (key, done) =>
         this.#reads.request(`${id} ${key}`, (got) => router.get(watched.bucket, bytesOf(key), {}, got), done),
       list: (prefix, cursor, done) => {
-        // A delete that reached one replica hides a key from a list. Only a read can settle that.
+        // A delete that reached only one replica would hide a key from the list, although a read
+        // may still return its value. So deleted keys are listed too, and the read of each decides.
         const options = { prefix: bytesOf(prefix), cursor, limit: pageKeys, values: false, withDeleted: true }
         const name = `${id} ${cursor?.join() ?? ''} ${prefix}`
         this.#lists.request(name, (listed) => router.list(watched.bucket, options, listed), done)
       },
-      // At most a thousand probes a second.
+      // The pause grows with the watchers, so that together they send at most 1,000 probes a
+      // second.
       probeMs: () => Math.max(1000, this.count),
       woke: (watcher) => this.#awake.add(watcher),
       closed: (watcher) => {
@@ -144,7 +154,7 @@ export class Watchers {
   }
 }
 
-/** `watchers` says for each whether it has subscribed. */
+/** The values of `watchers` say whether each watcher has subscribed yet. */
 type BucketWatchers = WatchedBucket & { bucket: ResolvedBucket; readonly watchers: Map<Watcher, boolean> }
 
 function failEach({ watchers }: BucketWatchers, error: SunwiseError): void {
