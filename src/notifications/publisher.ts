@@ -135,10 +135,8 @@ export class NotificationPublisher<Peer> {
     session.items = []
     session.bytes = 0
     const number = ++session.number
-    this.#options.send(
-      session.peer,
-      encodeNotificationMessage({ type: 'notification', session: id, sequence, number, items }),
-    )
+    const message = encodeNotificationMessage({ type: 'notification', session: id, sequence, number, items })
+    this.#options.send(session.peer, message)
   }
 
   #remove({ subscriptions }: Session<Peer>, id: number): void {

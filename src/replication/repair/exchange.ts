@@ -210,8 +210,11 @@ export class ReplicaExchange {
    * same keys. So an exchange for a move or a resync continues until the other side has everything.
    */
   get #shouldStop(): boolean {
-    const mustFinish = this.#isOneFull && (this.#wanted !== undefined || this.generation > 0)
-    return this.#failedKeys >= failedKeysMax && !mustFinish
+    return this.#failedKeys >= failedKeysMax && !(this.#isOneFull && this.#isForMoveOrResync)
+  }
+
+  get #isForMoveOrResync(): boolean {
+    return this.#wanted !== undefined || this.generation > 0
   }
 
   /**
@@ -220,12 +223,7 @@ export class ReplicaExchange {
    * stored the key.
    */
   get #isRelayed(): boolean {
-    return (
-      this.#options.isToOtherSite === true &&
-      this.#wanted === undefined &&
-      this.generation === 0 &&
-      !this.isPeerResyncing
-    )
+    return this.#options.isToOtherSite === true && !this.#isForMoveOrResync && !this.isPeerResyncing
   }
 
   #repairKeys(): void {

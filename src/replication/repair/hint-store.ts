@@ -213,7 +213,7 @@ export class HintStore implements HintSink {
     const partition = partitionOfKey(key)
     const nodes = this.#nodesOf(target, partition)
     for (const node of nodes) tracker.missed(partition, node)
-    const present = this.#find({ target, bucketId, key })
+    const present = this.#hints.get(nameOf({ target, bucketId, key }))
     // The stored hint is enough: its delivery will read the key's state, which includes this write.
     if (present?.isWaiting && present.isStored) {
       present.latestMs = clock.monotonicMs()
@@ -258,7 +258,7 @@ export class HintStore implements HintSink {
     done: (error: SunwiseError | undefined, isDurable: boolean) => void,
   ): void {
     if (set !== undefined) this.hinted.record(partitionOfKey(about.key), set)
-    const present = this.#find(about)
+    const present = this.#hints.get(nameOf(about))
     const hint = this.#put(present, about, set?.length ?? 0)
     if (hint === undefined) {
       const message = `Cannot store a hint for ${about.target}: hints already use ${this.#bytes} bytes`
@@ -433,8 +433,7 @@ export class HintStore implements HintSink {
   }
 
   #mergeOf({ bucketId, key }: Hint, bucket: ResolvedBucket, set: Uint8Array): MergeRequest {
-    const durability = bucket.durability ?? this.#options.durability
-    return { bucketId, key, set, durability }
+    return { bucketId, key, set, durability: bucket.durability ?? this.#options.durability }
   }
 
   /**
@@ -521,7 +520,7 @@ export class HintStore implements HintSink {
   #takeListed({ target, bucketId, key, storedAtMs, set }: ListedHint): boolean {
     const setBytes = set.length
     if (setBytes > 0) this.hinted.record(partitionOfKey(key), set)
-    const present = this.#find({ target, bucketId, key })
+    const present = this.#hints.get(nameOf({ target, bucketId, key }))
     if (present !== undefined) {
       // The hint was known by its key alone. Its record has a set that may exist nowhere else.
       this.#bytes += Math.max(0, setBytes - present.setBytes)
@@ -532,10 +531,6 @@ export class HintStore implements HintSink {
     const hint = this.#put(undefined, { target, bucketId, key }, setBytes, ageMs)
     if (hint !== undefined) hint.isStored = true
     return hint !== undefined
-  }
-
-  #find(key: HintKey): Hint | undefined {
-    return this.#hints.get(nameOf(key))
   }
 
   #hasCapacityFor(hint: Hint, count: number): boolean {

@@ -226,9 +226,8 @@ export class PartitionReplica {
    */
   get maySalvage(): boolean {
     const { self, isAlive } = this.#inputs
-    return (
-      this.#state !== 'gone' && replicasOf(this.#assignment, 'stability').some((node) => node !== self && isAlive(node))
-    )
+    if (this.#state === 'gone') return false
+    return replicasOf(this.#assignment, 'stability').some((node) => node !== self && isAlive(node))
   }
 
   /**

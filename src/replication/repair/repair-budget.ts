@@ -101,15 +101,13 @@ export class RepairBudget implements ReadBudget {
     this.request('reads', 0, () => {
       if (this.#clock.monotonicMs() >= deadlineMs)
         return expired(new SunwiseError('TIMEOUT', 'The repair budget allowed no read before the deadline'))
-      this.#tokens -= RepairLimits.repairStepBytes
+      const reserved = RepairLimits.repairStepBytes
+      this.#tokens -= reserved
       start((bytes) => {
-        this.#tokens = Math.min(this.#tokensMax, this.#tokens + RepairLimits.repairStepBytes)
+        this.#tokens = Math.min(this.#tokensMax, this.#tokens + reserved)
         // The shard continues a read that has timed out, so that costs a full step. Other errors
         // are mostly refusals, which read nothing.
-        this.charge(
-          'reads',
-          typeof bytes === 'number' ? bytes : bytes.code === 'TIMEOUT' ? RepairLimits.repairStepBytes : 0,
-        )
+        this.charge('reads', typeof bytes === 'number' ? bytes : bytes.code === 'TIMEOUT' ? reserved : 0)
         // The read may have cost less than it reserved, so the next one need not wait for a tick.
         this.tick()
       })

@@ -61,7 +61,7 @@ export class Repair {
   readonly #options: RepairOptions
 
   constructor(options: RepairOptions) {
-    const { self, clock, logger, routing, routes, links, localShards, resyncList, budget, topologyLog } = options
+    const { self, clock, routing, routes, links, localShards, resyncList, topologyLog } = options
     const { network, isAlive } = options.peers
     this.#options = options
     const wallClock = wallClockOf(clock)
@@ -112,17 +112,7 @@ export class Repair {
       send: (to, bytes) => network.send(to, Channel.moves, bytes),
     })
     this.moves = moves
-    this.backlogs = new Backlogs({
-      self,
-      clock: wallClock,
-      logger,
-      routing,
-      replicaManager,
-      tracker,
-      hints,
-      budget,
-      moves,
-    })
+    this.backlogs = new Backlogs({ ...options, clock: wallClock, replicaManager, tracker, hints, moves })
     const hasRestarted = topologyLog.topology !== undefined
     this.siteLags = new SiteLags({ self, clock, routing, routes, links, hints, tracker, replicaManager, hasRestarted })
   }

@@ -78,10 +78,7 @@ export class ReplicaManager implements ComparedPartitions {
       isOnResyncList: (partition) => options.resyncList.has(partition),
       isResyncing: (partition) => options.localShards.isResyncing(partition),
     }
-    this.#replicas = Array.from(
-      { length: Limits.partitions },
-      (_, partition) => new PartitionReplica(partition, inputs),
-    )
+    this.#replicas = Array.from({ length: Limits.partitions }, (_, index) => new PartitionReplica(index, inputs))
   }
 
   /** Switches to another epoch. Everything after this call belongs to the new epoch. */
@@ -300,16 +297,11 @@ export class ReplicaManager implements ComparedPartitions {
     const { resyncList, localShards } = this.#options
     if (this.#requested.has(partition)) return
     this.#requested.add(partition)
-    localShards.compare(
-      CompareVerb.isComplete,
-      partition,
-      Uint8Array.of(action),
-      responseTimeoutMs,
-      (_error, isComplete) => {
-        this.#requested.delete(partition)
-        if (mayForget && isComplete?.[0] === 1 && !this.isResyncPending(partition)) resyncList.delete(partition)
-      },
-    )
+    const payload = Uint8Array.of(action)
+    localShards.compare(CompareVerb.isComplete, partition, payload, responseTimeoutMs, (_error, isComplete) => {
+      this.#requested.delete(partition)
+      if (mayForget && isComplete?.[0] === 1 && !this.isResyncPending(partition)) resyncList.delete(partition)
+    })
   }
 
   /** Drops data that was handed over. Repeats each batch until its drop is on stable storage. */

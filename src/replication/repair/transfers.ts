@@ -385,12 +385,8 @@ export class Transfers {
       const { partition, failures } = transfer
       const cursor = reached.get(transfer) ?? transfer.cursor!
       const isThere = cursor.after === undefined && this.#bucketFrom(cursor.bucketId)?.id === bucketId
-      return (
-        isThere &&
-        failures === 0 &&
-        this.#transfers.get(partition) === transfer &&
-        this.#sourcesOf(partition).includes(from)
-      )
+      const isCurrent = this.#transfers.get(partition) === transfer
+      return isThere && failures === 0 && isCurrent && this.#sourcesOf(partition).includes(from)
     })
   }
 
