@@ -1,4 +1,7 @@
-/** Checks the limits that requests have in all buckets, before any work is done. No I/O. */
+/**
+ * Validates the key, value and options of a client's request before any work is done. These limits
+ * apply to all kinds of buckets. Each check returns the error for the client, or undefined.
+ */
 
 import { equalBytes } from '../base/bytes.ts'
 import { isExpiryMs } from '../base/duration.ts'
@@ -77,6 +80,7 @@ function checkRange(options: ListRequestOptions): SunwiseError | undefined {
       'Name them like "{user:42}:order:7", and list with a prefix that has the whole tag, like "{user:42}"'
     return new SunwiseError('BAD_REQUEST', message)
   }
+  // The tag ends at the first "}" after the first "{".
   const tagEnd = prefix.indexOf(0x7d, prefix.indexOf(0x7b)) + 1
   for (const name of boundNames) {
     const bound = options[name]
@@ -95,7 +99,10 @@ export function checkKey(key: Uint8Array): SunwiseError | undefined {
   return new SunwiseError('BAD_KEY', `Cannot use a key of ${key.length} bytes: it must have 1 to ${Limits.keyBytesMax}`)
 }
 
-/** Untyped callers may pass strings, which compare like numbers but do not add like them. */
+/**
+ * Checks the type too, because a JavaScript caller may pass the string "5". That would pass the
+ * comparisons, but adding it to the current time would concatenate the two.
+ */
 function isDuration(durationMs: number, maxMs: number): boolean {
   return typeof durationMs === 'number' && durationMs > 0 && durationMs <= maxMs
 }
@@ -166,7 +173,10 @@ function checkTtl({ ttlMs, expiresAtMs }: WriteRequestOptions): SunwiseError | u
   return new SunwiseError('BAD_TTL', message)
 }
 
-/** Checks the length of an If-Match list. A truncated list would refuse allowed writes. */
+/**
+ * Checks the length of an If-Match list. A longer list is refused and not truncated, because the
+ * write would then fail although one of the dropped ETags matches.
+ */
 function checkIfMatch(ifMatch: readonly ETag[] | '*' | undefined): SunwiseError | undefined {
   if (ifMatch === undefined || ifMatch === '*' || ifMatch.length <= Limits.ifMatchETagsMax) return undefined
   const message = `Cannot use an If-Match list of ${ifMatch.length} ETags: the limit is ${Limits.ifMatchETagsMax}`

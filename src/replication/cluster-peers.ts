@@ -1,7 +1,7 @@
 /**
- * Composes the parts that connect a member (member.ts) to the other nodes. They find out which nodes
- * are alive, what time it is, and whether this node's files were rolled back. They also carry this
- * node's calls and batches.
+ * Composes the parts that connect a member (member.ts) to the other nodes. They find out which
+ * nodes are alive, what time it is, and whether this node's files were rolled back. They also carry
+ * this node's calls and batches.
  */
 import { noBytes } from '../base/bytes.ts'
 import { Codec } from '../base/codec.ts'
@@ -28,7 +28,7 @@ export type PeerSettings = {
   readonly address: string
   /** The caller ticks it before each `tick`. */
   readonly pauses: PauseMonitor
-  /** Sets the store time, which `clock` shows. */
+  /** Agrees with the other members on the store time, which `clock.epochMs` returns. */
   readonly time: TimeAgreement
   readonly logger: Logger
   readonly network: Network
@@ -42,7 +42,7 @@ export type ClusterPeersOptions = PeerSettings &
   Omit<RollbackCheckOptions, 'calls' | 'isUrgent' | 'send'> & {
     /** Returns undefined while no topology is in use. */
     readonly routing: () => Routing | undefined
-    /** Stores the loss of data that the rollback check finds. */
+    /** Stores which partitions need a resync after the rollback check has found a loss of data. */
     readonly resyncList: Pick<ResyncList, 'tick'>
   }
 
@@ -58,11 +58,14 @@ export class ClusterPeers {
   readonly batches: PeerBatches
   readonly clockSync: ClockSync
   readonly rollback: RollbackCheck
-  /** Changes when data may have been lost here, which invalidates this node's earlier responses. */
+  /**
+   * A random number that changes when this node may have lost data. Peers then no longer rely on
+   * what it has reported before.
+   */
   bootId: number
   readonly #options: ClusterPeersOptions
   readonly #events: MemberEvents
-  /** The sum of this thread's pauses at the latest tick. */
+  /** How long this thread had been paused in total, as of the latest tick. */
   #pausedMs: number
 
   /** @throws CATALOG_CORRUPT, DISK_FAILED */
@@ -186,8 +189,8 @@ export class ClusterPeers {
 }
 
 /**
- * Returns an incarnation number above that of any earlier start. If storing it fails, the next run
- * learns the last number from the other members and picks a higher one.
+ * Returns an incarnation number for gossip, above that of any earlier start. If storing it fails,
+ * the next process learns the last number from the other members and picks a higher one.
  */
 function nextIncarnation(catalog: Catalog): number {
   const stored = incarnationCodec.decodeRow(incarnationKey, catalog.get(incarnationKey))

@@ -1,4 +1,7 @@
-/** What the operations of a coordinator share. */
+/**
+ * Declares the services and the state that all reads and writes of a coordinator share.
+ * buckets/coordinator.ts creates them once, and passes them to each operation.
+ */
 
 import type { ByteBudget } from '../base/byte-budget.ts'
 import type { SunwiseError } from '../base/errors.ts'
@@ -40,9 +43,11 @@ export type CoordinatorOptions = {
 }
 
 /**
- * `quorum`: a further replica agreed. `median`: the middle one of blind versions was taken. `repair`:
- * stale replicas were written. `proof`: a replica proved the record of an earlier term chosen.
- * `leader`: the leader was asked. One read can count twice, such as for `quorum` and `proof`.
+ * Returns counters for the ways to settle a read that its first quorum could not settle. `quorum`:
+ * a further replica agreed. `median`: the read returned the median of blind versions. `repair`: the
+ * read repaired stale replicas. `proof`: a replica proved that a record of an earlier term is
+ * chosen. `leader`: the read asked the leader. One read can count twice, such as for `quorum` and
+ * `proof`.
  */
 export const noSettlements = () => ({ quorum: 0, median: 0, repair: 0, proof: 0, leader: 0 })
 export const readSettlements = Object.keys(noSettlements()) as (keyof CoordinatorParts['settledReads'])[]
@@ -50,13 +55,16 @@ export const readSettlements = Object.keys(noSettlements()) as (keyof Coordinato
 export type CoordinatorParts = CoordinatorOptions & {
   /** Resolves the actor indices in decoded version sets. */
   readonly actors: ActorRegistry
-  /** For a record that a method reads before it returns. */
+  /** A scratch record that all operations share. A method must finish with it before it returns. */
   readonly record: KeyRecord
   readonly readTimes: ResponseTimes
   /** Number of reads that their first quorum could not settle, by what settled them. */
   readonly settledReads: ReturnType<typeof noSettlements>
   readonly budget: ByteBudget
-  /** Returns a new pool, whose operations get the coordinator's ticks. Its default budget is the one above. */
+  /**
+   * Returns a new pool, whose operations get the coordinator's ticks. It uses the coordinator's
+   * `budget` unless it is given another.
+   */
   readonly poolOf: <Type extends Operation>(create: () => Type, budget?: ByteBudget) => OperationPool<Type>
   readonly siteLinks: Pick<SiteLinks, 'send'>
   /** Returns why a new request of this size is refused, or undefined if it is accepted. */

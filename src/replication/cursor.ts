@@ -1,6 +1,6 @@
 /**
- * The cursor of a list: an opaque position where the next page starts. Only this cluster can create
- * one.
+ * Encodes and verifies the cursor of a list: an opaque position at which the next page starts. A
+ * cursor is signed, so only this cluster can create one.
  *
  *     0 u8 version (3)   1 u8 flags (1: after `key`, 0: start of the partition)   2 u16 partition
  *     4 key bytes ...    last 8: mac
@@ -10,8 +10,9 @@
  *             transactions), u32 length and bytes of the prefix and of any bounds, the
  *             previous bytes }
  *
- * The mac ties a cursor to its list. With another prefix, a loop that deletes what it lists would
- * delete other keys. The page size, the timeout and `r` may differ between pages.
+ * The mac ties a cursor to its list. Otherwise a client could continue a list with another prefix
+ * by mistake, and a loop that deletes what it lists would delete the wrong keys. The page size, the
+ * timeout and `r` may differ between pages.
  */
 import { copyOf, noBytes, putU16, putU32, u16At, u32At } from '../base/bytes.ts'
 import type { SipHash } from '../base/siphash.ts'
@@ -37,7 +38,10 @@ export type CursorPosition = {
   readonly after: Uint8Array | undefined
 }
 
-/** Returns the position in the cursor of a page, without checking it. Not for whole transactions. */
+/**
+ * Returns the position in the cursor of a page, without checking it. It cannot read the cursor of a
+ * list with `wholeTransactions`.
+ */
 export function positionIn(cursor: Uint8Array): CursorPosition {
   const after = cursor[1] === 1 ? copyOf(cursor, headBytes, cursor.length - macBytes) : undefined
   return { partition: u16At(cursor, 2), after }

@@ -1,8 +1,13 @@
-/** The results of lists, before they become responses for a client. */
+/**
+ * Declares the page that a list has collected from the replicas (coordinator/quorum-list.ts).
+ * router/response-builder.ts turns it into the response for the client.
+ */
 import type { CursorPosition } from './cursor.ts'
 import type { ListPage, Receipt } from './requests.ts'
 
-/** The portable record that a quorum of replicas holds, and the consistency that the list achieved. */
+/**
+ * The portable record that a quorum of replicas holds, and the consistency that the list achieved.
+ */
 export type Found = { readonly record: Uint8Array; readonly receipt: Receipt }
 
 export type FoundPage = Omit<ListPage, 'keys'> & {

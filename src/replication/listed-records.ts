@@ -1,6 +1,6 @@
 /**
- * Reads the records in the pages of a list (shard/list-codec.ts). Replicas nearly always agree on a common
- * record, which then needs no decoding.
+ * Decodes the records that replicas return for a list (shard/list-codec.ts), and joins those of one
+ * key. The replicas nearly always agree on a single-version record, which is then read in place.
  */
 import { SunwiseError } from '../base/errors.ts'
 import { decodedSet, KeyRecord } from '../batch/key-record.ts'
@@ -18,7 +18,10 @@ export class ListedRecords {
   readonly #actors = new ActorRegistry()
   /** The record that was loaded last. */
   readonly record = new KeyRecord(this.#actors)
-  /** A cursor needs aligned memory, and the records of a page are not aligned. */
+  /**
+   * Holds a copy of the record, because `KeyRecord` reads 32-bit words, and the records in a page
+   * are not aligned.
+   */
   readonly #aligned = new ResponseFrame()
 
   /** Loads a portable record. Returns INTERNAL if it is malformed. */
@@ -28,15 +31,17 @@ export class ListedRecords {
   }
 
   /**
-   * Loads the join of a key's records, and returns it as a portable record. Returns `lacksValue` if only
-   * replicas that sent no values have one of its versions.
+   * Loads the join of a key's records, and returns it as a portable record. Returns `lacksValue` if
+   * only replicas that sent no values have one of its versions. The list must then request the
+   * values from all replicas.
    */
   loadJoin({ sets, valueless }: MergedKey): Uint8Array | 'lacksValue' | SunwiseError {
     const [first] = sets
     if (first !== undefined && this.#areSame([...valueless, ...sets.toReversed()])) return first
     const withValues = this.#join(emptyVersionSet, sets)
     if (withValues instanceof SunwiseError) return withValues
-    // Of two versions with the same dot, a join keeps that of its first set.
+    // Of two versions with the same dot, a join keeps that of its first set. So `withValues` must
+    // come first, or a version without its value would replace the one that has it.
     const set = this.#join(withValues, valueless)
     if (set instanceof SunwiseError) return set
     if (set.versions.some((version) => !version.tombstone && !withValues.versions.includes(version)))

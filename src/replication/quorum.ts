@@ -1,9 +1,9 @@
 /**
  * Counts replicas, and decides whether a request can reach its quorum. All functions are pure.
  *
- * A request has a **level**, such as `quorum`, and must meet it in each of its **groups** of replicas.
- * Usually there is one group. While a partition moves, the old and the new replicas are one each. Groups
- * and other sets of replicas are bit masks (masks.ts).
+ * A request has a **level**, such as `quorum`, and must meet it in each of its **groups** of
+ * replicas. Usually there is one group. While a partition moves, the old replicas are one group and
+ * the new ones another. Groups and other sets of replicas are bit masks (masks.ts).
  */
 
 import { SunwiseError } from '../base/errors.ts'
@@ -13,7 +13,10 @@ import type { QuorumLevel, ResolvedBucket } from './requests.ts'
 
 export { acksNeeded }
 
-/** A level in an entry (batch/request-frame.ts) is one of these, or a number of replicas. */
+/**
+ * The level in a request frame (batch/request-frame.ts) is one of these codes, or a number of
+ * replicas.
+ */
 export const quorumLevel = 0
 export const preferQuorumLevel = 13
 export const eachLevel = 14
@@ -25,7 +28,7 @@ export function levelCodeOf(level: QuorumLevel): number {
   return level === 'quorum' ? quorumLevel : level === 'one' ? 1 : level === 'each' ? eachLevel : allLevel
 }
 
-/** Like `acksNeeded`, for the level of an entry. */
+/** Like `acksNeeded`, for the level code of a request frame. */
 export function acksOfLevel(level: number, replicas: number): number {
   if (level === allLevel) return replicas
   return level === quorumLevel || level >= preferQuorumLevel ? (replicas >>> 1) + 1 : level
@@ -52,16 +55,22 @@ export function shortGroups(groups: readonly number[], level: number, mask: numb
 }
 
 /**
- * Returns the replicas of a group that `prefer-quorum` needs a majority of. That is the whole group,
- * unless silent replicas leave it without a majority. Then it is those that are left, if any. A resync
- * waits for the silent replicas, so a resyncing replica is not among them.
+ * Returns the replicas of a group that `prefer-quorum` needs a majority of. That is the whole
+ * group, unless too many are silent for a majority. Then it is the remaining replicas, if there are
+ * any.
+ *
+ * If a replica is silent, the resyncing replicas do not count as remaining. Their resync cannot end
+ * without the silent replica, so a read that needed them would fail until it returns.
  */
 export function degradedGroup(group: number, silent: number, resyncing: number): number {
   const left = (group & silent) === 0 ? group : group & ~(silent | resyncing)
   return left !== 0 && 2 * countOf(left) <= countOf(group) ? left : group
 }
 
-/** What a node knows about the replicas of a request, as masks. cluster/membership/reachability.ts decides. */
+/**
+ * What a node knows about the replicas of a request, as masks. cluster/membership/reachability.ts
+ * defines silent and gone.
+ */
 export class ReplicaHealth {
   /** The replicas that this node can reach. The others are **silent**. */
   up = 0
@@ -73,11 +82,14 @@ export class ReplicaHealth {
   stalled = 0
   /** They have told this request that they lost data, and are being refilled. */
   resyncing = 0
-  /** They have refused this request for good, for example because they are full. */
+  /** They have refused this request permanently, for example because they are full. */
   refused = 0
 }
 
-/** A live node refutes a suspicion within this time. Usual deadlines are much longer. */
+/**
+ * How long a request waits for suspect replicas. A live node refutes a suspicion within this time.
+ * Usual deadlines are much longer.
+ */
 export const suspectWaitMs = 1000
 /** The pause before a request tries again. A new epoch spreads faster than this. */
 export const retryDelayMs = 50
@@ -95,9 +107,9 @@ export type QuorumPlan = 'proceed' | 'degrade' | 'wait' | 'fail'
  *     resyncing    gone     proceed          degrade: the resync cannot end without C
  *     refused      silent   fail             fail: a replica that responds is never left out
  *
- * A request that degrades counts the replicas of `countedGroups`. `waitedMs` is how long it has waited for
- * suspects, and `leftMs` the time until its deadline. Without that wait, a node that is slow for a moment
- * would fail requests while another node restarts.
+ * A request that degrades counts the replicas of `countedGroups`. `waitedMs` is how long it has
+ * waited for suspects, and `leftMs` the time until its deadline. Without that wait, a node that is
+ * slow for a moment would fail requests while another node restarts.
  */
 export function planQuorum(
   groups: readonly number[],
@@ -116,7 +128,10 @@ export function planQuorum(
   return waitedMs < suspectWaitMs && meetsLevel(counted, level, hopedFor) ? 'wait' : 'fail'
 }
 
-/** Returns the groups without the replicas that a request leaves out. That is the same array unless it degrades. */
+/**
+ * Returns the groups without the replicas that a request leaves out. That is the same array unless
+ * it degrades.
+ */
 export function countedGroups(groups: readonly number[], level: number, health: ReplicaHealth): readonly number[] {
   return health.gone === 0 ? groups : groupsWithout(groups, level, health.gone, health.resyncing)
 }

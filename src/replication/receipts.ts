@@ -1,10 +1,12 @@
 /**
- * The receipt of a result (batch/response-frame.ts) says which replicas confirmed it:
+ * Encodes and decodes receipts. The receipt in a response frame (batch/response-frame.ts) tells the
+ * client which replicas confirmed its request:
  *
  *     0 u32 hash of the rest   4 u32 epoch   8 u8 replicas   9 u8 repaired   10 u8 degraded   11 u8 count
  *    12 count x { u8 flags: 1 fallback, 2 durable | u32 length, node } padded
  *
- * Few receipts differ, so both ends keep the ones that they have seen.
+ * Most requests have one of a few receipts. So the coordinator caches their bytes
+ * (replica/routes.ts), and the router caches the decoded objects by the hash.
  */
 import { AsciiStringCache } from '../base/ascii-string-cache.ts'
 import { ByteReader, ByteWriter, pad4 } from '../base/bytes.ts'
@@ -39,13 +41,16 @@ export function encodeReceipt(
   return span
 }
 
-/** What a receipt is for. A `stale` read is in a strong bucket, and accepts an old value. */
+/**
+ * The kind of request, which selects the fields of its receipt. `stale` is a read in a strong
+ * bucket that accepts an old value.
+ */
 export const ReceiptUse = { read: 0, write: 1, linearizable: 2, stale: 3 } as const
 
-/** One set of confirmations, and its receipts for clients. */
+/** A decoded receipt. It creates the frozen `Receipt` objects that clients get, and reuses them. */
 export class Confirmation {
   readonly #receipt: Receipt
-  /** By use, for no value and for one. */
+  /** The cached receipts, at index `2 * use + siblings`, for keys with no value or one. */
   readonly #variants: Receipt[] = []
 
   constructor(receipt: Receipt) {
@@ -56,7 +61,10 @@ export class Confirmation {
     return this.#receipt.degraded
   }
 
-  /** Returns the receipt for a response that has `siblings` values. Undefined: it is not about one key. */
+  /**
+   * Returns the receipt for a response that has `siblings` values. `siblings` is undefined if the
+   * response is not about one key.
+   */
   receiptFor(use: number, siblings: number | undefined): Receipt {
     const at = siblings === undefined || siblings > 1 ? -1 : 2 * use + siblings
     const known = at < 0 ? undefined : this.#variants[at]
@@ -77,7 +85,10 @@ export class Confirmation {
 export class ReceiptCache {
   readonly #cached = new Array<{ readonly words: Int32Array; readonly confirmation: Confirmation }>(cachedMax)
 
-  /** Decodes a receipt, which need not be trusted. */
+  /**
+   * Returns the decoded receipt. The bytes may be malformed, and the hash only selects the slot: a
+   * cached receipt is used only if all its bytes are equal.
+   */
   of({ u8, i32, start, length }: Span): Confirmation {
     const word = start >>> 2
     const slot = (i32[word]! >>> 16) & (cachedMax - 1)

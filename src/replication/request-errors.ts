@@ -1,4 +1,6 @@
-/** The errors of requests that need replicas, and which of them are worth another try. */
+/**
+ * Creates the errors of requests that need replicas, and decides which failures are worth a retry.
+ */
 import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
 import { preferQuorumLevel } from './quorum.ts'
 import type { Routing } from './replica/routing.ts'
@@ -24,7 +26,10 @@ export function refusalsText(needed: number, replicas: number, refusals: readonl
   return `Cannot write to ${needed} of the key's ${replicas} replicas: ${reasons}. See "sunwise status"`
 }
 
-/** `site` is that of the replicas, unless it is the receiver's. */
+/**
+ * Returns the error for a missed quorum. `site` is set if the replicas are in another site than the
+ * coordinator.
+ */
 export function quorumNotMet(
   needed: number,
   acks: number,
@@ -44,8 +49,8 @@ export function quorumNotMet(
 }
 
 /**
- * Returns `error` with advice, if it is about `replicas` in another site that is gone as a whole. Its
- * member `siteUnreachable` tells clients that a quick retry will not help.
+ * Adds advice to `error` if its `replicas` are in another site, and that whole site is unreachable.
+ * `extra.siteUnreachable` then tells clients that a quick retry will not help.
  */
 export function withSiteAdvice(
   error: SunwiseError,
@@ -90,14 +95,16 @@ export function bucketNotHere(id: number, isRetired: boolean): SunwiseError {
   return new SunwiseError('NOT_READY', `This node does not know the bucket with id ${id} yet; try again`)
 }
 
-/** Returns the error for a request that was made with settings of its bucket that no longer hold. */
+/**
+ * Returns the error for a request that was made with settings of its bucket that no longer hold.
+ */
 export function bucketsChanged(): SunwiseError {
   return new SunwiseError('NOT_READY', 'The buckets have changed while this node was away; try again')
 }
 
 /**
- * Returns whether a request failed only because the nodes do not agree yet on who holds the key.
- * Nothing was done, and a retry will soon succeed.
+ * Returns whether a request failed only because the nodes do not agree yet on the replicas of the
+ * key. Nothing was done, and a retry will soon succeed.
  */
 export function isTransient(failure: { readonly code: SunwiseError['code'] } | undefined): boolean {
   return failure?.code === 'WRONG_EPOCH' || failure?.code === 'NOT_READY'
@@ -112,8 +119,10 @@ export function isTransientForRead(failure: { readonly code: SunwiseError['code'
 }
 
 /**
- * Returns whether a request waits for a replica that responds but does not serve yet. Otherwise a replica
- * that returns would fail requests that had degraded without it.
+ * Returns whether a request should wait for a replica that responds but does not serve yet. Say
+ * requests at `prefer-quorum` succeed on A alone while B and C are gone. When B restarts, it counts
+ * again as soon as it responds. Without the wait, requests would fail until its shards have
+ * recovered.
  */
 export function isStarting(level: number, failure: { readonly code: ErrorCode } | undefined): boolean {
   return level === preferQuorumLevel && failure?.code === 'SHARD_UNAVAILABLE'
@@ -132,7 +141,7 @@ const replicaErrors: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'TIMEOUT',
 ])
 
-/** Returns whether another replica may be able to take a write that one has refused. */
+/** Returns whether another replica may accept a write that one replica has refused. */
 export function concernsOneReplica(failure: { readonly code: ErrorCode }): boolean {
   return replicaErrors.has(failure.code) || isTransient(failure)
 }

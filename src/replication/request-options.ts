@@ -1,7 +1,8 @@
 /**
- * The options of requests, each declared once. These parts derive from the table: the library's
- * checks, the queries and JSON operations that the client sends, the server's parsers for both, and
- * the OpenAPI document. The texts of that document are in server/http/option-descriptions.ts.
+ * Declares each option of a request once, in a table. These parts derive from the table: the
+ * library's checks, the queries and JSON operations that the client sends, the server's parsers for
+ * both, and the OpenAPI document. The texts of that document are in
+ * server/http/option-descriptions.ts.
  */
 import type { WriteMutationKind } from '../versions/mutation.ts'
 
@@ -18,7 +19,9 @@ type OptionRow = {
   readonly http?: string
   /** The calls of the library that take the option. */
   readonly calls?: readonly CallName[]
-  /** The HTTP routes that take the option as a query parameter. Routes declare their own headers. */
+  /**
+   * The HTTP routes that take the option as a query parameter. Routes declare their own headers.
+   */
   readonly routes?: readonly CallName[]
   /** The operations that take the option as a field. */
   readonly operations?: readonly OperationName[]
@@ -39,7 +42,8 @@ const ofExpiry = {
 } as const
 const ofIncrement = { type: 'counter', ...callsAndRoutes('increment'), operations: ['increment'] } as const
 const ofRange = { type: 'key', ...callsAndRoutes('list', 'clear') } as const
-// These are not headers, because the fast path parses a connection's headers again when they change.
+// These are query parameters and not headers, because they change with every write. The server's
+// fast path must parse a connection's headers again whenever they change.
 const ofIdentity = { type: 'identity', routes: [...writes, 'transaction'], operations: writes } as const
 
 const table = {
@@ -118,7 +122,9 @@ export type RequestOption<Name extends OptionName = OptionName> = Omit<OptionRow
 
 const rows = Object.entries<OptionRow>(table).map(([name, row]) => ({ name, http: name, ...row }))
 
-/** Returns the options whose column has `entry`, or any entry. Call this once, not for each request. */
+/**
+ * Returns the options whose column has `entry`, or any entry. Call this once, not for each request.
+ */
 export function optionsIn<Of extends Column>(
   column: Of,
   entry?: NonNullable<OptionRow[Of]>[number],

@@ -1,3 +1,4 @@
+/** Measures how long other nodes take to respond, so that a request knows when to hedge. */
 import { LatencyEstimate } from '../base/latency-estimate.ts'
 import type { Clock } from '../env.ts'
 
@@ -5,7 +6,10 @@ import type { Clock } from '../env.ts'
 export class ResponseTimes extends LatencyEstimate {
   #sampledMs = 0
 
-  /** The calls of one batch take the same time, so one in each millisecond is enough. */
+  /**
+   * Records the response time of a call that was sent at `askedMs`. The calls of one batch take the
+   * same time, so one sample for each millisecond is enough.
+   */
   sample(askedMs: number, clock: Clock): void {
     if (Math.floor(askedMs) === this.#sampledMs) return
     this.#sampledMs = Math.floor(askedMs)

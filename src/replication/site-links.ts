@@ -1,11 +1,12 @@
 /**
- * Sends records to the other sites, in the background. A record crosses each link once: it goes to one
- * replica there, the **relay**, which replicates it within its site and keeps the hints for its
- * neighbours (coordinator/replications.ts).
+ * Sends records to the other sites, in the background. A record crosses each link once: it goes to
+ * one replica there, the **relay**, which replicates it within its site and keeps the hints for the
+ * other replicas there (coordinator/replications.ts).
  *
- * No request waits for this, and it uses none of their memory. So records wait for the next tick, and
- * the other site needs one message and one sync for all of them. If a link is cut, or too slow for the
- * writes in flight, a record becomes one hint for the whole site (repair/hint-store.ts).
+ * No client waits for these records, and they have their own memory budget. So they can wait for
+ * the next tick, and the other site then needs only one message and one sync for all of them.
+ * During a network partition, or if the link is too slow for the writes in flight, the record is
+ * stored as one hint for the whole site (repair/hint-store.ts).
  */
 import { ByteBudget } from '../base/byte-budget.ts'
 import type { SunwiseError } from '../base/errors.ts'
@@ -50,13 +51,16 @@ class CrossSiteWrite extends Operation {
     this.beganMs = this.#options.clock.monotonicMs()
     frame.flags = RequestFlag.relay
     frame.level = preferQuorumLevel
-    // The replicas there decide nothing for a strong bucket. They merge its records like repairs.
+    // The replicas of the other site are no part of a strong bucket's majority. Without a term,
+    // they merge its records like repairs, and check no promise.
     frame.term = 0
     frame.deadline = this.beganMs + responseTimeoutMs
     this.#isSent = false
   }
 
   protected receive(result: ResponseFrame | SunwiseError): void {
+    // After a degraded response, less than a majority of that site has the record, so it still
+    // needs a hint.
     if (result instanceof ResponseFrame && !result.has(ResponseFlag.degraded)) return this.end()
     if (result instanceof CallError && result.reason === 'refused')
       this.#options.routes.avoidRelay(this.site, this.relay)
@@ -76,7 +80,11 @@ class CrossSiteWrite extends Operation {
   }
 }
 
-/** Leaves the hint to the replica that has the record, because only a replica can compare instead if hints overflow. */
+/**
+ * Stores a hint for a site, preferably on `holder`, a replica that has the record. If a replica has
+ * no space for hints, it can still repair the site with an exchange. A node that is no replica
+ * cannot, so it keeps the record only if no holder is known or the holder fails.
+ */
 function storeHint(options: SiteLinksOptions, frame: RequestFrame, target: string, holder: string | undefined): void {
   const { self, clock, hints, replicas } = options
   const { bucketId } = frame
@@ -110,7 +118,10 @@ export class SiteLinks {
     return count
   }
 
-  /** Sends a `replicate` request to a site. `holder` is a replica that has its record, if one is known. */
+  /**
+   * Sends a `replicate` request to a site. `holder` is a replica that has its record, if one is
+   * known.
+   */
   send(frame: RequestFrame, site: SiteReplicas, holder: string | undefined): void {
     const { target } = site
     const link = this.#links.get(target) ?? this.#open(target)
@@ -134,7 +145,9 @@ export class SiteLinks {
     return link
   }
 
-  /** Returns the monotonic time of the oldest record in flight to a site. Infinite if there is none. */
+  /**
+   * Returns the monotonic time of the oldest record in flight to a site. Infinite if there is none.
+   */
   oldestMsOf(target: string): number {
     const running = this.#links.get(target)?.running ?? []
     return running.reduce((oldestMs, { beganMs }) => Math.min(oldestMs, beganMs), Number.POSITIVE_INFINITY)

@@ -1,13 +1,13 @@
 /**
  * Numbers the writes of one writer, so that a retried write is applied only once. The writer is a
- * client, or the node that received a write without a number.
+ * client, or the coordinator of a write that has no number.
  *
  * Suppose writes 7 and 8 are open when write 9 begins. Write 9 then carries `openFrom` 7, which
  * **confirms** all writes below 7: the writer will not send them again. So a key in a strong bucket
  * drops their responses from its reply cache, and a key in a merging bucket forgets them.
  *
  * The caller groups its writes into **lanes**, and `openFrom` considers only the write's own lane.
- * So a slow write does not keep the keys of other lanes from forgetting.
+ * So a slow write does not delay the confirmation of writes in other lanes.
  *
  * A key in a merging bucket cannot recognize another replica's duplicate of a write that it has
  * forgotten. So a write that may have a duplicate must never be confirmed, and its lane continues
@@ -15,7 +15,10 @@
  */
 import { LinkedList } from '../base/linked-list.ts'
 
-/** The identity of one write, the same in all its attempts. Once it is closed, it can be opened again. */
+/**
+ * The identity of one write, the same in all its attempts. Once it is closed, it can be opened
+ * again.
+ */
 export class WriteNumber {
   previous: WriteNumber | undefined = undefined
   next: WriteNumber | undefined = undefined
@@ -45,19 +48,25 @@ class Lane extends LinkedList<WriteNumber> {
   openedCount = 0
 }
 
-/** A write has stalled if this many have overtaken it, and two more for each open one. */
+/**
+ * A write has stalled once this many later writes of its lane have ended, plus two for each write
+ * that is still open.
+ */
 const overtakingMax = 32
 
 export class WriteNumbers {
   readonly #newWriteId: () => number
   readonly #sharedWriteId: number | undefined
   #lastSequence = 0
-  /** Callers have a bounded number of lanes. An empty one is kept, because it knows whether its id was retired. */
+  /**
+   * Callers have a bounded number of lanes. An empty one is kept, because it knows whether its id
+   * was retired.
+   */
   readonly #lanes = new Map<number, Lane>()
 
   /**
-   * All lanes begin with `sharedWriteId`, or else each with its own id. Share an id only if each key
-   * has one lane. Otherwise a write could confirm an open write of another lane.
+   * All lanes begin with `sharedWriteId`, or else each with its own id. Share an id only if each
+   * key has one lane. Otherwise a write could confirm an open write of another lane.
    */
   constructor(newWriteId: () => number, sharedWriteId?: number) {
     this.#newWriteId = newWriteId
@@ -84,8 +93,8 @@ export class WriteNumbers {
   }
 
   /**
-   * Restarts a lane with a new id if its oldest write has stalled. The writes that overtake it cannot
-   * be confirmed, and would soon be more than a key in a merging bucket can remember.
+   * Restarts a lane with a new id if its oldest write has stalled. The writes that overtake it
+   * cannot be confirmed, and would soon be more than a key in a merging bucket can remember.
    */
   restartIfStalled(laneId: number): void {
     const lane = this.#lanes.get(laneId)

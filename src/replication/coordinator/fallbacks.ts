@@ -1,10 +1,12 @@
 /**
- * Keeps copies of a degraded write on other nodes: the sloppy quorum of Dynamo. Say the replicas are A, B
- * and C, and only A is left. Then the next nodes of the ring, D and E, each store the record as a hint,
- * one for B and one for C, and deliver it when that replica returns (../repair/hint-store.ts).
+ * Keeps copies of a degraded write on other nodes: the sloppy quorum of Dynamo. Say the replicas
+ * are A, B and C, and only A is left. Then the next nodes of the ring, D and E, each store the
+ * record as a hint, one for B and one for C, and deliver it when that replica returns
+ * (../repair/hint-store.ts).
  *
- * These **fallbacks** serve no reads, and do not count towards the level. They only keep the write from
- * being lost with the disk of A. So the write succeeds without them, if they fail or there are none.
+ * These **fallbacks** serve no reads, and do not count towards the level. They only keep the write
+ * from being lost with the disk of A. So the write succeeds without them, if they fail or there are
+ * none.
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import type { RequestFrame } from '../../batch/request-frame.ts'
@@ -19,8 +21,9 @@ const askedMax = 16
 type Call = { readonly fallback: string; readonly replica: string }
 
 export class Fallbacks {
-  /** The fallbacks that have stored the record, and the replicas that they have it for. */
+  /** The fallbacks that have stored the record. */
   readonly holders: ReceiptNode[] = []
+  /** The replicas for which a fallback has stored the record. */
   readonly covered: string[] = []
   /** Number of fallbacks that have not responded yet. */
   waiting = 0
@@ -30,7 +33,10 @@ export class Fallbacks {
   readonly #calls: Call[] = []
   readonly #replaced = new Set<string>()
 
-  /** `frame` has the record. The response to what `send` sends must go to `receive`, with the same index. */
+  /**
+   * `frame` is the `replicate` request with the record. The caller must pass the response to each
+   * hint that `send` sends to `receive`, with the same index.
+   */
   constructor(
     routing: () => Routing,
     frame: RequestFrame,

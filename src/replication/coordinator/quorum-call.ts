@@ -1,21 +1,23 @@
 /**
- * Calls the replicas of a key until enough of them have acknowledged. It selects, hedges, retries and
- * counts. Reads and writes extend it, and say what the responses mean.
+ * Calls the replicas of a key until enough of them have acknowledged. This base class selects the
+ * replicas, hedges, retries and counts the acks. Its subclasses for reads and writes interpret the
+ * responses.
  *
  *     awaitQuorum ──▶ onReachable ──▶ callReplicas ──▶ onQuorum
  *       │     ▲                         │      ▲
  *       ▼     │                         ▼      │
  *      postponed                       onSlow, retry ──▶ onTooFew, onDeadline
  *
- * Say a call needs two of A, B and C. It asks A and B. If B fails, or takes longer than usual, it asks C
- * too (Dean, Barroso, "The Tail at Scale", CACM 2013). If B refused only because it is at another epoch,
- * it is asked again a moment later. If nobody is left to ask, ../quorum.ts: planQuorum decides whether the
- * call waits or fails.
+ * Say a call needs two of A, B and C. It asks A and B. If B fails, or takes longer than usual, it
+ * asks C too (Dean, Barroso, "The Tail at Scale", CACM 2013). If B refused only because it is at
+ * another epoch, it is asked again a moment later. If no replica is left to ask, ../quorum.ts:
+ * planQuorum decides whether the call waits or fails.
  *
- * At `prefer-quorum`, the call **degrades** once B and C are gone: it no longer counts them, so the ack of
- * A is enough. That can happen before the first replica is asked, or at any time after it.
+ * At `prefer-quorum`, the call **degrades** once B and C are gone: it no longer counts them, so the
+ * ack of A is enough. That can happen before the first replica is asked, or at any time after it.
  *
- * A replica may respond before the call to it returns. So any method that asks one may end the operation.
+ * A replica may respond before the call to it returns. So any method that asks one may end the
+ * operation.
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
@@ -47,7 +49,10 @@ export abstract class QuorumCall extends Operation {
   /** Replicas that the call must not use. */
   excluded = noNodes
 
-  /** `idle`: a subclass does something else, and has its own deadline. */
+  /**
+   * `postponed`: the call waits, and has no request in flight. `calling`: it waits for replicas.
+   * `idle`: a subclass runs another step, which enforces the deadline itself.
+   */
   #phase: 'postponed' | 'calling' | 'idle' = 'idle'
   #afterWaiting: ((nowMs: number) => void) | undefined = undefined
   #beganMs = 0
@@ -56,7 +61,9 @@ export abstract class QuorumCall extends Operation {
   /** When to retry, or to end the waiting. */
   #wakeAtMs = 0
   protected hasWaited = false
-  /** The error of a replica that says most about why the call failed. */
+  /**
+   * The error to report if the call fails: the most informative one that a replica has returned.
+   */
   protected failure: SunwiseError | undefined = undefined
 
   protected route!: PartitionRoute
@@ -110,14 +117,17 @@ export abstract class QuorumCall extends Operation {
     return meetsLevel(this.groups, this.level, mask)
   }
 
-  /** Whether the replicas of a mask suffice only because the call leaves others out. */
+  /** Whether the replicas of a mask suffice only because the call has degraded. */
   protected isDegraded(mask: number): boolean {
     return this.groups !== this.wanted && !meetsLevel(this.wanted, this.level, mask)
   }
 
   // Before the calls.
 
-  /** Starts the time of the call. A request waits for suspects only in its first step. */
+  /**
+   * Starts the deadline and the wait for suspect replicas. Only the first step of a request waits
+   * for suspects, so that a request with several steps does not wait in each.
+   */
   protected open(nowMs: number, isFirstStep: boolean): void {
     this.deadlineMs = this.frame.deadlineMs(nowMs)
     // A later step counts as having waited long enough.
@@ -132,7 +142,9 @@ export abstract class QuorumCall extends Operation {
     this.select(route, this.groupsOf(route), this.frame.level)
     this.refresh()
     const plan = planQuorum(this.wanted, this.level, this.health, waitedMs, this.deadlineMs - nowMs)
-    // If this node was the one that was away, its buckets and its topology may be out of date.
+    // The replicas may have seemed silent because this node itself was isolated. Its buckets and
+    // its topology may then be out of date, so the call also waits briefly for the node to catch
+    // up.
     const isBehind = this.hasWaited && waitedMs < suspectWaitMs && this.parts.isCatchingUp?.() === true
     if ((plan === 'wait' || isBehind) && this.postpone(this.awaitQuorum)) return
     if (plan === 'proceed' || plan === 'degrade') this.onReachable(nowMs)
@@ -157,7 +169,10 @@ export abstract class QuorumCall extends Operation {
     return true
   }
 
-  /** Chooses what the next calls must reach, and forgets all responses so far. Call `refresh` next. */
+  /**
+   * Sets the groups and the level that the next calls must meet, and forgets all responses so far.
+   * Call `refresh` next.
+   */
   protected select(route: PartitionRoute, groups: readonly number[], level: number): void {
     this.stopCalling()
     this.route = route
@@ -169,7 +184,10 @@ export abstract class QuorumCall extends Operation {
     this.failure = undefined
   }
 
-  /** Looks up which replicas can be reached, and degrades or recovers. Returns whether the groups have changed. */
+  /**
+   * Updates which replicas can be reached, and with that the groups that count. Returns whether the
+   * groups have changed.
+   */
   protected refresh(): boolean {
     const { health, acks, groups: before } = this
     healthOf(this.parts.routing(), this.nodes, health)
@@ -236,7 +254,8 @@ export abstract class QuorumCall extends Operation {
   /** Asks all replicas of a mask. Returns false if their responses have ended the calls already. */
   protected askAll(mask: number): boolean {
     const { attempt } = this
-    // All count as waiting before the first is asked, because that one may fail at once.
+    // Mark all as waiting before the first is asked. If that one failed synchronously, `advance`
+    // would otherwise ask the others, and this loop would ask them a second time.
     this.#markAsked(mask)
     for (let left = mask; left !== 0 && this.attempt === attempt; left &= left - 1) {
       if (this.#times !== undefined) this.#askedMs[firstPosition(left)] = this.parts.clock.monotonicMs()
@@ -255,7 +274,7 @@ export abstract class QuorumCall extends Operation {
     this.call(this.parts.replicas.of(this.nodes[position]!), this.frame, position)
   }
 
-  /** Makes replicas that have acknowledged askable again. */
+  /** Discards the acks of replicas, so that they can be asked again. */
   protected forgetAcks(mask: number): void {
     assert((mask & ~this.acks) === 0, 'Only an ack can be forgotten')
     this.acks &= ~mask
@@ -287,7 +306,10 @@ export abstract class QuorumCall extends Operation {
     return response instanceof ResponseFrame ? undefined : response
   }
 
-  /** Counts a replica, also one that was not asked. `flags` are those of a result. */
+  /**
+   * Records the ack of a replica, which need not have been asked. `flags` are those of its
+   * response.
+   */
   protected recordAck(position: number, flags: number): void {
     const bit = bitOf(position)
     assert(((this.waiting | this.refused) & bit) === 0, 'A replica must not both acknowledge and wait or refuse')
@@ -305,7 +327,8 @@ export abstract class QuorumCall extends Operation {
   #recordFailure(failure: SunwiseError, position: number): void {
     const bit = bitOf(position)
     const mayRetry = this.mayRetry(failure)
-    // QUORUM_NOT_MET says only that the request could not be sent.
+    // Prefer a transient error, which tells the client that a retry may succeed. QUORUM_NOT_MET
+    // from one replica says only that the request could not be sent to it.
     if (mayRetry || (this.toRetry === 0 && failure.code !== 'QUORUM_NOT_MET')) this.failure = failure
     if (failure.code === 'RESYNCING') this.health.resyncing |= bit
     // A replica whose connection was lost has refused nothing. It may be asked again if it returns.
@@ -346,7 +369,9 @@ export abstract class QuorumCall extends Operation {
     this.refresh()
     if (this.#hasRegrouped) {
       this.#hasRegrouped = false
-      // A replica that was gone may have lost its request, and may now be one of the few that count.
+      // The replicas that count have changed. One that was gone may have returned, and now be
+      // needed, but the request to it may have been lost. So the call starts over instead of
+      // waiting until its deadline.
       if (this.suffice(this.counted)) this.advance()
       else this.startOver(nowMs)
     } else if (isDue) {
@@ -361,7 +386,7 @@ export abstract class QuorumCall extends Operation {
     this.awaitQuorum(nowMs)
   }
 
-  /** Asks the replicas that refused only for the moment, unless the topology has changed. */
+  /** Retries the replicas that failed transiently. Starts over if the topology has changed. */
   protected retry(nowMs: number): void {
     if (this.route !== this.currentRoute) return this.startOver(nowMs)
     const due = this.toRetry

@@ -1,13 +1,15 @@
 /**
- * Collects the records of a key from a quorum of its replicas (quorum-call.ts), and tells a subclass
- * whether they agree.
+ * Collects the records of a key from a quorum of its replicas (quorum-call.ts), and tells a
+ * subclass whether they agree.
  *
- * Replicas nearly always agree, so each is sent the digest of a record that this node has already, and
- * returns its own only if that differs. The router may have read this node's replica. The request then has
- * that digest, and the result is `same`.
+ * Replicas nearly always agree, so each is sent the digest of a record that this node has already,
+ * and returns its own only if that differs. Usually the router has already read this node's replica
+ * (a **pre-read**), and the request has that digest. If the replicas agree with it, the response to
+ * the router has only the flag `same`, and no record.
  *
- * A node that is no replica has no record to start from. It asks one replica for the record, and the others
- * only for their digests. A replica whose digest differs is asked again, for its record.
+ * A coordinator that is not a replica has no record to start from. It asks one replica for the
+ * record, and the others only for their digests. A replica whose digest differs is asked again, for
+ * its record.
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -35,9 +37,12 @@ export type MergedRecords = {
 const sum = new DigestSum()
 
 export abstract class QuorumRead extends QuorumCall {
-  /** Whether the read is a request of its own, and no step of a write. */
+  /** Whether a client asked for the read. Otherwise it is a step of a write. */
   protected readonly isRequest: boolean = false
-  /** Whether replicas may leave out a record that has the same digest. Digests do not cover dedup ids. */
+  /**
+   * Whether replicas may leave out a record that has the same digest. A read that needs the dedup
+   * ids turns this off, because digests do not cover them.
+   */
   protected readonly usesDigests: boolean = true
   /** Whether this node's response is the record that the router holds. */
   protected isPreRead = false
@@ -45,8 +50,9 @@ export abstract class QuorumRead extends QuorumCall {
   #calledMs = 0
   /** The replicas that were sent a digest. */
   #compared = 0
-  /** The replicas that were asked only for their digest, and whether the next ones may be. */
+  /** The replicas that were asked only for their digest. */
   #digestsOnly = 0
+  /** True while the first replicas are being asked. Only they may be asked for just a digest. */
   #isFirstCall = false
   /** The replicas whose records are in `#records`. Of each other ack, only the digest is known. */
   #held = 0
@@ -90,6 +96,8 @@ export abstract class QuorumRead extends QuorumCall {
     const word = frame.bodyStart >>> 2
     this.#calledMs = nowMs
     this.#compared = this.#digestsOnly = this.#held = 0
+    // The router's record counts as this node's response only if it is still current: the read has
+    // not waited, the epoch is the same, and this node serves reads of the partition.
     this.isPreRead =
       !this.hasWaited &&
       frame.has(RequestFlag.hasDigest) &&
@@ -114,7 +122,9 @@ export abstract class QuorumRead extends QuorumCall {
     const { frame } = this
     const bit = bitOf(position)
     const known = this.usesDigests ? this.#held & this.acks || this.acks & ~this.#digestsOnly : 0
-    // A later call replaces a replica that is slow or has failed, so it must bring the record.
+    // Ask only for the digest if another replica is being asked for the record. A hedge or a retry
+    // always asks for the record, because that other replica may be the one that is slow or has
+    // failed.
     const isRecordComing = this.#isFirstCall && (this.waiting & ~this.#digestsOnly & ~bit) !== 0
     const flag = known !== 0 ? RequestFlag.hasDigest : this.usesDigests && isRecordComing ? RequestFlag.digestOnly : 0
     frame.flags = (frame.flags & ~(RequestFlag.hasDigest | RequestFlag.digestOnly)) | flag
@@ -171,7 +181,8 @@ export abstract class QuorumRead extends QuorumCall {
     const { acks } = this
     const hasRecord = (acks & ~this.#digestsOnly) !== 0
     if (hasRecord && this.#sameAs(firstPosition(acks)) === acks) return this.onAgreement(acks)
-    // These replicas have sent only a digest, or agree with a record that only the router has.
+    // The read needs the records themselves. It lacks those of replicas that have sent only a
+    // digest, or that agree with the record that only the router has.
     const lacking = positionsIn(this.#held).reduce((mask, position) => mask & ~this.#sameAs(position), acks)
     this.isPreRead = false
     if (lacking !== 0) this.askAgain(lacking)
@@ -185,12 +196,17 @@ export abstract class QuorumRead extends QuorumCall {
     this.advance()
   }
 
-  /** Returns the record that these replicas agree on, or undefined if the router has already read it. */
+  /**
+   * Returns the record that these replicas agree on, or undefined if the router has already read
+   * it.
+   */
   protected agreedBy(acks: number): ResponseFrame | undefined {
     return this.isPreRead ? undefined : this.#records[firstPosition(this.#held & acks)]
   }
 
-  /** Returns the record of a replica, which may have responded only that it has the same as another. */
+  /**
+   * Returns the record of a replica, which may have responded only that it has the same as another.
+   */
   protected recordAt(position: number): ResponseFrame {
     const holder = hasPosition(this.#held, position) ? position : firstPosition(this.#held & this.#sameAs(position))
     return this.#records[holder]!
@@ -201,7 +217,10 @@ export abstract class QuorumRead extends QuorumCall {
     return this.#digests.subarray(2 * position, 2 * position + 2)
   }
 
-  /** Responds to a client. Without a `record`, the one that the router has is right. */
+  /**
+   * Responds to the router. Without a `record`, the flag `same` tells it to use the record that it
+   * has read itself.
+   */
   protected respondWith(record: ResponseFrame | undefined, acks: number): void {
     const receipt = this.route.receiptOf(this.route.readers, acks, this.durable, this.isDegraded(acks))
     this.finish((record ?? this.result.create(ResponseFlag.same, 0)).setReceipt(receipt))
@@ -220,9 +239,12 @@ export abstract class QuorumRead extends QuorumCall {
     return true
   }
 
-  /** Waits for the record of one more replica. If none is left, or it is slow, calls `reconcile`. */
+  /**
+   * Waits for the record of one more replica. If none is left, or it is slow, calls `reconcile`.
+   */
   protected awaitAnother(): void {
-    // Under load, the next response takes about as long as those so far. Reconciling needs time, too.
+    // Under load, the next response takes about as long as those so far. Wait for at most a quarter
+    // of the remaining time, because `reconcile` may need further calls.
     const nowMs = this.parts.clock.monotonicMs()
     const waitMs = Math.max(this.hedgeDelayMs, nowMs - this.#calledMs)
     this.hedgeAtMs = nowMs + Math.min(waitMs, (this.deadlineMs - nowMs) / 4)
@@ -234,7 +256,10 @@ export abstract class QuorumRead extends QuorumCall {
     else super.onSlow(nowMs)
   }
 
-  /** Joins the records of all acks, and writes the join into `result`. Fails the read if one is malformed. */
+  /**
+   * Joins the records of all acks, and writes the join into `result`. Fails the read if one is
+   * malformed.
+   */
   protected merge(): MergedRecords | undefined {
     const { actors } = this.parts
     const isInTerm = this.frame.has(RequestFlag.inTerm)

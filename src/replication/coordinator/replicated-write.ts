@@ -1,11 +1,12 @@
 /**
- * The steps of a write that needs no agreement, on the node that received it. No step depends on a
- * particular replica:
+ * Coordinates a write in an available or a merging bucket. Such a write has no leader, and no step
+ * depends on a particular replica:
  *
- * 1. The write waits until it can reach its quorum, or may degrade (quorum-call.ts). If it fails here,
- *    no replica has seen it.
- * 2. One replica assigns a dot, and returns the key's record. If it fails or is slow, the next gets the
- *    same request, and the first result counts. So several replicas may each make a duplicate of the write.
+ * 1. The write waits until it can reach its quorum, or may degrade (quorum-call.ts). If it fails
+ *    here, no replica has seen it.
+ * 2. One replica assigns a dot, and returns the key's record. If it fails or is slow, the next gets
+ *    the same request, and the first response counts. So several replicas may each assign a dot,
+ *    and the write then has **duplicates**.
  * 3. The other replicas merge that record, until W of them have it (replications.ts).
  *
  * A subclass may read the key before step 2, and repeat steps 2 and 3.
@@ -43,17 +44,23 @@ export type WriteServices = {
 
 type Found = (result: ResponseFrame | SunwiseError) => void
 
-/** If this node's own shard is slow, the node is usually just busy, and more requests would not help. */
+/**
+ * How long this node's own shard gets to assign the dot before another replica is asked. It is
+ * long, because a slow shard usually means that the node is busy, and more requests would not help.
+ */
 const ownHedgeMs = 1000
 
 export abstract class ReplicatedWrite extends QuorumCall {
   readonly #services: WriteServices
   /** The least time that another node gets to assign the dot, before the next one is asked too. */
   protected abstract readonly hedgeMsMin: number
-  /** Whether the key recognizes duplicates of the write. If not, at most one replica may get to apply it. */
+  /**
+   * Whether the key recognizes duplicates of the write. If not, the write goes to a second replica
+   * only if the first has certainly not applied it.
+   */
   protected mayDuplicate = true
   protected bucket!: ResolvedBucket
-  /** What a failure must report now. */
+  /** The outcome to report if the write fails now. */
   protected outcome: Outcome = 'none'
   #step: 'preparing' | 'reading' | 'assigning' | 'replicating' = 'preparing'
   /** When the client sent the write. */
@@ -61,8 +68,9 @@ export abstract class ReplicatedWrite extends QuorumCall {
   #afterReading: Found | undefined = undefined
   /** The only group while a dot is assigned. One ack meets its level. */
   readonly #assigners = [0]
-  /** The result of the replica that has assigned the dot, and that replica. A second pass prefers it. */
+  /** The response of the replica that has assigned the dot. */
   #assigned: ResponseFrame | undefined = undefined
+  /** That replica. If the write needs another dot, it is asked first. */
   #primary: string | undefined = undefined
 
   constructor(services: WriteServices, parts: CoordinatorParts) {
@@ -70,7 +78,10 @@ export abstract class ReplicatedWrite extends QuorumCall {
     this.#services = services
   }
 
-  /** Called when enough replicas can be reached. It may read the key, and must then call `assignDot`. */
+  /**
+   * Called when enough replicas can be reached. It may read the key, and must then call
+   * `assignDot`.
+   */
   protected abstract run(nowMs: number): void
   protected abstract onDotAssigned(result: ResponseFrame, replica: string): void
   protected abstract onReplicated(result: ResponseFrame): void
@@ -92,17 +103,19 @@ export abstract class ReplicatedWrite extends QuorumCall {
   }
 
   protected override onReachable(nowMs: number): void {
-    // The mutation depends on the bucket's settings, which this node may learn while the write waits.
+    // The router built the mutation from the bucket's settings, such as its time to live. If this
+    // node learned of new settings while the write waited, the write would store the outdated ones.
     if (this.hasWaited && this.parts.bucketOf(this.frame.bucketId) !== this.bucket) this.fail(bucketsChanged())
     else if (this.mayTakeStamp(nowMs, this.awaitQuorum)) this.run(nowMs)
   }
 
   /**
-   * Whether the write may take a new stamp now. If not, it fails, or calls `again` later.
+   * Returns whether the write may take a new stamp now. If not, this method has failed the write,
+   * or will call `again` later.
    *
    * A client that has stopped waiting may have written the key again, and this older write must not
-   * replace that one. After a pause of this process, the client may have disconnected unnoticed. So the
-   * write waits until the listeners have read their sockets.
+   * replace that one. After a pause of this process, the client may have disconnected unnoticed. So
+   * the write waits until the listeners have read their sockets.
    */
   protected mayTakeStamp(nowMs: number, again: (nowMs: number) => void): boolean {
     if (this.deadlineMs <= nowMs) this.fail(tooLate())
@@ -129,7 +142,10 @@ export abstract class ReplicatedWrite extends QuorumCall {
 
   // Reads before the write.
 
-  /** Reads a quorum. A write that can do without a quorum reads one replica if none responds soon. */
+  /**
+   * Reads the key from a quorum. A write whose level is below a quorum must not fail for lack of
+   * one. So if no quorum responds soon, it reads one replica instead.
+   */
   protected read(deadlineMs: number, done: Found): void {
     const { level, partition } = this.frame
     if (level === preferQuorumLevel) return this.readAt(preferQuorumLevel, deadlineMs, done)
@@ -167,7 +183,8 @@ export abstract class ReplicatedWrite extends QuorumCall {
   protected assignDot(nowMs: number): void {
     const { valueBytesMax, replicationFactor } = this.bucket
     const route = this.currentRoute
-    // After the factor was lowered, a partition keeps its replicas until it has moved.
+    // The size limit grows with the number of replicas. After the replication factor was lowered, a
+    // partition still has its former replicas until it has moved, so use the larger number.
     const replicas = Math.max(replicationFactor, countOf(route.groups[0]!)) * (1 + route.otherSites.length)
     this.frame.bytesMax = versionSetBytesMax(valueBytesMax, replicas)
     this.#enter('assigning')
@@ -197,7 +214,10 @@ export abstract class ReplicatedWrite extends QuorumCall {
     if (this.mayDuplicate) super.onSlow(nowMs)
   }
 
-  /** Starts over only after all replicas have refused, because each further call may make a duplicate. */
+  /**
+   * Starts over only after all replicas have refused, because each further call may make a
+   * duplicate.
+   */
   protected override retry(nowMs: number): void {
     if (this.waiting !== 0) return
     this.#stopAssigning()
@@ -210,7 +230,9 @@ export abstract class ReplicatedWrite extends QuorumCall {
       return undefined
     }
     const { code, outcome } = response
-    // A replica with a slow disk refuses what it cannot queue. If it is this node's own, the client must back off.
+    // A replica with a slow disk refuses what it cannot queue, and another replica can then assign
+    // the dot. But if this node's own shard is overloaded, the client gets the error, so that it
+    // backs off.
     const isBusy = bitOf(position) !== this.route.self && (code === 'OVERLOADED' || code === 'CLOSED')
     if (outcome !== 'none') this.#mayHaveDuplicates()
     const mayTryAnother = outcome === 'none' ? isBusy || concernsOneReplica(response) : this.mayDuplicate

@@ -1,15 +1,20 @@
 /**
- * Sends a record to all replicas of its key at once, and responds when the level is met (quorum-call.ts).
- * Replicas that missed the record get a hint (../repair/hint-store.ts). A replica with a stalled disk gets
- * only the hint, unless the others fail or are slow. Sites that the level does not count get the record in
- * the background (../site-links.ts).
+ * Sends a record to all replicas of its key at once, and responds when the level is met
+ * (quorum-call.ts). Replicas that missed the record get a hint (../repair/hint-store.ts). A replica
+ * with a stalled disk gets only the hint, unless the others fail or are slow. Sites that the level
+ * does not count get the record in the background (../site-links.ts).
  *
- * If the topology changes meanwhile, the response waits for the current replicas. If the write degrades,
- * it first waits briefly for other nodes to keep copies for the replicas that are gone (fallbacks.ts).
+ * If the topology changes meanwhile, the response waits for the current replicas. If the write
+ * degrades, it first waits briefly for other nodes to keep copies for the replicas that are gone
+ * (fallbacks.ts).
  *
- * The operation goes on after its response, until no ack is outstanding. After a `checked` request, the
- * result says whether a replica reported a `conflict`. Its body then has what all replicas have seen of
- * the key, and it is `same` if none has seen more than the record.
+ * The operation continues after its response, until no ack is outstanding.
+ *
+ * The first pass of a blind write is **checked** (buckets/available/writes.ts). A replica reports a
+ * conflict if it has seen more of the key than the record, or if the write's stamp is before its
+ * closed timestamp. The response then has the flag `conflict`, and its body is the causal context
+ * of all that the replicas have seen. It also has the flag `same` if no replica has seen more than
+ * the record.
  */
 import { ByteBudget } from '../../base/byte-budget.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -33,7 +38,10 @@ import { lacksCapacity, type ReplicaRefusal } from '../request-errors.ts'
 import { Fallbacks } from './fallbacks.ts'
 import { QuorumCall } from './quorum-call.ts'
 
-/** Replicas that are silent for this long get hints, and are not waited for if the level is met without them. */
+/**
+ * Replicas that are silent for this long get hints, and are not waited for if the level is met
+ * without them.
+ */
 const lateMs = 1000
 const relayBytesMax = 4 * RepairLimits.siteBytesPendingMax
 
@@ -47,13 +55,15 @@ type Conflict = {
 
 class Replication extends QuorumCall {
   readonly #scope: RouteScope | undefined
-  /** A replica that has the record already, and the flags of its result. */
+  /** A replica that has the record already, and the flags of its response. */
   holder: string | undefined = undefined
   holderFlags = 0
   /** The time of a checked write's stamp. */
   stampUs = 0
 
-  /** The replicas that must get the record, and those of them for which this node has stored a hint. */
+  /**
+   * The replicas that must get the record, and those of them for which this node has stored a hint.
+   */
   #writers = 0
   #hinted = 0
   /** Whether `lateMs` have passed. */
@@ -83,11 +93,12 @@ class Replication extends QuorumCall {
     this.open(nowMs, false)
     this.select(route, route.groups, frame.level)
     if (holder !== undefined) {
-      // The holder may have lost the key in an epoch that began while it assigned the dot.
+      // The topology may have changed while the holder assigned the dot, so that it is no longer a
+      // replica. It still needs a position for its ack.
       if (!this.nodes.includes(holder)) this.nodes = [...this.nodes, holder]
       this.recordAck(this.nodes.indexOf(holder), this.holderFlags)
     }
-    // An empty record only confirms a term.
+    // A leader sends an empty record only to confirm its term, so other sites do not need it.
     for (let at = 0; at < route.relayed.length && frame.bodyBytes > emptyRecord.length; at++)
       this.parts.siteLinks.send(frame, route.relayed[at]!, holder)
     this.refresh()
@@ -100,15 +111,19 @@ class Replication extends QuorumCall {
     this.#result.release()
   }
 
-  /** Sends the record to each replica as soon as it can be reached, whether the level needs it or not. */
+  /**
+   * Sends the record to each replica as soon as it can be reached, whether the level needs it or
+   * not.
+   */
   protected override advance(): void {
-    // Writes that waited for stalled disks would fill the budget.
+    // Skip replicas with stalled disks while the others can meet the level. Otherwise every write
+    // would keep its memory until its deadline, and the coordinator would soon refuse new requests.
     const bypassed = this.#isLate ? 0 : bypassedReplicas(this.wanted, this.level, this.health)
     if (!this.hasResponded) this.askAll(this.#writers & this.askable & ~bypassed)
     if (!this.hasResponded) super.advance()
     if (!this.hasResponded || this.hasEnded) return
     if (this.waiting === 0 && !this.#fallbacks?.waiting) this.#end()
-    // The hints are stored now, in case this node stops before the deadline.
+    // Store the hints now and not at the deadline, because this node may stop before then.
     else if (this.#isLate) this.#storeHints()
   }
 
@@ -117,6 +132,7 @@ class Replication extends QuorumCall {
   }
 
   protected override receive(response: ResponseFrame | SunwiseError, index: number): void {
+    // The calls to fallbacks have the indices after the positions of the replicas.
     if (index < positionsMax) return super.receive(response, index)
     this.#fallbacks!.receive(response, index - positionsMax, !this.hasResponded)
     this.advance()
@@ -138,8 +154,9 @@ class Replication extends QuorumCall {
   }
 
   /**
-   * A replica that has lost data cannot tell what else was written. So a check does not count its ack
-   * while the response of another replica is needed, or may come soon.
+   * A resyncing replica has lost data, so it may report no conflict although it once acknowledged a
+   * write that this one must replace. So a checked write does not count that ack while it needs the
+   * response of a complete replica, or while one may come soon.
    */
   protected override get counted(): number {
     const { acks, wanted, level } = this
@@ -150,8 +167,8 @@ class Replication extends QuorumCall {
   }
 
   /**
-   * Whether a write to a majority may have missed an earlier one: a replica that confirmed both has
-   * lost it since, and the other replicas that have it did not respond.
+   * Returns whether a write to a majority may have missed an earlier one. Say A and B acknowledged
+   * the earlier write, and A has lost it since. If only A and C respond now, neither reports it.
    */
   #mayMissEarlier(complete: number): boolean {
     // An earlier write reached a majority of every group, so one group that shows it is enough.
@@ -165,18 +182,23 @@ class Replication extends QuorumCall {
   protected onQuorum(): void {
     if (this.route.epoch !== this.parts.routing().epoch) return this.#followTopology()
     const isDegraded = this.isDegraded(this.counted)
-    // A fallback may fail before the call to it returns, and the write has then responded already.
+    // A fallback may fail synchronously. That calls this method again, which may have responded
+    // already.
     if (isDegraded && (this.#askFallbacks() === 'waits' || this.hasResponded)) return
     const isRelay = this.#scope === 'relay'
     const flags = isDegraded && isRelay ? ResponseFlag.degraded : 0
     const result = this.#conflict === undefined ? this.#result.create(flags, 0) : this.#resultOf(this.#conflict)
     if (result instanceof ResponseFrame && !isRelay) result.setReceipt(this.#receipt(isDegraded))
     this.respond(result)
-    // The request has ended, but the operation still takes its place in the budget.
+    // The client's request has ended, but this operation may still wait for replicas. Count it as a
+    // request, so that slow replicas cannot make such operations pile up without a limit.
     this.count()
   }
 
-  /** Asks a fallback for each replica that is gone. Says whether the response must still wait for one. */
+  /**
+   * Asks a fallback for each replica that is gone. Says whether the response must still wait for
+   * one.
+   */
   #askFallbacks(): 'waits' | 'done' {
     const { clock, routing, replicas } = this.parts
     const nowMs = clock.monotonicMs()
@@ -190,7 +212,10 @@ class Replication extends QuorumCall {
     return this.#fallbacks.waiting > 0 && nowMs < this.#fallbacksUntilMs ? 'waits' : 'done'
   }
 
-  /** The current replicas must have the record, not the earlier ones. Those that are both keep their acks. */
+  /**
+   * Switches to the replicas of the current epoch. Acks of former replicas must not meet the level,
+   * because later reads do not ask them. Nodes that are replicas in both epochs keep their acks.
+   */
   #followTopology(): void {
     const route = this.currentRoute
     const nodes = [...new Set([...this.nodes, ...route.nodes])]
@@ -252,7 +277,10 @@ class Replication extends QuorumCall {
     if (!this.hasResponded) this.advance()
   }
 
-  /** The acks so far stay valid, and a second copy of the record would not arrive sooner than the first. */
+  /**
+   * Continues instead of starting over. The acks so far stay valid, and a second copy of the record
+   * would not arrive sooner than the first.
+   */
   protected override startOver(): void {
     this.advance()
   }
@@ -262,7 +290,9 @@ class Replication extends QuorumCall {
     if (!this.hasResponded) super.retry(nowMs)
   }
 
-  /** The write fails only when all replicas have responded, so that the error says how many have it. */
+  /**
+   * The write fails only when all replicas have responded, so that the error says how many have it.
+   */
   protected override onTooFew(): void {
     if ((this.waiting | this.toRetry) === 0) this.#end()
   }
@@ -296,7 +326,9 @@ class Replication extends QuorumCall {
     const holders = nodesIn(this.nodes, this.acks)
     this.#hinted |= lacking
     for (const node of nodesIn(this.nodes, lacking)) {
-      // If this node has the write, the hint is delivered with what it then has of the key.
+      // If this node has the record, the hint needs only the key, whose record is read at delivery.
+      // Otherwise the hint contains the record. If this node's own replica missed the write, an
+      // exchange with a holder repairs it.
       if (holders.includes(self)) hints.missed(node, bucketId, key.slice())
       else if (node !== self) hints.keep(node, bucketId, key.slice(), body.slice(), 'os', () => {})
       else if (holders.length > 0) hints.missedHere(holders[0]!, key)
@@ -313,9 +345,9 @@ export class Replications {
   }
 
   /**
-   * Replicates `record` with the key, level, term and deadline of `frame`. If `holder` is given, that
-   * replica has the record already, and responded with `holderFlags`. If `stampUs` is not 0, the record
-   * is the first pass of a write with that stamp, and the replicas check it.
+   * Replicates `record` with the key, level, term and deadline of `frame`. If `holder` is given,
+   * that replica has the record already, and responded with `holderFlags`. If `stampUs` is not 0,
+   * the record is the first pass of a write with that stamp, and the replicas check it.
    */
   replicate(
     frame: RequestFrame,
@@ -337,7 +369,10 @@ export class Replications {
   }
 }
 
-/** Replicates the records that other sites send within this one. This node's own replica must store them. */
+/**
+ * Receives records from other sites, and replicates them within this site (../site-links.ts). This
+ * node's own replica must store them.
+ */
 export class Relays implements Service {
   readonly #relays: OperationPool<Replication>
 

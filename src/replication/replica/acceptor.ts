@@ -1,3 +1,4 @@
+/** Declares what replicas need from strong buckets, whose code this layer may not import. */
 import type { SunwiseError } from '../../base/errors.ts'
 import type { Done } from '../../env.ts'
 

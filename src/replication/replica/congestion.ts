@@ -1,6 +1,6 @@
 /**
  * Detects that transfers slow down the requests of clients. The node then marks the chunks that it
- * sends, and their receivers slow down (repair/transfers.ts), as with ECN in TCP.
+ * sends, and the nodes that receive them slow down (repair/transfers.ts), as with ECN in TCP.
  *
  * The signal is the time that clients' requests wait for other replicas. It rises whichever
  * resource is short: CPU, disk or network. It is compared with the time before the transfers began.

@@ -1,4 +1,8 @@
-/** Implements `Replica` with the shards of this node. */
+/**
+ * Implements `Replica` (replica.ts) with the shards of this node, for its own coordinator and for
+ * its peers. It also stores the promise of a term before a `prepare` reads its key, keeps hints as
+ * a fallback, and makes lists for repair wait for the repair budget.
+ */
 import { keyText, noBytes } from '../../base/bytes.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { FrameKind } from '../../batch/frame.ts'
@@ -73,6 +77,7 @@ export class OwnReplica extends Replica {
     })
   }
 
+  /** Stores a hint as a fallback. The body is the record, followed by the name of its target. */
   #keepHint({ bucketId, key, body, durability }: RequestFrame, handler: Handler, token: number): void {
     const end = portableBytesAt(body, 0)
     if (!(end < body.length))
@@ -115,7 +120,8 @@ export class OwnReplica extends Replica {
     let left = partitions.length
     for (const [index, partition] of partitions.entries()) {
       this.#shards.compare(CompareVerb.attest, partition, noBytes, timeoutMs, (_error, bytes) => {
-        // This thread may know of a loss before the shard does.
+        // This thread may know of a loss of data before the shard does. The shard would then attest
+        // writes that it no longer has.
         if (bytes !== undefined && !this.isResyncing(partition)) attested[index] = bytes
         if (--left === 0) done(undefined, { attested, handedOverEpoch: 0 })
       })

@@ -1,6 +1,6 @@
 /**
- * Serves comparisons of partitions from this node's shards, for its own exchanges and for those of
- * its peers. Whatever reads tables waits for this node's repair budget, and is charged to it.
+ * Serves the hash trees of this node's partitions, for its own exchanges and for those of its
+ * peers. Each command that reads tables waits for this node's repair budget, and is charged to it.
  *
  * A hash tree is built in steps, and only while an exchange asks for it. The shard keeps the
  * progress. So no request takes long, and one that times out has still advanced the build.
@@ -51,7 +51,8 @@ export class OwnTrees {
     timeoutMs: number,
     done: () => void,
   ): void {
-    // This thread may know of a loss before the shard does.
+    // This thread may know of a loss of data before the shard does, so the summary must report
+    // both.
     const wasResyncing = this.#shards.isResyncing(partition)
     this.#shards.compare(CompareVerb.summary, partition, stable, timeoutMs, (_error, bytes) => {
       const summary = bytes && decodeSummary(bytes)
@@ -62,8 +63,9 @@ export class OwnTrees {
   }
 
   /**
-   * Gives each missing tree one step, which completes the tree of a small partition. That saves a
-   * search. It never waits for the budget, so that the other summaries are not late.
+   * Runs one build step for each missing tree. That completes the tree of a small partition, whose
+   * root can then be compared without a search. It stops when the budget is spent, because waiting
+   * would delay the other summaries.
    */
   #buildSmallTrees(summaries: Map<number, Summary>, untilMs: number, timeoutMs: number, done: () => void): void {
     const missing = [...summaries.values().filter(({ root }) => root.length === 0)]
@@ -84,7 +86,8 @@ export class OwnTrees {
     timeoutMs: number,
     done: Callback<CompareResponse>,
   ): void {
-    // Both replicas first learn what is stable, so that their trees leave out the same deletes.
+    // Both replicas first learn what is stable, so that their trees leave out the same tombstones.
+    // Otherwise equal data would have different hashes.
     this.#shards.compare(CompareVerb.joinStable, partition, stable, timeoutMs, (refusal, joined) => {
       if (joined === undefined) return done(refusal, undefined)
       const respond: Callback<Uint8Array> = (error, result) => done(error, result && { result, stable: joined })
@@ -93,6 +96,10 @@ export class OwnTrees {
     })
   }
 
+  /**
+   * Returns the hashes of the children of tree nodes. If the tree is not ready, runs one build step
+   * and asks again.
+   */
   #children(partition: number, nodes: Uint8Array, timeoutMs: number, done: Callback<Uint8Array>): void {
     this.#shards.compare(CompareVerb.children, partition, nodes, timeoutMs, (refusal, hashes) => {
       if (hashes?.length !== 0) return done(refusal, hashes)
@@ -103,7 +110,10 @@ export class OwnTrees {
     })
   }
 
-  /** Sends a command whose response starts with the bytes that it read, and returns the rest. */
+  /**
+   * Sends a command whose response starts with the number of bytes that it read from tables.
+   * Charges them to the budget, and returns the rest of the response.
+   */
   #read(verb: number, partition: number, payload: Uint8Array, timeoutMs: number, done: Callback<Uint8Array>): void {
     this.#budget.read(
       timeoutMs,

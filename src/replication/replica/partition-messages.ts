@@ -1,6 +1,7 @@
 /**
- * Calls between nodes about whole partitions: summarize, compare and attest. One message is
- * one request, response or failure. The transport adds checksum, cluster and sender.
+ * Declares and encodes the messages with which repair asks another node about whole partitions:
+ * summarize, compare and attest. One message is one request, response or failure. The transport
+ * adds checksum, cluster and sender.
  *
  *   the declared fields (base/codec.ts)   payload   u32 length of the payload, little-endian
  *
@@ -15,7 +16,10 @@ import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { bytes, flag, type Infer, integer, list, oneOf, text, u32, uint } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 
-/** The first byte. The other messages of the data channel are batches, whose first byte is below 128. */
+/**
+ * The first byte. The other messages of the data channel are batches, whose first byte is below
+ * 128.
+ */
 const version = 132
 /** Maximum number of tree nodes or leaves in one request. Its response is many times larger. */
 export const comparedNodesMax = 1024
@@ -119,9 +123,15 @@ export type CompareResponse = {
   readonly bootId?: number
 }
 export type AttestResponse = {
-  /** For each partition the result of `encodeAttested`, or no bytes if the replica cannot say that now. */
+  /**
+   * For each partition the result of `encodeAttested`, or no bytes if the replica cannot say that
+   * now.
+   */
   readonly attested: readonly Uint8Array[]
-  /** The node has handed over all partitions that it had lost by this epoch. Only other nodes set it. */
+  /**
+   * The node has handed over all partitions that had moved away from it by this epoch. Only other
+   * nodes set it.
+   */
   readonly handedOverEpoch: number
 }
 export type PartitionRequest<Type = string> = Declared<Type & ('summarize' | 'compare' | 'attest')>
@@ -149,8 +159,8 @@ export function partitionFailure(
 }
 
 /**
- * Returns the response to a request whose target is down or does not serve yet. So the caller need
- * not wait for its deadline.
+ * Returns the response to a request whose target is down or does not serve yet. Without it, the
+ * caller would wait until its deadline.
  */
 export function partitionRefusal({ requestId }: PartitionRequest, epoch: number): PartitionResponse {
   return partitionFailure(requestId, epoch, { code: 'SHARD_UNAVAILABLE', outcome: 'none' })

@@ -1,7 +1,8 @@
 /**
- * Sends requests and results to other nodes, in one batch for each peer and turn of the event loop
- * (batch/batch.ts). Passes the results that come back to their handlers. A request ends with its result,
- * at its deadline, or when the connection to its node is lost. Every error is a `CallError`.
+ * Sends request and response frames to other nodes, in one batch for each peer and turn of the
+ * event loop (batch/batch.ts). Passes the responses that come back to their handlers. A request
+ * ends with its response, at its deadline, or when the connection to its node is lost. Every error
+ * is a `CallError`.
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import { batchHeaderBytes, FrameReader, FrameWriter, type ReceivedBatch } from '../../batch/batch.ts'
@@ -18,7 +19,10 @@ import type { Congestion } from './congestion.ts'
 import { type CallError, cannotReach, notAnswered, refusedBy } from './peer-calls.ts'
 import type { Routes } from './routes.ts'
 
-/** Calls a function later, at the latest when the thread has handled all that it has received so far. */
+/**
+ * Calls a function later, at the latest when the thread has handled all that it has received so
+ * far.
+ */
 export type Defer = (run: () => void) => void
 
 export type PeerBatchesOptions = {
@@ -39,23 +43,26 @@ const batchBytesMax = 256 * 1024
 /** Maximum number of batches per peer whose round trips are being timed. */
 const timedMax = 16
 
-/** Beyond this many nodes, their states are dropped once no request waits. */
+/** If more nodes than this have a `Peer`, all are dropped once no request is pending. */
 const peersMax = 1024
 
-/** What is sent to one node. */
+/** The open batch for one node, and the round trips that are being timed. */
 type Peer = {
   readonly node: string
-  /** The target of its calls. */
+  /** Its index in `#peers`, which identifies the node in `#calls`. */
   readonly index: number
-  /** Sends the results of the node's requests. Their ids are the tokens. */
+  /** Sends the responses to the node's requests. Their ids are the tokens. */
   readonly responder: Handler
   /** The open batch, if it has any bytes. */
   frames: FrameWriter
   epoch: number
   hasRequests: boolean
-  /** The first request for a client in the open batch, or -1. */
+  /**
+   * The id of the first client request in the open batch, or -1. Its round trip is timed
+   * (congestion.ts).
+   */
   timedId: number
-  /** Those of earlier batches, and when they were sent. */
+  /** The timed requests of earlier batches, and when they were sent. */
   readonly timed: { readonly id: number; readonly sentMs: number }[]
 }
 
@@ -74,7 +81,7 @@ export class PeerBatches {
     this.#calls = new Calls(options.random.u32())
   }
 
-  /** Number of requests that wait for a result. */
+  /** Number of requests that wait for a response. */
   get pendingCount(): number {
     return this.#calls.count
   }
@@ -119,12 +126,14 @@ export class PeerBatches {
     return partitionsOfList(frame).reduce((highest, each) => Math.max(highest, routes.minEpochOf(each)), 0)
   }
 
-  /** Returns a handler that sends results to a node. The token of each is the id of its request. */
+  /**
+   * Returns a handler that sends responses to a node. The token of each is the id of its request.
+   */
   responderOf(node: string): Handler {
     return this.#peerOf(node).responder
   }
 
-  /** Sends the result of a node's request `id`. */
+  /** Sends the response to a node's request `id`. */
   respond(node: string, id: number, response: ResponseFrame | SunwiseError): void {
     const peer = this.#peerOf(node)
     const result = response instanceof ResponseFrame ? response : this.#failureOf(response)
@@ -144,7 +153,8 @@ export class PeerBatches {
   #append(peer: Peer, bytes: number): Pick<RequestFrame, 'u8' | 'i32' | 'start'> {
     const { clock, defer } = this.#options
     const epoch = this.#options.epoch()
-    // Each request is routed by the epoch of its batch.
+    // The peer checks each request against the epoch in the header of its batch. So a request that
+    // was routed in a new epoch must not join a batch of the old one.
     if (peer.frames.length > 0 && peer.epoch !== epoch) this.#send(peer)
     if (peer.frames.length === 0) {
       peer.epoch = epoch
@@ -169,7 +179,8 @@ export class PeerBatches {
     peer.timedId = -1
     if (!this.#options.send(peer.node, frames.written, hasRequests)) {
       peer.frames = new FrameWriter()
-      // Later, so that no handler runs while another request is being appended.
+      // Fail the requests later. Their handlers may submit new requests, which must not happen
+      // while another request is being appended.
       this.#options.defer(() => this.#onNotSent(peer, frames))
       return
     }
@@ -178,7 +189,11 @@ export class PeerBatches {
     if (timed.push({ id: timedId, sentMs: this.#options.clock.monotonicMs() }) > timedMax) timed.shift()
   }
 
-  /** Fails the requests of a batch that found the send queue full. Its results may fit without their bodies. */
+  /**
+   * Fails the requests of a batch that did not fit into the send queue. Tries to send its responses
+   * again, with OVERLOADED in place of those that have a body, so that the peer need not wait until
+   * its deadlines.
+   */
   #onNotSent(peer: Peer, frames: FrameWriter): void {
     const error = cannotReach(peer.node)
     const reader = new FrameReader().open(frames, batchHeaderBytes, frames.length)
@@ -201,7 +216,7 @@ export class PeerBatches {
     frames.clear()
   }
 
-  /** Handles a result that a node has sent. */
+  /** Handles a response that a node has sent. */
   receive(node: string, result: ResponseFrame): void {
     const peer = this.#peerOf(node)
     const { id } = result
@@ -213,6 +228,7 @@ export class PeerBatches {
     }
     const response = result.orError()
     if (response instanceof ResponseFrame) return this.#calls.end(id, response)
+    // A refusal may name the higher term that the peer knows. Its fields are not trusted.
     const { term, partition } = response.extra ?? {}
     const isTerm = Number.isInteger(term) && isU53(term as number) && Number.isInteger(partition)
     if (isTerm && (partition as number) >>> 0 < Limits.partitions)
@@ -232,7 +248,8 @@ export class PeerBatches {
   lost(node: string): void {
     const peer = this.#byNode.get(node)
     if (peer === undefined) return
-    // A request must not be sent after it has failed.
+    // Send the open batch first. Otherwise its requests would fail now and still be sent
+    // afterwards, when their callers may have retried them.
     if (peer.frames.length > 0) this.#send(peer)
     this.#fail(this.#calls.ids(), 'lost', peer)
   }

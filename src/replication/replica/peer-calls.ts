@@ -1,6 +1,7 @@
 /**
- * Requests to other nodes that are not about a key, and wait for one response. Each ends with the
- * response, at its deadline, or when the connection to the node is lost.
+ * Sends requests that are not about a key to other nodes, and matches the responses to them.
+ * Requests about keys use peer-batches.ts. Each request ends with the response, at its deadline, or
+ * when the connection to the node is lost.
  *
  * Ids start at a random number, so that responses to an earlier process match no request of this
  * one. An id is used again after 2^30 requests, long after its first request has ended.
@@ -164,7 +165,8 @@ export class PeerCalls {
   #take(from: string, requestId: number, type: PendingCall['expects']): PendingCall | undefined {
     const call = this.#calls.get(requestId | 0)
     if (call === undefined || call.to !== from) return undefined
-    // A failure ends any call but a side call.
+    // A `failure` message can answer any partition request, but no side call, which has its own
+    // format.
     if (type === 'failure' ? call.options === undefined : call.expects !== type) return undefined
     this.#calls.delete(requestId | 0)
     return call

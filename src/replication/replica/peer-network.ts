@@ -1,22 +1,22 @@
 /**
- * Sends messages to other nodes by their ids. Knows their addresses.
+ * Sends messages to other nodes by their ids. It looks up the address, and adds the channel.
  *
  * A message between nodes is one byte for the channel, then a body in that channel's format:
  *
- *   1 data         batch/batch.ts and replication/replica/partition-messages.ts
- *   2 membership   cluster/membership/messages.ts
- *   3 topologyLog  cluster/topology/topology-log-messages.ts
- *   4 moves        cluster/topology/move-messages.ts
- *   5 admission    cluster/membership/admission.ts; from nodes that have not joined yet
- *   6 clock        cluster/time/clock-sync.ts
- *   7 reports      replication/repair/reports.ts
- *   9 rollback     replication/repair/rollback-check.ts
- *  10 epochs       cluster/topology/epoch-sync.ts
- *  11 ping         no body; cluster/membership/reachability.ts
- *  12 pong         no body; the response to a ping
- *  13 broadcast    threads/thread-broadcasts.ts
- *  14 diskStall    no body; cluster/membership/stalled-disks.ts
- *  15 notices      notifications/notification-messages.ts
+ *   1 data           batch/batch.ts and replication/replica/partition-messages.ts
+ *   2 membership     cluster/membership/messages.ts
+ *   3 topologyLog    cluster/topology/topology-log-messages.ts
+ *   4 moves          cluster/topology/move-messages.ts
+ *   5 admission      cluster/membership/admission.ts; from nodes that have not joined yet
+ *   6 clock          cluster/time/clock-sync.ts
+ *   7 reports        replication/repair/reports.ts
+ *   9 rollback       replication/repair/rollback-check.ts
+ *  10 epochs         cluster/topology/epoch-sync.ts
+ *  11 ping           no body; cluster/membership/reachability.ts
+ *  12 pong           no body; the response to a ping
+ *  13 broadcast      threads/thread-broadcasts.ts
+ *  14 diskStall      no body; cluster/membership/stalled-disks.ts
+ *  15 notifications  notifications/notification-messages.ts
  *
  * In a data message, the sender's progress (replication/repair/run-history.ts) precedes the body:
  *
@@ -85,7 +85,10 @@ export class PeerNetwork {
     this.#members = new Map(members.map(({ nodeId, address }) => [nodeId, address]))
   }
 
-  /** Remembers a sender's address, so that it gets responses before it is known as a member. Returns its id. */
+  /**
+   * Remembers a sender's address, so that it gets responses before it is known as a member. Returns
+   * its id.
+   */
   remember({ nodeId, address }: Peer): string {
     if (this.#members.has(nodeId)) return nodeId
     this.#nonMembers.delete(nodeId)
@@ -117,7 +120,8 @@ export class PeerNetwork {
 
   addressOf(nodeId: string): string | undefined {
     const agreed = this.#members.get(nodeId)
-    // The address that a member announces is newer than the agreed one.
+    // Prefer the address from gossip: a member may have restarted at a new address that the
+    // topology does not have yet.
     return agreed === undefined ? this.#nonMembers.get(nodeId) : (this.#options.announcedAddressOf(nodeId) ?? agreed)
   }
 }

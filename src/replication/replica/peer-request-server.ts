@@ -1,6 +1,7 @@
 /**
- * Serves the requests of other nodes (peer-batches.ts) from this node's own replica, or as a leader.
- * A request fails with WRONG_EPOCH, before anything is done, if the nodes disagree on who holds its key.
+ * Serves the requests of other nodes (peer-batches.ts) from this node's own replica, or as a
+ * leader. A request fails with WRONG_EPOCH, before anything is done, if the nodes disagree on the
+ * replicas of its key.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { ReceivedBatch } from '../../batch/batch.ts'
@@ -38,7 +39,9 @@ export type PeerRequestServerOptions = {
   /** Runs requests with the flag `relay` (../coordinator/replications.ts). */
   readonly relays: Service
   readonly server: Pick<ReplicaServer, 'bootIdOf'>
-  /** Called if another node needs a partition that lost data here. It is then compared at once. */
+  /**
+   * Called if another node needs a partition that lost data here. Its resync then starts at once.
+   */
   readonly repairFirst: (partition: number) => void
   /** Learns of partitions with a key that is too large for this node. */
   readonly oversized?: { record(partition: number): void }
@@ -49,9 +52,12 @@ export type PeerRequestServerOptions = {
   readonly isRetiredBucket: (id: number) => boolean
 }
 
+/** The ack for a record that this replica drops on purpose. */
 const ignored = new ResponseFrame().create(ResponseFlag.durable, 0)
 
-/** A `replicate` request of a peer. Its bytes stay in the batch, so they are valid only in `begin`. */
+/**
+ * A `replicate` request of a peer. Its bytes stay in the batch, so they are valid only in `begin`.
+ */
 class PeerMerge extends Operation {
   readonly #options: PeerRequestServerOptions
   peer = ''
@@ -83,19 +89,25 @@ class PeerMerge extends Operation {
     const { replicas, routes, repairFirst } = this.#options
     const partition = this.#partition
     if (this.#term > 0) return this.#whyNotAccepted()
-    // The key of a late hint may have been deleted long ago. A resyncing replica cannot tell, so it
-    // refuses the hint.
+    // A late hint may have a value that was deleted long ago, and whose tombstone is purged. A
+    // complete replica recognizes that by its dot set. A resyncing replica cannot, and would bring
+    // the value back, so it refuses the hint.
     if (frame.has(RequestFlag.handoff) && replicas.own.isResyncing(partition)) {
       repairFirst(partition)
       return notCompared(partition)
     }
     // Ignore strong records from a former replica. The move has copied every record that a majority
-    // accepted. Any other record may be older than a tombstone that was purged since.
+    // accepted. Any other record may be older than a tombstone that was purged since, and would
+    // bring a deleted key back.
     if (frame.bodyBytes < recordHeaderBytes || !recordHasMetadata(frame.u8, frame.bodyStart)) return undefined
     const { nodes, writers } = routes.of(partition, 'everySite')
     return nodes.includes(this.peer) && hasPosition(writers, nodes.indexOf(this.peer)) ? undefined : ignored
   }
 
+  /**
+   * Returns why this replica refuses a leader's record. A resyncing replica refuses all of them,
+   * because it may have lost its promise to a later leader.
+   */
   #whyNotAccepted(): SunwiseError | undefined {
     const { replicas, promises } = this.#options
     const partition = this.#partition
@@ -111,8 +123,9 @@ class PeerMerge extends Operation {
       if (result.code === 'VERSION_SET_TOO_LARGE') this.#options.oversized?.record(this.#partition)
       return this.#send(result)
     }
-    // A later leader may have read the key before the record became visible, so the promise is checked
-    // again. If that fails, the record still stays, like one that repair has brought.
+    // Check the promise again. While the shard stored the record, a later leader may have read the
+    // key without seeing it. An ack would let the old leader confirm a write that the new leader
+    // does not know. After a refusal the record stays, like one that repair has copied.
     this.#send((this.#term > 0 ? this.#whyNotAccepted() : undefined) ?? result)
   }
 
@@ -139,7 +152,8 @@ export class PeerRequestServer {
     const refusal = this.#refusal(batch, frame, timeoutMs)
     frame.deadline = nowMs + timeoutMs
     if (kind === FrameKind.replicate) return this.#merge(peer, frame, refusal)
-    // The other requests need no state here: their results go straight into the batch for the peer.
+    // The other requests need no state here: their responses go straight into the batch for the
+    // peer.
     const responder = batches.responderOf(peer)
     if (refusal !== undefined) return responder.onResult(refusal, id)
     if (kind === FrameKind.list) return this.#list(batch, frame, timeoutMs, responder)
@@ -158,7 +172,11 @@ export class PeerRequestServer {
     merge.start(nobody, 0)
   }
 
-  /** Adds the boot id to the result. It is read after the record, so it shows any loss before that. */
+  /**
+   * Reads a key, and adds the boot id (partition-messages.ts) to the response. The id is read after
+   * the record. So if the key is missing because this node lost data, the id has changed, and the
+   * peer does not treat the key as deleted.
+   */
   #readForRepair(frame: RequestFrame, timeoutMs: number, responder: Handler): void {
     const { replicas, server } = this.#options
     const { id, partition } = frame
@@ -212,7 +230,9 @@ export class PeerRequestServer {
     if (!isHint && !routes.holds(partition)) return wrongEpoch()
     if (kind !== FrameKind.takeOver && isRetiredBucket(bucketId)) return bucketNotHere(bucketId, true)
     if (kind !== FrameKind.apply || frame.has(RequestFlag.ignoresClock)) return undefined
-    // The batch may have waited during a pause, and the client may have written the key again.
+    // Refuse a strong request whose deadline has passed by the wall clock. Its batch may have
+    // waited in a socket while a node was paused. The client may have written the key again since,
+    // and this older write would replace that one.
     return clock.epochMs() > beganAtMs + timeoutMs + 2 * ClusterLimits.clockOffsetMsMax ? tooLate() : undefined
   }
 }

@@ -55,8 +55,9 @@ export class RemoteReplica extends Replica {
   }
 
   /**
-   * A replica that lost data lost its promises, too. So it adopts the promises of the replicas that
-   * refill it.
+   * Also restores promises. If this node has lost the data of a partition, it has lost its promises
+   * too, and could accept records from a deposed leader. So it stores the peer's highest term
+   * before it uses the peer's summary.
    */
   summarize(requests: readonly SummaryRequest[], call: ReplicaCall, done: Callback<readonly Summary[]>): void {
     const { calls, localShards, promises } = this.#options

@@ -1,6 +1,6 @@
 /**
  * Decodes pages of keys that replicas return, and merges them by key. The bytes are not trusted.
- * All functions are pure. Lists use them (quorum-list.ts).
+ * All functions are pure. Lists use them (../coordinator/quorum-list.ts).
  */
 import { compareBytes, copyOf, noBytes } from '../../base/bytes.ts'
 import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
@@ -20,12 +20,16 @@ export type ReplicaPage = Pick<StoredPage, 'entries' | 'end' | 'isDurable'> & {
   readonly isValueless?: boolean | undefined
 }
 
-/** A key and its version sets on all replicas that have it. Those of valueless pages are apart. */
+/**
+ * A key and its version sets on all replicas that have it. `valueless` has the sets that were sent
+ * without values.
+ */
 export type MergedKey = { readonly key: Uint8Array; readonly sets: Uint8Array[]; readonly valueless: Uint8Array[] }
 
 /**
  * Merges pages by key, in order, up to the first `end`. `reach` is that end, or undefined if no
- * page has one.
+ * page has one. Later keys are left out, because the replica whose page ends there may have newer
+ * versions of them.
  */
 export function mergePages(
   pages: readonly ReplicaPage[],

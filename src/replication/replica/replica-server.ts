@@ -1,7 +1,7 @@
 /**
  * Serves the calls of other nodes about whole partitions (remote-replica.ts) from this node's own
- * replica. A request fails with WRONG_EPOCH, before anything is done, if the nodes disagree on who
- * holds the partition.
+ * replica. A request fails with WRONG_EPOCH, before anything is done, if the nodes disagree on the
+ * replicas of the partition.
  */
 import { noBytes, u32At } from '../../base/bytes.ts'
 import { messageBytesMax } from '../../base/codec.ts'
@@ -28,7 +28,9 @@ export type ReplicaServerOptions = {
   readonly bootId: () => number
   readonly replicas: Pick<Replicas, 'own'>
   readonly localShards: Pick<LocalShards, 'compare'>
-  /** Called if another node needs a partition that lost data here. It is then compared at once. */
+  /**
+   * Called if another node needs a partition that lost data here. Its resync then starts at once.
+   */
   readonly repairFirst: (partition: number) => void
   /** Whether a transfer is filling the partition on this node. */
   readonly isCopying: (partition: number) => boolean
@@ -75,8 +77,9 @@ export class ReplicaServer {
   }
 
   /**
-   * Returns why this node does not compare a partition now. A transfer adds table after table, and
-   * each would need a new tree. But a resync must not wait for a transfer that may be waiting for it.
+   * Returns why this node does not compare a partition now. It refuses while a transfer fills the
+   * partition, because each table that arrives would need a new hash tree. A resyncing caller is
+   * served anyway: the transfer may be waiting for that resync, and neither would ever end.
    */
   #whyNotCompared(message: PartitionRequest, { partition, isResyncing }: SummaryRequest): SunwiseError | undefined {
     const isFilling = !isResyncing && this.#options.isCopying(partition)
@@ -94,6 +97,8 @@ export class ReplicaServer {
         const { partition, generation, stable, dotSet } = summary
         const run = this.#runOf(partition)
         bytes += stable.length + dotSet.length
+        // If the partition was reset during the query, its old summary must not get the new boot
+        // id.
         if (run !== runs.get(partition) || bytes > summariesBytesMax) return []
         return { ...summary, bootId: (run + generation) >>> 0, promised: promises.highestOf(partition) }
       })
@@ -118,9 +123,9 @@ export class ReplicaServer {
   }
 
   /**
-   * Computes `bootId` from the partition's run, and from the data loss that it is recovering from.
-   * Fails with NOT_READY if the run changes during the query, because the shard's response may
-   * predate the change.
+   * Computes `bootId` from `#runOf`, and from the data loss that it is recovering from. Fails with
+   * NOT_READY if `#runOf` changes during the query, because the shard's response may predate the
+   * change.
    */
   bootIdOf(partition: number, timeoutMs: number, done: Callback<number>): void {
     const run = this.#runOf(partition)
@@ -131,7 +136,10 @@ export class ReplicaServer {
     })
   }
 
-  /** Returns a number that changes when this node or a shard starts, and when the partition is dropped or resynced. */
+  /**
+   * Returns a number that changes when this node or a shard starts, and when the partition is
+   * dropped or resynced.
+   */
   #runOf(partition: number): number {
     const { bootId, resetsOf } = this.#options
     return (bootId() + Math.imul(resetsOf(partition), 0x9e37_79b1)) >>> 0
@@ -146,7 +154,9 @@ export class ReplicaServer {
     this.#respond(to, partitionFailure(requestId, this.#options.routing().epoch, error))
   }
 
-  /** Sends a response. If the send queue is too full for its data, a short failure may still fit. */
+  /**
+   * Sends a response. If the send queue is too full for its data, a short failure may still fit.
+   */
   #respond(to: string, message: PartitionResponse): void {
     const { send } = this.#options
     if (send(to, encodePartitionMessage(message)) || message.type === 'failure') return

@@ -1,10 +1,11 @@
 /**
- * What every replica serves. Coordinators, hints, exchanges and transfers get a replica from
- * `replicas.of(node)` and need not know where it is:
+ * Defines the operations of a replica, whether it is on this node or on another. Coordinators,
+ * hints, exchanges and transfers get one from `replicas.of(node)`. A call takes one of these paths:
  *
- *   this node               own-replica.ts -> shards
- *   another node, requests   remote-replica.ts -> peer-batches.ts -> peer-request-server.ts -> own-replica.ts
- *   its partitions          remote-replica.ts -> peer-calls.ts -> replica-server.ts -> own-replica.ts
+ *   this node    own-replica.ts -> shards
+ *   a peer, for
+ *   - keys       remote-replica.ts -> peer-batches.ts -> peer-request-server.ts -> own-replica.ts
+ *   - partitions remote-replica.ts -> peer-calls.ts -> replica-server.ts -> own-replica.ts
  *
  * Each call runs its callback exactly once, possibly before it returns.
  */
@@ -41,11 +42,17 @@ export abstract class Replica implements Service {
   abstract submit(frame: RequestFrame, handler: Handler, token: number): void
   /** Returns the next keys of partitions, including deleted keys. */
   abstract page(request: ReplicaListRequest, call: ReplicaCall, done: Callback<StoredPage>): void
-  /** Returns the root and the dot set of each partition. Leaves out those that cannot be compared now. */
+  /**
+   * Returns the root and the dot set of each partition. Leaves out those that cannot be compared
+   * now.
+   */
   abstract summarize(requests: readonly SummaryRequest[], call: ReplicaCall, done: Callback<readonly Summary[]>): void
   /** Returns a part of a partition's hash tree, or the keys of some of its leaves. */
   abstract compare(request: CompareRequest, call: ReplicaCall, done: Callback<CompareResponse>): void
-  /** Reports which writes are on stable storage. There is at least one partition, and they are in ascending order. */
+  /**
+   * Reports which writes are on stable storage. There is at least one partition, and they are in
+   * ascending order.
+   */
   abstract attest(partitions: readonly number[], call: ReplicaCall, done: Callback<AttestResponse>): void
   /** Whether a call's throttle applies. */
   protected abstract readonly isRemote: boolean
@@ -65,8 +72,8 @@ export abstract class Replica implements Service {
   }
 
   /**
-   * Submits a `replicate` request, for work in the background. With the `dotSet` of the record's source,
-   * the replica also removes the versions that were deleted there.
+   * Submits a `replicate` request, for work in the background. With the `dotSet` of the record's
+   * source, the replica also removes the versions that were deleted there.
    */
   merge(
     { bucketId, key, set, durability, isRelayed }: MergeRequest,
@@ -104,7 +111,10 @@ export abstract class Replica implements Service {
   }
 }
 
-/** Returns a request that asks a node to keep the record of a `replicate` request for `target`. The caller releases it. */
+/**
+ * Returns a request that asks a node to keep the record of a `replicate` request for `target`. The
+ * caller releases it.
+ */
 export function hintRequestOf(frame: RequestFrame, target: string): RequestFrame {
   const hint = new RequestFrame().derive(frame, FrameKind.replicate, RequestFlag.hint, frame.bodyBytes + target.length)
   hint.term = 0
@@ -133,8 +143,9 @@ export type ReadBudget = {
   /** Whether a read would have to wait. */
   readonly isSpent: boolean
   /**
-   * Calls `start` once the budget allows a read. The reader calls `charge` once, with the bytes that
-   * it read or with its error. If the read's turn comes after `timeoutMs`, calls `expired` instead.
+   * Calls `start` once the budget allows a read. The reader calls `charge` once, with the bytes
+   * that it read or with its error. If the read's turn comes after `timeoutMs`, calls `expired`
+   * instead.
    */
   read(
     timeoutMs: number,
@@ -163,7 +174,10 @@ export type MergeRequest = ReplicaKey & {
 /** See `ResponseFrame`. */
 export type MergeResponse = { readonly isDegraded: boolean }
 
-/** Keeps hints for an unreachable replica or site (routing.ts), and delivers them when it responds again. */
+/**
+ * Keeps hints for an unreachable replica or site (routing.ts), and delivers them when it responds
+ * again.
+ */
 export type HintSink = {
   /**
    * For a key that this node also replicates: delivery sends the key's state at that time. Never

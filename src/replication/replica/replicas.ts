@@ -5,7 +5,7 @@ import type { Replica } from './replica.ts'
 
 export type ReplicasOptions = OwnReplicaOptions & RemoteReplicaOptions & { readonly self: string }
 
-/** Far more nodes than a cluster has. */
+/** The cache is cleared at this size, which is far more nodes than a cluster has at one time. */
 const knownMax = 1024
 
 export class Replicas {

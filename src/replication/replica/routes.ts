@@ -1,6 +1,10 @@
 /**
- * The replicas of a partition as positions, so that any set of them is a bit mask. The positions are
- * the same on every node and in every scope, and terms use them too (buckets/strong/term.ts).
+ * Computes and caches the **route** of each partition: its replicas, which of them a read or a
+ * write needs, and in which order to ask them.
+ *
+ * Each replica has a position, so that any set of replicas is a bit mask (../masks.ts). Every node
+ * and every scope use the same positions for the replicas that may lead, because a term names its
+ * leader by position (buckets/strong/term.ts).
  */
 import type { Outcome, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
@@ -12,10 +16,13 @@ import { quorumNotMet, type ReplicaRefusal, withSiteAdvice } from '../request-er
 import type { ReceiptNode } from '../requests.ts'
 import { type Routing, type ScopeKind, targetOfSite } from './routing.ts'
 
-/** `relay`: the record is from another site, and goes to this node and the other replicas of its site. */
+/**
+ * `relay`: the record is from another site, and goes to this node and the other replicas of its
+ * site.
+ */
 export type RouteScope = ScopeKind | 'relay'
 
-/** Returns the scope of an entry's level in an available bucket. */
+/** Returns the scope of a request's level in an available bucket. */
 export function scopeOfLevelCode(level: number): ScopeKind {
   return level >= eachLevel ? 'everySite' : 'site'
 }
@@ -24,7 +31,10 @@ export function scopeOfLevelCode(level: number): ScopeKind {
 export type SiteReplicas = {
   /** The site as the target of a hint. */
   readonly target: string
-  /** In the order in which this node uses them as relays. Its neighbours begin with other ones. */
+  /**
+   * In the order in which this node uses them as relays. The other replicas of this site begin with
+   * different ones, which spreads the load.
+   */
   readonly nodes: readonly string[]
 }
 
@@ -48,15 +58,20 @@ function placedIn(routing: Routing, self: string, partition: number, scope: Rout
   return { nodes, writers: nodes.includes(self) ? [...groups, [self]] : groups, readers: [] }
 }
 
-/** The replicas that the requests of a scope use. Partitions with the same replicas share a route. */
+/**
+ * The replicas that the requests of a scope use. Partitions with the same replicas share a route.
+ */
 export class PartitionRoute {
   readonly epoch: number
   readonly nodes: readonly string[]
-  /** A write must reach its level in each group. While a partition moves, the old and the new replicas are one each. */
+  /**
+   * A write must reach its level in each group. While a partition moves, the old replicas are one
+   * group and the new ones another.
+   */
   readonly groups: readonly number[]
   /** The replicas that a write goes to: all in the sites of the groups. */
   readonly writers: number
-  /** The same for reads. A replica that is still being filled serves none. */
+  /** Like `groups` and `writers`, for reads. A replica that is still being filled serves none. */
   readonly readGroups: readonly number[]
   readonly readers: number
   /** This node's bit, or 0, and the replicas in its site. */
@@ -65,7 +80,10 @@ export class PartitionRoute {
   /** The other sites, and those of them that get a write in the background (../site-links.ts). */
   readonly otherSites: readonly SiteReplicas[]
   readonly relayed: readonly SiteReplicas[]
-  /** All positions in the order in which to ask them: this node, then the readers, the nearest first. */
+  /**
+   * All positions in the order in which to ask them: this node, then the readers, the nearest
+   * first.
+   */
   readonly order: readonly number[]
   readonly #receipts = new Map<number, Span>()
 
@@ -98,7 +116,9 @@ export class PartitionRoute {
     this.relayed = scope === 'relay' ? [] : this.otherSites.filter(({ nodes: [node] }) => !asked.has(siteOf(node!)))
   }
 
-  /** In the scope `strong`: the replicas that may lead. The lowest position is the preferred one. */
+  /**
+   * In the scope `strong`: the replicas that may lead. The lowest position is the preferred one.
+   */
   get candidates(): number {
     return this.readers & this.writers
   }
@@ -112,7 +132,8 @@ export class PartitionRoute {
 
   /** Returns the receipt for the acks of replicas, out of the replicas in `of`. */
   receiptOf(of: number, acks: number, durable: number, isDegraded: boolean, repaired = 0): Span {
-    // The key is a small integer if all acks are durable.
+    // The cache key packs all arguments into one number. It is a small integer, which needs no
+    // allocation, if all acks are durable.
     const key = ((acks & ~durable) * 2 ** 20 + acks) * 1024 + 32 * countOf(of) + 2 * repaired + Number(isDegraded)
     const known = acks < 2 ** 20 ? this.#receipts.get(key) : undefined
     if (known !== undefined) return known
@@ -176,7 +197,7 @@ export class Routes {
     return route
   }
 
-  /** Like the methods of `Routing`, without allocating. */
+  /** Like `Routing.epochsAt(partition).minEpoch`, without allocating. */
   minEpochOf(partition: number): number {
     this.of(partition, 'site')
     return this.#minEpochs[partition]!
@@ -191,7 +212,10 @@ export class Routes {
     return this.#isHeld[partition] === 1
   }
 
-  /** Returns the replica of another site that gets a write for all of them. Each `attempt` begins with another. */
+  /**
+   * Returns the replica of another site that gets a write for all of them. Each `attempt` starts
+   * the search at another replica. A stalled or refusing replica is the last resort.
+   */
   relayOf({ nodes }: SiteReplicas, attempt = 0): string | undefined {
     const routing = this.#routing()
     let lastResort: string | undefined
@@ -204,7 +228,10 @@ export class Routes {
     return lastResort
   }
 
-  /** Avoids a relay that refused a record, until all others have refused too. Returns whether another is left. */
+  /**
+   * Avoids a relay that refused a record, until all others have refused too. Returns whether
+   * another is left.
+   */
   avoidRelay({ nodes }: SiteReplicas, relay: string): boolean {
     this.#refusingRelays.add(relay)
     if (nodes.some((node) => this.#routing().isAlive(node) && !this.#refusingRelays.has(node))) return true

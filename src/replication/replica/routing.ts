@@ -1,4 +1,8 @@
-/** The replicas of each partition as this node sees them now. topology-routing.ts implements it. */
+/**
+ * Declares `Routing`, which tells requests which nodes are the replicas of a partition, and which
+ * of them this node can reach. topology-routing.ts implements it for a cluster, and
+ * ../router/standalone.ts for a single node.
+ */
 import type { Epochs } from '../../cluster/topology/replica-sets.ts'
 import type { Scope } from '../../cluster/topology/sites.ts'
 import { bitOf } from '../masks.ts'
@@ -9,7 +13,9 @@ export type ScopeKind = Scope['kind']
 
 const sitePrefix = 'site:'
 
-/** Returns the target of a hint for all replicas of a site. Any other target is the id of a node. */
+/**
+ * Returns the target of a hint for all replicas of a site. Any other target is the id of a node.
+ */
 export function targetOfSite(site: string): string {
   return sitePrefix + site
 }
@@ -34,8 +40,8 @@ export type Routing = {
    */
   writersOf(partition: number, scope: ScopeKind): readonly (readonly string[])[]
   /**
-   * Returns other nodes of its site that may keep writes for the unreachable replica `missing`. Those in
-   * its zone come first. Otherwise they are in ring order.
+   * Returns the nodes that may keep hints for the unreachable replica `missing`: those in its site
+   * that are not replicas. Those in its zone come first. Otherwise they are in ring order.
    */
   fallbacksOf(partition: number, missing: string): readonly string[]
   /** Returns whether this node can reach a node now. It can always reach itself. */
@@ -44,9 +50,15 @@ export type Routing = {
   isSiteAlive(site: string): boolean
   /** Returns whether a node has been unresponsive long enough for requests to degrade. */
   isGone(node: string): boolean
-  /** Returns whether a node cannot be reached now, but neither it nor its whole site is known to be down. */
+  /**
+   * Returns whether a node cannot be reached now, but neither it nor its whole site is known to be
+   * down.
+   */
   isSuspect(node: string): boolean
-  /** Returns whether the disk of a node hangs or is very slow. Requests use that node only if they must. */
+  /**
+   * Returns whether the disk of a node hangs or is very slow. Requests use that node only if they
+   * must.
+   */
   isStalled(node: string): boolean
   /** Returns the epoch in which a partition last changed its replicas, or the stage of its move. */
   changedAt(partition: number): number
@@ -64,7 +76,10 @@ export type Routing = {
   holds(partition: number): boolean
 }
 
-/** Fills in what this node knows about nodes in general. What a request has learned of them stays as it is. */
+/**
+ * Updates `up`, `suspect`, `gone` and `stalled` in `health`. Leaves `resyncing` and `refused`
+ * unchanged, because a request learns them from its own responses.
+ */
 export function healthOf(routing: Routing, nodes: readonly string[], health = new ReplicaHealth()): ReplicaHealth {
   health.up = health.suspect = health.gone = health.stalled = 0
   for (let position = 0; position < nodes.length; position++) {

@@ -1,7 +1,8 @@
 /**
- * Tells every thread of this node which partitions it may read without other nodes. The
- * node thread writes the routing to shared memory, according to the topology. Readers never wait
- * for it: they query the node thread about partitions that are not published.
+ * Tells every thread of this node which partitions it may read from the local replica, without
+ * asking the node thread. The node thread writes the routing to shared memory, according to the
+ * topology. Readers never wait for it: they query the node thread about partitions that are not
+ * published.
  *
  *   0 u8[16] key of the cluster, for contexts: written before any partition is published
  *  16 u32 for each partition, 0: query the node thread

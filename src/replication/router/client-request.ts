@@ -1,4 +1,8 @@
-/** What the requests of all buckets share on the thread that serves their client. */
+/**
+ * Provides the base class and the pool for clients' requests, on the thread that serves the client.
+ * Each kind of bucket extends `ClientRequest` to build a request frame, and to turn the response
+ * frame into the client's response.
+ */
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import type { Handler } from '../../batch/request-frame.ts'
@@ -17,7 +21,9 @@ import type { ResponseBuilder, ResponseBuilderOptions } from './response-builder
 export type RouterServices = ResponseBuilderOptions & {
   readonly random: Random
   readonly localShards: LocalShards
-  /** Runs requests on the local shards (single node), or sends them to the coordinator (cluster). */
+  /**
+   * Runs requests on the local shards (single node), or sends them to the coordinator (cluster).
+   */
   readonly service: Service
   /** Durability for buckets that set none. */
   readonly durability: Durability
@@ -29,13 +35,15 @@ export type RouterParts = RouterServices & {
   readonly mutations: Mutations
   readonly responses: ResponseBuilder
   /**
-   * The memory of the records that waiting reads hold. At its limit, reads leave their own replica to
-   * the coordinator.
+   * The memory of the records that waiting reads hold. At its limit, the router skips its own read,
+   * and the coordinator reads this node's replica instead.
    */
   readonly heldRecords: ByteBudget
 }
 
-/** Refuses a level that a single node cannot meet. In a cluster, the coordinator knows the replicas. */
+/**
+ * Refuses a level that a single node cannot meet. In a cluster, the coordinator knows the replicas.
+ */
 export function checkWriteLevel(
   { member }: RouterParts,
   bucket: ResolvedBucket,
@@ -65,11 +73,12 @@ export class ClientRequestPool<Type extends { idle: unknown[] }> {
 }
 
 /**
- * A client's request, from the moment it becomes a request until its callback has the response. It waits for
- * one result at a time, and the service that runs the request enforces the deadline. So it needs no `Operation`.
+ * A client's request, from the creation of its frame until its callback has run. It waits for one
+ * response at a time, and the service that runs it enforces the deadline. So it need not be an
+ * `Operation`.
  */
 export abstract class ClientRequest<Response> implements Handler {
-  /** Where it goes once it has ended. */
+  /** The free list of its pool, to which it returns once it has ended. */
   idle: unknown[] = []
   protected readonly frame = new RequestFrame()
   protected readonly parts: RouterParts
@@ -102,7 +111,10 @@ export abstract class ClientRequest<Response> implements Handler {
     this.begin()
   }
 
-  /** Writes a request of a kind that has a mutation as its body, with the client's level and durability. */
+  /**
+   * Creates the request frame of a write, with the mutation as its body, and the client's level and
+   * durability.
+   */
   protected createWrite(
     kind: number,
     bucket: ResolvedBucket,
@@ -131,7 +143,10 @@ export abstract class ClientRequest<Response> implements Handler {
   /** Releases the buffers and references of the subclass. */
   protected clear(): void {}
 
-  /** Ends the request. A borrowed response refers to its buffers, so they are released after the callback. */
+  /**
+   * Ends the request. A borrowed response refers to its buffers, so they are released after the
+   * callback.
+   */
   protected deliver(error: SunwiseError | undefined, response: Response | undefined): void {
     const done = this.#done!
     this.#done = this.#signal = undefined
@@ -147,7 +162,10 @@ export abstract class ClientRequest<Response> implements Handler {
 
 const settingsHashes = new WeakMap<ResolvedBucket, number>()
 
-/** Returns a hash of the settings of a bucket that go into a request. */
+/**
+ * Returns a hash of the bucket's settings that a request depends on. With it, a node that was away
+ * detects requests that were built from outdated settings (node/member/epoch-gate.ts).
+ */
 export function settingsHashOf(bucket: ResolvedBucket): number {
   const known = settingsHashes.get(bucket)
   if (known !== undefined) return known
@@ -157,7 +175,10 @@ export function settingsHashOf(bucket: ResolvedBucket): number {
   return hash
 }
 
-/** Returns the 32-bit FNV-1a hash of a text, or 0 without one. Users with equal hashes share their turns. */
+/**
+ * Returns the 32-bit FNV-1a hash of a text, or 0 without one. Users with equal hashes count as one
+ * user at a busy shard.
+ */
 function hashOfText(text: string | undefined): number {
   if (text === undefined || text === '') return 0
   let hash = 0x811c9dc5 | 0

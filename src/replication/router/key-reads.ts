@@ -1,7 +1,8 @@
 /**
- * Reads a key for a client. If this node is a replica, the thread first reads its shared memory. That
- * is the response if one replica is enough. Otherwise the request carries the record's digest, and the
- * other replicas need only confirm it (../coordinator/quorum-read.ts).
+ * Reads a key for a client. If this node is a replica, the thread first reads the record from
+ * shared memory. That record is the response if one replica is enough. Otherwise the request
+ * carries the record's digest, and the other replicas need only confirm it
+ * (../coordinator/quorum-read.ts).
  */
 
 import type { SunwiseError } from '../../base/errors.ts'
@@ -21,8 +22,8 @@ import type { RecordFormat } from './response-builder.ts'
 const digest = new DigestSum()
 
 /**
- * How a read relates to the writes that its thread sends to a single node. `before`: it sees no later
- * write. `after`: it also sees all earlier ones.
+ * How a read relates to the writes that its thread sends to a single node. `before`: it sees no
+ * later write. `after`: it also sees all earlier ones.
  */
 export type ReadOrder = 'before' | 'after' | undefined
 
@@ -41,7 +42,14 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     this.reads = reads
   }
 
-  /** If the `way` is `peeked`, the shared record has what this node holds of the key. */
+  /**
+   * Starts the read. `way` says who reads the key:
+   *
+   *   local    this thread, after it has loaded a block of a table
+   *   ordered  the shard, in order with this thread's writes
+   *   peeked   the coordinator, which gets the digest of this node's record in `reads.record`
+   *   remote   the coordinator, or the shard of a single node
+   */
   read(
     bucket: ResolvedBucket,
     key: Uint8Array,
@@ -84,6 +92,9 @@ export class KeyRead extends ClientRequest<ReadResponse> {
 
   onResult(result: ResponseFrame | SunwiseError): void {
     const { sharedRouting, member } = this.parts
+    // In a cluster, a local read goes to the coordinator if it has failed, because another replica
+    // may have the key. It also does if the routing has changed while the block was loading,
+    // because the partition may have been dropped, and the key would then seem absent.
     const isResult = result instanceof ResponseFrame
     if (
       this.isLocal &&
@@ -98,7 +109,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     else this.deliver(failure, undefined)
   }
 
-  /** Called when the shared record has what `result` has found. */
+  /** Called once `reads.record` holds the record that the read has found. */
   protected onRecord(result: ResponseFrame): void {
     const { responses, onDegraded } = this.parts
     const { record, format } = this.reads
@@ -118,7 +129,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
 
 export class KeyReads {
   readonly format: RecordFormat
-  /** The record of each read, until the next one. */
+  /** A scratch record that all reads share. The next read overwrites it. */
   readonly record = new KeyRecord()
   readonly entryFlags: number = 0
   readonly bodyBytes: number = digestBytes
@@ -146,7 +157,7 @@ export class KeyReads {
     return !this.parts.localShards.readerOf(partition).mayHoldUnsynced
   }
 
-  /** Runs a read that is checked. */
+  /** Runs a read. The caller has validated it with `checkRead`. */
   get(
     bucket: ResolvedBucket,
     key: Uint8Array,

@@ -1,4 +1,6 @@
-/** Turns the writes of clients into mutations (versions/mutation.ts), and gives them times and ids. */
+/**
+ * Turns the writes of clients into mutations (versions/mutation.ts), and gives them times and ids.
+ */
 
 import { noBytes } from '../../base/bytes.ts'
 import type { SipHash } from '../../base/siphash.ts'
@@ -28,8 +30,8 @@ export type MutationsOptions = {
 /** Every hash of a write's id starts with this word: 'WRID'. */
 const idDomain = 0x44495257
 /**
- * A retry uses the clock's offset from this long ago, which predates the first attempt. The time is
- * far longer than a client may retry a write (`Limits.repeatMsMax`).
+ * A retry uses the store time offset from this long ago, which predates the first attempt. The time
+ * is far longer than a client may retry a write (`Limits.repeatMsMax`).
  */
 const earlierOffsetAgeMs = 600_000
 
@@ -66,8 +68,9 @@ export class Mutations {
   timeMsOf({ isRepeat, issuedAtMs: clientMs }: WriteIdentity, nowMs: number): number {
     const { clock } = this.#options
     // A retry must never get a later time than its first attempt, whatever the nodes' clocks show.
-    // A key that has evicted the first attempt from its reply cache then refuses the retry. The
-    // clock's offset may have grown since the first attempt, so a retry uses the earlier offset.
+    // A key that has evicted the first attempt from its reply cache then refuses the retry, instead
+    // of applying the write twice. The store time offset may have grown since the first attempt, so
+    // a retry uses the earlier offset.
     const earlierOffsetMs = isRepeat ? clock.storeTimeOffsetMsAt?.(nowMs - earlierOffsetAgeMs) : undefined
     const offsetMs = Math.min(storeTimeOffsetMsOf(clock), earlierOffsetMs ?? Number.POSITIVE_INFINITY)
     const issuedAtMs = Math.min(clientMs === undefined ? nowMs : clientMs + offsetMs, timeMsMax / 2)
@@ -79,7 +82,10 @@ export class Mutations {
     return { timeUs: this.nextUs(), id: this.#idOf(options, context) }
   }
 
-  /** Returns the present time in microseconds, above all that this thread has returned in this millisecond. */
+  /**
+   * Returns the present time in microseconds, above all that this thread has returned in this
+   * millisecond.
+   */
   nextUs(): number {
     // The clock has whole milliseconds. The microseconds keep the order of this node's writes.
     const nowMs = Math.floor(this.#options.clock.epochMs())
@@ -99,9 +105,9 @@ export class Mutations {
 
   /**
    * Returns the id under which a key knows a client's id. Writes with the same id are treated as
-   * one. So the id depends on the user, whose writes no other user may suppress. It also depends on
-   * the context: otherwise a client that uses an id twice could lose both the second write and the
-   * versions that it replaced.
+   * one. So the id depends on the user: otherwise one user could suppress another's write by
+   * sending its id first. It also depends on the context: otherwise a client that uses an id twice
+   * could lose both the second write and the versions that it replaced.
    */
   scopedId(id: number, user: string, context?: Uint8Array): number {
     if (user === '' && context === undefined) return id

@@ -30,7 +30,9 @@ const routing: Routing = {
   holds: () => true,
 }
 
-/** Returns the options of its router that differ from those of a member. The caller ticks `lists`. */
+/**
+ * Returns the options of its router that differ from those of a member. The caller ticks `lists`.
+ */
 export function standalone(
   { clock, localShards }: Pick<RouterServices, 'clock' | 'localShards'>,
   clusterKey: Uint8Array,
