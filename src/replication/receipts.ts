@@ -11,11 +11,18 @@
 import { AsciiStringCache } from '../base/ascii-string-cache.ts'
 import { ByteReader, ByteWriter, pad4 } from '../base/bytes.ts'
 import { Span } from '../storage/record-cursor.ts'
+import { hasPosition } from './masks.ts'
 import type { Receipt, ReceiptNode } from './requests.ts'
 
 const texts = new AsciiStringCache()
 const nodeBytesMax = 256
 const cachedMax = 256
+
+/** Returns the replicas of the mask `acks` as nodes of a receipt, in the `order` of positions. */
+export function receiptNodes(nodes: readonly string[], order: readonly number[], acks: number, durable: number) {
+  const acked = order.filter((at) => hasPosition(acks, at))
+  return acked.map((at): ReceiptNode => ({ node: nodes[at]!, isFallback: false, isDurable: hasPosition(durable, at) }))
+}
 
 export function encodeReceipt(
   epoch: number,

@@ -12,7 +12,7 @@ import type { SunwiseError } from '../../base/errors.ts'
 import type { RequestFrame } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { hintRequestOf } from '../replica/replica.ts'
-import { type Routing, stalledLast } from '../replica/routing.ts'
+import type { Routing } from '../replica/routing.ts'
 import type { ReceiptNode } from '../requests.ts'
 
 /** A write asks at most this many fallbacks, however many refuse. */
@@ -61,7 +61,7 @@ export class Fallbacks {
     const unused = routing
       .fallbacksOf(this.#frame.partition, replica)
       .filter((node) => routing.isAlive(node) && !this.#calls.some(({ fallback }) => fallback === node))
-    const [fallback] = stalledLast(unused, routing)
+    const fallback = unused.find((node) => !routing.isStalled(node)) ?? unused[0]
     if (fallback === undefined || this.#calls.length === askedMax) return
     const hint = hintRequestOf(this.#frame, replica)
     this.waiting++

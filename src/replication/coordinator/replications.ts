@@ -29,9 +29,9 @@ import type { Span } from '../../storage/record-cursor.ts'
 import { laterStamp } from '../../versions/stamp.ts'
 import { emptyVersionSet, joinVectors, type VersionSet } from '../../versions/version-set.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
-import { countOf, firstPosition, hasPosition, maskOf, nodesIn, positionsIn, positionsMax } from '../masks.ts'
+import { countOf, firstPosition, maskOf, nodesIn, positionsIn, positionsMax } from '../masks.ts'
 import { acksOfLevel, bypassedReplicas, meetsLevel, preferQuorumLevel } from '../quorum.ts'
-import { encodeReceipt } from '../receipts.ts'
+import { encodeReceipt, receiptNodes } from '../receipts.ts'
 import type { RouteScope } from '../replica/routes.ts'
 import type { ScopeKind } from '../replica/routing.ts'
 import { lacksCapacity, type ReplicaRefusal } from '../request-errors.ts'
@@ -253,11 +253,7 @@ class Replication extends QuorumCall {
     const acks = this.acks & this.#writers
     if (nodes === route.nodes && this.#fallbacks === undefined)
       return route.receiptOf(this.#writers, acks, durable, isDegraded)
-    const replicas = positionsIn(acks).map((position) => ({
-      node: nodes[position]!,
-      isFallback: false,
-      isDurable: hasPosition(durable, position),
-    }))
+    const replicas = receiptNodes(nodes, positionsIn(acks), acks, durable)
     const fallbacks = this.#fallbacks?.holders.filter(({ node }) => !nodesIn(nodes, acks).includes(node)) ?? []
     return encodeReceipt(route.epoch, countOf(this.#writers), 0, isDegraded, [...replicas, ...fallbacks])
   }

@@ -111,11 +111,16 @@ export class PeerCalls {
     done: Callback<ResponseTo<Request['type']>>,
   ): void {
     const { purpose, throttle } = call
-    const { type } = request
     const requestId = this.#nextId()
     const bytes = encodePartitionMessage({ ...request, requestId, purpose: purpose === 'client' ? undefined : purpose })
-    if (throttle === undefined) this.#send(to, type, requestId, bytes, call, done)
-    else throttle.admit(bytes.length, () => this.#send(to, type, requestId, bytes, call, done))
+    const type: RequestType = request.type
+    const send = (): void => {
+      if (!this.#options.send(to, bytes)) return done(cannotReach(to), undefined)
+      const deadlineMs = this.#options.clock.monotonicMs() + call.timeoutMs
+      this.#calls.set(requestId | 0, { to, expects: `${type}Response`, deadlineMs, options: call, done })
+    }
+    if (throttle === undefined) send()
+    else throttle.admit(bytes.length, send)
   }
 
   /** Returns the calls of another channel. Its responses cannot end the calls of other channels. */
@@ -137,28 +142,13 @@ export class PeerCalls {
     return this.#lastId
   }
 
-  #send(
-    to: string,
-    type: RequestType,
-    requestId: number,
-    bytes: Uint8Array,
-    call: ReplicaCall,
-    done: Callback<never>,
-  ): void {
-    const { clock, send } = this.#options
-    if (!send(to, bytes)) return done(cannotReach(to), undefined)
-    const deadlineMs = clock.monotonicMs() + call.timeoutMs
-    this.#calls.set(requestId | 0, { to, expects: `${type}Response`, deadlineMs, options: call, done })
-  }
-
   /** Handles a response. Returns false if no request here waits for it. */
   receive(from: string, response: PartitionResponse): boolean {
     const call = this.#take(from, response.requestId, response.type)
     if (call === undefined) return false
     call.options!.throttle?.charge(sizeOf(response))
-    const failure = 'failure' in response ? response.failure : undefined
-    if (failure === undefined) call.done(undefined, response as never)
-    else call.done(refusedBy(from, failure), undefined)
+    if (response.type === 'failure') call.done(refusedBy(from, response.failure), undefined)
+    else call.done(undefined, response as never)
     return true
   }
 

@@ -158,14 +158,8 @@ export class ReplicaServer {
    * Sends a response. If the send queue is too full for its data, a short failure may still fit.
    */
   #respond(to: string, message: PartitionResponse): void {
-    const { send } = this.#options
-    if (send(to, encodePartitionMessage(message)) || message.type === 'failure') return
-    send(
-      to,
-      encodePartitionMessage(
-        partitionFailure(message.requestId, message.epoch, { code: 'OVERLOADED', outcome: 'none' }),
-      ),
-    )
+    if (this.#options.send(to, encodePartitionMessage(message)) || message.type === 'failure') return
+    this.#respond(to, partitionFailure(message.requestId, message.epoch, { code: 'OVERLOADED', outcome: 'none' }))
   }
 }
 

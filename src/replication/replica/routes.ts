@@ -11,9 +11,8 @@ import { Limits } from '../../config.ts'
 import type { Span } from '../../storage/record-cursor.ts'
 import { countOf, hasPosition, maskOf, nodesIn } from '../masks.ts'
 import { acksOfLevel, eachLevel, meetsLevel, nodesOf } from '../quorum.ts'
-import { encodeReceipt } from '../receipts.ts'
+import { encodeReceipt, receiptNodes } from '../receipts.ts'
 import { quorumNotMet, type ReplicaRefusal, withSiteAdvice } from '../request-errors.ts'
-import type { ReceiptNode } from '../requests.ts'
 import { type Routing, type ScopeKind, targetOfSite } from './routing.ts'
 
 /**
@@ -137,19 +136,10 @@ export class PartitionRoute {
     const key = ((acks & ~durable) * 2 ** 20 + acks) * 1024 + 32 * countOf(of) + 2 * repaired + Number(isDegraded)
     const known = acks < 2 ** 20 ? this.#receipts.get(key) : undefined
     if (known !== undefined) return known
-    const receipt = encodeReceipt(this.epoch, countOf(of), repaired, isDegraded, this.#receiptNodes(acks, durable))
+    const acked = receiptNodes(this.nodes, this.order, acks, durable)
+    const receipt = encodeReceipt(this.epoch, countOf(of), repaired, isDegraded, acked)
     if (this.#receipts.size < receiptsMax && acks < 2 ** 20) this.#receipts.set(key, receipt)
     return receipt
-  }
-
-  #receiptNodes(acks: number, durable: number): ReceiptNode[] {
-    return this.order
-      .filter((position) => hasPosition(acks, position))
-      .map((position) => ({
-        node: this.nodes[position]!,
-        isFallback: false,
-        isDurable: hasPosition(durable, position),
-      }))
   }
 }
 

@@ -93,12 +93,3 @@ export function healthOf(routing: Routing, nodes: readonly string[], health = ne
   }
   return health
 }
-
-/** Moves the nodes with stalled disks to the end. Returns the same array if there are none. */
-export function stalledLast<Nodes extends readonly string[]>(nodes: Nodes, routing: Routing): Nodes | string[] {
-  for (const node of nodes) {
-    if (routing.isStalled(node))
-      return nodes.toSorted((a, b) => Number(routing.isStalled(a)) - Number(routing.isStalled(b)))
-  }
-  return nodes
-}

@@ -5,8 +5,7 @@
  */
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import type { SunwiseError } from '../../base/errors.ts'
-import type { Handler } from '../../batch/request-frame.ts'
-import { RequestFlag, RequestFrame, type Service } from '../../batch/request-frame.ts'
+import { type Handler, RequestFlag, RequestFrame, type Service } from '../../batch/request-frame.ts'
 import type { ResponseFrame } from '../../batch/response-frame.ts'
 import { type Durability, DurabilityNumber, Limits, versionSetBytesMax } from '../../config.ts'
 import type { Random } from '../../env.ts'
