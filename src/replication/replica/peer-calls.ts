@@ -1,6 +1,7 @@
 /**
- * Requests to other nodes that are not about a key, and wait for one response. Each ends with the
- * response, at its deadline, or when the connection to the node is lost.
+ * Sends requests that are not about a key to other nodes, and matches the responses to them.
+ * Requests about keys use peer-batches.ts. Each request ends with the response, at its deadline, or
+ * when the connection to the node is lost.
  *
  * Ids start at a random number, so that responses to an earlier process match no request of this
  * one. An id is used again after 2^30 requests, long after its first request has ended.
@@ -110,11 +111,16 @@ export class PeerCalls {
     done: Callback<ResponseTo<Request['type']>>,
   ): void {
     const { purpose, throttle } = call
-    const { type } = request
     const requestId = this.#nextId()
     const bytes = encodePartitionMessage({ ...request, requestId, purpose: purpose === 'client' ? undefined : purpose })
-    if (throttle === undefined) this.#send(to, type, requestId, bytes, call, done)
-    else throttle.admit(bytes.length, () => this.#send(to, type, requestId, bytes, call, done))
+    const type: RequestType = request.type
+    const send = (): void => {
+      if (!this.#options.send(to, bytes)) return done(cannotReach(to), undefined)
+      const deadlineMs = this.#options.clock.monotonicMs() + call.timeoutMs
+      this.#calls.set(requestId | 0, { to, expects: `${type}Response`, deadlineMs, options: call, done })
+    }
+    if (throttle === undefined) send()
+    else throttle.admit(bytes.length, send)
   }
 
   /** Returns the calls of another channel. Its responses cannot end the calls of other channels. */
@@ -136,35 +142,21 @@ export class PeerCalls {
     return this.#lastId
   }
 
-  #send(
-    to: string,
-    type: RequestType,
-    requestId: number,
-    bytes: Uint8Array,
-    call: ReplicaCall,
-    done: Callback<never>,
-  ): void {
-    const { clock, send } = this.#options
-    if (!send(to, bytes)) return done(cannotReach(to), undefined)
-    const deadlineMs = clock.monotonicMs() + call.timeoutMs
-    this.#calls.set(requestId | 0, { to, expects: `${type}Response`, deadlineMs, options: call, done })
-  }
-
   /** Handles a response. Returns false if no request here waits for it. */
   receive(from: string, response: PartitionResponse): boolean {
     const call = this.#take(from, response.requestId, response.type)
     if (call === undefined) return false
     call.options!.throttle?.charge(sizeOf(response))
-    const failure = 'failure' in response ? response.failure : undefined
-    if (failure === undefined) call.done(undefined, response as never)
-    else call.done(refusedBy(from, failure), undefined)
+    if (response.type === 'failure') call.done(refusedBy(from, response.failure), undefined)
+    else call.done(undefined, response as never)
     return true
   }
 
   #take(from: string, requestId: number, type: PendingCall['expects']): PendingCall | undefined {
     const call = this.#calls.get(requestId | 0)
     if (call === undefined || call.to !== from) return undefined
-    // A failure ends any call but a side call.
+    // A `failure` message can answer any partition request, but no side call, which has its own
+    // format.
     if (type === 'failure' ? call.options === undefined : call.expects !== type) return undefined
     this.#calls.delete(requestId | 0)
     return call

@@ -14,8 +14,7 @@ import type { Acceptor } from './acceptor.ts'
 import type { LocalShards, StoredPage } from './local-shards.ts'
 import type { AttestResponse, CompareRequest, CompareResponse, Summary, SummaryRequest } from './partition-messages.ts'
 import type { PeerBatches } from './peer-batches.ts'
-import type { PeerCalls } from './peer-calls.ts'
-import { refusedBy } from './peer-calls.ts'
+import { type PeerCalls, refusedBy } from './peer-calls.ts'
 import { Replica, type ReplicaCall } from './replica.ts'
 import type { Routing } from './routing.ts'
 
@@ -55,8 +54,9 @@ export class RemoteReplica extends Replica {
   }
 
   /**
-   * A replica that lost data lost its promises, too. So it adopts the promises of the replicas that
-   * refill it.
+   * Also restores promises. If this node has lost the data of a partition, it has lost its promises
+   * too, and could accept records from a deposed leader. So it stores the peer's highest term
+   * before it uses the peer's summary.
    */
   summarize(requests: readonly SummaryRequest[], call: ReplicaCall, done: Callback<readonly Summary[]>): void {
     const { calls, localShards, promises } = this.#options
