@@ -1,10 +1,11 @@
 /**
- * One member of a cluster. Composes the parts that reach the other nodes (`peers`), agree on the
- * topology (`topologyLog`), run requests (`coordinator`), and make replicas equal (`repair`). A
- * standalone node has no `ClusterMember`: see router/standalone.ts.
+ * Composes the protocols of one cluster member: the parts that reach the other nodes (`peers`),
+ * agree on the topology (`topologyLog`), run requests (`coordinator`), and make replicas equal
+ * (`repair`). A standalone node has no `ClusterMember`.
  *
- * The class has no thread. Requests go to `coordinator`, and other requests to `router` and `change`.
- * `receive` handles messages of peers, `receiveResponse` handles responses of shards, and `tick` runs timers.
+ * The class has no thread. Its owner passes request frames to `coordinator`, other requests for
+ * data to `router`, and topology changes to `change`. `receive` handles messages of peers,
+ * `receiveResponse` handles responses of shards, and `tick` runs timers.
  */
 
 import { u32At, u64At } from './base/bytes.ts'
@@ -98,7 +99,7 @@ export interface ClusterMemberOptions extends LeadershipOptions, PeerSettings, R
   readonly directoryId?: string
   /** Added to the log positions of the shards, if the log was rewritten. Default: 0. */
   readonly positionOffset?: number
-  /** The actor under which this run assigns dots, until the actor is replaced. */
+  /** The actor under which this process assigns dots, until the actor is replaced. */
   readonly actor: ActorId
   /** Called if no other member knows a later write of `actor`, so that the actor can be kept. */
   readonly trustActor: () => void
@@ -107,14 +108,15 @@ export interface ClusterMemberOptions extends LeadershipOptions, PeerSettings, R
   /** Addresses where other members may be. */
   readonly seeds: readonly string[]
   /**
-   * Limit for hints, exchanges and moves together. Default: `RepairLimits.repairBytesPerSecondDefault`.
+   * Limit for hints, exchanges and moves together. Default:
+   * `RepairLimits.repairBytesPerSecondDefault`.
    */
   readonly repairBytesPerSecond?: number
   /** Describes this node to operators, with its history after `sinceMs`. */
   readonly describe: (sinceMs: number | undefined) => NodeDescription
   /** Shows all threads of this node which requests need no other node. */
   readonly sharedRouting: SharedRouting
-  /** Lets the requests and results of one turn of the event loop share a batch. */
+  /** Lets the requests and responses of one turn of the event loop share a batch. */
   readonly defer: Defer
   /** Allocates memory for values and contexts of responses. Default: a new array for each. */
   readonly allocate?: Allocate
@@ -132,11 +134,13 @@ export interface ClusterMemberOptions extends LeadershipOptions, PeerSettings, R
 
 const notServing = new SunwiseError('SHARD_UNAVAILABLE', 'The node does not serve yet', { outcome: 'none' })
 /**
- * Time in which barred voters get their votes back if all members are up. A change waits this long
- * before it fails.
+ * Barred voters (cluster/topology/barred-voters.ts) regain their votes within this time if all
+ * members are up. So a change waits this long for them before it fails.
  */
 const barredWaitMs = 10_000
-/** Time that a client's change waits for voters that seem down. They may have just returned. */
+/**
+ * Time that a client's change waits for voters that seem down, because they may have just returned.
+ */
 const majorityWaitMs = 1_000
 /** Ticks without work after which a node is idle. */
 const quietTicksMin = 40
@@ -168,7 +172,10 @@ export class ClusterMember {
   #routing: TopologyRouting | undefined
   #isFounding = false
   #buckets: ReadonlyMap<number, ResolvedBucket> = new Map()
-  /** Whether the shared routing has all partitions that this node may respond from. */
+  /**
+   * False while `sharedRouting` still omits partitions that this node will serve. `tick` then
+   * publishes again.
+   */
   #isAllPublished = true
   /** Since when barred voters block changes. Undefined: they do not. */
   #barredSinceMs: number | undefined
@@ -359,8 +366,8 @@ export class ClusterMember {
     if (this.topologyLog.topology !== undefined) this.peers.adopt(this.topologyLog.topology)
     else if (options.founds !== undefined) this.#found(options.founds)
     else if (options.isClusterNew === true) this.topologyLog.follow(options.seeds)
-    // This node starts without a topology, but the cluster may already count on data that it once
-    // had. So all partitions need a resync.
+    // This node has no topology, but it may be a member that lost its data directory. The cluster
+    // then counts on data that the node no longer has. So all partitions need a resync.
     else this.#resyncList.addAll(() => this.topologyLog.follow(options.seeds))
     const others = [...network.members.values()].filter((address) => address !== options.address)
     membership.join([...new Set([...others, ...options.seeds])], nowMs)
@@ -381,11 +388,15 @@ export class ClusterMember {
     )
   }
 
-  /** Treats all data and all votes as incomplete. Calls `stored` once the catalog says so. */
+  /**
+   * Handles the discovery that this node's files are an old copy, which may lack writes and votes.
+   * Calls `stored` once the catalog records that all partitions need a resync.
+   */
   #rolledBack(stored: () => void): void {
     this.#options.logger.emit('node.rolledBack', {})
     this.topologyLog.renewAcceptor()
-    // Serve nothing until the loss is in the catalog. Otherwise a restart would forget it.
+    // Serve nothing until the resync list is in the catalog. Otherwise a restart would forget the
+    // rollback, and the node would serve its old data as complete.
     this.#resyncList.addAll(() => {
       stored()
       this.#begin()
@@ -395,7 +406,7 @@ export class ClusterMember {
     this.#retrack()
   }
 
-  /** Starts to use the topology of an earlier run. */
+  /** Starts to use the stored topology, if it was on hold for the rollback check. */
   #begin(): void {
     if (this.#isChecking) this.#adopt(this.topologyLog.topology!, undefined)
   }
@@ -439,8 +450,8 @@ export class ClusterMember {
   }
 
   /**
-   * Changes the topology for a client. While too few voters are up, the change fails early and names
-   * them, because the client would time out long before the change does.
+   * Changes the topology for a client. While too few voters are up, the change fails early and
+   * names them, because the client would time out long before the change does.
    */
   requestChange(apply: TopologyChange, done: ChangeDone): void {
     const { clock } = this.#options
@@ -456,12 +467,14 @@ export class ClusterMember {
     return topology && barredVotersOf(topology, barred, (nodeId) => this.isAlive(nodeId))
   }
 
-  /** Starts to store what the next run needs. Call this last before a clean stop. */
+  /** Starts to save what the node needs at its next start. Call this last before a clean stop. */
   stop(): void {
     this.peers.rollback.peers.save()
   }
 
-  /** Handles a message of another node. `respond` sends a response on the connection of the message. */
+  /**
+   * Handles a message of another node. `respond` sends a response on the connection of the message.
+   */
   receive(from: Peer, bytes: Uint8Array, respond?: Respond): void {
     const handler = this.#handlers[bytes[0] ?? 0]
     if (handler === undefined) this.malformed++
@@ -483,14 +496,19 @@ export class ClusterMember {
     return this.#buckets.get(id)
   }
 
-  /** Returns the other members, even before the topology is in use. None unless this node is a member. */
+  /**
+   * Returns the other members, even before the topology is in use. Returns none if this node is not
+   * a member.
+   */
   otherMembers(): { readonly address: string; readonly isAlive: boolean }[] {
     const { network } = this.peers
     const others = network.members.has(this.#options.nodeId) ? this.peers.others : []
     return others.map((nodeId) => ({ address: network.addressOf(nodeId)!, isAlive: this.isAlive(nodeId) }))
   }
 
-  /** Returns the replicas that may lead a partition. The leader of the highest known term is first. */
+  /**
+   * Returns the replicas that may lead a partition. The leader of the highest known term is first.
+   */
   leadersOf(partition: number): readonly string[] {
     const { nodes, candidates: mask } = this.#routes.of(partition, 'strong')
     const candidates = nodesIn(nodes, mask)
@@ -505,14 +523,17 @@ export class ClusterMember {
 
   /**
    * Call this when a shard has stopped. It will recover only the data in its log, which may be less
-   * than it reported. So all exchanges restart.
+   * than it has reported to other replicas. So all exchanges restart.
    */
   shardDown(shard: number): void {
     this.#invalidate()
     this.localShards.shardDown(shard)
   }
 
-  /** Withdraws what this node reported about its data, because some may be lost. */
+  /**
+   * Withdraws what this node has reported about its data, because some of that data may be lost.
+   * Other nodes notice it by the new boot id.
+   */
   #invalidate(): void {
     this.wake()
     this.peers.bootId = this.#options.random.u32()
@@ -578,8 +599,9 @@ export class ClusterMember {
   }
 
   /**
-   * Records the head of a data message, and returns whether this node serves its sender. If not, its
-   * requests are refused, and it will try again. Undefined: this node cannot even refuse them.
+   * Records the log position in the header of a data message, and returns whether this node serves
+   * the sender. If not, the caller refuses the requests, and the sender retries them. Returns
+   * undefined if this node has no topology yet, so that it cannot even send a refusal.
    */
   #admits(from: Peer, bytes: Uint8Array, senderEpoch: number): boolean | undefined {
     const { network, rollback, clockSync } = this.peers
@@ -590,7 +612,9 @@ export class ClusterMember {
     // A sender with a newer epoch has the topology that this node lacks.
     const isAhead = senderEpoch > epoch
     if (isAhead && !this.#isChecking) this.topologyLog.recordEpoch(senderEpoch, from.address)
-    // In that topology the sender may be a member that knows of a rollback.
+    // The sender is not a member in this node's topology, but may be one in the newer topology. It
+    // may then have evidence that this node's files were rolled back, and the rollback check has
+    // not asked it yet.
     const needsEpoch = isAhead && !network.members.has(from.nodeId)
     return !this.#isChecking && !needsEpoch && rollback.admits(from.nodeId) && clockSync.admits(from.nodeId)
   }
@@ -658,7 +682,8 @@ export class ClusterMember {
   #adopt(topology: Topology, before: Topology | undefined): void {
     const { valueBytesMax = Limits.valueBytesDefault, sharedRouting } = this.#options
     this.wake()
-    // No thread may respond under the old epoch once this node acts under the new one.
+    // Other threads respond from their own replica as long as `sharedRouting` allows it. Stop them
+    // first, or they could respond under the old epoch while this node acts under the new one.
     sharedRouting.clear()
     const { buckets, replicationFactor } = topology
     if (buckets !== before?.buckets || replicationFactor !== before.replicationFactor) {

@@ -1,11 +1,12 @@
 /**
- * A **batch** is what one node sends to another in one turn of its event loop: requests (request-frame.ts) and
- * results (response-frame.ts) for any buckets and partitions, in one buffer. Between threads, the ring buffer
- * is that buffer, and publishing it ends the batch. Version 6, little-endian:
+ * Writes and reads batches. A **batch** is what one node sends to another in one turn of its event
+ * loop: request frames (request-frame.ts) and response frames (response-frame.ts) for any buckets
+ * and partitions, in one buffer. Between threads, the ring buffer is that buffer, and publishing it
+ * ends the batch. Version 7, little-endian:
  *
  *     0 u32 version   4 u32 epoch of the sender
  *     8 u64 when the batch began, in store time
- *    16 i32 the same on the clock of the deadlines   20 requests and results, without gaps
+ *    16 i32 the same on the sender's monotonic clock   20 frames, without gaps
  *
  * The version covers the bodies of all kinds of requests, too.
  */
@@ -25,7 +26,10 @@ export const batchHeaderBytes = 20
 export class FrameWriter {
   readonly #buffer = new Frame()
   length = 0
-  /** The last size, up to a limit. A buffer of that size seldom has to grow. */
+  /**
+   * The length before the last `clear`, up to a limit. The next buffer starts at this size, so it
+   * seldom has to grow.
+   */
   #usualBytes = 0
 
   /** Returns where to write the next `bytes`. The place is valid until the next call. */
@@ -73,7 +77,7 @@ export class FrameWriter {
   }
 }
 
-/** Steps through requests and results that follow each other. */
+/** Iterates over consecutive request and response frames. */
 export class FrameReader {
   readonly #frame = new RequestFrame()
   readonly #result = new ResponseFrame()
@@ -88,12 +92,15 @@ export class FrameReader {
     return this
   }
 
-  /** Whether `next` has passed exactly all bytes. */
+  /** Whether `next` has consumed exactly all bytes. False after a frame with an invalid length. */
   get isAtEnd(): boolean {
     return this.#at === this.#end
   }
 
-  /** Returns the next frame, which is valid until the next call. Undefined at the end, or at a wrong length. */
+  /**
+   * Returns the next frame, which is valid until the next call. Returns undefined at the end, or if
+   * the frame's length is invalid.
+   */
   next(): RequestFrame | ResponseFrame | undefined {
     const left = this.#end - this.#at
     if (left < responseHeaderBytes) return undefined
@@ -105,14 +112,14 @@ export class FrameReader {
   }
 }
 
-/** A batch of another node, in memory of this one. */
+/** A validated copy of a batch that another node has sent. */
 export class ReceivedBatch extends FrameReader {
   readonly #buffer = new Frame()
   #bytes = 0
   hasRequests = false
   hasResults = false
 
-  /** Copies and checks a batch. Returns false for any other bytes, and never throws. */
+  /** Copies and validates a batch. Returns false if it is malformed, and never throws. */
   load(bytes: Uint8Array, start = 0): boolean {
     this.#bytes = bytes.length - start
     this.hasRequests = this.hasResults = false
@@ -144,7 +151,10 @@ export class ReceivedBatch extends FrameReader {
     return twoWordsAt(this.#buffer.i32, 2)
   }
 
-  /** Returns the time that a request had left when the batch began. */
+  /**
+   * Returns the time that a request had left when the batch began. The deadline itself is of no use
+   * here, because it refers to the sender's monotonic clock.
+   */
   timeoutMsOf(frame: RequestFrame): number {
     return Math.max(1, Math.min((frame.deadline - this.#buffer.i32[4]!) | 0, 2 * Limits.timeoutMsMax))
   }
@@ -155,6 +165,7 @@ export class ReceivedBatch extends FrameReader {
   }
 }
 
+/** Whether the header of a request frame is one that another node may send. */
 function isPeerRequest(frame: RequestFrame): boolean {
   const { kind, keyBytes, keyStart } = frame
   const isOfKey =
@@ -166,7 +177,7 @@ function isPeerRequest(frame: RequestFrame): boolean {
     (isOfKey || (kind === FrameKind.list && frame.slot < Limits.slots)) &&
     frame.bytes > requestHeaderBytes &&
     keyBytes <= Limits.keyBytesMax &&
-    // Reserved buckets are private to each node.
+    // Reserved buckets, such as that of the hints, are private to each node.
     frame.bucketId < hintBucketId &&
     frame.flags <= peerFlags &&
     frame.durability <= DurabilityNumber.sync &&

@@ -1,7 +1,7 @@
 /**
- * The entries and commands that this thread has sent, and whose results have not come. The table
- * allocates nothing per call. Ids count up, and return only after 2^30 calls. So a result that comes
- * after its call has ended matches no other call.
+ * Matches responses to the requests and commands that this thread has sent. The table allocates
+ * nothing per call. Ids count up, and are reused only after 2^30 calls. So a response that arrives
+ * after its call has timed out is not mistaken for the response to another call.
  */
 import type { SunwiseError } from '../base/errors.ts'
 import type { Handler } from './request-frame.ts'
@@ -12,7 +12,10 @@ const slotsMin = 64
 /** Positions of a call's numbers. */
 const Field = { id: 0, token: 1, deadline: 2, isWrite: 3, target: 4, count: 5 } as const
 
-/** Returns why a call ends, or undefined if it goes on. `isWrite`: it may have changed something. */
+/**
+ * Returns the error with which a call must fail, or undefined if it may keep waiting. `isWrite`:
+ * the call may have changed data.
+ */
 export type WhyEnded = (target: number, isWrite: boolean) => SunwiseError | undefined
 
 export class Calls {
@@ -21,12 +24,17 @@ export class Calls {
   #lastId: number
   count = 0
 
-  /** A process must start with a random id, if it may get results that were meant for an earlier one. */
+  /**
+   * Pass a random `lastId` for calls to other nodes. Otherwise, after a restart, a late response to
+   * the previous process could match a new call with the same id.
+   */
   constructor(lastId = 0) {
     this.#lastId = lastId & idMask
   }
 
-  /** Adds a call and returns its id. `deadline` has the low bits of a time in whole milliseconds. */
+  /**
+   * Adds a call and returns its id. `deadline` has the low bits of a time in whole milliseconds.
+   */
   start(handler: Handler, token: number, target: number, deadline: number, isWrite: boolean): number {
     if (2 * this.count >= this.#handlers.length) this.#grow()
     const mask = this.#handlers.length - 1
@@ -65,7 +73,7 @@ export class Calls {
     return isThere ? this.#fields[Field.count * slot + Field.target] : undefined
   }
 
-  /** Passes a result to the handler of its call, unless the call has ended. */
+  /** Passes a response to the handler of its call, unless the call has ended. */
   end(id: number, result: ResponseFrame | SunwiseError): void {
     if (this.targetOf(id) === undefined) return
     const slot = id & (this.#handlers.length - 1)
@@ -75,13 +83,16 @@ export class Calls {
     handler.onResult(result, this.#fields[Field.count * slot + Field.token]!)
   }
 
-  /** Whether the client of a call has gone. The call must not have ended. */
+  /** Whether the client of a call has stopped waiting. The call must not have ended. */
   isAborted(id: number): boolean {
     const slot = id & (this.#handlers.length - 1)
     return this.#handlers[slot]!.isAborted?.(this.#fields[Field.count * slot + Field.token]!) === true
   }
 
-  /** Returns the ids of all calls, or of those whose deadline has passed at `nowMs`. The oldest is first. */
+  /**
+   * Returns the ids of all calls, or of those whose deadline has passed at `nowMs`. The oldest is
+   * first.
+   */
   ids(nowMs?: number): number[] {
     const ids: number[] = []
     const lastId = this.#lastId

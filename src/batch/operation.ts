@@ -1,10 +1,12 @@
 /**
- * The state of a request that needs several calls, such as a quorum read. A request gets no object,
- * closure or timer of its own: it borrows an operation from a pool, and one `tick` serves them all.
+ * The base class for requests that need several calls, such as a quorum read, and the pool of their
+ * objects. A request allocates no object, closure or timer: it borrows an **operation** from a
+ * pool, and one `tick` drives all operations.
  *
- * A call may end before it returns, and so may the whole operation. That is safe. An operation keeps
- * its buffers until none of its methods is running, and serves the next request only once all its calls
- * have ended.
+ * A callee may respond synchronously, so an operation may end while one of its methods is still on
+ * the stack. It therefore keeps its buffers until all its methods have returned. A response may
+ * also arrive after the operation has ended. So the pool reuses an operation only once all its
+ * calls have ended.
  */
 import { assert } from '../base/assert.ts'
 import type { ByteBudget } from '../base/byte-budget.ts'
@@ -20,7 +22,7 @@ const idleMax = 4096
 
 export abstract class Operation implements Handler {
   readonly frame = new RequestFrame()
-  /** Set by the pool: its own place, and the operation's place among the running ones. */
+  /** Set by the pool. `position` is the index in `pool.running`, or else a `Place`. */
   pool!: OperationPool<this>
   position = -1
   #handler: Handler | undefined = undefined
@@ -33,7 +35,7 @@ export abstract class Operation implements Handler {
 
   /** Resets the state, and makes the first calls. */
   protected abstract begin(): void
-  /** Handles the result of a call of the current attempt. */
+  /** Handles the response to a call of the current attempt. */
   protected abstract receive(result: ResponseFrame | SunwiseError, index: number): void
   /** Handles deadlines, hedges and retries. */
   protected tick(_nowMs: number): void {}
@@ -57,7 +59,7 @@ export abstract class Operation implements Handler {
     try {
       this.begin()
     } catch (thrown) {
-      // The caller reports the exception, so the handler must get no result later.
+      // The caller reports the exception, so the handler must not get a second response later.
       this.#handler = undefined
       this.end()
       throw thrown
@@ -82,7 +84,9 @@ export abstract class Operation implements Handler {
     return this.#handler?.isAborted?.(this.#token) === true
   }
 
-  /** Returns the token for one more call, whose handler is this operation. `index` is below 1024. */
+  /**
+   * Returns the token for one more call, whose handler is this operation. `index` is below 1024.
+   */
   protected tokenFor(index: number): number {
     this.#calls++
     return (this.#attempt << indexBits) | index
@@ -92,12 +96,14 @@ export abstract class Operation implements Handler {
     service.submit(frame, this, this.tokenFor(index))
   }
 
-  /** Changes whenever the results of the calls so far stop to count. */
+  /**
+   * The current attempt. If it changes during a call, the caller's earlier calls no longer count.
+   */
   protected get attempt(): number {
     return this.#attempt
   }
 
-  /** Ignores the results of all calls so far. */
+  /** Begins a new attempt. Responses to all earlier calls are then ignored. */
   protected nextAttempt(): void {
     this.#attempt = (this.#attempt + 1) & attemptMask
   }
@@ -108,14 +114,16 @@ export abstract class Operation implements Handler {
     this.pool.budget?.reserve(bytes)
   }
 
-  /** Counts the operation as a request until it ends, or stops counting it. */
+  /**
+   * Counts the operation as a pending request in the budget until it ends, or stops counting it.
+   */
   protected count(isCounted = true): void {
     if (isCounted && !this.#isCounted) this.pool.budget?.enter(0)
     if (!isCounted && this.#isCounted) this.pool.budget?.leave(0)
     this.#isCounted = isCounted
   }
 
-  /** Passes the result to the handler. The operation goes on. */
+  /** Passes the response to the handler. The operation keeps running. */
   protected respond(result: ResponseFrame | SunwiseError): void {
     const handler = this.#handler
     assert(handler !== undefined, 'An operation must respond once')
@@ -205,7 +213,7 @@ export class OperationPool<Type extends Operation> {
   }
 }
 
-/** The handler of an operation that delivers its result by itself. */
+/** The handler for an operation that delivers its responses by itself. */
 export const nobody: Handler = { onResult: () => {} }
 
 /** Returns a handler that calls `done`. It allocates, so it is for calls off the hot path. */

@@ -1,7 +1,7 @@
 /**
- * A **request** is a request about one key, or about the keys with a prefix. It has the same bytes in a
- * ring buffer and between nodes, and is the only form in which such a request travels. batch.ts has the
- * version of this format.
+ * Defines the **request frame**: a request for one key, or for the keys with a prefix. It has the
+ * same bytes in a ring buffer and between nodes, and is the only form in which such a request
+ * travels. batch.ts has the version of this format.
  *
  *      0 u8 FrameKind   1 u8 level (bits 0-3) and durability (bits 4-5)   2 u16 slot   4 u32 id
  *      8 u32 bucketId   12 u32 keyHash   16 u32 bytesMax   20 u32 keyBytes (bits 0-11) and RequestFlag
@@ -9,9 +9,10 @@
  *     48 u32 minEpoch   52 u32 settingsHash   56 u16 silent   58 u16 stepKind
  *     60 key padded | body padded
  *
- * Each field has one meaning, which its accessor describes. A receiver ignores those that it does not need.
+ * Each field has one meaning, which its accessor describes. A service ignores the fields that it
+ * does not need.
  *
- *     kind       asks to                      body                          body of the result
+ *     kind       asks to                      body                          body of the response
  *
  *     read       read a key                   digest, or empty              record or digest, unless `same`
  *     prepare    promise the term, then read  the same                      the same
@@ -20,13 +21,14 @@
  *     replicate  merge a record               record | dot set or node      causal context, or empty
  *     takeOver   lead the key's partition     empty                         empty
  *     edit       change a merging value       merging/edit-codec.ts         outcomes, and record
- *     step       run several strong requests  requests (buckets/strong/)     results and requests
+ *     step       run several strong requests  requests (buckets/strong/)    responses and requests
  *     keepHint   store a hint                 its value (hint-record.ts)    empty
  *     dropHint   remove a hint                empty                         empty
  *     list       list keys with this prefix   shard/list-codec.ts           page
  *
  * A record is a portable record (storage/portable-record.ts). A digest is u32 low, u32 high, and
- * the u32 epoch in which it was read. From a router, a read in a term also has the u64 term of that record.
+ * the u32 epoch in which it was read. If a router sends a read with `inTerm`, the u64 term of its
+ * record follows the digest.
  */
 import { copyBytes, copyWords, pad4 } from '../base/bytes.ts'
 import type { SunwiseError } from '../base/errors.ts'
@@ -43,24 +45,37 @@ export const digestBytes = 12
 export const hashWord = 3
 
 export const RequestFlag = {
-  /** The request repairs a replica, or hands a hint over to it. Otherwise it serves a client. */
+  /** The request belongs to a repair, or delivers a hint. With neither flag, it serves a client. */
   repair: 1 << 0,
   handoff: 1 << 1,
   /** Read: the body has the digest of a record that the sender holds. */
   hasDigest: 1 << 2,
-  /** Read: terms order the key's records, so the result says what the replica has promised. */
+  /**
+   * Read: the key is in a strong bucket, so the response must have the term that the replica has
+   * promised.
+   */
   inTerm: 1 << 3,
-  /** Replicate: the result must say whether the replica knows more of the key. */
+  /** Replicate: the response must say whether the replica has seen writes that the record lacks. */
   checked: 1 << 4,
-  /** Replicate: the node is a fallback. It keeps the record as a hint for the node after the record. */
+  /**
+   * Replicate: the node is a fallback. It stores the record as a hint for the replica whose id
+   * follows the record in the body.
+   */
   hint: 1 << 5,
   /** Apply: the request may need more space. */
   mayGrow: 1 << 6,
-  /** Apply: the leader must not compare the deadline with its own clock, because the clocks differ. */
+  /**
+   * Apply: the leader must not compare the deadline with its own clock, because the clocks differ.
+   */
   ignoresClock: 1 << 7,
-  /** Replicate: the record is from another site. The node passes it on to the replicas of its own. */
+  /**
+   * Replicate: the record is from another site. The node forwards it to the replicas of its own
+   * site.
+   */
   relay: 1 << 8,
-  /** Read: the result has only the digest of the record, because another replica sends the record. */
+  /**
+   * Read: the response has only the digest of the record, because another replica sends the record.
+   */
   digestOnly: 1 << 9,
 
   // The other flags never leave their node.
@@ -68,13 +83,13 @@ export const RequestFlag = {
   /** Write: an earlier attempt with the same id may have been applied. */
   repeat: 1 << 10,
   /**
-   * Write: other replicas will get the record, so that is the result, and a delete always leaves a
-   * tombstone. Without this flag, the result is a summary for the client.
+   * Write: other replicas will get the record. So the response has the record, and a delete always
+   * leaves a tombstone. Without this flag, the response is a summary for the client.
    */
   replicated: 1 << 11,
-  /** Write, replicate: the partition lost data. The shard repeats this in the result. */
+  /** Write, replicate: the partition lost data. The shard sets the same flag in its response. */
   resyncing: 1 << 12,
-  /** Read: the shard must run it, after all writes that it got earlier. */
+  /** Read: the shard itself must run it, after all writes that it received earlier. */
   afterWrites: 1 << 13,
   /** Read: the record of the digest was on stable storage. */
   durable: 1 << 14,
@@ -86,21 +101,26 @@ export const RequestFlag = {
 /** The flags that a peer may set. */
 export const peerFlags = RequestFlag.repeat - 1
 
-/** Gets the result of a request. */
+/** Receives the response to a request. */
 export type Handler = {
-  /** Called once for each request, possibly before `submit` returns. A `ResponseFrame` is valid until this returns. */
+  /**
+   * Called once for each request, possibly before `submit` returns. A `ResponseFrame` is valid
+   * until this returns.
+   */
   onResult(result: ResponseFrame | SunwiseError, token: number): void
-  /** Whether the client of the request has gone. */
+  /** Whether the client of the request has stopped waiting. */
   isAborted?(token: number): boolean
 }
 
-/** Anything that runs requests: a shard, a replica, the coordinator, or the way to one of them. */
+/** Anything that runs requests: a shard, a replica, the coordinator, or a link to one of them. */
 export type Service = {
-  /** Runs a request, whose memory the caller may reuse afterwards. `token` is passed to the handler. */
+  /**
+   * Runs a request, whose memory the caller may reuse afterwards. `token` is passed to the handler.
+   */
   submit(frame: RequestFrame, handler: Handler, token: number): void
 }
 
-/** Returns the time whose low bits a request has. It is within 24 days of `nowMs`. */
+/** Restores a time from its low 32 bits. The time must be within 24 days of `nowMs`. */
 const timeNear = (lowBits: number, nowMs: number): number => Math.floor(nowMs) + ((lowBits - Math.floor(nowMs)) | 0)
 
 export class RequestFrame extends Frame {
@@ -147,7 +167,10 @@ export class RequestFrame extends Frame {
     this.i32[(this.start >>> 2) + hashWord] = hash
   }
 
-  /** For a peer: the oldest epoch at which it may serve the request (cluster/topology/replica-sets.ts). */
+  /**
+   * For a peer: the oldest epoch at which it may serve the request
+   * (cluster/topology/replica-sets.ts).
+   */
   get minEpoch(): number {
     return this.i32[(this.start >>> 2) + 12]! >>> 0
   }
@@ -156,7 +179,9 @@ export class RequestFrame extends Frame {
     this.i32[(this.start >>> 2) + 12] = epoch
   }
 
-  /** For the coordinator: a hash of the bucket's settings with which the router made the request. */
+  /**
+   * For the coordinator: a hash of the bucket's settings with which the router made the request.
+   */
   get settingsHash(): number {
     return this.i32[(this.start >>> 2) + 13]!
   }
@@ -186,17 +211,21 @@ export class RequestFrame extends Frame {
     return (this.flags & flag) !== 0
   }
 
-  /** Whether the request may change something. Its outcome is then unknown if no result comes. */
+  /**
+   * Whether the request may change something. Its outcome is then unknown if no response arrives.
+   */
   get mayWrite(): boolean {
     return this.kind > FrameKind.prepare && this.kind !== FrameKind.list
   }
 
-  /** Whether the request is a read whose records no terms order. */
+  /** Whether the request is a read without `inTerm`, which needs no promises. */
   get isPlainRead(): boolean {
     return this.kind === FrameKind.read && !this.has(RequestFlag.inTerm)
   }
 
-  /** The low bits of the deadline. Set it to a time of the monotonic clock, in whole milliseconds. */
+  /**
+   * The low bits of the deadline. Set it to a time of the monotonic clock, in whole milliseconds.
+   */
   get deadline(): number {
     return this.i32[(this.start >>> 2) + 7]!
   }
@@ -227,7 +256,10 @@ export class RequestFrame extends Frame {
     return timeNear(this.i32[(this.start >>> 2) + 9]!, nowMs)
   }
 
-  /** Apply, takeOver: the mask of the replicas whose place as the leader the receiver may take. */
+  /**
+   * Apply, takeOver: the mask of the replicas that the addressed replica may depose, if one of them
+   * is the leader.
+   */
   get silent(): number {
     return this.i32[(this.start >>> 2) + 14]! & 0xffff
   }
@@ -245,7 +277,10 @@ export class RequestFrame extends Frame {
     this.i32[(this.start >>> 2) + 14] = this.silent | (kind << 16)
   }
 
-  /** The highest term of the partition that the sender knows. For a leader, that is its own. 0: none. */
+  /**
+   * The highest term of the partition that the sender knows. For a leader, that is its own. 0:
+   * none.
+   */
   get term(): number {
     return twoWordsAt(this.i32, (this.start >>> 2) + 10)
   }
@@ -289,7 +324,10 @@ export class RequestFrame extends Frame {
     return this.u8.subarray(this.bodyStart, this.bodyStart + this.bodyBytes)
   }
 
-  /** Writes a new request into an own buffer. The caller fills the body. All other fields are 0. */
+  /**
+   * Writes a new request into a buffer that the frame owns. The caller fills the body. All other
+   * fields are 0.
+   */
   create(kind: number, bucketId: number, key: Uint8Array, bodyBytes: number): this {
     const { u8, i32 } = this.allocate(requestHeaderBytes + pad4(key.length) + pad4(bodyBytes))
     for (let word = 0; word < requestHeaderBytes / 4; word++) i32[word] = 0
@@ -324,7 +362,7 @@ export class RequestFrame extends Frame {
 
   #setBodyBytes(bodyBytes: number): this {
     this.i32[6] = bodyBytes
-    // The padding must not show what the buffer held before.
+    // Zero the padding, or it would leak bytes of an earlier request from the pooled buffer.
     if (bodyBytes & 3) this.i32[(this.bodyStart + bodyBytes) >>> 2] = 0
     return this
   }
@@ -335,7 +373,7 @@ export class RequestFrame extends Frame {
     return span
   }
 
-  /** Copies another request into an own buffer. */
+  /** Copies another request into a buffer that this frame owns. */
   copy(from: RequestFrame): this {
     from.copyTo(this.allocate(from.bytes))
     return this

@@ -1,6 +1,7 @@
 /**
- * The response to an entry (request-frame.ts) or a command, with the same bytes between threads and nodes.
- * Each entry has its own, so entries fail alone, and a slow one delays no other.
+ * Defines the **response frame**: the response to a request (request-frame.ts) or a command. It has
+ * the same bytes between threads and between nodes. Each request of a batch gets its own response,
+ * so a request that fails or is slow does not affect the others.
  *
  *      0 u8 FrameKind   2 u16 ResponseFlag   4 u32 id   8 u32 bodyBytes
  *     12 u32 receiptBytes   16 u64 closedMs   24 u64 term   32 u32 bootId
@@ -20,13 +21,16 @@ export const responseHeaderBytes = 36
 export const ResponseFlag = {
   /** The key's record is on stable storage. */
   durable: 1 << 0,
-  /** The key had a live value before. Only deletes, and merges that report a conflict, find that out. */
+  /** The key had a live value before. Only deletes, and merges that report a conflict, set this. */
   hadValue: 1 << 1,
   /** The replica lost data, so it may lack writes that it acknowledged. */
   resyncing: 1 << 2,
-  /** The record has the digest of the entry, and is left out. */
+  /** The replica's record has the digest that the request carried, so the body omits it. */
   same: 1 << 3,
-  /** A replica knows more of the key than a first pass, or may have forgotten a later delete. */
+  /**
+   * The first pass of a blind write is not enough: a replica has seen writes that the record lacks,
+   * or may have purged a later tombstone (buckets/available/writes.ts).
+   */
   conflict: 1 << 4,
   /** The body is the response to a strong request. */
   response: 1 << 5,
@@ -44,14 +48,17 @@ export const ResponseFlag = {
   degraded: 1 << 11,
   /** Several replicas may have applied the edit. Its writer must never confirm it. */
   hedged: 1 << 12,
-  /** After a read in a term: every later leader starts from this record (buckets/strong/chosen-records.ts). */
+  /**
+   * After a read in a term: every later leader starts from this record
+   * (buckets/strong/chosen-records.ts).
+   */
   chosen: 1 << 13,
   /** After the list of a transfer: transfers slow down the clients of the node (congestion.ts). */
   congested: 1 << 14,
 } as const
 
 const outcomes: readonly unknown[] = ['none', 'partial', 'unknown']
-/** A longer failure of a peer is not parsed. */
+/** A larger failure is not parsed, because it may come from a faulty peer. */
 const failureBytesMax = 16 * 1024
 const escaped = (character: string): string => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
 
@@ -69,8 +76,9 @@ export class ResponseFrame extends Frame {
   }
 
   /**
-   * After a write: stamps before this time get no dot. After a merge: tombstones with stamps before it
-   * may be gone. Milliseconds since 1970.
+   * After a write: the replica's closed timestamp. It assigns no dot to a write with an earlier
+   * stamp. After a merge: its horizon. It may have purged tombstones with earlier stamps. Both are
+   * in milliseconds since 1970.
    */
   get closedMs(): number {
     return twoWordsAt(this.i32, (this.start >>> 2) + 4)
@@ -89,7 +97,9 @@ export class ResponseFrame extends Frame {
     putTwoWords(this.i32, (this.start >>> 2) + 6, term)
   }
 
-  /** After a read for a repair. Changes when the node may have lost data (partition-messages.ts). */
+  /**
+   * After a read for a repair. Changes when the node may have lost data (partition-messages.ts).
+   */
   get bootId(): number {
     return this.i32[(this.start >>> 2) + 8]! >>> 0
   }
@@ -131,12 +141,12 @@ export class ResponseFrame extends Frame {
     for (let at = 1; at < responseHeaderBytes / 4; at++) i32[word + at] = 0
     i32[word] = FrameKind.response | (flags << 16)
     i32[word + 2] = bodyBytes
-    // The padding must not show what the memory held before.
+    // Zero the padding, or it would leak bytes of an earlier frame.
     if (bodyBytes & 3) i32[(this.bodyStart + bodyBytes) >>> 2] = 0
     return this
   }
 
-  /** Like `init`, in an own buffer. */
+  /** Like `init`, in a buffer that the frame owns. */
   create(flags: number, bodyBytes: number): this {
     return this.allocate(responseHeaderBytes + pad4(bodyBytes)).init(flags, bodyBytes)
   }
@@ -147,7 +157,7 @@ export class ResponseFrame extends Frame {
     return this
   }
 
-  /** Sets the receipt of a result that owns its buffer. */
+  /** Sets the receipt of a response that owns its buffer. */
   setReceipt(receipt: Span): this {
     const end = this.receiptStart
     receipt.copyTo(this.allocate(end + receipt.length, end).i32, end >>> 2)
@@ -167,7 +177,7 @@ export class ResponseFrame extends Frame {
     return span
   }
 
-  /** Copies another result into an own buffer. */
+  /** Copies another response into a buffer that this frame owns. */
   copy(from: ResponseFrame): this {
     from.copyTo(this.allocate(from.bytes))
     return this
@@ -177,7 +187,10 @@ export class ResponseFrame extends Frame {
     copyWords(this.i32, this.start >>> 2, i32, start >>> 2, this.bytes >>> 2)
   }
 
-  /** Writes a failure into an own buffer. Without `message`, its reader uses the usual one for the code. */
+  /**
+   * Like `create`, for a failure. Without `message`, `orError` uses the default message of the
+   * code.
+   */
   createFailure({ code, outcome, extra }: Pick<SunwiseError, 'code' | 'outcome' | 'extra'>, message?: string): this {
     const text = JSON.stringify([code, outcome, message, extra]).replace(/[^ -~]/g, escaped)
     const { u8, bodyStart } = this.create(0, text.length)
@@ -186,7 +199,7 @@ export class ResponseFrame extends Frame {
     return this
   }
 
-  /** Returns the error of a failure, and otherwise the result itself. Never throws. */
+  /** Returns the error of a failure, and otherwise the response itself. Never throws. */
   orError(): this | SunwiseError {
     if (this.kind !== FrameKind.failure) return this
     const [code, outcome, message, extra] = this.bodyBytes > failureBytesMax ? [] : parsedList(keyText(this.body))

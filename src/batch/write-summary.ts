@@ -1,12 +1,13 @@
 /**
- * What the client of a write in an available bucket learns about the key, as the body of a result.
- * The shard of a single node writes it, and in a cluster the coordinator.
+ * Encodes the **summary** of a write in an available bucket: what the client learns about the key.
+ * It is the body of the response frame. On a single node the shard writes it, and in a cluster the
+ * coordinator.
  *
  *     0 u32 siblings   4 u32 x 2 digest, which is the ETag   12 u64 expiresAtMs   20 u64 modifiedAtMs
  *    28 the context without its mac (versions/context.ts) | the key
  *
- * The body is empty if the key has no record. A time of 0 means none. The mac covers the key, which the
- * summary repeats so that a write need not keep its request while it waits.
+ * The body is empty if the key has no record. A time of 0 means none. The mac covers the key, which
+ * the summary repeats so that a write need not keep its request while it waits.
  */
 import { copyBytes } from '../base/bytes.ts'
 import { putTwoWords } from '../storage/record.ts'
@@ -61,7 +62,10 @@ export function summarizeRecord(
   return result
 }
 
-/** Writes the summary of any set. `returned` is from `returnedToWriter`, and `live` is what a read returns. */
+/**
+ * Writes the summary of any set. `returned` is from `returnedToWriter`, and `live` is what a read
+ * returns.
+ */
 export function summarizeSet(
   result: ResponseFrame,
   frame: RequestFrame,

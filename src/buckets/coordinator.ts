@@ -1,7 +1,7 @@
 /**
- * Takes the requests that this node received from its clients. It checks that the node has capacity for
- * them, and passes each to the coordinator for its kind of bucket (kind.ts), which runs it on the replicas
- * of its key. A cluster member has one such object, on its node thread.
+ * Admits the requests that this node received from its clients. It checks that the node has
+ * capacity for a request, and passes it to the coordinator for its kind of bucket (kind.ts), which
+ * runs it on the replicas of its key. A cluster member has one `Coordinator`, on its node thread.
  *
  * The class has no thread: the caller submits requests, and drives them with `tick`.
  */
@@ -29,7 +29,9 @@ import { type StrongCoordinator, type StrongOptions, strongCoordinator } from '.
 
 export class Coordinator implements Service {
   readonly kinds: ByKind<BucketCoordinator> & { readonly strong: StrongCoordinator }
-  /** Send records to other sites, and replicate theirs in this one. */
+  /**
+   * `siteLinks` sends records to other sites. `relays` replicates their records within this site.
+   */
   readonly siteLinks: SiteLinks
   readonly relays: Relays
   readonly parts: CoordinatorParts
@@ -68,7 +70,10 @@ export class Coordinator implements Service {
     return this.parts.budget.requests
   }
 
-  /** Returns which replicas the reads of a bucket use by default. Undefined if there is no such bucket. */
+  /**
+   * Returns which replicas the reads of a bucket use by default. Undefined if there is no such
+   * bucket.
+   */
   readScopeOf(bucketId: number): ScopeKind | undefined {
     const bucket = this.parts.bucketOf(bucketId)
     return bucket && forKind<BucketCoordinator>(bucket, this.kinds).scopeOf(levelCodeOf(bucket.r))
@@ -76,7 +81,8 @@ export class Coordinator implements Service {
 
   /** Runs a request of the router, which has checked it. */
   submit(frame: RequestFrame, handler: Handler, token: number): void {
-    // The router's copy of the bucket may be older or newer than the topology.
+    // The router has its own copy of the buckets, which may be older or newer than the topology. So
+    // the bucket may be missing here, or be of another kind.
     const bucket = this.parts.bucketOf(frame.bucketId)
     if (bucket === undefined) return handler.onResult(bucketNotHere(frame.bucketId, true), token)
     const coordinator = forKind<BucketCoordinator>(bucket, this.kinds)
@@ -100,7 +106,10 @@ export class Coordinator implements Service {
     return checkLevel(level, replicationFactor, replicas, isRead ? 'r' : 'w')
   }
 
-  /** Requests in progress are never refused, although they may grow, for example by the records of replicas. */
+  /**
+   * Returns OVERLOADED if the node has no capacity for a new request of `bytes`. Requests in
+   * progress are never refused, although they may grow, for example by the records of replicas.
+   */
   #refusal(bytes: number): SunwiseError | undefined {
     const { budget } = this.parts
     if (budget.requests >= ThreadLimits.pendingRequestsMax) {
@@ -112,7 +121,10 @@ export class Coordinator implements Service {
     return new SunwiseError('OVERLOADED', message, { outcome: 'none' })
   }
 
-  /** Keeps half of the budget from requests that wait for another site, so that a slow link fails no others. */
+  /**
+   * Refuses a request that needs another site once half of the budget is used. Otherwise such
+   * requests could pile up behind a slow link, and make requests within this site fail too.
+   */
   #farRefusal(frame: RequestFrame, coordinator: BucketCoordinator): SunwiseError | undefined {
     const { budget, routes } = this.parts
     if (2 * budget.requests < ThreadLimits.pendingRequestsMax && 2 * budget.bytes < budget.bytesMax) return undefined

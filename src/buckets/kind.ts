@@ -1,17 +1,17 @@
 /**
- * There are three kinds of buckets, each with a folder:
+ * Declares what each kind of bucket implements. There are three kinds, each with a folder:
  *
  *     available/   keeps concurrent writes as siblings, or the last of them
  *     merging/     has counters, sets and maps whose concurrent changes merge
  *     strong/      orders all requests for a key, by Paxos
  *
- * Each folder has the same three request points, one for each place that a request passes:
+ * Each folder has the same three entry points, one for each place that a request passes:
  *
  *     request.ts       on the thread that serves the client   `BucketRequests`      chosen in router.ts
  *     coordinator.ts   on the node thread of a member         `BucketCoordinator`   chosen in coordinator.ts
  *     apply.ts         in a shard                             `Applier`             listed in appliers.ts
  *
- * They are built on replication/ and shard/, which know none of them.
+ * These files use replication/ and shard/, which import none of them.
  */
 import type { RequestFrame, Service } from '../batch/request-frame.ts'
 import type { QuorumList } from '../replication/coordinator/quorum-list.ts'
@@ -36,8 +36,8 @@ export function forKind<Part>({ consistency, conflict }: ResolvedBucket, parts: 
 }
 
 /**
- * Turns requests into requests, and their results into responses (replication/requests.ts: DataRequests).
- * The router has checked the limits that all buckets share.
+ * Turns client requests (replication/requests.ts: DataRequests) into request frames, and response
+ * frames into responses for the client. The router has checked the limits that all buckets share.
  */
 export type BucketRequests = {
   get(
@@ -51,9 +51,12 @@ export type BucketRequests = {
   list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>, lists: QuorumList): void
 }
 
-/** Runs those requests on the replicas of their keys. */
+/** Runs request frames on the replicas of their keys. */
 export type BucketCoordinator = {
-  /** Returns what runs a request. Undefined if the request was made for another kind of bucket. */
+  /**
+   * Returns the service that runs a request, or undefined if the request was made for another kind
+   * of bucket.
+   */
   serviceOf(frame: RequestFrame): Service | undefined
   /** Returns which replicas count for the level of a request. */
   scopeOf(level: number): ScopeKind

@@ -1,10 +1,12 @@
 /**
- * Takes the requests of clients. Every serving thread has one router, in an embedded store, a single
- * server and a cluster member alike. It checks a request, writes it as an entry (batch/request-frame.ts), and
- * builds the response from the entry's result. It does so through the part for the bucket's kind (kind.ts).
+ * The entry point for all client requests for data. Every serving thread has one router, in an
+ * embedded store, a single server and a cluster member alike. It checks a request, encodes it as a
+ * request frame (batch/request-frame.ts), and builds the client's response from the response frame.
+ * The code for that depends on the kind of the bucket (kind.ts).
  *
- * A single node gives the entries to its shards, whose ack meets every level. A member gives them to
- * its coordinator, on the node thread. A list goes to the node thread as it is, and becomes entries there.
+ * A single node sends the frames to its shards, whose ack meets every consistency level. A cluster
+ * member sends them to its coordinator, on the node thread. A list goes to the node thread
+ * unencoded, and becomes frames there.
  *
  * The class has no thread. Its owner drives the shards and the service.
  */
@@ -44,10 +46,11 @@ import { checkReserved } from './strong/checks.ts'
 import { StrongRequests } from './strong/request.ts'
 
 export type RouterOptions = RouterServices & {
-  /** Lists the replicas, or has the node thread do so. */
+  /** Runs lists on the replicas, or forwards them to the node thread. */
   readonly lists: QuorumList | Pick<DataRequests, 'list'>
 }
 
+/** The limit of `RouterParts.heldRecords`. */
 const heldRecordBytesMax = 4 * 2 ** 20
 
 export class Router implements DataRequests {
@@ -94,7 +97,8 @@ export class Router implements DataRequests {
     const problem = checkBatch(operations.length) ?? checkTimeout(options.timeoutMs)
     if (problem !== undefined) return done(problem, undefined)
     const { clock, member } = this.#parts
-    // The shards of a single node keep the order of one thread's entries.
+    // The shards of a single node run the requests of one thread in the order of sending. So a read
+    // can be ordered with the writes of its batch without waiting for their responses.
     const order = member === undefined && operations.some(({ op }) => op !== 'get') ? 'before' : undefined
     const target: BatchTarget = {
       getAfterWrites: member === undefined ? (key, own, got) => this.get(bucket, key, own, got, 'after') : undefined,
@@ -132,7 +136,7 @@ export class Router implements DataRequests {
   }
 }
 
-/** Returns why clients cannot use a key, if its bucket keeps a record of its own under it. */
+/** Returns an error if the key is reserved for the bucket's internal records. */
 export function checkInternalKey(bucket: ResolvedBucket, key: Uint8Array): SunwiseError | undefined {
   return bucket.consistency === 'strong' ? checkReserved(key) : undefined
 }

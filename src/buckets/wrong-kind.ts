@@ -1,6 +1,6 @@
 /**
- * Refuses what another kind of bucket offers. A single node refuses it too, so that an application does
- * not break when it moves to a cluster.
+ * Refuses operations and options that only another kind of bucket supports. A single node refuses
+ * them too, so that an application does not break when it moves to a cluster.
  */
 import { SunwiseError } from '../base/errors.ts'
 import type { ResolvedBucket, WriteRequestOptions } from '../replication/requests.ts'
@@ -12,7 +12,7 @@ export function checkPutOrDelete(bucket: ResolvedBucket, op: MutationKind): Sunw
   return op === 'edit' ? needsMergingBucket(bucket) : needsStrongBucket(bucket, op, ', or one with conflict "merge"')
 }
 
-/** Refuses the options that need an order of all writes. */
+/** Refuses conditions and idempotency keys, which need a total order of the key's writes. */
 export function checkUnordered(bucket: ResolvedBucket, options: WriteRequestOptions): SunwiseError | undefined {
   if (options.idempotencyKey !== undefined) return needsStrongBucket(bucket, 'an idempotency key')
   return (options.ifMatch ?? options.ifNoneMatch) === undefined ? undefined : needsStrongBucket(bucket, 'a condition')

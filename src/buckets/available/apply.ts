@@ -1,9 +1,10 @@
 /**
- * Applies a put or a delete in a shard, and assigns its dot.
+ * Applies a put or a delete of an available bucket in a shard, and assigns its dot.
  *
- * There are two ways with the same result. If the key has a single-version record and the write simply replaces
- * its version, a cursor rewrites the record in place. Otherwise the record and the write are decoded, and
- * the pure functions of versions/ decide.
+ * There are two paths, which must have the same effect. If the key has a single-version record and
+ * the write simply replaces its version, `#overwrite` rewrites the record in a cursor, without
+ * decoding it. Otherwise `#writeDecoded` decodes the record and the write, and the pure functions
+ * of versions/ decide.
  */
 import { type ErrorCode, messageOf, SunwiseError } from '../../base/errors.ts'
 import { FrameKind } from '../../batch/frame.ts'
@@ -49,19 +50,22 @@ export class AvailableApplier implements Applier {
     const plainBytes =
       isDelete || u8[at + MutationAt.kind] === MutationKinds.put.code ? plainMutationBytes(u8, at, bodyBytes) : -1
     const flags = i32[at >>> 2]! >>> 16
-    // A first pass, or a write of a sole replica without a context.
+    // A plain write has no context. It is the first pass of a blind write (writes.ts), or a write
+    // on a single node.
     const isPlain =
       plainBytes >= 0 &&
       flags === (isReplicated ? blindFlags : 0) &&
       plainBytes + (isReplicated ? stampBytes : 0) === bodyBytes
     let isDamaged = false
-    // Only an overwrite on a sole replica does not need a record that is in a table.
+    // On a single node, a plain put replaces whatever the key has. So it need not read an old
+    // record from a table.
     if (isPlain && !isReplicated && !isDelete) writer.find()
     else {
       try {
         if (!writer.lookup()) return 'block'
       } catch (error) {
-        // A key in a damaged block can still be deleted.
+        // On a single node, a plain delete must succeed even if the key's table block is damaged,
+        // so that the user can get rid of the key.
         isDamaged = isPlain && !isReplicated && error instanceof SunwiseError
         if (!isDamaged) throw error
       }
@@ -72,6 +76,10 @@ export class AvailableApplier implements Applier {
     return blockReason === notInPlace ? this.#writeDecoded(nowMs) : blockReason
   }
 
+  /**
+   * Applies a plain write to a single-version record or an absent key. Returns `notInPlace` for
+   * every special case, which `#writeDecoded` then handles.
+   */
   #overwrite(
     plainBytes: number,
     isDelete: boolean,
@@ -130,16 +138,20 @@ export class AvailableApplier implements Applier {
     const oldBytes = store.found.bytes
     const stored = store.setOf(store.found, asViews)
     const set = writer.withoutOldIds(stored)
-    // Any write with a context gets a dedup id if it is hedged, and the key must not forget an earlier one.
+    // If the coordinator hedges a write with a context, it adds a dedup id to the key. A key that
+    // has the maximum number of ids cannot drop one, because a late duplicate of that write would
+    // then apply again. So it refuses the new write.
     const mayNeedId = isReplicated && !mutation.isBlind && !hasApplied(set, mutation)
     if (mayNeedId && set.dedupIds.length >= BucketLimits.dedupIdsMax)
       return new SunwiseError('TOO_MANY_WRITERS', messageOf('TOO_MANY_WRITERS'))
     const dot = { actor: store.actor, counter: store.nextCounter(partition) }
-    // Check this even if nothing will be written. Later writes must not get counters that the
-    // client's context already covers.
+    // If the key or the client's context already covers the next counter, a version with that dot
+    // would count as replaced. The shard must then take a new actor. Check this even if nothing
+    // will be written, because a later write would get that counter.
     if (this.#isCounterKnown(dot.counter, set, mutation)) return 'actor'
-    // A write with a stamp before `closedMs` is not applied. The result has that time, so the
-    // receiver can take a later stamp.
+    // A write with a stamp before the closed timestamp is not applied, because a tombstone that
+    // would defeat it may have been purged. The response has the closed timestamp, so that the
+    // coordinator can retry with a later stamp.
     const isClosed = isReplicated && (mutation.stamp?.timeUs ?? 0) < 1000 * writer.closedMs(nowMs)
     const next = isClosed
       ? set
@@ -147,8 +159,9 @@ export class AvailableApplier implements Applier {
     if (next === 'OVERLOADED') return noActorIndex()
     const flags = (isDelete && hasValue(set, nowMs) ? ResponseFlag.hadValue : 0) | writer.resyncingFlag
     const actor = hasApplied(set, mutation) ? actorOfWrite(set, mutation) : dot.actor
-    // Other replicas may have a value, so a replicated delete always leaves a tombstone. Expired
-    // versions count as values: they would reappear if the clock were set back.
+    // A single node need not write anything to delete a key that has no value. In a cluster, other
+    // replicas may have a value, so a delete always leaves a tombstone. Expired versions count as
+    // values here, because they would reappear if the clock were set back.
     const staysDeleted = !isReplicated && isDeleted(set) && isDeleted(next) && (oldBytes === 0 || !mutation.context)
     if ((next === set || staysDeleted) && writer.mayStayAsItIs) {
       this.#describe(oldBytes === 0 && !isReplicated ? undefined : stored, actor, nowMs)
@@ -157,14 +170,16 @@ export class AvailableApplier implements Applier {
     if (liveVersions(next, nowMs).length >= BucketLimits.siblingsWarn) this.#counts.siblingWarnings++
     const bytes = recordBytesOf(next, frame.keyBytes)
     const isDotAssigned = covers(next.vector, dot.actor, dot.counter)
-    // A replicated put must not exceed the limit even if it shrinks the record. Otherwise the
-    // sets of all replicas would not fit into one record.
+    // `bytesMax` is this replica's share of a record. A replicated put must stay within it even if
+    // it shrinks the record. Otherwise concurrent puts on different replicas could merge into a set
+    // that does not fit into one record.
     const isSmaller = bytes <= oldBytes && (isDelete || !isReplicated)
     const code = isDotAssigned
       ? this.#limitExceeded(set, next, bytes, isSmaller ? Infinity : frame.bytesMax)
       : undefined
     if (code !== undefined) {
       // The failure reveals the key's ETag, so it waits until the key's record is published.
+      // Otherwise the client could see the ETag of a write that is not in the log yet.
       const extra = oldBytes === 0 || isReplicated ? undefined : { etag: digestText(digest(set, store.actors)) }
       writer.result.createFailure({ code, outcome: 'none', extra })
       return writer.respond(0, false, false)
@@ -177,7 +192,10 @@ export class AvailableApplier implements Applier {
     return writer.respond(flags, sync, true)
   }
 
-  /** Writes the result of a write that has left `set`, and made its version under `actor`. */
+  /**
+   * Creates the response to a write. `set` is the key's state after the write, and `actor` has
+   * assigned the write's dot.
+   */
   #describe(set: VersionSet | undefined, actor: ActorIndex, nowMs: number): void {
     const { store, frame, result } = this.#writer
     if (set === undefined) result.create(0, 0)
@@ -190,12 +208,12 @@ export class AvailableApplier implements Applier {
     }
   }
 
-  /** Whether the key or the client knows a write of this run's actor with `counter` or above. */
+  /** Whether the key or the client knows a write of the shard's actor with `counter` or above. */
   #isCounterKnown(counter: number, set: VersionSet, { context }: Mutation): boolean {
     const { actor, actors } = this.#writer.store
     if (covers(set.vector, actor, counter)) return true
-    const isKnown = (frame: ContextEntry): boolean =>
-      frame.counter >= counter && actors.find(frame.low, frame.high) === actor
+    const isKnown = (entry: ContextEntry): boolean =>
+      entry.counter >= counter && actors.find(entry.low, entry.high) === actor
     return (
       context !== undefined && (context.vector.some(isKnown) || (context.dot !== undefined && isKnown(context.dot)))
     )
@@ -208,7 +226,7 @@ export class AvailableApplier implements Applier {
     // adds one each time.
     if (next.versions.length > Math.max(BucketLimits.siblingsMax, set.versions.length)) return 'TOO_MANY_SIBLINGS'
     if (next.versions.length > 1 && bytes > Math.min(bytesMax, recordBytesMax)) return 'VERSION_SET_TOO_LARGE'
-    // The receiver may have a higher --value-max than this node.
+    // The coordinator has checked the value, but it may have a higher --value-max than this node.
     return bytes > recordBytesMax ? 'VALUE_TOO_LARGE' : undefined
   }
 }

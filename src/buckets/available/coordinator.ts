@@ -1,5 +1,6 @@
 /**
- * Runs the entries of available buckets on a quorum of their replicas (Dynamo, DeCandia et al., SOSP 2007):
+ * Runs the requests of available buckets on a quorum of their replicas (Dynamo, DeCandia et al.,
+ * SOSP 2007):
  *
  *     read    R replicas that agree complete it (reads.ts)
  *     write   one replica applies it, and W acks complete it (writes.ts)
@@ -16,7 +17,7 @@ export function availableCoordinator(parts: CoordinatorParts): BucketCoordinator
   const reads = new AvailableReads(parts, 'forClients')
   const writes = new Writes(parts, new AvailableReads(parts, 'beforeWrites'), new Replications(parts))
   return {
-    serviceOf: (entry) => (entry.isPlainRead ? reads : entry.kind === FrameKind.write ? writes : undefined),
+    serviceOf: (frame) => (frame.isPlainRead ? reads : frame.kind === FrameKind.write ? writes : undefined),
     scopeOf: scopeOfLevelCode,
   }
 }

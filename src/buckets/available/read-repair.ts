@@ -1,13 +1,14 @@
 /**
- * Writes the merged record of a read to a quorum, and then responds with it. So no later read returns
- * older data (Attiya, Bar-Noy, Dolev, "Sharing Memory Robustly in Message-Passing Systems", 1995).
+ * Repairs the replicas that a read has found stale. It writes the merged record to a quorum before
+ * it responds with that record, so no later read returns older data (Attiya, Bar-Noy, Dolev,
+ * "Sharing Memory Robustly in Message-Passing Systems", 1995).
  *
- * Say a read has found that A has a write which B lacks. B then gets the merged record. If B fails or is
- * slow, C gets it too, because A and C are a quorum as well.
+ * Say a read has found that A has a write which B lacks. B then gets the merged record. If B fails
+ * or is slow, C gets it too, because A and C are a quorum as well.
  *
- * If the record is too large for a replica, the read still succeeds: only a client that sees all siblings
- * can resolve them. **If B and C are full**, the write of A can never reach a quorum. The key is then read
- * again from B and C alone, so that all reads agree on the older record.
+ * If the record is too large for a replica, the read still succeeds: only a client that sees all
+ * siblings can resolve them. **If B and C are full**, the write of A can never reach a quorum. The
+ * key is then read again from B and C alone, so that all reads agree on the older record.
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -26,14 +27,20 @@ export type Divergence = {
   /** The merged record. It is valid only until the repair has started. */
   readonly record: Uint8Array
   readonly route: PartitionRoute
-  /** The groups of the read, whether it has left replicas out of them, and those that it must not use. */
+  /**
+   * The groups of replicas that must each meet the level, whether the read has degraded, and the
+   * replicas that it must not use.
+   */
   readonly groups: readonly number[]
   readonly isDegraded: boolean
   readonly excluded: readonly string[]
   /** The replicas that have the merged record, and those whose record is on stable storage. */
   readonly current: number
   readonly durable: number
-  /** The replicas that lack it. Some lack only a part of the vector, and do not count as repaired. */
+  /**
+   * The replicas that lack the merged record. Those in `withOtherVersions` count as repaired in the
+   * receipt. The others lack only a part of the version vector.
+   */
   readonly stale: number
   readonly withOtherVersions: number
   readonly isForWrite: boolean
@@ -51,7 +58,7 @@ export class ReadRepair extends QuorumCall {
   #fullCode = ''
   readonly #result = new ResponseFrame()
 
-  /** Repairs what the `read` request has found. The result is that of the read. */
+  /** Repairs the stale replicas, and passes the response to `read` to the handler. */
   repair(divergence: Divergence, read: RequestFrame, handler: Handler, token: number): void {
     const { bucketOf, durability } = this.parts
     const frame = this.frame.derive(read, FrameKind.replicate, 0, divergence.record.length)
@@ -103,7 +110,7 @@ export class ReadRepair extends QuorumCall {
     this.finish(this.#result.createWith(0, this.frame.body).setReceipt(receipt))
   }
 
-  /** Other replicas may have other records. */
+  /** Other replicas count now, and the read has not seen their records. So it starts again. */
   protected override startOver(): void {
     this.#readAgain(this.excluded)
   }
@@ -113,10 +120,13 @@ export class ReadRepair extends QuorumCall {
     const { stale } = this.#divergence!
     const full = this.#full & refused
     const mayReadAgain = this.excluded.length === 0
-    // A replica that takes no writes now may still have the record already.
+    // Say A has the record, B is stale, and both B and C refuse the repair. C was not read, and may
+    // have the record already. A second read without B can then succeed without any write.
     const isUnreadLeft = (refused & ~full & ~stale) !== 0 && this.suffice(~(refused & stale))
     if (mayReadAgain && isUnreadLeft && (refused & stale) !== 0) this.#readAgain(nodesIn(nodes, refused & stale))
     else if (full === 0) this.fail(this.notMet(this.acks))
+    // The replicas that refused are a quorum, so the newer record cannot reach one. Read from them
+    // alone, as the header explains.
     else if (mayReadAgain && this.suffice(refused)) this.#readAgain(nodesIn(nodes, ~refused))
     else this.fail(this.#tooFullToAgree(full))
   }

@@ -1,16 +1,18 @@
 /**
- * Reads a key from a quorum of its replicas (quorum-read.ts), and settles what differs between them.
+ * Reads a key from a quorum of its replicas (quorum-read.ts), and decides what to return if their
+ * records differ.
  *
- * **A read that races a write** repairs nothing, because that write is on its way to all replicas. Say
- * A has the new record, and B does not have it yet. The read then asks C. If C agrees with either, these
- * two are an ordinary quorum, and their record is the response.
+ * **A read that races a write** repairs nothing, because that write is on its way to all replicas.
+ * Say A has the new record, and B does not have it yet. The read then asks C. If C agrees with
+ * either, these two are an ordinary quorum, and their record is the response.
  *
- * On a hot key all three differ. If each has one blind version, which stamps alone order, the response is
- * the **median**. With the stamps 1, 2 and 3 that is 2. The replicas with 1 and 2 are a quorum, so no
- * acknowledged write is later. Those with 2 and 3 are a quorum too, so no later read returns an earlier one.
+ * On a hot key all three differ. If each has one blind version, which stamps alone order, the
+ * response is the **median**. With the stamps 1, 2 and 3 that is 2. The replicas with 1 and 2 are a
+ * quorum, so no acknowledged write is later. Those with 2 and 3 are a quorum too, so no later read
+ * returns an earlier one.
  *
- * **Other records that differ** are merged, and a quorum gets the merged record before the client does
- * (read-repair.ts).
+ * **Other records that differ** are merged, and a quorum gets the merged record before the client
+ * does (read-repair.ts).
  */
 
 import type { OperationPool } from '../../batch/operation.ts'
@@ -24,7 +26,10 @@ import { compareStamps, type Stamp } from '../../versions/stamp.ts'
 import { digest, isSameDigest } from '../../versions/version-set.ts'
 import { ReadRepair } from './read-repair.ts'
 
-/** A write of this age is no longer on its way, so a replica that lacks it needs a repair. */
+/**
+ * A write older than this should have reached all replicas, so a replica that lacks it needs a
+ * repair.
+ */
 const raceMs = 1000
 
 class AvailableRead extends QuorumRead {
@@ -54,7 +59,10 @@ class AvailableRead extends QuorumRead {
     return this.groups.length === 1 && positionsIn(this.acks).some(isRecent)
   }
 
-  /** Responds with the R-th latest of at least 2R - 1 blind versions. Returns false if there are none such. */
+  /**
+   * Responds with the R-th latest of at least 2R - 1 blind versions. Returns false if fewer
+   * replicas have responded, or if a record is not a single blind version.
+   */
   #settleByMedian(): boolean {
     const { record, settledReads } = this.parts
     const needed = acksOfGroups(this.groups, this.level)
@@ -96,7 +104,10 @@ class AvailableRead extends QuorumRead {
   }
 }
 
-/** A write looks for its earlier attempt. So it needs all dedup ids, and the versions of every response. */
+/**
+ * The read with which a write looks for its earlier attempt, or for the version that its context
+ * names. It always fetches and merges the full records, because digests do not cover dedup ids.
+ */
 class ReadBeforeWrite extends AvailableRead {
   protected override readonly isRequest = false
   protected override readonly usesDigests = false

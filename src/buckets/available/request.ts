@@ -1,4 +1,7 @@
-/** Turns the requests to an available bucket into requests, and their results into responses. */
+/**
+ * Turns client requests to an available bucket into request frames, and response frames into
+ * responses for the client.
+ */
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { FrameKind } from '../../batch/frame.ts'
@@ -65,7 +68,8 @@ class KeyWrite extends ClientRequest<WriteResponse> {
 
   protected override begin(): void {
     super.begin()
-    // The next request gets the same buffer, while it is still in the processor's cache.
+    // The service has copied the frame. Release its buffer now, so that the next request reuses it
+    // while it is still in the processor's cache.
     this.frame.release()
   }
 
@@ -91,7 +95,7 @@ class KeyWrite extends ClientRequest<WriteResponse> {
 }
 
 export class AvailableRequests extends KeyReads implements BucketRequests {
-  /** The mutation of each write, until it has become a request. */
+  /** Reused for each write, until the write is encoded as a request frame. */
   readonly #mutation: Writable<Mutation> = bareMutation('put')
   readonly #writes: ClientRequestPool<KeyWrite>
 
@@ -122,9 +126,11 @@ export class AvailableRequests extends KeyReads implements BucketRequests {
 type Stamping = Pick<RouterParts, 'mutations' | 'responses' | 'member'>
 
 /**
- * Makes `into` the mutation for a write, or returns BAD_CONTEXT. Its operand is still the caller's memory.
- * A single node needs no stamp to order writes, so its mutation gets one only if it has a context. A retry
- * then finds the write by the stamp's id, and a read knows that the value had a context
+ * Fills `into` with the mutation for a write, or returns BAD_CONTEXT. The operand still refers to
+ * the caller's memory.
+ *
+ * A single node needs no stamp to order writes, so its mutation gets one only if it has a context.
+ * A retry then finds the write by the stamp's id, and a read knows that the value had a context
  * (versions/version-set.ts: returnedVersions).
  */
 export function stampedMutation(

@@ -1,4 +1,7 @@
-/** Turns the result of a put or a delete into its response. */
+/**
+ * Turns the response frame of a put or a delete (batch/write-summary.ts) into the client's
+ * response.
+ */
 import { u32At, u64At } from '../../base/bytes.ts'
 import { ResponseFlag, type ResponseFrame } from '../../batch/response-frame.ts'
 import { SummaryAt } from '../../batch/write-summary.ts'
@@ -13,9 +16,9 @@ const sum = new DigestSum()
 /**
  * The response to a write. It computes most fields on demand, since many writers read none.
  *
- * It is a class because V8 pretenures object literals that tend to survive garbage collection. After
- * one large batch it would allocate them all in the old generation. They would keep everything they
- * refer to alive, and throughput would fall to a third.
+ * It is a class because V8 pretenures object literals that tend to survive garbage collection.
+ * After one large batch it would allocate them all in the old generation. They would keep
+ * everything they refer to alive, and throughput would fall to a third.
  */
 export class SummaryResponse implements WriteResponse {
   readonly siblings: number

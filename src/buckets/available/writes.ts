@@ -1,20 +1,22 @@
 /**
- * Coordinates a put or a delete in an available bucket (replicated-write.ts). This node's own replica is
- * asked for the dot first, then the nearest. versions/version-set.ts recognizes duplicates.
+ * Coordinates a put or a delete in an available bucket (replicated-write.ts). This node's own
+ * replica is asked for the dot first, then the nearest. versions/version-set.ts recognizes
+ * duplicates.
  *
- * **A blind write** has no context, and replaces older ones by its stamp. Clocks can be wrong, and a
- * stamp does not replace versions that were written with a context. So this first pass is complete
- * only if W replicas hold the new version alone, and have seen nothing beyond the record that was sent.
- * Otherwise a second pass writes again, above their last blind stamps and with their vectors as
- * context. Any two quorums share a replica, so acknowledged writes keep their order whatever the
- * clocks say.
+ * **A blind write** has no context, and replaces older blind writes by its stamp. But clocks can be
+ * wrong, and a stamp does not replace versions that were written with a context. So this **first
+ * pass** is enough only if W replicas hold the new version alone, and have seen nothing beyond the
+ * record that was sent. Otherwise a second pass writes the value again, with a stamp above theirs
+ * and with their vectors as its context. Any two quorums share a replica, so acknowledged writes
+ * keep their order whatever the clocks say.
  *
  * **A late write** keeps its stamp, so it loses to the writes that followed it. That is why a write
- * takes a new stamp only while its client still waits. A replica refuses stamps before its **closed time**,
- * about a minute ago, because it may have purged a tombstone that would defeat them.
+ * takes a new stamp only while its client still waits. A replica refuses stamps before its **closed
+ * timestamp**, about a minute ago, because it may have purged a tombstone that would defeat them.
  *
- * **A retry** first reads a quorum. If it finds its id, it only makes sure that W replicas have that
- * record. Otherwise it writes above all that it read, in one pass.
+ * **A retry** first reads a quorum. If the record has the id of the write, the retry only makes
+ * sure that W replicas have that record. Otherwise a blind retry replaces all versions that it has
+ * read, in one pass.
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
@@ -52,13 +54,18 @@ import {
 type Stamped = Mutation & { readonly stamp: Stamp }
 
 class Write extends ReplicatedWrite {
-  /** A duplicate stays on disk until the next write, so writes wait longer than reads before they hedge. */
+  /**
+   * A hedge may create a duplicate version, which stays on disk until the key's next write. So
+   * writes wait longer than reads before they hedge.
+   */
   protected readonly hedgeMsMin = 100
   readonly #writes: Writes
-  /** Whether the key had a value, as far as the replicas have told. */
+  /** Whether the key had a value before the write. Undefined until a replica has reported it. */
   #hadValue: boolean | undefined = undefined
 
-  /** The set of a first pass that has not replaced all other versions. */
+  /**
+   * The key's set after a first pass that has left other versions. A second pass must replace them.
+   */
   #incomplete: VersionSet | undefined = undefined
   readonly #summary = new ResponseFrame()
 
@@ -103,7 +110,8 @@ class Write extends ReplicatedWrite {
       const isFound = mutation.isBlind ? isComplete(set, mutation.stamp.id) : hasApplied(set, mutation)
       if (!isFound) return mutation.isBlind ? this.#stampAgain(set, 0) : this.assignDot(clock.monotonicMs())
       this.outcome = 'partial'
-      // A value that is there now came after the earlier attempt.
+      // The earlier attempt was applied, so any value that the key has now was written after it. A
+      // repeated delete must not report that it has deleted that value.
       this.#hadValue = false
       this.#replicateSet(withDedupId(set, mutation))
     })
@@ -112,7 +120,8 @@ class Write extends ReplicatedWrite {
   #readSet(deadlineMs: number, done: (set: VersionSet | SunwiseError) => void): void {
     const decode = (found: ResponseFrame | SunwiseError): void =>
       done(found instanceof ResponseFrame ? decodedSet(found.body, this.parts.actors) : found)
-    // The value that a context names may not have left another site yet.
+    // A write to every site also reads every site, because the value that its context names may not
+    // have reached this site yet.
     if (this.frame.level >= eachLevel) this.readAt(eachLevel, deadlineMs, decode)
     else this.read(deadlineMs, decode)
   }
@@ -124,7 +133,8 @@ class Write extends ReplicatedWrite {
     const { record, span } = this.#writes
     const { clock } = this.parts
     this.#hadValue ??= result.has(ResponseFlag.hadValue)
-    // The stamp is the last part of a first pass.
+    // Fast path: the write is a first pass, and its version is the only one of the key. The stamp
+    // is the last field of such a mutation.
     const stampWord = (frame.bodyStart + frame.bodyBytes - stampBytes) >>> 2
     const isAlone =
       frame.i32[frame.bodyStart >>> 2]! >>> 16 === blindFlags &&
@@ -149,10 +159,15 @@ class Write extends ReplicatedWrite {
     const isApplied = hasApplied(assigned, mutation)
     const isFirstPass = isBlind && context === undefined
     const hasLost = isBlind && compareStamps(assigned.lastBlindStamp, stamp) >= 0
-    // The closed time alone does not tell: the replica's clock may have stepped back before it responded.
+    // The replica has refused the stamp as too old, so retry with a later one. The closed timestamp
+    // in the response may not show that, because the replica's clock may have stepped back before
+    // it responded. So also retry any other write that was not applied, unless it is a first pass
+    // or has lost to a later blind write.
     if (!isApplied && (stamp.timeUs < 1000 * result.closedMs || !(isFirstPass || hasLost))) {
       return this.#stampAgain(undefined, result.closedMs)
     }
+    // A replica that did not respond may have applied the write too, under another dot. The dedup
+    // id lets the key recognize that duplicate.
     const set = this.outcome === 'unknown' ? withDedupId(assigned, mutation) : assigned
     if (isApplied || !isFirstPass) this.outcome = 'partial'
     const dot = context?.dot && seenIn(context, actors)?.dot
@@ -164,8 +179,8 @@ class Write extends ReplicatedWrite {
   }
 
   /**
-   * Applies the write again with a later stamp, unless its client has gone. The new pass replaces
-   * `seen`, or else what the last one would have replaced.
+   * Applies the write again with a later stamp, unless its client has stopped waiting. The new pass
+   * replaces the versions in `seen`. Without `seen`, it keeps the context of the previous pass.
    */
   #stampAgain(seen: Seen | undefined, closedMs: number): void {
     const { frame } = this
@@ -174,7 +189,8 @@ class Write extends ReplicatedWrite {
     if (!this.mayTakeStamp(nowMs, () => this.#stampAgain(seen, closedMs))) return
     const mutation = this.#mutation
     const { stamp, context } = mutation
-    // A replica's closed time moves on while the write is on its way.
+    // The replica's closed timestamp advances while the write is on its way. Without a margin, the
+    // replica could refuse the new stamp too.
     const openMs = closedMs + BucketLimits.stampAgeMsMax / 2
     const afterUs = Math.max(stamp.timeUs, seen?.lastBlindStamp?.timeUs ?? 0)
     const timeUs = Math.max(1000 * Math.floor(Math.max(clock.epochMs(), openMs)), afterUs + 1)
@@ -185,7 +201,7 @@ class Write extends ReplicatedWrite {
     }))
     const bytes = encodeMutation({
       ...mutation,
-      // The last blind stamp and the closed time come from peers, so they may be any number.
+      // The last blind stamp and the closed timestamp come from peers, so they may be any number.
       stamp: { timeUs: Math.min(timeUs, Number.MAX_SAFE_INTEGER), id: stamp.id },
       context: vector === undefined ? context : { vector, lastBlindStamp: seen?.lastBlindStamp, dot: undefined },
     })
@@ -196,14 +212,16 @@ class Write extends ReplicatedWrite {
   }
 
   /**
-   * Replaces the client's last write, which its context names by a dot that the first replica has
-   * not seen (version-set.ts: returnedToWriter).
+   * Replaces the client's previous write, which its context names by a dot (version-set.ts:
+   * returnedToWriter). The replica that applied this write has not seen that dot, so the
+   * coordinator reads the version from other replicas.
    */
   #replaceUnseen(set: VersionSet, dot: Seen['dot']): void {
     // Leave half of the time for the acks.
     this.#readSet((this.parts.clock.monotonicMs() + this.deadlineMs) / 2, (found) => {
       const isFound = !(found instanceof SunwiseError)
-      // Without it a value only gets a sibling, but a delete would not delete.
+      // If the read fails, a put may continue, because the old value only stays as a sibling. A
+      // delete must fail, because it would be acknowledged while the old value remains.
       if (!isFound && set.versions.some(({ tombstone }) => tombstone)) return this.fail(found)
       this.#replicateSet(replace(isFound ? join(set, found) : set, { vector: [], lastBlindStamp: undefined, dot }))
     })
@@ -234,10 +252,12 @@ class Write extends ReplicatedWrite {
   }
 
   protected onReplicated(result: ResponseFrame): void {
-    // Every conflict counts. After a move, the replicas that agree may have responded while still empty.
+    // One conflict forces a second pass, even if enough other replicas reported none. After a move,
+    // those may have responded while they were still empty.
     if (result.has(ResponseFlag.conflict)) {
       const seen = decodedSet(result.body, this.parts.actors)
-      // Replicas that know more have seen writes that the first replica has missed.
+      // These replicas have seen writes that the first replica has missed, so they know better
+      // whether the key had a value.
       if (!result.has(ResponseFlag.same)) this.#hadValue = result.has(ResponseFlag.hadValue)
       return seen instanceof SunwiseError ? this.fail(seen) : this.#stampAgain(seen, result.closedMs)
     }
@@ -248,12 +268,18 @@ class Write extends ReplicatedWrite {
   }
 }
 
-/** Whether a blind write has replaced all that came before it, or is known to have done so. */
+/**
+ * Whether the blind write `id` needs no second pass: all versions of the key are its own, or the
+ * key has its dedup id.
+ */
 function isComplete(set: VersionSet, id: number): boolean {
   return hasDedupId(set, id) || (set.versions.length > 0 && set.versions.every(({ stamp }) => stamp?.id === id))
 }
 
-/** Returns the set that recognizes duplicates of a write. A blind write needs no dedup id. */
+/**
+ * Adds the write's dedup id to a set. A blind write needs none, because its stamp orders its
+ * duplicates.
+ */
 function withDedupId(set: VersionSet, { isBlind, stamp }: Stamped): VersionSet {
   return isBlind ? set : addDedupId(set, stamp)
 }
@@ -272,7 +298,7 @@ export class Writes implements Service, WriteServices {
     this.#writes = parts.poolOf(() => new Write(this, parts))
   }
 
-  /** Runs a `write` request with a stamp, in a bucket that exists. The result is its summary. */
+  /** Runs a `write` request with a stamp, in a bucket that exists. The response is its summary. */
   submit(frame: RequestFrame, handler: Handler, token: number): void {
     this.#writes.submit(frame, handler, token)
   }

@@ -1,7 +1,8 @@
 /**
- * Applies the `edit` requests of a shard. It merges the record that the receiver has read, joins
+ * Applies the `edit` requests of a shard. It merges the record that the coordinator has read, joins
  * the states of all siblings, applies the edits, and replaces the siblings with one new version
- * (versions/merging/state.ts). Other replicas merge that version like any other (shard/record-merges.ts).
+ * (versions/merging/state.ts). Other replicas merge that version like any other
+ * (shard/record-merges.ts).
  */
 import { isSameBytes, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -21,7 +22,10 @@ import { decodeMutation } from '../../versions/mutation-codec.ts'
 import { noId } from '../../versions/stamp.ts'
 import { add, covers, digest, joinWithDotSet, type VersionSet } from '../../versions/version-set.ts'
 
-/** The edits of a request share the dot of their version. Within the state, each has a counter of its own. */
+/**
+ * The edits of a request share the dot of their version. Within the state, each has a counter of
+ * its own.
+ */
 const countersPerDot = BucketLimits.editsPerBatchMax + 1
 const noDigest = { low: 0, high: 0 }
 
@@ -39,8 +43,9 @@ export class MergingApplier implements Applier {
     const writer = this.#writer
     const { store, frame } = writer
     const { partition } = frame
-    // The replica may have old versions of keys that were deleted and purged since. Repair drops
-    // them by their dots, but a new version would keep their values.
+    // A replica that lost data may have old versions of keys that were deleted and purged since.
+    // Repair would drop those versions by their dots. But an edit would copy their values into a
+    // version with a new dot, and the deleted values would return.
     if (frame.has(RequestFlag.resyncing) || store.partitions.resyncGeneration(partition) !== 0)
       return new SunwiseError('RESYNCING', `Partition ${partition} lost data on this node and is being repaired`)
     if (!writer.lookup()) return 'block'
@@ -68,6 +73,8 @@ export class MergingApplier implements Applier {
     const { actors, actor } = store
     const { partition } = frame
     const dot = { actor, counter: store.nextCounter(partition) }
+    // If the key already covers the next counter, the new version would count as replaced. The
+    // shard must then take a new actor, as it must when the counters of the edits would overflow.
     if (covers(set.vector, actor, dot.counter) || !Number.isSafeInteger(countersPerDot * (dot.counter + 1)))
       return 'actor'
     const clockMs = Math.floor(writer.time.epochMs())
@@ -91,7 +98,8 @@ export class MergingApplier implements Applier {
       result.createWith(0, encodeOutcomes(outcomes, noDigest, noBytes))
       return writer.respond(0, false, false)
     }
-    // A tombstone would not say what was deleted, so a concurrent sibling could bring all of it back.
+    // A deleted key is stored as an expired state, which records what was removed. A tombstone
+    // would not, so the join with a concurrent sibling could bring the whole old value back.
     const content = {
       expiresAtMs: editor.hasValue ? state.expiry.atMs : nowMs,
       contentType: mergingContentType,
@@ -99,7 +107,8 @@ export class MergingApplier implements Applier {
     }
     const next = add({ ...set, versions: [] }, versionOf(content, dot, { timeUs: state.stampUs, id: noId }, false))
     const bytes = recordBytesOf(next, frame.keyBytes)
-    // Each replica may use only its share of a record, so that the siblings of all can be merged.
+    // Each replica may use only its share of a record (`bytesMax`). Otherwise the concurrent
+    // siblings of all replicas might not fit into one record.
     if (bytes > (editor.hasValue ? Math.min(frame.bytesMax, store.recordBytesMax) : store.recordBytesMax))
       return new SunwiseError('VERSION_SET_TOO_LARGE', `Cannot store ${bytes} bytes for the key`)
     const growth = bytes - writer.oldMemoryBytes

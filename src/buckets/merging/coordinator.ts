@@ -1,6 +1,6 @@
 /**
- * Runs the entries of merging buckets. Siblings are read as in an available bucket, because the router
- * joins them (values.ts). The edits of a key share batches (edits.ts).
+ * Runs the requests of merging buckets. A read works as in an available bucket, and the router
+ * joins the siblings that it returns (values.ts). Edits of one key are sent in batches (edits.ts).
  */
 import { FrameKind } from '../../batch/frame.ts'
 import { Replications } from '../../replication/coordinator/replications.ts'
@@ -16,7 +16,7 @@ export function mergingCoordinator(parts: CoordinatorParts): BucketCoordinator {
   const readsBeforeEdits = parts.poolOf(() => new ReadBeforeEdit(parts))
   const edits = new Edits(parts, readsBeforeEdits, new Replications(parts))
   return {
-    serviceOf: (entry) => (entry.isPlainRead ? reads : entry.kind === FrameKind.edit ? edits : undefined),
+    serviceOf: (frame) => (frame.isPlainRead ? reads : frame.kind === FrameKind.edit ? edits : undefined),
     scopeOf: scopeOfLevelCode,
     tick: (nowMs) => edits.tick(nowMs),
   }

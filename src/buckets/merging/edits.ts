@@ -1,19 +1,22 @@
 /**
- * Coordinates the writes to merging buckets (replicated-write.ts). It first reads the key from a quorum,
- * and sends that record along with the edit. So a removal sees all writes that were acknowledged before
- * it. All nodes of a site ask the same replica for the dot first. Without faults, the totals of a
- * counter therefore follow each other.
+ * Coordinates the writes to merging buckets (replicated-write.ts). The coordinator first reads the
+ * key from a quorum, and sends that record along with the edit. So a removal sees all writes that
+ * were acknowledged before it. All nodes of a site ask the same replica for the dot first. Without
+ * faults, each increment of a counter therefore sees the total of the previous one.
  *
- * Each write moves the key's whole state. So a key has only one **batch** at a time on this node, and the
- * writes that arrive meanwhile share the next one.
+ * Each write transfers the key's whole state. So a key has only one **batch** of edits in flight on
+ * this node, and the writes that arrive meanwhile share the next batch.
  *
- * This node is the writer of the edits that their clients have not numbered. Each of its batches confirms
- * the earlier ones, so that the key can forget them (versions/merging/editor.ts). It must never confirm a
- * write that may have a duplicate. So it takes a new id after a batch that was hedged, or whose outcome
- * is unknown.
+ * A hedged batch may be applied by two replicas. To count it once, the key remembers each edit by
+ * its writer and number (replication/write-numbers.ts). This node numbers the edits that their
+ * clients have not numbered. Each of its batches confirms the earlier ones, so that the key can
+ * forget them (versions/merging/editor.ts). But the key must not forget an edit that may have a
+ * duplicate. So the node takes a new writer id after a batch that was hedged, or whose outcome is
+ * unknown.
  *
- * The key remembers such a batch until the horizon passes it, which takes as long as any replica is away. If
- * it remembers too many, this node sends its batches without an id, and to one replica only.
+ * The key remembers such a batch until the horizon passes it, which does not happen while a replica
+ * is away. If the key remembers too many, this node sends its batches without an id, and to one
+ * replica only.
  */
 
 import { assert } from '../../base/assert.ts'
@@ -48,7 +51,7 @@ class Request {
   handler: Handler | undefined
   readonly token: number
   readonly deadlineMs: number
-  /** Whether a replica may have got it. */
+  /** Whether a replica may have received the write. If so, a timeout has an unknown outcome. */
   isSent = false
 
   constructor(frame: RequestFrame, handler: Handler, token: number, nowMs: number) {
@@ -66,18 +69,25 @@ class Request {
   }
 }
 
-/** The writes to one key with one level and durability. So no write waits for one that needs other sites. */
+/**
+ * The writes to one key with the same level and durability. Each level has its own queue, so that a
+ * local write does not wait for one that needs other sites.
+ */
 type Queue = { readonly name: string; sent: Request[]; waiting: Request[] }
 
 class EditBatch extends ReplicatedWrite {
-  /** A key must remember a hedged write until a cut has ended. So a replica that is only busy causes no hedge. */
+  /**
+   * The key must remember a hedged write until the horizon passes it, which can take as long as a
+   * network partition lasts. The delay is high, so that a replica that is only busy causes no
+   * hedge.
+   */
   protected readonly hedgeMsMin = 600
   readonly #edits: Edits
   queue!: Queue
   /** This node's number for the batch, if it has sent one. */
   #number: WriteNumber | undefined = undefined
   #flags = 0
-  /** The result of the replica that assigned the dot. */
+  /** The record that was read, and later the response of the replica that assigned the dot. */
   readonly #assigned = new ResponseFrame()
 
   constructor(edits: Edits, parts: CoordinatorParts) {
@@ -101,7 +111,11 @@ class EditBatch extends ReplicatedWrite {
     })
   }
 
-  /** The replica stamps the writes above the record that was read. So their clients must still be waiting. */
+  /**
+   * Sends the writes whose clients still wait. The replica stamps them above the record that was
+   * read. A client that has stopped waiting may have written the key again, and its older write
+   * would then override the newer one.
+   */
   #send(): void {
     const { frame, queue } = this
     const edits = this.#edits
@@ -119,8 +133,8 @@ class EditBatch extends ReplicatedWrite {
     })
     const record = this.#assigned.body
     this.mayDuplicate = !isFull(record)
-    const receiver = this.mayDuplicate ? this.#assignNumber(writes.length) : noIdentity
-    const mutation = bareMutation('edit', joinEdits(this.bucket.valueBytesMax, receiver, record, writes))
+    const coordinator = this.mayDuplicate ? this.#assignNumber(writes.length) : noIdentity
+    const mutation = bareMutation('edit', joinEdits(this.bucket.valueBytesMax, coordinator, record, writes))
     writeMutation(frame.resizeBody(mutationBytes(mutation)).u8, frame.bodyStart, mutation)
     this.hold(frame.capacity)
     this.assignDot(nowMs)
@@ -128,25 +142,33 @@ class EditBatch extends ReplicatedWrite {
 
   #assignNumber(count: number): EditIdentity {
     const number = this.#edits.numbers.open(new WriteNumber(), laneOf(this.frame), count)
-    // Only the key's next batch can confirm this one, and it begins after this one has ended. If the
-    // number stayed open, a slow batch would keep the other keys of its lane from forgetting theirs.
+    // Close the number at once. That is safe, because only the key's next batch can confirm this
+    // one to the key, and it begins after this one has ended. If the number stayed open, a slow
+    // batch would keep the other keys of its lane from forgetting their edits.
     number.close()
     this.#number = number
     return { writer: number.writeId, sequence: number.sequence, openFrom: number.openFrom }
   }
 
-  /** A replica that is still being filled must not edit: late hints may have brought it deleted values. */
+  /**
+   * Excludes replicas that are still being filled. A late hint may have brought them a value that
+   * was deleted since, and an edit would copy that value into a new version.
+   */
   protected override assignersOf({ writers, readers }: PartitionRoute): number {
     return writers & readers
   }
 
-  /** All nodes of a site choose the same replica. */
+  /**
+   * Chooses by position instead of preferring this node, so that all nodes of a site ask the same
+   * replica.
+   */
   protected override nextOf(mask: number): number {
     const nearest = mask & this.route.near || mask
     return firstPosition(nearest & ~this.health.stalled || nearest)
   }
 
   protected onDotAssigned(result: ResponseFrame, replica: string): void {
+    // Another replica was asked too, and may have applied the batch.
     if (this.outcome !== 'none') {
       this.#flags |= ResponseFlag.hedged
       this.#number?.retireId()
@@ -194,7 +216,11 @@ function isFull(record: Uint8Array): boolean {
   return typeof set !== 'string' && set.versions.some(hasTooManyWrites)
 }
 
-/** The batches of one key follow each other only if they agree in these. So each lane needs its own writer. */
+/**
+ * Returns the lane of a write (replication/write-numbers.ts). Batches of one key run concurrently
+ * if their level or durability differs. With a shared writer id, one could confirm the other while
+ * it is still in flight. So each combination has its own lane.
+ */
 const laneOf = ({ partition, level, durability }: RequestFrame): number => (partition << 8) | (durability << 4) | level
 
 export class Edits implements Service, WriteServices {
@@ -217,7 +243,9 @@ export class Edits implements Service, WriteServices {
     this.#batches = parts.poolOf(() => new EditBatch(this, parts))
   }
 
-  /** Runs an `edit` request with one edit, in a bucket that exists. The result is its outcome. */
+  /**
+   * Runs an `edit` request with one edit, in a bucket that exists. The response has its outcome.
+   */
   submit(frame: RequestFrame, handler: Handler, token: number): void {
     const request = new Request(frame, handler, token, this.#parts.clock.monotonicMs())
     const name = `${frame.bucketId} ${laneOf(frame)} ${keyText(frame.key)}`
@@ -268,7 +296,8 @@ export class Edits implements Service, WriteServices {
 
   tick(nowMs: number): void {
     if (this.#queues.size === 0) return
-    // A batch lasts until the latest deadline of its writes.
+    // A batch lasts until the latest deadline of its writes, so those with earlier deadlines must
+    // time out here.
     const late = [...this.#queues.values()]
       .flatMap(({ sent, waiting }) => [...sent, ...waiting])
       .filter(({ deadlineMs, handler }) => deadlineMs <= nowMs && handler !== undefined)

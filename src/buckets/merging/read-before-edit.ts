@@ -1,6 +1,7 @@
 /**
- * Reads what a quorum has of a key, so that an edit sees it. The read repairs nothing, because the edit
- * replicates all that it has read. The result may be `degraded`.
+ * Reads a key from a quorum before an edit, so that the edit sees all acknowledged writes. The read
+ * repairs nothing, because the edit replicates the merged state anyway. The response may have the
+ * flag `degraded`.
  */
 import { ResponseFlag, type ResponseFrame } from '../../batch/response-frame.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'

@@ -1,4 +1,7 @@
-/** Turns the requests to a merging bucket into requests, and their results into responses. */
+/**
+ * Turns client requests to a merging bucket into request frames, and response frames into responses
+ * for the client.
+ */
 import { messageOf, SunwiseError } from '../../base/errors.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
@@ -124,10 +127,11 @@ class KeyEdit extends ClientRequest<WriteResponse> {
     })
   }
 
-  /** `refusal` is undefined if the result is malformed. */
+  /** `refusal` is undefined if the response is malformed. */
   #errorOf(refusal: EditRefusal | undefined, isHedged: boolean): SunwiseError {
     if (refusal === undefined) return new SunwiseError('INTERNAL', messageOf('INTERNAL'))
-    // Another replica may have had another value, and accepted the write.
+    // After a hedge or a retry, another replica may have had a different state, and accepted the
+    // write that this one has refused.
     const outcome = isHedged || this.#isRepeat ? 'unknown' : 'none'
     if (refusal === 'VALUE_TOO_LARGE') {
       const { message, limit } = tooLarge(this.#isPut, this.bucket)
@@ -152,7 +156,8 @@ function attemptOf(
     sequence: identity?.sequence ?? 0,
     openFrom: identity?.openFrom ?? 0,
     timeUs: mutations.nextUs(),
-    // A client's clock that is far ahead must not make the key remember the write for ever.
+    // The key remembers the write until the horizon passes this time. So cap it, or a client whose
+    // clock is far ahead could make the key remember the write almost for ever.
     firstMs:
       identity === undefined
         ? nowMs

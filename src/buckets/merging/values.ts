@@ -1,7 +1,7 @@
 /**
- * The values and the writes of merging buckets as clients see them. A set is a JSON array of strings, and a
- * map is a JSON object. Strings have the form that Redis commands use in other buckets
- * (redis/collection-json.ts).
+ * Converts between the JSON that clients see and the states and edits of merging buckets. A set is
+ * a JSON array of strings, and a map is a JSON object. Strings have the form that Redis commands
+ * use in other buckets (redis/collection-json.ts).
  */
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -36,9 +36,12 @@ import type { Mutation } from '../../versions/mutation.ts'
 import { noId } from '../../versions/stamp.ts'
 import type { Version } from '../../versions/version-set.ts'
 
-/** The limits on the size of a value bound the work. */
+/** The work needs no limit of its own, because the size of a value is limited. */
 const unlimited = (): WorkMeter => new WorkMeter(Number.POSITIVE_INFINITY)
-/** In JSON, one byte can take this many as an escape, and each string has two quotes and a separator. */
+/**
+ * In JSON, one byte can take this many as an escape, and each string has two quotes and a
+ * separator.
+ */
 const escapeBytes = 6
 const punctuationBytes = 3
 const notTooDeep = `of at most ${ConnectionLimits.jsonDepthMax} levels`
@@ -47,9 +50,9 @@ const encoder = new TextEncoder()
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 /**
- * Like `liveVersions`, for a merging bucket: the join of the siblings as one version, or none. Its value
- * may be a view of theirs. Returns undefined if a sibling is malformed. With `asStrings`, all values of a map
- * are strings, as Redis commands need them.
+ * Like `liveVersions`, for a merging bucket: the join of the siblings as one version, or none. Its
+ * value may be a view of theirs. Returns undefined if a sibling is malformed. With `asStrings`, all
+ * values of a map are strings, as Redis commands need them.
  */
 export function mergedVersions(set: Siblings, nowMs: number, asStrings = false): readonly MergedVersion[] | undefined {
   const counter = set.versions.length === 1 ? plainCounterOf(set.versions[0]!.value) : undefined
@@ -96,8 +99,8 @@ export function totalsJsonOf(names: readonly string[], totals: readonly bigint[]
 }
 
 /**
- * Returns the edit that a client's write stands for. `hasExpiry`: the expiry is the client's, and not the
- * bucket's default. The edit has views of the operand.
+ * Returns the edit that a client's write stands for. `hasExpiry`: the expiry is the client's, and
+ * not the bucket's default. The edit has views of the operand.
  */
 export function editOf(mutation: Mutation, hasExpiry: boolean): Edit | SunwiseError {
   const { kind, operand, contentType, expiresAtMs } = mutation
@@ -106,7 +109,8 @@ export function editOf(mutation: Mutation, hasExpiry: boolean): Edit | SunwiseEr
   if (kind === 'increment') return incrementOf(operand, expiresAtMs)
   const type = typeOf({ contentType })
   const content = withoutIndex(contentType, operand)
-  // Only the decoded size of a hash or a set counts, so that whatever edits have built can be restored.
+  // The limit applies to the decoded size of a hash or a set. Escapes can make its JSON much
+  // larger, and a value that edits have built must still be restorable from that JSON.
   if (content.length > BucketLimits.mergingPutBytesMax * (type === 'string' ? 1 : escapeBytes))
     return tooLarge(content.length)
   if (kind === 'edit') {
@@ -133,7 +137,10 @@ function memberPutsOf(json: Uint8Array): Map<string, FieldEdit> | undefined {
   return members && new Map(members.map((member) => [member, fieldPut(noBytes)]))
 }
 
-/** Returns a put for each member of a JSON object, or undefined if it is none. The puts may have views of `json`. */
+/**
+ * Returns a put for each member of a JSON object, or undefined if `json` is not an object. The puts
+ * may have views of `json`.
+ */
 function fieldPutsOf(json: Uint8Array): Map<string, FieldEdit> | undefined {
   const work = unlimited()
   const members = isObject(parsed(json)) ? membersOf(json, ConnectionLimits.jsonDepthMax, work) : undefined
@@ -150,7 +157,7 @@ function fieldPutsOf(json: Uint8Array): Map<string, FieldEdit> | undefined {
   return fields
 }
 
-/** Returns undefined if the bytes are no JSON. */
+/** Returns undefined if the bytes are not JSON in valid UTF-8. */
 function parsed(json: Uint8Array): unknown {
   try {
     return JSON.parse(decoder.decode(json))
@@ -183,7 +190,11 @@ function tooLarge(bytes: number): SunwiseError {
 const isObject = (value: unknown): value is object =>
   typeof value === 'object' && value !== null && !Array.isArray(value)
 
-/** As in the JSON of a value, a lone surrogate from U+DC80 on stands for one byte. Returns undefined for others. */
+/**
+ * Converts a field name to binary text, with one character for each byte. As in the JSON of a
+ * value, a lone surrogate from U+DC80 on stands for one byte. Returns undefined for any other lone
+ * surrogate.
+ */
 function binaryTextOf(text: string): string | undefined {
   return decodeString(textOf(encoder.encode(JSON.stringify(text).slice(1, -1))), unlimited())
 }

@@ -1,20 +1,22 @@
 /**
- * Applies the `apply` and `step` requests of a shard: loads the keys, runs the requests
- * (versions/strong/step.ts), and stages all their records at once. So they are in one group of the
- * log, and a crash keeps all of them or none. in-place-request.ts runs a common request in place.
+ * Applies the requests of strong buckets in a shard. It loads the keys, runs the requests
+ * (versions/strong/step.ts), and stages all their records at once. So the records are in one group
+ * of the log, and a crash keeps all of them or none. in-place-request.ts is a fast path for the
+ * most frequent requests.
  *
  * That makes a transaction atomic on a single node. In a cluster, repair copies records one by one,
- * so a transaction writes only its intent at first (buckets/strong/leader.ts).
+ * so a transaction writes only its intent at first (leader-proposal.ts).
  *
- * An `apply` request is a step with one request. The body of a `step` request has further requests:
+ * An `apply` frame is a step with one request. The body of a `step` frame is a sequence of frames:
  *
  *     apply       a request. They run in their order
  *     replicate   a record of another replica, which may be newer than this one's
  *     read        a key whose record may lack a majority, so that it must be written again
  *     prepare     the digest of a record that all replicas have, so that it need not be written again
  *
- * On a single node, requests have no term, and the result is the response. With a term, the body of the
- * result has a result for each request that was run, and then a `replicate` request for each new record.
+ * On a single node, frames have no term, and the response frame has the response to the request.
+ * With a term, its body has a response frame for each request that was run, and then a `replicate`
+ * frame for each new record.
  */
 import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -76,7 +78,7 @@ export const StepKind = {
   deleteIntent: 3,
 } as const
 
-/** A key of a step, with what it holds before. */
+/** A key of a step, with its record before the step. */
 type Loaded = { readonly key: Uint8Array; readonly hash: number; readonly old: FoundRecord; set: VersionSet }
 
 /** A decoded step. */
@@ -94,7 +96,10 @@ type Step = {
   readonly keys: Map<string, Loaded>
 }
 
-/** Leaves space for the record of an intent, and for the actors that its keys gain until they are written. */
+/**
+ * Leaves space for the record of an intent, and for the actors that its keys gain until they are
+ * written.
+ */
 const spareBytes = 4096
 /**
  * Converts the duration of a step to bytes of work for the backlog. Time counts too, because a
@@ -111,14 +116,16 @@ export class StrongApplier implements Applier {
   readonly #undoLogs = new UndoLogs()
   readonly #kept = new KeptRecords()
   readonly #inPlace = new InPlaceRequest()
-  /** The body of the result of a step with a term, and cursors for its frames. */
+  /** The body of the response to a step with a term, and cursors for the frames in it. */
   readonly #frames = new FrameWriter()
   readonly #response = new ResponseFrame()
   readonly #record = new RequestFrame()
   readonly #span = new Span()
   /** The highest term of a step, by partition. */
   readonly #terms = new Float64Array(Limits.partitions)
-  /** The last sequence of a ballot. -1 until the first step of this proposal. */
+  /**
+   * The last sequence that this shard has used in a ballot. -1 until its first step after a start.
+   */
   #sequence = -1
 
   constructor(writer: KeyWriter, commandFailed: (thrown: unknown) => void) {
@@ -136,6 +143,7 @@ export class StrongApplier implements Applier {
   apply(): BlockReason {
     const { frame, clock, time } = this.#writer
     const { partition, term } = frame
+    // A replica that lost data may lack acknowledged writes, so it must not run a leader's step.
     if (term > 0 && this.#store.partitions.resyncGeneration(partition) !== 0) {
       return new SunwiseError('RESYNCING', `Partition ${partition} may lack data on this node`)
     }
@@ -212,7 +220,8 @@ export class StrongApplier implements Applier {
 
   /** Returns a sequence above all that this shard has used, and above `latest` of the same term. */
   #nextSequence(latest: number, epochMs: number): number {
-    // The record may be purged, so the clock and the log keep the ETags growing.
+    // The key's record may have been purged, so `latest` alone could lead to an ETag that the key
+    // has had before. The clock prevents that, and the time in the log does so across restarts.
     if (this.#sequence < 0) this.#sequence = this.#store.times.firstSequence(this.#store.options.actor.low)
     return Math.max(this.#sequence + 1, 1000 * epochMs, latest + 1)
   }
@@ -232,6 +241,8 @@ export class StrongApplier implements Applier {
     this.#kept.clear()
     let blockReason = this.#load(step, keys)
     if (blockReason !== undefined) return blockReason
+    // Another replica may have a later record of a key that was not written in this term. The
+    // leader must then read a majority first.
     const isStale = ({ set }: Loaded): boolean => termOfStamp(set.lastBlindStamp) < step.term
     if (!frame.has(RequestFlag.prepared) && step.keys.values().some(isStale)) return this.#askToPrepare()
     const installed = decodeIntent(
@@ -268,7 +279,8 @@ export class StrongApplier implements Applier {
       const hash = this.#hash.low
       if (store.lookup(partition, hash, bucketId, key, 0, key.length, this.#writer.parts.blocks()) === Seek.waits)
         return 'block'
-      // A small request may name hundreds of large values. Only those from tables are copied.
+      // A small request may name hundreds of large values, and could exhaust the shard's memory.
+      // Only values from tables count, because only they are copied.
       if (store.found.isInTable && this.#kept.copiedBytes + store.found.bytes > store.options.budgetBytes / 2) {
         return new SunwiseError('REQUEST_TOO_LARGE', 'The values of the keys do not fit into memory; name fewer keys')
       }
@@ -278,7 +290,7 @@ export class StrongApplier implements Applier {
     return undefined
   }
 
-  /** Merges what other replicas hold of the keys. */
+  /** Merges the records that the leader has read from other replicas. */
   #mergeKnown(step: Step): BlockReason {
     const store = this.#store
     const dotSet = store.dotSetOf(step.partition)
@@ -298,7 +310,8 @@ export class StrongApplier implements Applier {
     const input = {
       term: step.term === 0 ? undefined : step.term,
       nextETag,
-      // Values that expired before the horizon may be gone on other replicas.
+      // Other replicas may have purged values that expired before the horizon. So these must count
+      // as expired here too, even if this node's clock is behind.
       nowMs: Math.max(Math.floor(time.epochMs()), horizonMs),
       closedMs: step.term === 0 ? undefined : horizonMs,
       bytesMax,
@@ -316,11 +329,15 @@ export class StrongApplier implements Applier {
       output.writes.flatMap(({ key }) => (isReservedKey(key) ? [] : stateOf(key, input.setOf(key))))
     if (output.isAtomic) this.#undoLogs.record(step, before)
     if (!output.isAtomic || step.term === 0) return output
+    // In a cluster, a transaction writes only its intent. A later step writes the keys.
     const intent = { expiresAtMs: 0, contentType: ContentTypes[0]!, value: encodeIntent(output.writes) }
     return { responses: output.responses, writes: [intentState(step, intent)], isAtomic: false }
   }
 
-  /** A command sequence works on a copy of its keys. So the shard can go on after a bug in it. */
+  /**
+   * Runs Redis commands, and catches their exceptions. They work on a copy of their keys, so a bug
+   * in a command leaves the store intact, and need not stop the shard.
+   */
   readonly #tryCommandSequence: NonNullable<StepInput['commandSequence']> = (operand, nowMs, contentOf) => {
     try {
       return runCommandSequence(operand, nowMs, contentOf, storeTimeOffsetMsOf(this.#writer.clock))
@@ -330,12 +347,14 @@ export class StrongApplier implements Applier {
     }
   }
 
-  /** Stages the records of a step, all with `stamp`, and responds when they are on stable storage. */
+  /**
+   * Stages the records of a step, all with `stamp`, and responds when they are on stable storage.
+   */
   #write(step: Step, output: StepOutput, stamp: Stamp): BlockReason {
     const store = this.#store
     const { partition, bucketId } = step
     const { responses, writes, isAtomic } = output
-    // A request may ask for one value many times.
+    // Responses count as work, because a small request may read one large value many times.
     for (const response of responses) store.workBytes += response.length
     if (writes.length === 0) return store.failure ?? this.#respond(step, output, [])
     const counter = store.nextCounter(partition)
@@ -357,7 +376,8 @@ export class StrongApplier implements Applier {
     if (bytes > store.recordBytesMax)
       return new SunwiseError('VERSION_SET_TOO_LARGE', 'The step does not fit a segment')
     this.#useSequence(sequenceOfStamp(stamp))
-    // A full store must go on with reads and deletes, although they write key metadata.
+    // A full store must still serve reads and deletes, although they write key metadata. So only
+    // some writes count as growth (shard/record-growth.ts).
     const grows =
       step.kind === StepKind.run && writes.some(({ key, content }, at) => needsMoreSpace(key, loaded[at]!.set, content))
     const growthBytes = bytes - loaded.reduce((sum, { old }) => sum + (old.isInTable ? 0 : old.bytes), 0)
@@ -380,7 +400,7 @@ export class StrongApplier implements Applier {
     return this.#respond(step, output, sets)
   }
 
-  /** `sets` are those of the step's writes. */
+  /** Responds to a step. `sets` are the records that it has staged, in the order of `writes`. */
   #respond({ term, bucketId }: Step, { responses, writes }: StepOutput, sets: readonly VersionSet[]): undefined {
     const { parts, thread, frame, result } = this.#writer
     if (term === 0) {

@@ -1,8 +1,8 @@
 /**
- * Keeps replicas from displacing each other forever. If a network or a machine is so slow that
- * every leader seems silent, none would finish its first step. So each time that the leader of a
- * partition changes again soon, this node waits twice as long before it treats the next leader as
- * silent.
+ * Keeps replicas from deposing each other forever. If a network or a machine is so slow that every
+ * leader seems silent, each would be deposed before it finishes its first step. So each time that
+ * the leader of a partition changes again soon, this node waits twice as long before it treats the
+ * next leader as silent.
  */
 import { backoffDelay } from '../../base/backoff.ts'
 import { hasLeader } from './term.ts'

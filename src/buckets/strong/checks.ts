@@ -59,7 +59,8 @@ export function checkTransaction(
     return new SunwiseError('REQUEST_TOO_LARGE', message)
   }
   const first = operations[0]!.key
-  // Different tags can share a slot by chance, but an idempotency key belongs to one tag.
+  // Different tags can share a slot by chance. That is not enough for a request with an idempotency
+  // key, whose record is found by the tag (idempotency.ts).
   const isTogether = (key: Uint8Array): boolean =>
     idempotencyKey === undefined
       ? slotOfKey(key, 0, key.length) === slotOfKey(first, 0, first.length)

@@ -1,25 +1,28 @@
 /**
- * Proves that a strong record of an earlier term is **chosen**: every later leader will start from it.
- * Without a proof, a reader must ask the leader, which writes the record again. Each restart, failover
- * or move would then turn the first read of every key into a write on all replicas.
+ * Proves that a strong record of an earlier term is **chosen**: every later leader will start from
+ * it. Without a proof, a reader must ask the leader, which writes the record again. Each restart,
+ * failover or move would then turn the first read of every key into a write on all replicas.
  *
- * Say leader A stores x = 1 and is isolated. B takes over, does not find that write, and stores x = 2,
- * also alone. Repair then copies x = 1 to C. A majority has x = 1, but B's **rival** has the later
- * ballot, and wins as soon as a leader reads B. So x = 1 is not chosen.
+ * Say leader A stores x = 1 and is isolated. B takes over, does not find that write, and stores x =
+ * 2, also only on its own replica. Repair then copies x = 1 to C. A majority has x = 1, but B's
+ * record, its **rival**, has the later ballot, and wins as soon as a leader reads B. So x = 1 is
+ * not chosen.
  *
  * A leader can make a rival only before it has the record. So the proof needs no clock, only the
  * attestations that stability rounds collect anyway (replication/repair/stability-rounds.ts):
  *
- * 1. A round finds the dots that are **everywhere**, and those that are **anywhere**. The latter include
- *    all rivals of the former. That fails if a replica has a gap, because it cannot attest the dots behind it.
- * 2. This or a later round finds that all these dots are everywhere. If a replica still has a record with
- *    one of the first dots after that, the record has won against all its rivals.
- * 3. A rival may also be the intent of a transaction, whose keys are written later (leader-proposal.ts). So the intent
- *    of the bucket must be absent, or be a tombstone that has won in the same way.
+ * 1. A round finds the dots that all replicas have (**everywhere**), and those that any replica has
+ *    (**anywhere**). The latter include all rivals of the former. The round is useless if a replica
+ *    has a gap in its dots, because it cannot attest those after the gap.
+ * 2. This or a later round finds that all these dots are everywhere. If a replica still has a
+ *    record with one of the first dots after that, the record has won against all its rivals.
+ * 3. A rival may also be the intent of a transaction, whose keys are written later
+ *    (leader-proposal.ts). So the intent of the bucket must be absent, or be a tombstone that has
+ *    won in the same way.
  *
- * A proof says what all replicas had, and every later replica is filled from them. So it stays valid, also
- * while replicas are down. It does not say that the record is the latest: a majority must still have it.
- * Proofs are only in memory, so they take a few rounds after a start.
+ * A proof says what all replicas had, and every later replica is filled from them. So it stays
+ * valid, also while replicas are down. It does not say that the record is the latest: a majority
+ * must still have it. Proofs are only in memory, so they take a few rounds after a start.
  */
 
 import { FrameKind } from '../../batch/frame.ts'
@@ -66,7 +69,10 @@ export class ChosenRecords {
     this.#options = options
   }
 
-  /** Returns dots whose records are chosen, if this replica still has them. Call it before reading the record. */
+  /**
+   * Returns dots whose records are chosen, if this replica still has them. Call it before reading
+   * the record.
+   */
   proofOf(bucketId: number, partition: number): Dots | undefined {
     const proof = this.#proofs.get(bucketId)?.[partition]
     if (proof === undefined) this.misses++
@@ -78,7 +84,10 @@ export class ChosenRecords {
     this.#proofs = new Map(strong.map(({ id }) => [id, this.#proofs.get(id) ?? new Array(Limits.partitions)]))
   }
 
-  /** Takes the attestations of a round. They must include every node that can have writes of the partition. */
+  /**
+   * Takes the attestations of a round. They must include every node that can have writes of the
+   * partition.
+   */
   onAttested(partition: number, replicas: readonly Attested[], actors: ActorTable): void {
     const progress = this.#progress.get(partition) ?? { waiting: undefined, won: undefined, nextBucket: 0 }
     this.#progress.set(partition, progress)
@@ -89,7 +98,8 @@ export class ChosenRecords {
     const { waiting, won } = progress
     const vector = [first, waiting].find(hasPassed)?.everywhere
     if (vector !== undefined && (won === undefined || !descends(won.vector, vector))) progress.won = { vector, actors }
-    // A dot that no replica has any longer was lost with a disk, and would be awaited for ever.
+    // Start over if the awaited dots have passed, or if no replica has one of them any longer. That
+    // dot was lost with a disk, and the proof would wait for it for ever.
     if (waiting === undefined || hasPassed(waiting) || !descends(now.anywhere, waiting.anywhere))
       progress.waiting = hasPassed(first) ? undefined : first
     this.#checkIntents(partition, progress)

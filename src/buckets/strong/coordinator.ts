@@ -1,7 +1,7 @@
 /**
- * Runs the entries of strong buckets:
+ * Runs the requests of strong buckets:
  *
- *     read    a majority responds if its record is sure to stay (strong-read.ts). With r=one, any replica does
+ *     read    asks a majority, and the leader only if needed (strong-read.ts). r=one asks any replica
  *     apply   goes to the leader of its partition (leader-requests.ts), which may be this node (leader.ts)
  */
 
@@ -27,9 +27,9 @@ export function strongCoordinator(parts: CoordinatorParts & StrongOptions): Stro
   const staleReads = new AvailableReads(parts, 'forClients')
   return {
     leader,
-    serviceOf(entry) {
-      if (entry.kind === FrameKind.apply) return leaderRequests
-      return entry.has(RequestFlag.inTerm) ? reads : entry.isPlainRead && entry.level === 1 ? staleReads : undefined
+    serviceOf(frame) {
+      if (frame.kind === FrameKind.apply) return leaderRequests
+      return frame.has(RequestFlag.inTerm) ? reads : frame.isPlainRead && frame.level === 1 ? staleReads : undefined
     },
     scopeOf: (level) => (level === 1 ? 'site' : 'strong'),
     tick: (nowMs) => leader.tick(nowMs),

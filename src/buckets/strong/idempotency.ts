@@ -1,10 +1,11 @@
 /**
- * Identifies a request, so that it applies only once. A client numbers its writes, or gives a request an
- * idempotency key. Such a request has two hashes under the cluster's key:
+ * Identifies a request, so that it applies only once. A client numbers its writes, or gives a
+ * request an idempotency key. Such a request has two hashes under the cluster's key:
  *
  * - The **record key** hashes the idempotency key and its scope, which is the user and the tag. The
  *   record belongs to the bucket, and stores the first response (versions/strong/responses.ts).
- * - The **fingerprint** hashes the operations in their order. It tells a repeat from another request.
+ * - The **fingerprint** hashes the operations in their order. It distinguishes a retry from another
+ *   request.
  *
  * The rules follow the IETF draft "The Idempotency-Key HTTP Header Field".
  */
@@ -18,13 +19,16 @@ import { encodeMutation } from '../../versions/mutation-codec.ts'
 import { idOfHash } from '../../versions/stamp.ts'
 import { isWrite, type StrongOperation, type Writer } from '../../versions/strong/request-codec.ts'
 
-/** The first word of each hash keeps it apart from all others: 'IDK0', 'IDK1' and 'IDFP'. */
+/**
+ * The first word of each hash separates it from other hashes under the same key: 'IDK0', 'IDK1' and
+ * 'IDFP'.
+ */
 const recordKeyDomains = [0x304b4449, 0x314b4449]
 const fingerprintDomain = 0x50464449
 
 /**
- * Returns the identity that the client gave a request, if any. `operations` are made from `requested`. A
- * request that changes nothing needs no identity.
+ * Returns the identity that the client gave a request, if any. `operations` are made from
+ * `requested`. A request that changes nothing needs no identity.
  */
 export function writerOf(
   { clock, mutations, responses }: Pick<RouterParts, 'clock' | 'mutations' | 'responses'>,
@@ -62,8 +66,9 @@ export function recordKeyOf(mac: SipHash, user: string, idempotencyKey: string, 
 }
 
 /**
- * Returns the fingerprint of a request, an integer below 2^53. `operations` are made from `requested`.
- * A time to live counts as the client gave it, because every attempt computes another expiry from it.
+ * Returns the fingerprint of a request, an integer below 2^53. `operations` are made from
+ * `requested`. It hashes the client's time to live instead of the computed expiry. That expiry
+ * differs in every attempt, so a retry would look like a different request.
  */
 export function fingerprintOf(
   mac: SipHash,

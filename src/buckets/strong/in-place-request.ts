@@ -1,6 +1,7 @@
 /**
- * Runs the most frequent strong request in place: one put, delete or increment without a condition, on
- * a single-version record. It must produce the same record and response as versions/strong/step.ts does.
+ * A fast path for the most frequent strong requests: one put, delete or increment without a
+ * condition, on a single-version record. It decodes neither the request nor the record, and must
+ * produce the same record and response as versions/strong/step.ts does.
  */
 import { putU32, putU64 } from '../../base/bytes.ts'
 import { Frame } from '../../batch/frame.ts'
@@ -15,7 +16,7 @@ import { timeMsMax } from '../../versions/strong/key-metadata.ts'
 import { RequestAt, ResultBit, StepRequestFlag } from '../../versions/strong/request-codec.ts'
 import { type NextChange, writeNextMetadata } from '../../versions/strong/responses.ts'
 
-/** Key metadata of more bytes is decoded. */
+/** A key with larger metadata takes the general path. */
 const metadataBytesMax = 16 * 1024
 const responseBytesMax = 128
 const jsonCode = contentTypeCodeOf(DefaultType.json)
@@ -36,8 +37,9 @@ export class InPlaceRequest {
   }
 
   /**
-   * Turns `record` into the key's next record, except for its dot and stamp. The request is the body
-   * of `frame`, and its change gets the ETag (`term`, `sequence`). Returns false if it is not common.
+   * Turns `record` into the key's next record, except for its dot and stamp. The request is the
+   * body of `frame`, and its change gets the ETag (`term`, `sequence`). Returns false if the
+   * request needs the general path.
    */
   run(
     record: RecordCursor,

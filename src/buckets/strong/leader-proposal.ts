@@ -1,28 +1,31 @@
 /**
- * A **proposal** serves some requests of a leader, or begins its term. It takes one or more **steps**:
+ * Runs Paxos for a leader (leader.ts). A **proposal** serves some of the leader's requests, or
+ * begins its term. It takes one or more **steps**, each with two parts:
  *
  * 1. The shard runs the requests on its records, and assigns dots and ballots to the new ones
  *    (buckets/strong/apply.ts). If a key has no record of this term, the shard runs nothing. Then a
  *    majority first promises the term and returns its records, and the step starts again with them.
- * 2. A majority accepts the new records. If nothing was written, the majority only confirms the term.
+ * 2. A majority accepts the new records. If nothing was written, the majority only confirms the
+ *    term.
  *
  *     promising ──▶ stepping ──────▶ accepting ──▶ the next step, or the end
  *                    │    ▲  │          ▲
  *                    ▼    │  ▼          │
  *                 preparing  windowed ──┘
  *
- * While a partition moves, that means a majority of the old replicas and a majority of the new.
+ * While a partition moves, "a majority" means one of the old replicas and one of the new.
  *
- * **Requests fail alone.** If a record misses its majority, only the requests of its proposal fail, and the
- * term goes on. The key is then **unconfirmed**, and its next step writes it again. So a request gets a
- * response only when a majority has accepted, in this term, the records that it wrote or saw. The term
- * does end if the shard fails, or in the middle of a transaction.
+ * **Requests fail alone.** If a record misses its majority, only the requests of its proposal fail,
+ * and the term continues. The key is then **unconfirmed**, and its next step writes it again. So a
+ * request gets a response only when a majority has accepted, in this term, the records that it
+ * wrote or saw. The term does end if the shard fails, or if a transaction fails halfway.
  *
  * **Full replicas.** A step writes a record of an earlier term again, which takes space even for a
- * read. So if a replica is full, the leader asks all replicas for their promises and records. If they
- * are **unanimous**, the record counts as confirmed. The leader that makes a record stores it first, so
- * no later record exists yet, and each future one is based on this one. This term has already completed
- * or defeated the intents of earlier terms.
+ * read. So if a replica is full, the leader asks all replicas for their promises and records. If
+ * they are **unanimous**, the record counts as confirmed without a write. That is safe because a
+ * leader stores a record before it sends it: if no replica has a later record, none exists, and
+ * each future record is based on this one. No earlier intent can replace it either, because this
+ * term has already completed or defeated those.
  *
  * **Transactions.** A majority may accept some keys of a step and not others. So a step with a
  * transaction writes one record, the **intent**, which holds all its keys. The next steps write the
@@ -54,11 +57,14 @@ import type { Prepares } from './prepare.ts'
 import { notLeader } from './promises.ts'
 import type { Term, Terms } from './terms.ts'
 
-/** A request that this node leads. It gets its response or its failure through `onResult`. */
+/**
+ * A request that this node serves as the leader. It gets its response or its failure through
+ * `onResult`.
+ */
 export type LedRequest = Handler & {
   readonly frame: RequestFrame
   readonly token: number
-  /** Its keys, if it has several or is not about a client's key. */
+  /** Its keys, if it has several or its key is reserved. It then needs the partition to itself. */
   readonly keys: readonly Uint8Array[] | undefined
 }
 
@@ -68,7 +74,10 @@ export type Queue = {
   readonly partition: number
   /** The term in which this queue has claimed the intent. Requests run only in that term. */
   openIn: Term | undefined
-  /** Until this time, requests that need space share no run with those that do not. */
+  /**
+   * Until this time, requests that need space share no proposal with those that do not. Otherwise
+   * full replicas would make reads and deletes fail together with a put.
+   */
   separatesUntilMs: number
 }
 
@@ -80,25 +89,34 @@ export type ProposalParts = CoordinatorParts & {
   /** A moving average of the time that majorities take. */
   readonly rounds: { averageMs: number }
   /** Calls `send` once the bucket's window has space for the records of a proposal. */
-  readonly enterWindow: (run: LeaderProposal, bytes: number, send: () => void) => void
-  readonly leaveWindow: (run: LeaderProposal) => void
-  /** Called when a proposal has ended. `failure` also concerns the requests that wait. */
-  readonly ended: (run: LeaderProposal, failure: SunwiseError | undefined) => void
+  readonly enterWindow: (proposal: LeaderProposal, bytes: number, send: () => void) => void
+  readonly leaveWindow: (proposal: LeaderProposal) => void
+  /**
+   * Called when a proposal has ended. With a `failure`, the waiting requests of its queue must fail
+   * too.
+   */
+  readonly ended: (proposal: LeaderProposal, failure: SunwiseError | undefined) => void
 }
 
-/** Records that exceed their requests by at most this need no window. */
+/**
+ * A step needs the window (leader.ts) only if its records exceed twice its requests by more than
+ * this.
+ */
 const smallRecordsBytesMax = 16 * 1024
 /**
  * If a proposal waits longer than this for the leader's disk, it fails, so that another replica can
  * lead. This applies only if the other replicas can form a majority.
  */
 const diskMsMax = 2000
-/** A lost message would hold up the proposal. So calls are repeated after this time, or later under load. */
+/**
+ * Calls to replicas are repeated after this time, or later under load, because a lost message would
+ * otherwise block the proposal until its deadline.
+ */
 const resendMsMin = 300
 
 /**
- * What a proposal waits for: this node's own promise, the shard, the records of a majority, space in its
- * bucket's window (leader.ts), or the acks of a majority.
+ * What a proposal waits for: this node's own promise, the shard, the records of a majority, space
+ * in its bucket's window (leader.ts), or the acks of a majority.
  */
 type Phase = 'new' | 'promising' | 'stepping' | 'preparing' | 'windowed' | 'accepting'
 
@@ -133,17 +151,25 @@ export class LeaderProposal extends Operation {
   #deadlineMs = 0
   /** The shard may have written records for this proposal, so a failure has an unknown outcome. */
   #mayHaveWritten = false
-  /** Since when the proposal waits for this node's disk. The clock excludes pauses, which say nothing about the disk. */
+  /**
+   * Since when the proposal waits for this node's disk. The clock excludes pauses of the process,
+   * so that a pause is not mistaken for a hanging disk.
+   */
   #diskSinceMs = 0
-  /** The result of the step that ran the requests, and that of a later step. */
+  /**
+   * The shard's response to the step that ran the requests, and to the latest step for an intent.
+   */
   readonly #ran = new ResponseFrame()
   readonly #other = new ResponseFrame()
   readonly #receipt = new ResponseFrame()
-  /** While preparing: the keys, unless the proposal has a single one, the groups, and the newer records of other replicas. */
+  /**
+   * While preparing: the keys (undefined for a single request with one key), the groups of
+   * replicas, and the newer records that other replicas have returned.
+   */
   #keys: readonly Uint8Array[] | undefined = undefined
   #groups: readonly number[] = []
   readonly #known = new FrameWriter()
-  /** The calls to majorities that the proposal waits for. */
+  /** For each call of the current round: whether it has its majority. */
   readonly #hasResponded: boolean[] = []
   #callCount = 0
   #callsLeft = 0
@@ -178,12 +204,15 @@ export class LeaderProposal extends Operation {
     this.#other.release()
     this.#receipt.release()
     this.#response.release()
-    // The reader would keep a released buffer alive.
+    // Point the reader elsewhere, or it would keep a released buffer from being collected.
     this.#framesOf(done)
     if (this.#known.length > 0) this.#known.clear()
   }
 
-  /** Stores this node's own promise first. Otherwise it could take the same term again after a restart. */
+  /**
+   * Stores this node's own promise first. Otherwise it could take the same term again after a
+   * restart.
+   */
   #promise(): void {
     const token = this.tokenFor(0)
     this.#kind = StepKind.claimIntent
@@ -218,7 +247,10 @@ export class LeaderProposal extends Operation {
     return this.#continues(response instanceof ResponseFrame ? undefined : response)
   }
 
-  /** Whether the step writes the keys of an intent, or deletes it. An earlier step has then stored that intent. */
+  /**
+   * Whether the step writes the keys of an intent, or deletes it. An earlier step has then stored
+   * that intent.
+   */
   get #followsIntent(): boolean {
     return this.#kind === StepKind.installIntent || this.#kind === StepKind.deleteIntent
   }
@@ -246,8 +278,8 @@ export class LeaderProposal extends Operation {
     this.#kind = kind
     const single = this.#known.length === 0 && term.unconfirmed.size === 0 ? this.#single : undefined
     const frame = single ?? this.#stepRequest()
-    // A sole replica has nobody to read. The keys of an intent need no read either: nothing else is
-    // written to them until the intent is deleted.
+    // Skip the prepare if this node is the only replica. The keys of an intent need none either,
+    // because nothing else is written to them until the intent is deleted.
     if (isPrepared || this.#followsIntent || countOf(routes.of(queue.partition, 'strong').writers) === 1)
       frame.flags |= RequestFlag.prepared
     frame.bytesMax = this.bytesMax
@@ -282,12 +314,12 @@ export class LeaderProposal extends Operation {
     return frame
   }
 
-  /** The result of the current step. */
+  /** The shard's response to the current step. */
   get #stepped(): ResponseFrame {
     return this.#kind === StepKind.run ? this.#ran : this.#other
   }
 
-  /** Returns a reader of the results and the records of a step. */
+  /** Returns a reader of the responses and the records of a step. */
   #framesOf(result: ResponseFrame): FrameReader {
     return this.#frames.open(result, result.bodyStart, result.bodyStart + result.bodyBytes)
   }
@@ -315,6 +347,7 @@ export class LeaderProposal extends Operation {
         excessBytes += frame.bodyBytes
       }
     }
+    // The shard may end a step before it has run all requests. The rest go to the next proposal.
     if (this.#kind === StepKind.run && responses < this.requests.length) {
       this.followers = [...this.requests.slice(responses), ...(this.followers ?? [])]
       this.requests = this.requests.slice(0, responses)
@@ -345,7 +378,10 @@ export class LeaderProposal extends Operation {
     return Math.max(resendMsMin, 4 * this.#parts.rounds.averageMs)
   }
 
-  /** Makes the calls of the round that have no response yet. A call may end the round at once. */
+  /**
+   * Makes the calls of the round that have no response yet. A synchronous response may end the
+   * round, so the loops stop when the attempt changes.
+   */
   #sendRound(): void {
     const { self, prepares, replications } = this.#parts
     const { attempt } = this
@@ -384,7 +420,7 @@ export class LeaderProposal extends Operation {
   }
 
   #onPrepared(result: ResponseFrame | SunwiseError, index: number): void {
-    // A call that was repeated has two responses.
+    // A call that was repeated may get two responses, and only the first counts.
     if (this.#hasResponded[index] || !this.#succeeded(result)) return
     if (result.has(ResponseFlag.unanimous) || !result.has(ResponseFlag.same)) {
       const known = this.#prepareRequest(index).resizeBody(result.bodyBytes)
@@ -445,7 +481,10 @@ export class LeaderProposal extends Operation {
     }
   }
 
-  /** Repeats overdue calls. Fails the proposal if it cannot succeed, so that its requests can go to another replica. */
+  /**
+   * Repeats calls whose responses are late. Fails the proposal if it cannot succeed, so that its
+   * requests can go to another replica.
+   */
   protected override tick(nowMs: number): void {
     const phase = this.#phase
     if (phase !== 'promising' && phase !== 'stepping') this.#diskSinceMs = this.#parts.pauses.awakeMs
@@ -464,17 +503,20 @@ export class LeaderProposal extends Operation {
       this.term.hasHung = true
       return new SunwiseError('SHARD_UNAVAILABLE', 'The disk or the shard of the leader hangs')
     }
-    // A proposal waits for no suspect. Its requests do, and may go to another leader meanwhile.
+    // A proposal does not wait for suspect replicas to return, so it passes that wait as already
+    // spent. The coordinators of its requests do wait, and may try another leader meanwhile.
     const health = healthOf(routing(), nodes)
     if (planQuorum(groups, quorumLevel, health, suspectWaitMs, this.#deadlineMs - nowMs) === 'proceed') return undefined
     return routes.notMet(nodes, groups, quorumLevel, health.up, 'none')
   }
 
-  /** Returns whether the proposal goes on. Fails it after an error, or if its term is over. */
+  /** Returns whether the proposal may continue. Fails it after an error, or if its term is over. */
   #continues(error: SunwiseError | undefined): boolean {
     const { terms, promises } = this.#parts
     const { partition } = this.queue
-    // Repair may have brought the record of a later leader. The next term of this node would depose it.
+    // The shard has found a later term, for example in a record that repair has copied here. Learn
+    // that term. Otherwise this node would still regard itself as the leader, and its next term
+    // would depose the later leader.
     if (error?.code === 'NOT_LEADER' && this.#phase === 'stepping')
       promises.learn(partition, Number(error.extra?.['term'] ?? 0))
     const failure = terms.current(partition) === this.term ? error : notLeader(partition, promises.of(partition))
@@ -484,16 +526,22 @@ export class LeaderProposal extends Operation {
 
   #fail(error: SunwiseError): void {
     const { queue, term } = this
-    // A proposal may only have confirmed the keys of a request. That request must not start it again.
+    // The step may have run no request, and only written the stale keys of the first one again.
+    // That request must fail now. Otherwise it would return to the queue, and start the same
+    // failing proposal again.
     const hasOnlyConfirmed = this.#kind === StepKind.run && this.requests.length === 0
     const requests = hasOnlyConfirmed ? this.followers!.splice(0, 1) : this.requests
     const { terms, clock, leaveWindow, ended } = this.#parts
+    // The term can continue only if the leader knows which records may lack a majority, and no
+    // intent is involved. Otherwise it ends, and the next term reads each key from a majority.
     const hasRecords = this.#phase === 'accepting' || this.#phase === 'windowed'
     const failsAlone = hasRecords && this.#kind === StepKind.run && !this.#ran.has(ResponseFlag.hasIntent)
     if (error.code === 'NOT_LEADER' || (this.#mayHaveWritten && !failsAlone)) term.hasEnded = true
     else if (failsAlone) for (const name of this.#namesOfRecords()) terms.markUnconfirmed(term, name)
     const outcome = this.#mayHaveWritten && !hasOnlyConfirmed ? 'unknown' : 'none'
-    // A request that needs no space must not fail because it shared its proposal with one that does.
+    // If replicas are full, a read or a delete must not fail only because it shared its proposal
+    // with a write that needs space. It gets NOT_READY, so that its coordinator retries it, and the
+    // queue keeps the two kinds apart for a while.
     const isShared = (lacksCapacity(error.code) || error.extra?.['refusals'] !== undefined) && requests.some(mayGrow)
     if (isShared) queue.separatesUntilMs = clock.monotonicMs() + separatesMs
     this.end()

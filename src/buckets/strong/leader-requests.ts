@@ -1,17 +1,19 @@
 /**
- * Takes the requests that this node received for strong buckets to their leaders (leader.ts).
+ * Forwards the strong requests that this node coordinates to their leaders (leader.ts), and finds a
+ * new leader when one fails.
  *
- * A request goes to the leader of the highest known term. If that one is silent or fails, the
- * request goes to another replica, to this node last, and says who was silent. That replica then
- * takes a new term, or names a later leader. So two nodes that cannot reach each other agree on a
- * third, and do not displace each other.
+ * A request goes to the leader of the highest known term. If that leader is silent or fails, the
+ * request goes to another replica, and names the replicas that were silent. That replica then takes
+ * a new term, or names a later leader. This node asks itself last. So two nodes that cannot reach
+ * each other agree on a third, instead of deposing each other in turn.
  *
- * A leader that is only slow is never displaced: under overload, new terms would add work until
- * nothing completes. It gives up by itself if its disk or its majority fails. A leader that has
- * announced a stalled disk is displaced at once, if the healthy replicas are a majority.
+ * A leader that takes long but still responds to pings is never deposed: under overload, new terms
+ * would add work until nothing completes. It fails its requests by itself if its disk hangs or it
+ * loses its majority. A leader that has announced a stalled disk is deposed at once, if the healthy
+ * replicas are a majority.
  *
- * Every write has a writer and a sequence: its client's, or else this node's. So it counts once,
- * however many leaders get it (versions/strong/responses.ts).
+ * Every write has a writer id and a sequence number: its client's, or else this node's. So it
+ * applies once, however many leaders receive it (versions/strong/responses.ts).
  */
 
 import { assert } from '../../base/assert.ts'
@@ -40,7 +42,9 @@ export type LeaderRequestsOptions = {
 
 type Parts = CoordinatorParts & LeaderRequestsOptions
 
-/** A request or its result may be lost, so it is sent again after this long, and then less often. */
+/**
+ * A request or its response may be lost, so it is sent again after this long, and then less often.
+ */
 const resendMs = 2000
 /** A replica that is still not ready after this many attempts counts as silent. */
 const transientsMax = 8
@@ -55,20 +59,23 @@ class LeaderRequest extends Operation {
   #startedMs = 0
   #deadlineMs = 0
   /**
-   * When the client sent the write. `#send` waits if the process was paused after that. Infinite once the
-   * write has been sent with its current time.
+   * When the client sent the write. `#send` waits if the process was paused after that. Infinite
+   * once the write has been sent with its current time.
    */
   #askedMs = 0
-  /** When to make the next attempt, if there is no reason before. */
+  /** When to make the next attempt, unless a failure or a new term causes one earlier. */
   #retryAtMs = 0
   /** The route to which the masks refer. */
   #route!: PartitionRoute
   readonly #health = new ReplicaHealth()
-  /** The replicas that did not lead the request. */
+  /** The replicas that were asked to lead the request, and failed or stayed silent. */
   #silent = 0
   /** A replica at which the request failed twice. It may be deposed without the usual backoff. */
   #failing = 0
-  /** The number of the latest attempt. While the request waits for it, also its replica's position and its term. */
+  /**
+   * The number of the latest attempt. While it has no response, `#position` is its replica and
+   * `#term` its term. Otherwise `#position` is -1.
+   */
   #attempt = 0
   #position = -1
   #term = 0
@@ -109,7 +116,10 @@ class LeaderRequest extends Operation {
     putTwoWords(i32, (bodyStart + RequestAt.timeMs) >>> 2, Math.floor(this.#parts.clock.epochMs()))
   }
 
-  /** Follows the topology and the health of the replicas. Positions of an earlier stage mean nothing in a later one. */
+  /**
+   * Updates the route and the health of the replicas. If the route has changed, the masks are
+   * translated, because the same position may now name another node.
+   */
   #refresh(): PartitionRoute {
     const { routes, routing } = this.#parts
     const route = routes.of(this.frame.partition, 'strong')
@@ -124,7 +134,9 @@ class LeaderRequest extends Operation {
     return route
   }
 
-  /** The replicas that cannot be reached or leave a call unanswered. */
+  /**
+   * The replicas that cannot be reached, or are slow (cluster/membership/reachability.ts: isSlow).
+   */
   get #seemSilent(): number {
     const { nodes } = this.#route
     let mask = ~this.#health.up
@@ -137,7 +149,7 @@ class LeaderRequest extends Operation {
     return this.#seemSilent | bypassedReplicas(this.#route.groups, quorumLevel, this.#health)
   }
 
-  /** Whether a replica is the leader, and so new that it must not be displaced yet. */
+  /** Whether a replica is the leader, and so new that it must not be deposed yet (backoff.ts). */
   #isProtected(position: number, nowMs: number): boolean {
     if (hasPosition(this.#failing, position)) return false
     const { partition } = this.frame
@@ -152,10 +164,13 @@ class LeaderRequest extends Operation {
     const { frame } = this
     const { routes, promises, pauses, replicas } = this.#parts
     if (this.isAborted()) return this.#fail(new SunwiseError('ABORTED', 'The client stopped waiting for the request'))
-    // During a long pause, the client may have retried on another node, and the cached reply may have expired.
+    // After a pause of this process, the client may have disconnected unnoticed and retried on
+    // another node, and the cached reply may have expired. The write could then apply twice. So it
+    // waits until the listeners have read their sockets.
     if (holdsBack(pauses.lastPause, this.#askedMs, nowMs)) return this.#wait(tooLate(), nowMs)
     const route = this.#refresh()
-    // A request that a leader may have applied waits for suspects until its deadline, to learn its outcome.
+    // If a leader may have applied the request, failing now would leave its outcome unknown. So the
+    // request waits for suspect replicas until its deadline.
     const waitedMs = this.#unknown > 0 ? 0 : nowMs - this.#startedMs
     const plan = planQuorum(route.groups, quorumLevel, this.#health, waitedMs, this.#deadlineMs - nowMs)
     if (plan !== 'proceed') {
@@ -178,7 +193,10 @@ class LeaderRequest extends Operation {
     this.call(isLocal ? this.#requests.leader : replicas.of(route.nodes[position]!), frame, this.#attempt)
   }
 
-  /** Returns the replica to ask, or -1. Names those that it may displace in the request. */
+  /**
+   * Returns the position of the replica to ask, or -1 if the request must wait. Sets `frame.silent`
+   * to the replicas which that one may depose.
+   */
   #choose(leader: number, nowMs: number): number {
     const { frame } = this
     const { up, stalled } = this.#health
@@ -191,13 +209,16 @@ class LeaderRequest extends Operation {
     if (!hasPosition(silent, leader)) return leader
     frame.silent = silent & candidates
     const others = candidates & ~silent
-    // All nodes learn of a stalled disk, so they can choose the same successor.
+    // This node usually asks itself last. But all nodes learn of a stalled disk, so in that case
+    // they all take the first candidate, and agree on the successor.
     const preferred = (hasPosition(stalled, leader) ? others : others & ~self) || others
     const next = firstPosition(preferred)
-    // A node that hears no majority could not lead, but its term would depose a leader that can.
+    // An isolated node must not choose itself. It could not lead without a majority, but its new
+    // term would later depose a leader that has one.
     const hearsMajority = 2 * countOf(candidates & ~this.#seemSilent) > countOf(candidates)
     if (next >= 0 && (bitOf(next) !== self || bitOf(leader) === self || hearsMajority)) return next
-    // All have had their turn, so the next attempt starts over.
+    // No replica is left to ask. Forget which ones have failed, so that the next attempt starts
+    // over.
     this.#silent = 0
     return -1
   }
@@ -207,7 +228,8 @@ class LeaderRequest extends Operation {
     const { partition } = this.frame
     const { nodes } = this.#refresh()
     const position = this.#position
-    // The leader must go on responding to pings, even if it has responded to other calls since.
+    // Keep expecting responses from the leader. Otherwise a leader that has responded to other
+    // calls since, and then stopped, would not be detected as slow.
     if (position >= 0) reachability.requested(nodes[position]!)
     const term = promises.of(partition)
     const isOvertaken = position >= 0 && term > this.#term && leaderOf(routes, partition, term) !== position
@@ -224,11 +246,13 @@ class LeaderRequest extends Operation {
     if (result instanceof ResponseFrame) return this.#onResponse(result)
     const nowMs = this.#parts.pauses.poll()
     this.#refresh()
+    // An error of an earlier attempt must not disturb the current one. Its success counts, above.
     if (attempt !== this.#attempt) return
     if (this.#position < 0) return this.#wait(result, nowMs)
     this.#failure = result
     if (result.code === 'TIMEOUT' && result.outcome === 'none' && !frame.has(RequestFlag.ignoresClock)) {
-      // A leader refused the request as expired before its deadline here, so their clocks differ.
+      // The leader has refused the request as expired, although by this node's clock it may have
+      // time left. The two clocks then differ, so retry without that check.
       frame.flags |= RequestFlag.ignoresClock
       if (nowMs < this.#deadlineMs) return this.#send(nowMs)
     }
@@ -244,7 +268,7 @@ class LeaderRequest extends Operation {
   #onResponse(result: ResponseFrame): void {
     const { u8, i32, bodyStart } = this.frame
     const mayHaveApplied = this.frame.has(RequestFlag.changes) && this.#unknown > 0
-    // Only a failure starts with another byte.
+    // A response that starts with 0 is a success, and need not be decoded.
     const failure = result.u8[result.bodyStart] === 0 || mayHaveApplied ? undefined : decodeResponse(result.body)
     const flags = u8[bodyStart]!
     const mayTakeTime =
@@ -257,8 +281,10 @@ class LeaderRequest extends Operation {
       mayTakeTime &&
       twoWordsAt(i32, timeWord) <= failure.closedMs
     ) {
-      // This node's clock is behind, or the key has many writers. No leader has the request, so it may
-      // take a later time.
+      // The leader has refused the write, because the key may have evicted the cached replies from
+      // its time, and so cannot tell whether it has run. That happens if this node's clock is
+      // behind, or if the key has many writers. This node knows that no attempt has applied, so it
+      // retries with a later time.
       putTwoWords(i32, timeWord, failure.closedMs + 1)
       this.#askedMs = this.#startedMs
       return this.#send(this.#parts.pauses.poll())
@@ -267,17 +293,19 @@ class LeaderRequest extends Operation {
     this.#finish(result)
   }
 
-  /** Whether further leaders would find no majority with capacity either. */
+  /** Whether the replicas lack capacity, so that trying another leader would not help. */
   #isFullEverywhere({ code, extra }: SunwiseError): boolean {
     const { frame } = this
-    // After the factor was lowered, a partition keeps its replicas until it has moved.
+    // After the replication factor was lowered, a partition keeps its replicas until it has moved.
     const replicas = Math.max(
       this.#parts.bucketOf(frame.bucketId)?.replicationFactor ?? 0,
       countOf(this.#route.readers),
     )
     const tried = countOf(this.#silent) + 1
-    // Full replicas keep refusing what a failed write has left with their leader. As leaders they
-    // complete or defeat it, so reads and deletes turn to them.
+    // Say a write has failed because B and C are full, but its record remains on the leader A. A
+    // must replicate that record before it serves the key again, and B and C keep refusing it. If
+    // one of them leads, it completes or defeats that write. So reads and deletes try every replica
+    // as the leader, while writes that need space fail at once.
     if (extra?.['refusals'] !== undefined) return frame.has(RequestFlag.mayGrow) || tried >= replicas
     return lacksCapacity(code) && tried >= Math.min(2, replicas)
   }
@@ -317,7 +345,10 @@ export class LeaderRequests implements Service {
   readonly backoff = new Backoff()
   /** This node's own leader. */
   readonly leader: Service
-  /** Each partition is a lane. All keep the same id, because a write in a strong bucket has no duplicates. */
+  /**
+   * Numbers the writes that their clients have not numbered. Each partition is a lane. All lanes
+   * keep the same id, because a write in a strong bucket has no duplicates.
+   */
   readonly numbers: WriteNumbers
   readonly #requests: OperationPool<LeaderRequest>
 
@@ -328,7 +359,7 @@ export class LeaderRequests implements Service {
     this.numbers = new WriteNumbers(newWriteId, newWriteId())
   }
 
-  /** Has the leader of its partition run an `apply` request. */
+  /** Runs an `apply` request on the leader of its partition. */
   submit(frame: RequestFrame, handler: Handler, token: number): void {
     this.#requests.submit(frame, handler, token)
   }

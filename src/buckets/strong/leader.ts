@@ -1,16 +1,17 @@
 /**
- * Orders the requests to strong buckets in the partitions that this node leads (terms.ts). There is no
- * log: each key is a register that Paxos changes in place, as in CASPaxos (Rystsov, 2018), and all keys
- * of a partition share one promise.
+ * Orders the requests to strong buckets in the partitions that this node leads (terms.ts). There is
+ * no log: each key is a register that Paxos changes in place, as in CASPaxos (Rystsov, 2018), and
+ * all keys of a partition share one promise.
  *
- * Requests are served by runs (leader-proposal.ts). **Each key has one proposal at a time**, and runs of different keys
- * overlap, so they share batches and syncs whatever their partitions. Requests that find their key busy
- * share its next proposal, so a hot key takes one record for all of them. A request with several keys waits
- * until its bucket has no run in the partition, and then has the partition to itself. So does the proposal
- * that begins a term.
+ * Requests are served by proposals (leader-proposal.ts). **Each key has one proposal at a time.**
+ * Proposals of different keys overlap, so they share batches and syncs whatever their partitions.
+ * Requests that find their key busy share its next proposal, so a hot key needs one record for all
+ * of them. A request with several keys waits until its bucket has no proposal in the partition, and
+ * then has the partition to itself. So does the proposal that begins a term.
  *
- * **Large records of small requests.** A `touch` may send a megabyte to each replica. Each bucket has a
- * window for such records, so that they cannot fill the connections that all buckets share.
+ * **Large records of small requests.** A `touch` of a few bytes may send a megabyte to each
+ * replica. So each bucket has a **window**, which limits the bytes of such records in flight.
+ * Otherwise they could fill the connections that all buckets share.
  */
 import { assert } from '../../base/assert.ts'
 import { keyText } from '../../base/bytes.ts'
@@ -39,7 +40,7 @@ export type LeaderOptions = LeadershipOptions & {
 
 type WaitingQueue = Queue & {
   waiting: Request[]
-  /** The number of runs, and whether the only one has the partition to itself. */
+  /** The number of proposals, and whether the only one has the partition to itself. */
   proposals: number
   isExclusive: boolean
   isStarting: boolean
@@ -56,7 +57,7 @@ const malformed = (): SunwiseError => new SunwiseError('UNPROCESSABLE', 'The req
 
 class Request extends Operation implements LedRequest {
   readonly #leader: Leader
-  /** The requests of a proposal that has only this one. */
+  /** A list of only this request, so that a proposal for it need not allocate one. */
   readonly alone: readonly Request[] = [this]
   queue!: WaitingQueue
   token = 0
@@ -86,7 +87,7 @@ class Request extends Operation implements LedRequest {
 
 export class Leader implements Service {
   readonly leadership: Leadership
-  /** The number of requests and runs, by partition. */
+  /** The number of requests and proposals, by partition. */
   readonly busy = new Int32Array(Limits.partitions)
   readonly #parts: CoordinatorParts & LeaderOptions
   readonly #terms: Terms
@@ -94,10 +95,12 @@ export class Leader implements Service {
   readonly #proposals: OperationPool<LeaderProposal>
   /** By bucket and partition. */
   readonly #queues = new Map<number, WaitingQueue>()
-  /** The runs of single keys, by the hash of the key, and the other way round. */
+  /** The proposals for single keys, by the hash of the key. */
   readonly #byHash = new IntMap<LeaderProposal>()
   readonly #slotLocks = new SlotLocks<Request>()
-  /** The runs with large records, oldest first. `send` is undefined once they are in flight. */
+  /**
+   * The proposals with large records, oldest first. `send` is undefined once they are in flight.
+   */
   #window: { readonly proposal: LeaderProposal; readonly bytes: number; send: (() => void) | undefined }[] = []
 
   constructor(
@@ -170,7 +173,10 @@ export class Leader implements Service {
     this.#proposeNext(request.queue)
   }
 
-  /** Queues the requests that waited for a slot lock and may run now. Requests of the same key share a proposal. */
+  /**
+   * Queues the requests that waited for a slot lock and may run now. Requests of the same key share
+   * a proposal.
+   */
   #resumeUnlocked(nowMs: number): void {
     const queues = new Set<WaitingQueue>()
     for (let request = this.#slotLocks.next(nowMs); request !== undefined; request = this.#slotLocks.next(nowMs)) {
@@ -222,9 +228,12 @@ export class Leader implements Service {
     this.#proposeNext(queue)
   }
 
-  /** Starts runs for the waiting requests of a queue, in their order, until one has to wait. */
+  /**
+   * Starts proposals for the waiting requests of a queue, in their order, until one has to wait.
+   */
   #proposeNext(queue: WaitingQueue): void {
-    // A proposal may end before it returns, and would call this method again.
+    // A proposal may end synchronously, and its end calls this method again. The loop that is
+    // already running will start the next one.
     if (queue.isStarting) return
     queue.isStarting = true
     try {
@@ -234,7 +243,10 @@ export class Leader implements Service {
     }
   }
 
-  /** Returns false if the first request of a queue has to wait for the runs of other keys. */
+  /**
+   * Starts, attaches or refuses the first requests of a queue. Returns false if they have to wait
+   * for the proposals of other keys.
+   */
   #startFirst(queue: WaitingQueue): boolean {
     const { clock, promises } = this.#parts
     const { partition, waiting } = queue
@@ -250,7 +262,8 @@ export class Leader implements Service {
       proposal.followers.push(waiting.shift()!)
       return true
     }
-    // Keys of different queues may have the same hash.
+    // A `proposal` that remains here is for another queue's key with the same hash. `#byHash` has
+    // space for only one of them, so this request runs exclusively.
     const isExclusive = queue.openIn !== term || first.keys !== undefined || proposal !== undefined
     if (isExclusive && queue.proposals > 0) return false
     if (queue.openIn !== term) {
@@ -322,7 +335,10 @@ function refuse(requests: readonly Request[], error: SunwiseError): void {
   for (const request of requests) request.onResult(error, request.token)
 }
 
-/** Removes and returns the first requests, as many as one proposal takes. Only an exclusive run takes several keys. */
+/**
+ * Removes and returns the first requests, as many as one proposal takes. Only an exclusive proposal
+ * takes several keys.
+ */
 function takeRequests(waiting: Request[], isExclusive: boolean, separates: boolean): readonly Request[] {
   const first = waiting[0]!
   const keys = new Set<string>()

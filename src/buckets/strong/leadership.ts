@@ -1,12 +1,13 @@
 /**
- * Returns leadership to the preferred replicas after a fault, so that each node leads its share of the
- * partitions again.
+ * Returns leadership to the preferred replicas after a fault, so that each node leads its share of
+ * the partitions again.
  *
- * Once the preferred replica of a partition has been healthy for a while, the leader lets its requests
- * finish, and sends that replica a `takeOver` request. Meanwhile new requests get NOT_LEADER, so their
- * receivers try again a moment later, and none fails. The leader waits only briefly for each of the two
- * steps, because any change of leader is safe. If the replica is displaced again soon, the next return
- * waits twice as long.
+ * Once the preferred replica of a partition has been healthy for a while, the leader lets its
+ * requests finish, and sends that replica a `takeOver` request. Meanwhile new requests get
+ * NOT_LEADER, so their coordinators retry a moment later, and none fails. The leader waits only
+ * briefly for each of the two steps, because any change of leader is safe. If the replica is
+ * deposed again soon, the next wait is twice as long, so that an unstable node does not keep taking
+ * partitions.
  */
 import { ExponentialBackoff } from '../../base/backoff.ts'
 import { FrameKind } from '../../batch/frame.ts'
@@ -33,15 +34,21 @@ type Parts = CoordinatorParts & LeadershipOptions & { readonly localShards: Pick
 /** A preferred replica of partitions that this node leads. */
 type Preferred = { healthySinceMs: number; readonly backoff: ExponentialBackoff; returnedMs: number }
 
-/** A transfer pauses its partition until `untilMs`. Infinite: the pause is over, but the response is missing. */
+/**
+ * A transfer of leadership, which pauses its partition until `untilMs`. That time is infinite if
+ * the pause is over, but the other replica has not responded yet.
+ */
 type Transfer = { untilMs: number; isAsked: boolean }
 
 const waitMsDefault = 30_000
 const waitMsMax = 600_000
-/** Partitions that change their leader at the same time. */
+/** Maximum number of partitions that change their leader at the same time. */
 const transfersMax = 32
 const scanMs = 500
-/** Maximum time that new requests wait for the running ones, and then for the other replica to take over. */
+/**
+ * Maximum time that new requests wait for the running ones, and then for the other replica to take
+ * over.
+ */
 const pauseMsMax = 150
 const takeOverMsMax = 2000
 
@@ -79,6 +86,10 @@ export class Leadership {
     return leader >= 0 && bitOf(leader) === routes.of(partition, 'strong').self
   }
 
+  /**
+   * Restarts the wait for a replica that this node has deposed. The wait grows if that replica had
+   * regained leadership only recently.
+   */
   #startWaiting(node: string): void {
     const nowMs = this.#parts.clock.monotonicMs()
     const preferred = this.#preferredOf(node, nowMs)
@@ -113,7 +124,10 @@ export class Leadership {
     }
   }
 
-  /** Returns the preferred replica of a partition that this node leads in its place. */
+  /**
+   * Returns the preferred replica of a partition, if this node leads instead of it and the
+   * partition is not moving.
+   */
   #successorOf(partition: number): string | undefined {
     const { routes, promises } = this.#parts
     if (promises.highestOf(partition) === 0 || !this.#leads(partition)) return undefined
@@ -157,7 +171,8 @@ export class Leadership {
       const preferred = this.#preferredOf(node, nowMs)
       this.#transfers.delete(partition)
       if (result instanceof ResponseFrame) {
-        // The term is stored, so that this node does not count itself as the leader after a restart.
+        // The term is stored, so that this node does not count itself as the leader after a
+        // restart.
         promises.promise(partition, result.term, () => {})
         preferred.returnedMs = clock.monotonicMs()
       } else if (result.code !== 'NOT_LEADER') preferred.healthySinceMs = clock.monotonicMs()
@@ -166,7 +181,10 @@ export class Leadership {
     frame.release()
   }
 
-  /** Runs a `takeOver` request: takes a new term, unless this node could not serve the partition well. */
+  /**
+   * Runs a `takeOver` request: takes a new term, unless this node is full or cannot reach all
+   * replicas.
+   */
   takeOver({ partition, term: known, silent }: RequestFrame, handler: Handler, token: number): void {
     const { promises, localShards } = this.#parts
     promises.learn(partition, known)
@@ -174,7 +192,8 @@ export class Leadership {
     const problem = isFit ? this.#terms.take(partition, known, silent, true) : wrongEpoch()
     if (problem !== undefined) return handler.onResult(problem, token)
     const { number } = this.#terms.current(partition)!
-    // The old leader must not learn of a term that this node could forget.
+    // Store the term before responding. Otherwise the old leader would store a term that this node
+    // could forget in a restart.
     promises.promise(partition, number, (error) => {
       const result = new ResponseFrame().create(0, 0)
       result.term = number

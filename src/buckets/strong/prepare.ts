@@ -1,11 +1,12 @@
 /**
- * The first phase of Paxos for one key: a majority of a group promises the request's term, and returns its
- * records. The result is their join, or `same` if this node's own record is that join. A prepare repeats
- * nothing and waits for nobody, because its proposal does (leader-proposal.ts).
+ * Runs the first phase of Paxos for one key: a majority of a group promises the request's term, and
+ * returns its records. The response has their join, or the flag `same` if this node's own record is
+ * that join. A prepare does not retry replicas that refuse it, because its proposal repeats the
+ * whole call (leader-proposal.ts).
  *
- * The leader must write a record of an earlier term again, which a full replica would refuse. So if one
- * is full, the prepare asks all replicas. If they have the same record, the result is `unanimous`, and its
- * body is the digest of that record.
+ * The leader must write a record of an earlier term again, which a full replica would refuse. So if
+ * one is full, the prepare asks all replicas. If they have the same record, the response is
+ * `unanimous`, and its body is the digest of that record.
  */
 import { assert } from '../../base/assert.ts'
 import type { SunwiseError } from '../../base/errors.ts'
@@ -19,7 +20,9 @@ import { firstPosition } from '../../replication/masks.ts'
 import type { RouteScope } from '../../replication/replica/routes.ts'
 import { epochOf } from './term.ts'
 
-/** If the last replicas take longer than this, the majority is enough. */
+/**
+ * How long a prepare waits for the remaining replicas to be unanimous. Then it uses the majority.
+ */
 const slowMs = 200
 
 class Prepare extends QuorumRead {
@@ -66,7 +69,8 @@ class Prepare extends QuorumRead {
     if (!this.#hasFullReplica || (silent & ~(this.waiting | this.askable)) !== 0) return false
     const { record } = this.parts
     record.loadBody(agreed)
-    // A replica of another stage may have a later record that none of these has seen.
+    // The partition must not have moved since the record was written. Otherwise a replica of
+    // another stage may have a later record that none of the current replicas has seen.
     return epochOf(record.term) === epochOf(this.frame.term) && this.route.groups.length === 1
   }
 
@@ -88,7 +92,9 @@ export class Prepares {
     this.#prepares = parts.poolOf(() => new Prepare(parts))
   }
 
-  /** Prepares the key of any request in its term, on a majority of the replicas in the mask `group`. */
+  /**
+   * Prepares the key of any request in its term, on a majority of the replicas in the mask `group`.
+   */
   prepare(frame: RequestFrame, group: number, handler: Handler, token: number): void {
     const prepare = this.#prepares.take()
     prepare.frame.deriveRead(frame, FrameKind.prepare, RequestFlag.inTerm)

@@ -1,7 +1,7 @@
 /**
- * The highest term that this node knows for each partition (term.ts). Its replica refuses lower
- * terms. Before the replica returns a record to a leader, it stores the promise of that leader's
- * term durably, as an acceptor does in Paxos (Lamport, "Paxos Made Simple", 2001).
+ * Keeps the highest term that this node knows for each partition (term.ts). Its replica refuses
+ * lower terms. Before the replica returns a record to a leader, it stores the promise of that
+ * leader's term durably, as an acceptor does in Paxos (Lamport, "Paxos Made Simple", 2001).
  *
  *   catalog row `promises`: u8 version (2) | u64 term for each partition, little-endian
  *   No row: nothing was promised.
@@ -20,7 +20,10 @@ import { endOfRound, firstTerm } from './term.ts'
 export type PromisesOptions = {
   readonly catalog: Pick<Catalog, 'get' | 'commit'>
   readonly routing: () => Pick<Routing, 'changedAt'>
-  /** Makes the other members notice if this node's files lose what it stores next (rollback-check.ts). */
+  /**
+   * Announces a new generation to the other members (rollback-check.ts). They can then detect a
+   * rollback that makes this node forget the promises that it stores next.
+   */
   readonly advance: (done: Done) => void
 }
 
@@ -82,7 +85,10 @@ export class Promises implements Acceptor {
     if (!this.#isStoring) this.#store()
   }
 
-  /** Promises the whole round of another replica's highest term, after this node lost its promises. */
+  /**
+   * Replaces the promise that this node has lost with its data. `highest` is the highest term of
+   * another replica. This node then refuses every leader up to and including that term's round.
+   */
   adopt(partition: number, highest: number, done: Done): void {
     if (highest === 0) return done(undefined)
     this.promise(partition, endOfRound(highest), done)

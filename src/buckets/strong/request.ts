@@ -1,7 +1,7 @@
 /**
- * Turns the requests to a strong bucket into requests, and their results into responses. Writes, transactions
- * and command sequences become `apply` requests. A single node gives these to its shard, and a member to
- * their leader (leader-requests.ts).
+ * Turns client requests to a strong bucket into request frames, and response frames into responses
+ * for the client. Writes, transactions and command sequences become `apply` frames. A single node
+ * sends these to its shard, and a cluster member to their leader (leader-requests.ts).
  */
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { noBytes } from '../../base/bytes.ts'
@@ -56,7 +56,7 @@ type Build<Response> = (results: readonly StrongOperationResult[], confirmation:
 
 const none: readonly number[] = []
 const onlyFirst: readonly number[] = [0]
-/** The request of each single write, until it has become a request. */
+/** Reused for each single write, until the write is encoded as a request frame. */
 const singleOperation = { key: noBytes as Uint8Array, mutation: bareMutation('put') as Writable<Mutation> }
 const single: Writable<StepRequest> = { writer: undefined, operations: [singleOperation] }
 
@@ -108,7 +108,8 @@ class StrongRequest extends ClientRequest<unknown> {
 
   protected override begin(): void {
     super.begin()
-    // The next request gets the same buffer, while it is still in the processor's cache.
+    // The service has copied the frame. Release its buffer now, so that the next request reuses it
+    // while it is still in the processor's cache.
     this.frame.release()
   }
 
@@ -121,7 +122,7 @@ class StrongRequest extends ClientRequest<unknown> {
     if (!(result instanceof ResponseFrame)) return this.deliver(result, undefined)
     const { responses, sharedRouting } = this.parts
     const setsExpiry = this.#expiries !== none
-    // Only a failure starts with another byte.
+    // A response that starts with 0 is a success, and need not be decoded if the caller ignores it.
     if (this.build === undefined && !setsExpiry && result.u8[result.bodyStart] === 0)
       return this.deliver(undefined, undefined)
     const results = resultsIn(result, this.#isRepeat, this.isSingle, this.#conditions)
@@ -135,7 +136,10 @@ class StrongRequest extends ClientRequest<unknown> {
       )
   }
 
-  /** Whether the results fit the operations. A cached response may be that of another request. */
+  /**
+   * Whether the results fit the operations. If a client has reused a write id, the reply cache
+   * returns the response to a different request.
+   */
   #fits(results: readonly StrongOperationResult[]): boolean {
     if (results.length !== this.#count) return false
     for (const index of this.#withValue) if (results[index]!.returned === undefined) return false
@@ -143,8 +147,9 @@ class StrongRequest extends ClientRequest<unknown> {
   }
 
   /**
-   * Whether a value expired on arrival although it has time left. A jump of the time does that, or a
-   * slow first attempt.
+   * Whether the shard stored a value as already expired, although by this node's monotonic clock it
+   * has time left. That happens if the time has jumped forward, or if a retry gets the cached
+   * response to a slow first attempt. The client must not be told that such a put has succeeded.
    */
   #expiredEarly(results: readonly StrongOperationResult[]): boolean {
     return results.some(({ expiresAtMs, modifiedAtMs = 0 }, index) => {
@@ -186,7 +191,8 @@ export class StrongRequests implements BucketRequests {
       return new WholeTransactionList({ ...this.#parts, lists, strong: this }, bucket, options, done).run()
     const listed: Callback<FoundPage> = (error, page) => done(error, page && strongPage(responses, bucket, page))
     const { r = bucket.r } = options
-    // A majority is that of the replicas that may lead, and never degrades.
+    // A majority must be one of the replicas that may lead. The level never degrades, because the
+    // list could then miss acknowledged writes.
     if (r === 'all' || levelCodeOf(r) === 1) lists.list(bucket, options, listed)
     else lists.list(bucket, { ...options, r: typeof r === 'number' ? r : 'quorum' }, listed, { scope: 'strong' })
   }

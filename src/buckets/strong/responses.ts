@@ -26,7 +26,11 @@ export const staleFormat: RecordFormat = {
   etagOf,
 }
 
-/** Such a read has checked the expiry already, and must not come to another result a moment later. */
+/**
+ * For linearizable reads, which have already checked that the value has not expired. A second check
+ * could find it expired a moment later, but only a step may decide that (versions/strong/step.ts:
+ * isSettled).
+ */
 export const linearizableFormat: RecordFormat = {
   use: ReceiptUse.linearizable,
   hasContext: false,
@@ -67,7 +71,7 @@ export function strongWriteResponse(
   }
 }
 
-/** Leaves out the records that the bucket keeps for itself. */
+/** Builds a page of a list, without the bucket's internal records. */
 export function strongPage(responses: ResponseBuilder, bucket: ResolvedBucket, found: FoundPage): ListPage {
   const page = responses.ofPage(bucket, found, staleFormat)
   const keys = page.keys.filter(({ key }) => !isReservedKey(key))

@@ -1,4 +1,7 @@
-/** Decodes the result of an `apply` entry, and turns a failure in it into an error for the client. */
+/**
+ * Decodes the response to an `apply` request, and turns a failure in it into an error for the
+ * client.
+ */
 import { messageOf, SunwiseError } from '../../base/errors.ts'
 import { ResponseFlag, type ResponseFrame } from '../../batch/response-frame.ts'
 import type { Condition } from '../../versions/mutation.ts'
@@ -31,8 +34,9 @@ const single = [new ResultCursor()] as const
 
 /**
  * Returns the results of the operations. They are views of `result`, and valid until the next call.
- * `isRepeat`: the client has sent the request before. `isSingle`: the index of the failed operation
- * would mislead, as within a batch. `conditions` are those of the operations.
+ * `isRepeat`: the client has sent the request before. `isSingle`: an error must not have the index
+ * of the failed operation, which in a client's batch would be mistaken for an index in that batch.
+ * `conditions` are those of the operations.
  */
 export function resultsIn(
   result: ResponseFrame,
@@ -60,10 +64,12 @@ export function resultsIn(
       'An earlier attempt has run, but its response was too large to store; read the keys to see its effect'
     return new SunwiseError(code, message, { outcome: 'unknown' })
   }
+  // The reply cache has dropped the response that an earlier attempt would have left.
   if (closedMs > 0 || code === 'ABORTED') {
     const message = 'The key no longer remembers whether this write was applied; read it to find out'
     return new SunwiseError('TIMEOUT', message, { outcome: 'unknown' })
   }
+  // This attempt has not run, but an earlier one may have.
   const outcome = isRepeat || result.has(ResponseFlag.mayHaveApplied) ? 'unknown' : 'none'
   return new SunwiseError(code, refusalTexts[code] ?? messageOf(code), { outcome })
 }

@@ -1,6 +1,8 @@
 /**
- * Reads a key of a strong bucket for a client. A record that is not settled, such as one of a running
- * transaction, cannot be returned. The read then becomes a request that is ordered with the key's writes.
+ * Reads a key of a strong bucket, on the thread that serves the client. A record is not **settled**
+ * if it belongs to a transaction or its value has expired (versions/strong/step.ts: isSettled).
+ * Such a record cannot be returned as it is. The read then becomes an `apply` request, which is
+ * ordered with the key's writes.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { FrameKind } from '../../batch/frame.ts'
@@ -39,7 +41,9 @@ export class StrongGet extends KeyRead {
         frame.has(RequestFlag.hasDigest) ? this.reads.record.term : 0,
       )
     }
-    // A record that is not settled would have to be read again, after later writes.
+    // The read must keep its place among the writes of its batch. If it found a record that is not
+    // settled, it would be sent again, and would then see later writes. So it is an `apply` request
+    // from the start.
     if (frame.has(RequestFlag.afterWrites)) toStrongGet(frame)
     super.begin()
   }
@@ -74,7 +78,10 @@ export class LinearizableGets extends KeyReads {
     super(parts, linearizableFormat, StrongGet)
   }
 
-  /** Other holders may be taking over the partition, even if they serve no reads yet. */
+  /**
+   * This node's replica is enough only if no other node holds the partition. Another holder may be
+   * taking it over, even if it serves no reads yet.
+   */
   protected override isEnough(routeWord: number): boolean {
     return isSoleHolder(routeWord)
   }

@@ -1,10 +1,12 @@
 /**
- * Reads a key of a strong bucket from a majority, without its leader if possible. The read repairs nothing.
+ * Reads a key of a strong bucket from a majority, without its leader if possible. The read repairs
+ * nothing.
  *
- * It responds if every later leader is sure to start from the record: if a majority lacks the key, or has
- * the record and has promised no later term. A record of an earlier term also needs a replica's proof that
- * it is chosen (chosen-records.ts). Otherwise the read goes to the leader. Even a record that all replicas
- * have may still lose against the intent of a transaction that found the key absent.
+ * The read responds if every later leader is sure to start from the record. That is so if a
+ * majority lacks the key, or has the record and has promised no later term. A record of an earlier
+ * term also needs a replica's proof that it is chosen (chosen-records.ts). Otherwise the read goes
+ * to the leader. Agreement alone is not enough: even a record that all replicas have may still lose
+ * against the intent of a transaction that found the key absent.
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import { digestBytes, type Service } from '../../batch/request-frame.ts'
@@ -63,13 +65,15 @@ export class StrongRead extends QuorumRead {
   }
 
   protected override onPreRead(): void {
-    // The promise is read after the record, so it is at least the one that held then.
+    // The router has read the record earlier. Promises only grow, so the current one is at least
+    // the one that held then.
     this.#promisedMax = this.parts.promises.of(this.frame.partition)
   }
 
   protected override interpret(response: ResponseFrame | SunwiseError, position: number): SunwiseError | undefined {
     if (response instanceof ResponseFrame) {
-      // A replica that is asked again may return another record, for which its first proof does not hold.
+      // A replica that is asked again may return another record, for which its first proof does not
+      // hold.
       this.#chosen &= ~bitOf(position)
       if (response.has(ResponseFlag.chosen)) this.#chosen |= bitOf(position)
       this.#promisedMax = Math.max(this.#promisedMax, response.term)
@@ -83,17 +87,22 @@ export class StrongRead extends QuorumRead {
     if (agreed !== undefined) record.loadBody(agreed)
     const term = agreed === undefined ? this.#preReadTerm : record.term
     const isOfLatestTerm = this.#promisedMax <= term
-    // After a promise of a later stage, other replicas may have accepted later records.
+    // A proof is not enough once a replica has promised a term of a later stage. The partition is
+    // then moving, and its new replicas may have accepted later records.
     const isProved = (this.#chosen & acks) !== 0 && epochOf(this.#promisedMax) <= this.#stage
     const isChosen = (isOfLatestTerm || isProved) && routing().changedAt(this.frame.partition) === this.#stage
-    // The router has no proofs, but this node may have the only one.
+    // The router has read this node's replica without looking for a proof, and this node may have
+    // the only one. So ask that replica again before turning to the leader.
     if (!isChosen && this.isPreRead) return this.askAgain(this.route.self)
     if (!isChosen || (agreed !== undefined && !record.isSettled(clock))) return this.#askLeader()
     if (!isOfLatestTerm) settledReads.proof++
     this.respondWith(agreed, acks)
   }
 
-  /** The records usually differ because a write is on its way, so a further replica will agree with one. */
+  /**
+   * The records usually differ because a write is on its way, so a further replica will agree with
+   * one.
+   */
   protected override onDifference(): void {
     if (!this.settleByQuorum()) this.awaitAnother()
   }
@@ -102,7 +111,10 @@ export class StrongRead extends QuorumRead {
     this.#askLeader()
   }
 
-  /** The leader waits for replicas that are starting or not ready, and follows the topology meanwhile. */
+  /**
+   * The read goes to the leader instead of retrying. That path waits for replicas that are starting
+   * or not ready, and follows the topology meanwhile.
+   */
   protected override mayRetry(): boolean {
     return false
   }

@@ -1,6 +1,6 @@
 /**
- * A term is the time of one leader of a partition. Terms are numbers below 2^53, and
- * a later term has a higher one:
+ * Encodes terms. A term is the period in which one replica leads a partition. Terms are numbers
+ * below 2^53, and a later term has a higher one:
  *
  *   bits 30-52  the epoch in which the partition entered its stage
  *   bits 4-29   round, from 1 on
@@ -40,8 +40,8 @@ export function positionOf(term: number): number {
 }
 
 /**
- * Returns the position of a term's leader, or of the preferred candidate if the term has none. -1 if
- * the term is of a stage that this node does not know yet.
+ * Returns the position of a term's leader, or of the preferred candidate if the term has none. -1
+ * if the term is of a stage that this node does not know yet.
  */
 export function leaderOf(routes: Routes, partition: number, term: number): number {
   if (epochOf(term) !== routes.changedAt(partition)) return -1

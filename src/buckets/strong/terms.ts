@@ -1,9 +1,9 @@
 /**
- * The terms in which this node leads partitions.
+ * Keeps the terms in which this node leads partitions, and decides when it takes a new one.
  *
- * **A new term** is taken only on request: if the last term was this node's, or if the sender says that
- * the last term's leader is silent. Any other request gets NOT_LEADER with the current term. Safety
- * never depends on this rule.
+ * The node takes **a new term** only for a request: if the last term was its own, or if the sender
+ * says that the last term's leader is silent. Any other request gets NOT_LEADER with the current
+ * term. This rule only avoids needless changes of leader. Safety never depends on it.
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -18,10 +18,16 @@ import { epochOf, leaderOf, nextTerm } from './term.ts'
 export type Term = {
   readonly number: number
   hasEnded: boolean
-  /** Disables the disk timeout, because this node's previous term already ended with one. */
+  /**
+   * Disables the disk timeout, because this node's previous term already ended with one
+   * (`hasHung`). Otherwise a disk that is always slow would end every term before its first step
+   * completes.
+   */
   readonly skipsDiskTimeout: boolean
   hasHung: boolean
-  /** The keys whose records of this term may lack a majority, each as its bucket id and its text. */
+  /**
+   * The keys whose records of this term may lack a majority, each as its bucket id and its text.
+   */
   readonly unconfirmed: Set<string>
 }
 
@@ -38,7 +44,7 @@ export class Terms {
   /** The latest term by partition. */
   readonly #terms: (Term | undefined)[] = new Array(Limits.partitions).fill(undefined)
   #unconfirmedBytes = 0
-  /** Called when this node has taken the place of another replica. */
+  /** Called when this node has deposed another replica. */
   onDisplaced: (node: string) => void = () => {}
 
   constructor(parts: Parts) {
@@ -52,9 +58,10 @@ export class Terms {
   }
 
   /**
-   * Makes this node the leader if it should be. Otherwise returns why it is not. `known` is the highest
-   * term that the sender knows, and `silent` has the replicas that do not respond to the sender.
-   * `isTransfer`: the sender is the leader, and names itself there.
+   * Makes this node the leader if it should be. Otherwise returns why it is not. `known` is the
+   * highest term that the sender knows, and `silent` has the replicas that do not respond to the
+   * sender. `isTransfer`: the sender is the leader and hands over voluntarily, so `silent` has the
+   * sender.
    */
   take(partition: number, known: number, silent: number, isTransfer = false): SunwiseError | undefined {
     const { routes, routing, promises, localShards } = this.#parts
@@ -67,13 +74,15 @@ export class Terms {
     const promised = promises.of(partition)
     const leader = leaderOf(routes, partition, promised)
     if (leader < 0 || (candidates & self) === 0) return wrongEpoch()
-    // The positions of another stage name other replicas.
+    // `silent` has positions in the sender's stage. In another stage they name other replicas, so
+    // the wrong leader could be deposed.
     const displaces = epochOf(known) === routing().changedAt(partition) && hasPosition(silent, leader)
     if (bitOf(leader) !== self && !displaces) return notLeader(partition, promised)
     const before = this.#terms[partition]
     const number = nextTerm(promised, firstPosition(self))
     assert(number > (before?.number ?? 0), 'A leader must never take a term twice')
     promises.learn(partition, number)
+    // The new term writes every key again before it uses it, so the old marks only take memory.
     if (before !== undefined) for (const name of before.unconfirmed) this.confirm(before, name)
     this.#terms[partition] = {
       number,

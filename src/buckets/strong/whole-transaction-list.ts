@@ -1,9 +1,9 @@
 /**
- * Lists a strong bucket so that each transaction shows with all its keys or with none. Backups and
- * exports use it. A page covers a window of partitions:
+ * Lists a strong bucket so that each transaction appears with all its keys or with none. Backups
+ * and exports use it. A page covers a **window** of consecutive partitions:
  *
- * 1. Their leaders open undo logs (buckets/strong/undo-logs.ts). Every earlier transaction is then on
- *    a majority of the replicas.
+ * 1. Their leaders open undo logs (buckets/strong/undo-logs.ts). Every earlier transaction is then
+ *    on a majority of the replicas.
  * 2. An ordinary list reads a majority. It may show parts of later transactions.
  * 3. The logs say what those transactions replaced, and the page shows that instead. A log responds
  *    only in the term in which it was opened, so no other leader ran a transaction meanwhile.
@@ -11,8 +11,9 @@
  * If a page ends within a partition, its cursor has the token of that log. If the log is lost, the
  * list fails with LIST_INTERRUPTED, and a cursor at the start of the partition.
  *
- * Without a majority there is no leader, for example while the home site is lost. With `localFallback`,
- * the page then is an ordinary list of this site's replicas. Both kinds of pages share their cursors.
+ * Without a majority there is no leader, for example while the home site is lost. With
+ * `localFallback`, the page then is an ordinary list of this site's replicas. Both kinds of pages
+ * share their cursors.
  *
  *   key of the cursor (cursor.ts)   u8 window | within a partition: bytes token, bytes key
  */
@@ -141,7 +142,9 @@ export class WholeTransactionList {
     const listed: Callback<FoundPage> = (error, found) => {
       if (found === undefined) return this.#fail(error)
       const page = strongPage(responses, this.#bucket, found)
-      // No undo log has the empty token. So if the majority returns, the partition is listed again.
+      // A cursor within a partition needs a token, and no undo log has the empty one. So if the
+      // majority returns, the next page fails with LIST_INTERRUPTED, and the client lists the
+      // partition again with whole transactions.
       const next = { ...found.end, token: noBytes, window: firstWindow }
       const cursor = next.partition < this.#endPartition ? this.#cursorOf(next) : undefined
       this.#done(undefined, { ...page, cursor, receipt: page.receipt && { ...page.receipt, degraded: true } })
