@@ -11,6 +11,7 @@
  */
 import { copyBytes, copyWords, keyText, pad4 } from '../base/bytes.ts'
 import { type ErrorCode, ErrorTable, messageOf, type Outcome, SunwiseError } from '../base/errors.ts'
+import { tryParseJson } from '../base/json.ts'
 import type { FrameTarget } from '../env.ts'
 import { putTwoWords, twoWordsAt } from '../storage/record.ts'
 import type { Span } from '../storage/record-cursor.ts'
@@ -202,20 +203,12 @@ export class ResponseFrame extends Frame {
   /** Returns the error of a failure, and otherwise the response itself. Never throws. */
   orError(): this | SunwiseError {
     if (this.kind !== FrameKind.failure) return this
-    const [code, outcome, message, extra] = this.bodyBytes > failureBytesMax ? [] : parsedList(keyText(this.body))
+    const list = this.bodyBytes > failureBytesMax ? undefined : tryParseJson(keyText(this.body))
+    const [code, outcome, message, extra]: readonly unknown[] = Array.isArray(list) ? list : []
     const known = typeof code === 'string' && Object.hasOwn(ErrorTable, code) ? (code as ErrorCode) : 'INTERNAL'
     return new SunwiseError(known, typeof message === 'string' ? message : messageOf(known), {
       outcome: outcomes.includes(outcome) ? (outcome as Outcome) : 'unknown',
       ...(typeof extra === 'object' && extra !== null && { extra: extra as Record<string, unknown> }),
     })
-  }
-}
-
-function parsedList(json: string): readonly unknown[] {
-  try {
-    const list: unknown = JSON.parse(json)
-    return Array.isArray(list) ? list : []
-  } catch {
-    return []
   }
 }

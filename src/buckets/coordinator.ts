@@ -27,6 +27,9 @@ import { type BucketCoordinator, type ByKind, forKind } from './kind.ts'
 import { mergingCoordinator } from './merging/coordinator.ts'
 import { type StrongCoordinator, type StrongOptions, strongCoordinator } from './strong/coordinator.ts'
 
+const overloaded = (what: string, why: string): SunwiseError =>
+  new SunwiseError('OVERLOADED', `Cannot accept ${what}: ${why}; try again`, { outcome: 'none' })
+
 export class Coordinator implements Service {
   readonly kinds: ByKind<BucketCoordinator> & { readonly strong: StrongCoordinator }
   /**
@@ -112,13 +115,10 @@ export class Coordinator implements Service {
    */
   #refusal(bytes: number): SunwiseError | undefined {
     const { budget } = this.parts
-    if (budget.requests >= ThreadLimits.pendingRequestsMax) {
-      const message = `Cannot accept the request: ${ThreadLimits.pendingRequestsMax} requests are already in progress; try again`
-      return new SunwiseError('OVERLOADED', message, { outcome: 'none' })
-    }
+    if (budget.requests >= ThreadLimits.pendingRequestsMax)
+      return overloaded('the request', `${ThreadLimits.pendingRequestsMax} requests are already in progress`)
     if (budget.admits(bytes)) return undefined
-    const message = `Cannot accept the request: pending requests already use ${budget.bytes} of ${budget.bytesMax} bytes; try again`
-    return new SunwiseError('OVERLOADED', message, { outcome: 'none' })
+    return overloaded('the request', `pending requests already use ${budget.bytes} of ${budget.bytesMax} bytes`)
   }
 
   /**
@@ -130,8 +130,7 @@ export class Coordinator implements Service {
     if (2 * budget.requests < ThreadLimits.pendingRequestsMax && 2 * budget.bytes < budget.bytesMax) return undefined
     const { writers, near } = routes.of(frame.partition, coordinator.scopeOf(frame.level))
     if ((writers & ~near) === 0) return undefined
-    const message = `Cannot accept a request that needs another site: ${budget.requests} requests are in progress; try again`
-    return new SunwiseError('OVERLOADED', message, { outcome: 'none' })
+    return overloaded('a request that needs another site', `${budget.requests} requests are in progress`)
   }
 
   /** Handles deadlines, retries and hedges. */

@@ -26,8 +26,7 @@ import {
   type RouterParts,
 } from '../../replication/router/client-request.ts'
 import { KeyReads } from '../../replication/router/key-reads.ts'
-import type { Writable } from '../../replication/router/mutations.ts'
-import { noWriteOptions } from '../../replication/router/mutations.ts'
+import { noWriteOptions, type Writable } from '../../replication/router/mutations.ts'
 import { digestETagOf, type RecordFormat } from '../../replication/router/response-builder.ts'
 import { decodeContext } from '../../versions/context.ts'
 import { bareMutation, type Mutation } from '../../versions/mutation.ts'

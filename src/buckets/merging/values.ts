@@ -119,7 +119,7 @@ export function editOf(mutation: Mutation, hasExpiry: boolean): Edit | SunwiseEr
   }
   const put = { ...noEdit, type, clears: true, expiresAtMs, setsExpiry: true }
   if (type === 'string') return { ...put, contentType, fields: new Map([['', fieldPut(operand)]]) }
-  const fields = type === 'hash' ? fieldPutsOf(content) : memberPutsOf(content)
+  const fields = type === 'hash' ? fieldPutsOf(content) : memberEditsOf(content, fieldPut(noBytes))
   if (fields === undefined) {
     const form =
       type === 'hash'
@@ -132,9 +132,10 @@ export function editOf(mutation: Mutation, hasExpiry: boolean): Edit | SunwiseEr
   return bytes > BucketLimits.mergingPutBytesMax ? tooLarge(content.length) : { ...put, fields }
 }
 
-function memberPutsOf(json: Uint8Array): Map<string, FieldEdit> | undefined {
+/** Returns the same edit for each member of a JSON array of strings, or undefined for other JSON. */
+function memberEditsOf(json: Uint8Array, edit: FieldEdit): Map<string, FieldEdit> | undefined {
   const members = decodeItems(json, 'set', unlimited())
-  return members && new Map(members.map((member) => [member, fieldPut(noBytes)]))
+  return members && new Map(members.map((member) => [member, edit]))
 }
 
 /**
@@ -211,15 +212,10 @@ function incrementsOf(json: Uint8Array): Map<string, FieldEdit> | undefined {
   return fields
 }
 
-function removalsOf(json: Uint8Array): Map<string, FieldEdit> | undefined {
-  const names = decodeItems(json, 'set', unlimited())
-  return names && new Map(names.map((name) => [name, fieldRemoval]))
-}
-
 /** The parts of an edit's JSON: what each must be, and how it becomes edits of fields. */
 const parts: Readonly<Record<string, { form: string; of(json: Uint8Array): Map<string, FieldEdit> | undefined }>> = {
-  add: { form: 'an array of strings', of: memberPutsOf },
-  remove: { form: 'an array of strings', of: removalsOf },
+  add: { form: 'an array of strings', of: (json) => memberEditsOf(json, fieldPut(noBytes)) },
+  remove: { form: 'an array of strings', of: (json) => memberEditsOf(json, fieldRemoval) },
   set: { form: `an object of JSON values ${notTooDeep}`, of: fieldPutsOf },
   increment: { form: 'an object of safe integers', of: incrementsOf },
 }

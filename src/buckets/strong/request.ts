@@ -31,8 +31,7 @@ import type {
 } from '../../replication/requests.ts'
 import { ClientRequest, ClientRequestPool, type RouterParts } from '../../replication/router/client-request.ts'
 import { KeyReads, type ReadOrder } from '../../replication/router/key-reads.ts'
-import type { Writable } from '../../replication/router/mutations.ts'
-import { noWriteOptions } from '../../replication/router/mutations.ts'
+import { noWriteOptions, type Writable } from '../../replication/router/mutations.ts'
 import { intentKeyOf } from '../../shard/reserved-keys.ts'
 import { bareMutation, type Condition, type Mutation, MutationKinds } from '../../versions/mutation.ts'
 import {

@@ -4,6 +4,7 @@
  * Such a record cannot be returned as it is. The read then becomes an `apply` request, which is
  * ordered with the key's writes.
  */
+import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { digestBytes, RequestFlag, type RequestFrame } from '../../batch/request-frame.ts'
@@ -18,7 +19,6 @@ import { requestBytes, writeRequest } from '../../versions/strong/request-codec.
 import { linearizableFormat, strongReadResponse } from './responses.ts'
 import { resultsIn } from './results.ts'
 
-const noBytes = new Uint8Array(0)
 const request = { writer: undefined, operations: [{ key: noBytes, mutation: bareMutation('get') }] }
 
 /** Changes a `read` request that owns its buffer into an `apply` request. */

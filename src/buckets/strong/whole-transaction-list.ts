@@ -48,6 +48,9 @@ import { strongPage } from './responses.ts'
 /** The response of an undo log. It has no value if there is no such log. */
 export type Undone = { readonly value: Uint8Array | undefined; readonly receipt: Receipt }
 
+/** The outcome of a request to an undo log. Undefined if the log was not asked. */
+type UndoResult = Undone | SunwiseError | undefined
+
 export type WholeTransactionListOptions = {
   readonly clock: Clock
   readonly random: Random
@@ -136,40 +139,39 @@ export class WholeTransactionList {
     })
   }
 
+  /** Returns the callback for an ordinary list. It fails the request, or passes the page to `next`. */
+  #onListed(next: (page: ListPage, found: FoundPage) => void): Callback<FoundPage> {
+    return (error, found) =>
+      this.#continue(() =>
+        found === undefined ? this.#fail(error) : next(strongPage(this.#options.responses, this.#bucket, found), found),
+      )
+  }
+
   #listLocalCopy(): void {
-    const { lists, responses } = this.#options
     const { prefix, limit, values, timeoutMs } = this.#request
-    const listed: Callback<FoundPage> = (error, found) => {
-      if (found === undefined) return this.#fail(error)
-      const page = strongPage(responses, this.#bucket, found)
+    const listed = this.#onListed((page, found) => {
       // A cursor within a partition needs a token, and no undo log has the empty one. So if the
       // majority returns, the next page fails with LIST_INTERRUPTED, and the client lists the
       // partition again with whole transactions.
       const next = { ...found.end, token: noBytes, window: firstWindow }
       const cursor = next.partition < this.#endPartition ? this.#cursorOf(next) : undefined
       this.#done(undefined, { ...page, cursor, receipt: page.receipt && { ...page.receipt, degraded: true } })
-    }
-    lists.list(
-      this.#bucket,
-      { prefix, limit, values, timeoutMs, r: 'quorum', start: this.#start },
-      (error, found) => this.#continue(() => listed(error, found)),
-      { scope: 'site', endPartition: this.#endPartition },
-    )
+    })
+    const options = { prefix, limit, values, timeoutMs, r: 'quorum', start: this.#start } as const
+    this.#options.lists.list(this.#bucket, options, listed, { scope: 'site', endPartition: this.#endPartition })
   }
 
   #list(endPartition: number): void {
-    const { lists, responses, clock } = this.#options
+    const { lists, clock } = this.#options
     const { prefix } = this.#scope
     const { limit, values, r } = this.#request
     const { partition: first, after } = this.#start
     // Give the ordinary list only part of the remaining time, because the undo logs must be read
     // afterwards.
     const timeoutMs = Math.max(1, Math.floor((this.#deadlineMs - clock.monotonicMs()) * 0.75))
-    const options = { prefix, limit, values, timeoutMs, r: r === 'all' ? r : ('quorum' as const) }
-    const listed: Callback<FoundPage> = (error, found) => {
-      if (found === undefined) return this.#fail(error)
-      const { end } = found
-      const page = strongPage(responses, this.#bucket, found)
+    const start = { partition: first, after }
+    const options = { prefix, limit, values, timeoutMs, r: r === 'all' ? r : ('quorum' as const), start }
+    const listed = this.#onListed((page, { end }) => {
       const reads = this.#tokens.slice(0, end.partition - first + (end.after ? 1 : 0)).map((token, at) => ({
         kind: UndoKind.read,
         token: token!,
@@ -178,20 +180,11 @@ export class WholeTransactionList {
         upTo: first + at === end.partition ? end.after && copyOf(end.after) : undefined,
       }))
       this.#ask(reads, (results) => this.#respond(page, reads, results))
-    }
-    lists.list(
-      this.#bucket,
-      { ...options, start: { partition: first, after } },
-      (error, found) => this.#continue(() => listed(error, found)),
-      { scope: r === 'all' ? 'everySite' : 'strong', endPartition },
-    )
+    })
+    lists.list(this.#bucket, options, listed, { scope: r === 'all' ? 'everySite' : 'strong', endPartition })
   }
 
-  #respond(
-    page: ListPage,
-    reads: readonly UndoRequest[],
-    results: readonly (Undone | SunwiseError | undefined)[],
-  ): void {
+  #respond(page: ListPage, reads: readonly UndoRequest[], results: readonly UndoResult[]): void {
     const listed = Map.groupBy(page.keys, ({ key }) => partitionOfKey(key))
     const { partition: first, window } = this.#start
     const parts: Part[] = []
@@ -217,11 +210,7 @@ export class WholeTransactionList {
    * Undoes the transactions in the listed keys of a partition. Returns undefined if the partition's
    * undo log could not be read.
    */
-  #partOf(
-    listed: readonly ListResponseKey[],
-    upTo: Uint8Array | undefined,
-    result: Undone | SunwiseError | undefined,
-  ): Part | undefined {
+  #partOf(listed: readonly ListResponseKey[], upTo: Uint8Array | undefined, result: UndoResult): Part | undefined {
     if (result instanceof SunwiseError || result?.value === undefined) return undefined
     const undone = decodeUndoPage(result.value)
     if (undone === undefined) return undefined
@@ -256,11 +245,8 @@ export class WholeTransactionList {
   }
 
   /** Sends a request to the log of each partition, from the first on. */
-  #ask(
-    requests: readonly (UndoRequest | undefined)[],
-    done: (results: readonly (Undone | SunwiseError | undefined)[]) => void,
-  ): void {
-    const results: (Undone | SunwiseError | undefined)[] = requests.map(() => undefined)
+  #ask(requests: readonly (UndoRequest | undefined)[], done: (results: readonly UndoResult[]) => void): void {
+    const results: UndoResult[] = requests.map(() => undefined)
     let left = 1
     const settle = (): void => {
       if (--left === 0) this.#continue(() => done(results))
