@@ -18,7 +18,7 @@ export type WriteKind = WriteOperation['op']
 
 export type WriteRequest = Omit<PutOptions, 'ifMatch'> & { readonly ifMatch?: readonly string[] | '*' | undefined }
 
-/** One operation of a batch or a transaction. A class, for the reason in response-builder.ts. */
+/** One operation of a batch or a transaction. A class, for the reason in summary-response.ts. */
 export class StoreOperation<Op extends 'get' | 'check' | WriteKind = 'get' | WriteKind> {
   readonly op: Op
   readonly key: string | Uint8Array

@@ -183,7 +183,7 @@ function writeOptionsOf(request: WriteRequest): WriteRequestOptions {
   }
 }
 
-/** A class instead of an object literal, for the reason given in response-builder.ts. */
+/** A class instead of an object literal, for the reason given in summary-response.ts. */
 class RouterOperation {
   readonly op: OperationOrCheck['op']
   readonly key: Uint8Array

@@ -272,7 +272,7 @@ class LeaderRequest extends Operation {
     const failure = result.u8[result.bodyStart] === 0 || mayHaveApplied ? undefined : decodeResponse(result.body)
     const flags = u8[bodyStart]!
     const mayTakeTime =
-      flags & StepRequestFlag.writer && (flags & StepRequestFlag.recordKey || (flags & RequestFlag.repeat) === 0)
+      flags & StepRequestFlag.writer && (flags & StepRequestFlag.recordKey || (flags & StepRequestFlag.repeat) === 0)
     const timeWord = (bodyStart + RequestAt.timeMs) >>> 2
     if (
       failure !== undefined &&

@@ -70,7 +70,7 @@ export class StrongGet extends KeyRead {
 }
 
 export class LinearizableGets extends KeyReads {
-  override readonly entryFlags = RequestFlag.inTerm
+  override readonly requestFlags = RequestFlag.inTerm
   /** The term of this node's record follows its digest. */
   override readonly bodyBytes = digestBytes + 8
 

@@ -58,11 +58,11 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     way: 'local' | 'ordered' | 'peeked' | 'remote',
     done: Callback<ReadResponse>,
   ): void {
-    const { record, entryFlags, bodyBytes } = this.reads
+    const { record, requestFlags, bodyBytes } = this.reads
     const frame = this.frame.create(FrameKind.read, bucket.id, key, bodyBytes)
     const word = frame.bodyStart >>> 2
     frame.level = levelCodeOf(options.r ?? bucket.r)
-    frame.flags = entryFlags | (way === 'ordered' ? RequestFlag.afterWrites : 0)
+    frame.flags = requestFlags | (way === 'ordered' ? RequestFlag.afterWrites : 0)
     digest.low = digest.high = 0
     if (way === 'peeked') {
       record.readDigest(digest, frame.has(RequestFlag.inTerm))
@@ -131,7 +131,7 @@ export class KeyReads {
   readonly format: RecordFormat
   /** A scratch record that all reads share. The next read overwrites it. */
   readonly record = new KeyRecord()
-  readonly entryFlags: number = 0
+  readonly requestFlags: number = 0
   readonly bodyBytes: number = digestBytes
   protected readonly parts: RouterParts
   readonly #reads: ClientRequestPool<KeyRead>
