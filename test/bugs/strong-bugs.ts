@@ -291,4 +291,16 @@ export const bugs: readonly Bug[] = [
     plant: () => wrap(Terms, 'take', (original, partition, known, silent) => original(partition, known, silent)),
     test: leadershipTest('a node that hands a partition back does not count as displaced'),
   },
+  {
+    name: 'gives the retry of a client a later time',
+    patch: {
+      file: 'src/buckets/strong/leader-requests.ts',
+      find: '(flags & StepRequestFlag.repeat) === 0',
+      replace: 'true',
+    },
+    test: {
+      file: 'test/buckets/strong/leader-requests.test.ts',
+      name: "a client's retry that the key may have forgotten is refused, and does not take a later time",
+    },
+  },
 ]
