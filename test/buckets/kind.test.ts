@@ -64,7 +64,7 @@ for (const [kind, properties] of Object.entries(kinds)) {
     replicas[0].kill()
     client.put(outsider, 'key', 'kept')
     replicas[1].kill()
-    sim.passUntilNotificationd()
+    sim.passUntilNoticed()
     const { error } = client.attempt(outsider, 'key', 'refused', { w: 'quorum' })
     assert.deepEqual([error?.code, error?.outcome], ['QUORUM_NOT_MET', 'none'])
     assert.deepEqual(client.values(outsider, 'key', 'one'), ['kept'])

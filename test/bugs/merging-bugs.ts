@@ -69,9 +69,9 @@ export const bugs: readonly Bug[] = [
     test: simTest('random runs with many writers and tiny limits keep all guarantees'),
   },
   {
-    name: 'hedges a round that the key does not remember',
+    name: 'hedges a batch that the key does not remember',
     patch: patchOf('buckets/merging/edits.ts')('this.assignDot(nowMs)', 'this.mayDuplicate = true; $&'),
-    test: simTest('a key that remembers too many hedged rounds stops growing, and refuses no plain write'),
+    test: simTest('a key that remembers too many hedged batches stops growing, and refuses no plain write'),
   },
   {
     name: 'gives a removal the identity of the increments around it',
@@ -79,14 +79,14 @@ export const bugs: readonly Bug[] = [
     test: stateTest('the increments of a batch are one recent write, and count once'),
   },
   {
-    name: 'counts the duplicate that lacks a part of its round',
+    name: 'counts the duplicate that lacks a part of its batch',
     patch: inWrites('b.edits - a.edits || ', ''),
     test: stateTest('if one replica refuses a part of a batch, the whole duplicate counts'),
   },
   {
-    name: 'acknowledges a hedged round of which a part was refused',
+    name: 'acknowledges a hedged batch of which a part was refused',
     patch: patchOf('buckets/merging/request.ts')('outcome.isPartial && isHedged', 'false'),
-    test: simTest('a hedged round is not acknowledged if its replica has refused a part of it'),
+    test: simTest('a hedged batch is not acknowledged if its replica has refused a part of it'),
   },
   {
     name: 'lets a receiver confirm a hedged write',
@@ -215,7 +215,7 @@ export const bugs: readonly Bug[] = [
     test: stateTest('a duplicate counts once if its key expires and is revived'),
   },
   {
-    name: 'lets an increment expire with an earlier one of its round',
+    name: 'lets an increment expire with an earlier one of its batch',
     patch: inEdit('write.edit.expiresAtMs !== 0', 'false'),
     test: stateTest('an increment does not expire with one of its batch that had expired before it arrived'),
   },

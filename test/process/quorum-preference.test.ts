@@ -27,8 +27,8 @@ async function isolateFirst({ nodes: [first, ...others], links }: TorturedCluste
     links.cut(first!.name, name)
     links.cut(name, first!.name)
   }
-  const hasNotificationd = async () => (await first!.server!.request('GET', '/readyz/quorum')).status === 503
-  await until('the check of the isolated node fails', hasNotificationd)
+  const hasNoticed = async () => (await first!.server!.request('GET', '/readyz/quorum')).status === 503
+  await until('the check of the isolated node fails', hasNoticed)
 }
 
 async function heal({ nodes, links }: TorturedCluster): Promise<void> {
@@ -209,9 +209,9 @@ test('A call to a strong bucket fails before its deadline while the home is cut 
   await cluster.begin(3, [], ['east', 'west', 'west'])
   const west = cluster.nodes.slice(1).map(({ server }) => server!)
   cluster.links.cutOff('east')
-  const isNotificationd = async (server: (typeof west)[number]) =>
+  const isNoticed = async (server: (typeof west)[number]) =>
     (await server.request('GET', '/v1/kv/strong/k?timeout=200ms')).body.includes('siteUnreachable')
-  for (const server of west) await until('a node has noticed the cut', () => isNotificationd(server))
+  for (const server of west) await until('a node has noticed the cut', () => isNoticed(server))
   await using client = connect({ endpoints: west.map(({ ready }) => ready.http), timeoutMs: 600_000, attemptsMax: 999 })
   const strong = client.bucket('strong')
   const refusal = { code: 'QUORUM_NOT_MET', outcome: 'none', message: /"east", which is the home.*r=one/ }

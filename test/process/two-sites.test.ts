@@ -77,7 +77,7 @@ describe('Two sites (slow)', () => {
       String(expected),
     )
 
-  async function untilNotificationd(site: Site): Promise<void> {
+  async function untilNoticed(site: Site): Promise<void> {
     for (const node of nodesIn(site))
       await until(`${node.name} misses the other site`, async () => {
         const { body } = await node.server!.request('GET', '/v1/cluster')
@@ -145,7 +145,7 @@ describe('Two sites (slow)', () => {
     cluster.links.cutOff('east')
     // First before the nodes have noticed the cut, and then after.
     for (const site of sites) await assertServesLocally(site, `${site}-early-`)
-    for (const site of sites) await untilNotificationd(site)
+    for (const site of sites) await untilNoticed(site)
     for (const site of sites) await assertServesLocally(site, 'both-')
     assert.equal((await send('west', 'DELETE', '/v1/kv/default/deleted')).status, 204)
     assert.equal((await send('west', 'GET', '/v1/kv/default/east-early-key0')).status, 404)
@@ -195,7 +195,7 @@ describe('Two sites (slow)', () => {
     let isLost = false
     const loss = delay(50)
       .then(() => Promise.all(nodesIn('east').map((node) => cluster.kill(node))))
-      .then(() => untilNotificationd('west'))
+      .then(() => untilNoticed('west'))
       .finally(() => (isLost = true))
     while (!isLost) await assertServesLocally('west', 'loss-')
     await loss

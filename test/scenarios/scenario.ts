@@ -182,7 +182,7 @@ class Scenario {
       case 'place':
         return this.#place(first)
       case 'notice':
-        this.#cluster.passUntilNotificationd()
+        this.#cluster.passUntilNoticed()
         return []
       case 'wait':
         this.#cluster.pass(Number(first))

@@ -59,8 +59,8 @@ for (const [name, mode] of Object.entries(modes)) {
               run.checkRecovery()
             })
             // A process that is killed first never receives the error that it was waiting for.
-            const isNotificationd = run.countOf('shardsFailed') + run.countOf('startsFailed') > 0
-            assert.ok(isNotificationd || mode.completions === 'queued', `EIO at ${kind} ${nth} is noticed`)
+            const isNoticed = run.countOf('shardsFailed') + run.countOf('startsFailed') > 0
+            assert.ok(isNoticed || mode.completions === 'queued', `EIO at ${kind} ${nth} is noticed`)
             add(sum, run)
           }
         }

@@ -413,8 +413,9 @@ export class HintStore implements HintSink {
     this.#readState(hint, (state) => {
       if (state === undefined) return retry()
       const call: ReplicaCall = { purpose: 'handoff', timeoutMs: deliveryTimeoutMs, throttle: budget.throttle('hints') }
+      const { window } = this.#queues.get(hint.target)!
+      window.raise(state.set.length)
       replicas.of(node).merge({ ...this.#mergeOf(hint, bucket, state.set), isRelayed }, call, (error, response) => {
-        const { window } = this.#queues.get(hint.target)!
         if (response === undefined) window.shrink()
         else window.record(state.set.length)
         // The relay reached less than a majority of its site. If it failed now, the other replicas

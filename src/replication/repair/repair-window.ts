@@ -39,6 +39,11 @@ export class RepairWindow {
     this.#bytesPerKey = repairWindowBytes / Math.ceil(this.size / 2)
   }
 
+  /** Lets a large key narrow the window before the receiver has taken it. */
+  raise(bytes: number): void {
+    this.#bytesPerKey = Math.max(bytes, this.#bytesPerKey)
+  }
+
   /** Updates the estimate with the size of a key's versions. */
   record(bytes: number): void {
     this.#bytesPerKey = Math.max(1, bytes, this.#bytesPerKey * decay)

@@ -27,7 +27,7 @@ const put = (name: string, value: string): TransactOperation => ({
 function restart({ sim }: SimClient, node: SimNode): void {
   node.kill()
   node.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   sim.pass(2000)
 }
 
@@ -127,7 +127,7 @@ test('LeaderProposal: a record that all replicas have is not read while an inten
   const { sim, client, leader, second, third, accept } = withStranded('open intent', undefined)
   // The next leader finds the key absent. Its transaction gets no further than the intent.
   leader.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   client.put(second, b, 'old')
   const next = sim.replicasOf(key)[positionOf(termAt(second))]!
   refuseEntries(next, ({ kind, stepKind }) =>
@@ -143,7 +143,7 @@ test('LeaderProposal: a record that all replicas have is not read while an inten
   accept()
   next.kill()
   for (const node of [leader, next]) node.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   sim.pass(2000)
   spread(client, a, leader, second, third)
   assert.deepEqual(

@@ -15,12 +15,14 @@ test('a strong request counts as one pending request, also at its own leader', (
 
 test("a client's retry that the key may have forgotten is refused, and does not take a later time", () => {
   const { sim, client, second } = simCluster('late retry')
-  const issuedAtMs = second.clock.epochMs() - 120_000
-  const [first, retry] = [false, true].map((isRepeat, index) => {
-    const attempt = client.begin(second, `new ${index}`, 'value', { identity: { id: 7 + index, issuedAtMs, isRepeat } })
-    sim.pass(1000)
-    return attempt
-  })
-  assert.equal(first!.error, undefined)
-  assert.deepEqual([retry!.response, retry!.error?.outcome], [undefined, 'unknown'])
+  const identity = { id: 1, issuedAtMs: second.clock.epochMs() }
+  const first = client.begin(second, key, 'once', { identity })
+  sim.pass(100)
+  // So many other clients write that the key evicts the first one from its reply cache.
+  for (let id = 2; id < 300; id++) client.begin(second, key, 'other', { identity: { id } })
+  sim.pass(1000)
+  const retry = client.begin(second, key, 'once', { identity: { ...identity, isRepeat: true } })
+  sim.pass(1000)
+  assert.deepEqual([first.isDone, first.error], [true, undefined])
+  assert.deepEqual([retry.response, retry.error?.outcome], [undefined, 'unknown'])
 })

@@ -21,10 +21,10 @@ function displace(client: SimClient, node: SimNode, keys: readonly string[], sto
   const { sim } = client
   const others = sim.nodes.filter((each) => each !== node)
   stop()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   for (const [at, name] of keys.entries()) client.put(others[at % others.length]!, name, 'without it')
   node.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
 }
 
 /** Returns the whole seconds until `other` leads its share again, and no more. */
@@ -103,7 +103,7 @@ test('Leadership: a node that hands a partition back does not count as displaced
     sim.passUntil(() => !third.node.isAlive(node.nodeId), 10_000)
     for (const name of keysOf(sim, node)) client.put(third, name, 'without it')
     sim.network.mend()
-    sim.passUntilNotificationd()
+    sim.passUntilNoticed()
   }
   sim.pass(7000)
   assert.deepEqual(sim.nodes.map(ledBy), shares)

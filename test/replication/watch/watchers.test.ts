@@ -85,11 +85,11 @@ class Fixture {
     return { values, etag: version?.toString(), context: undefined, receipt: this.#receipt }
   }
 
-  /** Without `isNotificationd`, the change is like one that a transfer brings. */
-  write(key: string, { ttlMs = Infinity, isNotificationd = true } = {}): void {
+  /** Without `isNoticed`, the change is like one that a transfer brings. */
+  write(key: string, { ttlMs = Infinity, isNoticed = true } = {}): void {
     const expiresAtMs = ttlMs === Infinity ? undefined : this.events.nowMs + ttlMs
     this.stored.set(key, { version: ++this.#version, expiresAtMs })
-    if (isNotificationd) this.table.changed(1, bytesOf(key), 0, key.length)
+    if (isNoticed) this.table.changed(1, bytesOf(key), 0, key.length)
   }
 
   pass(durationMs: number): void {
@@ -138,10 +138,10 @@ test('Watchers converge, and never go back, through slow reads, pauses, failures
     const clients = ['', 'a', 'a'].map((prefix) => fixture.watch(prefix))
     for (const client of clients) client.takesMore = () => !random.chance(1, 10)
     for (let step = 0; step < 80; step++) {
-      const isNotificationd = !random.chance(1, 15)
+      const isNoticed = !random.chance(1, 15)
       const key = random.pick(['a', 'b']) + random.below(random.pick([2, 40]))
-      fixture.write(key, { ttlMs: random.pick([0, 500, 9000, Infinity, Infinity]), isNotificationd })
-      if (!isNotificationd) fixture.table.reset()
+      fixture.write(key, { ttlMs: random.pick([0, 500, 9000, Infinity, Infinity]), isNoticed })
+      if (!isNoticed) fixture.table.reset()
       random.pick(clients).resume()
       fixture.pass(random.pick([0, 1, 10, 300]))
     }
@@ -163,7 +163,7 @@ test('Watchers: a read from before a reset does not bring back a key that is gon
   fixture.delayMs = () => delays.shift() ?? 1
   fixture.write('a')
   fixture.pass(10)
-  fixture.write('a', { ttlMs: 0, isNotificationd: false })
+  fixture.write('a', { ttlMs: 0, isNoticed: false })
   fixture.table.reset()
   fixture.pass(3000)
   assert.deepEqual(client.lines, ['reset', 'ready', 'put a', 'reset', 'ready'])
@@ -210,7 +210,7 @@ test('Watchers: a degraded list reports no deletes, and a reset follows when the
   const client = fixture.watch('')
   fixture.pass(3000)
   fixture.isDegraded = true
-  fixture.write('a', { ttlMs: 0, isNotificationd: false })
+  fixture.write('a', { ttlMs: 0, isNoticed: false })
   fixture.write('b')
   fixture.table.reset()
   fixture.pass(20_000)

@@ -50,13 +50,13 @@ test('Buckets: comparing with a replica that does not know a new bucket loses no
   const [first, , late] = replicas
   client.put(first, keys[0]!, 'known', { w: 'all' })
   late.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   const other = create(client, first)
   for (const key of keys) other.put(first, key, `other ${key}`)
   const inform = keepUninformed(client, late)
   const letIn = tapData(sim, ({ type, to }) => to !== late.name || (type !== 'summarize' && type !== 'replicate'))
   late.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   const { exchanges } = late.node.repair
   assert.ok(sim.passUntil(() => exchanges.ended > 20, 60_000))
   assert.equal(late.node.topology!.buckets.length, 1, 'The node does not know the bucket yet')
@@ -77,7 +77,7 @@ test('Buckets: a replica accepts and keeps writes to a bucket that it does not k
   assert.equal(late.node.topology!.buckets.length, 1)
   late.kill()
   late.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   for (const key of keys) assert.equal(other.held(late, key), `other ${key}`)
   inform()
   client.settle()
@@ -104,7 +104,7 @@ test('Buckets: deleting a bucket removes all its data, and a new one of the same
   const { id } = old.bucketAt(first)
   for (const key of keys) old.put(first, key, 'old', { w: 'all' })
   late.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   for (const key of keys.slice(6)) old.put(first, key, 'missed')
   decide(client, first, (topology) => deleteBucket(topology, 'other'))
   const next = create(client, first)
@@ -112,7 +112,7 @@ test('Buckets: deleting a bucket removes all its data, and a new one of the same
   next.put(second, keys[0]!, 'new')
   const inform = keepUninformed(client, late)
   late.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   // Neither its old data nor new requests of clients bring anything back.
   let said: string | undefined
   late.act((node) =>

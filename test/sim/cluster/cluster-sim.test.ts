@@ -146,7 +146,7 @@ test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a
     const [loser, writer] = [nodeOf(0), nodeOf(3)]
     const sleepers = [nodeOf(1), nodeOf(2)]
     for (const sleeper of sleepers) sleeper.kill()
-    sim.passUntilNotificationd()
+    sim.passUntilNoticed()
     let acked = 0
     let stoodIn = 0
     for (const key of keys) {
@@ -191,7 +191,7 @@ test('ClusterSim: a down replica gets a write whose coordinator was killed befor
   const client = new SimClient(sim).start()
   const [first, second, last] = sim.replicasOf('key') as [SimNode, SimNode, SimNode]
   last.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   // The coordinator stores hints once the second replica has responded, or has been silent for long.
   sim.network.cut(first.name, second.name)
   client.begin(first, 'key', 'value')
@@ -233,7 +233,7 @@ test('ClusterSim: hints reach their targets despite lost messages (slow)', () =>
     }
     assert.ok(sim.passUntil(() => begun === 4, 5000))
     sleeper!.kill()
-    sim.passUntilNotificationd()
+    sim.passUntilNoticed()
     let acked = 0
     for (const key of keys) {
       const bytes = Buffer.from(key)
@@ -283,7 +283,7 @@ test('ClusterSim: an exchange that fails to repair a key does not merge dot sets
   // Both nodes hold data of the partition, so both compare it.
   put(keys[0]!, 'all')
   sleeper!.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   put(keys[1]!, 'one')
   // Let trees and dot sets through, but not the value: drop hints and repairs, and fail reads of
   // it.
@@ -349,7 +349,7 @@ test('ClusterSim: a restarted node ignores late responses to its previous proces
   assert.equal(lateResponses.size, keys.length)
   first!.kill()
   first!.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   put(keys[0]!)
   sim.pass(5000)
   assert.ok(lostWrites > 0)

@@ -430,7 +430,7 @@ export class ClusterSim {
     using _ = lowerLimits({ ...this.options.mergingLimits, ...this.#slowDisks?.limits })
     try {
       this.start()
-      this.passUntilNotificationd()
+      this.passUntilNoticed()
       this.#slowDisks?.begin()
       if (this.options.faults.includes('offset')) for (const node of this.nodes) this.#setOffset(node)
       if (this.options.faults.includes('lag')) this.#lagSome()
@@ -651,14 +651,14 @@ export class ClusterSim {
   }
 
   /** Advances time until every running node knows which others are up. */
-  passUntilNotificationd(): void {
+  passUntilNoticed(): void {
     assert.ok(
-      this.passUntil(() => this.#isNotificationd, noticeMs),
+      this.passUntil(() => this.#isNoticed, noticeMs),
       'Membership does not converge',
     )
   }
 
-  get #isNotificationd(): boolean {
+  get #isNoticed(): boolean {
     return this.nodes.every((node) => {
       if (!node.isUp) return true
       // A member that lost its disk must first learn the topology.
@@ -1291,7 +1291,7 @@ export class ClusterSim {
     )
     // A paused node begins a change of members only when it wakes.
     this.#passUntilMoved()
-    this.passUntilNotificationd()
+    this.passUntilNoticed()
     this.#passUntilQuiet(20_000)
     for (const node of this.nodes) this.#repairFirst(node)
     if (this.options.faults.includes('damage')) this.#mend()
@@ -1344,14 +1344,14 @@ export class ClusterSim {
       this.passUntil(() => node.isMended, mendMs),
       `${node.name} does not finish its resync`,
     )
-    this.passUntilNotificationd()
+    this.passUntilNoticed()
   }
 
   /** Advances time until operations and hints are done, up to a limit. */
   #passUntilQuiet(limitMs: number): void {
     const endMs = this.events.nowMs + limitMs
     const isQuiet = (): boolean =>
-      this.#isNotificationd &&
+      this.#isNoticed &&
       this.nodes.every(
         ({ node: { pendingCount, coordinator, repair } }) =>
           // The calls of a failed run count only by their bytes, until their deadline.
@@ -1420,7 +1420,7 @@ export class ClusterSim {
     if (seldom.length === 0) return
     // Only after this time do nodes know which partitions hold data.
     this.pass(oldNewsMs)
-    this.passUntilNotificationd()
+    this.passUntilNoticed()
   }
 
   /**
@@ -1463,7 +1463,7 @@ export class ClusterSim {
         )
     }
     // Nodes that were wrongly suspected must be seen as alive again.
-    this.passUntilNotificationd()
+    this.passUntilNoticed()
     let pending = 0
     for (const { bucket, key } of this.#locations()) {
       pending++

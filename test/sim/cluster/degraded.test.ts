@@ -70,7 +70,7 @@ test('A read asks a replica again that has lost its request and is back, while t
 test('An explicit quorum, all or a number never degrades', () => {
   const three = threeNodes('strict')
   for (const node of three.others) node.kill()
-  three.sim.passUntilNotificationd()
+  three.sim.passUntilNoticed()
   three.sim.pass(10_000)
   for (const level of ['quorum', 'each', 'all', 2] as const)
     assert.deepEqual(outcomesAt(three, level), thrice('QUORUM_NOT_MET'))

@@ -225,7 +225,7 @@ test('Lists: a page fails with the partition that lacks replicas, unless r reque
   assert.ok('keys' in whole)
   assert.deepEqual([whole.receipt?.acks, whole.receipt?.replicas], [3, 3])
   third!.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   const refused = page(client, first!, { r: 'all' })
   assert.ok('code' in refused)
   assert.deepEqual([refused.code, refused.outcome], ['QUORUM_NOT_MET', 'none'])

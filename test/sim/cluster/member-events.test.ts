@@ -80,7 +80,7 @@ test('Nodes log the writes that they keep for a member, and its resync on a copi
   const sim = started(t)
   const [first, , third] = sim.nodes as [SimNode, SimNode, SimNode]
   third.stop()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   new SimClient(sim).put(first, 'key', 'value')
   const keeps = (event: string): boolean => sim.nodes.some((node) => named(node, event).length > 0)
   assert.ok(sim.passUntil(() => keeps('hints.started'), 10_000))

@@ -76,7 +76,7 @@ class Cluster implements Disposable {
   }
 }
 
-test('Merging: concurrent increments at all nodes get the totals 1 to n, and share rounds', () => {
+test('Merging: concurrent increments at all nodes get the totals 1 to n, and share batches', () => {
   using cluster = new Cluster('totals', { nodes: 5 })
   const { sim } = cluster
   const attempts = Array.from({ length: 100 }, (_, index) => cluster.begin(sim.nodes[index % 5]!, 'increment', '1'))
@@ -132,7 +132,7 @@ test('Merging: the hedged increments of many clients count once', () => {
   assert.deepEqual(cluster.client.values(second, key, 'all'), ['1200'])
 })
 
-test('Merging: a key that remembers too many hedged rounds stops growing, and refuses no plain write', () => {
+test('Merging: a key that remembers too many hedged batches stops growing, and refuses no plain write', () => {
   using _ = lowerLimits({ recentWritesBytesMax: 64, hedgedWritesBytesMax: 100 })
   using cluster = new Cluster('hedges', { exchangePauseMs: 1e9 })
   const { sim } = cluster
@@ -156,7 +156,7 @@ test('Merging: a key that remembers too many hedged rounds stops growing, and re
   assert.deepEqual(cluster.client.values(receiver, key, 'all'), ['20'])
 })
 
-test('Merging: a hedged round is not acknowledged if its replica has refused a part of it', () => {
+test('Merging: a hedged batch is not acknowledged if its replica has refused a part of it', () => {
   using cluster = new Cluster('partial', { exchangePauseMs: 1e9 })
   const [, , receiver] = cluster.replicas
   muteFirstReplica(cluster)

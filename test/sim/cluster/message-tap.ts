@@ -43,7 +43,7 @@ type EntryType = keyof typeof FrameKind
 export type DataItem = {
   readonly from: string
   readonly to: string
-  /** The type of a result is `result` if its entry arrived before the tap was there. */
+  /** The type of a result is `response` if its entry arrived before the tap was there. */
   readonly type: EntryType | `${EntryType}Result` | PartitionMessage['type']
   readonly entry?: RequestFrame
   readonly result?: ResponseFrame

@@ -126,7 +126,7 @@ test('Moves: a node with a full disk can hand over its data and leave (slow)', (
   const [own, late] = [keys.slice(0, 200), keys.slice(200)]
   client.writeAlone(full, own)
   full.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   fillDisk(full)
   for (const key of late) client.put(sim.nodes[0]!, key, 'late')
   change(client, sim.nodes[0]!, { type: 'leave', nodeId: full.nodeId })
@@ -152,7 +152,7 @@ test('Moves: a node that was down during a move hands over its unique data, then
     sim.pass(200)
   }
   away.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   untilDeleted(client)
   for (const key of keys) assert.deepEqual(client.values(sim.nodes[1]!, key), ['its own'])
   away.cutPower()

@@ -288,14 +288,14 @@ function mixedProfileOf(seed: string, operations: number): ClusterSimOptions {
     ? random.shuffle(possible.filter((kind) => !restarting.includes(kind))).slice(0, random.between(4, 8))
     : random.shuffle([...possible]).slice(0, hasMoves ? random.below(4) : random.between(1, 5))
   // In half of these runs, reads are checked, too.
-  const isNotificationd = random.chance(1, 2)
+  const isNoticed = random.chance(1, 2)
   const losing = losingKinds.filter(
     (kind) =>
       (kind === 'damage' ? random.chance(1, damageOneIn) : random.chance(2, 3)) &&
-      !(isNotificationd && unnoticedKinds.some((unnoticed) => unnoticed === kind)),
+      !(isNoticed && unnoticedKinds.some((unnoticed) => unnoticed === kind)),
   )
-  const hasOldImages = isLosing && !isNotificationd && random.chance(1, 2)
-  const hasWeakReads = !(isLosing && !isNotificationd) && random.chance(1, weakReadsOneIn)
+  const hasOldImages = isLosing && !isNoticed && random.chance(1, 2)
+  const hasWeakReads = !(isLosing && !isNoticed) && random.chance(1, weakReadsOneIn)
   const clients = clientsOf(seed, [...featureKinds, 'ownResponses'])
   const disks = new SeededRandom(`disks ${seed}`)
   const mayReplaceDisks = durability === 'sync' && !hasChanges && !hasMoves && !isLeftToHints

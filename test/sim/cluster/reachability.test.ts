@@ -15,7 +15,7 @@ const keys = Array.from({ length: 12 }, (_, index) => `key${index}`)
 function simCluster(seed: string, nodes: number): ClusterSim {
   const sim = new ClusterSim({ seed, nodes, operations: 0, faults: [], keys, exchangePauseMs: 1e9 })
   const client = new SimClient(sim).start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   for (const key of keys) client.put(sim.nodes[0]!, key, 'value', { w: 'all' })
   sim.pass(2000 + sim.random.below(1000))
   return sim
@@ -181,7 +181,7 @@ test('Reachability: requests wait briefly for a suspected node that they need', 
   const sim = simCluster('needed', 3)
   const [first, second, third] = sim.nodes as [SimNode, SimNode, SimNode]
   third.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   cutBothWays(sim, first, [second])
   assert.ok(sim.passUntil(() => !first.node.isAlive(second.nodeId), suspectedMsMax))
   const problems: string[] = []

@@ -64,7 +64,7 @@ test('Coordinator: with two full disks a write names them, and reads go on', () 
   readEverywhere(sim, client, 'before', 300)
   // No quorum can agree any more.
   third.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   let message: string | undefined
   free.act(({ router }) =>
     router.get(sim.bucket, Buffer.from('key'), {}, (error) => {

@@ -135,7 +135,7 @@ test('Regression: damaged tables are repaired from other replicas, and no data i
   bad.start()
   const refused = keys.filter((key) => refuses(client, bad, key)).length
   assert.ok(refused > 0, 'A read hits the damage')
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   passUntilWhole(client, bad)
   for (const key of keys) {
     for (const node of [first, second, bad]) assert.equal(client.held(node, key), contentOf(key), node.name)
@@ -161,7 +161,7 @@ test('Regression: damaged data that is still cached is repaired and counted once
     sim.passUntil(() => store.tables.health.damagedTables > 0, 120_000),
     'The damage is found',
   )
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   passUntilWhole(client, bad)
   assert.ok(
     bad.shard.store === store && store.tables.health.damagedTables === 0,
@@ -203,7 +203,7 @@ function damageWhileAlone(share: number): void {
     'The damaged table stays while no other replica is reachable',
   )
   first.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   sim.pass(60_000)
   // One of the two others is not enough. The second may have the only other copy of an acknowledged
   // write.
@@ -212,7 +212,7 @@ function damageWhileAlone(share: number): void {
     'The replica still waits for the second peer',
   )
   second.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   passUntilWhole(client, bad)
 }
 
@@ -229,7 +229,7 @@ test('Regression: damaged tables do not prevent a node from leaving, and no data
   bad.kill()
   damage(bad, 2000)
   bad.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   sim.leave(bad.name)
   assert.ok(
     sim.passUntil(() => !sim.memberNames.includes(bad.name), 900_000),
@@ -247,7 +247,7 @@ test('Regression: damage after an earlier repair does not delete keys on other r
   damage(bad, 8000, 100, 0.6)
   bad.start()
   bad.scrub()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   passUntilWhole(client, bad)
   damage(bad, 2000, 1100, 0.6)
   bad.scrub()
@@ -304,7 +304,7 @@ test('Regression: damage is remembered across restarts until it is repaired (slo
   damage(bad, 2000, 100, 0.6)
   bad.start()
   bad.scrub()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   for (let start = 0; start < 2; start++) {
     sim.pass(60_000)
     const refused = keys.filter((key) => refuses(client, bad, key))
@@ -312,7 +312,7 @@ test('Regression: damage is remembered across restarts until it is repaired (slo
     assert.ok(refused.every((key) => bad.resyncList.includes(partitionOf(key))))
     bad.kill()
     bad.start()
-    sim.passUntilNotificationd()
+    sim.passUntilNoticed()
   }
 })
 
@@ -331,7 +331,7 @@ test('Regression: damage is repaired although the node restarts during the resyn
   damage(bad, 2000, 100, 0.6)
   bad.start()
   bad.scrub()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   sim.pass(20_000)
   assert.ok(
     bad.resyncList.length > 0 && keys.some((key) => refuses(client, bad, key)),
@@ -355,7 +355,7 @@ test('Regression: damage of two replicas at once is repaired without a deadlock 
     node.start()
     node.scrub()
   }
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   for (const node of others) passUntilWhole(client, node)
   for (const key of keys) {
     for (const node of [first, ...others]) assert.equal(client.held(node, key), contentOf(key), node.name)
@@ -367,7 +367,7 @@ test('Regression: damage is repaired in tables that also span partitions of othe
   bad.kill()
   damage(bad, 2000)
   bad.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   sim.pass(10_000)
   const { tables } = bad.shard.store
   const isMended = (): boolean => bad.damageRecorded === 0 && tables!.health.damagedTables === 0
@@ -387,7 +387,7 @@ test('Regression: damaged tables are replaced by clean ones, and the node works 
   const rewritten = keys.filter((_, index) => index % 10 === 6)
   for (const key of rewritten) client.put(first, key, contentOf(key, 1))
   bad.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   const isMended = (): boolean => bad.damageRecorded === 0 && bad.shard.store.tables.health.damagedTables === 0
   sim.pass(10_000)
   assert.ok(sim.passUntil(isMended, 300_000), 'The catalog knows of no damage any more')
@@ -466,7 +466,7 @@ test('Regression: damage of all replicas of a partition in different blocks lose
     for (const at of [0, 40, 200].toSpliced(index, 1)) assert.ok(damageValue(node, keys[at]!))
     node.start()
   }
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   assertAllHeld(client)
 })
 
@@ -523,7 +523,7 @@ test('Regression: tables that fail to open at one start are kept while a replica
   const { sim } = client
   const [away, ...holders] = sim.nodes
   away!.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   for (const key of keys) client.put(holders[0]!, key, contentOf(key))
   sim.pass(5000)
   for (const node of holders) {
@@ -534,7 +534,7 @@ test('Regression: tables that fail to open at one start are kept while a replica
   sim.pass(20_000)
   for (const node of holders) node.kill()
   for (const node of sim.nodes) node.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   assertAllHeld(client)
 })
 
@@ -592,7 +592,7 @@ test('Regression: an unreadable block stays while a replica is down, and may com
   const { sim } = client
   const [away, ...holders] = sim.nodes
   away!.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   for (const key of keys) client.put(holders[0]!, key, contentOf(key))
   sim.pass(5000)
   for (const node of holders) {
@@ -603,7 +603,7 @@ test('Regression: an unreadable block stays while a replica is down, and may com
   for (const node of holders) assert.ok(node.damageRecorded > 0)
   for (const node of holders) node.disk.heal()
   away!.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   assertAllHeld(client)
 })
 

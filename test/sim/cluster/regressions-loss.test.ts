@@ -57,7 +57,7 @@ test('Regression: restoring an old disk image does not bring back deleted values
     }
     sim.pass(20)
   }
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   assert.deepEqual(client.values(third!, key, 'all'), [])
   client.settle()
   for (const node of [first!, second!, third!]) assert.notEqual(client.held(node, key), 'old')
@@ -75,14 +75,14 @@ test('Regression: a node with an old disk image stays in resync across restarts 
   third!.restoreSnapshot()
   for (let start = 0; start < 3; start++) {
     third!.start()
-    sim.passUntilNotificationd()
+    sim.passUntilNoticed()
     sim.pass(3000)
     assert.ok(third!.node.localShards.isResyncing(partition), `start ${start}`)
     third!.cutPower()
   }
   third!.start()
   mend()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   client.settle()
   for (const node of [first!, second!, third!]) assert.equal(client.held(node, key), 'new')
   assert.ok(sim.passUntil(() => !third!.node.localShards.isResyncing(partition), 60_000))
@@ -103,7 +103,7 @@ test('Regression: a read never returns nothing because a replica lost its disk (
   mend()
   const mendSecond = partFromData(client, second!)
   first!.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   // Of the two reachable replicas, one never had the value, and the other has lost it.
   for (let tries = 0; tries < 20; tries++) {
     for (const node of [first!, third!]) if (node.node.topology !== undefined) assert.notEqual(seen(client, node), '')
@@ -124,11 +124,11 @@ test('Regression: after a lost disk, a move waits until a majority has the ackno
   // The only node with the value goes down before the others can ask it.
   const mend = partFromData(client, second!)
   first!.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   sim.pass(5000)
   second!.kill()
   mend()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   const joiner = { nodeId: idOf('n3'), address: 'n3', acceptor: acceptorOf('n3') }
   third!.act((node) =>
     node.change(
@@ -157,7 +157,7 @@ test('Regression: replacing a dead node completes although the new nodes lose th
   const fresh = sim.nodes.slice(3)
   for (const each of keys) client.put(second!, each, each)
   lost!.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   const joinerOf = ({ name }: SimNode): NewMember => ({ nodeId: idOf(name), address: name, acceptor: acceptorOf(name) })
   const changes: readonly MemberChange[] = [
     { type: 'replace', leaver: lost!.nodeId, isDown: true, joiner: joinerOf(fresh[0]!) },
@@ -204,7 +204,7 @@ test('Regression: a node that lost unsynced writes reuses no dot while it is cut
     const mend = partFromData(client, first!)
     first!.cutPower()
     first!.start()
-    sim.passUntilNotificationd()
+    sim.passUntilNoticed()
     if (client.held(first!, key) === 'synced') losses++
     client.put(first!, key, 'later', { w: 'one', context })
     mend()
@@ -225,7 +225,7 @@ test('Regression: a node restored in place does not reuse the dots of earlier wr
   client.settle()
   third!.restoreSnapshot(true)
   third!.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   assert.ok(
     sim.passUntil(() => third!.node.topology !== undefined, 2000),
     'The node serves',
@@ -245,20 +245,20 @@ test('Regression: a restored node does not reuse dots while the node that knows 
   sim.pass(1000)
   third!.takeSnapshot()
   first!.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   for (const name of keysOf('old', 30)) client.put(third!, name, name)
   second!.kill()
   third!.restoreSnapshot(true)
   first!.start()
   third!.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   assert.ok(
     sim.passUntil(() => third!.node.topology !== undefined, 2000),
     'The node serves without the one that is down',
   )
   for (const name of keysOf('new', 30)) client.put(third!, name, name)
   second!.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   client.settle()
   for (const name of [...keysOf('old', 30), ...keysOf('new', 30)])
     for (const node of [first!, second!, third!]) assert.equal(client.held(node, name), name, node.name)

@@ -100,7 +100,7 @@ test('Regression: kv679 uid. A node with rolled-back files takes a new actor and
   note()
   first!.restoreSnapshot(true)
   first!.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   client.settle()
   for (const key of keys) {
     const { context } = client.get(first!, key)
@@ -120,17 +120,17 @@ test('Regression: range movement. Three nodes join past a stale replica without 
   // The stale node must not catch up. There was no space for hints, and the nodes that know what it
   // missed restart and forget it.
   stale!.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   // One hint always finds space.
   client.put(first!, '{other}key', 'hinted')
   for (const key of [...quiet, ...busy]) client.put(first!, key, 'late', { context: client.get(first!, key).context })
   for (const node of [first!, second!]) {
     node.kill()
     node.start()
-    sim.passUntilNotificationd()
+    sim.passUntilNoticed()
   }
   stale!.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   assert.ok(quiet.every((key) => client.held(stale!, key) === 'early'))
   const joiners = ['n3', 'n4', 'n5'].map((name): MemberChange => ({ type: 'join', nodeId: idOf(name), address: name }))
   requestChange(first!, changeOf(joiners))
@@ -297,7 +297,7 @@ test('Regression: reconfiguration in a partition. In every shape, nodes agree an
       else if (outcome!.type !== 'failed' || outcome!.error.outcome === 'none')
         assert.equal(weight, 1, `${shape}: n${index} got a refusal, so the change is not applied`)
     }
-    sim.passUntilNotificationd()
+    sim.passUntilNoticed()
     for (const { key, value, outcome } of begun) {
       const values = client.values(sim.nodes[2]!, key, 'all')
       if (outcome === 'acked') assert.deepEqual(values, [value], `${shape}: ${key} was acknowledged`)
@@ -317,7 +317,7 @@ test('Regression: reconfiguration in a partition. Where a majority is gone, chan
   client.put(last!, key, 'kept', { w: 'all' })
   second!.kill()
   third!.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   const leave = (node: SimNode): MemberChange => ({ type: 'leave', nodeId: node.nodeId, isDown: true })
   const requested = requestChange(last!, changeOf([leave(second!)]))
   sim.pass(60_000)
@@ -427,7 +427,7 @@ test('Regression: a node that pauses and whose clock goes back loses no acknowle
     late.set(key, 'last')
   }
   write(first!, 20)
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   client.settle()
   for (const key of keys) assert.deepEqual(client.values(second!, key, 'all'), [late.get(key)])
   for (const { key, value, outcome } of begun) {
@@ -457,7 +457,7 @@ test('Regression: nodes that restarted during a network partition find each othe
     assert.deepEqual(seen.map(sideOf), [sideOf(node)], `${node.name} knows its own side`)
   }
   sim.network.mend()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   sim.dispose()
 })
 
@@ -474,7 +474,7 @@ test('Regression: gossip with a flipped bit. Every single-bit error is detected 
   client.put(sim.nodes[0]!, 'key', 'value')
   sim.pass(10_000)
   sim.nodes[2]!.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   end()
   assert.ok(heard.size > 10, `${[...heard.keys()]}`)
   let flips = 0
@@ -500,7 +500,7 @@ test('Regression: gossip with a flipped bit. Every single-bit error is detected 
     }
   }
   sim.nodes[2]!.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   client.put(sim.nodes[2]!, 'key', 'again')
 })
 
@@ -689,7 +689,7 @@ test('Regression: slow member. A node that stalls for 5 s does not make others l
   const { sim } = client
   const slow = sim.nodes[2]!
   const others = sim.nodes.filter((node) => node !== slow)
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   // Membership messages that arrive during a stall are dropped.
   const end = tap(sim, ({ channel, to }) => channel !== Channel.membership || to !== slow.name || !slow.isPaused)
   const begun: Begun[] = []
@@ -713,5 +713,5 @@ test('Regression: slow member. A node that stalls for 5 s does not make others l
   assert.ok(begun.every(({ outcome }) => outcome !== undefined))
   const acked = begun.filter(({ outcome }) => outcome === 'acked')
   assert.ok(acked.length >= 0.75 * begun.length, `${acked.length} of ${begun.length} writes`)
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
 })

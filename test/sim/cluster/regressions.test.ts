@@ -27,12 +27,12 @@ const afterStartMs = 10_000
 
 function kill(client: SimClient, ...nodes: readonly SimNode[]): void {
   for (const node of nodes) node.kill()
-  client.sim.passUntilNotificationd()
+  client.sim.passUntilNoticed()
 }
 
 function start(client: SimClient, ...nodes: readonly SimNode[]): void {
   for (const node of nodes) node.start()
-  client.sim.passUntilNotificationd()
+  client.sim.passUntilNoticed()
 }
 
 const upNodes = ({ sim }: SimClient): SimNode[] => sim.nodes.filter((node) => node.isUp)
@@ -50,7 +50,7 @@ test('Regression: kv679 lost clock. A coordinator that lost its disk does not re
     }
     first!.loseDisk()
     first!.start()
-    sim.passUntilNotificationd()
+    sim.passUntilNoticed()
     client.put(first!, key, 'later')
     assert.ok(client.values(second!, key).includes('later'))
     if (exchangePauseMs === 100) client.settle()
@@ -67,7 +67,7 @@ test('Regression: a blind write replaces the old value at a coordinator that los
   client.put(first!, key, 'early', { w: 'all' })
   first!.loseDisk()
   first!.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   client.put(first!, key, 'later')
   assert.deepEqual(client.values(second!, key), ['later'])
 })
@@ -83,7 +83,7 @@ test('Regression: kv679 lost clock. A coordinator that lost unsynced writes take
   }
   first!.cutPower()
   first!.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   client.put(first!, key, 'later')
   client.settle()
   assert.ok(client.values(second!, key, 'all').includes('later'))
@@ -187,7 +187,7 @@ test('Regression: doomstone. An old tombstone from a crashed replica does not de
   client.passHorizon()
   // From now on it misses what the others learn.
   third!.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   assert.equal(
     client.recycleUntil(() => [first!, second!].every((node) => client.held(node, key) === undefined)),
     true,
@@ -218,7 +218,7 @@ test('Regression: a very late hint to a replica that lost its disk does not undo
   assert.ok(client.recycleUntil(isForgotten), 'All replicas purge the tombstone')
   third!.kill()
   third!.loseDisk()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   // At first it reaches only the fallback, and no node that knows of the delete.
   for (const node of [first!, second!]) {
     sim.network.cut(node.name, third!.name)
@@ -288,7 +288,7 @@ test('Regression: repair for ever. After many incarnations, replicas converge an
     else node.cutPower()
     sim.pass(sim.random.below(400))
     node.start()
-    sim.passUntilNotificationd()
+    sim.passUntilNoticed()
   }
   client.settle()
   const before = sumOf(client, ({ repair }) => repair.exchanges.keysRepaired + repair.exchanges.differing)
@@ -520,7 +520,7 @@ test('Regression: flipped bits. A replica with damaged tables reports them until
   bad!.start()
   const refused = keys.filter((each) => saidOf(each) === 'TABLE_CORRUPT').length
   assert.ok(refused > 0, 'A read hits the damage')
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   sim.pass(60_000)
   for (const each of keys) {
     for (const node of [first!, second!]) assert.equal(client.held(node, each)?.trim(), each, node.name)

@@ -49,10 +49,10 @@ function readsAt(sim: ClusterSim, at: SimNode, forMs: number): ReadonlySet<strin
   return results
 }
 
-function assertNotificationd(sim: ClusterSim, node: SimNode): void {
+function assertNoticed(sim: ClusterSim, node: SimNode): void {
   const results = readsAt(sim, node, 3000)
   assert.ok(results.has('new') && !results.has('old'), [...results].join())
-  assert.equal(node.rollbacksNotificationd, 1)
+  assert.equal(node.rollbacksNoticed, 1)
 }
 
 function createBucket(sim: ClusterSim, at: SimNode) {
@@ -65,7 +65,7 @@ test('Restored disks: a replica notices that it lost one write that it had just 
   const { sim, trio } = changedAfterSnapshot('one write')
   trio[2].restoreSnapshot(true)
   trio[2].start()
-  assertNotificationd(sim, trio[2])
+  assertNoticed(sim, trio[2])
 })
 
 for (const end of ['stop', 'cutPower'] as const) {
@@ -75,7 +75,7 @@ for (const end of ['stop', 'cutPower'] as const) {
     if (end === 'cutPower') sim.pass(2 * saveIntervalMs)
     for (const node of trio.slice(0, 2)) node[end]()
     sim.start()
-    assertNotificationd(sim, trio[2])
+    assertNoticed(sim, trio[2])
   })
 }
 
@@ -93,10 +93,10 @@ test('Restored disks: a node notices its rollback after restarts and writes with
     )
     client.put(third, `alone ${start}`, 'x'.repeat(3000), { w: 'one' })
   }
-  assert.equal(third.rollbacksNotificationd, 0)
+  assert.equal(third.rollbacksNoticed, 0)
   for (const node of [first, second]) node.start()
   assert.ok(sim.passUntil(() => first.node.topology !== undefined, 2000))
-  assertNotificationd(sim, third)
+  assertNoticed(sim, third)
 })
 
 test('Restored disks: after a network split, no data passes before the node has checked its files', () => {
@@ -108,7 +108,7 @@ test('Restored disks: after a network split, no data passes before the node has 
     if (bytes[0] !== Channel.rollback) deliver(from, to, bytes)
   }
   third.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   let code: string | undefined
   first.act(({ router }) =>
     router.get(sim.bucket, Buffer.from(key), { r: 'all', timeoutMs: 500 }, (error) => {
@@ -118,7 +118,7 @@ test('Restored disks: after a network split, no data passes before the node has 
   sim.pass(1000)
   assert.equal(code, 'SHARD_UNAVAILABLE')
   sim.network.deliver = deliver
-  assert.ok(sim.passUntil(() => third.rollbacksNotificationd === 1, 300))
+  assert.ok(sim.passUntil(() => third.rollbacksNoticed === 1, 300))
 })
 
 test('Restored disks: the check of its files does not delay the first requests of a node after a split', () => {
@@ -177,7 +177,7 @@ test('Restored disks: the voters regain their votes after every disk was moved',
   for (const node of sim.nodes) node.stop()
   for (const node of sim.nodes) node.moveDirectory()
   sim.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   assert.equal(createBucket(sim, trio[1]).type, 'decided')
   assert.ok(sim.passUntil(() => sim.nodes.every(({ node }) => node.topologyLog.barred.length === 0), 20_000))
   assert.deepEqual(client.values(trio[2], key, 'all'), ['value'])
@@ -194,9 +194,9 @@ test('Restored disks: the voters regain their votes after every disk was restore
   }
   for (const node of trio) node.restoreSnapshot(true)
   sim.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   assert.deepEqual(
-    trio.map(({ rollbacksNotificationd }) => rollbacksNotificationd),
+    trio.map(({ rollbacksNoticed }) => rollbacksNoticed),
     [1, 1, 0],
   )
   assert.equal(createBucket(sim, trio[0]).type, 'decided')
@@ -209,7 +209,7 @@ test('Restored disks: while a member is down, a change fails at once and names t
   for (const node of trio) node.stop()
   for (const node of trio) node.moveDirectory()
   for (const node of [first, second]) node.start()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   sim.pass(5000)
   const beganMs = sim.events.nowMs
   const outcome = createBucket(sim, first)
@@ -231,7 +231,7 @@ function run(name: string, faults: ClusterSimOptions['faults']): number {
   const sim = new ClusterSim({ seed: name, nodes: 3, operations: 400, thinkMsMax: 2000, faults })
   assert.deepEqual(sim.run().violations, [], `seed ${name}`)
   sim.dispose()
-  return sim.nodes.reduce((sum, { rollbacksNotificationd }) => sum + rollbacksNotificationd, 0)
+  return sim.nodes.reduce((sum, { rollbacksNoticed }) => sum + rollbacksNoticed, 0)
 }
 
 test('Restored disks: reads miss nothing while one node is rolled back again and again (slow)', () => {

@@ -39,7 +39,7 @@ test('Cluster: writes that a shard lost after comparing them with a peer are rep
   let mayCompare = (_from: string): boolean => false
   tapData(sim, ({ type, from }) => type !== 'summarize' || mayCompare(from))
   sim.network.mend()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   for (const each of keys) assert.equal(client.put(a!, each, 'value', { w: 'all' }).receipt.acks, 3)
   // Now b has all keys, but none on stable storage. It reports its dot set to a, and then loses
   // them.

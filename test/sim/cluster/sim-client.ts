@@ -118,7 +118,7 @@ export class SimClient {
   settle(limitMs = 300_000): void {
     const { sim } = this
     const up = (): SimNode[] => sim.nodes.filter((node) => node.isUp)
-    sim.passUntilNotificationd()
+    sim.passUntilNoticed()
     // Comparisons with a node that is down stay pending.
     const isLeft = ({ peer }: { peer: string }): boolean => up().some(({ nodeId }) => nodeId === peer)
     const isSettled = (): boolean =>
@@ -174,7 +174,7 @@ export class SimClient {
     }
     away.cutPower()
     network.mend()
-    this.sim.passUntilNotificationd()
+    this.sim.passUntilNoticed()
   }
 
   /** Returns the bucket as this node knows it. */

@@ -198,7 +198,7 @@ export class SimNode {
   readonly offsetsMs = { least: 0, most: 0 }
   #snapshot: Snapshot | undefined
   /** Number of times that the node learned that its files are old. */
-  rollbacksNotificationd = 0
+  rollbacksNoticed = 0
   /** What the node has logged, in all its runs. */
   readonly events: { readonly event: EventName; readonly message: string }[] = []
   /** Whether bits of the disk were flipped. */
@@ -331,7 +331,7 @@ export class SimNode {
     const sharedRouting = new SharedRouting(new SharedArrayBuffer(SharedRouting.bytes))
     const catalog = this.#hangingWithDisk(this.#nodeCatalog())
     const logger = plainLogger((message, event) => {
-      if (event === 'node.rolledBack') this.rollbacksNotificationd++
+      if (event === 'node.rolledBack') this.rollbacksNoticed++
       this.events.push({ event, message })
     })
     const time = new TimeAgreement(new StoreClock(this.clock), catalog, logger)

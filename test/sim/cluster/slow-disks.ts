@@ -76,7 +76,7 @@ export class SlowDisks {
     const restarted = this.#random.pick(sim.replicasOf(sim.keys[0]!))
     restarted.stop()
     restarted.start()
-    sim.passUntilNotificationd()
+    sim.passUntilNoticed()
     passUntilRepairRests(sim, limitMs)
   }
 

@@ -52,7 +52,7 @@ for (const consistency of ['available', 'strong'] as const) {
       sim.pass(noticeMs)
       if (failure === 'is down') {
         second.kill()
-        sim.passUntilNotificationd()
+        sim.passUntilNoticed()
       } else {
         const refusal = failure === 'refuses' ? diskFull : 'silent'
         refuseEntries(second, ({ kind }) => (kind === FrameKind.replicate ? refusal : undefined))

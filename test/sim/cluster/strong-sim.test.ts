@@ -98,7 +98,7 @@ test('Strong buckets: the majority goes on within a second, and the minority ref
   const old = client.get(leader, key, { r: 'one' })
   assert.deepEqual([textOf(old), old.receipt.linearizable], ['first', false])
   sim.network.mend()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   for (const at of [leader, second, third]) assert.deepEqual(client.values(at, key), ['second'])
 })
 

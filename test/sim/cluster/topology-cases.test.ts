@@ -140,7 +140,7 @@ test('Topology cases: a dead node delays only moves of data it alone holds, and 
   for (const key of keys) client.put(sim.nodes[0]!, key, key)
   const dead = sim.nodes[2]!
   dead.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   const left = requestChange(sim.nodes[0]!, (topology) =>
     changeMembers(topology, [{ type: 'leave', nodeId: dead.nodeId, isDown: true }]),
   )
@@ -165,7 +165,7 @@ test('Topology cases: a forced removal during a move loses no quorum writes (slo
   until(client, 'streaming')
   const dead = sim.nodes[2]!
   dead.loseDisk()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   const requested = requestChange(sim.nodes[1]!, (topology) => forceRemove(topology, dead.nodeId))
   assert.ok(sim.passUntil(() => requested.outcome !== undefined, 30_000))
   assert.equal(requested.outcome?.type, 'decided')

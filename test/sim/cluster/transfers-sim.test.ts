@@ -164,7 +164,7 @@ test('Transfers: a disk that is restored to before its tables is noticed (slow)'
   fixture.sim.pass(3000)
   last.restoreSnapshot(true)
   last.start()
-  assert.ok(fixture.sim.passUntil(() => last.rollbacksNotificationd === 1, 5000))
+  assert.ok(fixture.sim.passUntil(() => last.rollbacksNoticed === 1, 5000))
 })
 
 test('Transfers: a resync merges the tables with what the replica holds (slow)', () => {

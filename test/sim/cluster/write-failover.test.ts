@@ -101,7 +101,7 @@ function awayForAWrite(seed: string): { sim: ClusterSim; client: SimClient } {
   const before = client.put(second!, 'key', 'before')
   sim.pass(2000)
   first!.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   // A later stamp alone does not replace a value that was written with a context.
   client.put(second!, 'key', 'after', { context: before.context })
   // Block hints and exchanges, so that nothing repairs it.
@@ -159,7 +159,7 @@ test('Coordinator: a sequential blind writer creates no siblings while nodes cra
     writeAll('first')
     for (const node of [sim.nodes[round % 3]!, sim.nodes[(round + 1) % 3]!]) {
       node.kill()
-      sim.passUntilNotificationd()
+      sim.passUntilNoticed()
       writeAll(`without ${node.name}`)
       node.start()
       // Continue as soon as another node sees it, long before it has caught up.
@@ -244,7 +244,7 @@ test('Coordinator: fallbacks keep a degraded write while one replica is up, then
   const at = sim.nodes.find((node) => !sim.replicasOf('key').includes(node))!
   client.put(at, 'key', 'before', { w: 'all' })
   for (const node of [first, second]) node.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   const strict = put(sim, at, 'strict')
   assert.deepEqual([strict.error?.code, strict.error?.outcome], ['QUORUM_NOT_MET', 'none'])
   const { receipt } = client.put(at, 'key', 'kept', { w: 'prefer-quorum' })
@@ -264,7 +264,7 @@ test('Coordinator: a write that may degrade is refused while all replicas are do
   const at = sim.nodes.find((node) => !replicas.includes(node))!
   const { context } = client.put(at, 'key', 'before', { w: 'all' })
   for (const node of replicas) node.kill()
-  sim.passUntilNotificationd()
+  sim.passUntilNoticed()
   for (const options of [{}, { context }]) {
     for (const value of ['refused', undefined]) {
       const { error } = put(sim, at, value, { w: 'prefer-quorum', ...options })
