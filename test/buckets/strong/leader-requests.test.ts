@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Limits } from '../../../src/config.ts'
 import { key, simCluster } from '../../sim/cluster/strong-cluster.ts'
 
 test('a strong request counts as one pending request, also at its own leader', () => {
@@ -20,7 +21,10 @@ test("a client's retry that the key may have forgotten is refused, and does not 
   sim.pass(100)
   // So many other clients write that the key evicts the first one from its reply cache.
   for (let id = 2; id < 300; id++) client.begin(second, key, 'other', { identity: { id } })
-  sim.pass(1000)
+  sim.pass(Limits.repeatMsMax + 1000)
+  // The refusal names the time of this write. With that time, the retry would count as a new request.
+  client.begin(second, key, 'latest', { identity: { id: 300 } })
+  sim.pass(100)
   const retry = client.begin(second, key, 'once', { identity: { ...identity, isRepeat: true } })
   sim.pass(1000)
   assert.deepEqual([first.isDone, first.error], [true, undefined])
