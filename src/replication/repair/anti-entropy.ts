@@ -27,12 +27,13 @@
  * If the peer restarts or loses data, the exchange ends, because the peer's dot set is no longer
  * valid. If this node loses data, the dot set is not joined.
  *
- * A pair is a partition and a peer. Dirty pairs (repair-tracker.ts) and those that a move waits for
- * are urgent, and begin at once. The other pairs get routine exchanges: all partitions with one
- * peer, then a pause, then the next peer. Any number of roots are compared at a time, but only a
- * few exchanges search their trees. A node runs at most one exchange per partition. Otherwise keys
- * that one repairs while the other reads the tree would look like differences. If this node may
- * have lost data, all its exchanges end.
+ * A pair is a partition and a peer. Dirty pairs, which are known or likely to differ
+ * (repair-tracker.ts), and those that a move of the partition to other nodes waits for are urgent,
+ * and begin at once. The other pairs get routine exchanges: all partitions with one peer, then a
+ * pause, then the next peer. Any number of roots are compared at a time, but only a few exchanges
+ * search their trees. A node runs at most one exchange per partition. Otherwise keys that one
+ * repairs while the other reads the tree would look like differences. If this node may have lost
+ * data, all its exchanges end.
  *
  * Messages and reads count against the repair budget. The class has no thread: `tick` drives it.
  */
@@ -168,6 +169,8 @@ export class AntiEntropy {
 
   /**
    * Compares a pair before its turn, because this node's dot set has a gap that the peer's has not.
+   * A **gap** is a missing dot below one that has arrived. It keeps later tombstones from being
+   * purged.
    */
   closeGap(partition: number, peer: string): void {
     this.#due.set(pairName(partition, peer), { partition, peer })
@@ -311,6 +314,7 @@ export class AntiEntropy {
       if (this.#searching[priority].size >= searchesMax[priority]) continue
       this.#waiting.delete(exchange)
       this.#searching[priority].add(exchange)
+      // While the exchange waited, a transfer may have begun, or the peer may have failed.
       if (partitions.isBusy(partition) || !this.#options.routing().isAlive(peer)) exchange.cut()
       else exchange.search(tracker.statusOf(partition, peer).state === 'dirty')
     }
@@ -333,7 +337,11 @@ export class AntiEntropy {
     }
   }
 
-  /** Marks all other replicas dirty, so that they restore the lost data. */
+  /**
+   * Marks all other replicas dirty, so that they restore the lost data. The peer needs no mark,
+   * because this exchange with it already counts. `generation` identifies the loss, and is 0 if
+   * there is none.
+   */
   #beginResync({ partition, peer, generation }: ReplicaExchange): void {
     if (!this.#options.partitions.replicaOf(partition).beginResync(generation)) return
     for (const other of this.#options.partitions.othersOf(partition)) {
@@ -354,10 +362,10 @@ export class AntiEntropy {
     const own = this.#options.partitions.replicaOf(partition)
     const generation = own.completedResync
     if (generation === undefined) return false
-    // Peers detect a loss by a change of the boot id, which depends on the generation and on
-    // `resets`. The generation now returns to 0. Without this increment the boot id would return to
-    // its value from before the loss, and a peer's exchange from that time would trust the old dot
-    // set.
+    // Peers detect a loss by a change of the boot id, a number in this node's responses that
+    // depends on the generation and on `resets`. The generation now returns to 0. Without this
+    // increment the boot id would return to its value from before the loss, and a peer's exchange
+    // from that time would trust the old dot set.
     own.resets++
     // If the shard does not receive this, the next exchange restarts the resync.
     this.#options.localShards.compare(CompareVerb.resync, partition, u32Bytes(generation), responseTimeoutMs, () =>
@@ -368,6 +376,7 @@ export class AntiEntropy {
 
   /** Ends all exchanges and discards their findings, because this node may have lost data. */
   cut(): void {
+    // Clear this first, or each search that ends would start a waiting one.
     this.#waiting.clear()
     for (const exchange of [...this.#running.values()]) exchange.cut()
   }
@@ -397,6 +406,7 @@ export class AntiEntropy {
     }
     this.partial++
     if (lacksHere !== lacksThere && !isPeerResyncing) {
+      // Exactly one side lacks data. If that is this node, everything was sent to the peer.
       tracker.oneWay(begun, lacksHere)
       // This direction may be all that a move waits for.
       if (exchange.hasSucceeded) return
@@ -406,6 +416,8 @@ export class AntiEntropy {
     const continues = isCut && repaired > 0
     // A resync needs a complete exchange with this peer, so its pair is retried as urgent too.
     if (continues || (isPartial && generation > 0)) tracker.markDirty(partition, peer)
+    // An exchange that is not partial gets here only if the peer is resyncing. Nothing failed, but
+    // it proved nothing, so the pair may try again after the shorter pause.
     if (!continues) this.#retryAtMs.set(pairName(partition, peer), nowMs + (isPartial ? failedPauseMs : urgentPauseMs))
   }
 }

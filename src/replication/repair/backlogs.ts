@@ -1,7 +1,8 @@
 /**
  * Tracks the long-running work of this node for the status and the log: moves, full repairs,
  * resyncs, hand-overs and hints. For each it counts how much is left, estimates the remaining time,
- * and names the nodes that block it.
+ * and names the nodes that block it. The kind `leftOver` counts the hand-overs: partitions that
+ * have moved away, and whose data is still here.
  */
 import { durationMsOf, type MoveDriver } from '../../cluster/topology/move-driver.ts'
 import { blockedMovesOf, unsettledOf, waitsOf } from '../../cluster/topology/moves.ts'
@@ -121,6 +122,7 @@ export class Backlogs {
     const { replicaManager, tracker, clock } = this.#options
     const pending = replicaManager.held.flatMap(({ partition, others }) => others.map((peer) => ({ partition, peer })))
     this.#repair = { beganMs: clock.epochMs(), pending }
+    // Forget an earlier repair, so that the total and the estimate of this one start from zero.
     this.#tracked = this.#tracked.filter(({ kind }) => kind !== 'repair')
     for (const { partition, peer } of pending) tracker.markDirty(partition, peer)
   }
@@ -155,6 +157,7 @@ export class Backlogs {
         const site = siteOfTarget(target)
         const waitsFor =
           site === undefined ? [target] : members.flatMap((member) => (member.site === site ? member.nodeId : []))
+        // A removed site has no nodes left. Its hints will be dropped, so they are not blocked.
         const isBlocked = waitsFor.length > 0 && waitsFor.every((nodeId) => down.includes(nodeId))
         return { kind: 'hints', target, left, blocked: isBlocked ? left : 0, waitsFor } as const
       }),
@@ -167,13 +170,15 @@ export class Backlogs {
     const isAlive = (nodeId: string): boolean => routing().isAlive(nodeId)
     const unsettled = unsettledOf(topology)
     // Count the partitions that only reorder their replicas after all others have moved. The total
-    // then matches what the change plan and the ring show.
+    // then matches what the change plan and the ring show. `leftBefore` keeps the count from rising
+    // when only those are left.
     const moving = unsettled.filter(({ old, new: planned }) => !isSameSet(old, planned)).length
     const leftBefore = this.#tracked.find(({ kind }) => kind === 'moves')?.left ?? unsettled.length
     const left = moving > 0 ? moving : Math.min(unsettled.length, leftBefore)
     const count = { kind: 'moves', target: undefined, left, blocked: 0, waitsFor: [] } as const
     if (left === 0) return count
-    // Without a majority of the voters, no transition of a move can be decided.
+    // Without a majority of the voters, the members that decide the topology, no transition of a
+    // move can be decided.
     const lacking = topology.voters.filter((voter) => !isAlive(voter))
     if (lacking.length * 2 >= topology.voters.length) return { ...count, blocked: left, waitsFor: lacking }
     const blocked = blockedMovesOf(topology, isAlive)
@@ -220,6 +225,8 @@ function track(before: Tracked | undefined, count: Count, isCopying: boolean, no
     kind === 'moves'
       ? durationMsOf(left, Math.max(0, elapsedMs - durationMsOf(done, 0)) / done)
       : (elapsedMs / done) * left
+  // The end of a block counts as progress, so that the time spent waiting for a node does not count
+  // as a pause of the work.
   const isUnblocked = before !== undefined && before.blocked > 0 && blocked === 0
   return {
     ...count,

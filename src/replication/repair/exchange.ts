@@ -29,7 +29,10 @@ import type { Begun } from './repair-tracker.ts'
 import type { RepairWindow } from './repair-window.ts'
 import { type KeyDifference, TreeSearch } from './tree-search.ts'
 
-/** A move waits until the peer has all data of this node (push), or the reverse (pull). */
+/**
+ * A move of a partition to other nodes waits until the peer has all data of this node (push), or
+ * the reverse (pull).
+ */
 export type Direction = 'push' | 'pull'
 
 /** The parts of this node that exchanges use. */
@@ -52,7 +55,7 @@ export type ExchangeParts = {
 
 export type ExchangeOptions = ExchangeParts & {
   readonly actors: ActorRegistry
-  /** Number of keys that all exchanges of this node are repairing. */
+  /** Number of keys that all exchanges with the same `window` are repairing. */
   readonly underWay: { keys: number }
   /**
    * Limits `underWay.keys`. Each exchange may always repair one key, so that none waits for others.
@@ -79,7 +82,10 @@ export class ReplicaExchange {
   readonly #options: ExchangeOptions
   readonly #call: ReplicaCall
   readonly begun: Begun
-  /** Whether a dirty pair or a move waits for this exchange, or for its partition. */
+  /**
+   * Whether a move or a dirty pair, which is two replicas known or likely to differ, waits for this
+   * exchange or for its partition.
+   */
   isUrgent: boolean
   readonly #wanted: Direction | undefined
   /**
@@ -98,7 +104,8 @@ export class ReplicaExchange {
   #isEnded = false
   /**
    * The peer's summary. Its dot set is older than everything that the exchange reads from the peer.
-   * If the boot id changes, the peer may have lost data that the dot set covers.
+   * Its **boot id** is a number that changes when the peer restarts or loses data. After a change,
+   * the peer may lack data that the dot set covers.
    */
   #theirs!: Summary
   #isOwnResyncing = false
@@ -279,7 +286,9 @@ export class ReplicaExchange {
         if (held === undefined) return done(false, false)
         const { set } = held
         this.#options.window.record(Math.max(set.length, theirs.length))
-        // Do not send back what the peer already has.
+        // Do not send back what the peer already has. If the merge here failed for lack of space,
+        // the sets differ anyway, so the test is whether the peer has seen all versions of this
+        // node.
         const isThereToo = isHere ? isSameBytes(set, theirs) : this.#hasSeen(theirs, set)
         // A record without versions is in no tree, so the peer never requests it. It must still be
         // sent if the peer has versions, because its vector may be the only evidence that they were
@@ -310,6 +319,8 @@ export class ReplicaExchange {
       // there.
       if (!difference.isThere) return pull(emptyRecord)
       peer.read(where, this.#call, (_error, response) => {
+        // With a new boot id, the peer may have lost versions that its earlier dot set covers. A
+        // merge under that dot set would delete them here too.
         if (response === undefined || response.bootId !== this.#theirs.bootId) done(false, false)
         else pull(response.set)
       })

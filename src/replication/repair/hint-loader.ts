@@ -52,6 +52,7 @@ export class HintLoader {
   tick(nowMs: number): void {
     if (this.#cursor === undefined || this.#isReading || this.#isFull || nowMs < this.#notBeforeMs) return
     this.#slicesLeft = slicesPerTick
+    // This delay applies only if the read fails. A successful read clears it.
     this.#notBeforeMs = nowMs + retryMs
     this.#readSlice(this.#cursor)
   }

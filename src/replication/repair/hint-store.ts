@@ -4,8 +4,9 @@
  * restart. Memory holds only its target and key.
  *
  * There are two kinds. If this node is a replica of the key, its own hint names only the key, and
- * delivery sends the key's current versions. If this node is a fallback, the hint contains the
- * version set, and may be the only copy of the write. A hint goes through these states:
+ * delivery sends the key's current versions. If this node is a **fallback**, which keeps a copy in
+ * place of an unreachable replica, the hint contains the version set, and may be the only copy of
+ * the write. A hint goes through these states:
  *
  *   stored     The record is in the shard. A fallback acknowledges a write only then.
  *              A replica's own hint is written in the background.
@@ -90,9 +91,15 @@ const ownCall: ReplicaCall = { purpose: 'handoff', timeoutMs: responseTimeoutMs 
 /** A hint without a response after this time counts as lost. */
 const deliveryTimeoutMs = 2500
 const retryMs = 1000
-/** Maximum number of hints in flight for a target that is no longer a replica. */
+/**
+ * Maximum number of hints in flight for a target that is no longer a replica. `#sweep` starts
+ * those, so the target's window does not limit them.
+ */
 const reassignedMax = 16
-/** A search for hints to deliver ends after this number of hints that it could not send. */
+/**
+ * A search for hints to deliver ends after this number of hints that it could not send. Every
+ * response starts a search, which must not visit a long queue of delayed hints each time.
+ */
 const skipsMax = 64
 /** Hints checked per tick for age and assignment. */
 const sweptMax = 256
@@ -191,6 +198,7 @@ export class HintStore implements HintSink {
   /** Returns the monotonic time of the oldest write that waits for each target. */
   oldestMs(): ReadonlyMap<string, number> {
     const oldest = new Map<string, number>()
+    // The negated comparison is also true for a target that has no entry yet.
     for (const { target, sinceMs } of this.#hints.values())
       if (!(oldest.get(target)! <= sinceMs)) oldest.set(target, sinceMs)
     return oldest
@@ -208,6 +216,7 @@ export class HintStore implements HintSink {
     return siteOfTarget(target) === undefined ? [target] : (this.#siteOf(target, partition)?.nodes ?? [])
   }
 
+  /** Adds a hint that names only the key, because `target` missed a write that this node has. */
   missed(target: string, bucketId: number, key: Uint8Array): void {
     const { tracker, clock } = this.#options
     const partition = partitionOfKey(key)
@@ -221,6 +230,7 @@ export class HintStore implements HintSink {
     }
     // A hint in flight was read before this write. It gets a new revision, so that it is sent
     // again, and its record is written again, because a delete of that record may be under way.
+    // Only a waiting hint whose record is being written right now needs no further write.
     const hint = this.#put(present, { target, bucketId, key }, 0)
     if (hint === undefined) {
       this.counters.droppedFull++
@@ -228,6 +238,10 @@ export class HintStore implements HintSink {
     } else if (!hint.isStoring || !hint.isWaiting) this.#storeKey(hint)
   }
 
+  /**
+   * Handles a write that this node's own shard missed. That shard could not store a hint either, so
+   * an exchange must fetch the key from `holder`, a replica that has it.
+   */
   missedHere(holder: string, key: Uint8Array): void {
     this.#options.tracker.markDirty(partitionOfKey(key), holder)
   }
@@ -242,7 +256,7 @@ export class HintStore implements HintSink {
   ): void {
     // A site's hint is sent to a replica that has the write (../site-links.ts). If that is this
     // node and the set cannot be stored, a hint that names only the key is enough. That cannot
-    // fail, so the caller gets no error.
+    // fail, so the caller gets no error. A route's `self` is 0 if this node is not a replica.
     const isHeld = siteOfTarget(target) !== undefined && this.#options.routes.of(partitionOfKey(key), 'site').self !== 0
     this.#store({ target, bucketId, key }, set, durability, (error, isDurable) => {
       if (error !== undefined && isHeld) this.missed(target, bucketId, key)
@@ -305,7 +319,11 @@ export class HintStore implements HintSink {
     }
   }
 
-  /** Loads hints of earlier runs without delivering any. */
+  /**
+   * Loads hints of earlier runs without delivering any, while this node waits for its rollback
+   * check (rollback-check.ts). The checks of other nodes need the counters in these hints, so nodes
+   * that start together would otherwise wait for each other.
+   */
   load(): void {
     this.#loader.tick(this.#options.clock.monotonicMs())
   }
@@ -420,9 +438,13 @@ export class HintStore implements HintSink {
         // The relay reached less than a majority of its site. If it failed now, the other replicas
         // there would lack the write, and this hint would be gone. So an exchange must confirm it.
         if (response?.isDegraded === true) this.#markDirty(hint)
+        // If the hint stays because of a newer write, the target now lacks only writes from after
+        // the read. Without this, the reported lag of a busy key would grow forever.
         if (response !== undefined && to === hint.target) hint.sinceMs = readMs
         if (response !== undefined) this.#responded(hint, revision, to)
         else if (!(error instanceof CallError)) retry()
+        // If a relay refused and its site has another, the next attempt uses that one. Any other
+        // refusal counts as a response: this hint is delayed, and the next ones start.
         else if (error.reason === 'refused' && site !== undefined && routes.avoidRelay(site, node)) retry()
         else if (error.reason === 'refused') this.#responded(hint, revision, to, error)
         // A hint that timed out has waited long enough, so it may be sent again at once.
@@ -477,6 +499,8 @@ export class HintStore implements HintSink {
     if (!isEmptySet(set)) {
       for (const replica of replicaNodes) {
         left++
+        // A hint without a set is delivered from this node's replica. That works only if the
+        // replica has all the data, and stays on this node.
         const isKeyEnough = hasOwn && replicaNodes.includes(self)
         const about = { target: replica, bucketId, key }
         if (replica !== self) this.#store(about, isKeyEnough ? undefined : set, durability, settle)
@@ -616,6 +640,7 @@ export class HintStore implements HintSink {
       this.#wait(hint, nowMs + retryMs)
       if (isGone) {
         this.counters[reason]++
+        // The target never got this write, so an exchange must bring it.
         if (reason === 'droppedOld') this.#markDirty(hint)
         this.#forget(hint)
       }
@@ -634,6 +659,7 @@ export class HintStore implements HintSink {
     // The queue and its window exist only while the target has hints.
     if (--queue.count === 0) this.#queues.delete(hint.target)
     this.#bytes -= hintBytes(hint, hint.setBytes)
+    // If loading resumed as soon as one hint fits, the loader would read a whole page for each.
     if (this.#bytes <= this.#bytesMax / 2) this.#loader.resumeLoading()
   }
 }
@@ -646,6 +672,7 @@ function nextWaiting(queue: Queue): Hint | undefined {
   return queue.cursor.next().value
 }
 
+/** The key counts twice, because it is also part of the hint's name in `#hints`. */
 function hintBytes({ key }: HintKey, setBytes: number): number {
   return hintHeadBytes + 2 * key.length + setBytes
 }

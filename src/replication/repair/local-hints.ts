@@ -73,8 +73,8 @@ export class LocalHints {
   }
 
   /**
-   * Lists one shard's hints, starting at `cursor`. With `isAlone`, lists only the partition of the
-   * cursor.
+   * Lists one shard's hints, starting at `cursor`. With `isAlone`, which lets hint-loader.ts find a
+   * damaged partition, lists only the partition of the cursor.
    */
   list(cursor: HintCursor, isAlone: boolean, bytesMax: number, timeoutMs: number, done: Callback<HintPage>): void {
     const { partition, after } = cursor
@@ -86,6 +86,9 @@ export class LocalHints {
       limit: hintsPerPage,
       bytesMax,
       withValues: true,
+      // `sole` marks a list that is not merged with those of other replicas, so the shard leaves
+      // out the tombstones of removed hints. A page may end within a partition, because the cursor
+      // can continue there. `wholePartitions` would let it exceed `limit` instead.
       sole: { nowMs: Math.floor(this.#clock.epochMs()), wholePartitions: false },
     }
     this.#send(encodeList(request), timeoutMs, (response) => hintPageOf(partition, decodePage(response)), done)
@@ -105,6 +108,8 @@ export class LocalHints {
     // The record has its own key, but uses the slot of the key that the hint is about. So both are
     // in the same shard and partition, and can share a commit.
     frame.slot = slotOfKey(hint.key, 0, hint.key.length)
+    // Without this flag, a read would bypass the shard's queue, and could miss a `keep` or `drop`
+    // that is still in it.
     frame.flags = RequestFlag.afterWrites
     frame.durability = DurabilityNumber[durability]
     this.#send(frame, timeoutMs, decode, done)
@@ -140,6 +145,8 @@ function hintPageOf(firstPartition: number, { entries, covered, end }: ShardPage
     const u8 = pooledCopyOf(reader.set)
     const { stamp, value } = decodeRecord(u8, new Int32Array(u8.buffer, u8.byteOffset, u8.length >>> 2), 0, asViews)
       .versions[0]!
+    // Key and stamp should never be missing: all keys here come from `encodeHintKey`, and the shard
+    // stamps every hint that it stores. A hint without a stamp would count as too old.
     if (key !== undefined) hints.push({ ...key, storedAtMs: (stamp?.timeUs ?? 0) / 1000, set: value })
   }
   // If the page ends within its last partition, the next page continues in that partition.

@@ -9,7 +9,7 @@ export type PageChunk = { readonly partition: number; readonly entries: Uint8Arr
 
 /**
  * Returns the chunks of the partitions that have keys in a page, or undefined if the page is
- * damaged. `partitions` are those of its request.
+ * damaged. `partitions` are those of its request, and the page covers the first `covered` of them.
  */
 export function chunksOf(page: StoredPage, partitions: readonly number[], crc32: Crc32): PageChunk[] | undefined {
   const { entries, checksum, covered } = page

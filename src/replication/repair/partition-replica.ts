@@ -16,10 +16,11 @@
  *   gone      no               no                 is being deleted
  *
  * A replica fills for one of two reasons. If it is new, the topology sends no reads to it until the
- * move has filled it. If it lost data, the topology still counts it as a reader, and it would
- * report lost keys as absent. So it resyncs: it responds only to repair requests, attests no
- * writes, and does not count toward a move. The shard starts the resync, because it must empty the
- * dot set at the same moment (storage/partitions/shard-partitions.ts).
+ * move, which brings a partition to new replicas in stages, has filled it. If it lost data, the
+ * topology still counts it as a reader, and it would report lost keys as absent. So it resyncs: it
+ * responds only to repair requests, reports no writes as stored (stability-rounds.ts), and does not
+ * count toward a move. The shard starts the resync, because it must empty the dot set at the
+ * same moment (storage/partitions/shard-partitions.ts).
  *
  * Once a compaction has removed damaged blocks, the damage is handled like any other loss: see
  * `maySalvage`. docs/design/partitions.md gives the reasons.
@@ -97,9 +98,15 @@ export class PartitionReplica {
   #assignment!: PartitionState
   /** Whether a move is still bringing the partition here. */
   #isNew = false
-  /** Whether the shard keeps a dot set. `stale`: it did, but needs a new track command. */
+  /**
+   * Whether the shard keeps a dot set. `stale`: it did, but needs a new **track command**, which
+   * tells a shard to start one.
+   */
   #tracked: 'no' | 'yes' | 'stale' = 'no'
-  /** The generation of the resync, and the exchanges since it began, by peer. */
+  /**
+   * The generation of the resync, and the exchanges since it began, by peer. Each loss of data gets
+   * a new **generation**, so that exchanges from before that loss do not count.
+   */
   #resync: { readonly generation: number; readonly sources: Map<string, Source> } | undefined
 
   /** The other nodes that hold the partition. Empty if this node does not hold it. */
@@ -162,6 +169,8 @@ export class PartitionReplica {
     this.#topology = topology
     this.others = []
     this.initialDotSet = undefined
+    // `stability` selects all nodes that may have data: during a move, both the old and the new
+    // replicas.
     const holders = replicasOf(assignment, 'stability')
     if (!holders.includes(self)) return this.#release(before)
     if (!this.isHeld) this.#on('assigned')
@@ -169,6 +178,8 @@ export class PartitionReplica {
     this.#isNew = !assignment.old.includes(self) && !readSet(assignment).includes(self)
     if (!this.isAlone && !this.isTracked) this.initialDotSet = this.#chooseInitialDotSet()
     const work = this.isAlone ? [] : workOf(assignment, self, siteLookupOf(topology))
+    // In `cleanUp`, the last stage of a move, the replicas that leave send their data. Before it,
+    // the replicas that stay or arrive fetch theirs.
     const isHandingOver = assignment.stage === 'cleanUp'
     this.wanted =
       work.length === 0 ? undefined : { partition: this.partition, work, since: assignment.since, isHandingOver }
@@ -191,6 +202,8 @@ export class PartitionReplica {
     if (this.#state === 'leaving') return this.#handOverSince(this.wanted!.since)
     if (!this.isHeld) return
     this.wanted = undefined
+    // A shard accepts no data from other nodes before it has a dot set, so there is nothing to hand
+    // over.
     if (this.#tracked === 'no') return this.#on('withdrawn')
     this.#on('unassigned')
     // The hand-over began with the clean-up stage, so the exchanges since that stage still count.
@@ -199,6 +212,7 @@ export class PartitionReplica {
 
   /** Call when the shard has a dot set: one from a track command, or one from an earlier run. */
   recordDotSet(started?: InitialDotSet): void {
+    // The drop removes that dot set too, so a late response must not mark it as present.
     if (this.#state === 'gone') return
     // The loss became known after the command was sent, so the shard has started no resync yet.
     // Accepting this response would let the replica serve reads with data missing.
@@ -279,8 +293,9 @@ export class PartitionReplica {
   }
 
   /**
-   * Generation of the resync that is complete, if any. That requires an exchange with
-   * every other replica, since each may have the only other copy of a write.
+   * Generation of the resync that is complete, if any. That requires an exchange with every other
+   * replica, since each may have the only other copy of a write. A resync without other replicas
+   * never completes here: replica-manager.ts ends it.
    */
   get completedResync(): number | undefined {
     if (this.#resync === undefined || this.others.length === 0) return undefined

@@ -1,7 +1,9 @@
 /**
- * Stores the latest progress (run-history.ts) that this node has seen of each other member. A
- * member compares it with its own files to learn whether they were rolled back (rollback-check.ts).
- * It is in the catalog, so that a restart of this node does not erase that evidence.
+ * Stores the latest progress (run-history.ts) that this node has seen of each other member: its
+ * run, which is the life of one process, its generation, which counts its starts and votes, and its
+ * log position. A member compares it with its own files to learn whether they were rolled back
+ * (rollback-check.ts). It is in the catalog, so that a restart of this node does not erase that
+ * evidence.
  *
  * Changes are stored in the background. A crash loses those of the last `saveIntervalMs`.
  */
@@ -41,7 +43,10 @@ export class PeerProgress {
     this.#isChanged = true
   }
 
-  /** Records the position in a member's message. Ignores runs that the member has not announced. */
+  /**
+   * Records the position in a member's message. Ignores runs that the member has not announced, so
+   * that a rolled-back member cannot change the evidence about its earlier run.
+   */
   recordPosition(nodeId: string, run: number, position: number): void {
     const seen = this.#seen.get(nodeId)
     if (seen === undefined || seen.run !== run || position <= seen.position) return

@@ -71,6 +71,7 @@ export class RepairBudget implements ReadBudget {
     return repairKinds.reduce((count, kind) => count + this.#queues[kind].length, 0)
   }
 
+  /** Also true while requests wait, so that a new request cannot overtake them. */
   get isSpent(): boolean {
     this.#fill()
     return this.waiting > 0 || this.#tokens <= 0
@@ -98,6 +99,7 @@ export class RepairBudget implements ReadBudget {
 
   read(timeoutMs: number, start: Parameters<ReadBudget['read']>[1], expired: (error: SunwiseError) => void): void {
     const deadlineMs = this.#clock.monotonicMs() + timeoutMs
+    // The size is not known yet, so the read queues with 0 bytes, and is charged when it ends.
     this.request('reads', 0, () => {
       if (this.#clock.monotonicMs() >= deadlineMs)
         return expired(new SunwiseError('TIMEOUT', 'The repair budget allowed no read before the deadline'))
@@ -133,6 +135,8 @@ export class RepairBudget implements ReadBudget {
       const next = this.#next()
       if (next === undefined) return
       const { bytes, go } = this.#queues[next][0]!
+      // Charge before the request leaves its queue, because shares count only while a request
+      // waits.
       this.charge(next, bytes)
       this.#queues[next].shift()
       go()

@@ -14,6 +14,7 @@ import { RepairLimits } from '../../config.ts'
 export const repairWindowBytes = 2 * 1024 * 1024
 export const repairWindowKeysMax = 512
 
+/** The size of a new window. It is small, because the keys may turn out to be large. */
 const keysFirst = 16
 /** The share of the estimate that remains after each smaller key. */
 const decay = 15 / 16

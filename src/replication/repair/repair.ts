@@ -27,7 +27,10 @@ import { Transfers, type TransfersOptions } from './transfers.ts'
 export type RepairSettings = {
   /** Pause after the routine exchanges with a peer, in milliseconds for each partition compared. */
   readonly exchangePauseMs: number
-  /** The pause lasts at least as long as after this many exchanges. Default: 1. */
+  /**
+   * The pause lasts at least as long as after this many exchanges, so that a node with few
+   * partitions sleeps too. Default: 1.
+   */
   readonly exchangesPerPauseMin?: number
   readonly stabilityPauseMs: StabilityRoundsOptions['pauseMs']
   /** Maximum size of all hints. Default: `RepairLimits.hintBytesMax`. */
@@ -64,6 +67,8 @@ export class Repair {
     const { self, clock, routing, routes, links, localShards, resyncList, topologyLog } = options
     const { network, isAlive } = options.peers
     this.#options = options
+    // The tracker and the backlogs report their times to operators, so they use the wall time
+    // instead of the store time.
     const wallClock = wallClockOf(clock)
     const tracker = new RepairTracker(wallClock)
     this.tracker = tracker
@@ -128,6 +133,7 @@ export class Repair {
     this.#options.budget.tick()
     this.hints.tick()
     this.replicaManager.tick()
+    // Transfers begin only once the shards have the dot sets of the current epoch.
     this.transfers.tick(this.replicaManager.epoch === this.#options.routing().epoch)
     this.exchanges.tick()
     this.#stability.tick(nowMs)

@@ -1,7 +1,8 @@
 /**
  * Drives the state machines of this node's replicas (partition-replica.ts). It passes topologies
  * and the shards' responses to them, and sends the commands that they need to the shards, in
- * batches.
+ * batches. A partition is **tracked** once its shard keeps a dot set for it, and **touched** if it
+ * may have data here. Routine exchanges skip untouched partitions.
  *
  * The node has **settled** in an epoch once its shards keep all dot sets of that epoch, and all
  * earlier requests to them have ended. Only then does it report the epoch to the driver of the
@@ -148,7 +149,10 @@ export class ReplicaManager implements ComparedPartitions {
       .map(({ wanted }) => wanted!)
   }
 
-  /** An epoch by which this node has handed over all partitions that it no longer holds, or 0. */
+  /**
+   * An epoch by which this node has handed over all partitions that it no longer holds, or 0. Until
+   * the scan after a start has ended, `leftOver` may lack some.
+   */
   get handedOverEpoch(): number {
     return this.hasScanned && this.leftOver.length === 0 ? this.epoch : 0
   }
@@ -196,6 +200,7 @@ export class ReplicaManager implements ComparedPartitions {
   #track(): void {
     if (this.#isTracking || this.#untracked.length === 0) return
     const { initialDotSet } = this.#untracked[0]!
+    // One command starts all its dot sets in the same way. The other kinds follow in later ticks.
     const group = this.#untracked.filter((each) => each.initialDotSet === initialDotSet)
     const done = (error: Error | undefined): void => {
       this.#isTracking = false
@@ -234,10 +239,13 @@ export class ReplicaManager implements ComparedPartitions {
   #recordTrace(each: PartitionReplica, trace: number): void {
     const { localShards, repairFirst } = this.#options
     const { partition, isHeld } = each
+    // `alone`: the shard has no dot set, which would show whether there were writes. So a held
+    // partition counts as having data. `untouched`: the dot set shows that there were none.
     if (trace === Trace.alone) return isHeld ? localShards.touch(partition) : undefined
     if (trace === Trace.untouched) return
     if (isHeld && each.isResyncing) repairFirst(partition)
     localShards.touch(partition)
+    // If the partition is no longer held, this starts its hand-over.
     each.recordDotSet()
   }
 
@@ -266,12 +274,17 @@ export class ReplicaManager implements ComparedPartitions {
     const first = (this.#ticks * checksPerTick) % Limits.partitions
     for (let partition = first; partition < first + checksPerTick; partition++) {
       const each = this.replicaOf(partition)
+      // The third branch is for partitions that this node does not hold. It waits for the scan,
+      // which may still find data of them to hand over.
       if (localShards.isDamaged(partition) && each.maySalvage) {
-        // The salvage erases all signs of the damage, so it starts only once the catalog lists the
-        // partition. Otherwise a restart would forget the loss, and serve the lost keys as deleted.
+        // The salvage, a compaction that removes the damaged blocks, erases all signs of the
+        // damage, so it starts only once the catalog lists the partition. Otherwise a restart would
+        // forget the loss, and serve the lost keys as deleted.
         if (resyncList.add(partition))
           this.#sendRequest(partition, each.mayDiscard ? ResyncAction.discard : ResyncAction.salvage, false)
       } else if (each.isAlone) {
+        // No exchange can complete this resync, so the replica would refuse reads forever. The
+        // resync ends at once, but the partition stays listed until `isSurelyAlone`.
         if (each.isResyncingWithoutSource || (isSurelyAlone && resyncList.has(partition)))
           this.#sendRequest(partition, ResyncAction.end, isSurelyAlone)
       } else if (each.isResyncingWithoutSource && this.hasScanned) this.#sendRequest(partition, ResyncAction.end, false)
@@ -291,7 +304,8 @@ export class ReplicaManager implements ComparedPartitions {
   /**
    * Has the shard take a `ResyncAction`, and asks whether the partition is complete. If it is and
    * `mayForget` is set, the partition leaves the resync list. Only one request per partition is in
-   * flight, so that a stale response cannot clear a newer loss.
+   * flight, so that a stale response cannot clear a newer loss. Nor does a response count while a
+   * resync is pending, because the shard does not know of that loss yet.
    */
   #sendRequest(partition: number, action: number, mayForget: boolean): void {
     const { resyncList, localShards } = this.#options
@@ -309,6 +323,8 @@ export class ReplicaManager implements ComparedPartitions {
     if (this.#isDropping || this.leftOver.length === 0) return
     const { localShards, resyncList, isCompared, forget } = this.#options
     const gone = this.leftOver.filter(({ state }) => state === 'gone')
+    // Start no new batch while one is unfinished. A drop succeeds only once all its partitions are
+    // on stable storage, so a batch that grew with each attempt would fail each time.
     for (const each of gone.length === 0 ? this.leftOver : []) {
       // A running exchange would treat the missing data as deleted.
       if (isCompared(each.partition) || !each.finishHandoff()) continue
@@ -321,6 +337,8 @@ export class ReplicaManager implements ComparedPartitions {
       this.#isDropping = false
       if (error !== undefined) return
       for (const each of gone) {
+        // A partition that was assigned to this node again meanwhile is not `gone`. It stays listed
+        // until `#pruneResyncList` finds it complete.
         if (each.state === 'gone') resyncList.delete(each.partition)
         each.onDropped()
       }

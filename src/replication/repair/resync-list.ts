@@ -57,6 +57,8 @@ export class ResyncList {
   /** Adds all partitions. `done` runs once the catalog has stored this. */
   addAll(done: () => void): void {
     for (let partition = 0; partition < Limits.partitions; partition++) this.add(partition)
+    // Force a commit even if all partitions were listed already, because only a commit calls
+    // `done`.
     this.#onStored = done
     this.#isChanged = true
     this.tick()
@@ -77,6 +79,7 @@ export class ResyncList {
   #save(): void {
     this.#isSaving = true
     this.#isChanged = false
+    // Only the partitions in this commit count as stored when it ends, not those added meanwhile.
     const saved = [...this.#unsaved].filter((partition) => this.#partitions.has(partition))
     this.#catalog.commit([resyncListEdit(this.#partitions)], (error) => {
       this.#isSaving = false

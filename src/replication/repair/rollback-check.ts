@@ -1,10 +1,11 @@
 /**
  * Detects that this node's files were rolled back, for example by restoring a disk snapshot. The
  * files alone cannot show that. A node that continued from them would serve old values, break the
- * promises of its votes, and reuse dots.
+ * promises of its Paxos votes (to refuse older proposals), and reuse dots.
  *
  * So the node asks the other members what they have seen of it. A **run** is the life of one
- * process, from its start to its end. The members have two kinds of evidence:
+ * process, from its start to its end. The node's **generation** is a stored counter that grows with
+ * each start and each vote. The members have two kinds of evidence:
  *
  *   progress   A node announces each start and each vote, and each data message carries its log
  *              position. The members store the latest that they have seen (peer-progress.ts)
@@ -127,6 +128,7 @@ export class RollbackCheck {
   /** @throws CATALOG_CORRUPT */
   constructor(options: RollbackCheckOptions) {
     this.#options = options
+    // Run 0 is reserved: it means that a member has seen no run of this node.
     this.#history = new RunHistory(options.catalog, options.random.u32() || 1)
     this.peers = new PeerProgress(options.catalog)
     if (options.isNew) this.#verdict = 'current'
@@ -159,7 +161,8 @@ export class RollbackCheck {
   /**
    * Returns whether data from a node may be accepted. Data from a member is refused until its
    * evidence was checked, because it may know that this node's files are old. That member is
-   * queried at once.
+   * queried at once. Nodes that are not members are never queried, so waiting for them would not
+   * end.
    */
   admits(nodeId: string): boolean {
     if (!this.#mayBeOld || this.#checked.has(nodeId) || !this.#others.has(nodeId)) return true
@@ -173,6 +176,8 @@ export class RollbackCheck {
    * voters, in which it counts itself.
    */
   remembersVotes(voters: readonly string[]): boolean {
+    // Each vote stores the history. If that still lacked the end of the previous run, intact files
+    // could look old after a crash.
     if (!this.#hasHistory) return false
     // After `old`, the node votes under a new acceptor id.
     if (!this.#mayBeOld) return true
@@ -180,6 +185,10 @@ export class RollbackCheck {
     return checked.length >= majorityOf(voters.length)
   }
 
+  /**
+   * Whether a rollback may still be detected. A node that joins without a topology needs no check,
+   * because it resyncs all partitions anyway.
+   */
   get #mayBeOld(): boolean {
     const { isNew, foundsAlone = false } = this.#options
     return (!isNew || foundsAlone) && this.#verdict !== 'old'
@@ -218,6 +227,7 @@ export class RollbackCheck {
     // counters of a replaced actor.
     this.#withOwn(() => {})
     for (const other of this.#others) {
+      // With -1, an unchecked member is queried even before this run has stored a generation.
       const isBehind = (this.#checked.get(other) ?? -1) < this.#history.storedGeneration
       if (isBehind && (queriesAll || this.#options.isUrgent(other))) this.#announce(other)
       if (queriesAll && !this.#sentCounters.has(other)) this.#requestCounters(other)
@@ -236,7 +246,10 @@ export class RollbackCheck {
     this.#advanceIfBehind()
   }
 
-  /** Stores a generation of this run that is higher than any that the members have seen. */
+  /**
+   * Stores a generation of this run that is higher than any that the members have seen. They ignore
+   * any other (peer-progress.ts), and would collect no evidence about this run.
+   */
   #advanceIfBehind(): void {
     if (!this.#hasHistory || this.#isAdvancing || this.#history.storedGeneration > this.#generationSeen) return
     this.#isAdvancing = true
@@ -247,6 +260,8 @@ export class RollbackCheck {
   }
 
   #announce(to: string): void {
+    // The response is compared with the history. Until that has the end of the previous run, any
+    // position that a member has seen would look like a rollback.
     if (!this.#hasHistory) return
     const { run, storedGeneration: generation } = this.#history
     // The member must keep its evidence of a rollback until the loss is stored here. After a crash,
@@ -262,7 +277,8 @@ export class RollbackCheck {
   #onAnnouncement(from: string, { run, generation, isChecked }: Announcement): void {
     if (this.#others.has(from)) {
       const { run: before } = this.peers.of(from)
-      // Keep the evidence about an earlier run until the member says that it has checked it.
+      // Keep the evidence about an earlier run until the member says that it has checked it. Run 0
+      // means that there is no such evidence.
       if (isChecked || before === 0 || before === run) this.peers.recordGeneration(from, run, generation)
       // The member has restarted, and may have lost what it had seen of this run. Resetting the
       // generation makes `tick` announce this run again.

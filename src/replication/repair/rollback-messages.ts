@@ -1,6 +1,7 @@
 /**
  * The messages by which a node asks the other members whether its files were rolled back
- * (rollback-check.ts).
+ * (rollback-check.ts). A **run** is the life of one process, and the **generation** is a counter
+ * that grows with each start and each vote of a node.
  */
 import * as v from 'valibot'
 import { Codec } from '../../base/codec.ts'

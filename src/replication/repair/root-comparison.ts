@@ -8,9 +8,9 @@
  *     merges what the peer knows to be     <-   root, dot set and what is stable, of each
  *     stable, and summarizes again
  *
- * The trees leave out deletes that are stable (versions/stability.ts). So two replicas with the
- * same data can have different roots until they agree on what is stable. The last step runs only
- * for the partitions whose summaries differ.
+ * The trees leave out deletes that are **stable**, which means known to be on all replicas
+ * (versions/stability.ts). So two replicas with the same data can have different roots until they
+ * agree on what is stable. The last step runs only for the partitions whose summaries differ.
  */
 import { isSameBytes, noBytes } from '../../base/bytes.ts'
 import type { Summary, SummaryRequest } from '../replica/partition-messages.ts'
@@ -26,7 +26,10 @@ type Summaries = ReadonlyMap<number, Summary>
  */
 const messageBytesWanted = 1024 * 1024
 
-/** Calls `onRoots` or `cut` of each exchange. No two exchanges may have the same partition. */
+/**
+ * Calls `onRoots` of each exchange, or aborts it with `cut` if a replica returns no summary. No two
+ * exchanges may have the same partition.
+ */
 export function compareRoots(
   exchanges: readonly ReplicaExchange[],
   own: Summarizer,
@@ -59,12 +62,16 @@ export function compareRoots(
             exchange.cut()
             continue
           }
+          // If the first roots were equal, the second summary served only to merge what is stable.
+          // Its root may include a newer write, and would start a needless search.
           const latest = hasSameRoot(mine, other) ? mine : (after.get(mine.partition) ?? mine)
           exchange.onRoots(latest, other, hasSameRoot(latest, other))
         }
       })
     })
 
+  // Only a peer reads `isResyncing`. It gets the true value from this node's summary, in
+  // `requestOf`.
   const requests = exchanges.map(({ partition }) => ({ partition, stable: noBytes, isResyncing: false }))
   summarize(own, requests, (mine) => {
     for (const exchange of exchanges) {

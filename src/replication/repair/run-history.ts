@@ -63,6 +63,8 @@ export class RunHistory {
 
   /** Returns whether the files contain everything that another member has seen of this node. */
   includes({ run, generation, position }: RunProgress): boolean {
+    // Run 0 means that the member has seen nothing of this node. The current run cannot have been
+    // rolled back, because its process is still alive.
     if (run === 0 || run === this.run) return true
     const known = this.#earlier.find((earlier) => earlier.run === run)
     if (known !== undefined) return generation <= known.generation && position <= known.position
@@ -75,6 +77,7 @@ export class RunHistory {
   advance(above: number, done: Done): void {
     const generation = Math.max(this.#generation, above) + 1
     this.#generation = generation
+    // The position is a placeholder, which the next run replaces in `endPrevious`.
     const runs = [...this.#earlier, { run: this.run, generation, position: 0 }]
     const value = runsCodec.encode(runs.slice(-runHistoryMax))
     this.#catalog.commit([{ op: 'put', key: rowKey, value }], (error) => {

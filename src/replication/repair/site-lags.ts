@@ -56,6 +56,8 @@ export class SiteLags {
 
   tick(): void {
     const { routing, replicaManager } = this.#options
+    // Until the scan after a start has ended, it is not known which partitions have data. Meanwhile
+    // `list` counts the lag from `#startedMs`.
     if (!replicaManager.hasScanned) return
     if (this.#startedMs !== undefined) this.#markUnconfirmed(replicaManager.held, this.#options.self, this.#startedMs)
     this.#startedMs = undefined
@@ -94,6 +96,8 @@ export class SiteLags {
     sinceMs: number = this.#options.clock.monotonicMs(),
   ): void {
     const { routing, routes, tracker, replicaManager } = this.#options
+    // `#sites` is of the previous topology, so it still has the site of a node that was just
+    // removed.
     const own = targetOfSite(this.#sites.get(node) ?? routing().siteOf(node))
     for (const { partition } of replicas.filter((each) => replicaManager.isTouched(each.partition))) {
       for (const { target, nodes } of routes.of(partition, 'site').otherSites)
@@ -113,6 +117,8 @@ export class SiteLags {
       const target = targetOfSite(site)
       // A write that waited for acks from the site leaves hints for single nodes there instead.
       const nodes = members.filter((member) => member.site === site).map(({ nodeId }) => hinted.get(nodeId) ?? nowMs)
+      // Hints are counted by node, not by partition. So this assumes the worst case: the nodes with
+      // the oldest hints are the replicas of one partition.
       const directMs = whenMajorityLacks(nodes, Math.min(nodes.length, replicationFactor))
       const timesMs = [links.oldestMsOf(target), hinted.get(target), directMs, dirty.get(target), this.#startedMs]
       return { site, lagMs: Math.round(nowMs - Math.min(...timesMs.map((timeMs) => timeMs ?? nowMs), nowMs)) }
@@ -141,5 +147,7 @@ export class SiteLags {
  * each node the time of the oldest write that it lacks.
  */
 function whenMajorityLacks(timesMs: readonly number[], replicas: number): number {
+  // With 3 replicas, one may lag while the other two are a majority. So the second oldest time
+  // counts.
   return timesMs.toSorted((a, b) => a - b)[replicas - majorityOf(replicas)]!
 }

@@ -11,8 +11,8 @@
  *                                         advances the cursors
  *
  * A stream fetches the chunks for one table, from neighbouring partitions of one shard, so that the
- * tables of a node overlap little. Small partitions share a request. storage/partitions/ingests.ts
- * describes the shard's part.
+ * tables of a node overlap little. Small partitions share a request. The shard's part is called an
+ * **ingest**, and storage/partitions/ingests.ts describes it.
  *
  * Clients write to the old and the new replicas meanwhile, so a chunk may be older than the data
  * here. It is therefore merged, and never replaces data. That also makes it safe to get a chunk
@@ -75,8 +75,9 @@ export type TransferCursor = Infer<typeof cursorShape>
 const storedShape = v.object({
   partition: integer(0, Limits.partitions - 1),
   /**
-   * The epoch in which the partition entered its stage. An entry of another epoch is ignored,
-   * because the partition may have been dropped in between.
+   * The epoch in which the partition entered its **stage**, the current step of its move to other
+   * nodes. An entry of another epoch is ignored, because the partition may have been dropped in
+   * between.
    */
   since: u32,
   /** Undefined: the transfer is complete. */
@@ -136,6 +137,8 @@ const pauseMs = 500
 const failuresMax = 12
 /**
  * An unavailable replica counts as this share of a failure, so that a move outlasts short faults.
+ * In a resync it counts in full: the replica refuses reads until its exchanges have run, and those
+ * wait for the transfer.
  */
 const unavailableWeight = 1 / 8
 /** A replica that did not respond is avoided for this long, if there are others. */
@@ -204,6 +207,8 @@ export class Transfers {
    */
   takeOver(partition: number, state: PartitionState, peer: string): boolean {
     const { self, isOnResyncList } = this.#options
+    // This node's transfer starts in `streaming`, the stage after `writeBothReadOld`. An exchange
+    // in `streaming` runs after that transfer, so it must repair the remaining keys itself.
     const isOwnDue = state.stage === 'writeBothReadOld' && isMovingIn(state, [self])
     // Only a replica that is not resyncing may leave the keys to a move. A move waits for resyncs,
     // so a resync that waited for the move would deadlock.
@@ -254,7 +259,8 @@ export class Transfers {
 
   /**
    * Call this every 20 to 100 ms. `isReady`: the shards know all partitions that this node holds in
-   * the current epoch.
+   * the current epoch. No stream begins before that, because a shard refuses chunks of a partition
+   * for which it has no dot set.
    */
   tick(isReady: boolean): void {
     const nowMs = this.#options.clock.monotonicMs()
@@ -353,6 +359,7 @@ export class Transfers {
     replicas.of(from).page({ partitions, bucketId, prefix: noBytes, after, ...size }, this.#call, (error, page) => {
       const chunks = page && isProgress(after, page.end) ? chunksOf(page, partitions, crc32) : undefined
       if (page === undefined || chunks === undefined) {
+        // The source sent no response at all, as opposed to a refusal.
         const isSilent = error instanceof CallError && error.reason !== 'refused'
         const isUnavailable = isSilent || ['OVERLOADED', 'RESYNCING', 'TIMEOUT'].includes(error?.code ?? '')
         if (isSilent) this.#avoided = { node: from, untilMs: clock.monotonicMs() + avoidMs }
@@ -401,6 +408,7 @@ export class Transfers {
       chunk.clear(2 * RepairLimits.transferChunkBytesMax)
       for (const word of [stream.id, stream.chunks++, bucketId, checksum]) chunk.u32(word)
       chunk.raw(entries)
+      // Mark the partition as having data, or routine exchanges would skip it.
       localShards.touch(partition)
       localShards.compare(CompareVerb.addChunk, partition, chunk.written, responseTimeoutMs, (_failure, isFull) => {
         hasFailed ||= isFull === undefined
@@ -454,6 +462,8 @@ export class Transfers {
    */
   #split(stream: Stream): void {
     for (const transfer of stream.reached.keys()) transfer.shareMax = Math.ceil(stream.reached.size / 2)
+    // With `reached` empty, `#abort` counts no failure against these transfers, most of which are
+    // intact.
     stream.reached.clear()
     this.#abort(stream)
   }
@@ -476,6 +486,8 @@ export class Transfers {
         const { key, set } = reader
         const partition = partitionOfKey(key)
         const transfer = stream.transfers.find((each) => each.partition === partition)!
+        // Skip keys of a bucket that was deleted meanwhile, and of a transfer whose merge has
+        // failed, which fetches its chunks again anyway.
         if (bucket === undefined || !stream.reached.has(transfer)) continue
         const durability = bucket.durability ?? this.#options.durability
         left++
@@ -491,6 +503,8 @@ export class Transfers {
   #send(verb: number, { id, transfers }: Stream, done: Callback<Uint8Array>): void {
     const payload = new ByteWriter(5)
     payload.u32(id)
+    // A new table makes the shard reset its watchers. The flag spares them that in a move, because
+    // no client reads these partitions here yet.
     if (verb === CompareVerb.ingest) payload.u8(transfers.every(({ isMove }) => isMove) ? 1 : 0)
     this.#options.localShards.compare(verb, transfers[0]!.partition, payload.written, ingestTimeoutMs, done)
   }

@@ -12,9 +12,10 @@
  *
  * A leaf that is equal at any moment of the search needs no repair, even if it differs again later.
  * The exchange read the peer's dot set before the search, and the peer has only gained writes since
- * (otherwise its boot id has changed, and the search fails). So at that moment the peer's leaf had
- * each write that the dot set covers, or the write that replaced it, and this node's leaf had the
- * same. Both leaves also had everything that this node had when the exchange began.
+ * (otherwise its **boot id**, a number that changes when it restarts or loses data, is new, and the
+ * search fails). So at that moment the peer's leaf had each write that the dot set covers, or the
+ * write that replaced it, and this node's leaf had the same. Both leaves also had everything that
+ * this node had when the exchange began.
  *
  * A request that times out is retried with twice the timeout, because the disk may be slow, or the
  * peer's repair budget exhausted. The search keeps what it has found so far.
@@ -45,9 +46,15 @@ export type TreeSearchOptions = {
   readonly call: ReplicaCall
   /** The boot id in the peer's summary. The search fails if the peer responds with another one. */
   readonly bootId: number | undefined
-  /** The writes that the peer knows to be on all replicas (versions/stability.ts). */
+  /**
+   * The **stable** writes in the peer's summary: those that it knows to be on all replicas
+   * (versions/stability.ts).
+   */
   readonly stable: Uint8Array
-  /** Whether this node has lost data of the partition. */
+  /**
+   * Whether this node has lost data of the partition. The peer then responds even while a transfer
+   * fills its own replica, because that transfer may be waiting for this node's resync.
+   */
   readonly isResyncing: boolean
   /** Whether one replica is known to lack writes. Step 2 would then only cost time. */
   readonly expectsDifferences: boolean
@@ -78,7 +85,11 @@ const emptyHash = keyText(new Uint8Array(hashBytes))
 
 export class TreeSearch {
   readonly #options: TreeSearchOptions
-  /** What this node last knew to be stable (versions/stability.ts). */
+  /**
+   * What this node last knew to be stable. A tree leaves out stable deletes, so equal data has
+   * different hashes if one replica knows more of them. Each comparison therefore sends this to the
+   * peer, which adds what it knows, and then passes the peer's result to this node's replica.
+   */
   #stable: Uint8Array
   /** The leaves that differ and are not listed yet, in ascending order. */
   #leaves: readonly number[] = []
@@ -115,7 +126,9 @@ export class TreeSearch {
     this.#compareChildren(parents, (differing, emptyCount) => {
       const nodes = [...differing.keys()]
       if (nodes.length === 0) return this.#options.ended(true)
-      // A few thousand keys make half of the leaves differ, however large the partition is.
+      // A replica may lack many keys although few of its nodes are empty. If over half of the 4,096
+      // leaves differ, then at least a few thousand keys do, and possibly all. The tree cannot tell
+      // these cases apart, so both count as large.
       const isLarge = emptyCount > emptyNodesMax || nodes.length > treeLeaves / 2
       if (isLarge && this.#options.leaveToTransfer()) {
         this.hasFound = true
@@ -157,6 +170,8 @@ export class TreeSearch {
     this.#request(peer, 'leafKeys', leaves, this.#stable, ({ result, stable }) => {
       const theirs = listingOf(result, leaves.length)
       if (theirs === undefined) return ended(false)
+      // A response may cover only the first few of the requested leaves. Only the leaves that both
+      // responses cover are compared now, or the keys of the others would look missing.
       this.#request(own, 'leafKeys', leaves.slice(0, theirs.covered), stable, (response) => {
         const mine = listingOf(response.result, theirs.covered)
         if (mine === undefined) return ended(false)
@@ -222,6 +237,7 @@ function encodeNumbers(numbers: readonly number[]): Uint8Array {
   return writer.written
 }
 
+/** `low` and `high` are the halves of the digest of the key's dots. */
 type ListedKey = Pick<KeyDifference, 'bucketId' | 'key'> & Readonly<Record<'leaf' | 'low' | 'high', number>>
 /** The keys in the first `covered` leaves of a request, by bucket and key. */
 type Listing = { readonly covered: number; readonly keys: ReadonlyMap<string, ListedKey> }

@@ -73,7 +73,8 @@ export class MemberNotifications {
 
   /**
    * Adopts a new topology. After a move, reads use other replicas, whose data may differ without
-   * any notification. So all topics are reset if a partition has entered another stage.
+   * any notification. So all topics are reset if a partition has entered another stage of its move
+   * since the topology `before`.
    */
   adopt({ partitions }: Topology, before: Topology | undefined): void {
     this.#replicas.clear()
@@ -91,6 +92,8 @@ export class MemberNotifications {
     if (scope === undefined) return []
     if (!this.#replicas.has(scope)) {
       const routing = this.#options.routing()
+      // The writers include the readers, and during a move also the new replicas that reads will
+      // switch to.
       const groups = Array.from({ length: Limits.partitions }, (_, partition) => routing.writersOf(partition, scope))
       this.#replicas.set(scope, [...new Set(groups.flat(2))])
     }

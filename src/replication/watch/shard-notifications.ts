@@ -1,7 +1,8 @@
 /**
  * Subscribes to the notifications of this node's shards, over their ring buffers
  * (notifications/topic.ts). A key is in one shard, and so are all keys of a prefix that contains a
- * complete hash tag. Any other prefix needs a subscription at every shard.
+ * complete hash tag: a part in braces, as in `{user1}:`, which alone decides a key's partition. Any
+ * other prefix needs a subscription at every shard.
  */
 import { FrameKind } from '../../batch/frame.ts'
 import { partitionOfSlot, shardOfPartition, slotOfKey, slotOfTag } from '../../cluster/slots.ts'
@@ -21,6 +22,7 @@ export function subscriberOfShards(
     ...options,
     peersOf: ({ key, isPrefix }) => {
       const slot = (isPrefix ? slotOfTag : slotOfKey)(bytesOf(key), 0, key.length)
+      // The slot is negative for a prefix without a complete hash tag.
       return slot < 0 ? all : single[shardOfPartition(partitionOfSlot(slot), shards.count)]!
     },
     isAlive: (shard) => shards.isUp(shard),

@@ -1,8 +1,9 @@
 /**
- * One watch of a key or a prefix: turns the notifications of its topic into events with the state
- * of each changed key. A notification has no value, so the watcher reads the key at the bucket's
- * consistency level. It reads a key only once at a time, because two reads could finish out of
- * order. So the events of a key never go back to an older value unless its reads do.
+ * One watch of a key or a prefix: turns the notifications of its **topic**, which is that key or
+ * prefix, into events with the state of each changed key. A notification has no value, so the
+ * watcher reads the key at the bucket's consistency level. It reads a key only once at a time,
+ * because two reads could finish out of order. So the events of a key never go back to an older
+ * value unless its reads do.
  *
  * The watcher subscribes before it reads anything, so that it misses no change in between. A
  * **reset** means that any key may have changed (notifications/topic.ts). At each reset the watcher
@@ -201,6 +202,7 @@ export class Watcher implements NotificationListener {
       if (this.#reading.length === 0) this.#beginList(nowMs)
       return
     }
+    // The first event must be `reset`, so changed keys wait until the subscription has caused one.
     if (!this.#hasStarted) return
     for (const [key] of this.#changed.entries()) {
       if (!this.#mayRead) return
@@ -240,6 +242,8 @@ export class Watcher implements NotificationListener {
 
   #continueList(listing: Listing, nowMs: number): void {
     const { keys } = listing
+    // If a notification has already started a read of the next key, the list waits for it, because
+    // two reads of one key could finish out of order.
     while (keys.length > 0 && this.#mayRead && !this.#reading.includes(keys.at(-1)!))
       this.#read(keys.pop()!, listing, nowMs)
     if (keys.length > 0 || listing.requests > 0) return
@@ -277,6 +281,8 @@ export class Watcher implements NotificationListener {
       if (listing !== undefined) listing.requests--
       if (this.#isClosed) return
       if (response !== undefined && !this.#isPaused) error = this.#consumer.refusalOf?.(response)
+      // The watcher stores no values, so a response that the consumer cannot take now is discarded,
+      // and the key is read again later. A pause alone does not count as a failure.
       if (response === undefined || error !== undefined || this.#isPaused) {
         if (listing === undefined) this.#collect(key)
         else listing.keys.push(key)
@@ -349,9 +355,11 @@ export class Watcher implements NotificationListener {
   }
 
   #runProbe(probe: (done: (isDegraded: boolean) => void) => void): void {
+    // No further probe starts until this one has ended.
     this.#probeAtMs = never
     probe((isDegraded) => {
       this.#probeAtMs = this.#bucket.clock.monotonicMs() + this.#bucket.probeMs()
+      // If `#probe` was cleared, a list has begun meanwhile, so no further reset is needed.
       if (isDegraded || this.#probe === undefined) return
       this.#probe = undefined
       this.reset()

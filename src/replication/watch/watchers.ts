@@ -1,6 +1,7 @@
 /**
- * Creates and drives the watchers of one thread (watcher.ts). They share their reads and lists
- * (shared-requests.ts). They also share `ThreadLimits.watchBytesMax` of memory, in three parts:
+ * Creates and drives the watchers of one thread (watcher.ts). To **reset**, a watcher lists and
+ * reads all its keys again. Watchers share their reads and lists (shared-requests.ts). They also
+ * share `ThreadLimits.watchBytesMax` of memory, in three parts:
  *
  *   share   used for                            when it is full
  *   1/4     the watchers themselves             a new watcher is refused with OVERLOADED
@@ -78,6 +79,7 @@ export class Watchers {
    * @throws SunwiseError `BAD_KEY`, `BAD_QUORUM`, `OVERLOADED`
    */
   watch(bucket: ResolvedBucket, key: Uint8Array, isPrefix: boolean, consumer: WatchConsumer): Watch {
+    // The options are placeholders: only the key or the prefix needs a check.
     const problem = isPrefix
       ? checkList(bucket, { prefix: key, limit: 1, values: false })
       : (checkRead(bucket, key, {}) ?? this.#options.checkInternalKey(bucket, key))
@@ -137,8 +139,8 @@ export class Watchers {
         const name = `${id} ${cursor?.join() ?? ''} ${prefix}`
         this.#lists.request(name, (listed) => router.list(watched.bucket, options, listed), done)
       },
-      // The pause grows with the watchers, so that together they send at most 1,000 probes a
-      // second.
+      // A probe repeats a degraded request, to learn whether the quorum is back. The pause grows
+      // with the watchers, so that together they send at most 1,000 probes a second.
       probeMs: () => Math.max(1000, this.count),
       woke: (watcher) => this.#awake.add(watcher),
       closed: (watcher) => {
