@@ -40,6 +40,7 @@ export function checkWrite(
   options: WriteRequestOptions,
 ): SunwiseError | undefined {
   return (
+    // The limit applies to the value as clients see it, without the index of a hash or a set.
     checkValue(bucket, withoutIndex(options.contentType, value)) ??
     checkKey(key) ??
     checkCall(options.w, bucket, 'w', options.timeoutMs) ??
@@ -123,7 +124,7 @@ export function checkTimeout(timeoutMs: number | undefined): SunwiseError | unde
   return new SunwiseError('BAD_TIMEOUT', message)
 }
 
-/** Checks the number of operations in a batch. */
+/** Checks the number of operations in a client's batch. */
 export function checkBatch(operations: number): SunwiseError | undefined {
   if (operations <= Limits.batchOperationsMax) return undefined
   const message = `Cannot run a batch of ${operations} operations: the limit is ${Limits.batchOperationsMax}`
@@ -146,8 +147,10 @@ function checkListPrefix(prefix: Uint8Array): SunwiseError | undefined {
  * Allows visible ASCII and spaces, as in an HTTP header, so that the type can be sent back in one.
  */
 function checkContentType(contentType: string): SunwiseError | undefined {
+  // This type marks the internal state of a key in a merging bucket, which no client may write.
   if (contentType === mergingContentType)
     return new SunwiseError('BAD_REQUEST', `Cannot store the content type "${contentType}": it is reserved`)
+  // A well-known type is stored as a code. Only a type that is stored as text needs the check.
   if (contentTypeCodeOf(contentType) !== contentTypeSpelledOut) return undefined
   let isPlain = contentType.length <= Limits.contentTypeBytesMax && contentType.trim() === contentType
   for (let index = 0; index < contentType.length && isPlain; index++) {

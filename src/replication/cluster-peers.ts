@@ -90,6 +90,8 @@ export class ClusterPeers {
       parameters: options.membership ?? {},
       send: (address, bytes, priority) => network.sendTo(address, Channel.membership, bytes, priority),
       refuted: (incarnation) => storeIncarnation(catalog, incarnation),
+      // Gossip forgets a node that is down unless it is wanted. Until this node has a topology, it
+      // cannot tell who the members are, so it keeps all.
       isWanted: (other) => routing() === undefined || network.members.has(other),
       expected: () => network.members,
     })
@@ -189,8 +191,9 @@ export class ClusterPeers {
 }
 
 /**
- * Returns an incarnation number for gossip, above that of any earlier start. If storing it fails,
- * the next process learns the last number from the other members and picks a higher one.
+ * Returns an incarnation number for gossip, above that of any earlier start. A higher number
+ * overrides what gossip has said about this node, such as that it is dead. If storing it fails, the
+ * next process learns the last number from the other members and picks a higher one.
  */
 function nextIncarnation(catalog: Catalog): number {
   const stored = incarnationCodec.decodeRow(incarnationKey, catalog.get(incarnationKey))

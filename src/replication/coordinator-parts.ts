@@ -31,6 +31,9 @@ export type CoordinatorOptions = {
   readonly routes: Routes
   readonly replicas: { of(node: string): Service }
   readonly hints: HintSink
+  /**
+   * The terms below which this node refuses the leaders of strong buckets (replica/acceptor.ts).
+   */
   readonly promises: Pick<Acceptor, 'of' | 'highestOf' | 'learn' | 'promise'>
   /** Returns a bucket of the current topology. The object is the same until a bucket changes. */
   readonly bucketOf: (id: number) => ResolvedBucket | undefined
@@ -46,8 +49,8 @@ export type CoordinatorOptions = {
  * Returns counters for the ways to settle a read that its first quorum could not settle. `quorum`:
  * a further replica agreed. `median`: the read returned the median of blind versions. `repair`: the
  * read repaired stale replicas. `proof`: a replica proved that a record of an earlier term is
- * chosen. `leader`: the read asked the leader. One read can count twice, such as for `quorum` and
- * `proof`.
+ * chosen, which means that every later leader will start from it. `leader`: the read asked the
+ * leader. One read can count twice, such as for `quorum` and `proof`.
  */
 export const noSettlements = () => ({ quorum: 0, median: 0, repair: 0, proof: 0, leader: 0 })
 export const readSettlements = Object.keys(noSettlements()) as (keyof CoordinatorParts['settledReads'])[]

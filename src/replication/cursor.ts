@@ -21,6 +21,7 @@ import type { ListBounds } from '../shard/key-range.ts'
 const version = 3
 const headBytes = 4
 const macBytes = 8
+/** 'CUR3'. It keeps any other hash under the cluster's key from passing as the mac of a cursor. */
 const macDomain = 0x33525543
 
 /** The parameters that all pages of a list share. */

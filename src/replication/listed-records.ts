@@ -37,6 +37,7 @@ export class ListedRecords {
    */
   loadJoin({ sets, valueless }: MergedKey): Uint8Array | 'lacksValue' | SunwiseError {
     const [first] = sets
+    // The order puts `first` last, so that the record that is returned is the one left loaded.
     if (first !== undefined && this.#areSame([...valueless, ...sets.toReversed()])) return first
     const withValues = this.#join(emptyVersionSet, sets)
     if (withValues instanceof SunwiseError) return withValues

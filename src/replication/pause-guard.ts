@@ -15,7 +15,8 @@ const catchUpMsMax = 1000
 
 /**
  * Whether a request that began at `beganMs` must wait. Poll the monitor before reading its last
- * pause.
+ * pause. The wait lasts as long as the pause did, up to `catchUpMsMax`. A request that began after
+ * the pause does not wait, because its client has not had that time to give up.
  */
 export function holdsBack({ endedMs, durationMs }: Pause, beganMs: number, nowMs: number): boolean {
   return nowMs < endedMs + Math.min(durationMs, catchUpMsMax) && beganMs < Math.floor(endedMs)

@@ -15,7 +15,8 @@ export { acksNeeded }
 
 /**
  * The level in a request frame (batch/request-frame.ts) is one of these codes, or a number of
- * replicas.
+ * replicas. The field has four bits, so the codes use its highest values, which no number of
+ * replicas reaches. Their order matters: codes from `eachLevel` on count every site.
  */
 export const quorumLevel = 0
 export const preferQuorumLevel = 13
@@ -121,6 +122,7 @@ export function planQuorum(
   const able = health.up & ~health.refused
   const counted = countedGroups(groups, level, health)
   if (meetsLevel(counted, level, able)) return counted === groups ? 'proceed' : 'degrade'
+  // Waiting is useless if the deadline comes before the next try.
   if (leftMs <= retryDelayMs) return 'fail'
   // Once the silent replicas are gone, the request will degrade. Until then, they may still return.
   if (meetsLevel(groupsWithout(groups, level, ~health.up, health.resyncing), level, able)) return 'wait'

@@ -42,6 +42,7 @@ export function encodeReceipt(
   const u8 = new Uint8Array(pad4(writer.length))
   u8.set(writer.written)
   const i32 = new Int32Array(u8.buffer)
+  // The 32-bit FNV-1a hash.
   i32[0] = u8.reduce((hash, byte) => Math.imul(hash ^ byte, 0x0100_0193), 0x811c_9dc5)
   const span = new Span()
   span.set(u8, i32, 0, u8.length)
@@ -80,6 +81,7 @@ export class Confirmation {
     const receipt = Object.freeze({
       ...{ acks, replicas, degraded, durable, epoch },
       ...(siblings !== undefined && { siblings }),
+      // Only the last two uses belong to strong buckets, and only those have this field.
       ...(use >= ReceiptUse.linearizable && { linearizable: use === ReceiptUse.linearizable }),
       ...(nodes && { nodes }),
       ...(nodes && use === ReceiptUse.read && { repaired }),

@@ -135,6 +135,7 @@ const replicaErrors: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'DISK_FULL',
   'STORE_FULL',
   'SHARD_UNAVAILABLE',
+  // Each node has its own --value-max.
   'VALUE_TOO_LARGE',
   // These two mean that the call did not reach the replica.
   'QUORUM_NOT_MET',

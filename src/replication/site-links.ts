@@ -52,7 +52,8 @@ class CrossSiteWrite extends Operation {
     frame.flags = RequestFlag.relay
     frame.level = preferQuorumLevel
     // The replicas of the other site are no part of a strong bucket's majority. Without a term,
-    // they merge its records like repairs, and check no promise.
+    // they merge its records like repairs, and do not compare the term with the one that they have
+    // promised to a leader.
     frame.term = 0
     frame.deadline = this.beganMs + responseTimeoutMs
     this.#isSent = false
@@ -62,6 +63,8 @@ class CrossSiteWrite extends Operation {
     // After a degraded response, less than a majority of that site has the record, so it still
     // needs a hint.
     if (result instanceof ResponseFrame && !result.has(ResponseFlag.degraded)) return this.end()
+    // A relay that responds but refuses, for example because it is full, still counts as alive. So
+    // it would be chosen for the next record again.
     if (result instanceof CallError && result.reason === 'refused')
       this.#options.routes.avoidRelay(this.site, this.relay)
     this.#giveUp()
@@ -90,6 +93,7 @@ function storeHint(options: SiteLinksOptions, frame: RequestFrame, target: strin
   const { bucketId } = frame
   if (holder === self) return hints.missed(target, bucketId, frame.key)
   const [key, record] = [frame.key.slice(), frame.body.slice()]
+  // No client waits for this hint, so it needs no sync.
   const keepHere = (): void => hints.keep(target, bucketId, key, record, 'os', () => {})
   if (holder === undefined) return keepHere()
   const hint = hintRequestOf(frame, target)

@@ -9,9 +9,10 @@
  * The caller groups its writes into **lanes**, and `openFrom` considers only the write's own lane.
  * So a slow write does not delay the confirmation of writes in other lanes.
  *
- * A key in a merging bucket cannot recognize another replica's duplicate of a write that it has
- * forgotten. So a write that may have a duplicate must never be confirmed, and its lane continues
- * with a new id. A strong bucket needs no new id, because a key refuses writes below `openFrom`.
+ * A **duplicate** arises when a second replica applies the write too, after a hedge or a retry. A
+ * key in a merging bucket cannot recognize the duplicate of a write that it has forgotten. So a
+ * write that may have a duplicate must never be confirmed, and its lane continues with a new id. A
+ * strong bucket needs no new id, because a key refuses writes below `openFrom`.
  */
 import { LinkedList } from '../base/linked-list.ts'
 
@@ -35,8 +36,13 @@ export class WriteNumber {
     this.lane.remove(this)
   }
 
-  /** Keeps later writes from confirming this one, because it may have a duplicate. */
+  /**
+   * Keeps later writes from confirming this one, because it may have a duplicate. Call it if the
+   * response says that the write was hedged, which means sent to a second replica, or if an attempt
+   * has failed and may have been applied.
+   */
   retireId(): void {
+    // If the lane has a newer id already, its writes cannot confirm this one, and that id can stay.
     if (this.lane.writeId === this.writeId) this.lane.writeId = undefined
   }
 }
@@ -50,7 +56,9 @@ class Lane extends LinkedList<WriteNumber> {
 
 /**
  * A write has stalled once this many later writes of its lane have ended, plus two for each write
- * that is still open.
+ * that is still open. The limit grows with the open writes because concurrent writes end in any
+ * order: of 100 that are sent together, 99 may overtake the first although it is not slow. The
+ * exact numbers are only a margin.
  */
 const overtakingMax = 32
 

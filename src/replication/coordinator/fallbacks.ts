@@ -58,6 +58,8 @@ export class Fallbacks {
 
   #askFor(replica: string): void {
     const routing = this.#routing()
+    // No node is asked twice: it has either failed, or a second copy on its disk would add no
+    // safety.
     const unused = routing
       .fallbacksOf(this.#frame.partition, replica)
       .filter((node) => routing.isAlive(node) && !this.#calls.some(({ fallback }) => fallback === node))
@@ -69,7 +71,11 @@ export class Fallbacks {
     hint.release()
   }
 
-  /** Records a response. If the fallback has failed and `triesNext` is set, asks the next one. */
+  /**
+   * Records a response. If the fallback has failed and `triesNext` is set, asks the next one. The
+   * caller sets it only until the write has responded. After that, the coordinator stores the hint
+   * itself.
+   */
   receive(response: ResponseFrame | SunwiseError, index: number, triesNext: boolean): void {
     const { fallback, replica } = this.#calls[index]!
     this.waiting--

@@ -1,6 +1,7 @@
 /**
- * Chooses and counts the replicas that one round of a list queries (quorum-list.ts). Unlike a read of one
- * key, a round covers many partitions, and a node gets one request for all of its partitions.
+ * Chooses and counts the replicas that one round of a list queries (quorum-list.ts). Unlike a read
+ * of one key, a round covers many partitions, and a node gets one request for all of its
+ * partitions. Here, a **read** is the state of the partitions that have the same replicas.
  */
 import { bitOf, firstPosition, hasPosition, maskOf } from '../masks.ts'
 import { meetsLevel, type ReplicaHealth, shortGroups } from '../quorum.ts'
@@ -14,7 +15,10 @@ export type ReplicaSetRead = {
   /** The replicas and the epoch at the beginning of the round. The masks refer to `nodes`. */
   readonly nodes: readonly string[]
   readonly epoch: number
-  /** The groups that the level needs, and what is left of them if the read degrades. */
+  /**
+   * The groups that the level needs, and what is left of them if the read degrades. They are the
+   * same array unless it does.
+   */
   readonly wanted: readonly number[]
   readonly groups: readonly number[]
   readonly level: number
@@ -51,7 +55,7 @@ export function isEnough({ groups, level, acks }: ReplicaSetRead, more = 0): boo
 /**
  * Returns the next replica to query, and marks it as waiting. Prefers this node's own replica, and
  * uses slow or stalled ones last. With `mayHedge`, returns one even if enough replicas are waiting
- * already.
+ * already. That is a hedge: a further request, in case one of them is slow.
  */
 function takeNext({ slow }: ListRound, read: ReplicaSetRead, self: string, mayHedge: boolean): string | undefined {
   const { nodes, groups, level, health, acks } = read
@@ -77,6 +81,7 @@ export function assignReplicas(
   const byRead = new Map<ReplicaSetRead, NodeShare[]>()
   for (const read of reads) {
     const shares: NodeShare[] = []
+    // Only the first choice may be a hedge. Otherwise the loop would choose all replicas.
     for (let node = takeNext(list, read, self, true); node !== undefined; node = takeNext(list, read, self, false)) {
       const share = byNode.get(node) ?? { reads: [], partitions: [], sendsValues: false }
       byNode.set(node, share)
@@ -108,7 +113,10 @@ export function endBefore(list: ListRound, partition: number | undefined): void 
   if (partition !== undefined) list.round.splice(partition - list.partition)
 }
 
-/** Returns whether a partition has no keys, and would not weaken the receipt of the page. */
+/**
+ * Returns whether a partition has no keys, and would not weaken the receipt of the page. A page
+ * that has no receipt yet must take one from this partition.
+ */
 export function addsNothing(
   { responses, wanted, groups }: ReplicaSetRead,
   partition: number,

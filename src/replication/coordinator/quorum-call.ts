@@ -46,7 +46,10 @@ const never = Number.POSITIVE_INFINITY
 export abstract class QuorumCall extends Operation {
   protected readonly parts: CoordinatorParts
   readonly #times: ResponseTimes | undefined
-  /** Replicas that the call must not use. */
+  /**
+   * Replicas that the call must not use. When replicas refuse a read repair, the read is repeated
+   * without some of them (buckets/available/read-repair.ts).
+   */
   excluded = noNodes
 
   /**
@@ -60,6 +63,7 @@ export abstract class QuorumCall extends Operation {
   protected hedgeAtMs = 0
   /** When to retry, or to end the waiting. */
   #wakeAtMs = 0
+  /** Whether the call was delayed or repeated, so that what the router saw may be out of date. */
   protected hasWaited = false
   /**
    * The error to report if the call fails: the most informative one that a replica has returned.
@@ -194,6 +198,7 @@ export abstract class QuorumCall extends Operation {
     // A replica that has acknowledged counts, whatever has happened to it since.
     health.up |= acks
     health.gone &= ~acks
+    // An ack that does not count is treated as a refusal, so that the plan does not rely on it.
     health.refused = this.refused | (acks & ~this.counted)
     this.groups = countedGroups(this.wanted, this.level, health)
     const hasChanged = this.groups !== before && this.groups.join() !== before.join()
@@ -223,6 +228,7 @@ export abstract class QuorumCall extends Operation {
   /** Calls `onQuorum`, or asks further replicas if those that may still acknowledge are too few. */
   protected advance(): void {
     if (this.suffice(this.counted)) return this.onQuorum()
+    // A synchronous response may end these calls, or start others. `attempt` then changes.
     for (const { attempt } = this; this.attempt === attempt && !this.hasResponded; ) {
       const short = shortGroups(this.groups, this.level, this.counted | this.waiting)
       if (short === 0) return
@@ -295,6 +301,8 @@ export abstract class QuorumCall extends Operation {
     if (failure !== undefined) this.#recordFailure(failure, position)
     else {
       this.recordAck(position, response instanceof ResponseFrame ? response.flags : 0)
+      // Sample only other nodes of this site. This node's own shard is much faster and other sites
+      // are much slower, so both would distort the delay after which a call hedges.
       if (hasPosition(this.route.near & ~this.route.self, position))
         this.#times?.sample(this.#askedMs[position]!, this.parts.clock)
     }
@@ -345,6 +353,7 @@ export abstract class QuorumCall extends Operation {
     const leftMs = this.deadlineMs - this.parts.clock.monotonicMs()
     if (leftMs <= 0) return this.onDeadline()
     if (this.refresh()) return this.advance()
+    // Passing `suspectWaitMs` rules out a wait for suspects, which only `awaitQuorum` does.
     const plan = planQuorum(this.wanted, this.level, this.health, suspectWaitMs, leftMs)
     if (plan === 'fail' || leftMs <= retryDelayMs) this.onTooFew()
     else this.#retryLater()
@@ -413,9 +422,11 @@ export abstract class QuorumCall extends Operation {
   }
 
   protected onDeadline(): void {
+    // A postponed call has no request in flight, so the error must not blame the replicas.
     if (this.#phase === 'postponed') return this.fail(tooLate())
     const needed = acksOfGroups(this.groups, this.level)
     const message = `${countOf(this.acks)} of the ${needed} required replicas responded before the deadline`
+    // If all replicas have responded, their error says more than a timeout.
     this.fail((this.waiting === 0 && this.failure) || new SunwiseError('TIMEOUT', message, { outcome: 'none' }))
   }
 

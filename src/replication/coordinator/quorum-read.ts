@@ -37,7 +37,10 @@ export type MergedRecords = {
 const sum = new DigestSum()
 
 export abstract class QuorumRead extends QuorumCall {
-  /** Whether a client asked for the read. Otherwise it is a step of a write. */
+  /**
+   * Whether a client asked for the read. Otherwise it is a step of a write. Only a client's read
+   * waits for suspect replicas, because a write has done so already.
+   */
   protected readonly isRequest: boolean = false
   /**
    * Whether replicas may leave out a record that has the same digest. A read that needs the dedup
@@ -121,6 +124,9 @@ export abstract class QuorumRead extends QuorumCall {
   protected override send(position: number): void {
     const { frame } = this
     const bit = bitOf(position)
+    // The replicas whose digest can be sent: preferably those whose record this read holds, else
+    // the pre-read. A digest that came without its record is useless, because `same` would then
+    // leave the read without any record.
     const known = this.usesDigests ? this.#held & this.acks || this.acks & ~this.#digestsOnly : 0
     // Ask only for the digest if another replica is being asked for the record. A hedge or a retry
     // always asks for the record, because that other replica may be the one that is slow or has
@@ -154,6 +160,8 @@ export abstract class QuorumRead extends QuorumCall {
     const { record } = this.parts
     const malformed = record.loadBody(response)
     if (malformed !== undefined) return malformed
+    // `inTerm` marks a read in a strong bucket. Its digest leaves out the version vector, because
+    // terms order the versions there.
     record.readDigest(sum, this.frame.has(RequestFlag.inTerm))
     this.#digests[2 * position] = sum.low
     this.#digests[2 * position + 1] = sum.high
@@ -252,6 +260,7 @@ export abstract class QuorumRead extends QuorumCall {
   }
 
   protected override onSlow(nowMs: number): void {
+    // With enough acks, the read was only waiting for one more record (`awaitAnother`).
     if (this.suffice(this.acks)) this.reconcile()
     else super.onSlow(nowMs)
   }

@@ -148,11 +148,14 @@ export abstract class ReplicatedWrite extends QuorumCall {
    */
   protected read(deadlineMs: number, done: Found): void {
     const { level, partition } = this.frame
+    // This level degrades by itself if no quorum can be reached.
     if (level === preferQuorumLevel) return this.readAt(preferQuorumLevel, deadlineMs, done)
     const replicas = countOf(this.parts.routes.of(partition, 'site').readers)
     if (acksOfLevel(level, replicas) >= acksOfLevel(quorumLevel, replicas))
       return this.readAt(quorumLevel, deadlineMs, done)
     const nowMs = this.parts.clock.monotonicMs()
+    // The quorum gets at most half of the remaining time, so that the second read and the write can
+    // still meet the deadline.
     this.readAt(quorumLevel, nowMs + Math.min(suspectWaitMs, (deadlineMs - nowMs) / 2), (found) =>
       found instanceof SunwiseError ? this.readAt(1, deadlineMs, done) : done(found),
     )
@@ -235,6 +238,8 @@ export abstract class ReplicatedWrite extends QuorumCall {
     // backs off.
     const isBusy = bitOf(position) !== this.route.self && (code === 'OVERLOADED' || code === 'CLOSED')
     if (outcome !== 'none') this.#mayHaveDuplicates()
+    // If the replica has certainly not applied the write, another one helps only if the error was
+    // specific to this one. If it may have applied it, asking another may make a duplicate.
     const mayTryAnother = outcome === 'none' ? isBusy || concernsOneReplica(response) : this.mayDuplicate
     if (!mayTryAnother) this.fail(response)
     return response

@@ -43,6 +43,7 @@ import { QuorumCall } from './quorum-call.ts'
  * without them.
  */
 const lateMs = 1000
+/** Memory for the records that this node relays: as much as four senders may have in flight. */
 const relayBytesMax = 4 * RepairLimits.siteBytesPendingMax
 
 /** What the replicas that reported a conflict have said. */
@@ -90,6 +91,7 @@ class Replication extends QuorumCall {
     this.#writers = route.writers
     this.#hinted = 0
     this.#isLate = false
+    // This is never the first step of a request, so it does not wait for suspect replicas again.
     this.open(nowMs, false)
     this.select(route, route.groups, frame.level)
     if (holder !== undefined) {
@@ -144,6 +146,8 @@ class Replication extends QuorumCall {
       if (lacksCapacity(code)) this.#refusals = [...(this.#refusals ?? []), { node: this.nodes[position]!, code }]
       return response
     }
+    // The two kinds of conflict, see the header. A replica sends a body only if it has seen more
+    // than the record.
     if (this.frame.has(RequestFlag.checked) && (response.bodyBytes > 0 || this.stampUs < 1000 * response.closedMs)) {
       this.#conflict ??= { contexts: [], hadValue: false, closedMs: 0 }
       this.#conflict.closedMs = Math.max(this.#conflict.closedMs, response.closedMs)
@@ -186,6 +190,8 @@ class Replication extends QuorumCall {
     // already.
     if (isDegraded && (this.#askFallbacks() === 'waits' || this.hasResponded)) return
     const isRelay = this.#scope === 'relay'
+    // A relay responds to a node in another site, which needs no receipt. It only needs to know
+    // whether a majority here has the record, because it must otherwise keep a hint.
     const flags = isDegraded && isRelay ? ResponseFlag.degraded : 0
     const result = this.#conflict === undefined ? this.#result.create(flags, 0) : this.#resultOf(this.#conflict)
     if (result instanceof ResponseFrame && !isRelay) result.setReceipt(this.#receipt(isDegraded))
@@ -203,6 +209,8 @@ class Replication extends QuorumCall {
     const { clock, routing, replicas } = this.parts
     const nowMs = clock.monotonicMs()
     if (this.#fallbacks === undefined) {
+      // Wait for at most half of the remaining time. The level is met, so a slow fallback must not
+      // make the write miss its deadline.
       this.#fallbacksUntilMs = nowMs + Math.min(lateMs, (this.deadlineMs - nowMs) / 2)
       this.#fallbacks = new Fallbacks(routing, this.frame, (node, hint, index) =>
         this.call(replicas.of(node), hint, positionsMax + index),
@@ -219,6 +227,7 @@ class Replication extends QuorumCall {
   #followTopology(): void {
     const route = this.currentRoute
     const nodes = [...new Set([...this.nodes, ...route.nodes])]
+    // A mask cannot hold the replicas of both epochs, so the write fails, and leaves hints.
     if (nodes.length > positionsMax) return this.#end()
     const moved = (mask: number): number => maskOf(nodes, nodesIn(route.nodes, mask))
     this.route = route
@@ -270,6 +279,8 @@ class Replication extends QuorumCall {
 
   protected override tick(nowMs: number): void {
     super.tick(nowMs)
+    // No response announces that a replica is reachable again, or that the time for fallbacks is
+    // over. So each tick checks.
     if (!this.hasResponded) this.advance()
   }
 
@@ -385,6 +396,8 @@ export class Relays implements Service {
     }
     const replication = this.#relays.take()
     const own = replication.frame.copy(frame)
+    // Keep only the purpose. With the flag `relay`, each replica would relay the record again. The
+    // term is cleared because a relayed record is no part of a strong bucket's majority.
     own.flags &= RequestFlag.repair | RequestFlag.handoff
     own.level = preferQuorumLevel
     own.term = 0

@@ -4,7 +4,8 @@ import type { Done } from '../../env.ts'
 
 /**
  * The part of a replica that promises terms to the leaders of strong buckets, like an acceptor in
- * Paxos. buckets/strong/promises.ts implements it, and describes each method.
+ * Paxos. After such a **promise**, the replica refuses the leaders of all lower terms.
+ * buckets/strong/promises.ts implements it, and describes each method.
  */
 export type Acceptor = {
   of(partition: number): number

@@ -13,7 +13,10 @@ const windowMs = 200
 const baselineWindows = 16
 /** A node is congested if the latency is above both limits. */
 const tolerated = { ms: 25, timesBaseline: 2 }
-/** Transfers have ended after this time without a chunk. It spans the gap between two batches. */
+/**
+ * Transfers have ended after this time without a chunk. Partitions move in groups, and this time
+ * spans the gap between two of them.
+ */
 const transferGapMsMax = 30_000
 
 export class Congestion {

@@ -1,7 +1,9 @@
 /**
  * Implements `Replica` (replica.ts) with the shards of this node, for its own coordinator and for
  * its peers. It also stores the promise of a term before a `prepare` reads its key, keeps hints as
- * a fallback, and makes lists for repair wait for the repair budget.
+ * a fallback, and makes lists for repair wait for the repair budget. A **promise** binds the
+ * replica to refuse the leaders of lower terms, and `prepare` is the read with which a new leader
+ * asks for it.
  */
 import { keyText, noBytes } from '../../base/bytes.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
@@ -59,7 +61,10 @@ export class OwnReplica extends Replica {
     this.#shards.submit(frame, handler, token)
   }
 
-  /** Reads a key once the request's term is promised durably. */
+  /**
+   * Reads a key once the request's term is promised durably. If a restart could erase the promise,
+   * a former leader could still get a write accepted that the new leader has not seen.
+   */
   #prepare(frame: RequestFrame, handler: Handler, token: number): void {
     const promises = this.#promises!
     const { partition, term } = frame
@@ -123,6 +128,7 @@ export class OwnReplica extends Replica {
         // This thread may know of a loss of data before the shard does. The shard would then attest
         // writes that it no longer has.
         if (bytes !== undefined && !this.isResyncing(partition)) attested[index] = bytes
+        // replica-server.ts sets the real `handedOverEpoch` in responses to other nodes.
         if (--left === 0) done(undefined, { attested, handedOverEpoch: 0 })
       })
     }

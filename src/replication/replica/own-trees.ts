@@ -14,7 +14,10 @@ import type { LocalShards } from './local-shards.ts'
 import type { CompareRequest, CompareResponse, Summary, SummaryRequest } from './partition-messages.ts'
 import type { ReadBudget } from './replica.ts'
 
-/** A request for summaries builds trees for at most this share of its timeout. */
+/**
+ * A request for summaries builds trees for at most this share of its timeout. The rest is left for
+ * the response, because a caller that times out gets no summary at all.
+ */
 const buildingShare = 1 / 3
 
 export class OwnTrees {
@@ -35,6 +38,7 @@ export class OwnTrees {
   summarize(requests: readonly SummaryRequest[], timeoutMs: number, done: (summaries: Summary[]) => void): void {
     const untilMs = this.#clock.monotonicMs() + buildingShare * timeoutMs
     const summaries = new Map<number, Summary>()
+    // The extra 1 is for the last `settle`, which ends the call even if it has no requests.
     let left = requests.length + 1
     const settle = (): void => {
       if (--left === 0) this.#buildSmallTrees(summaries, untilMs, timeoutMs, () => done([...summaries.values()]))
@@ -52,7 +56,7 @@ export class OwnTrees {
     done: () => void,
   ): void {
     // This thread may know of a loss of data before the shard does, so the summary must report
-    // both.
+    // both. The shard reports a loss with a `generation` above 0.
     const wasResyncing = this.#shards.isResyncing(partition)
     this.#shards.compare(CompareVerb.summary, partition, stable, timeoutMs, (_error, bytes) => {
       const summary = bytes && decodeSummary(bytes)
@@ -68,6 +72,7 @@ export class OwnTrees {
    * would delay the other summaries.
    */
   #buildSmallTrees(summaries: Map<number, Summary>, untilMs: number, timeoutMs: number, done: () => void): void {
+    // An empty root means that the tree is not built yet.
     const missing = [...summaries.values().filter(({ root }) => root.length === 0)]
     const next = (): void => {
       const partition = missing.pop()?.partition
@@ -86,8 +91,8 @@ export class OwnTrees {
     timeoutMs: number,
     done: Callback<CompareResponse>,
   ): void {
-    // Both replicas first learn what is stable, so that their trees leave out the same tombstones.
-    // Otherwise equal data would have different hashes.
+    // Both replicas first learn which writes are stable, or known to be on all replicas, so that
+    // their trees leave out the same tombstones. Otherwise equal data would have different hashes.
     this.#shards.compare(CompareVerb.joinStable, partition, stable, timeoutMs, (refusal, joined) => {
       if (joined === undefined) return done(refusal, undefined)
       const respond: Callback<Uint8Array> = (error, result) => done(error, result && { result, stable: joined })

@@ -42,9 +42,15 @@ const failureShape = v.object({
 
 const summaryRequestShape = v.object({
   partition,
-  /** What the caller knows to be stable (versions/stability.ts). The replica merges it first. */
+  /**
+   * The writes that the caller knows to be **stable**: on all replicas (versions/stability.ts). The
+   * replica merges it first.
+   */
   stable: encoded,
-  /** Whether the caller has lost data of the partition. */
+  /**
+   * Whether the caller has lost data of the partition. It is then served even while a transfer
+   * fills the replica, because that transfer may be waiting for the caller's resync.
+   */
   isResyncing: flag,
 })
 
@@ -184,6 +190,7 @@ export function decodePartitionMessage(bytes: Uint8Array): PartitionMessage | un
   const start = end - new ByteReader(bytes, end).u32()
   const message = start > 0 ? codec.decode(bytes.subarray(0, start)) : undefined
   if (message?.type === 'compareResponse') return { ...message, result: bytes.subarray(start, end) }
+  // No other message has a payload.
   if (start !== end) return undefined
   if (message?.type !== 'failure' || isKnown(message.failure.code)) return message
   return { ...message, failure: { ...message.failure, code: 'INTERNAL' } }

@@ -43,7 +43,10 @@ const batchBytesMax = 256 * 1024
 /** Maximum number of batches per peer whose round trips are being timed. */
 const timedMax = 16
 
-/** If more nodes than this have a `Peer`, all are dropped once no request is pending. */
+/**
+ * If more nodes than this have a `Peer`, all are dropped once no request is pending. Otherwise the
+ * entries of former members would pile up. Pending requests refer to them by index.
+ */
 const peersMax = 1024
 
 /** The open batch for one node, and the round trips that are being timed. */
@@ -78,6 +81,7 @@ export class PeerBatches {
 
   constructor(options: PeerBatchesOptions) {
     this.#options = options
+    // Ids start at a random number, so that responses to an earlier process match no request.
     this.#calls = new Calls(options.random.u32())
   }
 
@@ -111,15 +115,22 @@ export class PeerBatches {
     const { u8, i32, start } = this.#append(peer, frame.bytes)
     const copy = this.#frame.moveTo(u8, i32, start)
     frame.copyTo(copy)
+    // The other flags have a meaning only on this node, and a peer rejects a frame that has one.
     copy.flags &= peerFlags
     copy.minEpoch = this.#minEpochOf(frame)
     copy.id = this.#calls.start(handler, token, peer.index, frame.deadline, frame.mayWrite)
+    // Time only requests that a client waits for. Background requests say nothing about whether
+    // transfers slow down clients.
     if (peer.timedId < 0 && !frame.has(RequestFlag.repair | RequestFlag.handoff | RequestFlag.relay))
       peer.timedId = copy.id
     peer.hasRequests = true
     if (peer.frames.length >= batchBytesMax) this.#send(peer)
   }
 
+  /**
+   * Returns the oldest epoch at which the peer may serve the request. A list covers several
+   * partitions, and must be safe for each.
+   */
   #minEpochOf(frame: RequestFrame): number {
     const { routes } = this.#options
     if (frame.kind !== FrameKind.list) return routes.minEpochOf(frame.partition)
@@ -144,7 +155,11 @@ export class PeerBatches {
     if (peer.frames.length >= batchBytesMax) this.#send(peer)
   }
 
-  /** Leaves out the message and most details, because they may name the files of this node. */
+  /**
+   * Leaves out the message and most details, because they may name the files of this node. Two
+   * kinds of details stay, because the peer uses them: the higher term behind a refusal, and the
+   * counts of a missed quorum.
+   */
   #failureOf({ code, outcome, extra }: SunwiseError): ResponseFrame {
     const isForPeers = extra !== undefined && ('term' in extra || 'needed' in extra)
     return this.#failure.createFailure({ code, outcome, extra: isForPeers ? extra : undefined })
@@ -210,6 +225,7 @@ export class PeerBatches {
         result.copyTo(short.append(result.bytes))
       }
     }
+    // A batch that is no smaller would not fit into the queue either.
     if (short.length > batchHeaderBytes && short.length < frames.length)
       this.#options.send(peer.node, short.written, false)
     short.clear()
@@ -220,6 +236,7 @@ export class PeerBatches {
   receive(node: string, result: ResponseFrame): void {
     const peer = this.#peerOf(node)
     const { id } = result
+    // Ignore a response whose request has ended, or was sent to another node.
     if (this.#calls.targetOf(id) !== peer.index) return
     for (let at = 0; at < peer.timed.length; at++) {
       if (peer.timed[at]!.id !== id) continue
@@ -236,7 +253,10 @@ export class PeerBatches {
     this.#calls.end(id, refusedBy(peer.node, response))
   }
 
-  /** Fails the requests of a batch that no process has received. */
+  /**
+   * Fails the requests of a batch that no process has received. The transport returns such a batch
+   * if it could not connect. So the outcome is `none`, even for a write.
+   */
   returned(node: string, batch: ReceivedBatch): void {
     const error = refusedBy(node, { code: 'SHARD_UNAVAILABLE', outcome: 'none' })
     for (let frame = batch.next(); frame !== undefined; frame = batch.next()) {

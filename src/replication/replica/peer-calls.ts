@@ -176,11 +176,15 @@ export class PeerCalls {
 
   #abort(requestId: number, { to, done }: PendingCall, reason: 'timeout' | 'lost'): void {
     this.#calls.delete(requestId)
+    // None of these calls writes a key, so the outcome is `none`.
     done(notAnswered(to, reason, false), undefined)
   }
 }
 
-/** Returns the approximate size of a response in bytes. */
+/**
+ * Returns the approximate size of a response in bytes. It is only for the throttle, so 64 and 96
+ * are rough allowances for the other fields of a message and of a summary.
+ */
 function sizeOf(response: PartitionResponse): number {
   if (response.type === 'summarizeResponse')
     return response.summaries.reduce((sum, { stable, dotSet }) => sum + 96 + stable.length + dotSet.length, 64)

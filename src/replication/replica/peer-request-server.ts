@@ -51,7 +51,10 @@ export type PeerRequestServerOptions = {
   readonly isRetiredBucket: (id: number) => boolean
 }
 
-/** The ack for a record that this replica drops on purpose. */
+/**
+ * The ack for a record that this replica drops on purpose. After an error, the sender would keep
+ * trying to deliver it.
+ */
 const ignored = new ResponseFrame().create(ResponseFlag.durable, 0)
 
 /**
@@ -88,24 +91,27 @@ class PeerMerge extends Operation {
     const { replicas, routes, repairFirst } = this.#options
     const partition = this.#partition
     if (this.#term > 0) return this.#whyNotAccepted()
-    // A late hint may have a value that was deleted long ago, and whose tombstone is purged. A
-    // complete replica recognizes that by its dot set. A resyncing replica cannot, and would bring
-    // the value back, so it refuses the hint.
+    // The flag `handoff` marks the delivery of a hint to its target. A late hint may have a value
+    // that was deleted long ago, and whose tombstone is purged. A complete replica recognizes that
+    // by its dot set. A resyncing replica cannot, and would bring the value back, so it refuses the
+    // hint.
     if (frame.has(RequestFlag.handoff) && replicas.own.isResyncing(partition)) {
       repairFirst(partition)
       return notCompared(partition)
     }
-    // Ignore strong records from a former replica. The move has copied every record that a majority
-    // accepted. Any other record may be older than a tombstone that was purged since, and would
-    // bring a deleted key back.
+    // Only the records of strong buckets have metadata. All others are merged, whoever sends them.
     if (frame.bodyBytes < recordHeaderBytes || !recordHasMetadata(frame.u8, frame.bodyStart)) return undefined
+    // Ignore a strong record if its sender is no longer a replica. The move has copied every record
+    // that a majority accepted. Any other record may be older than a tombstone that was purged
+    // since, and would bring a deleted key back.
     const { nodes, writers } = routes.of(partition, 'everySite')
     return nodes.includes(this.peer) && hasPosition(writers, nodes.indexOf(this.peer)) ? undefined : ignored
   }
 
   /**
-   * Returns why this replica refuses a leader's record. A resyncing replica refuses all of them,
-   * because it may have lost its promise to a later leader.
+   * Returns why this replica refuses a leader's record. It does so if it has given a later leader
+   * its **promise** to accept no lower term. A resyncing replica refuses all such records, because
+   * it may have lost that promise.
    */
   #whyNotAccepted(): SunwiseError | undefined {
     const { replicas, promises } = this.#options
@@ -158,6 +164,9 @@ export class PeerRequestServer {
     if (kind === FrameKind.list) return this.#list(batch, frame, timeoutMs, responder)
     if (kind === FrameKind.read && frame.has(RequestFlag.repair))
       return this.#readForRepair(frame, timeoutMs, responder)
+    // The flag `replicated` does not travel between nodes, so it is set again here. Without it, the
+    // shard would act like a single node: it would not return the record that the other replicas
+    // need, and a delete might leave no tombstone.
     if (kind === FrameKind.write || kind === FrameKind.edit) frame.flags |= RequestFlag.replicated
     const service = kind === FrameKind.apply || kind === FrameKind.takeOver ? leader : replicas.own
     service.submit(frame, responder, id)
@@ -172,9 +181,10 @@ export class PeerRequestServer {
   }
 
   /**
-   * Reads a key, and adds the boot id (partition-messages.ts) to the response. The id is read after
-   * the record. So if the key is missing because this node lost data, the id has changed, and the
-   * peer does not treat the key as deleted.
+   * Reads a key, and adds the boot id to the response: a number that changes whenever this node may
+   * have lost data of the partition (partition-messages.ts). The id is read after the record. So if
+   * the key is missing because this node lost data, the id has changed, and the peer does not treat
+   * the key as deleted.
    */
   #readForRepair(frame: RequestFrame, timeoutMs: number, responder: Handler): void {
     const { replicas, server } = this.#options
@@ -203,6 +213,8 @@ export class PeerRequestServer {
       !routing.accepts({ epoch, minEpoch: frame.minEpoch }, partition) || !routing.holds(partition)
     const partitions = upTo(request.partitions, isRefused)
     if (partitions.length === 0) return responder.onResult(wrongEpoch(), id)
+    // A list for repair is a chunk of a transfer. It gets a checksum, and tells the receiver to
+    // slow down if this node is congested (congestion.ts).
     const isChunk = frame.has(RequestFlag.repair)
     replicas.own.page(
       { ...request, partitions },
@@ -226,12 +238,20 @@ export class PeerRequestServer {
     const { partition, bucketId, minEpoch, kind } = frame
     const isHint = kind === FrameKind.replicate && frame.has(RequestFlag.hint)
     if (epoch !== routing.epoch && !routing.accepts({ epoch, minEpoch }, partition)) return wrongEpoch()
+    // The flag `hint` asks this node to store a hint for another replica, whereas `handoff`
+    // delivers one. Fallbacks store such hints, and they are no replicas of the partition.
     if (!isHint && !routes.holds(partition)) return wrongEpoch()
+    // A `takeOver` asks this node to lead a whole partition, so its bucket id is only a
+    // placeholder.
     if (kind !== FrameKind.takeOver && isRetiredBucket(bucketId)) return bucketNotHere(bucketId, true)
+    // The coordinator sets `ignoresClock` to resend a request that the check below has refused, but
+    // that has time left by its own clock (buckets/strong/leader-requests.ts). The refusal then
+    // came from clocks that differ, not from a delay, and would fail every strong request.
     if (kind !== FrameKind.apply || frame.has(RequestFlag.ignoresClock)) return undefined
     // Refuse a strong request whose deadline has passed by the wall clock. Its batch may have
     // waited in a socket while a node was paused. The client may have written the key again since,
-    // and this older write would replace that one.
+    // and this older write would replace that one. The margin is twice the tolerated offset,
+    // because the sender's clock may be behind by that much while this one is ahead.
     return clock.epochMs() > beganAtMs + timeoutMs + 2 * ClusterLimits.clockOffsetMsMax ? tooLate() : undefined
   }
 }

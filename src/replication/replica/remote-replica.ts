@@ -1,7 +1,7 @@
 /**
  * Implements `Replica` with messages to another node. Each request carries this node's epoch and
- * the partition's minEpoch, so the other node can refuse it if their topologies are too far apart.
- * Every error is a `CallError` (peer-calls.ts).
+ * the partition's minEpoch, the oldest epoch at which it may be served. So the other node can
+ * refuse it if their topologies are too far apart. Every error is a `CallError` (peer-calls.ts).
  */
 import type { Handler, RequestFrame } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
@@ -46,6 +46,8 @@ export class RemoteReplica extends Replica {
     this.call(encodeList(request), call, (result) => {
       if (!(result instanceof ResponseFrame)) return done(result, undefined)
       const page = decodePage(result)
+      // `end` becomes the key at which the next request starts, so it must not be longer than a
+      // key.
       if ((page.end?.length ?? 0) > Limits.keyBytesMax)
         return done(refusedBy(this.#node, { code: 'INTERNAL', outcome: 'none' }), undefined)
       const isDurable = result.has(ResponseFlag.durable)
@@ -54,9 +56,10 @@ export class RemoteReplica extends Replica {
   }
 
   /**
-   * Also restores promises. If this node has lost the data of a partition, it has lost its promises
-   * too, and could accept records from a deposed leader. So it stores the peer's highest term
-   * before it uses the peer's summary.
+   * Also restores promises: the terms below which this replica refuses leaders. If this node has
+   * lost the data of a partition, it has lost its promises too, and could accept records from a
+   * deposed leader. So it stores the peer's highest term before it uses the peer's summary. If that
+   * fails, the summary is left out, so that the resync cannot end without the promise.
    */
   summarize(requests: readonly SummaryRequest[], call: ReplicaCall, done: Callback<readonly Summary[]>): void {
     const { calls, localShards, promises } = this.#options
@@ -65,6 +68,7 @@ export class RemoteReplica extends Replica {
     calls.request(this.#node, message, call, (error, response) => {
       if (response === undefined) return done(error, undefined)
       const summaries: Summary[] = []
+      // The extra 1 is for the last `settle`, which ends the call even if there are no summaries.
       let left = response.summaries.length + 1
       const settle = (summary?: Summary): void => {
         if (summary !== undefined) summaries.push(summary)

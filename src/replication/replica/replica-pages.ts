@@ -91,6 +91,8 @@ export function readPages(
   while (reader.next()) {
     const { keyStart, keyEnd } = reader
     const partition = partitionOfSlot(slotOfKey(bytes, keyStart, keyEnd))
+    // Skip the partitions without keys. A key whose partition is out of order, or not covered, runs
+    // past `covered`.
     while (partitions[pageStarts.length - 1] !== partition) {
       if (pageStarts.push(reader.start) > covered) return undefined
       // A new partition has no previous key.

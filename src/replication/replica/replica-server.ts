@@ -42,7 +42,10 @@ export type ReplicaServerOptions = {
   readonly send: (node: string, bytes: Uint8Array) => boolean
 }
 
-/** A response leaves out the summaries beyond this size. Their caller requests them again. */
+/**
+ * A response leaves out the summaries beyond this size. Their caller requests them again. The other
+ * half of a message is left for the fields that are not counted.
+ */
 const summariesBytesMax = messageBytesMax / 2
 
 export class ReplicaServer {
@@ -68,6 +71,8 @@ export class ReplicaServer {
   #attest(from: string, message: PartitionRequest<'attest'>, call: ReplicaCall): void {
     this.#options.replicas.own.attest(message.partitions, call, (error, all) => {
       if (all === undefined) return this.#fail(from, message, error!)
+      // No bytes mean that this node cannot attest the partition. So one partition that has moved
+      // does not fail the request for the others.
       const attested = message.partitions.map((each, index) =>
         this.#refusal(message, each) ? noBytes : all.attested[index]!,
       )
@@ -97,8 +102,9 @@ export class ReplicaServer {
         const { partition, generation, stable, dotSet } = summary
         const run = this.#runOf(partition)
         bytes += stable.length + dotSet.length
-        // If the partition was reset during the query, its old summary must not get the new boot
-        // id.
+        // The boot id of a partition changes whenever this node may have lost data of it. If the
+        // partition was reset during the query, its old summary must not get the new id, or the
+        // peer would take the lost keys for deleted.
         if (run !== runs.get(partition) || bytes > summariesBytesMax) return []
         return { ...summary, bootId: (run + generation) >>> 0, promised: promises.highestOf(partition) }
       })
@@ -123,9 +129,9 @@ export class ReplicaServer {
   }
 
   /**
-   * Computes `bootId` from `#runOf`, and from the data loss that it is recovering from. Fails with
-   * NOT_READY if `#runOf` changes during the query, because the shard's response may predate the
-   * change.
+   * Computes `bootId` from `#runOf`, and from the shard's `generation`, which identifies the data
+   * loss that the partition is recovering from. Fails with NOT_READY if `#runOf` changes during the
+   * query, because the shard's response may predate the change.
    */
   bootIdOf(partition: number, timeoutMs: number, done: Callback<number>): void {
     const run = this.#runOf(partition)
@@ -142,6 +148,8 @@ export class ReplicaServer {
    */
   #runOf(partition: number): number {
     const { bootId, resetsOf } = this.#options
+    // The large odd factor keeps one more reset from cancelling out a small change of the
+    // generation, which the callers add.
     return (bootId() + Math.imul(resetsOf(partition), 0x9e37_79b1)) >>> 0
   }
 

@@ -54,12 +54,16 @@ export abstract class Replica implements Service {
    * ascending order.
    */
   abstract attest(partitions: readonly number[], call: ReplicaCall, done: Callback<AttestResponse>): void
-  /** Whether a call's throttle applies. */
+  /**
+   * Whether a call's throttle applies. It limits network traffic, which calls to this node do not
+   * cause.
+   */
   protected abstract readonly isRemote: boolean
 
   /** Submits a `read` request, for work in the background. */
   read({ bucketId, key }: ReplicaKey, call: ReplicaCall, done: Callback<ReplicaReadResponse>): void {
     const frame = new RequestFrame().create(FrameKind.read, bucketId, key, digestBytes)
+    // This read sends no digest. Clear its space, because a pooled buffer has old bytes.
     frame.u8.fill(0, frame.bodyStart, frame.bytes)
     this.call(frame, call, (result) => {
       if (!(result instanceof ResponseFrame)) return done(result, undefined)
@@ -117,6 +121,8 @@ export abstract class Replica implements Service {
  */
 export function hintRequestOf(frame: RequestFrame, target: string): RequestFrame {
   const hint = new RequestFrame().derive(frame, FrameKind.replicate, RequestFlag.hint, frame.bodyBytes + target.length)
+  // The node only stores the record for another. With a term, it would check it like a replica that
+  // accepts a leader's record.
   hint.term = 0
   hint.u8.set(frame.body, hint.bodyStart)
   for (let at = 0; at < target.length; at++) hint.u8[hint.bodyStart + frame.bodyBytes + at] = target.charCodeAt(at)

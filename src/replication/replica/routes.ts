@@ -23,6 +23,7 @@ export type RouteScope = ScopeKind | 'relay'
 
 /** Returns the scope of a request's level in an available bucket. */
 export function scopeOfLevelCode(level: number): ScopeKind {
+  // The codes from `eachLevel` on are `each` and `all`.
   return level >= eachLevel ? 'everySite' : 'site'
 }
 
@@ -47,13 +48,16 @@ type Placed = {
 
 function placedIn(routing: Routing, self: string, partition: number, scope: RouteScope): Placed {
   const everyGroup = routing.writersOf(partition, 'everySite')
-  // A term has few bits for the position of its leader, so the candidates come first.
+  // A term has few bits for the position of its leader, so the candidates, which are the replicas
+  // that may lead, come first.
   const deciders = routing.readersOf(partition, 'strong')
   const candidates = nodesOf(routing.writersOf(partition, 'strong')).filter((node) => deciders.includes(node))
   const nodes = [...new Set([...candidates, ...nodesOf(everyGroup), ...routing.readersOf(partition, 'everySite')])]
   if (scope !== 'relay')
     return { nodes, writers: routing.writersOf(partition, scope), readers: routing.readersOf(partition, scope) }
   const groups = everyGroup.filter(([node]) => routing.siteOf(node!) === routing.siteOf(self))
+  // A relay is also a group by itself, so that it acknowledges only a record that its own replica
+  // has stored.
   return { nodes, writers: nodes.includes(self) ? [...groups, [self]] : groups, readers: [] }
 }
 
@@ -107,11 +111,13 @@ export class PartitionRoute {
     this.near = maskOf(nodes, near)
     this.order = [...new Set([...nodesIn(nodes, this.self), ...readers, ...nodes])].map((node) => nodes.indexOf(node))
     bySite.delete(siteOf(self))
+    // This node's place among the replicas of its site decides which relay it tries first.
     const rank = near.filter((node) => node < self).length
     this.otherSites = [...bySite].map(([site, replicas]) => {
       const sorted = replicas.toSorted()
       return { target: targetOfSite(site), nodes: sorted.map((_, at) => sorted[(at + rank) % sorted.length]!) }
     })
+    // A record that came from another site must not be sent back, or on to a third one.
     this.relayed = scope === 'relay' ? [] : this.otherSites.filter(({ nodes: [node] }) => !asked.has(siteOf(node!)))
   }
 
@@ -132,7 +138,8 @@ export class PartitionRoute {
   /** Returns the receipt for the acks of replicas, out of the replicas in `of`. */
   receiptOf(of: number, acks: number, durable: number, isDegraded: boolean, repaired = 0): Span {
     // The cache key packs all arguments into one number. It is a small integer, which needs no
-    // allocation, if all acks are durable.
+    // allocation, if all acks are durable. It has 20 bits for `acks`, so a receipt with higher
+    // positions is not cached.
     const key = ((acks & ~durable) * 2 ** 20 + acks) * 1024 + 32 * countOf(of) + 2 * repaired + Number(isDegraded)
     const known = acks < 2 ** 20 ? this.#receipts.get(key) : undefined
     if (known !== undefined) return known
@@ -187,7 +194,10 @@ export class Routes {
     return route
   }
 
-  /** Like `Routing.epochsAt(partition).minEpoch`, without allocating. */
+  /**
+   * Like `Routing.epochsAt(partition).minEpoch`, without allocating. Here and in `holds`, `of` is
+   * called only to fill the cache for the current epoch.
+   */
   minEpochOf(partition: number): number {
     this.of(partition, 'site')
     return this.#minEpochs[partition]!

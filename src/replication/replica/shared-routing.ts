@@ -84,8 +84,12 @@ export class SharedRouting {
     for (const [partition, state] of partitions.entries()) {
       const readers = readSet(state)
       const isReader = readers.includes(self)
+      // An epoch that does not fit into the word cannot be published. Reads then take the slow
+      // path.
       const isPublished = isReader && epoch < 2 ** epochBits && isComplete(partition)
       if (isReader && !isPublished) isAll = false
+      // A partition that is unchanged since the first epoch has never moved. Only then does a
+      // strong read use this replica without asking a leader (buckets/strong/strong-get.ts).
       const isSole = members.length === 1 && readers.length === 1 && state.since === firstEpoch
       const near = readers.filter((node) => siteOf(node) === siteOf(self)).length
       const flags = (isSole ? soleBit : 0) | (near < readers.length ? otherSitesBit : 0)

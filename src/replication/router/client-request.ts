@@ -100,6 +100,8 @@ export abstract class ClientRequest<Response> implements Handler {
     const { frame } = this
     const nowMs = this.parts.clock.monotonicMs()
     frame.deadline = Math.ceil(nowMs + (options.timeoutMs ?? Limits.timeoutMsDefault))
+    // The operations of a client's batch count from its beginning. The coordinator uses this time
+    // to hold back writes that began before a pause of the process (../pause-guard.ts).
     frame.began = options.beganMs ?? nowMs
     frame.user = hashOfText(options.user)
     if (this.parts.member !== undefined) frame.settingsHash = settingsHashOf(bucket)
@@ -125,8 +127,9 @@ export abstract class ClientRequest<Response> implements Handler {
     writeMutation(frame.u8, frame.bodyStart, mutation)
     frame.level = levelCodeOf(options.w ?? bucket.w)
     frame.durability = DurabilityNumber[options.durability ?? bucket.durability ?? this.parts.durability]
-    // Even the only member of a cluster replicates: it may have been started from old files, and
-    // wrongly believe that it is alone.
+    // With `replicated`, the shard returns the record for the other replicas, and a delete leaves a
+    // tombstone. Even the only member of a cluster replicates: it may have been started from old
+    // files, and wrongly believe that it is alone.
     if (this.parts.member !== undefined) frame.flags = RequestFlag.replicated
     return frame
   }

@@ -73,6 +73,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     }
     frame.i32[word] = digest.low
     frame.i32[word + 1] = digest.high
+    // The coordinator counts this node's record only if the epoch is still the same.
     frame.i32[word + 2] = epochInRoute(routeWord)
     this.options = options
     this.routeWord = routeWord
@@ -104,6 +105,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
       this.isLocal = false
       return this.parts.service.submit(this.frame, this, 0)
     }
+    // With `same`, the replicas have confirmed this node's record, and the response has none.
     const failure = isResult ? this.reads.record.loadBody(result.has(ResponseFlag.same) ? this.#own : result) : result
     if (failure === undefined) this.onRecord(result as ResponseFrame)
     else this.deliver(failure, undefined)
@@ -171,7 +173,11 @@ export class KeyReads {
     const routeWord = sharedRouting.at(partition)
     const level = options.r ?? bucket.r
     const isEnough = this.isEnough(routeWord, level)
+    // A node outside a cluster is the only replica, so it can never meet a higher level.
     if (member === undefined && !isEnough) return done(checkLevel(level, bucket.replicationFactor, 1, 'r'), undefined)
+    // This thread must not read by itself if the partition is not published to it (word 0), if the
+    // read must wait for earlier writes, or if lost data could make the key seem absent. A record
+    // that other replicas must confirm is held until they do, so it also needs memory.
     const mayPeek =
       routeWord !== 0 &&
       order !== 'after' &&
@@ -190,6 +196,8 @@ export class KeyReads {
     }
     // Load a block here only if one replica is enough. Otherwise the coordinator reads it.
     const unordered = peeked === 'found' ? 'peeked' : peeked === 'needsBlock' && isEnough ? 'local' : 'remote'
+    // An ordered read that could not end at once goes to the shard. If this thread read the key
+    // later, it might see a later write.
     this.#reads.take().read(bucket, key, options, routeWord, order === undefined ? unordered : 'ordered', done)
   }
 }

@@ -73,7 +73,11 @@ export class Mutations {
     // a retry uses the earlier offset.
     const earlierOffsetMs = isRepeat ? clock.storeTimeOffsetMsAt?.(nowMs - earlierOffsetAgeMs) : undefined
     const offsetMs = Math.min(storeTimeOffsetMsOf(clock), earlierOffsetMs ?? Number.POSITIVE_INFINITY)
+    // The client's time is not trusted. The cap keeps it well below `timeMsMax`, above which the
+    // request would be rejected as malformed.
     const issuedAtMs = Math.min(clientMs === undefined ? nowMs : clientMs + offsetMs, timeMsMax / 2)
+    // A first attempt may take the later time. So a client whose clock is behind does not make its
+    // new write look like one that the key has forgotten.
     return isRepeat ? issuedAtMs : Math.max(nowMs, issuedAtMs)
   }
 
@@ -98,8 +102,9 @@ export class Mutations {
     const { random } = this.#options
     if (identity === undefined) return idOfHash({ low: random.u32(), high: random.u32() })
     const { id, sequence = 0 } = identity
-    // The difference wraps around, so that it is a safe integer above 0 for any `id` and `sequence`
-    // that a client sends.
+    // A stamp has one number for both, and the difference gives each write of a client its own. It
+    // wraps around, so that it is a safe integer above 0 for any `id` and `sequence` that a client
+    // sends.
     return this.scopedId(id - sequence + (id > sequence ? 0 : Number.MAX_SAFE_INTEGER), user, context)
   }
 
