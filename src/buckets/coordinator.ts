@@ -102,9 +102,13 @@ export class Coordinator implements Service {
     { level, kind, partition }: RequestFrame,
     { replicationFactor }: ResolvedBucket,
   ): SunwiseError | undefined {
+    // Only a number of replicas can be too high. 0 and the codes above `replicasMax` stand for
+    // named levels, such as `quorum`, which adapt to the number of replicas.
     if (level <= 1 || level > Limits.replicasMax) return undefined
     const { groups, readGroups } = this.parts.routes.of(partition, 'site')
     const isRead = kind === FrameKind.read
+    // A request must meet its level in each group of replicas, so the smallest one decides. While a
+    // partition moves, its old replicas are one group and its new ones another.
     const replicas = Math.min(...(isRead ? readGroups : groups).map(countOf))
     return checkLevel(level, replicationFactor, replicas, isRead ? 'r' : 'w')
   }
@@ -128,6 +132,7 @@ export class Coordinator implements Service {
   #farRefusal(frame: RequestFrame, coordinator: BucketCoordinator): SunwiseError | undefined {
     const { budget, routes } = this.parts
     if (2 * budget.requests < ThreadLimits.pendingRequestsMax && 2 * budget.bytes < budget.bytesMax) return undefined
+    // Both are bit masks of replicas: those that a write goes to, and those in this site.
     const { writers, near } = routes.of(frame.partition, coordinator.scopeOf(frame.level))
     if ((writers & ~near) === 0) return undefined
     return overloaded('a request that needs another site', `${budget.requests} requests are in progress`)

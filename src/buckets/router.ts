@@ -50,7 +50,10 @@ export type RouterOptions = RouterServices & {
   readonly lists: QuorumList | Pick<DataRequests, 'list'>
 }
 
-/** The limit of `RouterParts.heldRecords`. */
+/**
+ * Maximum memory of the local records that reads hold while they wait for other replicas. Beyond
+ * it, the router skips its own read, and the coordinator reads this node's replica instead.
+ */
 const heldRecordBytesMax = 4 * 2 ** 20
 
 export class Router implements DataRequests {
@@ -88,6 +91,7 @@ export class Router implements DataRequests {
     else forKind(bucket, this.#kinds).mutate(bucket, write, done)
   }
 
+  /** Runs a client's batch: several operations that arrive in one request. */
   batch(
     bucket: ResolvedBucket,
     operations: readonly DataOperation[],
@@ -99,6 +103,8 @@ export class Router implements DataRequests {
     const { clock, member } = this.#parts
     // The shards of a single node run the requests of one thread in the order of sending. So a read
     // can be ordered with the writes of its batch without waiting for their responses.
+    // `before` keeps a read from seeing later writes of the batch, and `after` also makes it see
+    // the earlier ones. A batch without writes needs neither.
     const order = member === undefined && operations.some(({ op }) => op !== 'get') ? 'before' : undefined
     const target: BatchTarget = {
       getAfterWrites: member === undefined ? (key, own, got) => this.get(bucket, key, own, got, 'after') : undefined,

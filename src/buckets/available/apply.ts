@@ -45,8 +45,11 @@ export class AvailableApplier implements Applier {
   apply(): BlockReason {
     const writer = this.#writer
     const { u8, i32, bodyStart: at, bodyBytes } = writer.frame
+    // `replicated` is set in a cluster, where other replicas will get the record. Without it, this
+    // is a single node.
     const isReplicated = writer.frame.has(RequestFlag.replicated)
     const isDelete = u8[at + MutationAt.kind] === MutationKinds.delete.code
+    // The size of the mutation without its optional parts, such as the stamp and the context.
     const plainBytes =
       isDelete || u8[at + MutationAt.kind] === MutationKinds.put.code ? plainMutationBytes(u8, at, bodyBytes) : -1
     const flags = i32[at >>> 2]! >>> 16
@@ -92,15 +95,23 @@ export class AvailableApplier implements Applier {
     const isReplicated = frame.has(RequestFlag.replicated)
     const exists = record.count > 0
     const counter = store.nextCounter(partition)
+    // Only strong records have metadata. If the record already covers the next counter, the shard
+    // needs a new actor (see `#writeDecoded`).
     if (record.metadata.length > 0 || record.covers(store.actor, counter)) return notInPlace
+    // In a cluster, a stamp alone replaces only a blind version. A single node writes no blind
+    // versions, and leaves those that it finds to the general path. So it does with the delete of a
+    // key that is absent or already deleted, which may need no record.
     if (exists ? record.isBlind !== isReplicated : isDelete && !isReplicated && !isDamaged) return notInPlace
     if (isDelete && !isReplicated && exists && record.isTombstone) return notInPlace
+    // A damaged block hides whether the key had a value, so the delete reports that it had one.
     const hadValue = isDelete && (isDamaged || (exists && record.isLive(nowMs)))
     const closedMs = writer.closedMs(nowMs)
     const { stamp } = record
     if (isReplicated) {
       const timeUs = twoWordsAt(i32, (at + plainBytes) >>> 2)
       const id = twoWordsAt(i32, ((at + plainBytes) >>> 2) + 2)
+      // The write must not replace the version if its stamp is before the closed timestamp, or is
+      // not later than the stored one. An equal stamp means a duplicate.
       if (timeUs < 1000 * closedMs || (exists && (timeUs - stamp.timeUs || id - stamp.id) <= 0)) return notInPlace
       stamp.timeUs = timeUs
       stamp.id = id
@@ -118,6 +129,8 @@ export class AvailableApplier implements Applier {
     if (!record.isValid || (isReplicated && bytes > store.recordBytesMax)) return notInPlace
     const growth = bytes - writer.oldMemoryBytes
     const sync = writer.mustSync()
+    // A write that adds no data, or deletes an existing key, may use the space that is reserved for
+    // deletes. Otherwise a full store could not be emptied.
     if (!writer.stage(record, bytes, growth, growth <= 0 || (isDelete && (exists || isDamaged)), sync)) return 'space'
     store.useCounter(partition, counter)
     if (isReplicated) {
@@ -163,6 +176,8 @@ export class AvailableApplier implements Applier {
     // replicas may have a value, so a delete always leaves a tombstone. Expired versions count as
     // values here, because they would reappear if the clock were set back.
     const staysDeleted = !isReplicated && isDeleted(set) && isDeleted(next) && (oldBytes === 0 || !mutation.context)
+    // `mayStayAsItIs` is false if the log has failed, or if the write requests `sync` and the old
+    // record is not synced yet. The response would then confirm a state that a restart may undo.
     if ((next === set || staysDeleted) && writer.mayStayAsItIs) {
       this.#describe(oldBytes === 0 && !isReplicated ? undefined : stored, actor, nowMs)
       return writer.respond(flags, writer.isOldDurable, false)
@@ -174,6 +189,7 @@ export class AvailableApplier implements Applier {
     // it shrinks the record. Otherwise concurrent puts on different replicas could merge into a set
     // that does not fit into one record.
     const isSmaller = bytes <= oldBytes && (isDelete || !isReplicated)
+    // A write that got no dot has added no version, so no limit applies to it.
     const code = isDotAssigned
       ? this.#limitExceeded(set, next, bytes, isSmaller ? Infinity : frame.bytesMax)
       : undefined
@@ -223,7 +239,8 @@ export class AvailableApplier implements Applier {
   #limitExceeded(set: VersionSet, next: VersionSet, bytes: number, bytesMax: number): ErrorCode | undefined {
     const { recordBytesMax } = this.#writer.store
     // Tombstones and expired versions count too. A client that repeats a delete with an old context
-    // adds one each time.
+    // adds one each time. A key that merges have taken beyond the limit still accepts writes that
+    // do not increase the count, so that a client can resolve its siblings.
     if (next.versions.length > Math.max(BucketLimits.siblingsMax, set.versions.length)) return 'TOO_MANY_SIBLINGS'
     if (next.versions.length > 1 && bytes > Math.min(bytesMax, recordBytesMax)) return 'VERSION_SET_TOO_LARGE'
     // The coordinator has checked the value, but it may have a higher --value-max than this node.

@@ -75,6 +75,7 @@ export class ReadRepair extends QuorumCall {
     this.#full = 0
     this.excluded = excluded
     this.count()
+    // `false`: the read has already waited for silent replicas, so the repair does not wait again.
     this.open(nowMs, false)
     this.select(route, groups, this.frame.level)
     for (const position of positionsIn(current))
@@ -99,6 +100,8 @@ export class ReadRepair extends QuorumCall {
       this.#full |= bitOf(position)
       this.#fullCode = response.code
     }
+    // A replica for which the merged record is too large counts as an ack. Otherwise no client
+    // could read the siblings and resolve them.
     return response.code === 'VERSION_SET_TOO_LARGE' ? undefined : response
   }
 
@@ -119,6 +122,8 @@ export class ReadRepair extends QuorumCall {
     const { refused, nodes } = this
     const { stale } = this.#divergence!
     const full = this.#full & refused
+    // Only a repeated read excludes replicas. It is not repeated for a refusal again, or reads and
+    // repairs could alternate until the deadline.
     const mayReadAgain = this.excluded.length === 0
     // Say A has the record, B is stale, and both B and C refuse the repair. C was not read, and may
     // have the record already. A second read without B can then succeed without any write.

@@ -56,6 +56,8 @@ class AvailableRead extends QuorumRead {
     const sinceUs = 1000 * (clock.epochMs() - raceMs)
     const isRecent = (position: number): boolean =>
       record.loadBody(this.recordAt(position)) === undefined && record.stampUs > sinceUs
+    // The shortcuts for a race count the replicas of one group. A read that needs a quorum in each
+    // of several sites has a group for each, and merges and repairs instead.
     return this.groups.length === 1 && positionsIn(this.acks).some(isRecent)
   }
 
@@ -66,6 +68,7 @@ class AvailableRead extends QuorumRead {
   #settleByMedian(): boolean {
     const { record, settledReads } = this.parts
     const needed = acksOfGroups(this.groups, this.level)
+    // The median needs R replicas at or after it, and R at or before it. It counts for both.
     if (countOf(this.acks) < 2 * needed - 1) return false
     const responses: { readonly position: number; readonly stamp: Stamp }[] = []
     for (const position of positionsIn(this.acks)) {
@@ -85,6 +88,8 @@ class AvailableRead extends QuorumRead {
     if (merged === undefined) return
     const { set, sets, stale } = merged
     if (stale === 0) return this.respondWith(this.result, this.acks)
+    // A stale replica may have the same versions, and lack only a part of the version vector. It
+    // gets the record too, but the client's receipt does not count it as repaired.
     const differs = (position: number): boolean => !isSameDigest(digest(sets[position]!, actors), digest(set, actors))
     const divergence = {
       record: this.result.body,

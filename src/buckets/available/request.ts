@@ -56,6 +56,8 @@ class KeyWrite extends ClientRequest<WriteResponse> {
     done: Callback<WriteResponse>,
   ): void {
     const frame = this.createWrite(FrameKind.write, bucket, key, mutation, options)
+    // In a cluster, `repeat` makes the coordinator look for the client's earlier attempt on a
+    // quorum first (writes.ts). A single node finds that attempt in its own record.
     if (frame.has(RequestFlag.replicated) && options.identity?.isRepeat === true) frame.flags |= RequestFlag.repeat
     this.#partition = frame.partition
     this.#keyBytes = key.length
@@ -76,6 +78,8 @@ class KeyWrite extends ClientRequest<WriteResponse> {
     if (!(result instanceof ResponseFrame)) return this.deliver(result, undefined)
     const { responses, sharedRouting, onDegraded } = this.parts
     const { id } = this.bucket
+    // Even if the caller needs no response, a receipt must be read to count degraded writes. The
+    // receipt lists the replicas that have acknowledged, and a single node sends none.
     if (result.receiptBytes === 0 && !this.#needsResponse) return this.deliver(undefined, undefined)
     const confirmation = responses.confirmationOf(result, sharedRouting.at(this.#partition))
     if (confirmation.isDegraded) onDegraded?.('write')
@@ -145,6 +149,8 @@ export function stampedMutation(
     const message = `Cannot use the context (${given}): send the context from the last read of this key, unchanged`
     return new SunwiseError('BAD_CONTEXT', message)
   }
+  // With `lww` (last write wins), a write replaces all versions whatever its client has read. So a
+  // valid context is ignored.
   const context = bucket.conflict === 'lww' ? undefined : given
   const isReplicated = member !== undefined
   const needsStamp = isReplicated || (context !== undefined && (op === 'put' || options.identity !== undefined))

@@ -28,7 +28,12 @@ export class SummaryResponse implements WriteResponse {
   readonly #bucketId: number
   /** The summary (batch/write-summary.ts). */
   readonly #bytes: Uint8Array
+  /**
+   * Where the key begins in the summary. 0 if the summary is empty, as after the delete of an
+   * absent key on a single node. The response then has no ETag, context or times.
+   */
   readonly #keyStart: number
+  /** The caller uses the response only during its callback, so its memory may be reused. */
   readonly #isBorrowed: boolean
 
   constructor(

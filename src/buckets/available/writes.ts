@@ -108,6 +108,8 @@ class Write extends ReplicatedWrite {
       const mutation = this.#mutation
       this.#hadValue = hasValue(set, clock.epochMs())
       const isFound = mutation.isBlind ? isComplete(set, mutation.stamp.id) : hasApplied(set, mutation)
+      // A blind retry skips the first pass, because the read has already shown what it must
+      // replace. The 0 says that no replica has reported a closed timestamp.
       if (!isFound) return mutation.isBlind ? this.#stampAgain(set, 0) : this.assignDot(clock.monotonicMs())
       this.outcome = 'partial'
       // The earlier attempt was applied, so any value that the key has now was written after it. A
@@ -169,12 +171,17 @@ class Write extends ReplicatedWrite {
     // A replica that did not respond may have applied the write too, under another dot. The dedup
     // id lets the key recognize that duplicate.
     const set = this.outcome === 'unknown' ? withDedupId(assigned, mutation) : assigned
+    // `partial` tells the client, if the write fails from now on, that it has taken effect on some
+    // replica. A first pass that the replica did not store has had no effect yet.
     if (isApplied || !isFirstPass) this.outcome = 'partial'
     const dot = context?.dot && seenIn(context, actors)?.dot
     if (dot !== undefined && !covers(set.vector, dot.actor, dot.counter)) return this.#replaceUnseen(set, dot)
+    // The replica's record lacks the dedup id that was just added, so it needs the set too.
     if (set !== assigned) return this.#replicateSet(set)
     this.#summarize(set)
     this.#incomplete = isFirstPass && !isComplete(set, stamp.id) ? set : undefined
+    // With a stamp as the last argument, each replica reports a conflict if it has seen writes that
+    // the record lacks. Only a first pass needs that check.
     this.replicate(result.bodyIn(this.#writes.span), replica, result.flags, isFirstPass ? stamp.timeUs : 0)
   }
 
@@ -236,6 +243,7 @@ class Write extends ReplicatedWrite {
     span.set(record, new Int32Array(record.buffer, record.byteOffset, record.length >>> 2), 0, record.length)
     this.#summarize(set)
     this.#incomplete = undefined
+    // No replica counts as an ack in advance, and none is asked to report a conflict.
     this.replicate(span, undefined, 0, 0)
   }
 
@@ -256,8 +264,9 @@ class Write extends ReplicatedWrite {
     // those may have responded while they were still empty.
     if (result.has(ResponseFlag.conflict)) {
       const seen = decodedSet(result.body, this.parts.actors)
-      // These replicas have seen writes that the first replica has missed, so they know better
-      // whether the key had a value.
+      // With `same`, the only conflict is that the stamp is too old for a replica. Otherwise these
+      // replicas have seen writes that the first replica has missed, so they know better whether
+      // the key had a value.
       if (!result.has(ResponseFlag.same)) this.#hadValue = result.has(ResponseFlag.hadValue)
       return seen instanceof SunwiseError ? this.fail(seen) : this.#stampAgain(seen, result.closedMs)
     }

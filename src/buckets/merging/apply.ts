@@ -57,7 +57,11 @@ export class MergingApplier implements Applier {
     const isKnown = record.length === 0 || isSameBytes(record, encodeSet(stored, store.actors))
     const read = isKnown ? stored : decodeSet(record, 0, record.length, this.#indexOf)
     if (typeof read === 'string') return read === 'actor' ? noActorIndex() : malformed('record')
+    // The dot set drops versions of the read record that this replica has replaced or purged since.
+    // Only a partition without other replicas has none, and then the stored record is complete.
     const dotSet = store.dotSetOf(partition)
+    // The edits get stamps above all that the coordinator has read, so that they win against
+    // acknowledged writes even if this node's clock is behind.
     const readStampUs = read.versions.reduce((latest, { stamp }) => Math.max(latest, stamp?.timeUs ?? 0), 0)
     return this.#edit(
       edits,
@@ -79,10 +83,15 @@ export class MergingApplier implements Applier {
       return 'actor'
     const clockMs = Math.floor(writer.time.epochMs())
     const closedMs = writer.closedMs(clockMs)
+    // If this node's clock is behind the horizon, values that expired before the horizon must still
+    // count as expired, because other replicas may have purged them.
     const nowMs = Math.max(clockMs, closedMs)
     const state = stateOf(set, nowMs)
+    // No real time is that late, and the stamps after it must still be safe integers.
     if (state === undefined || Math.max(readStampUs, state.stampUs, state.expiry.stampUs) > 2 ** 52)
       return malformed('stored value')
+    // The partition's horizon. A partition without other replicas has none, and uses the closed
+    // timestamp, because no earlier write can arrive from elsewhere.
     const stableMs = store.partitions.stableMsOf(partition)
     const editor = new StateEditor(state, {
       dot: { actor: actorNameOf(actors.lowOf(actor), actors.highOf(actor)), counter: countersPerDot * dot.counter },
@@ -94,6 +103,7 @@ export class MergingApplier implements Applier {
       valueBytesMax,
     })
     const outcomes = editor.apply(edits)
+    // A string is the code of a refusal. If all edits were refused, there is nothing to store.
     if (outcomes.every((outcome) => typeof outcome === 'string')) {
       result.createWith(0, encodeOutcomes(outcomes, noDigest, noBytes))
       return writer.respond(0, false, false)
@@ -108,10 +118,13 @@ export class MergingApplier implements Applier {
     const next = add({ ...set, versions: [] }, versionOf(content, dot, { timeUs: state.stampUs, id: noId }, false))
     const bytes = recordBytesOf(next, frame.keyBytes)
     // Each replica may use only its share of a record (`bytesMax`). Otherwise the concurrent
-    // siblings of all replicas might not fit into one record.
+    // siblings of all replicas might not fit into one record. A state without a value is exempt, so
+    // that a key at its limit can still be deleted.
     if (bytes > (editor.hasValue ? Math.min(frame.bytesMax, store.recordBytesMax) : store.recordBytesMax))
       return new SunwiseError('VERSION_SET_TOO_LARGE', `Cannot store ${bytes} bytes for the key`)
     const growth = bytes - writer.oldMemoryBytes
+    // A removal may enlarge the state, which records what was removed. It may still use the space
+    // that is reserved for deletes, or a full store could not be emptied.
     const isRemoval = store.found.bytes > 0 && !writes.some(({ edit }) => addsFields(edit))
     const sync = writer.mustSync()
     if (!writer.stage(next, bytes, growth, growth <= 0 || isRemoval, sync)) return 'space'

@@ -105,6 +105,8 @@ class EditBatch extends ReplicatedWrite {
     this.#flags = 0
     this.read(this.deadlineMs, (found) => {
       if (!(found instanceof ResponseFrame)) return this.fail(found)
+      // A degraded read may have missed acknowledged writes. So the client must learn of it, even
+      // if the edit itself then reaches a quorum.
       this.#flags = found.flags & ResponseFlag.degraded
       this.hold(this.#assigned.copy(found).capacity)
       this.#send()
@@ -141,6 +143,7 @@ class EditBatch extends ReplicatedWrite {
   }
 
   #assignNumber(count: number): EditIdentity {
+    // A lane is a group of writes that share a writer id, and confirm only each other.
     const number = this.#edits.numbers.open(new WriteNumber(), laneOf(this.frame), count)
     // Close the number at once. That is safe, because only the key's next batch can confirm this
     // one to the key, and it begins after this one has ended. If the number stayed open, a slow
@@ -174,6 +177,7 @@ class EditBatch extends ReplicatedWrite {
       this.#number?.retireId()
     }
     const { u8, i32, bodyStart, bodyBytes } = this.#assigned.copy(result)
+    // The response has one outcome for each write, and then the new record in whole 4-byte words.
     const recordStart = this.queue.sent.reduce((start) => outcomeEnd(u8, start), bodyStart)
     const recordBytes = bodyStart + bodyBytes - recordStart
     if (recordBytes < 0 || recordBytes & 3)
@@ -201,6 +205,7 @@ class EditBatch extends ReplicatedWrite {
 
   protected override finish(result: ResponseFrame | SunwiseError): void {
     if (result instanceof SunwiseError) {
+      // A replica may have applied the batch, so no later batch may confirm it (see the header).
       if (result.outcome === 'unknown') this.#number?.retireId()
       for (const request of this.queue.sent) this.#edits.respond(request, result)
     }
@@ -210,7 +215,9 @@ class EditBatch extends ReplicatedWrite {
 
 /** Whether a portable record has no space for further recent writes. */
 function isFull(record: Uint8Array): boolean {
+  // A record this small cannot hold too many, so most records need not be decoded.
   if (record.length <= BucketLimits.hedgedWritesBytesMax) return false
+  // Only the values matter here, so any index will do for an actor.
   let actors = 0
   const set = decodeSet(record, 0, record.length, () => actors++)
   return typeof set !== 'string' && set.versions.some(hasTooManyWrites)
@@ -239,6 +246,7 @@ export class Edits implements Service, WriteServices {
     this.#parts = parts
     this.reads = reads
     this.replications = replications
+    // The id must not be 0, which marks an edit without a writer.
     this.numbers = new WriteNumbers(() => idOfHash({ low: parts.random.u32(), high: parts.random.u32() }) || 1)
     this.#batches = parts.poolOf(() => new EditBatch(this, parts))
   }

@@ -87,6 +87,7 @@ class KeyEdit extends ClientRequest<WriteResponse> {
     const mutation = bareMutation('edit', encodeEdit(write, bucket.valueBytesMax))
     this.createWrite(FrameKind.edit, bucket, key, mutation, options)
     this.#isRepeat = write.isRepeat
+    // A put clears the old value first. It has another size limit than an edit, which errors name.
     this.#isPut = edit.clears
     this.#counters =
       edit.type === 'hash'
@@ -105,11 +106,16 @@ class KeyEdit extends ClientRequest<WriteResponse> {
     const isHedged = result.has(ResponseFlag.hedged)
     const outcome = decodeOutcome(result.u8, result.bodyStart, result.bodyStart + result.bodyBytes)
     if (typeof outcome !== 'object') return this.deliver(this.#errorOf(outcome, isHedged), undefined)
+    // `isPartial`: the replica has refused other edits that the coordinator sent together with this
+    // one. If a second replica got them too, its duplicate may be the one that counts, and it may
+    // lack this edit. So the outcome is unknown.
     if (outcome.isPartial && isHedged) return this.deliver(new SunwiseError('TIMEOUT', unevenHedge), undefined)
     const { existed, exists, digest, totals } = outcome
     const siblings = exists ? 1 : 0
     const confirmation = responses.confirmationOf(result, sharedRouting.at(this.frame.partition))
     const ofWrite = confirmation.receiptFor(ReceiptUse.write, siblings)
+    // The flag says that the read before the edit was degraded, so the edit may have missed
+    // acknowledged writes. The acks of the write do not show that.
     const receipt = result.has(ResponseFlag.degraded) ? { ...ofWrite, degraded: true } : ofWrite
     if (receipt.degraded) onDegraded?.('write')
     const counters = this.#counters
@@ -152,6 +158,7 @@ function attemptOf(
   const nowMs = Math.floor(clock.epochMs())
   return {
     edit,
+    // 0: the client has not numbered the write. In a cluster, the coordinator then does (edits.ts).
     writer: identity === undefined ? 0 : mutations.scopedId(identity.id, user),
     sequence: identity?.sequence ?? 0,
     openFrom: identity?.openFrom ?? 0,

@@ -55,6 +55,8 @@ const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
  * values of a map are strings, as Redis commands need them.
  */
 export function mergedVersions(set: Siblings, nowMs: number, asStrings = false): readonly MergedVersion[] | undefined {
+  // Fast path for a live counter without siblings. Building its state would double the cost of the
+  // read.
   const counter = set.versions.length === 1 ? plainCounterOf(set.versions[0]!.value) : undefined
   if (counter !== undefined && (counter.expiresAtMs === 0 || counter.expiresAtMs > nowMs))
     return merged(bytesOfValue(counter.total), DefaultType.json, counter.expiresAtMs, counter.stampUs)
@@ -64,6 +66,7 @@ export function mergedVersions(set: Siblings, nowMs: number, asStrings = false):
   const type = isExpired(state, nowMs) ? undefined : view.type
   if (type === undefined) return []
   const fields = view.fieldsOf(type)
+  // The type `string` is any plain value or counter. Its state has one field, with an empty name.
   const [, first] = fields[0]!
   const stringType = typeof first === 'bigint' ? DefaultType.json : first.contentType || DefaultType.bytes
   const value = type === 'string' ? bytesOfValue(first) : jsonOf(type, fields, asStrings)
@@ -108,6 +111,7 @@ export function editOf(mutation: Mutation, hasExpiry: boolean): Edit | SunwiseEr
   if (kind === 'touch') return { ...noEdit, expiresAtMs, setsExpiry: true }
   if (kind === 'increment') return incrementOf(operand, expiresAtMs)
   const type = typeOf({ contentType })
+  // A hash or a set may come in the stored form of Redis commands, with an index before its JSON.
   const content = withoutIndex(contentType, operand)
   // The limit applies to the decoded size of a hash or a set. Escapes can make its JSON much
   // larger, and a value that edits have built must still be restorable from that JSON.
@@ -115,6 +119,8 @@ export function editOf(mutation: Mutation, hasExpiry: boolean): Edit | SunwiseEr
     return tooLarge(content.length)
   if (kind === 'edit') {
     const edit = parseEdit(operand)
+    // Only an expiry that the client gave replaces that of an existing key. Otherwise every edit
+    // would extend the key's life by the bucket's default.
     return edit instanceof SunwiseError ? edit : { ...edit, expiresAtMs, setsExpiry: hasExpiry }
   }
   const put = { ...noEdit, type, clears: true, expiresAtMs, setsExpiry: true }
@@ -176,6 +182,7 @@ function incrementOf(operand: Uint8Array, expiresAtMs: number): Edit | SunwiseEr
   const amount = amountOf(by)
   if (amount === undefined) return badEdit(`Cannot increment by ${quote(by)}: it is no integer`)
   const fields = new Map([['', fieldIncrement(amount)]])
+  // With the suffix, the client asks for a refusal if a JavaScript number cannot hold the total.
   return { ...noEdit, type: 'string', fields, expiresAtMs, needsSafeTotals: by.endsWith(safeSuffix) }
 }
 
@@ -242,5 +249,7 @@ function parseEdit(json: Uint8Array): Edit | SunwiseError {
   const isOfHash = used.has('set') || used.has('increment')
   if (isOfHash && used.has('add'))
     return badEdit('An edit cannot have both "add", which is for a set, and "set" or "increment", which are for a map')
+  // An edit that only removes fits a set and a map alike, so it has no type. Totals are returned as
+  // JSON numbers, so they must be safe integers.
   return { ...noEdit, type: isOfHash ? 'hash' : used.has('add') ? 'set' : undefined, fields, needsSafeTotals: true }
 }

@@ -147,6 +147,7 @@ export class StrongApplier implements Applier {
     if (term > 0 && this.#store.partitions.resyncGeneration(partition) !== 0) {
       return new SunwiseError('RESYNCING', `Partition ${partition} may lack data on this node`)
     }
+    // Refuse a late step of an earlier term, which must not write after the steps of a later one.
     if (term > 0 && term < this.#terms[partition]!) return laterLeader(this.#terms[partition]!)
     this.#terms[partition] = term
     if (this.#store.staged.isNearlyFull) return new SunwiseError('OVERLOADED', 'Too many writes wait for the disk')
@@ -155,6 +156,7 @@ export class StrongApplier implements Applier {
     const beganMs = clock.monotonicMs()
     const decoded = this.#applyDecoded()
     this.#store.workBytes += Math.floor(workBytesPerMs * (clock.monotonicMs() - beganMs))
+    // The shard caches the time between requests, and that time is stale after a long step.
     time.forget()
     return decoded
   }
@@ -164,27 +166,39 @@ export class StrongApplier implements Applier {
     const { store, frame, record } = writer
     const { term, partition } = frame
     if (!writer.lookup()) return 'block'
+    // Reserved keys hold intents and idempotency records, which only the general path handles.
     if (!writer.loadOld() || isReservedKey(frame.u8, frame.keyStart)) return notInPlace
     const exists = record.count > 0
+    // Every record that a step writes has key metadata: the ETag and the reply cache.
     if (exists && record.metadata.length === 0) return notInPlace
     const oldTerm = exists ? record.term : 0
     if (term > 0 && oldTerm > term) return laterLeader(oldTerm)
+    // Another replica may have a later record of a key that was not written in this term. So the
+    // leader must first prepare the key, which means reading it from a majority.
     if (term > oldTerm && !frame.has(RequestFlag.prepared)) return this.#askToPrepare()
     const counter = store.nextCounter(partition)
+    // A version whose dot the key already covers would count as replaced, so take a new actor.
     if (record.covers(store.actor, counter)) return 'actor'
+    // A single node has no term. It keeps that of the record, which may have been written in a
+    // cluster, so that the key's ballots still grow.
     const ballotTerm = term > 0 ? term : oldTerm
     const epochMs = Math.floor(writer.time.epochMs())
     const sequence = this.#nextSequence(exists && oldTerm === ballotTerm ? record.sequence : 0, epochMs)
     const oldLength = exists && !record.isTombstone ? record.value.length : -1
     const { horizonMs } = store.times.current
+    // See `#run` for both times.
     const nowMs = Math.max(epochMs, horizonMs)
     const closedMs = term > 0 ? horizonMs : undefined
     if (!this.#inPlace.run(record, frame, ballotTerm, sequence, nowMs, closedMs)) return notInPlace
+    // The ETag has taken `sequence`. The record's stamp takes the next one, as on the general path.
     record.setBallot(ballotTerm, sequence + 1)
     record.setDot(store.actor, counter, store.actors)
     const bytes = record.bytes(frame.keyBytes)
     if (!record.isValid || bytes > store.recordBytesMax) return notInPlace
     this.#useSequence(sequence + 1)
+    // A full store must still accept writes that do not enlarge the value, although the key
+    // metadata may grow. But a value whose old record is in a table frees no memory, so it may not
+    // use the space that is reserved for deletes.
     const grows = !record.isTombstone && record.value.length > oldLength
     const isNew = !exists || (store.found.isInTable && !record.isTombstone)
     if (!writer.stage(record, bytes, grows ? bytes - writer.oldMemoryBytes : 0, !grows && !isNew, true)) return 'space'
@@ -228,6 +242,7 @@ export class StrongApplier implements Applier {
 
   #useSequence(sequence: number): void {
     this.#sequence = sequence
+    // A sequence is about the time in microseconds. The log keeps it in milliseconds.
     this.#store.times.recordETag(sequence / 1000)
   }
 
@@ -257,6 +272,8 @@ export class StrongApplier implements Applier {
     if (blockReason !== undefined) return blockReason
     let latest: Stamp | undefined
     for (const { set } of step.keys.values()) latest = laterStamp(latest, set.lastBlindStamp)
+    // A single node keeps the term of the latest record, so that the ballots of its keys still
+    // grow.
     const term = step.term > 0 ? step.term : termOfStamp(latest)
     if (termOfStamp(latest) > term) return laterLeader(termOfStamp(latest))
     let sequence = this.#nextSequence(
@@ -313,6 +330,8 @@ export class StrongApplier implements Applier {
       // Other replicas may have purged values that expired before the horizon. So these must count
       // as expired here too, even if this node's clock is behind.
       nowMs: Math.max(Math.floor(time.epochMs()), horizonMs),
+      // Cached replies up to the horizon may have been purged with their records, so a request from
+      // that time is refused. On a single node, no coordinator repeats requests.
       closedMs: step.term === 0 ? undefined : horizonMs,
       bytesMax,
       setOf: (key: Uint8Array) => step.keys.get(keyText(key))!.set,
@@ -356,9 +375,12 @@ export class StrongApplier implements Applier {
     const { responses, writes, isAtomic } = output
     // Responses count as work, because a small request may read one large value many times.
     for (const response of responses) store.workBytes += response.length
+    // After a log failure, even a step that only reads must fail. The log may have a later write of
+    // the key, which is not visible now but appears after a restart.
     if (writes.length === 0) return store.failure ?? this.#respond(step, output, [])
     const counter = store.nextCounter(partition)
     const loaded = writes.map(({ key }) => step.keys.get(keyText(key))!)
+    // A version whose dot the key already covers would count as replaced, so take a new actor.
     if (loaded.some(({ set }) => covers(set.vector, store.actor, counter))) return 'actor'
     const sets = writes.map(({ content, metadata }, index): VersionSet => {
       const dot = { actor: store.actor, counter: counter + index }
@@ -377,10 +399,14 @@ export class StrongApplier implements Applier {
       return new SunwiseError('VERSION_SET_TOO_LARGE', 'The step does not fit a segment')
     this.#useSequence(sequenceOfStamp(stamp))
     // A full store must still serve reads and deletes, although they write key metadata. So only
-    // some writes count as growth (shard/record-growth.ts).
+    // writes that enlarge a value count as growth (shard/record-growth.ts). The steps for an intent
+    // never do, because they only finish a transaction that was admitted before.
     const grows =
       step.kind === StepKind.run && writes.some(({ key, content }, at) => needsMoreSpace(key, loaded[at]!.set, content))
     const growthBytes = bytes - loaded.reduce((sum, { old }) => sum + (old.isInTable ? 0 : old.bytes), 0)
+    // A new key, or a value whose old record is in a table, frees no memory. So it may not use the
+    // space that is reserved for deletes. An intent is exempt from the second rule, because a
+    // transaction that only deletes keys needs one too.
     const isNew = loaded.some(
       ({ key, old }, at) =>
         old.bytes === 0 || (old.isInTable && writes[at]!.content !== undefined && !isReservedKey(key)),
@@ -418,6 +444,7 @@ export class StrongApplier implements Applier {
       next.u8.set(record, next.bodyStart)
       next.copyTo(this.#frames.append(next.bytes))
     }
+    // Of the reserved keys, only the intent has a value. The flag makes the leader write its keys.
     const hasIntent = writes.length === 1 && isReservedKey(writes[0]!.key) && writes[0]!.content !== undefined
     return this.#respondWithFrames(hasIntent ? ResponseFlag.hasIntent : 0, sets.length > 0)
   }

@@ -22,6 +22,7 @@ export class Backoff {
   protects(partition: number, term: number, nowMs: number): boolean {
     let change = this.#changes.get(partition)
     if (change?.term !== term) {
+      // A term without a leader only marks a new phase of a move, in which nobody was deposed.
       const isSoon = change !== undefined && hasLeader(change.term) && hasLeader(term) && nowMs - change.atMs < calmMs
       change = { term, atMs: nowMs, streak: isSoon ? change!.streak + 1 : 0 }
       this.#changes.set(partition, change)

@@ -32,11 +32,16 @@ export function checkStrongWrite(
   )
 }
 
+/** Refuses the keys under which a strong bucket stores its intents and idempotency records. */
 export function checkReserved(key: Uint8Array): SunwiseError | undefined {
   if (!isReservedKey(key)) return undefined
   return new SunwiseError('BAD_KEY', 'In a strong bucket, no key may begin with the bytes FF FF 00')
 }
 
+/**
+ * Refuses a level above a majority. A strong request waits for no more replicas than that, so it
+ * would succeed without the acks that the client has asked for.
+ */
 export function checkMajority(
   { name, replicationFactor }: ResolvedBucket,
   level: QuorumLevel | undefined,
@@ -59,6 +64,7 @@ export function checkTransaction(
     return new SunwiseError('REQUEST_TOO_LARGE', message)
   }
   const first = operations[0]!.key
+  // A key's tag is its part in braces, whose hash decides the key's slot and so its partition.
   // Different tags can share a slot by chance. That is not enough for a request with an idempotency
   // key, whose record is found by the tag (idempotency.ts).
   const isTogether = (key: Uint8Array): boolean =>
@@ -85,6 +91,8 @@ export function checkCommandSequence(
 ): SunwiseError | undefined {
   if (bucket.consistency !== 'strong') return needsStrongBucket(bucket, 'a command sequence')
   const problem =
+    // `checks` are the operations that go with the commands, for their further keys or conditions.
+    // With them, the sequence must meet the limits of a transaction.
     checks.length === 0
       ? (checkRead(bucket, key, options) ?? checkReserved(key))
       : checkTransaction(bucket, [{ op: 'get', key }, ...checks], options)

@@ -9,7 +9,8 @@
  * not chosen.
  *
  * A leader can make a rival only before it has the record. So the proof needs no clock, only the
- * attestations that stability rounds collect anyway (replication/repair/stability-rounds.ts):
+ * attestations that stability rounds collect anyway (replication/repair/stability-rounds.ts). In
+ * each such round, every replica attests, or reports, which dots it has:
  *
  * 1. A round finds the dots that all replicas have (**everywhere**), and those that any replica has
  *    (**anywhere**). The latter include all rivals of the former. The round is useless if a replica
@@ -62,7 +63,10 @@ export class ChosenRecords {
   #proofs = new Map<number, (Dots | undefined)[]>()
   readonly #frame = new RequestFrame()
   readonly #intent = new KeyRecord()
-  /** Number of reads that found no proof for their partition, as after a start. */
+  /**
+   * Number of reads that found no proof for their partition, as after a start. While it grows,
+   * stability rounds run more often.
+   */
   misses = 0
 
   constructor(options: ChosenRecordsOptions) {
@@ -97,6 +101,8 @@ export class ChosenRecords {
       spread !== undefined && descends(now.everywhere, spread.anywhere)
     const { waiting, won } = progress
     const vector = [first, waiting].find(hasPassed)?.everywhere
+    // Keep the same `won` object unless there are new dots. `#checkIntents` compares it by
+    // identity, and would otherwise read the intents again in every round.
     if (vector !== undefined && (won === undefined || !descends(won.vector, vector))) progress.won = { vector, actors }
     // Start over if the awaited dots have passed, or if no replica has one of them any longer. That
     // dot was lost with a disk, and the proof would wait for it for ever.

@@ -2,8 +2,9 @@
  * Identifies a request, so that it applies only once. A client numbers its writes, or gives a
  * request an idempotency key. Such a request has two hashes under the cluster's key:
  *
- * - The **record key** hashes the idempotency key and its scope, which is the user and the tag. The
- *   record belongs to the bucket, and stores the first response (versions/strong/responses.ts).
+ * - The **record key** hashes the idempotency key and its scope, which is the user and the tag (the
+ *   part of a key in braces). The record belongs to the bucket, and stores the first response
+ *   (versions/strong/responses.ts).
  * - The **fingerprint** hashes the operations in their order. It distinguishes a retry from another
  *   request.
  *
@@ -42,6 +43,8 @@ export function writerOf(
   if (idempotencyKey !== undefined) {
     const recordKey = recordKeyOf(responses.mac, user, idempotencyKey, operations[0]!.key)
     const fingerprint = fingerprintOf(responses.mac, operations, requested)
+    // The fingerprint serves as the writer's id. So a retry finds its cached response, and another
+    // request with the same idempotency key finds a different id, and is refused.
     return { id: fingerprint, recordKey, sequence: 0, openFrom: 0, timeMs: nowMs, isRepeat }
   }
   const { id, sequence = 0, openFrom = 0 } = identity!
@@ -52,6 +55,7 @@ export function writerOf(
 /** Returns the key of the record for an idempotency key. `key` is any key of the request. */
 export function recordKeyOf(mac: SipHash, user: string, idempotencyKey: string, key: Uint8Array): Uint8Array {
   const digest = new ByteWriter(16)
+  // Two hashes of 64 bits make a key of 128, so that different idempotency keys do not collide.
   for (const domain of recordKeyDomains) {
     mac.start()
     mac.updateU32(domain)

@@ -52,7 +52,11 @@ export class InPlaceRequest {
     const { u8, i32, bodyStart: start, bodyBytes } = frame
     const at = start + RequestAt.mutation
     const mutationBytes = bodyBytes - RequestAt.mutation
+    // The request must consist of one mutation, with no further operations after it.
     if (mutationBytes < MutationAt.type || i32[(start >>> 2) + 1] !== mutationBytes) return false
+    // The request may have a writer, the id and number under which its response is cached. Any
+    // other flag, as for a retry or an idempotency key, needs the general path. So does any flag of
+    // the mutation, as for a condition.
     if ((i32[start >>> 2]! & ~StepRequestFlag.writer) !== 0 || i32[at >>> 2]! >>> 16 !== 0) return false
     if (plainMutationBytes(u8, at, mutationBytes) !== mutationBytes || record.metadata.length > metadataBytesMax)
       return false
@@ -61,6 +65,7 @@ export class InPlaceRequest {
     if (kind === MutationKinds.put.code) record.setContentOfMutation(u8, i32, at)
     else if (kind === MutationKinds.delete.code && existed) record.setTombstone()
     else if (kind !== MutationKinds.increment.code || !this.#increment(record, existed, u8, i32, at)) return false
+    // The value of a delayed write may have expired already. The general path then deletes the key.
     if (!record.isTombstone && !record.isLive(nowMs)) return false
     const change = this.#change
     const { writer } = change
@@ -73,13 +78,16 @@ export class InPlaceRequest {
     writer.sequence = twoWordsAt(i32, (start + RequestAt.sequence) >>> 2)
     writer.openFrom = twoWordsAt(i32, (start + RequestAt.openFrom) >>> 2)
     writer.timeMs = twoWordsAt(i32, (start + RequestAt.timeMs) >>> 2)
+    // The numbers may come from a peer. Leave those that are out of range to the decoder.
     const isWriter = Math.min(writer.id, writer.sequence, writer.openFrom, writer.timeMs) >= 0
     if (!isWriter || Math.max(writer.id, writer.sequence, writer.openFrom) > Number.MAX_SAFE_INTEGER) return false
     if (writer.timeMs > timeMsMax) return false
     this.#encodeResponse(record, existed, kind === MutationKinds.increment.code)
     const into = this.#metadata
     const length = writeNextMetadata(record.metadata, change, this.response, into.u8)
+    // The request may have run before, or the reply cache may be full or malformed.
     if (length < 0) return false
+    // Zero the padding, because the bytes are copied in whole words.
     putU32(into.u8, length, 0)
     record.metadata.set(into.u8, into.i32, 0, length)
     return true
@@ -90,6 +98,8 @@ export class InPlaceRequest {
     const before = existed ? smallCounterAt(value.u8, value.start, value.start + value.length, false) : 0
     record.setContentOfMutation(u8, i32, at)
     const total = before + smallCounterAt(u8, value.start, value.start + value.length, true)
+    // NaN: the value or the amount is not an integer of at most 15 digits, whose sum is exact. A
+    // content type that is stored as text, and not as a code, needs the general path too.
     if (Number.isNaN(total) || record.type.length > 0) return false
     const into = this.#counter
     const length = writeSmallCounter(into.u8, total)

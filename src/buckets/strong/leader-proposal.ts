@@ -1,6 +1,7 @@
 /**
- * Runs Paxos for a leader (leader.ts). A **proposal** serves some of the leader's requests, or
- * begins its term. It takes one or more **steps**, each with two parts:
+ * Runs Paxos for a leader (leader.ts). A replica that **promises** a term accepts no record of an
+ * earlier one. A **proposal** serves some of the leader's requests, or begins its term. It takes
+ * one or more **steps**, each with two parts:
  *
  * 1. The shard runs the requests on its records, and assigns dots and ballots to the new ones
  *    (buckets/strong/apply.ts). If a key has no record of this term, the shard runs nothing. Then a
@@ -99,8 +100,9 @@ export type ProposalParts = CoordinatorParts & {
 }
 
 /**
- * A step needs the window (leader.ts) only if its records exceed twice its requests by more than
- * this.
+ * A small request, such as a `touch`, may rewrite a large record. A bucket's **window** limits the
+ * bytes of such records in flight, so that they cannot fill the shared connections (leader.ts). A
+ * step needs the window only if its records exceed twice its requests by more than this.
  */
 const smallRecordsBytesMax = 16 * 1024
 /**
@@ -186,6 +188,8 @@ export class LeaderProposal extends Operation {
   protected begin(): void {
     const nowMs = this.#parts.clock.monotonicMs()
     const first = this.requests[0]
+    // A proposal gets at least the default timeout, because its failure may fail other requests or
+    // end the term. One client's short deadline must not cause that.
     this.#deadlineMs = Math.max(
       nowMs + Limits.timeoutMsDefault,
       first === undefined ? 0 : first.frame.deadlineMs(nowMs),
@@ -276,6 +280,8 @@ export class LeaderProposal extends Operation {
     assert(kind === StepKind.claimIntent || queue.openIn === term, 'A term must begin by claiming the intent')
     this.nextAttempt()
     this.#kind = kind
+    // A lone request goes to the shard as it is, which allows the shard's fast path. Records of
+    // other replicas and the marks of unconfirmed keys can travel only in a `step` frame.
     const single = this.#known.length === 0 && term.unconfirmed.size === 0 ? this.#single : undefined
     const frame = single ?? this.#stepRequest()
     // Skip the prepare if this node is the only replica. The keys of an intent need none either,
@@ -303,6 +309,7 @@ export class LeaderProposal extends Operation {
     const requests = this.#kind === StepKind.run ? this.requests : noRequests
     for (const { frame } of requests) frame.copyTo(parts.append(frame.bytes))
     for (const key of requests.length > 0 && this.term.unconfirmed.size > 0 ? this.#keysOfStep() : []) {
+      // Within a step, a `read` frame tells the shard to write that key again.
       if (this.term.unconfirmed.has(nameOf(bucketId, key)))
         this.frame.create(FrameKind.read, bucketId, key, 0).copyTo(parts.append(this.frame.bytes))
     }
@@ -327,6 +334,7 @@ export class LeaderProposal extends Operation {
   #onStepped(result: ResponseFrame | SunwiseError): void {
     const hasWrittenNothing =
       result instanceof ResponseFrame ? result.has(ResponseFlag.needsPrepare) : result.outcome === 'none'
+    // Once the intent is stored, the transaction may still complete although this step has failed.
     if (hasWrittenNothing && !this.#followsIntent) this.#mayHaveWritten = false
     if (!this.#succeeded(result)) return
     if (result.has(ResponseFlag.needsPrepare)) {
@@ -352,6 +360,8 @@ export class LeaderProposal extends Operation {
       this.followers = [...this.requests.slice(responses), ...(this.followers ?? [])]
       this.requests = this.requests.slice(0, responses)
     }
+    // A step without records still needs one call, in which a majority confirms the term. Otherwise
+    // a deposed leader could respond with an old value.
     this.#callCount = Math.max(1, records)
     if (excessBytes <= smallRecordsBytesMax) this.#beginRound('accepting', this.#callCount)
     else this.#enterWindow()
@@ -422,6 +432,9 @@ export class LeaderProposal extends Operation {
   #onPrepared(result: ResponseFrame | SunwiseError, index: number): void {
     // A call that was repeated may get two responses, and only the first counts.
     if (this.#hasResponded[index] || !this.#succeeded(result)) return
+    // `same`: this node already has the latest record, so the shard needs nothing. Otherwise the
+    // next step carries that record in a `replicate` frame. If the replicas are unanimous, it
+    // carries their digest in a `prepare` frame, so that the shard need not write the key again.
     if (result.has(ResponseFlag.unanimous) || !result.has(ResponseFlag.same)) {
       const known = this.#prepareRequest(index).resizeBody(result.bodyBytes)
       if (!result.has(ResponseFlag.unanimous)) known.kind = FrameKind.replicate
@@ -434,6 +447,7 @@ export class LeaderProposal extends Operation {
 
   #onAccepted(result: ResponseFrame | SunwiseError, index: number): void {
     if (this.#hasResponded[index] || !this.#succeeded(result)) return
+    // All responses of the step report the acks of its first record as their receipt.
     if (this.#kind === StepKind.run && index === 0) this.#receipt.copy(result)
     if (this.#endsRound(index)) this.#endStep()
   }
@@ -490,6 +504,7 @@ export class LeaderProposal extends Operation {
     if (phase !== 'promising' && phase !== 'stepping') this.#diskSinceMs = this.#parts.pauses.awakeMs
     if (!this.#continues(this.#abortReason(nowMs))) return
     if ((phase !== 'preparing' && phase !== 'accepting') || nowMs < this.#resendAtMs) return
+    // The longer a round lasts, the less often it is repeated, so as not to add to an overload.
     this.#resendAtMs = nowMs + Math.max(this.#resendMs, (nowMs - this.#roundBeganMs) / 2)
     this.#sendRound()
   }
@@ -499,6 +514,8 @@ export class LeaderProposal extends Operation {
       return new SunwiseError('TIMEOUT', 'The replicas did not respond before the deadline')
     const { routes, routing, pauses } = this.#parts
     const { nodes, groups, candidates } = routes.of(this.queue.partition, 'strong')
+    // `skipsDiskTimeout`: this node's previous term already ended this way. A disk that is always
+    // slow would otherwise end every term.
     if (pauses.awakeMs - this.#diskSinceMs > diskMsMax && !this.term.skipsDiskTimeout && countOf(candidates) > 2) {
       this.term.hasHung = true
       return new SunwiseError('SHARD_UNAVAILABLE', 'The disk or the shard of the leader hangs')
@@ -541,7 +558,7 @@ export class LeaderProposal extends Operation {
     const outcome = this.#mayHaveWritten && !hasOnlyConfirmed ? 'unknown' : 'none'
     // If replicas are full, a read or a delete must not fail only because it shared its proposal
     // with a write that needs space. It gets NOT_READY, so that its coordinator retries it, and the
-    // queue keeps the two kinds apart for a while.
+    // queue keeps the two kinds apart for a while. `refusals` lists other replicas that are full.
     const isShared = (lacksCapacity(error.code) || error.extra?.['refusals'] !== undefined) && requests.some(mayGrow)
     if (isShared) queue.separatesUntilMs = clock.monotonicMs() + separatesMs
     this.end()

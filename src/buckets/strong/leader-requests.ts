@@ -48,6 +48,7 @@ type Parts = CoordinatorParts & LeaderRequestsOptions
 const resendMs = 2000
 /** A replica that is still not ready after this many attempts counts as silent. */
 const transientsMax = 8
+/** An attempt's number is the index of its call, which must be below 1024 (batch/operation.ts). */
 const attemptsMask = 1023
 
 class LeaderRequest extends Operation {
@@ -185,6 +186,7 @@ class LeaderRequest extends Operation {
     this.#position = position
     this.#attempt = (this.#attempt + 1) & attemptsMask
     this.#askedMs = Number.POSITIVE_INFINITY
+    // Wait for `resendMs` plus the age of the request, so that the intervals double.
     this.#retryAtMs = 2 * nowMs - this.#startedMs + resendMs
     this.#unknown++
     const isLocal = bitOf(position) === route.self
@@ -201,10 +203,13 @@ class LeaderRequest extends Operation {
     const { frame } = this
     const { up, stalled } = this.#health
     const { candidates, self } = this.#route
+    // The term is from a phase of a move that this node does not know yet, so it names no leader.
     if (leader < 0) return -1
     frame.silent = 0
     if (this.#isProtected(leader, nowMs)) return hasPosition(up, leader) ? leader : -1
     const silent = this.#silent | this.#avoided
+    // The leader may know of a later term. It may depose that term's leader only if this request
+    // has already failed there.
     frame.silent = this.#silent
     if (!hasPosition(silent, leader)) return leader
     frame.silent = silent & candidates
@@ -248,14 +253,19 @@ class LeaderRequest extends Operation {
     this.#refresh()
     // An error of an earlier attempt must not disturb the current one. Its success counts, above.
     if (attempt !== this.#attempt) return
+    // The replica has left the route meanwhile, so its error says nothing about the current ones.
     if (this.#position < 0) return this.#wait(result, nowMs)
     this.#failure = result
     if (result.code === 'TIMEOUT' && result.outcome === 'none' && !frame.has(RequestFlag.ignoresClock)) {
       // The leader has refused the request as expired, although by this node's clock it may have
-      // time left. The two clocks then differ, so retry without that check.
+      // time left. The two clocks then differ, so retry without that check. The retry is still sent
+      // only before the deadline, by this node's monotonic clock.
       frame.flags |= RequestFlag.ignoresClock
       if (nowMs < this.#deadlineMs) return this.#send(nowMs)
     }
+    // If this node has learned a later term, it can ask that term's leader at once. Otherwise the
+    // leader is just changing, so wait a moment. A replica that fails for a reason of its own, such
+    // as its disk, is passed over, and the next one may depose it.
     if (result.code === 'NOT_LEADER' && this.#parts.promises.of(frame.partition) > this.#term) this.#send(nowMs)
     else if (result.code === 'NOT_LEADER' || (isTransient(result) && ++this.#transients < transientsMax))
       this.#wait(result, nowMs)
@@ -271,6 +281,9 @@ class LeaderRequest extends Operation {
     // A response that starts with 0 is a success, and need not be decoded.
     const failure = result.u8[result.bodyStart] === 0 || mayHaveApplied ? undefined : decodeResponse(result.body)
     const flags = u8[bodyStart]!
+    // A client's retry must keep its time, because its first attempt may have applied through
+    // another node. A request with an idempotency key (`recordKey`) is exempt: its record remembers
+    // the first attempt, and its time is only this node's.
     const mayTakeTime =
       flags & StepRequestFlag.writer && (flags & StepRequestFlag.recordKey || (flags & StepRequestFlag.repeat) === 0)
     const timeWord = (bodyStart + RequestAt.timeMs) >>> 2
@@ -286,6 +299,7 @@ class LeaderRequest extends Operation {
       // behind, or if the key has many writers. This node knows that no attempt has applied, so it
       // retries with a later time.
       putTwoWords(i32, timeWord, failure.closedMs + 1)
+      // With a new time, the key no longer refuses the write as old. So check for a pause again.
       this.#askedMs = this.#startedMs
       return this.#send(this.#parts.pauses.poll())
     }
@@ -307,6 +321,8 @@ class LeaderRequest extends Operation {
     // one of them leads, it completes or defeats that write. So reads and deletes try every replica
     // as the leader, while writes that need space fail at once.
     if (extra?.['refusals'] !== undefined) return frame.has(RequestFlag.mayGrow) || tried >= replicas
+    // Here the leader itself is full. Another replica may have space, so try a second one. If that
+    // is full too, three replicas have no majority with space left.
     return lacksCapacity(code) && tried >= Math.min(2, replicas)
   }
 
@@ -327,6 +343,8 @@ class LeaderRequest extends Operation {
 
   #timedOut(): SunwiseError {
     const failure = this.#failure
+    // If the request was waiting to retry, the cause of that wait tells the client more than a
+    // timeout. NOT_LEADER does not, because it only steers requests between nodes.
     if (this.#position < 0 && failure !== undefined && failure.code !== 'NOT_LEADER') return failure
     return new SunwiseError('TIMEOUT', `No leader of partition ${this.frame.partition} responded before the deadline`)
   }

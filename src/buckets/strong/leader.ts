@@ -134,6 +134,7 @@ export class Leader implements Service {
     const { bucketOf, refusal, promises } = this.#parts
     const { partition, bucketId } = frame
     const bucket = bucketOf(bucketId)
+    // `false`: the sender may have learned of a new bucket before this node, so it should retry.
     if (bucket?.consistency !== 'strong')
       return handler.onResult(bucket ? malformed() : bucketNotHere(bucketId, false), token)
     const problem = this.leadership.isTransferring(partition)
@@ -149,6 +150,8 @@ export class Leader implements Service {
     this.busy[frame.partition]!++
     request.queue = this.#queueOf(frame.bucketId, frame.partition)
     request.hash = this.#parts.localShards.hashOf(frame)
+    // Decode a request only if it may have several keys or a reserved one, or if a slot is locked.
+    // A slot lock makes the other requests for a hash slot wait while a Redis script runs.
     const isPlain =
       isSingleRequest(frame.u8, frame.bodyStart, frame.bodyBytes) && !isReservedKey(frame.u8, frame.keyStart)
     if (isPlain && this.#slotLocks.isEmpty) this.#enqueue(request)
@@ -159,6 +162,7 @@ export class Leader implements Service {
     const { frame } = request
     const decoded = isPlain ? undefined : decodeRequest(frame.key, frame.body)
     const keys = decoded && keysOfRequest(decoded)
+    // This node leads only this partition for the request, so all its keys must be in it.
     if (!isPlain && keys?.every((key) => partitionOfKey(key) === frame.partition) !== true) {
       return request.onResult(malformed(), request.token)
     }
@@ -223,6 +227,7 @@ export class Leader implements Service {
     const { queue, hash } = request
     const term = this.#terms.current(queue.partition)
     const isFree = queue.waiting.length === 0 && !queue.isExclusive && term !== undefined && queue.openIn === term
+    // Fast path. A request may skip the queue only if it overtakes no waiting request.
     if (isFree && !this.#byHash.has(hash)) return this.#start(queue, term, request.alone, false)
     queue.waiting.push(request)
     this.#proposeNext(queue)
@@ -257,6 +262,8 @@ export class Leader implements Service {
     }
     const first = waiting[0]!
     const proposal = queue.openIn === term && first.keys === undefined ? this.#byHash.get(first.hash) : undefined
+    // The key is busy. The request waits with that proposal, so that it does not block the requests
+    // for other keys behind it. It returns to the front of the queue when the proposal ends.
     if (proposal?.queue === queue) {
       proposal.followers ??= []
       proposal.followers.push(waiting.shift()!)
@@ -266,12 +273,15 @@ export class Leader implements Service {
     // space for only one of them, so this request runs exclusively.
     const isExclusive = queue.openIn !== term || first.keys !== undefined || proposal !== undefined
     if (isExclusive && queue.proposals > 0) return false
+    // A term begins with a proposal without requests, which completes or defeats any transaction
+    // that an earlier leader has left half done.
     if (queue.openIn !== term) {
       this.#start(queue, term, [], true)
       return true
     }
     const nowMs = clock.monotonicMs()
     const taken = takeRequests(waiting, isExclusive, nowMs < queue.separatesUntilMs)
+    // A request past its deadline must not run, because its client may have written the key again.
     const late = taken.filter(({ frame }) => frame.deadlineMs(nowMs) <= nowMs)
     const inTime = taken.filter((request) => !late.includes(request))
     if (inTime.length > 0) this.#start(queue, term, inTime, isExclusive)
@@ -346,9 +356,12 @@ function takeRequests(waiting: Request[], isExclusive: boolean, separates: boole
   let count = 0
   for (const request of waiting) {
     if (!isExclusive && (request.keys !== undefined || request.hash !== first.hash)) break
+    // Replicas were full a moment ago. Reads and deletes must not fail with a write that needs
+    // space.
     if (separates && mayGrow(request) !== mayGrow(first)) break
     if (isExclusive) for (const key of request.keys ?? [request.frame.key]) keys.add(keyText(key))
     bytes += request.frame.bodyBytes
+    // The first request is exempt from the limits, or a large one would block the queue for ever.
     if (count > 0 && (keys.size > proposalKeysMax || bytes > proposalBytesMax || count === proposalRequestsMax)) break
     count++
   }

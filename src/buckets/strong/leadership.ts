@@ -130,12 +130,17 @@ export class Leadership {
    */
   #successorOf(partition: number): string | undefined {
     const { routes, promises } = this.#parts
+    // A partition without any term has never had a leader, so there is nothing to hand over.
     if (promises.highestOf(partition) === 0 || !this.#leads(partition)) return undefined
     const { nodes, candidates, self, groups } = routes.of(partition, 'strong')
     const preferred = firstPosition(candidates)
     return preferred < 0 || bitOf(preferred) === self || groups.length > 1 ? undefined : nodes[preferred]
   }
 
+  /**
+   * Whether this node can reach all replicas. Leadership moves only then, because a replica that
+   * cannot reach the new leader would depose it again at its next request.
+   */
   #reachesAll(partition: number): boolean {
     const { nodes, writers } = this.#parts.routes.of(partition, 'strong')
     return (healthOf(this.#parts.routing(), nodes).up & writers) === writers
@@ -153,6 +158,8 @@ export class Leadership {
       if (isDue && !this.#transfers.has(partition) && this.#reachesAll(partition))
         this.#transfers.set(partition, { untilMs: nowMs + pauseMsMax, isAsked: false })
     }
+    // Forget a replica only once its backoff no longer matters: `#startWaiting` looks back for at
+    // most twice the longest wait.
     for (const [node, { returnedMs, healthySinceMs }] of this.#preferred) {
       if (!wanted.has(node) && nowMs - (returnedMs || healthySinceMs) > 2 * waitMsMax) this.#preferred.delete(node)
     }
@@ -163,10 +170,15 @@ export class Leadership {
     const node = this.#successorOf(partition)
     if (node === undefined) return void this.#transfers.delete(partition)
     this.#transfers.set(partition, { untilMs: nowMs + pauseMsMax, isAsked: true })
+    // The request concerns all buckets, so it has the bucket id 0. Its key only selects the
+    // partition.
     const frame = new RequestFrame().create(FrameKind.takeOver, 0, intentKeyOf(partition), 0)
     frame.term = promises.of(partition)
+    // A replica takes a new term only if the leader is named as silent, so this node names itself.
     frame.silent = routes.of(partition, 'strong').self
     frame.deadline = nowMs + takeOverMsMax
+    // After a failure, the replica must be healthy for a whole wait again. NOT_LEADER is exempt,
+    // because it says only that another node has taken a term meanwhile.
     const handler = handlerOf((result) => {
       const preferred = this.#preferredOf(node, nowMs)
       this.#transfers.delete(partition)
@@ -188,6 +200,7 @@ export class Leadership {
   takeOver({ partition, term: known, silent }: RequestFrame, handler: Handler, token: number): void {
     const { promises, localShards } = this.#parts
     promises.learn(partition, known)
+    // A leader stores each record first, so a full one would fail writes that the others can take.
     const isFit = localShards.readerOf(partition).isFull !== true && this.#reachesAll(partition)
     const problem = isFit ? this.#terms.take(partition, known, silent, true) : wrongEpoch()
     if (problem !== undefined) return handler.onResult(problem, token)

@@ -1,8 +1,9 @@
 /**
- * Runs the first phase of Paxos for one key: a majority of a group promises the request's term, and
- * returns its records. The response has their join, or the flag `same` if this node's own record is
- * that join. A prepare does not retry replicas that refuse it, because its proposal repeats the
- * whole call (leader-proposal.ts).
+ * Runs the first phase of Paxos for one key: a majority of a group promises to refuse all terms
+ * before the request's, and returns its records. A group is the replicas of the partition, or
+ * during a move either the old or the new ones. The response has the join of the records, or the
+ * flag `same` if this node's own record is that join. A prepare does not retry replicas that refuse
+ * it, because the leader repeats the whole call (leader-proposal.ts).
  *
  * The leader must write a record of an earlier term again, which a full replica would refuse. So if
  * one is full, the prepare asks all replicas. If they have the same record, the response is
@@ -66,11 +67,13 @@ class Prepare extends QuorumRead {
   }
 
   #mayBeUnanimous(agreed: ResponseFrame, silent: number): boolean {
+    // Do not wait for unanimity if a remaining replica has refused or cannot be reached.
     if (!this.#hasFullReplica || (silent & ~(this.waiting | this.askable)) !== 0) return false
     const { record } = this.parts
     record.loadBody(agreed)
     // The partition must not have moved since the record was written. Otherwise a replica of
-    // another stage may have a later record that none of the current replicas has seen.
+    // another stage (a phase of a move, or the time between moves) may have a later record that
+    // none of the current replicas has seen.
     return epochOf(record.term) === epochOf(this.frame.term) && this.route.groups.length === 1
   }
 

@@ -21,8 +21,9 @@ export type PromisesOptions = {
   readonly catalog: Pick<Catalog, 'get' | 'commit'>
   readonly routing: () => Pick<Routing, 'changedAt'>
   /**
-   * Announces a new generation to the other members (rollback-check.ts). They can then detect a
-   * rollback that makes this node forget the promises that it stores next.
+   * Announces a new generation, a counter of this node's starts and votes, to the other members
+   * (rollback-check.ts). They can then detect a rollback to an older disk, which makes this node
+   * forget the promises that it stores next.
    */
   readonly advance: (done: Done) => void
 }
@@ -51,6 +52,7 @@ export class Promises implements Acceptor {
 
   /** Returns the lowest term that this replica does not refuse. */
   of(partition: number): number {
+    // Each change of the partition's replicas ends all earlier terms, without any stored promise.
     const first = firstTerm(this.#options.routing().changedAt(partition))
     return Math.max(first, this.#known[partition]!)
   }
@@ -90,6 +92,7 @@ export class Promises implements Acceptor {
    * another replica. This node then refuses every leader up to and including that term's round.
    */
   adopt(partition: number, highest: number, done: Done): void {
+    // The other replica knows no term of the partition, so there is no promise to adopt.
     if (highest === 0) return done(undefined)
     this.promise(partition, endOfRound(highest), done)
   }

@@ -64,6 +64,10 @@ class StrongRequest extends ClientRequest<unknown> {
   build: Build<unknown> | undefined = undefined
   /** Whether the request is a single write, whose errors must not name an operation. */
   isSingle = false
+  /**
+   * The Redis commands only read, remove data or change an expiry. The request then lacks the flag
+   * `mayGrow`, so that it is not refused together with writes when replicas are full.
+   */
   neverGrows = false
   #partition = 0
   #count = 0
@@ -153,6 +157,8 @@ class StrongRequest extends ClientRequest<unknown> {
   #expiredEarly(results: readonly StrongOperationResult[]): boolean {
     return results.some(({ expiresAtMs, modifiedAtMs = 0 }, index) => {
       if (expiresAtMs === 0 || expiresAtMs > modifiedAtMs) return false
+      // The clocks of this node and the leader may each be off by the maximum offset, in opposite
+      // directions. A value with less time left than that may expire at once without any fault.
       return (this.#expiries[index] ?? 0) > this.parts.clock.monotonicMs() + 2 * ClusterLimits.clockOffsetMsMax
     })
   }
@@ -268,6 +274,7 @@ export class StrongRequests implements BucketRequests {
     deadlineMs: number,
     done: Callback<Undone>,
   ): void {
+    // The intent's key is reserved, so the leader gives this request the partition to itself.
     const operations = [{ key: intentKeyOf(partition), mutation: bareMutation('undo', encodeUndoRequest(request)) }]
     const options = { timeoutMs: deadlineMs - this.#parts.clock.monotonicMs() }
     this.#take<Undone>(([result], confirmation) => ({

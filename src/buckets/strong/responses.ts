@@ -12,6 +12,7 @@ import type { StrongOperationResult } from '../../versions/strong/request-codec.
 
 /** The ETag is the ballot of the key's last change. */
 function etagOf({ set, cursor }: KeyRecord, hasValue: boolean): ETag | undefined {
+  // A record with a single version is read through a cursor, and has no decoded `set`.
   const u8 = set === undefined ? cursor.metadata.u8 : set.metadata
   const at = set === undefined ? cursor.metadata.start : 0
   if (!hasValue || u8 === undefined) return undefined
@@ -75,5 +76,6 @@ export function strongWriteResponse(
 export function strongPage(responses: ResponseBuilder, bucket: ResolvedBucket, found: FoundPage): ListPage {
   const page = responses.ofPage(bucket, found, staleFormat)
   const keys = page.keys.filter(({ key }) => !isReservedKey(key))
+  // A list reads replicas without their leader, so it may show a write that later loses.
   return { ...page, keys, ...(page.receipt && { receipt: { ...page.receipt, linearizable: false } }) }
 }

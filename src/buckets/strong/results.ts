@@ -46,12 +46,15 @@ export function resultsIn(
 ): readonly StrongOperationResult[] | SunwiseError {
   const { u8, bodyStart } = result
   const end = bodyStart + result.bodyBytes
+  // Fast path without allocation: a success, whose first byte is 0, with exactly one result.
   if (u8[bodyStart] === 0 && single[0].load(u8, bodyStart + 1, end) === end) return single
   const response = decodeResponse(u8, bodyStart, end)
   if (response === undefined)
     return new SunwiseError('INTERNAL', 'Cannot read the response of the leader', { outcome: 'unknown' })
   if (!('code' in response)) return response
   const { code, isFinal, operation, etag, closedMs } = response
+  // A final failure, such as a failed condition, is the result of running the request. The key
+  // caches it for retries, so no other attempt can apply.
   if (isFinal) {
     const extra = { ...(!isSingle && { operation }), ...(etag && { etag: etagText(etag) }) }
     const message =
@@ -64,7 +67,8 @@ export function resultsIn(
       'An earlier attempt has run, but its response was too large to store; read the keys to see its effect'
     return new SunwiseError(code, message, { outcome: 'unknown' })
   }
-  // The reply cache has dropped the response that an earlier attempt would have left.
+  // The reply cache has dropped the response that an earlier attempt would have left: it has
+  // evicted those up to `closedMs`, or (ABORTED) the writer has declared this write finished.
   if (closedMs > 0 || code === 'ABORTED') {
     const message = 'The key no longer remembers whether this write was applied; read it to find out'
     return new SunwiseError('TIMEOUT', message, { outcome: 'unknown' })

@@ -33,6 +33,9 @@ export function toStrongGet(frame: RequestFrame): RequestFrame {
 export class StrongGet extends KeyRead {
   protected override begin(): void {
     const { frame } = this
+    // `inTerm` marks a linearizable read, which needs a majority whatever its `r`. The coordinator
+    // gets only the digest of this node's record, but needs the record's term too, to check that no
+    // later leader can have replaced it (strong-read.ts).
     if (frame.has(RequestFlag.inTerm)) {
       frame.level = quorumLevel
       putTwoWords(
@@ -41,14 +44,16 @@ export class StrongGet extends KeyRead {
         frame.has(RequestFlag.hasDigest) ? this.reads.record.term : 0,
       )
     }
-    // The read must keep its place among the writes of its batch. If it found a record that is not
-    // settled, it would be sent again, and would then see later writes. So it is an `apply` request
-    // from the start.
+    // The read must keep its place among the writes of its client's batch. If it found a record
+    // that is not settled, it would be sent again, and would then see later writes. So it is an
+    // `apply` request from the start.
     if (frame.has(RequestFlag.afterWrites)) toStrongGet(frame)
     super.begin()
   }
 
   override onResult(result: ResponseFrame | SunwiseError): void {
+    // The flag `response` means that the read ran as an `apply` request. Otherwise the body is a
+    // record.
     if (!(result instanceof ResponseFrame && result.has(ResponseFlag.response))) return super.onResult(result)
     const { responses } = this.parts
     const results = resultsIn(result, false, true)
@@ -61,7 +66,8 @@ export class StrongGet extends KeyRead {
 
   protected override onRecord(result: ResponseFrame): void {
     const { service, clock } = this.parts
-    // With a receipt, the coordinator has checked the record.
+    // A read at r=one accepts any record. A response with a receipt, which lists the replicas that
+    // were read, comes from the coordinator, which has checked the record.
     const isChecked = !this.frame.has(RequestFlag.inTerm) || result.receiptBytes > 0
     if (isChecked || this.reads.record.isSettled(clock)) return super.onRecord(result)
     this.isLocal = false

@@ -23,10 +23,14 @@ import { epochOf } from './term.ts'
 export class StrongRead extends QuorumRead {
   protected override readonly isRequest = true
   readonly #leaders: Service
-  /** The stage of the partition when the replicas were asked. */
+  /**
+   * The stage of the partition when the replicas were asked: the epoch in which its current phase
+   * of a move, or the time between moves, began.
+   */
   #stage = 0
   /** The term of the record that the router has read. */
   #preReadTerm = 0
+  /** The highest term that a responding replica has promised, and below which it refuses writes. */
   #promisedMax = 0
   /** The replicas that have proved their record chosen. */
   #chosen = 0
@@ -39,6 +43,7 @@ export class StrongRead extends QuorumRead {
 
   protected override begin(): void {
     const { frame } = this
+    // The router appends the term of its record to the digest. Replicas get only the digest.
     this.#preReadTerm = twoWordsAt(frame.i32, (frame.bodyStart + digestBytes) >>> 2)
     frame.resizeBody(digestBytes)
     super.begin()
@@ -49,6 +54,7 @@ export class StrongRead extends QuorumRead {
   }
 
   protected override groupsOf({ groups, readGroups }: PartitionRoute): readonly number[] {
+    // Return both groups of a move, the old and the new replicas, so that `onReachable` sees it.
     return groups.length > 1 ? groups : readGroups
   }
 
@@ -83,6 +89,9 @@ export class StrongRead extends QuorumRead {
 
   protected onAgreement(acks: number): void {
     const { clock, routing, record, settledReads } = this.parts
+    // Undefined: the replicas agree with the record that the router has read, and found settled. A
+    // record is not settled if it belongs to a transaction or has expired. Only a leader decides
+    // then.
     const agreed = this.agreedBy(acks)
     if (agreed !== undefined) record.loadBody(agreed)
     const term = agreed === undefined ? this.#preReadTerm : record.term
@@ -90,6 +99,7 @@ export class StrongRead extends QuorumRead {
     // A proof is not enough once a replica has promised a term of a later stage. The partition is
     // then moving, and its new replicas may have accepted later records.
     const isProved = (this.#chosen & acks) !== 0 && epochOf(this.#promisedMax) <= this.#stage
+    // If the stage has changed during the read, other replicas may have accepted later records.
     const isChosen = (isOfLatestTerm || isProved) && routing().changedAt(this.frame.partition) === this.#stage
     // The router has read this node's replica without looking for a proof, and this node may have
     // the only one. So ask that replica again before turning to the leader.
@@ -120,6 +130,7 @@ export class StrongRead extends QuorumRead {
   }
 
   protected override onTooFew(): void {
+    // These errors mean that a replica is starting, resyncing or at another epoch (see `mayRetry`).
     if (isTransientForRead(this.failure) || this.failure?.code === 'SHARD_UNAVAILABLE') this.#askLeader()
     else super.onTooFew()
   }

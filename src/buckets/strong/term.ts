@@ -6,8 +6,9 @@
  *   bits 4-29   round, from 1 on
  *   bits 0-3    the leader's position among the replicas of that stage
  *
- * So no two nodes take the same term, and every stage of a move begins above all earlier terms.
- * Round 0 has no leader: it is what every replica has promised when a stage begins.
+ * A **stage** is one phase of a partition's move, or the time between moves. No two nodes take the
+ * same term, and every stage begins above all earlier terms. Round 0 has no leader: it is the
+ * lowest term that a replica accepts when a stage begins.
  */
 import { assert } from '../../base/assert.ts'
 import { firstPosition, hasPosition } from '../../replication/masks.ts'
@@ -23,6 +24,7 @@ export function firstTerm(epoch: number): number {
 
 /** Returns the term in the round after `term` that the replica at `position` may lead. */
 export function nextTerm(term: number, position: number): number {
+  // The highest position is reserved for `endOfRound`.
   assert(position >= 0 && position < roundUnit - 1, 'A leader must have a position, or two could share a term')
   return term - positionOf(term) + roundUnit + position
 }
@@ -45,6 +47,7 @@ export function positionOf(term: number): number {
  */
 export function leaderOf(routes: Routes, partition: number, term: number): number {
   if (epochOf(term) !== routes.changedAt(partition)) return -1
+  // The candidates are the replicas that may lead. The first one is preferred.
   const { candidates } = routes.of(partition, 'strong')
   const isNamed = hasLeader(term) && hasPosition(candidates, positionOf(term))
   return isNamed ? positionOf(term) : firstPosition(candidates)

@@ -33,6 +33,7 @@ export type Term = {
 
 /** Maximum memory for the unconfirmed keys of all terms. Beyond it, a term ends instead. */
 const unconfirmedBytesMax = 4 * 1024 * 1024
+/** Estimates the memory of an entry in `unconfirmed`. */
 const bytesOf = (name: string): number => 64 + name.length
 
 type Parts = Pick<CoordinatorParts, 'routes' | 'routing' | 'promises'> & {
@@ -66,6 +67,7 @@ export class Terms {
   take(partition: number, known: number, silent: number, isTransfer = false): SunwiseError | undefined {
     const { routes, routing, promises, localShards } = this.#parts
     promises.learn(partition, known)
+    // A replica that lost data has also lost its promises, so it could take the same term twice.
     if (localShards.isResyncing(partition)) {
       return new SunwiseError('RESYNCING', `Partition ${partition} may lack data on this node and is being repaired`)
     }
@@ -73,9 +75,11 @@ export class Terms {
     const { self, candidates, nodes } = routes.of(partition, 'strong')
     const promised = promises.of(partition)
     const leader = leaderOf(routes, partition, promised)
+    // This node does not know the term's epoch yet, or is not among the replicas that may lead.
     if (leader < 0 || (candidates & self) === 0) return wrongEpoch()
-    // `silent` has positions in the sender's stage. In another stage they name other replicas, so
-    // the wrong leader could be deposed.
+    // `silent` has positions among the replicas of the sender's stage (a phase of a move, or the
+    // time between moves). In another stage they name other replicas, so the wrong leader could be
+    // deposed.
     const displaces = epochOf(known) === routing().changedAt(partition) && hasPosition(silent, leader)
     if (bitOf(leader) !== self && !displaces) return notLeader(partition, promised)
     const before = this.#terms[partition]
@@ -91,6 +95,8 @@ export class Terms {
       hasHung: false,
       unconfirmed: new Set(),
     }
+    // A deposed replica must wait before it gets leadership back (leadership.ts). One that has
+    // handed over voluntarily has not failed.
     if (bitOf(leader) !== self && !isTransfer) this.onDisplaced(nodes[leader]!)
     return undefined
   }
@@ -98,6 +104,7 @@ export class Terms {
   /** Records that a key's record may lack a majority. */
   markUnconfirmed(term: Term, name: string): void {
     if (term.unconfirmed.has(name)) return
+    // Ending the term is safe without the mark, because the next term writes every key again.
     if (this.#unconfirmedBytes + bytesOf(name) > unconfirmedBytesMax) term.hasEnded = true
     else {
       term.unconfirmed.add(name)

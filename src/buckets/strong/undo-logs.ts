@@ -53,6 +53,8 @@ export class UndoLogs {
     if (log === undefined) return undefined
     log.usedMs = nowMs
     if (request.kind === UndoKind.read && log.term === scope.term) return this.#read(log, request)
+    // The list closes the log, or the term has changed. In that case another leader may have run
+    // transactions that this log lacks.
     this.#drop(log)
     return undefined
   }
@@ -64,10 +66,12 @@ export class UndoLogs {
     for (const { key, content, metadata } of before()) {
       const text = keyText(key)
       for (const log of logs) {
+        // Only a key's first old state predates the list. Keys that the list has passed need none.
         if (log.states.has(text) || !isAfter(key, log.after)) continue
         const state = {
           key: copyOf(key),
           content: content && { ...content, value: copyOf(content.value) },
+          // A list does not show the reply cache, which would only take memory.
           metadata: { ...metadata, replyCache: [] },
         }
         log.states.set(text, state)
@@ -115,10 +119,12 @@ export class UndoLogs {
     let count = 0
     for (let bytes = 0; count < wanted.length && bytes < responseBytesMax; count++) bytes += bytesOf(wanted[count]!)
     const isCut = count < wanted.length
+    // Without `upTo`, the list has reached the end of the partition, and needs the log no longer.
     if (upTo === undefined && !isCut) this.#drop(log)
     return encodeUndoPage({ states: wanted.slice(0, count), isCut })
   }
 
+  /** Drops the largest logs first, so that few lists have to read their partition again. */
   #shrink(): void {
     while (this.#bytes > this.#bytesMax) this.#drop(this.#all().reduce((a, b) => (b.bytes > a.bytes ? b : a)))
   }

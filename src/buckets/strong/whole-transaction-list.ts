@@ -113,6 +113,7 @@ export class WholeTransactionList {
     this.#scope = { bucketId: bucket.id, prefix, values: request.values, wholeTransactions: true }
     this.#cursors = new CursorCodec(options.responses.mac)
     this.#deadlineMs = options.clock.monotonicMs() + (request.timeoutMs ?? Limits.timeoutMsDefault)
+    // If the prefix has a whole tag, a part in braces, all its keys are in one partition.
     const slot = slotOfTag(prefix, 0, prefix.length)
     this.#start = { partition: slot < 0 ? 0 : partitionOfSlot(slot), after: undefined, window: firstWindow }
     this.#endPartition = slot < 0 ? Limits.partitions : this.#start.partition + 1
@@ -129,10 +130,13 @@ export class WholeTransactionList {
     const nonce = new Uint8Array(Uint32Array.of(random.u32(), random.u32()).buffer)
     const open = { kind: UndoKind.open, token: nonce }
     const count = Math.min(start.window, this.#endPartition - start.partition)
+    // A page that continues within a partition must keep that partition's log. A new one would lack
+    // the transactions since the previous page.
     const requests = Array.from({ length: count }, (_, at) => (at === 0 && start.token ? undefined : open))
     this.#ask(requests, (results) => {
       this.#tokens = results.map((result) => (result instanceof SunwiseError ? undefined : result?.value))
       this.#tokens[0] ??= start.token
+      // The page ends before the first partition without a log. It fails only if that leaves none.
       const failed = this.#tokens.indexOf(undefined)
       if (failed === 0) this.#fail(results[0])
       else this.#list(start.partition + (failed < 0 ? count : failed))
@@ -172,6 +176,8 @@ export class WholeTransactionList {
     const start = { partition: first, after }
     const options = { prefix, limit, values, timeoutMs, r: r === 'all' ? r : ('quorum' as const), start }
     const listed = this.#onListed((page, { end }) => {
+      // Read the logs of the partitions that the list has reached. If it has ended within one, read
+      // that log only up to the same key.
       const reads = this.#tokens.slice(0, end.partition - first + (end.after ? 1 : 0)).map((token, at) => ({
         kind: UndoKind.read,
         token: token!,
@@ -181,6 +187,8 @@ export class WholeTransactionList {
       }))
       this.#ask(reads, (results) => this.#respond(page, reads, results))
     })
+    // Even a lower `r` reads a majority of the replicas that may lead. Fewer could lack some keys
+    // of a transaction from before the logs were opened.
     lists.list(this.#bucket, options, listed, { scope: r === 'all' ? 'everySite' : 'strong', endPartition })
   }
 
@@ -201,6 +209,8 @@ export class WholeTransactionList {
     const ended = parts.length - (after === undefined ? 0 : 1)
     const token = after && this.#tokens[ended]
     this.#close(parts.length)
+    // If the page has filled up early, the next one opens only about as many logs as this one has
+    // used. Otherwise it opens twice as many.
     const next = { partition: first + ended, after, token, window: ended < window ? ended + 1 : 2 * window }
     const cursor = next.partition < this.#endPartition ? this.#cursorOf(next) : undefined
     this.#done(undefined, { ...page, keys: parts.flatMap(({ keys }) => keys), cursor })
@@ -215,6 +225,8 @@ export class WholeTransactionList {
     const undone = decodeUndoPage(result.value)
     if (undone === undefined) return undefined
     const { states, isCut } = undone
+    // `isCut`: the log has more keys than fit into one response. The page must end at the last of
+    // them, because later keys may show parts of transactions.
     const after = isCut ? states.at(-1)!.key : upTo
     const changed = new Set(states.map(({ key }) => keyText(key)))
     const keys = listed.filter(({ key }) => !changed.has(keyText(key)) && !(isCut && compareKeys(key, after!) > 0))
@@ -247,6 +259,7 @@ export class WholeTransactionList {
   /** Sends a request to the log of each partition, from the first on. */
   #ask(requests: readonly (UndoRequest | undefined)[], done: (results: readonly UndoResult[]) => void): void {
     const results: UndoResult[] = requests.map(() => undefined)
+    // The extra 1 keeps a synchronous response from ending the wait before all requests are sent.
     let left = 1
     const settle = (): void => {
       if (--left === 0) this.#continue(() => done(results))
