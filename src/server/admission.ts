@@ -123,6 +123,8 @@ class UnauthenticatedConnections {
   set(permit: Permit, bytes: number, hasTried: boolean): void {
     this.bytes += bytes - (this.#bytesOf.get(permit) ?? 0)
     this.#bytesOf.set(permit, bytes)
+    // A connection whose first request has not been parsed yet may have a valid login in its input,
+    // so it does not count as large.
     if (hasTried && bytes > socketReadBytes) this.#large.add(permit)
     else this.#large.delete(permit)
     while (this.bytes > ConnectionLimits.unauthenticatedBytesMax) {
@@ -174,6 +176,8 @@ export class Permit {
    * its full share of the connections.
    */
   logIn(user: string): boolean {
+    // The connection may have closed while its password was checked. It must not reserve anything
+    // then, because nothing would release it.
     if (user === this.user || this.#isReleased) return true
     const { connections } = this.#admission
     // In a store without users, all clients are anonymous and may use all connections.
@@ -226,6 +230,7 @@ export class Permit {
    */
   setBuffered(bytes: number, isPaused: boolean): void {
     if (this.#isReleased) return
+    // `isPaused`: the connection has stopped reading, but its socket may hold one more read.
     const counted = (bytes > smallBufferBytes ? bytes : 0) + (isPaused ? socketReadBytes : 0)
     const hasTried = this.#requestsLeft < ConnectionLimits.unauthenticatedRequestsMax
     if (this.user === undefined)

@@ -113,6 +113,7 @@ export class ClientCounters {
   constructor(memory: CounterMemory, protocol: string, thread = 0) {
     this.#values = blockOf(memory, protocol, thread)
     this.#values[Counter.threads] = 1
+    // These two count what is open now. The connections and watchers of a crashed thread are gone.
     this.#values[Counter.connections] = this.#values[Counter.watchers] = 0
     this.totals = () => new ClientTotals(memory, protocol)
   }

@@ -19,7 +19,10 @@ import { type ServerCertificate, TlsAcceptor, type TlsProfile } from './tls-acce
 /** When the listener stops, it waits at most this long for clients to close their connections. */
 const clientCloseMsMax = 500
 const drainPollMs = 10
-/** A paused socket stops reading once it holds this much. */
+/**
+ * A paused socket stops reading once it holds this much. It is small, because a permit counts only
+ * one more read for a paused socket (admission.ts).
+ */
 const socketBufferBytes = 4096
 const ignore = (): void => {}
 
@@ -203,6 +206,7 @@ export class Listener {
     this.pauses.accepted()
     counters.add(Counter.connections)
     counters.add(Counter.connectionsAccepted)
+    // An error without a handler would crash the thread. `close` follows it, and cleans up.
     socket.on('error', ignore)
     socket.on('close', () => {
       this.#connections.delete(permit)

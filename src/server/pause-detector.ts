@@ -59,7 +59,9 @@ export class PauseDetector {
   poll(): void {
     const stalledMs = this.#pauses.pausedMs(this.#clock.monotonicMs()) - this.#pausedMs
     this.#pausedMs += stalledMs
+    // Without `#stopTicks`, the detector has not started yet or has stopped.
     if (stalledMs < pauseMsMin || this.#stopTicks === undefined) return
+    // A request may have waited through both pauses if the second came before the loop caught up.
     this.#stalledMs = this.isCatchingUp ? this.#stalledMs + stalledMs : stalledMs
     this.#accepted = 0
     this.#quietIterations = 0

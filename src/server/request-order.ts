@@ -38,6 +38,8 @@ export class RequestOrder<Request extends PipelinedRequest> {
     request.state = 'waiting'
     request.hasWaited = !this.#chain(request)
     if (request.hasWaited) return false
+    // Such a request starts only after the available input is parsed, so that later requests can be
+    // batched with it.
     if (request.awaitsNeighbours) this.#setReady(request)
     return !request.awaitsNeighbours
   }
@@ -49,6 +51,8 @@ export class RequestOrder<Request extends PipelinedRequest> {
     this.firstReady = request.nextReady
     request.nextReady = undefined
     if (this.firstReady === undefined) this.#lastReady = undefined
+    // Requests of the same `sharedKind`, such as two reads of a key, may run together. So the next
+    // one need not wait for this one to end.
     if (sharedKind !== undefined && successor?.sharedKind === sharedKind) this.#setReady(successor)
     return request
   }
@@ -66,6 +70,8 @@ export class RequestOrder<Request extends PipelinedRequest> {
   #chain(request: Request): boolean {
     const { orderKey, sharedKind } = request
     if (orderKey === alone) this.alone = request
+    // The negative keys are `unordered`, which never waits, and `alone`, which waits until it is
+    // the only unfinished request.
     if (orderKey < 0) return orderKey === unordered || this.size === 1
     if (this.size === 1) {
       this.#unchained = request
@@ -88,6 +94,8 @@ export class RequestOrder<Request extends PipelinedRequest> {
 
   #unchain(request: Request): void {
     const { earlier, later, successor } = request
+    // Requests that run together may end in any order. The successor must wait for all of them, so
+    // it is not ready while this request has an unfinished predecessor.
     if (successor?.state === 'waiting' && request.predecessor === undefined) this.#setReady(successor)
     if (earlier !== undefined) earlier.later = later
     if (later !== undefined) later.earlier = earlier

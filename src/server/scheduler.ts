@@ -202,14 +202,19 @@ export class Scheduler {
     let nowMs = this.#clock.monotonicMs()
     const endMs = nowMs + this.#turnMs
     this.#turnMs = ConnectionLimits.turnMs
+    // A turn with a single connection indicates low load. Only a limited number of calls then skip
+    // the queue, so that a later turn notices when the load has risen.
     if (round.length > 0) this.#servedAtOnceLeft = round.length === 1 && round[0]!.length === 1 ? servedAtOnceMax : 0
     for (let left = round.length; left > 0 && nowMs < endMs; left--) {
       const queue = round.shift()!
+      // Divide the remaining time among the remaining queues, so that they get what earlier queues
+      // did not use.
       this.#untilMs = nowMs + (endMs - nowMs) / left
       nowMs = this.#serveQueue(queue, nowMs)
       if (queue.length > 0) round.push(queue)
       else queue.isActive = false
     }
+    // Connections that are served between two turns may use the rest of this one.
     this.#untilMs = endMs
     this.#isTurnPending = false
     if (round.length > 0) this.#requestTurn()
@@ -222,6 +227,7 @@ export class Scheduler {
   #serveQueue(queue: Queue, startMs: number): number {
     let nowMs = startMs
     let left = queue.length
+    // While more than `leftMax` connections are left, they are served even if the time is over.
     const leftMax = queue.first!.user === undefined ? left - unauthenticatedPerTurnMin : left
     do {
       const batch: ScheduledConnection[] = []

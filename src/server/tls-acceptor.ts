@@ -73,6 +73,7 @@ export class TlsAcceptor {
       this.#handshakes.delete(addresses)
       // After a damaged TLS record, Node emits an error but leaves the connection open.
       socket.on('error', () => socket.destroy())
+      // A client may close its side after its last request, and must still get the replies.
       socket.allowHalfOpen = true
       accepted.connection = protocol(socket, accepted.permit)
     })
@@ -89,6 +90,8 @@ export class TlsAcceptor {
     return {
       tick: (nowMs) => {
         if (accepted.connection !== undefined) accepted.connection.tick(nowMs)
+        // Without this limit, a client could make the node buffer and parse a huge handshake before
+        // any login.
         else if (socket.bytesRead > handshakeBytesMax) permit.close()
       },
       closeIfIdle: () => {
@@ -107,6 +110,7 @@ export class TlsAcceptor {
   #readHello(accepted: Accepted, before: Buffer): void {
     const { socket, permit } = accepted
     const chunk: Buffer | null = socket.read()
+    // `readable` without data means that the client has closed its side.
     if (chunk === null) return void socket.destroy()
     const bytes = Buffer.concat([before, chunk])
     // The client does not speak TLS, so it gets a hint in plain text. Keep reading, because closing
@@ -114,6 +118,7 @@ export class TlsAcceptor {
     if (bytes[0] !== handshakeRecord) return void socket.end(this.#profile.refusePlain()).resume()
     if (bytes.length > handshakeBytesMax) return permit.close()
     if (before.length === 0) permit.addTls(sessionBytes)
+    // Counting the session may have exceeded the budget, and closed this very connection.
     if (socket.destroyed) return
     if (bytes.length < recordHeaderBytes || bytes.length < recordHeaderBytes + bytes.readUInt16BE(3)) {
       return void socket.once('readable', () => this.#readHello(accepted, bytes))
@@ -135,10 +140,12 @@ export class TlsAcceptor {
 
   #begin(accepted: Accepted): void {
     const { socket } = accepted
+    // A socket has no remote port if its client has reset the connection during the wait.
     if (socket.destroyed || socket.remotePort === undefined) return void socket.destroy()
     const addresses = addressesOf(socket)
     this.#handshakes.set(addresses, accepted)
     socket.once('close', () => {
+      // A new connection may already use the same addresses. Its entry must stay.
       if (this.#handshakes.get(addresses) === accepted) this.#handshakes.delete(addresses)
     })
     // A client that half-closes its socket can no longer complete the handshake, so close the

@@ -87,7 +87,11 @@ export class Backlog {
   admit(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): 'runs' | 'waits' | 'full' {
     if ((this.#bytes === 0 && this.#excessBytes < shardTurnBytes) || !takesTurns(u8[start]!)) return 'runs'
     const { keyHash: hash, user, bucketId } = new RequestFrame().moveTo(u8, i32, start)
+    // `user` is a hash of the name, or 0. Bucket ids are negated, so that no bucket shares a queue
+    // with a user.
     const id = user >>> 0 || -bucketId
+    // If the key already has waiting commands, join their queue, even that of another user.
+    // Otherwise this command could overtake them.
     const queue = this.#keys.get(hash)?.queue ?? this.#queues.get(id) ?? { commands: [], bytes: 0, hadExcess: false }
     // A queue may take only a share of the space that the other queues leave, so that one user
     // cannot fill the backlog and have the commands of all others refused (as in

@@ -64,6 +64,7 @@ export function isHintValue(value: Uint8Array): boolean {
 
 /** Merges two values of a hint. Returns `existing` itself if `incoming` adds nothing. */
 export function mergeHintValues(existing: Uint8Array, incoming: Uint8Array): Uint8Array {
+  // An empty value carries no versions, so it must not replace a value that does.
   if (incoming.length === 0) return existing
   if (existing.length === 0) return incoming
   // A hint stores the full ids of its actors. So a temporary registry is enough, and the shard's
@@ -71,6 +72,7 @@ export function mergeHintValues(existing: Uint8Array, incoming: Uint8Array): Uin
   const actors = new ActorRegistry()
   const a = decodeSet(existing, 0, existing.length, actors.indexOf)
   const b = decodeSet(incoming, 0, incoming.length, actors.indexOf)
+  // A string says why a value could not be decoded. Keep the other value then.
   if (typeof b === 'string') return existing
   if (typeof a === 'string') return incoming
   const merged = encodeSet(join(a, b), actors)

@@ -24,6 +24,8 @@ export function keepHint(writer: KeyWriter): BlockReason {
   const [old] = store.setOf(store.found).versions
   const existing = old?.tombstone === false ? old.value : undefined
   const value = existing === undefined ? frame.body : mergeHintValues(existing, frame.body)
+  // A hint that adds nothing is still written if the old record is not as durable as requested, or
+  // if the log has failed.
   if (value !== existing || !writer.mayStayAsItIs) return stageHint(writer, value)
   writer.result.create(0, 0)
   return writer.respond(0, writer.isOldDurable, false)
@@ -41,11 +43,14 @@ export function dropHint(writer: KeyWriter): BlockReason {
     bytes === 0
       ? !store.mayBeInTables(frame.partition, frame.bucketId, frame.u8, frame.keyStart, frame.keyBytes)
       : (recordFlags(u8, at) & RecordFlag.tombstone) !== 0
+  // After a log failure, the log may hold a later hint that is not visible now but appears after a
+  // restart. So attempt the write, which fails, instead of confirming the removal.
   if (!isGone || store.failure !== undefined) return stageHint(writer, undefined)
   writer.result.create(0, 0)
   return writer.respond(0, false, false)
 }
 
+/** Writes a hint's record, or a tombstone if `value` is undefined. */
 function stageHint(writer: KeyWriter, value: Uint8Array | undefined): BlockReason {
   const { store, frame } = writer
   // No write has the counter 0, so a hint uses no dot.
@@ -59,6 +64,8 @@ function stageHint(writer: KeyWriter, value: Uint8Array | undefined): BlockReaso
     return new SunwiseError('VERSION_SET_TOO_LARGE', message)
   }
   const growth = bytes - writer.oldMemoryBytes
+  // A tombstone needs no sync (see `dropHint`). It may also use the space that is reserved for
+  // deletes, as may a hint that does not grow.
   const sync = value !== undefined && writer.mustSync()
   if (!writer.stage(set, bytes, growth, value === undefined || growth <= 0, sync)) return 'space'
   writer.result.create(0, 0)

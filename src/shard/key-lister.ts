@@ -8,6 +8,9 @@
  *
  * A page ends early after too many dead records, or if it would need another read from a slow disk.
  * All of this happens within one iteration, so a page is a snapshot.
+ *
+ * A **key order** is a sorted index of the keys in memory, divided into **leaves** of neighbouring
+ * keys. It is **truncated** if only a part of it fitted into its memory budget.
  */
 import { PoolingAllocator } from '../base/buffer-allocator.ts'
 import { compareBytes, copyWords } from '../base/bytes.ts'
@@ -116,6 +119,7 @@ export class KeyLister {
     const options = { reads, isReverse, bounds: range, memory: this.#buffers }
     const inputs = this.#tables.reads.sourcesOf(partition, bucketId, startOf(range), options)
     const tables = inputs.length === 0 ? undefined : new MergingIterator(mergeOptions(inputs, isReverse))
+    // `isCut`: a block was left out because the disk is slow. The caller must fetch it first.
     if (reads?.isCut === true) return undefined
     // Keep the dead records from memory for the merge. Otherwise a deleted key would be listed with
     // its old value from a table.
@@ -144,6 +148,7 @@ export class KeyLister {
         if (!this.#belongs(address, range, withDead)) return
         if (this.#bound !== 0 && sign * compareRecords(this.#arena, address, this.#bound) > 0) return
         this.#found.push(address)
+        // Sorting at twice the limit bounds the memory, and needs only one sort per `limit` keys.
         if (this.#found.length >= 2 * limit) this.#prune(limit, sign)
       })
     }
@@ -170,6 +175,8 @@ export class KeyLister {
       const last = order.lastOf(leaf)
       if (last === undefined || last.bucketId > bucketId) break
       if (high !== undefined && compareTo(last, bucketId, high, 0, high.length) >= 0) break
+      // Dead keys add no records. Without the bound on visits, a long run of them would block the
+      // shard.
       const isEnough = records.length >= limit || visits >= 2 * residentMax
       // A truncated key order may end before the partition does.
       if (isEnough || leaf + 1 === order.leaves) return { records, visits, through: last.key }
@@ -197,6 +204,8 @@ export class KeyLister {
       const found = this.#inLeaf(order, leaf, range, withDead)
       visits = order.lookups - lookups
       if (isEnd) {
+        // The page must end at a known key, and the order knows only the greatest key of this leaf.
+        // So take that key's record, and leave the rest of the leaf to the next page.
         const { key } = last!
         const greatest = found.filter(
           ({ u8, i32, at }) => compareRecordKey(u8, i32, at, bucketId, key, 0, key.length) === 0,
@@ -287,8 +296,9 @@ function mergePage(
       else if (through !== undefined && sign * compareBytes(u8, keyStart, keyEnd, through, 0, through.length) > 0) break
     } else if (own === undefined) break
     const first = order <= 0 ? own! : tables!
-    // Skip all idempotency records at once. A partition may have many of them, which would fill the
-    // pages of a merged list.
+    // Skip all idempotency records at once. These internal records keep the responses to writes
+    // with an idempotency key. A partition may have many of them, which would fill the pages of a
+    // list that includes dead keys.
     if (range.withDead && !range.isReverse && isIdempotencyRecord(first)) {
       return { records, visits, stoppedAt: endOfIdempotencyRecords(partition) }
     }
@@ -326,7 +336,10 @@ function nextWithin(tables: MergingIterator, range: KeySearch): boolean {
   return tables.next() && isWithin(tables.u8, tables.i32, tables.at, range)
 }
 
-/** Returns a copy of the record's header and key. */
+/**
+ * Returns a copy of the record's header and key. The page may end at a dead record, whose key must
+ * then outlive the iterator's buffer.
+ */
 function headOf({ u8, at }: MergingIterator): Pick<ListedRecord, 'u8' | 'at'> {
   return { u8: u8.slice(at, at + recordHeaderBytes + recordKeyBytes(u8, at)), at: 0 }
 }

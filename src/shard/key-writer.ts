@@ -141,7 +141,11 @@ export class KeyWriter {
     return Math.max(this.store.times.current.horizonMs, Math.floor(nowMs) - BucketLimits.stampAgeMsMax)
   }
 
-  /** Removes the dedup ids that no late write or retry needs any longer. */
+  /**
+   * Removes the dedup ids that no late write or retry needs any longer. A replicated partition
+   * keeps an id until its horizon has passed the id's expiry, because until then a duplicate may
+   * still arrive from another replica. A partition without other replicas uses the clock.
+   */
   withoutOldIds(set: VersionSet): VersionSet {
     if (set.dedupIds.length === 0) return set
     return forgetDedupIds(set, 1000 * (this.store.partitions.stableMsOf(this.frame.partition) ?? this.time.epochMs()))
@@ -167,7 +171,10 @@ export class KeyWriter {
     return this.frame.durability !== DurabilityNumber.sync || this.isOldDurable
   }
 
-  /** Whether the found record is on stable storage once it is published. */
+  /**
+   * Whether the found record is on stable storage once it is published. If memory has no record of
+   * the key, there is nothing to sync: the record is in a table, or does not exist.
+   */
   get isOldDurable(): boolean {
     return this.oldMemoryBytes === 0 || this.store.isDurableOncePublished
   }

@@ -45,6 +45,8 @@ export function listLeaves(
     return done(new SunwiseError('UNPROCESSABLE', message), noBytes, 0)
   }
   const keys = new LeafKeys(leaves)
+  // A pass visits the keys in slices, between which writes continue. It reports those writes to
+  // `keys`, so the result is current when the pass ends.
   const pass = passes.follow(partition, keys, Uint16Array.from(leaves))
   let bytesRead = 0
   const stepped = (error: SunwiseError | undefined, bytes: number): void => {
@@ -54,6 +56,8 @@ export function listLeaves(
       covered === keys.leafCount || (covered > 0 && bytesRead >= fullStepsMax * RepairLimits.repairStepBytes)
     if (error === undefined && !isEnough) return passes.step(pass, stepped)
     passes.leave(pass)
+    // No leaf is covered only if the first one alone exceeded `leafBytesMax`. An empty response
+    // would make the other replica request that leaf forever.
     const failure = error ?? (covered === 0 ? tooLarge(partition, leaves[0]!) : undefined)
     done(failure, failure === undefined ? keys.encode(covered) : noBytes, bytesRead)
   }
@@ -88,6 +92,7 @@ class LeafKeys implements EntryCollector {
 
   add({ leaf, bucketId, u8, keyStart, keyEnd, digest: { low, high } }: LeafEntry): void {
     const keys = this.#keys.get(leaf)
+    // The pass also reports keys of leaves that were not requested, or were dropped for size.
     if (keys === undefined) return
     keys.push({ bucketId, key: u8.slice(keyStart, keyEnd), low, high })
     this.#bytes += entryBytes + keyEnd - keyStart

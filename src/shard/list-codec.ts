@@ -28,7 +28,7 @@ const ListFlag = { withValues: 1, whole: 2, reverse: 4, valueless: 8 } as const
 const pageHeadBytes = 8
 const writer = new ByteWriter()
 
-/** A request for a replica's keys, in order. Includes dead keys unless `sole` is set. */
+/** Requests a replica's keys in order. Includes deleted and expired ones unless `sole` is set. */
 export type ReplicaListRequest = KeySelection & {
   /** The partitions to list, in ascending order. `after` applies to the first one. */
   readonly partitions: readonly number[]
@@ -119,7 +119,10 @@ function keyIn(reader: ByteReader): Uint8Array | undefined {
   return key.length === 0 ? undefined : copyOf(key)
 }
 
-/** Whether another node may send this request. */
+/**
+ * Whether another node may send this request. It must not set `sole`, which is only for a node's
+ * requests to its own shards.
+ */
 export function isWithinLimits({ partitions, after, bounds, limit, bytesMax, sole }: ReplicaListRequest): boolean {
   return (
     partitions.every((each, at) => each < Limits.partitions && (at === 0 || each > partitions[at - 1]!)) &&

@@ -73,7 +73,8 @@ export class PartitionSizeCheck {
     if (bytes > StorageLimits.partitionBytesWarn) return 'table'
     if (keys * StorageLimits.compactionBytesPerKey > memoryBytes * StorageLimits.jobMemoryShare) return 'memory'
     // The status reports a full disk separately. Every partition would otherwise seem too large for
-    // it.
+    // it. `diskBytes` is one shard's share of the free space, so the warning comes when a second
+    // copy would take more than half of all free space.
     return !budget.isDiskFull && 2 * bytes > shards * budget.diskBytes ? 'disk' : undefined
   }
 
@@ -112,6 +113,7 @@ export class PartitionSizeCheck {
         for (const { key } of samples.filter((sample) => sample.partition === partition)) {
           allKeys += keys / samples.length
           const tag = tagOrKeyOf(key)
+          // The key has no tag.
           if (tag.length === key.length) continue
           const text = keyText(tag.subarray(0, tagBytesMax))
           keysByTag.set(text, (keysByTag.get(text) ?? 0) + keys / samples.length)

@@ -32,6 +32,8 @@ export class PartitionCommands {
     const flag = u8[start + 1]!
     const partitions = readPartitions(u8, i32, start)
     const requestId = i32[(start >>> 2) + 1]! >>> 0
+    // Tracking gives the partitions dot sets, because they have other replicas from now on. Flag 1:
+    // they are new here and empty. Flag 2: they lost their data, and need a resync.
     if (!this.#store.partitions.track(partitions, flag !== 0, flag === 2)) this.#respond(thread, requestId, false)
     else this.#tracking.push({ thread, requestId, partitions })
   }
@@ -53,6 +55,10 @@ export class PartitionCommands {
     this.#respond(thread, i32[(start >>> 2) + 1]! >>> 0, isDone)
   }
 
+  /**
+   * Without `isDone`, the store could not finish yet, for example because the log has no space or a
+   * drop is not synced. The sender must then repeat the command.
+   */
   #respond(thread: number, requestId: number, isDone: boolean): void {
     if (isDone) return this.#responses.whenPublished(thread, requestId, new ResponseFrame().create(0, 0), false)
     const refusal =

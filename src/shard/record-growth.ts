@@ -10,8 +10,10 @@ import { isReservedKey } from './reserved-keys.ts'
  * writes may grow the key metadata. An intent that only deletes keys counts as a delete.
  */
 export function needsMoreSpace(key: Uint8Array, set: VersionSet, next: Content | undefined): boolean {
+  // A key without a value counts as -1, so that creating it needs space even if the new value is
+  // empty.
   if (next === undefined || next.value.length <= (contentOf(set)?.value.length ?? -1)) return false
-  // Of the reserved keys, only the intent has a value.
+  // Reserved keys hold the store's internal records. Of these, only the intent has a value.
   const writes = isReservedKey(key) ? decodeIntent(next.value) : undefined
   // A reserved key within the intent is an idempotency record, which adds data.
   return writes === undefined || writes.some((write) => write.content !== undefined || isReservedKey(write.key))

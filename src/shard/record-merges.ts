@@ -5,6 +5,8 @@
  *
  * If both are single-version records and the new one simply replaces the old one, it is stored as
  * it is. Otherwise both are decoded, and the pure functions of versions/ decide.
+ *
+ * A record with key **metadata** belongs to a strong bucket, and has its ballot there.
  */
 import { noBytes, pad4 } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
@@ -59,6 +61,8 @@ export class RecordMerges {
     const next = this.#incoming
     const exists = old.count > 0
     if (!next.loadPortable(frame.u8, frame.i32, frame.bodyStart, frame.bodyBytes)) return notInPlace
+    // Stamps order only blind writes. If just one of the two is blind, the full join must decide
+    // what remains.
     if (exists && next.isBlind !== old.isBlind) return notInPlace
     if (exists && next.isBlind && compareStamps(next.stamp, old.stamp) <= 0) return notInPlace
     // A delete in a merging bucket is stored as a version that has expired. Only `#mergeDecoded`
@@ -70,10 +74,14 @@ export class RecordMerges {
     // This replica has seen the write before, and may have deleted it and purged the tombstone
     // since. Storing it again would bring the value back.
     if (old.covers(actor, next.counter) || dotSet.covers(actor, next.counter)) return notInPlace
+    // The record knows a write of this node's actor that is missing here. `#mergeDecoded` refuses
+    // it.
     if (next.covers(store.actor, store.nextCounter(frame.partition))) return notInPlace
     const { metadata, value } = next
     const hasBallot = metadata.length > 0
     const bytes = next.bytes(frame.keyBytes)
+    // `#mergeDecoded` reports a record that is too large. It also handles the internal keys of a
+    // strong bucket, because it must decode an intent to see whether a full disk has to accept it.
     if (bytes > store.recordBytesMax || (hasBallot && isReservedKey(frame.u8, frame.keyStart))) return notInPlace
     const grows = !next.isTombstone && (!exists || old.isTombstone || value.length > old.value.length)
     const isNeeded = hasBallot && (!grows || isInTransactionAt(metadata.u8, metadata.start))
@@ -94,6 +102,8 @@ export class RecordMerges {
     // a restore of old files. The node needs a new actor, or it would assign the same dot to
     // another write.
     if (counterOf(incoming.vector, store.actor) >= store.nextCounter(partition)) return 'actor'
+    // An exchange appends the other replica's dot set to the record. It shows which local versions
+    // that replica has deleted, even if it has purged their tombstones.
     const theirs = recordEnd === bodyEnd ? undefined : DotSet.decode(u8, pad4(recordEnd), bodyEnd, indexOf)
     if (typeof theirs === 'string') return malformed('dot set')
     const local = store.setOf(store.found)
@@ -118,6 +128,9 @@ export class RecordMerges {
       return new SunwiseError('VERSION_SET_TOO_LARGE', message)
     }
     const { metadata } = next
+    // A delete in a merging bucket leaves an empty state instead of a tombstone. `#storeMerged`
+    // explains `isNeeded`. A strong record with a dot set (`theirs`) is never needed: it comes from
+    // an exchange, for which no read or delete waits.
     const isEmptied = next.versions.length > 0 && next.versions.every(isEmptyState)
     const isNeeded =
       metadata === undefined
@@ -143,6 +156,9 @@ export class RecordMerges {
   ): BlockReason {
     const writer = this.#writer
     const { oldMemoryBytes } = writer
+    // `frees` lets the record use the memory that is reserved for deletes. That is for a record
+    // that replaces one in memory without adding data. Replacing a record in a table frees no
+    // memory, so only a delete qualifies there.
     const frees = bytes <= oldMemoryBytes || (writer.store.found.isInTable ? isDelete : isNeeded && oldMemoryBytes > 0)
     // Always sync a strong record. A read counts every replica that returns the record towards its
     // majority. If a crash then undid the record here, a later read could return an older value.

@@ -1,6 +1,9 @@
 /**
  * Sends the responses of a shard (batch/response-frame.ts). A response waits until the records that
  * it reflects are published, because a crash must not undo what a client has seen.
+ *
+ * A record is **staged** when it is in the log's memory, and **published** to readers once it is as
+ * durable as requested. **Ordinals** number the staged records in order.
  */
 import { copyWords } from '../base/bytes.ts'
 import { messageOf, type SunwiseError } from '../base/errors.ts'
@@ -120,8 +123,11 @@ export class ShardResponses {
    * own message may reveal the names of files.
    */
   fail(thread: number, id: number, { code, extra }: SunwiseError, outcome: SunwiseError['outcome'] = 'none'): void {
+    // The advice to add memory is safe to pass on, so it is rebuilt here. `mib` is 0 unless the
+    // filters and indexes of tables are what has filled the store.
     const mib = code === 'STORE_FULL' ? this.#store.budget.memoryMiBWanted : 0
     const message = mib > 0 ? `${messageOf(code)}: delete data, or start with --memory ${mib}mb` : undefined
+    // The details of NOT_LEADER have the term of the later leader.
     const failure = { code, outcome, extra: code === 'NOT_LEADER' ? extra : undefined }
     this.send(thread, id, this.#scratch.createFailure(failure, message))
   }
@@ -144,6 +150,8 @@ export class ShardResponses {
     for (let at = 0; at < length; ) {
       const response = this.#cursor.moveTo(u8, i32, at + waitingHeadBytes)
       if (twoWordsAt(i32, at >>> 2) > from) {
+        // The responses are in the order of their ordinals, so all from the first failed one on are
+        // removed. The loop can still read them, because their bytes stay in the buffer.
         this.#waiting.length = Math.min(this.#waiting.length, at)
         this.fail(i32[(at >>> 2) + 2]!, response.id, error, i32[(at >>> 2) + 3] === 1 ? error.outcome : 'none')
       }

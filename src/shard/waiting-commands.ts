@@ -7,7 +7,8 @@
  * A command on a **cold** key needs a table block that is slow to read. Only later commands on keys
  * with the same hash wait behind it. This keeps commands on one key in order.
  *
- * On a single node, a strong request also waits while a script has locked its slot.
+ * On a single node, a strong request also waits while a script has locked its **slot**, the group
+ * of keys that hash to the same number.
  */
 import { pad4 } from '../base/bytes.ts'
 import { isKeyKind } from '../batch/frame.ts'
@@ -118,6 +119,8 @@ export class WaitingCommands {
         return true
       }
     }
+    // A command that is retried is itself the first parked one. A command that is resumed is older
+    // than the parked commands of its key. So neither may wait behind them.
     if (this.#parked.length === 0 || this.#isRetrying || this.#resuming !== undefined) return false
     this.park(thread, u8, start)
     return true
@@ -129,6 +132,7 @@ export class WaitingCommands {
    * meanwhile.
    */
   park(thread: number, u8: Uint8Array, start: number): void {
+    // A retried command is still first in the queue. A second copy would be applied twice.
     if (this.#isRetrying) this.#mustStayParked = true
     else this.#parked.push(copyOfFrame(thread, u8, start, this.frameBytes))
   }
@@ -151,6 +155,7 @@ export class WaitingCommands {
 
   /** Keeps a command until the table block that its search has just requested is read. */
   waitForBlock(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
+    // A resumed command is still first in the queue of its key. `#resume` loads the block.
     if (this.#resuming !== undefined) {
       this.#mustLoadMore = true
       return
@@ -164,6 +169,7 @@ export class WaitingCommands {
 
   #join(cold: ColdKey, command: WaitingCommand): void {
     cold.commands.push(command)
+    // Charge the user now (backlog.ts), because the command later runs outside of any turn.
     this.#store.workBytes += cold.blockBytes
     this.#coldCommands++
     this.#coldBytes += command.u8.length

@@ -99,7 +99,10 @@ export class Authenticator {
     return soleCaller ?? (allowsOpenStore && this.#users.isOpen ? Caller.anonymous : undefined)
   }
 
-  /** Returns an authenticator for the warm-up. It accepts only a new token, for one bucket. */
+  /**
+   * Returns an authenticator for the warm-up, in which a server sends itself requests so that V8
+   * compiles its code. It accepts only a new token, for one bucket.
+   */
   withSoleToken(bucketName: string): { readonly authenticator: Authenticator; readonly token: string } {
     const { id, hash, secret } = createToken()
     const user = { name: id, role: 'write', buckets: [bucketName], passwordHash: decoyHash } as const
@@ -138,6 +141,8 @@ export class Authenticator {
   }
 
   #callerOfSession(session: string): Caller | undefined {
+    // An unknown user's session is checked with `decoyHash`, so that it takes the same time. That
+    // hash is no secret and anyone can sign with it, so the user must exist too.
     const claims = verifySession(session, (name) => this.#users.find(name)?.passwordHash ?? decoyHash)
     const user = claims && this.#users.find(claims.name)
     if (claims === undefined || user === undefined) return undefined
@@ -173,6 +178,8 @@ export class Authenticator {
     if (caller !== undefined) return done(undefined, caller)
     const source = sourceOf(remoteAddress)
     if (secret.type !== 'password') {
+      // `known` has already checked a token or session completely, so this one is wrong. The
+      // failure counts against its source like a wrong password, but has no user name.
       const id = this.#verified.fingerprintOf(secret.token).toString('base64')
       const error = new SunwiseError('UNAUTHENTICATED', refusals[secret.type])
       this.#options.onFailure()

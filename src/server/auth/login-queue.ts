@@ -37,6 +37,8 @@ type Entry<T> = { readonly login: T; readonly source: Tally; readonly name: Tall
  * returns it unchanged.
  */
 export function sourceOf(remoteAddress: string | undefined): string {
+  // Drop an IPv6 zone such as `%eth0`. An IPv4 client of an IPv6 socket appears as
+  // `::ffff:10.0.0.1`. It counts as `10.0.0.1`, or all such clients would share one /64.
   const address = remoteAddress?.split('%')[0] ?? ''
   if (address.includes('.')) return address.slice(address.lastIndexOf(':') + 1)
   if (!isIPv6(address)) return address
@@ -76,6 +78,7 @@ export class LoginQueue<T extends QueuedLogin> {
   }
 
   #takeLast(): T | undefined {
+    // Among equals, `>=` chooses the newest attempt, so that older ones keep their place.
     return this.#take((entry, worst) => compare(entry, worst) >= 0)
   }
 
@@ -83,6 +86,7 @@ export class LoginQueue<T extends QueuedLogin> {
   takeExpired(): T | undefined {
     const oldest = this.#entries[0]
     if (oldest === undefined || this.#nowMs() - oldest.sinceMs < ConnectionLimits.loginWaitMsMax) return undefined
+    // No entry replaces the first one, which is the oldest.
     return this.#take(() => false)
   }
 
