@@ -52,6 +52,8 @@ export function authorize(
   const refused = connection.refusedToken
   if (refused?.authorization === authorization && !isKnown) return fail(refused.error)
   credentials.verify(request.fields.authorization, remoteAddress, (error, caller) => {
+    // Only the refusal of a token or a session is remembered. A password may be refused merely
+    // because too many logins are waiting, and must then be checked again.
     if (error !== undefined && /^bearer /i.test(authorization)) connection.refusedToken = { authorization, error }
     // The client may have disconnected while its password waited for the check.
     if (request.over || request.gone) return request.abandon()

@@ -114,5 +114,6 @@ export function apiDocument(routes: Readonly<Record<string, readonly Route[]>>, 
 
 /** Returns the names of the request headers that a route reads. */
 export function requestHeadersOf({ headers = [], errors }: Route) {
+  // Exactly the routes that can fail with NO_QUORUM obey `Sunwise-Quorum`, so none declares it.
   return errors?.includes('NO_QUORUM') ? [...headers, 'Sunwise-Quorum' as const] : headers
 }

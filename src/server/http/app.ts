@@ -77,6 +77,8 @@ function onRequest(routed: FastifyRequest, reply: FastifyReply, proceed: () => v
   const { route } = routed.routeOptions.config
   const fail = (thrown: unknown): void => refuse(takeOver(routed, reply), thrown)
   try {
+    // A probe is a route for load balancers or metrics scrapers. They may send no Host or their own
+    // name, and the node would look unhealthy if it refused them.
     if (route?.isProbe !== true) checkRequest(request)
   } catch (thrown) {
     return fail(thrown)
@@ -85,6 +87,7 @@ function onRequest(routed: FastifyRequest, reply: FastifyReply, proceed: () => v
   // login deadline (admission.ts) could close it just when that check arrives, and the check would
   // fail. So close the connection right after the response.
   if (route?.access === 'public' && request.connection.user === undefined) request.connection.dismiss()
+  // Every user has the role `monitor`, so a path without a route needs only valid credentials.
   ifAllowed(routed, route?.access ?? 'monitor', proceed, fail)
 }
 
@@ -106,6 +109,7 @@ function handle(route: Route, routed: FastifyRequest, reply: FastifyReply): void
   try {
     if (!request.safe && route.isProbe !== true) checkWriteFields(request.fields, route)
     if (route.body === undefined) run(undefined)
+    // Check access again, because the credentials may have been revoked while the body arrived.
     else readJsonBody(request, route.body, (body) => ifAllowed(routed, route.access, () => run(body)))
   } catch (thrown) {
     request.crash(thrown)

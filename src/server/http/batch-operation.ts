@@ -205,6 +205,8 @@ function writeOptionsOf(object: Readonly<Record<string, unknown>>, isRepeat: boo
     const value = parser?.parse(object[name], name)
     if (parser?.option !== undefined) options[parser.option] = value
   }
+  // The identity lets the store recognize a retry. `isRepeat` is set for a whole batch, so it is
+  // dropped for an operation without a `writeId`, which `identityOf` would otherwise refuse.
   options['identity'] = identityOf(object, isRepeat && object['writeId'] !== undefined)
   return options
 }

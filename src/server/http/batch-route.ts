@@ -64,6 +64,8 @@ class ResultWriter {
     const receipt = receiptMembers(result.response.receipt, this.#withReceipts)
     if (result.op !== 'get') {
       const { existed, value } = result.response
+      // A touch of a key without a value has changed nothing. `hedged` says that several replicas
+      // of a merging bucket may have run the write, so the client must take a new `writeId`.
       if (existed === false && writeKinds[result.op].needsValue)
         return `{"status":404${receipt}${result.response.isHedged === true ? ',"hedged":true' : ''},${notFound}}`
       const status = result.response.receipt.degraded ? 202 : value === undefined ? 204 : 200
@@ -74,6 +76,7 @@ class ResultWriter {
       return `{"status":404${receipt}${readMembers(response)},${notFound}}`
     }
     const bytes = valueBytesOf(response)
+    // The first value is exempt, or a batch could never return a key that is above the limit.
     if (this.#valueBytes > 0 && this.#valueBytes + bytes > Limits.responseBytesMax) {
       const detail = `The response reached its limit of ${Limits.responseBytesMax} bytes; request this key again`
       return `{"status":413,"problem":${problemText('RESPONSE_LIMIT', detail)}}`
@@ -186,6 +189,7 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
     recordReads(httpContext, results)
     httpContext.counters.batch(results)
     let next = 0
+    // A refused operation may have no valid `op`. It gets `get`, which the response does not show.
     const all = errors.map((error): Result => (error === undefined ? results[next++]! : { op: 'get', error }))
     writeResults(request, outLines, query.receipt, all)
   })
@@ -256,6 +260,7 @@ function recordReads(httpContext: HttpContext, results: readonly DataOperationRe
     reads++
     bytes += bytesRead(result)
   }
+  // The latest batch has a weight of one quarter.
   if (reads > 0) httpContext.batchReadBytes += (bytes / reads - httpContext.batchReadBytes) / 4
 }
 
@@ -269,6 +274,7 @@ const bytesRead = (result: Result): number =>
  */
 function withinBudget(request: NodeHttpRequest, results: readonly Result[]): readonly Result[] {
   const bytes = results.reduce((sum, result) => sum + bytesRead(result), 0)
+  // Values beyond the limit are not sent (`ResultWriter`).
   if (request.reserveResponse(Math.min(bytes, Limits.responseBytesMax))) return results
   const error = new SunwiseError('OVERLOADED', slowClientsDetail)
   return results.map((result) => (bytesRead(result) > 0 ? { op: 'get', error } : result))

@@ -54,6 +54,7 @@ function clear(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly
   const { router, counters } = request.httpContext
   const { w, durability, timeoutMs = Limits.timeoutMsDefault } = query
   const deadlineMs = performance.now() + timeoutMs
+  // At least 1, because 0 is not a valid timeout.
   const leftMs = (): number => Math.max(1, Math.floor(deadlineMs - performance.now()))
   let deleted = 0
   let hasDeleted = false
@@ -77,6 +78,7 @@ function clear(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly
       const options = { w, durability, user, timeoutMs: leftMs(), signal: request.connection.signal }
       return settled((done) => router.batch(bucket, operations, options, done))
     }
+    // Deletes return no values, so they need no memory for reads.
     request.whenCapacityIsFree(0, operations.length, leftMs(), batch, (failure, results) => {
       if (results === undefined) return fail(failure)
       counters.batch(results)
@@ -87,6 +89,7 @@ function clear(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly
       degraded ||= results.some(isDegraded)
       // Prefer the error of a delete that may have been applied, so that its outcome is reported.
       if (errors.length > 0) fail(errors.find(({ outcome }) => outcome !== 'none') ?? errors[0])
+      // A page that starts late could time out, and the client would get an error and no cursor.
       else if (cursor !== undefined && leftMs() > timeoutMs / 2) nextPage(cursor)
       else respond(cursor)
     })

@@ -67,6 +67,7 @@ const explainKey: Route = {
     const bucket = findBucket(request.httpContext, params.bucket)
     const text = params.key
     const key = query.key64 ? decoder.decode64(text, 0, text.length) : decoder.decode(text, 0, text.length)
+    // Copy the key, because the decoder overwrites its buffer with the next request.
     cluster.query({ about: 'key', bucketId: bucket.id, key: copyOf(key) }, responding(request))
   },
 }

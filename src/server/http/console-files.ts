@@ -24,6 +24,7 @@ export function consoleFile(name: ConsoleFileName): Promise<ConsoleFile> {
   if (file === undefined) {
     file = load(name)
     loaded.set(name, file)
+    // Forget a failure, so that the next request tries again.
     file.catch(() => loaded.delete(name))
   }
   return file

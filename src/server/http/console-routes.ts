@@ -28,7 +28,9 @@ function respondWithFile(request: NodeHttpRequest, name: ConsoleFileName, status
         ['Vary', 'Accept-Encoding'],
         status === 200 ? ['ETag', etag] : ['Retry-After', '1'],
       ].flat()
+      // A 304 would hide the 503 of a node that is not ready.
       if (status === 200 && request.fields.ifNoneMatch === etag) return request.respond(304, headers, undefined)
+      // `gzip;q=0` means that the client does not accept gzip.
       const isGzipped = /\bgzip\b(?!;\s*q=0(\.0*)?\s*(,|$))/.test(request.incoming.headers['accept-encoding'] ?? '')
       headers.push('Content-Type', `${consoleFiles[name]}; charset=utf-8`)
       if (isGzipped) headers.push('Content-Encoding', 'gzip')

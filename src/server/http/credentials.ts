@@ -15,8 +15,10 @@ export const acceptedHeaderMs = 2000
 export const challenge = 'Basic realm="Sunwise", charset="UTF-8", Bearer realm="Sunwise"'
 
 /**
- * An accepted header. `addresses` are the addresses from which its password was verified. Undefined
- * for a token or a session, which is valid from any address.
+ * An accepted header. `addresses` are the addresses from which its password was verified. From any
+ * other address it must pass the slow, queued check again, or an attacker could test guesses at
+ * full speed: a right one would succeed at once. Undefined for a token or a session, which is valid
+ * from any address.
  */
 type Accepted = { readonly caller: Caller; readonly addresses: Set<string | undefined> | undefined }
 
@@ -30,6 +32,7 @@ export class HttpCredentials {
   readonly #accepted = new Map<string, Accepted>()
   /** Size of the cache. A password counts once for each of its addresses. */
   #entries = 0
+  /** The version of the users for which the cache is valid. */
   #version = -1
   #timer: NodeJS.Timeout | undefined
 
@@ -39,8 +42,8 @@ export class HttpCredentials {
 
   /**
    * Returns the caller of a request whose credentials need no slow check, or the anonymous caller
-   * in an open store. If it returns undefined, call `verify` with the same address. Allocates
-   * nothing for a cached header.
+   * in a store that needs no login. If it returns undefined, call `verify` with the same address.
+   * Allocates nothing for a cached header.
    */
   known(authorization: string | undefined, remoteAddress: string | undefined): Caller | undefined {
     const authenticator = this.#authenticator

@@ -45,6 +45,8 @@ export function createNodeServer(keepAliveMs: number, serve: (request: NodeHttpR
   const onRequest = (incoming: IncomingMessage, response: ServerResponse): void => {
     const request = (incoming.socket as Duplex as Handover).accept(incoming, response)
     if (request?.safe === true) serve(request)
+    // The client of a delayed write may have timed out and written the key through another node.
+    // The old write must not replace that one. A late read does no harm.
     else request?.unlessAbandoned(() => serve(request))
   }
   server.on('request', onRequest)
@@ -92,6 +94,7 @@ export class Handover extends Duplex {
   #isInFirstLine = true
   /** Bytes of the empty lines before the request, or -1 once the request line has begun. */
   #emptyLineBytes = 0
+  /** How long the request waited in the input. That counts against the timeout of a write. */
   #queuedMs = 0
   #bodyBytesLeft = 0
   #hasResponded = false
@@ -143,6 +146,8 @@ export class Handover extends Duplex {
       // Node has copied the body.
       freeBuffer(piece)
     }
+    // A refused request may have its response before its body has arrived. Node must still get that
+    // body, or the fast path would parse it as the next request.
     if (this.needsInput || !this.#hasResponded) return false
     // After a request for an upgrade, Node may end the request before its announced body, or ignore
     // garbage after the body. The start of the next request is then unknown, and bytes of the body
@@ -167,6 +172,7 @@ export class Handover extends Duplex {
   #hasTooManyEmptyLines(piece: Buffer): boolean {
     for (let at = 0; at < piece.length && this.#emptyLineBytes >= 0; at++) {
       if (piece[at] !== lineFeed && piece[at] !== carriageReturn) this.#emptyLineBytes = -1
+      // An empty line has two bytes, CR and LF.
       else if (++this.#emptyLineBytes > 2 * ConnectionLimits.emptyLinesMax) return true
     }
     return false
@@ -205,7 +211,8 @@ export class Handover extends Duplex {
     this.#bodyBytesLeft = transferEncoding === undefined ? Number(contentLength) : 0
     response.once('finish', () => {
       request.releaseResponse()
-      // Node must finish this response before it gets the next request.
+      // Node must finish this response before it gets the next request. The delay also allows only
+      // one such request per iteration, or a pipeline of them would keep other connections waiting.
       setImmediate(() => {
         this.#hasResponded = true
         if (!this.writableEnded) this.#connection.advance()

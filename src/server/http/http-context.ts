@@ -1,6 +1,11 @@
 /**
  * State shared by all requests of one HTTP server: the interfaces to the node, the limits, and a
  * few counters such as the next request id and the bytes of request bodies.
+ *
+ * A "batch" in this file is a client's request with many operations (batch-route.ts), not a batch
+ * of frames between nodes. A budget (shared-budget.ts) gives each user a share of a limit. Its
+ * `fits` checks that share. Its `admits` also lets a user that holds nothing else exceed the share,
+ * because a request that is larger than the share could otherwise never run.
  */
 
 import { SunwiseError } from '../../base/errors.ts'
@@ -83,7 +88,7 @@ export class HttpContext {
   readonly requestIdLineStart: Buffer
   /** The number in the latest request id. */
   requests = 0
-  /** Whether a client has requested a key. */
+  /** Whether a client has requested a key. That ends the warm-up (start.ts). */
   hasServedKeys = false
   /** The bodies that are still arriving. Slow ones are refused when memory is short. */
   readonly arriving = new Set<ArrivingBody>()
@@ -120,6 +125,7 @@ export class HttpContext {
     const { bodies } = this.admission
     if (bodies.fits(user, bytes)) return true
     this.#refuseSlowBodies()
+    // `admits` accepts a user's only body at any size, so also check it against the whole budget.
     return ownBytes + bytes <= bodies.max && bodies.admits(user, bytes, ownBytes)
   }
 
@@ -134,9 +140,9 @@ export class HttpContext {
     const bytes = readBytes + bulkRequestBytes
     return {
       tryReserve() {
-        // A user with no running list or batch is exempt from the limit on operations. Requests for
-        // single keys may have used up that limit, and `bulkQueue` does not retry when they end. So
-        // this request would wait in vain.
+        // `hasOperations` says that the thread has capacity for `operations` more. A user with no
+        // running list or batch is exempt from that limit. Requests for single keys may have used
+        // it up, and `bulkQueue` does not retry when they end, so this request would wait in vain.
         const hasOperations = memory.heldBy(user) === 0 || mayPipeline(requests, user, operations)
         if (!hasOperations || !memory.admits(user, bytes)) return false
         memory.reserve(user, bytes)

@@ -13,7 +13,9 @@ import { checkBodyEncoding, collectBody } from './request-body.ts'
 import { mediaTypeOf } from './request-fields.ts'
 import type { ObjectSchema } from './schemas.ts'
 
-/** The largest body has a few fields and a list of buckets. */
+/**
+ * The largest body is that of a user: a list of buckets, and a few fields, for which 64 is ample.
+ */
 const limits = {
   bytesMax: ConnectionLimits.propertiesBytesMax,
   depthMax: ConnectionLimits.jsonDepthMax,

@@ -102,6 +102,8 @@ export class JsonElements {
     this.#take = take
     this.#splitter = new JsonSplitter(form, limits, {
       element: (bytes, from, to, topMembers) => {
+        // One call can parse only elements that lie in the same buffer with commas between them.
+        // Lines have no commas.
         if (form === 'lines' || bytes !== this.#pendingBytes) this.#parsePending()
         this.#pendingBytes = bytes
         this.#pending.push(from, to, topMembers)
@@ -142,6 +144,7 @@ export class JsonElements {
     const pending = this.#pending
     this.#pendingBytes = undefined
     this.#pending = []
+    // A single element needs no list. `pending.at(-2)` is the end of the last element.
     const values = pending.length > 3 ? parseList(bytes.subarray(pending[0], pending.at(-2))) : undefined
     for (let at = 0; at < pending.length; at += 3) {
       const topMembers = pending[at + 2]!

@@ -96,6 +96,7 @@ export function respondWithPage(request: HttpRequest, bucket: ResolvedBucket, op
     const cursor = page.cursor === undefined ? '' : `,"cursor":"${encodeBase64Url(page.cursor)}"`
     const degraded = page.receipt?.degraded === true ? ',"degraded":true' : ''
     const end = `]${cursor},"complete":${page.cursor === undefined}${degraded}}`
+    // The fast path cannot stream. It takes only short lists, so it sends the page in one piece.
     if (!(request instanceof NodeHttpRequest))
       return request.respond(200, headers, Buffer.from(`{"keys":[${page.keys.map(listedText).join()}${end}`))
     const stream = new ResponseStream(request, 200, headers)

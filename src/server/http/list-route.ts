@@ -68,6 +68,7 @@ export const listRoute: Route = {
     const limit = query.limit ?? Limits.listLimitDefault
     if (!acceptsLines(request.fields.accept))
       respondWithPage(request, bucket, listOptionsOf(query, limit, query.cursor))
+    // A HEAD has no body, so do not list the whole bucket for it.
     else if (request.method === 'HEAD') request.respond(200, ['Content-Type', 'application/x-ndjson'], undefined)
     else streamKeys(request, bucket, query)
   },
@@ -83,6 +84,8 @@ function streamKeys(request: NodeHttpRequest, bucket: ResolvedBucket, query: Rea
     else refuse(request, thrown)
   }
   const nextPage = (cursor: Uint8Array | undefined): void => {
+    // `wholePartitions` keeps a small partition in one page, which then shows it as it was at one
+    // moment. Such a page may exceed its limit, so this is off if the client has set a limit.
     const wholePartitions = query.limit === undefined
     const options = { ...listOptionsOf(query, Math.min(pageKeys, left), cursor), wholePartitions }
     requestPage(request, bucket, options, (error, page) => {

@@ -77,6 +77,8 @@ export class NodeHttpRequest extends HttpRequest {
    */
   stream(headers: string[], source: ResponseSource): StreamConnection | undefined {
     this.connection.dismiss()
+    // The body has neither a length nor chunks, so only the close of the connection ends it. After
+    // `dismiss`, `begin` announces that with `Connection: close`.
     if (!this.begin(headers)) return undefined
     this.settle(200, 0)
     return this.connection.beginStream(`HTTP/1.1 200 OK\r\n${linesOf(headers)}\r\n`, source)

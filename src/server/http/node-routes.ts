@@ -10,6 +10,7 @@ import { jsonResponse, type Route, responding, respondWith } from './route.ts'
 import { flag, integer, listOf, named, object, text, whole } from './schemas.ts'
 
 const health = named('Health', object({ ok: flag, reasons: listOf(text), warnings: listOf(text) }, ['ok', 'reasons']))
+// `isProbe` skips the checks of Host and query, which the requests of load balancers would fail.
 const healthCheck = {
   method: 'GET',
   access: 'public',

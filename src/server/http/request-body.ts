@@ -64,6 +64,7 @@ export function readBody(request: NodeHttpRequest, bytesMax: number, tooLarge: E
     sink.fault(refuseSize())
     return
   }
+  // This reserves nothing. It only refuses a body that cannot fit before the client sends it.
   if (announced > 0 && !httpContext.hasBodyCapacity(request.user, announced, 0)) {
     sink.fault(refuseLoad())
     return
@@ -103,6 +104,7 @@ export function readBody(request: NodeHttpRequest, bytesMax: number, tooLarge: E
       if (!isEnded) stop(refuseLoad())
       return
     }
+    // Register an incomplete body, so that it can be refused if it is slow and memory gets short.
     if (arriving === undefined && request.bytesIn !== announced) {
       const sinceMs = httpContext.clock.monotonicMs()
       arriving = { sinceMs, bytesIn: () => request.bytesIn, giveWay: () => stop(refuseLoad()) }
@@ -121,9 +123,13 @@ export function readBody(request: NodeHttpRequest, bytesMax: number, tooLarge: E
     // Node's parser may have found garbage after the body. The client has then received an error,
     // so the request must not be applied.
     if (request.over) return
+    // The client may have timed out while the body waited to be read, and written the key through
+    // another node. This old write must not replace that one.
     request.unlessAbandoned(take)
   }
   const take = (): void => {
+    // The request may be applied from here on. So a later error of the parser must not tell the
+    // client that nothing has changed (handover.ts).
     request.bodyTaken = true
     try {
       sink.end()

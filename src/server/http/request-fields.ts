@@ -36,7 +36,10 @@ export class RequestFields {
   quorum: string | undefined = undefined
   /** Name of a field that was repeated but must not be. */
   repeated: string | undefined = undefined
-  /** Name of a field that is meant for Sunwise, but is not one of the above. */
+  /**
+   * Name of a field that is meant for Sunwise, but is not one of the above. Such a request is
+   * refused (field-checks.ts), because its client expects an effect that it would not get.
+   */
   unknownName: string | undefined = undefined
   /** Name of a conditional field other than `If-Match` and `If-None-Match`. */
   otherCondition: string | undefined = undefined
@@ -46,7 +49,7 @@ export class RequestFields {
     for (let index = 0; index + 1 < raw.length; index += 2) {
       const name = raw[index]!
       // Compares lengths first: this code is hot, and clients send many fields that are not used
-      // here.
+      // here. The cases are the lengths of the names in `#take`.
       switch (name.length) {
         case 4:
         case 6:
@@ -162,6 +165,7 @@ export function mediaTypeOf(contentType: string | undefined): string {
 export function acceptsLines(accept: string | undefined): boolean {
   if (accept === undefined) return false
   return accept.split(',').some((range) => {
+    // `q=0` means that the client does not accept this type.
     const quality = /;\s*q=0(\.0*)?\s*(;|$)/i.test(range)
     return mediaTypeOf(range) === 'application/x-ndjson' && !quality
   })
@@ -180,7 +184,8 @@ export function parseContext(text: string): Uint8Array {
 
 /**
  * Parses the entity tags of `If-Match` or `If-None-Match` (RFC 9110 section 8.8.3), or `*`.
- * Unlike in the RFC, a weak tag also matches in `If-Match`: see `plainETag`.
+ * Unlike in the RFC, a weak tag also matches in `If-Match`. A proxy that compresses a response
+ * makes its ETag weak, but the tag still names the same version of the key.
  * @throws SunwiseError `BAD_REQUEST`
  */
 export function parseEntityTags(field: string, text: string): readonly ETag[] | '*' {

@@ -9,6 +9,8 @@ import { type ObjectSchema, object, type Schema, text } from './schemas.ts'
 import { bucketNameOf } from './target.ts'
 
 function userNameOf(segment: string): string {
+  // Decodes only ASCII, because `decodeURIComponent` throws for a single byte above it. Any other
+  // escape stays, and makes the name invalid.
   const name = segment.replace(/%[0-7][0-9a-f]/gi, decodeURIComponent)
   if (isUserName(name)) return name
   throw new SunwiseError('BAD_USER', `The name of the user is not ${userNameRule}`)
@@ -48,6 +50,8 @@ export function requestSchemaOf({ path, query = [], isProbe }: Route): {
   const parameters = query.map((name) => [name, queryParameters.get(name)!.schema])
   return {
     params: object(Object.fromEntries(params)),
+    // A probe, such as a health check, accepts any query. Some load balancers add parameters to
+    // bypass caches, and a refusal would make the node look unhealthy.
     ...(isProbe ? {} : { querystring: object(Object.fromEntries(parameters)) }),
   }
 }

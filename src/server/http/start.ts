@@ -20,6 +20,8 @@ export function createServer(services: Services): ProtocolServer {
   const options: HttpServerOptions = {
     ...services,
     health: { ...health, readyProblems },
+    // Up to three random digits in base 36 (46656 = 36³) distinguish the starts of a node, because
+    // request numbers begin at 1 again after each.
     requestIdPrefix: `${nodeId.slice(0, 4)}${thread.toString(36)}${Math.floor(Math.random() * 46656).toString(36)}-`,
   }
   const server = new HttpServer(options)

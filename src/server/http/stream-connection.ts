@@ -80,6 +80,7 @@ export class StreamConnection implements ProtocolConnection, ScheduledConnection
     else if (silentMs >= this.#options.stalledMs) this.socket.destroy()
   }
 
+  /** Called when the server stops. A stream never ends by itself, so it always counts as idle. */
   closeIfIdle(): void {
     this.#source.stop()
   }

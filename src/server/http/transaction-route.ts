@@ -56,6 +56,7 @@ function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInp
   const { httpContext, fields } = request
   request.operation = Operation.transaction
   const bucket = findBucket(httpContext, params.bucket)
+  // The identity lets the store recognize a client's retry, and apply the transaction only once.
   const identity = identityOf(query, query.isRepeat)
   checkBodyEncoding(request)
   if (mediaTypeOf(fields.contentType) !== 'application/json') {
@@ -88,6 +89,7 @@ function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInp
     }
     const transact = () =>
       settled<TransactionResponse>((done) => httpContext.router.transact(bucket, operations, options, done))
+    // Unlike a batch, a transaction is one request to one partition, so it counts as one operation.
     request.whenCapacityIsFree(bytesExpected(httpContext, operations), 1, timeoutMs, transact, respond)
   }
   readOperations(request, 'array', {

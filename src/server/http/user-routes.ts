@@ -150,6 +150,7 @@ const putUser: Route<{ readonly role: Role; readonly buckets?: string[] | null; 
   errors,
   handle(request, { params: { name }, body }) {
     const user = { name, role: body.role, buckets: body.buckets ? [...new Set(body.buckets)].sort() : undefined }
+    // Check access again, because the caller may have lost its role while the password was hashed.
     const put = (passwordHash?: string): void =>
       authorize(request, 'admin', undefined, () =>
         change(request, { type: 'putUser', ...user, passwordHash }, describeUser(user)),
@@ -232,6 +233,8 @@ const postToken: Route<{ readonly user?: string; readonly description?: string }
       checkMayIssue(request, caller, user)
       const { id, hash, secret } = createToken()
       const token = { id, user, description, createdAtMs: Math.floor(clock.epochMs()), hash }
+      // A user who is no admin may have only `ownTokensMax` tokens, so that it cannot use up the
+      // store's limit on tokens.
       const isSelfService = !caller.may('admin')
       change(request, { type: 'createToken', token, isSelfService }, { ...describeToken(token), token: secret })
     }),
@@ -247,6 +250,7 @@ const revokeToken: Route = {
   errors: [...errors, 'TOKEN_NOT_FOUND'],
   handle: (request, { params: { id } }) =>
     withCaller(request, (caller) => {
+      // An unknown id is forbidden too, so a user who is no admin cannot learn which tokens exist.
       const isAllowed = caller.may('admin') || usersOf(request).findToken(id)?.user === caller.name
       if (!isAllowed) throw forbidden(caller, 'admin', undefined)
       change(request, { type: 'revokeToken', id })
@@ -274,6 +278,8 @@ const backUpUsers: Route = {
   handle(request) {
     const users = usersOf(request)
       .all()
+      // A stored hash ends with the secret that signs the user's sessions. With that secret, a
+      // reader of the backup could forge a session.
       .map((user) => ({ ...describeUser(user), passwordHash: withoutSessionSecret(user.passwordHash) }))
     const tokens = usersOf(request)
       .tokens()
@@ -294,6 +300,7 @@ const restoreUser: Route<{ readonly role: Role; readonly buckets?: string[] | nu
   handle(request, { params: { name }, body: { role, buckets, passwordHash } }) {
     if (!isPasswordHash(passwordHash))
       throw new SunwiseError('BAD_USER', 'Cannot restore the user: the hash of its password has an unknown format')
+    // A backup omits the secret that signs the user's sessions, so the user gets a new one.
     const user = { name, role, buckets: buckets ?? undefined, passwordHash: withSessionSecret(passwordHash) }
     change(request, { type: 'putUser', ...user })
   },

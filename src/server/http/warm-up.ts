@@ -18,6 +18,8 @@ const value = 'x'.repeat(100)
 
 /** Sends requests until `isOver` returns true. `options` are those of the node's real server. */
 export async function warmUp(options: HttpServerOptions, isOver: () => boolean): Promise<void> {
+  // The temporary server has its own budgets and counters, so that it uses none of the real
+  // server's.
   const limits = { ...options.limits, connectionsMax: 2 * connections }
   const admission = new Admission({ ...options.admission.options, limits })
   const { authenticator, token } = options.authenticator.withSoleToken('default')

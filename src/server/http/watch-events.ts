@@ -32,6 +32,7 @@ export const heartbeat = encodedOf(':\n\n')
 const reset = encodedOf(eventText('reset', '{}'))
 const ready = encodedOf(eventText('ready', '{}'))
 const degradedReady = encodedOf(eventText('ready', '{"degraded":true}'))
+/** These small events are shared constants, so they do not count against the budget. */
 const fixedEvents = new Set([heartbeat, reset, ready, degradedReady])
 
 export class WatchEvents {

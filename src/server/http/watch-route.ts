@@ -50,6 +50,7 @@ export const watchRoute: Route = {
     const bucket = findBucket(request.httpContext, params.bucket)
     if (query.key !== undefined && query.prefix !== undefined)
       throw new SunwiseError('BAD_REQUEST', 'The request has both ?key= and ?prefix=; give one of them')
+    // The stream takes the socket over, and would close it when the rest of a body arrives.
     if (request.hasBody) throw new SunwiseError('BAD_REQUEST', 'A watch takes no body')
     if (request.failWithoutQuorum()) return
     // Without `X-Accel-Buffering`, nginx would buffer the response and so delay the events.
@@ -99,6 +100,9 @@ class WatchStream implements WatchConsumer, ResponseSource {
     else this.#connection = connection
   }
 
+  /**
+   * Returns an error if there is no memory for the event of a read. The read then counts as failed.
+   */
   refusalOf(response: ReadResponse): SunwiseError | undefined {
     if (this.#httpContext.watchEvents.hasSpaceFor(response, this.#form, this.#user)) return undefined
     return new SunwiseError('OVERLOADED', slowClientsDetail)
@@ -164,6 +168,9 @@ class WatchStream implements WatchConsumer, ResponseSource {
     this.#httpContext.scheduler.defer(this.#connection, () => this.#flushIfAllowed())
   }
 
+  /**
+   * Checks the credentials before each write, because a stream can outlive its token or its role.
+   */
   #flushIfAllowed(): void {
     this.#httpContext.credentials.verify(this.#authorization, this.#remoteAddress, (error, caller) => {
       if (this.#isEnded) return
@@ -189,6 +196,7 @@ class WatchStream implements WatchConsumer, ResponseSource {
       parts.push(part)
       left -= part.length
       this.#unsentBytes -= part.length
+      // Wraps to 0 when the event is complete.
       this.#sentBytes = (this.#sentBytes + part.length) % bytes.length
       if (this.#sentBytes === 0) this.#httpContext.watchEvents.release(this.#queue.shift()!)
     }
