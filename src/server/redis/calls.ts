@@ -16,6 +16,7 @@ const noLogin = new Refusal('NOAUTH Authentication required.')
 const notSelected = new Refusal('ERR no database is selected, because SELECT has failed; select one from 0 to 15')
 /** Errors quote at most this much of a command. */
 const quotedBytesMax = 128
+/** No command has a longer name, so a longer first argument is not even lower-cased. */
 const nameBytesMax = 32
 
 /** Returns the command with its keys, or a Refusal that says why the client cannot run it. */
@@ -53,6 +54,8 @@ export function permissionRefusal(
   const { caller, database } = client
   if (role === 'anyone') return undefined
   if (caller === undefined) return noLogin
+  // Every user has the lowest role, and its commands need no database. SELECT is one of them, so a
+  // client can recover from a failed SELECT.
   if (role === 'monitor') return undefined
   if (database === noDatabase) return notSelected
   if (caller.may(role, bucketNameOf(client))) return undefined

@@ -31,7 +31,10 @@ export type RedisServer = {
   readonly scanCursors: ScanCursors
   readonly keyEstimates: KeyEstimates
   readonly heavyWork: HeavyWork
-  /** Bytes of published messages that the other threads have not acknowledged yet. */
+  /**
+   * Bytes of published messages that the other threads have not acknowledged yet. It is divided
+   * among the users, so that one user cannot fill the queues between the threads.
+   */
   readonly publishing: SharedBudget
 }
 
@@ -104,7 +107,8 @@ export type Watched = { readonly database: number; readonly key: string; readonl
 /**
  * A command that needs the connection or the server, and not just the values of its keys. If it has
  * no keys, it runs alone: after all earlier commands of its connection, and before all later ones.
- * If it has keys, it is ordered among the commands of their slot.
+ * If it has keys, it is ordered among the commands of their slot. A slot is one of the 16,384
+ * groups into which keys are hashed, as in Redis Cluster.
  */
 export type ServerCommand = Declaration & {
   /** Whether the command runs at once or is refused within MULTI. By default it is queued. */

@@ -11,6 +11,9 @@
  * - A command with keys in several slots is split by slot, if the command allows that.
  * - A command that exceeds the light work limit changes nothing, and is retried with the full limit
  *   when its turn comes (heavy-work.ts).
+ *
+ * A slot is one of the 16,384 groups into which keys are hashed, as in Redis Cluster. A `Keyspace`
+ * runs commands on a local copy of their keys, and collects their changes.
  */
 
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
@@ -59,7 +62,9 @@ export type DataRun = {
 export type Replied = (replies: readonly Reply[] | Refusal) => void
 
 const noOptions = {}
+/** Reads hashes and sets in the form that commands need, and not as the JSON that HTTP returns. */
 const storedForm = { isStoredForm: true }
+/** Supplies the role for an EXEC that has watched keys but no data commands. */
 const watchCommand = { name: 'watch', role: 'read' } as const
 export const nothingWatched: readonly Watched[] = []
 /** Maximum number of slots or keys that one command reads or writes concurrently. */
@@ -71,6 +76,9 @@ export const isDataCall = (call: CommandCall): call is DataCall => 'run' in call
  * Runs commands on keys of one slot, in order and atomically. Calls `done` once, possibly at once.
  */
 export function runInSlot(client: RedisClient, run: DataRun, done: Replied): void {
+  // The first attempt has the light work limit. If the full limit is exceeded too, a transaction
+  // fails as a whole. In a pipeline only the first command fails, and the caller runs the others
+  // again.
   attempt(client, run, false, (replies) => {
     if (!isTooMuchWork(run, replies)) return done(replies)
     client.server.heavyWork
@@ -107,6 +115,10 @@ function attempt(client: RedisClient, run: DataRun, isHeavy: boolean, done: Repl
 
 const runOf = (call: DataCall): DataRun => ({ calls: [call], watched: nothingWatched, mayStop: false })
 const isWriteCall = ({ command }: DataCall): boolean => command.role === 'write'
+/**
+ * Marks an error of creating the bucket as safe to retry: whether or not the bucket now exists, the
+ * command has not run.
+ */
 const notWritten = ({ code, message }: SunwiseError): SunwiseError =>
   new SunwiseError(code, message, { outcome: 'none' })
 const newSeed = (): number => (Math.random() * 0x4000_0000) | 0
@@ -211,6 +223,8 @@ function write(client: RedisClient, bucket: ResolvedBucket, run: DataRun, isHeav
   }
   const keys = distinctKeysOf(calls)
   const checks = checksOf(watched)
+  // A sequence may use only the request's key, which is `keys[0]`, and the keys of its checks. So
+  // each further key gets a check without a condition.
   for (let index = 1; index < keys.length; index++) {
     const key = keys[index]!
     if (!watched.some((each) => each.key === key)) checks.push({ op: 'check', key: bytesOf(key), options: noOptions })
@@ -245,6 +259,7 @@ class BlindKeyspace extends Keyspace {
   #isBlind = false
 
   override run(command: DataCommand, args: readonly string[], replyBytesMax?: number): Reply {
+    // `sum` identifies DEL and UNLINK.
     this.#isBlind = command.role === 'write' && command.acrossSlots !== 'sum'
     return super.run(command, args, replyBytesMax)
   }
@@ -273,6 +288,8 @@ async function writeAvailable(
   const replies = runCommands(keyspace, run)
   if (replies.length === 0) return replies
   await writeInParts(client, [...keyspace.changes], ([key, content]) => {
+    // The keyspace has already applied the bucket's default time to live. Infinity keeps the router
+    // from applying it to a key that must not expire.
     const expiry = content?.expiresAtMs ? { expiresAtMs: content.expiresAtMs } : { ttlMs: Number.POSITIVE_INFINITY }
     const options = {
       signal: client.signal,
@@ -306,6 +323,8 @@ async function writeMerging(
   // would find no key, and the edit would create a counter that never expires.
   for (const [key, content] of contents)
     if (content?.expiresAtMs && content.expiresAtMs <= options.nowMs) contents.delete(key)
+  // The replica checks the size instead. Merges can grow a value beyond the limit, and a command
+  // that shrinks such a value must still run.
   const keyspace = new MergingKeyspace({ ...options, valueBytesMax: Number.POSITIVE_INFINITY, ttlMs: bucket.ttlMs })
   keyspace.bucketName = bucket.name
   const replies = runCommands(keyspace, { calls, mayStop: run.mayStop })
@@ -321,6 +340,7 @@ async function writeMerging(
     throw needsOneOrder('A MULTI that reads a key and then removes or replaces a value of it', bucket.name)
   try {
     await writeInParts(client, edits, async ([key, edit]) => {
+      // 0 means never. Infinity keeps the router from applying the bucket's default time to live.
       const expiry = edit.expiresAtMs === 0 ? { ttlMs: Number.POSITIVE_INFINITY } : { expiresAtMs: edit.expiresAtMs }
       const options = { signal: client.signal, user: client.caller?.name, ...expiry }
       const write = { op: 'edit', key: bytesOf(key), edit, options } as const
@@ -350,15 +370,20 @@ export async function runAnywhere(client: RedisClient, call: DataCall): Promise<
   const { command, args, keys } = call
   if (keys.length === 0) return refusalOfArguments(client, call)
   const isInOneSlot = commonSlotOf(keys) !== undefined
+  // `acrossSlots` is set if a command may give up atomicity to span slots. `read` fetches all keys
+  // and runs once. A write runs once for each slot, and replies with the `sum` (DEL) or `ok`
+  // (MSET).
   if (command.acrossSlots === undefined && !isInOneSlot) return crossSlot
   const { step } = command.keys.range ?? { step: 1 }
   const fitsOneRun = isInOneSlot && keys.length <= Limits.transactionOperationsMax
   if (command.acrossSlots === undefined || command.acrossSlots === 'read' || fitsOneRun) return runOne(client, call)
+  // An MSET that lacks its last value must fail before any slot is written.
   if ((args.length - 1) % step !== 0) return refusalOfArguments(client, call)
   let sum = 0
   await writeInParts(client, splitBySlot(call, step), async (parts) => {
     for (const part of parts) {
       const reply = await runOne(client, part)
+      // After the first part, some keys of this slot are already written.
       if (isError(reply)) throw part === parts[0] ? reply : partlyWritten(reply)
       sum += command.acrossSlots === 'sum' ? integerIn(reply) : 0
     }
@@ -366,7 +391,10 @@ export async function runAnywhere(client: RedisClient, call: DataCall): Promise<
   return command.acrossSlots === 'sum' ? sum : ok
 }
 
-/** Returns the error of a command whose keys cannot be found in its arguments. */
+/**
+ * Returns the error of a command whose keys cannot be found in its arguments. It runs the command
+ * on an empty keyspace, because only the handler knows the exact error of Redis.
+ */
 function refusalOfArguments(client: RedisClient, { command, args }: DataCall): Reply {
   return new Keyspace(optionsOf(client, false, () => undefined)).run(command, args)
 }
@@ -377,6 +405,7 @@ function runOne(client: RedisClient, call: DataCall): Promise<Reply> {
   )
 }
 
+/** A strong bucket returns its replies already encoded, such as `:3` and a line break. */
 function integerIn(reply: Reply): number {
   return typeof reply === 'number' ? reply : Number(textOf((reply as { bytes: Uint8Array }).bytes).slice(1))
 }

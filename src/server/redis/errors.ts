@@ -9,6 +9,7 @@ export class StoreRefusal extends Refusal {
   readonly error: SunwiseError
 
   constructor(error: SunwiseError) {
+    // A reply is written with one byte per character, so the message is encoded as UTF-8 first.
     super(Buffer.from(`${wordOf(error)} ${error.message} (${error.code})`).toString('latin1'))
     this.error = error
   }

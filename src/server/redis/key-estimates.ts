@@ -44,6 +44,7 @@ export class KeyEstimates {
     return this.#sharedRequest(reusedMs).soon
   }
 
+  /** Returns the request that is running or ended less than `ageMsMax` ago, or starts one. */
   #sharedRequest(ageMsMax: number): SharedRequest {
     if (this.#request !== undefined && this.#services.clock.monotonicMs() < this.#endedAtMs + ageMsMax)
       return this.#request
@@ -60,6 +61,8 @@ export class KeyEstimates {
     const { status, clock } = this.#services
     this.#endedAtMs = Number.POSITIVE_INFINITY
     try {
+      // The response is shared by all users, so it is requested as `directoryOwner`, an internal
+      // admin of all buckets.
       this.#latest = (await settled<ClusterStatus>((done) => status(undefined, directoryOwner, done))).buckets
       return this.#latest
     } finally {

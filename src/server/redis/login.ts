@@ -2,6 +2,9 @@
  * Tracks the user of a Redis connection. A client logs in only once, so its rights are looked up
  * again whenever the users change. Otherwise a removed user would keep its access for as long as it
  * stays connected.
+ *
+ * `Authenticator.anonymous` is defined only while no login is required, as in a store without
+ * users. It then applies to every client, and any credentials are ignored.
  */
 
 import { isDeepStrictEqual } from 'node:util'

@@ -49,6 +49,8 @@ export class MergingKeyspace extends Keyspace {
   override run(command: DataCommand, args: Args, replyBytesMax?: number): Reply {
     const { name, role, merging } = command
     const index = this.#commands++
+    // `merging` says how a command becomes edits. A write without it, such as SETNX, depends on the
+    // current value, on which the sites may disagree.
     if (role === 'write' && merging === undefined) return needsOneOrder(name.toUpperCase(), this.bucketName)
     if (merging?.except?.isIn(args) === true)
       return needsOneOrder(`${name.toUpperCase()} with ${merging.except.options}`, this.bucketName)
@@ -56,10 +58,15 @@ export class MergingKeyspace extends Keyspace {
     const reply = super.run(command, args, replyBytesMax)
     if (merging !== undefined && !isError(reply))
       for (const edit of merging.edits(args, reply)) this.#add(edit, index, existed)
+    // The reply 0 means that EXPIRE or a similar command has changed nothing.
     if (merging === expiryEdit && reply === 0) this.#keptExpiries.add(args[1]!)
     return reply
   }
 
+  /**
+   * Folds a command's edit into the earlier edits of its key. `index` is the command's position
+   * among the replies, and `existed` says whether its key had a value before it ran.
+   */
   #add({ key, type, clears, fields, setsExpiry }: CommandEdit, index: number, existed: boolean): void {
     const before = this.#reduced.get(key)
     const head = this.headOf(key)
@@ -69,6 +76,9 @@ export class MergingKeyspace extends Keyspace {
     // have failed with WRONGTYPE. So those edits are dropped.
     const startsOver = clears || isDeleted || (type !== undefined && (before?.type ?? type) !== type)
     const earlier = startsOver ? undefined : before
+    // Suppose HDEL removes the last field, and HSET then adds one. In Redis that is a new key
+    // without the old expiry. The replica gets both as one edit and never sees the key empty, so
+    // the edit must set the expiry.
     const hasNewExpiry = setsExpiry || (before?.isEmptied === true && head !== undefined)
     const reduced: Reduced = {
       type: type ?? earlier?.type,
@@ -79,6 +89,7 @@ export class MergingKeyspace extends Keyspace {
       increments: earlier?.increments ?? new Map(),
     }
     for (const [name, field] of isDeleted ? [] : fields) {
+      // A put or a removal replaces the earlier edits of the field. An increment adds to them.
       const known = field.removes ? undefined : reduced.fields.get(name)
       const indices = (known && reduced.increments.get(name)) ?? []
       if (field.amount !== undefined) indices.push(index)
@@ -91,9 +102,11 @@ export class MergingKeyspace extends Keyspace {
   /** Returns the edit of each key that a command has written. */
   get edits(): [key: string, edit: Edit][] {
     return [...this.#reduced].map(([key, { type, clears, fields, expiresAtMs }]) => {
+      // An edit represents a string as one field with an empty name.
       const value = type === 'string' ? fields.get('')?.value : undefined
       const contentType = value === undefined ? '' : stringTypeOf(value)
       const keptMs = this.#keptExpiries.has(key) ? this.headOf(key)?.expiresAtMs : undefined
+      // Without `setsExpiry`, the replica uses `expiresAtMs` only if the edit creates the key.
       const expiry = {
         expiresAtMs: expiresAtMs ?? keptMs ?? this.defaultExpiryMs,
         setsExpiry: expiresAtMs !== undefined,

@@ -40,7 +40,7 @@ export class RawArgs {
     return this
   }
 
-  /** Points at a copy of binary texts. */
+  /** Points at a copy of strings that have one character per byte. */
   moveToTexts(texts: Args): this {
     let end = 0
     for (const [index, { length }] of texts.entries()) {
@@ -71,7 +71,10 @@ export class RawArgs {
     return true
   }
 
-  /** Returns the arguments as binary texts, which do not refer to the input. */
+  /**
+   * Returns the arguments as binary texts, which do not refer to the input. A binary text is a
+   * string with one character per byte.
+   */
   toTexts(): Args {
     const { input } = this
     const args = new Array<string>(this.count)

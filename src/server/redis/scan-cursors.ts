@@ -23,7 +23,7 @@ import { UserCache } from './user-cache.ts'
 /** Memory of an entry besides its key. */
 const entryBytes = 128
 
-/** `after` is binary text. */
+/** `after` is the key after which the scan continues, with one character per byte. */
 type Entry = { readonly database: number; readonly after: string }
 
 export class ScanCursors {

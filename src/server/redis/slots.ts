@@ -1,4 +1,8 @@
-/** Computes the slots of keys that are binary text: strings with one character per byte. */
+/**
+ * Computes the slots of keys that are binary text: strings with one character per byte.
+ *
+ * A slot is one of the 16,384 groups into which keys are hashed, as in Redis Cluster.
+ */
 import { slotOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 
@@ -6,7 +10,7 @@ const scratch = new Uint8Array(Limits.keyBytesMax)
 
 /**
  * Returns the slot of a key. If the key is longer than the store allows, only its first bytes are
- * hashed.
+ * hashed. The store refuses such a key, so its slot does not matter.
  */
 export function slotOf(key: string): number {
   const length = Math.min(key.length, scratch.length)

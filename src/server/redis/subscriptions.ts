@@ -9,6 +9,9 @@
  *   list        prefix              the names that begin with the prefix
  *
  * Numbers are decimal text, one part each.
+ *
+ * A shard channel is a channel of Redis's SSUBSCRIBE and SPUBLISH, and has nothing to do with the
+ * store's shards. Its names are separate from those of other channels, and no pattern matches it.
  */
 import { ByteWriter, copyOf } from '../../base/bytes.ts'
 import { anonymous } from '../../cluster/topology/requester.ts'
@@ -39,7 +42,11 @@ export type Subscriber = {
   pushLater(message: Reply, bytes: number): void
 }
 
-/** The channels and patterns to which one client has subscribed, by kind. */
+/**
+ * The channels and patterns to which one client has subscribed, by kind. Their memory is charged to
+ * `user`, the client's user at its first subscription, so that it is released from the same share
+ * even if the login changes.
+ */
 type Held = { readonly user: string; readonly names: readonly Set<string>[]; bytes: number; readonly reset: () => void }
 
 /** Memory of a subscription besides its name. */
@@ -126,6 +133,7 @@ export class Subscriptions {
     if (--client.subscriptions > 0) return
     client.resets.delete(held.reset)
     this.#held.delete(client)
+    // Without a listener, the other threads no longer send their messages to this one.
     if (this.#held.size === 0) this.#broadcasts.listen(BroadcastKind.pubsub, undefined)
   }
 
@@ -154,6 +162,8 @@ export class Subscriptions {
   readonly #receive = ([head, ...rest]: Parts): Parts => {
     const kind = head?.[1] as Kind
     const byName = this.#subscribers[kind]
+    // A broadcast may come from another node. A malformed one is ignored, because an exception here
+    // would crash this thread.
     if (byName === undefined || rest.length === 0) return []
     const operation = head![0]
     if (operation === Operation.count) return rest.map((name) => bytesOf(String(byName.get(textOf(name))?.size ?? 0)))

@@ -26,6 +26,7 @@ export function checkStoreAdmin({ caller }: RedisClient, command: string): void 
   )
 }
 
+/** In a store without users, the name is empty. Redis calls that user `default`. */
 function userOf({ caller }: RedisClient): string {
   return caller?.name || 'default'
 }
@@ -102,6 +103,7 @@ function kill(client: RedisClient, args: Args): Reply {
     return ok
   }
   if (args.length % 2 !== 0) throw syntaxError
+  // As in Redis, the client's own connection is spared unless it sends SKIPME NO.
   const filters = new Map<string, Filter>([['skipme', (other) => other !== client]])
   for (let at = 2; at < args.length; at += 2) {
     const [name, value] = [args[at]!.toLowerCase(), args[at + 1]!]
@@ -116,6 +118,7 @@ function kill(client: RedisClient, args: Args): Reply {
 function close(client: RedisClient, filters: readonly Filter[]): number {
   const found = [...client.server.clients].filter((other) => filters.every((passes) => passes(other)))
   for (const other of found) {
+    // The client's own connection closes only after it has got this command's reply.
     if (other === client) client.dismiss()
     else other.socket.destroy()
   }

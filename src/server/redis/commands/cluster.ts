@@ -47,6 +47,7 @@ export async function leadersOf(client: RedisClient): Promise<ClusterLeaders> {
 async function shardOf(client: RedisClient): Promise<{ readonly epoch: number; readonly nodes: readonly ShardNode[] }> {
   const { epoch, nodes, leaders } = await leadersOf(client)
   const host = bytesOf((client.socket.remoteAddress ?? '').replace(mappedPrefix, ''))
+  // Hashes the client's address as if it were a key, and takes the leader of that partition.
   const master = leaders[partitionOfKey(host)]
   const described = nodes.map(({ nodeId, host, port }) => {
     const isSelf = nodeId === client.server.services.nodeId

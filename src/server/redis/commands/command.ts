@@ -137,6 +137,7 @@ function getKeys({ server }: RedisClient, args: Args): Reply {
   if (command.keys === undefined) throw new Refusal('ERR The command has no key arguments')
   if (!hasArity(command, called)) throw new Refusal('ERR Invalid number of arguments specified for command')
   const keys = keysOf(command, called)
+  // A script may declare no keys. For other commands, no keys means an invalid key count.
   if (keys.length > 0 || command.group === 'scripting') return keys
   throw new Refusal('ERR Invalid arguments specified for command')
 }

@@ -21,6 +21,7 @@ const pong = status('PONG')
 
 function secretOf(name: string, password: string): Secret {
   const decoded = (text: string): string => Buffer.from(text, 'latin1').toString()
+  // Redis clients can send only a password, so a token arrives as the password of the default user.
   if (name === defaultUser && tokenIdOf(password) !== undefined) return { type: 'token', token: decoded(password) }
   return { type: 'password', name: decoded(name), password: decoded(password) }
 }
@@ -76,7 +77,9 @@ function ping(client: RedisClient, args: Args): Reply {
   if (args.length > 2) throw wrongArity('ping')
   const { services, listener } = client.server
   const reasons = reasonsNotReady({ listener, health: services.health })
+  // Proxies use PING as their health check, so it fails while the node should get no clients.
   if (reasons.length > 0) throw new Refusal(`LOADING Sunwise is not ready: ${reasons.join('; ')}`)
+  // A RESP2 subscriber expects everything in the form of a message, which is an array.
   return client.subscriptions > 0 && client.version === 2 ? ['pong', args[1] ?? ''] : (args[1] ?? pong)
 }
 

@@ -1,6 +1,10 @@
 /**
  * Implements the pub/sub commands. Channels belong to the whole store and to no database, so a user
  * who is limited to some buckets cannot use them.
+ *
+ * A shard channel is a channel of Redis's SSUBSCRIBE and SPUBLISH, and has nothing to do with the
+ * store's shards. No pattern matches it. Heavy work runs one task at a time for each user
+ * (../heavy-work.ts).
  */
 import { RedisLimits } from '../../../config.ts'
 import { bytesOf, textOf } from '../../../redis/binary-text.ts'
@@ -41,6 +45,8 @@ function broadcast(
   client.server.services.broadcasts.send(
     BroadcastKind.pubsub,
     message,
+    // Every node gets the message, but PUBLISH waits only for the threads of this node, and counts
+    // only their subscribers, as in Redis Cluster. A query needs the responses of all.
     operation === Operation.publish ? 'node' : 'cluster',
     (error, parts) => {
       try {
@@ -134,6 +140,7 @@ function countSubscribers(client: RedisClient, kind: Kind, channels: readonly st
   checkChannels(client, 'read', channels)
   return broadcast(client, Operation.count, kind, channels, (counts) => {
     const sums = channels.map(() => 0)
+    // Each thread responds with one count per channel, and the responses are concatenated.
     for (const [index, count] of counts.entries()) sums[index % sums.length]! += Number(count)
     return channels.flatMap((channel, index) => [channel, sums[index]!])
   })
@@ -170,6 +177,7 @@ function withNames(
   reply: (names: Set<string>) => Reply,
 ): Promise<Reply> {
   return client.server.heavyWork.run(client, () => {
+    // Checks the rights here, because the user may have lost them while it waited for its turn.
     checkChannels(client, 'read', [])
     return broadcast(client, Operation.list, kind, [prefix], (names) => reply(new Set(names)))
   })

@@ -55,6 +55,8 @@ export async function* pagesOf(
     const next = page.cursor && positionIn(page.cursor)
     yield { bucket, keys: page.keys, next }
     if (next === undefined) return
+    // The first limit may be a client's small COUNT. A caller that needs more pages gets larger
+    // ones, or finishing a partition could take very many requests.
     options = { ...first, limit: Math.max(first.limit, pageKeys), start: next }
   }
 }
@@ -71,6 +73,7 @@ export async function countKeys(client: RedisClient): Promise<number> {
     count += keys.length
     if (count <= RedisLimits.countedKeysMax || next === undefined) continue
     const sizes = await client.server.keyEstimates.current()
+    // The estimate lags, and may be below the number of keys that were just counted.
     return Math.max(count, sizes.find(({ name }) => name === bucket.name)?.keys ?? 0)
   }
   return count
@@ -102,6 +105,7 @@ async function search(
   const { pattern, type, count, start } = wanted
   const memory = new Reservation(client.server.services.admission.responses)
   const limit = Math.min(count, Limits.listLimitMax)
+  // The type of a key is known only from its stored value, so TYPE needs the values.
   const options = { prefix: prefixOf(pattern), start, limit, values: type !== undefined }
   const keys: string[] = []
   let next: CursorPosition | undefined
@@ -131,6 +135,7 @@ async function scan(client: RedisClient, args: Args): Promise<Reply> {
   const hasAdvanced = ({ partition }: CursorPosition): boolean => partition > start.partition
   const found = search(client, { ...options, start }, (next) => !isLost || hasAdvanced(next))
   const { keys, next } = await found.catch((error: unknown) => {
+    // `take` has removed the cursor. Put it back, so that the client can repeat the call.
     server.scanCursors.put(user, database, cursor, start)
     throw error
   })
@@ -151,6 +156,7 @@ async function allKeys(client: RedisClient, args: Args): Promise<Reply> {
 }
 
 async function randomKey(client: RedisClient): Promise<Reply> {
+  // If no key follows the random partition, wrap around to the first one.
   for (const partition of [randomInt(Limits.partitions), 0]) {
     const options = { start: { partition, after: undefined }, limit: 100, values: false }
     for await (const { keys } of pagesOf(client, client.database, 'read', options))

@@ -1,6 +1,10 @@
 /**
  * Implements the EVAL and SCRIPT commands: finds each script, checks its keys and its user's
  * rights, and submits it to the runner. ../scripts/script-runner.ts explains how a script runs.
+ *
+ * A slot is one of the 16,384 groups into which keys are hashed, as in Redis Cluster. Heavy work
+ * runs one task at a time for each user, so that one user cannot delay the others
+ * (../heavy-work.ts).
  */
 import { Limits } from '../../../config.ts'
 import { integerOf } from '../../../redis/arguments.ts'
@@ -19,6 +23,7 @@ import type { Job, ScriptCall } from '../scripts/task.ts'
 import { slotOf } from '../slots.ts'
 
 const noScript = new Refusal('NOSCRIPT No matching script. Please use EVAL.')
+/** Looking up more scripts than this at once is heavy work. */
 const lightLookupsMax = 16
 
 /** @throws FORBIDDEN if the user was removed since its command was queued. */
@@ -75,7 +80,9 @@ function scriptCallOf(client: RedisClient, args: Args): ScriptCall {
   const isReadOnly = /_ro$/i.test(name!)
   if (isReadOnly && script.writes) throw new Refusal('ERR Can not execute a script with write flag using *_ro command.')
   const mayWrite = caller?.may('write', bucketNameOf(client))
+  // A user who may not write can still run a script. With `forbidden`, only its writes fail.
   const access = isReadOnly || script.writes === false ? 'read' : mayWrite ? 'write' : 'forbidden'
+  // Channels belong to no bucket, so publishing needs the right to write to the whole store.
   return { script, keys, args: rest.slice(keyCount), access, lacksChannels: caller?.may('write') !== true }
 }
 
@@ -98,16 +105,21 @@ async function runJob(
   if (known?.conflict === 'merge') throw needsOneOrder('A script with keys', known.name)
   const bucketOf = async (): Promise<ResolvedBucket | undefined> =>
     findBucket(client, database) ?? (mayWrite ? ensureBucket(client) : undefined)
+  // The jobs of one queue run in order. A job without keys has no slot, so it queues by connection.
   const queue = hasKeys ? `slot ${slotOf(keys[0]!)}` : `client ${client.id}`
   const check = (): void => checkStillAllowed(client, mayWrite ? 'write' : 'read')
   const submission = { user, database, queue, bucketOf, job: { version, calls }, keys, mayWrite, watched, check }
   const { replies, messages } = await server.scriptRunner.run(submission)
+  // A string is the error of a job that was stopped, and has changed nothing.
   if (typeof replies === 'string') throw new Refusal(replies)
   if (messages.length > 0) await publishInOrder(client, messages)
   return replies.map((reply, index) => {
     if (!isError(reply)) return reply
+    // The error was cloned from the script's thread, and has lost its class.
     const refusal = new Refusal(reply.text)
     const call = calls[index]!
+    // `scriptCallOf` has cached the script before it was compiled. EVALSHA must not find an invalid
+    // one.
     if ('script' in call && isCompileError(refusal)) server.scriptCache.remove(user, call.script.sha)
     return refusal
   })
@@ -173,6 +185,7 @@ export async function runWithScripts(
 ): Promise<readonly Reply[]> {
   const commands = calls.map(({ args }) => args)
   await fetchScripts(client, commands)
+  // As in Redis, a command that fails within EXEC gets its own error, and the others still run.
   const parts = calls.map((call) => {
     try {
       return isDataCall(call) ? [call.command.name, ...call.args.slice(1)] : scriptCallOf(client, call.args)

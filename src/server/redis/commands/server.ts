@@ -61,6 +61,8 @@ async function flush(client: RedisClient, args: Args, databases: readonly number
         )
         const errors = results.flatMap((result) => ('error' in result ? result.error : []))
         hasDeleted ||= errors.length < results.length
+        // Prefer the error of a delete that may have been applied, so that the client is not told
+        // that nothing has changed.
         if (errors.length > 0) throw errors.find(({ outcome }) => outcome !== 'none') ?? errors[0]
       }
     }
@@ -105,6 +107,7 @@ async function durableReplicasOf(client: RedisClient, args: Args): Promise<numbe
   return Math.floor((await leadersOf(client)).replicas / 2) + 1
 }
 
+/** Serves WAITAOF, whose reply splits the copies into a local one and those on replicas. */
 async function waitForDisks(client: RedisClient, args: Args): Promise<Reply> {
   const copies = await durableReplicasOf(client, args)
   return [Math.min(1, copies), Math.max(0, copies - 1)]

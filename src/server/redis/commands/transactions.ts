@@ -5,6 +5,10 @@
  *
  * A transaction that cannot be atomic is refused. If its bucket has `nonAtomicMulti` and it watches
  * no key, its commands run one after another instead.
+ *
+ * A slot is one of the 16,384 groups into which keys are hashed, as in Redis Cluster. A command
+ * sequence is a list of data commands on one slot, which the store applies as one write
+ * (redis/command-sequence.ts).
  */
 
 import { SunwiseError } from '../../../base/errors.ts'
@@ -89,7 +93,9 @@ const isInSequence = (call: CommandCall): boolean => isScriptCall(call) || (isDa
 
 /**
  * Returns whether a command uses the data or the scripts, but cannot be part of a command sequence.
- * KEYS and FLUSHDB are examples.
+ * KEYS and FLUSHDB are examples. Commands that need only the role `monitor`, such as TIME, use
+ * neither. SCRIPT FLUSH and the like count only beside scripts, because they would run after those
+ * whatever their place in the transaction.
  */
 function isOutsideSequence(call: CommandCall, hasScripts: boolean): boolean {
   const { role, group } = call.command
@@ -122,6 +128,7 @@ function whyNotAtomic(
     return `${start} it has the command '${outside[0]!.command.name}'. Send that by itself`
   }
   const bucket = findBucket(client)
+  // A merging bucket applies all commands on one key as one edit, but each key separately.
   if (bucket?.conflict === 'merge')
     return keys.length > 1 ? `${start} its bucket merges, and it has several keys. Use a strong bucket` : undefined
   if (bucket?.consistency === 'available' && (parts > 1 || keys.length > 1)) {
@@ -132,6 +139,7 @@ function whyNotAtomic(
 
 /** @throws Refusal with this problem, unless the transaction may run without being atomic. */
 function checkNonAtomic(client: RedisClient, problem: string, watched: readonly Watched[]): void {
+  // WATCH shows that the client relies on atomicity, whatever the bucket allows.
   if (watched.length > 0) throw new Refusal(problem)
   const bucket = findBucket(client)
   if (bucket?.nonAtomicMulti) return
@@ -147,6 +155,7 @@ async function exec(client: RedisClient): Promise<Reply> {
     if (transaction.isSpoiled) throw new Refusal('EXECABORT Transaction discarded because of previous errors.')
     return await runQueued(client, transaction.queued, transaction.watched)
   } catch (thrown) {
+    // A watched key has changed, which Redis reports with a null reply.
     if (thrown instanceof StoreRefusal && thrown.error.code === 'PRECONDITION_FAILED') return nullArray
     throw thrown
   } finally {
@@ -163,6 +172,8 @@ async function runQueued(
   const databases = databasesOf(calls, selected)
   let replies: ReadonlyMap<CommandCall, Reply> = new Map()
   try {
+    // The checks and the commands use the client's selected database, so it is switched for their
+    // duration. The transaction's own SELECTs take effect later, in `runInOrder`.
     for (const database of databases) {
       client.database = database
       const problem = databases.size > 1 ? severalDatabases : whyNotAtomic(client, calls, watched)
@@ -222,6 +233,8 @@ async function runInOrder(
     if (client.signal.aborted) break
     const isLate = clock.monotonicMs() > deadlineMs
     const refusal = isLate ? tooLate : bytes > RedisLimits.replyBytesMax ? replyTooLarge : undefined
+    // A command that has already run keeps its reply even beyond the limits, because a refusal
+    // would tell the client that it was not applied.
     const reply = known.has(call)
       ? known.get(call)!
       : (refusal ?? (await inTurn(client, () => new Promise<Reply>((resolve) => serve(client, call, resolve)))))
@@ -247,11 +260,14 @@ async function watch(client: RedisClient, [, ...keys]: readonly string[]): Promi
     throw new Refusal('ERR WATCH needs a strong bucket, and this one is available')
   for (const key of new Set(keys)) {
     if (watched.some((each) => each.key === key && each.database === database)) continue
+    // Each watched key is one operation of the store's transaction, and the commands need one more.
     if (watched.length === Limits.transactionOperationsMax - 1) {
       throw new Refusal(`ERR cannot watch more than ${watched.length} keys`)
     }
     const found =
       bucket && (await settled<ReadResponse>((done) => server.services.router.get(bucket, bytesOf(key), {}, done)))
+    // If the connection has closed during the read, the transaction has ended, and nothing would
+    // release a new reservation.
     const refusal = client.transaction === transaction ? reserve(client, transaction, key.length) : undefined
     if (refusal !== undefined) throw refusal
     watched.push({ database, key, etag: found?.values.length ? found.etag : undefined })
@@ -303,6 +319,7 @@ export const transactionCommands: readonly ServerCommand[] = [
     syntax: '',
     summary: 'Forgets the watched keys.',
     serve: (client) => {
+      // Within MULTI, this runs as a part of EXEC, which ends the transaction itself.
       if (client.transaction?.queued === undefined) endTransaction(client)
       return ok
     },

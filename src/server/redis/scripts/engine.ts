@@ -44,6 +44,7 @@ export class Engine {
   evaluate({ script, keys, args, mode, seed, call }: Evaluation): Reply {
     let version: RespVersion = 2
     let failed: { readonly args: Args; readonly text: string } | undefined
+    // wrapper.ts takes the last four arguments off again, before the script sees ARGV.
     const argv = [...[...args, script.body, String(seed), String(mode)].map(bufferOf), wrapperBytes]
     const bytes = this.#sandbox.run(bootstrap, keys.map(bufferOf), argv, {
       call(args) {
@@ -57,6 +58,8 @@ export class Engine {
     })
     if (bytes.length > RedisLimits.replyBytesMax) return replyTooLarge
     const text = latin1Of(bytes)
+    // The wrapper reports an error as `!LINE MESSAGE`. If the message is that of the latest failed
+    // command, that command has ended the script, and the reply names it.
     const [, line, message = ''] = /^!(-?\d+) (.*)$/s.exec(text) ?? []
     if (line !== undefined) return errorOf(script, Number(line), message, message === failed?.text ? failed.args : [])
     if (!isOneReply(text, mode)) return malformed
@@ -95,9 +98,12 @@ function isOneReply(text: string, mode: Evaluation['mode']): boolean {
  * ended the script, or empty.
  */
 function errorOf({ sha, body }: Script, line: number, message: string, [name, key]: Args): Refusal {
+  // The wrapper reports the line -1 for a script that does not compile.
   if (line < 0) return compileError(message)
   // The line is unknown after a tail call. Use the last line, where a tail call usually is.
   const where = `user_script:${line || body.trimEnd().split('\n').length}`
+  // `lua-redis-wasm` reports the read of an undefined global with a marker. Replace it with the
+  // text of Redis.
   const text = message.replace(
     /^ERR .*__RLUA_E__:global-read:(.*)$/s,
     (_, name) => `ERR ${where}: Script attempted to access nonexistent global variable '${name}'`,

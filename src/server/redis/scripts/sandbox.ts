@@ -97,6 +97,7 @@ export class Sandbox {
     const stack = lua.alloc(stackBytes)
     const changed = staticData.filter((word, index) => word !== before[index] && word < stack + 2 * stackBytes)
     this.#heapEndAt = 4 * staticData.indexOf(Math.max(...changed))
+    // Compiled C code expects a stack that is aligned to 16 bytes.
     this.#stackTop = (stack + stackBytes) & ~15
     this.#initial = [this.#copy(0, stack), this.#copy(this.#stackTop, heapStartBytes)]
   }
@@ -134,6 +135,7 @@ export class Sandbox {
     const call = (result: number, address: number, length: number): void =>
       this.#respond(result, encodeReply(this.#call!(argsIn(this.#view(address, length)))))
     return {
+      // Both return an error as a value. The Lua code in wrapper.ts raises it for `redis.call`.
       host_redis_call: call,
       host_redis_pcall: call,
       host_redis_setresp: (version: number) => this.#onSetResp!(version),
@@ -145,6 +147,8 @@ export class Sandbox {
       _emscripten_throw_longjmp: () => {
         throw longJump
       },
+      // Emscripten's counterpart of `setjmp`: calls a C function, and catches its `longjmp`. Other
+      // exceptions pass through, so a script cannot catch them with `pcall`.
       invoke_vii: (index: number, first: number, second: number) => {
         const stack = this.#lua.emscripten_stack_get_current()
         try {

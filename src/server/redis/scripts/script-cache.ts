@@ -24,7 +24,7 @@ import { isSha, type Script, scriptOf } from './script.ts'
 
 type Operation = 'add' | 'clear' | 'locate' | 'fetch'
 
-/** `isShared`: the script was sent to all caches. */
+/** `isShared`: the script was sent to all caches, so SCRIPT LOAD need not send it again. */
 type Entry = { readonly script: Script; readonly isShared: boolean }
 
 const overheadBytes = 256
@@ -46,6 +46,7 @@ export class ScriptCache {
 
   find(user: string, sha: string): Script | undefined {
     const entry = this.#entries.get(user, sha)
+    // Setting the entry again makes it the newest, so a script in use is evicted last.
     if (entry !== undefined) this.#entries.set(user, sha, entry)
     return entry?.script
   }
@@ -77,6 +78,7 @@ export class ScriptCache {
     const wanted = [...new Set(shas.filter(isSha))]
     const holders = new Map<string, string>()
     let holder = ''
+    // The responses are concatenated. A cache's id is a UUID, so it never looks like a SHA-1.
     for (const part of wanted.length === 0 ? [] : await this.#send('locate', user, wanted)) {
       if (!isSha(part)) holder = part
       else if (!holders.has(part)) holders.set(part, holder)

@@ -13,6 +13,7 @@ import type { ScriptCall } from './task.ts'
 const noName = new Refusal('ERR Please specify at least one argument for this redis lib call')
 const noChannels = new Refusal("NOPERM The user executing the script can't publish: it is limited to buckets")
 const tooManyMessages = new Refusal(`ERR a script may publish at most ${RedisLimits.scriptMessagesBytesMax} bytes`)
+/** Counted for each message, so that the limit also bounds the number of empty messages. */
 const messageOverheadBytes = 64
 
 /**
@@ -22,6 +23,7 @@ const messageOverheadBytes = 64
 const refusalOf = (text: string, [name]: Args): Refusal => new Refusal(`${text}: ${quoted(name!)}`)
 const wrongArity = (args: Args): Refusal =>
   refusalOf('ERR Wrong number of args calling Redis command from script', args)
+/** The error of a write command, for each kind of `ScriptCall.access`. */
 const writeProblems = {
   write: undefined,
   compile: 'ERR The script is only being loaded, and cannot run this command',

@@ -42,6 +42,8 @@ export class ScriptPool {
       const current = Atomics.load(running, 0)
       jobMs = (current === job ? jobMs : 0) + tickMs
       job = current
+      // `job` is the index of the running job plus 1. It is 0 while no job runs, as when the task
+      // waits for a thread. That wait has the longer limit of a request.
       if (jobMs <= (job === 0 ? Limits.timeoutMsDefault : RedisLimits.scriptMsMax)) return
       clearInterval(timer)
       abort.abort()

@@ -12,6 +12,9 @@
  * The check of the ETags makes a script atomic, and the lock only makes conflicts rare. If the
  * check fails, the batch runs again. If the outcome of the commit is unknown, the batch does not
  * run again, because its scripts could then apply twice.
+ *
+ * A slot is one of the 16,384 groups into which keys are hashed, as in Redis Cluster. All keys of a
+ * transaction must be in one slot.
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import { ClusterLimits, Limits, RedisLimits } from '../../../config.ts'
@@ -143,6 +146,7 @@ export class ScriptRunner {
   async #runNext(queue: readonly Waiting[]): Promise<void> {
     let batch = queue
     try {
+      // Load Lua before the slot is locked, because other requests would wait for that too.
       await this.#pool.start()
       batch = batchOf(this.#stillWanted(queue), [])
       const fixed = { seed: Math.floor(Math.random() * 0x4000_0000), originMs: this.#originMs() }
@@ -171,8 +175,14 @@ export class ScriptRunner {
     return jobs.filter(({ hasEnded }) => !hasEnded)
   }
 
+  /**
+   * Runs the first jobs once. A job that has neither finished nor failed afterwards stays in its
+   * queue, so a plain `return` means that it runs again. `found` has the undeclared keys that the
+   * first job is already known to need.
+   */
   async #runBatch(jobs: readonly Waiting[], found: readonly string[], fixed: Fixed): Promise<void> {
     const writer = jobs.find(({ mayWrite }) => mayWrite)
+    // A batch that only reads takes no lock, because it has no commit that could conflict.
     const slotLock = writer && { id: Math.floor(Math.random() * Number.MAX_SAFE_INTEGER), ends: false }
     const { user } = jobs[0]!
     const ending = { user, slotLock: slotLock && { id: slotLock.id, ends: true } }
@@ -183,6 +193,7 @@ export class ScriptRunner {
         const batch = batchOf(jobs, undeclared)
         const keys = [...new Set([...batch.flatMap((each) => each.keys), ...undeclared])]
         if (keys.length > 0) bucket ??= await (writer ?? jobs[0]!).bucketOf()
+        // Any key of the slot will do to release the lock.
         if (bucket !== undefined && slotLock !== undefined) lockedKey ??= keys[0]
         const read = (): Promise<Copy> => this.#read(bucket, keys, { user, slotLock })
         let copy: Copy | undefined = await read()
@@ -200,6 +211,8 @@ export class ScriptRunner {
         if (outcome === undefined) return
         if ('missing' in outcome) {
           undeclared = withMissingKeys(jobs[0]!, undeclared, outcome)
+          // `undeclared` is undefined if the job has failed, which ends the loop. A batch without
+          // keys has only now learned its slot, and must first wait in `#foundSlots`.
           if (keys.length > 0 || undeclared === undefined) continue
           const [{ database }, first] = [jobs[0]!, undeclared]
           const slot = `${user} ${database} ${commonSlotOf(first)}`
@@ -214,10 +227,12 @@ export class ScriptRunner {
         // from the old time: after a jump of an hour, a key set with a TTL of 10 s would be stored
         // as already expired.
         if (Math.abs(this.#originMs() - fixed.originMs) > ClusterLimits.clockOffsetMsMax) return
+        // Without changes no commit is needed, because the copy was read atomically.
         if (outcome.changes.size > 0) {
           const operations = keys.map((key) => commitOf(key, copy!.etags.get(key), outcome.changes))
           const error = await this.#transact(bucket!, operations, ending)
           if (error instanceof SunwiseError) return failCommit(ran, error)
+          // The commit has released the lock.
           lockedKey = undefined
         }
         return finish(ran, outcome.results)
@@ -363,6 +378,7 @@ function commitOf(key: string, etag: ETag | undefined, changes: TaskResult['chan
   const content = changes.get(key)
   if (content === undefined) return { op: changes.has(key) ? 'delete' : 'check', key: bytesOf(key), options: condition }
   const { value, contentType, expiresAtMs } = content
+  // 0 means never. Infinity keeps the router from applying the bucket's default time to live.
   const expiry = expiresAtMs === 0 ? { ttlMs: Number.POSITIVE_INFINITY } : { expiresAtMs }
   return { op: 'put', key: bytesOf(key), value, options: { ...condition, ...expiry, contentType } }
 }
@@ -391,6 +407,10 @@ function fail(waiting: Waiting, thrown: unknown): undefined {
   waiting.reject(thrown)
 }
 
+/**
+ * Marks the error of a batch's read as safe to retry. Its outcome may be unknown, but no script has
+ * changed anything yet.
+ */
 function notApplied({ code, message, cause }: SunwiseError): SunwiseError {
   return new SunwiseError(code, message, { outcome: 'none', cause })
 }

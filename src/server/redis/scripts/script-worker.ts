@@ -1,6 +1,9 @@
 /**
  * The entry point of a thread of the script pool (script-pool.ts). It runs the jobs of a task on a
  * copy of their keys, and returns their replies and changes. It never accesses the store.
+ *
+ * A job is one EVAL, or one EXEC with scripts. An engine is an instance of Lua. It serves only one
+ * owner, which is a user in a bucket, because its memory may keep the data of earlier scripts.
  */
 import { ByteWriter } from '../../../base/bytes.ts'
 import { SeededRandom } from '../../../base/seeded-random.ts'
@@ -16,8 +19,8 @@ import { MissingKeys, ScriptCommands } from './script-commands.ts'
 import type { Job, Missing, ScriptJobResult, TaskResult, WatchedTask } from './task.ts'
 
 /**
- * A task begins no further job after this time or this much output, because others wait for its
- * slot.
+ * A task begins no further job after this time or this much output, because the slot of its keys
+ * may be locked meanwhile, and other requests wait for it.
  */
 const taskMsMax = 50
 const outputBytesMax = 1024 * 1024
@@ -45,6 +48,7 @@ export function runTask(task: WatchedTask): TaskResult | Missing {
   for (const job of jobs) {
     const engine = engines.get(owner) ?? new Engine()
     const keyspace = new Keyspace({ nowMs, valueBytesMax, ttlMs, seed: random.below(seedsMax), contentOf })
+    // Tells the pool which job is running, so that it can stop one that takes too long.
     Atomics.store(running, 0, results.length + 1)
     const result = runJob(job, engine, keyspace, contents)
     Atomics.store(running, 0, 0)
@@ -52,6 +56,7 @@ export function runTask(task: WatchedTask): TaskResult | Missing {
     // Only the first job can ask for missing keys. A later job runs again in the next task.
     if (result instanceof MissingKeys) return results.length > 0 ? { results, changes } : { missing: result.keys }
     results.push(result)
+    // A string is the error of a job that was stopped. Its changes are dropped.
     if (typeof result.replies !== 'string') for (const [key, content] of keyspace.changes) changes.set(key, content)
     bytes += replyBytes(result.replies) + replyBytes(result.messages)
     if (bytes > outputBytesMax || performance.now() > untilMs) break
@@ -59,6 +64,10 @@ export function runTask(task: WatchedTask): TaskResult | Missing {
   return { results, changes }
 }
 
+/**
+ * Makes the engine the most recently used, or drops it if its heap has grown. WebAssembly memory
+ * never shrinks, so only dropping the engine frees it.
+ */
 function keepIfSmall(owner: string, engine: Engine): void {
   engines.delete(owner)
   if (engine.heapBytes <= engineBytesMax) engines.set(owner, engine)
@@ -84,6 +93,8 @@ function runJob(
       try {
         reply = engine.evaluate({ ...call, mode, seed, call: (args) => commands.call(args) })
       } catch (thrown) {
+        // An error of the script itself comes as a reply. Any other exception means that the
+        // sandbox has aborted, usually for lack of memory or stack.
         return thrown instanceof MissingKeys ? thrown : { replies: outOfMemory, messages: [] }
       }
     } else reply = encoded(keyspace.run(dataCommands.get(call[0]!)!, call), version)

@@ -11,13 +11,19 @@ export type Script = {
   readonly sha: string
   /** The first line without its line break, if it begins with `#!`. Otherwise empty. */
   readonly shebang: string
-  /** The text after the shebang, as binary text. */
+  /**
+   * The text after the shebang, with one character per byte. It includes the shebang's line break,
+   * so that errors have the right line numbers.
+   */
   readonly body: string
   /** Whether the script's shebang allows writes. Undefined without a shebang. */
   readonly writes: boolean | undefined
 }
 
-/** Only `no-writes` has an effect. */
+/**
+ * Only `no-writes` has an effect. The others are accepted so that scripts written for Redis run
+ * unchanged. The empty flag comes from `flags=` without a value.
+ */
 const knownFlags = new Set(['no-writes', 'allow-oom', 'allow-stale', 'no-cluster', 'allow-cross-slot-keys', ''])
 
 /**

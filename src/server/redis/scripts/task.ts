@@ -11,18 +11,32 @@ export type ScriptCall = {
   readonly script: Script
   readonly keys: Args
   readonly args: Args
-  /** `compile` only checks the script. `forbidden` is `read` for a user who may not write. */
+  /**
+   * What the script may do. With `read` and `forbidden`, its write commands fail, and only the
+   * error differs: `read` is for a script that is declared read-only, as by EVAL_RO, and
+   * `forbidden` is for a user who lacks the role to write. `compile` checks the syntax and does not
+   * run the script.
+   */
   readonly access: 'write' | 'read' | 'forbidden' | 'compile'
-  /** Whether the user is limited to some buckets, and so may not publish. */
+  /**
+   * Whether the user may not write to the whole store. Channels belong to no bucket, so such a user
+   * may not publish.
+   */
   readonly lacksChannels?: boolean
 }
 
-/** One EVAL, or the scripts and data commands of one EXEC. If it is stopped, none of it applies. */
+/**
+ * One EVAL, or the scripts and data commands of one EXEC. If it is stopped, none of it applies. It
+ * is stopped if it exceeds a limit on time, memory or work.
+ */
 export type Job = { readonly version: RespVersion; readonly calls: readonly (ScriptCall | Args)[] }
 
 /** Jobs that run one after another on one copy of their keys. */
 export type ScriptTask = {
-  /** Names the user and the bucket of the jobs. Tasks of different owners never share an engine. */
+  /**
+   * Names the user and the bucket of the jobs. Tasks of different owners never share an engine (an
+   * instance of Lua), because its memory may keep the data of earlier scripts.
+   */
   readonly owner: string
   readonly jobs: readonly Job[]
   /** The keys that were read. Undefined: the key has no value. */
@@ -36,7 +50,11 @@ export type ScriptTask = {
   readonly ttlMs?: number | undefined
 }
 
-/** `running[0]` is in shared memory. It is the index of the running job plus 1, or else 0. */
+/**
+ * A task whose time the pool monitors, which is unrelated to WATCH. `running[0]` is in shared
+ * memory, and is the index of the running job plus 1, or else 0. The pool reads it to stop a job
+ * that runs too long.
+ */
 export type WatchedTask = ScriptTask & { readonly running: Int32Array }
 
 export type ScriptJobResult = {
@@ -46,11 +64,18 @@ export type ScriptJobResult = {
   readonly messages: readonly Args[]
 }
 
-/** The first job needs these keys too, and was aborted. No job of the task has had any effect. */
+/**
+ * The first job needs these keys too, and was aborted. No job of the task has had any effect. A
+ * script may use keys that it has not declared. The caller then reads them, and runs the task
+ * again.
+ */
 export type Missing = { readonly missing: readonly string[] }
 
 export type TaskResult = {
-  /** The results of the jobs that ran, at least one. The task's remaining jobs were not run. */
+  /**
+   * The results of the jobs that ran, at least one. The task's remaining jobs were not run. A task
+   * ends early if it has used much time or output, or if a later job needs a key that was not read.
+   */
   readonly results: readonly ScriptJobResult[]
   /** The new value of each changed key. Undefined: it was deleted. */
   readonly changes: ReadonlyMap<string, Content | undefined>

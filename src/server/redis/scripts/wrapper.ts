@@ -13,6 +13,16 @@
  */
 export const bootstrap = "return loadstring(table.remove(ARGV), '=wrapper')()"
 
+/**
+ * The less obvious parts of the Lua code:
+ * - `+ 0` turns -0 into 0, which would otherwise be printed with its sign.
+ * - 7990 stays below the 8,000 values that Lua allows on the stack of one C function.
+ * - `or nil` is for `redis.setresp(3)`, after which a null is nil instead of false.
+ * - The depth of 2000 ends a reply whose table contains itself, before the stack overflows.
+ * - The levels 3 to 8 are the callers of the error handler. Scripts have no `debug` library, so
+ *   the handler raises an error at each level, until its position is in the script.
+ * - `raised` is an error that already has its Redis code, and so gets no `ERR` in front.
+ */
 export const wrapper = String.raw`
 local type, rawget, format, take = type, rawget, string.format, table.remove
 local mode, seed = take(ARGV), take(ARGV)
