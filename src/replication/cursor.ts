@@ -40,8 +40,8 @@ export type CursorPosition = {
 }
 
 /**
- * Returns the position in the cursor of a page, without checking it. It cannot read the cursor of a
- * list with `wholeTransactions`.
+ * Returns the position in the cursor of a page, without checking it. A list with
+ * `wholeTransactions` keeps further state in `after`, so there it is no key.
  */
 export function positionIn(cursor: Uint8Array): CursorPosition {
   const after = cursor[1] === 1 ? copyOf(cursor, headBytes, cursor.length - macBytes) : undefined

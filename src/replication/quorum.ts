@@ -108,6 +108,9 @@ export type QuorumPlan = 'proceed' | 'degrade' | 'wait' | 'fail'
  *     resyncing    gone     proceed          degrade: the resync cannot end without C
  *     refused      silent   fail             fail: a replica that responds is never left out
  *
+ * A resyncing replica counts as able, because it takes writes, and a read that it refuses makes it
+ * repair that partition first.
+ *
  * A request that degrades counts the replicas of `countedGroups`. `waitedMs` is how long it has
  * waited for suspects, and `leftMs` the time until its deadline. Without that wait, a node that is
  * slow for a moment would fail requests while another node restarts.

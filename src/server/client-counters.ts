@@ -135,7 +135,7 @@ export class ClientCounters {
     this.#time(operation, durationMs)
   }
 
-  /** Counts an error response with this code. */
+  /** Counts an error response with this code. All codes of the table have a number, and any other counts under 0. */
   error(code: ErrorCode): void {
     this.add(errorsAt + (errorNumberOf.get(code) ?? 0))
   }

@@ -54,6 +54,7 @@ export class PartitionSizeCheck {
     if (monotonicMs < this.#nextMs) return
     this.#nextMs = monotonicMs + intervalMs
     const text = JSON.stringify(this.#find()) ?? ''
+    // A reader gets nothing during a write, so needless writes would make the warning flicker.
     if (text !== this.#shared.read()) this.#shared.write(text)
   }
 
@@ -84,11 +85,13 @@ export class PartitionSizeCheck {
     const sizes = new Map<number, PartitionSize>()
     for (const row of snapshot.rows) {
       const meta = metas.get(row.tableId)
+      // A table that could not be opened has no metadata. The status reports it as damaged instead.
       if (meta === undefined) continue
       for (const partition of partitionsOf(row)) {
         const [first, end] = [firstBlockOf(meta, 0, partition), firstBlockOf(meta, 0, partition + 1)]
         const size = sizes.get(partition) ?? { bytes: 0, keys: 0 }
         size.bytes += blockOffset(meta, 0, end) - blockOffset(meta, 0, first)
+        // A partition without blocks in this table has no part in its leaf index either.
         if (first < end && hasLeafIndex(meta)) size.bytes += new LeafIndex(meta, partition).bytes
         size.keys += Math.round(((end - first) * meta[MetaWord.records]!) / meta[MetaWord.blocks]!)
         sizes.set(partition, size)
@@ -109,6 +112,7 @@ export class PartitionSizeCheck {
       const meta = metas.get(tableId)
       if (meta === undefined || partition < firstPartition || partition >= endPartition) continue
       for (const bucketId of options.tables.buckets().live) {
+        // Read all samples. There are none if the table has no values of the bucket.
         const { keys = 0, samples = [] } = readKeySample(meta, bucketId, Number.POSITIVE_INFINITY) ?? {}
         for (const { key } of samples.filter((sample) => sample.partition === partition)) {
           allKeys += keys / samples.length

@@ -65,8 +65,11 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     frame.flags = requestFlags | (way === 'ordered' ? RequestFlag.afterWrites : 0)
     digest.low = digest.high = 0
     if (way === 'peeked') {
+      // The replicas compute their digests by the same flag. With another, equal records would differ.
       record.readDigest(digest, frame.has(RequestFlag.inTerm))
       this.parts.heldRecords.reserve(record.toResult(this.#own, 0).capacity)
+      // The coordinator counts this record as a replica's response, so the receipt needs to know
+      // whether it is on stable storage.
       frame.flags |=
         RequestFlag.hasDigest |
         (this.parts.localShards.readerOf(frame.partition).mayHoldUnsynced ? 0 : RequestFlag.durable)
@@ -149,7 +152,10 @@ export class KeyReads {
     return isOneEnough(routeWord, level)
   }
 
-  /** Whether a read may use the record that this thread has just found. */
+  /**
+   * Whether a read may use the record that this thread has just found. Subclasses refuse records that
+   * cannot be returned as they are. The read then goes on as if this thread had not found the record.
+   */
   protected mayUseRecord(): boolean {
     return true
   }
@@ -194,7 +200,8 @@ export class KeyReads {
       const response = responses.ofRecord(bucket, key, 0, key.length, partition, record, confirmation, format, options)
       return response instanceof Error ? done(response, undefined) : done(undefined, response)
     }
-    // Load a block here only if one replica is enough. Otherwise the coordinator reads it.
+    // Load a block here only if one replica is enough. Otherwise the coordinator reads it, while
+    // it asks the other replicas, so that the read does not wait for the disk first.
     const unordered = peeked === 'found' ? 'peeked' : peeked === 'needsBlock' && isEnough ? 'local' : 'remote'
     // An ordered read that could not end at once goes to the shard. If this thread read the key
     // later, it might see a later write.

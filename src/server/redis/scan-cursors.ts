@@ -72,6 +72,8 @@ export class ScanCursors {
   #takeOwn(user: string, database: number, cursor: number): Uint8Array | undefined {
     const entry = this.#entries.get(user, cursor)
     if (entry?.database !== database) return undefined
+    // Each page gets a new cursor. If the used ones stayed, one long scan would evict the cursors of
+    // the user's other scans. A cursor that is sent twice only repeats some keys.
     this.#entries.delete(user, cursor)
     return bytesOf(entry.after)
   }

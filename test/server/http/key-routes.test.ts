@@ -236,13 +236,13 @@ testEveryPath('A failed precondition returns 412 with the current ETag', async (
 
 testEveryPath('TTL, quorum, timeout and durability parameters reach the router unchanged', async (start) => {
   await using harness = await start()
-  const written = await harness.call('PUT', '/v1/kv/default/k?w=all&ttl=30s&timeout=250ms&durability=os', {
+  const written = await harness.call('PUT', '/v1/kv/default/k?w=all&ttl=30s&timeout=20250ms&durability=os', {
     body: 'v',
   })
   assert.equal(written.headers['sunwise-expires'], String(harness.router.clock.epochMs() + 30_000))
   assert.deepEqual(harness.router.lastOptions, {
     w: 'all',
-    timeoutMs: 250,
+    timeoutMs: 20_250,
     context: undefined,
     ifMatch: undefined,
     ifNoneMatch: undefined,
