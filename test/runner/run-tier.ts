@@ -1,6 +1,6 @@
 /**
- * Runs one of the two tiers with `node --test`. Tests in real time often wait for a timer or a disk. So two
- * of their processes run at a time, and a third one with simulated tests uses the processor meanwhile.
+ * Runs one of the two tiers with `node --test`, in two processes at a time. One runs tests in real time, and
+ * the other simulated tests at a lower priority. So tests with deadlines rarely compete with each other.
  *
  * Only the title decides the tier of a test, and both tiers load every file. The rest of this file
  * decides which files share a process, never which tests run.
@@ -49,13 +49,13 @@ const measuresHeap = 'test/server/http/young-requests.test.ts'
 
 const prelude = fileURLToPath(new URL('./prelude.ts', import.meta.url))
 
-const slowFilesPerProcess = 4
+const slowFilesPerProcess = 8
 
 const testLimitMs = 450_000 * scale
-/** Simulated tests may take this many times as long, because they get only what the others leave. */
-const yieldingFactor = 3
+/** Ends a process that hangs. A test's own time limit cannot stop a loop that never yields. */
+const processLimitMs = 4 * testLimitMs
 
-/** Returns the files of each process, largest first, so that all lanes end close together. */
+/** Returns the files of each process, largest first, so that both lanes end close together. */
 function batchesOf({ root, tier, files }: TierOptions): readonly (readonly string[])[] {
   const texts = new Map(files.map((file) => [file, readFileSync(join(root, file), 'utf8')]))
   const hasSlowTests = (file: string): boolean => texts.get(file)!.includes('(slow)')
@@ -76,11 +76,10 @@ function batchesOf({ root, tier, files }: TierOptions): readonly (readonly strin
 async function runBatch({ root, tier, print }: TierOptions, files: readonly string[]): Promise<readonly TestResult[]> {
   const scratch = mkdtempSync(join(tmpdir(), 'sunwise-suite-'))
   const report = join(scratch, 'report.json')
-  const limitMs = isSimulated(files) ? yieldingFactor * testLimitMs : testLimitMs
   const flags = [
     '--test',
     '--test-isolation=none',
-    `--test-timeout=${limitMs}`,
+    `--test-timeout=${testLimitMs}`,
     `--test-${tier === 'slow' ? 'name' : 'skip'}-pattern=${slowTitle.source}`,
     ...['--test-reporter=spec', '--test-reporter-destination=stdout'],
     ...[`--test-reporter=${import.meta.resolve('./json-reporter.ts')}`, `--test-reporter-destination=${report}`],
@@ -90,8 +89,7 @@ async function runBatch({ root, tier, print }: TierOptions, files: readonly stri
   const child = spawn(process.execPath, [...flags, prelude, ...files], {
     cwd: root,
     stdio: ['ignore', 'pipe', 'pipe'],
-    // A test's own time limit cannot stop a loop that never yields.
-    timeout: 4 * limitMs,
+    timeout: processLimitMs,
     killSignal: 'SIGKILL',
     env: {
       // Makes malloc get large buffers from the system, already zeroed. Reused memory must be
@@ -142,7 +140,7 @@ export async function runTier(options: TierOptions): Promise<TierResult> {
   const lane = async (...queues: (readonly string[])[][]): Promise<void> => {
     for (const queue of queues) while (queue.length > 0) await runFirst(queue.shift()!)
   }
-  await Promise.all([lane(inRealTime, inSimulation), lane(inRealTime), lane(inSimulation)])
+  await Promise.all([lane(inRealTime, inSimulation), lane(inSimulation, inRealTime)])
   // A file repeats alone, because its neighbour may be what delayed it. It repeats as a whole, because
   // its tests may build on each other.
   for (const [files, first] of toRepeat) {
