@@ -34,7 +34,7 @@ export type TierResult = {
 
 /** These files start real processes, which a busy machine can delay. Their slow tests may repeat. */
 const realProcesses =
-  /^test\/(process\/|browser\/|compat\/(examples|next-app|redis|redis-app)\.|bench\/smoke\.|package\.|readme\.)/
+  /^test\/(process\/|browser\/|compat\/(examples|next-app|redis|redis-app)\.|bench\/(smoke|soak)\.|package\.|readme\.)/
 
 /** These files have no deadlines in real time, so they yield the processor to the others. */
 const simulated = /^test\/(base|cluster|fuzz|replication|scenarios|shard|sim|storage|versions)\//
