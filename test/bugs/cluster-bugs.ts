@@ -121,7 +121,6 @@ export const bugs: readonly Bug[] = [
       file: 'test/cluster/topology/replica-sets.test.ts',
       name: 'checkEpochs(): if a request is accepted, read and write majorities overlap',
     },
-    foundBySeed: 1_001_616,
   },
   {
     name: 'does not advance minEpoch',
