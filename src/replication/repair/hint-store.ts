@@ -435,7 +435,7 @@ export class HintStore implements HintSink {
       window.raise(state.set.length)
       replicas.of(node).merge({ ...this.#mergeOf(hint, bucket, state.set), isRelayed }, call, (error, response) => {
         if (response === undefined) window.shrink()
-        else window.record(state.set.length)
+        else window.grow()
         // The relay reached less than a majority of its site. If it failed now, the other replicas
         // there would lack the write, and this hint would be gone. So an exchange must confirm it.
         if (response?.isDegraded === true) this.#markDirty(hint)

@@ -34,8 +34,16 @@ export class RepairWindow {
   }
 
   /**
-   * Halves the window, because the target is overloaded or down. It grows again with the next keys.
+   * Widens the window after a hint was delivered: by an eighth per round trip, and faster while it is
+   * tiny or leads to another site. With the pace of `record`, all nodes together would flood a node
+   * that has just returned.
    */
+  grow(): void {
+    const keys = Math.min(this.#keysMax, repairWindowBytes / this.#bytesPerKey)
+    this.#bytesPerKey = repairWindowBytes / (keys + Math.max(1 / this.size, this.#keysMax / repairWindowKeysMax / 8))
+  }
+
+  /** Halves the window, because the target is overloaded or down. */
   shrink(): void {
     this.#bytesPerKey = repairWindowBytes / Math.ceil(this.size / 2)
   }

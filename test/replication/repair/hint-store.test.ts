@@ -326,7 +326,7 @@ test('HintStore: has more hints in flight while the target takes them, and fewer
   inFlight.push(node.sent.splice(0).length)
   node.pass(1, 5000)
   inFlight.push(node.sent.length)
-  assert.deepEqual(inFlight, [16, 45, 1, 1])
+  assert.deepEqual(inFlight, [16, 18, 1, 1])
 })
 
 test("HintStore: beyond its bytes a replica's hint is dropped and counted, a fallback's refused", () => {
