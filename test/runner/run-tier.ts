@@ -99,8 +99,7 @@ async function runBatch({ root, tier, print }: TierOptions, files: readonly stri
       ...inherited,
     },
   })
-  if (isSimulated(files))
-    setPriority(child.pid!, Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL))
+  if (isSimulated(files)) setPriority(child.pid!, Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL))
   let output = ''
   const streams = [child.stdout, child.stderr]
   for (const stream of streams) stream.setEncoding('utf8').on('data', (text) => (output += text))
