@@ -37,7 +37,7 @@ type PagesByPartition = readonly ReplicaPage[]
  * What to request from one node: its reads, and their partitions in ascending order. It sends
  * values if it is the first replica of any of these reads.
  */
-export type NodeShare = { readonly reads: ReplicaSetRead[]; readonly partitions: number[]; sendsValues: boolean }
+export type NodeQuery = { readonly reads: ReplicaSetRead[]; readonly partitions: number[]; sendsValues: boolean }
 
 /** The part of a list that its current round needs. */
 type ListRound = {
@@ -75,12 +75,12 @@ export function assignReplicas(
   list: ListRound,
   reads: readonly ReplicaSetRead[],
   self: string,
-): Map<string, NodeShare> {
+): Map<string, NodeQuery> {
   const { round, partition } = list
-  const byNode = new Map<string, NodeShare>()
-  const byRead = new Map<ReplicaSetRead, NodeShare[]>()
+  const byNode = new Map<string, NodeQuery>()
+  const byRead = new Map<ReplicaSetRead, NodeQuery[]>()
   for (const read of reads) {
-    const shares: NodeShare[] = []
+    const shares: NodeQuery[] = []
     // Only the first choice may be a hedge. Otherwise the loop would choose all replicas.
     for (let node = takeNext(list, read, self, true); node !== undefined; node = takeNext(list, read, self, false)) {
       const share = byNode.get(node) ?? { reads: [], partitions: [], sendsValues: false }

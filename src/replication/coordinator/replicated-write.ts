@@ -1,5 +1,5 @@
 /**
- * Coordinates a write in an available or a merging bucket. Such a write has no leader, and no step
+ * Coordinates a write in an available or a merging bucket. No step of such a write
  * depends on a particular replica:
  *
  * 1. The write waits until it can reach its quorum, or may degrade (quorum-call.ts). If it fails

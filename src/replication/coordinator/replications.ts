@@ -100,7 +100,7 @@ class Replication extends QuorumCall {
       if (!this.nodes.includes(holder)) this.nodes = [...this.nodes, holder]
       this.recordAck(this.nodes.indexOf(holder), this.holderFlags)
     }
-    // A leader sends an empty record only to confirm its term, so other sites do not need it.
+    // An empty record only confirms a term, so other sites do not need it.
     for (let at = 0; at < route.relayed.length && frame.bodyBytes > emptyRecord.length; at++)
       this.parts.siteLinks.send(frame, route.relayed[at]!, holder)
     this.refresh()
