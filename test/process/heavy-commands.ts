@@ -35,7 +35,8 @@ function assertTooMuchWork(reply: Resp): void {
 /** Sends a request as the attacker, on a new connection. */
 function request(attacker: Attacker, method: string, path: string, body?: string, headers = {}) {
   const all = { authorization: `Bearer ${attacker.token}`, 'content-type': 'application/json', ...headers }
-  return requestAt(attacker.server.ready.port, false, method, path, body, all)
+  // As long as the longest `timeout` that an attack asks for.
+  return requestAt(attacker.server.ready.port, false, method, path, body, all, 60_000)
 }
 
 /** Stores 16 values of 1 MB, which lie in both shards, and returns their keys. */
