@@ -99,7 +99,7 @@ class PeerMerge extends Operation {
       repairFirst(partition)
       return notCompared(partition)
     }
-    // Only the records of strong buckets have metadata. All others are merged, whoever sends them.
+    // Only the records of strong buckets have metadata. Other records are merged from any node.
     if (frame.bodyBytes < recordHeaderBytes || !recordHasMetadata(frame.u8, frame.bodyStart)) return undefined
     // Ignore a strong record if its sender is no longer a replica. The move has copied every record
     // that a majority accepted. Any other record may be older than a tombstone that was purged

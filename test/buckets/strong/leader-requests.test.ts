@@ -19,7 +19,7 @@ test("a client's retry that the key may have forgotten is refused, and does not 
   const identity = { id: 1, issuedAtMs: second.clock.epochMs() }
   const first = client.begin(second, key, 'once', { identity })
   sim.pass(100)
-  // So many other clients write that the key evicts the first one from its reply cache.
+  // These writes fill the key's reply cache, which evicts the first client's response.
   for (let id = 2; id < 300; id++) client.begin(second, key, 'other', { identity: { id } })
   sim.pass(Limits.repeatMsMax + 1000)
   // The refusal names the time of this write. With that time, the retry would count as a new request.
