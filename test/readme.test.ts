@@ -6,7 +6,7 @@
 
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { existsSync, globSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { limitGroups } from '../deploy/limit-groups.ts'
@@ -85,7 +85,10 @@ function brokenLinks(page: string, path: string): string[] {
 
 test('Every link leads to a file and a heading', () => {
   for (const [path, page] of pages) assert.deepEqual(brokenLinks(page, path), [], path)
-  assert.deepEqual(brokenLinks(architecture, 'src/ARCHITECTURE.md'), [])
+  const exclude = ['**/node_modules']
+  for (const path of globSync(['CHANGELOG.md', '{src,test,native-free-bench}/**/*.md'], { cwd: root, exclude })) {
+    assert.deepEqual(brokenLinks(readFileSync(join(root, path), 'utf8'), path), [], path)
+  }
   const links = '# One\n[a](#one) [b](#two) [c](README.md) [d](absent.md) [e](README.md#absent)'
   assert.deepEqual(brokenLinks(links, 'page.md'), ['#two', 'absent.md', 'README.md#absent'])
 })
