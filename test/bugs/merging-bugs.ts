@@ -18,6 +18,7 @@ const inWrites = patchOf('versions/merging/recent-writes.ts')
 const inExpiry = patchOf('versions/merging/expiry.ts')
 const inEdit = patchOf('versions/merging/edit.ts')
 const inEditor = patchOf('versions/merging/editor.ts')
+const inUnread = patchOf('versions/merging/unread-increments.ts')
 const inShard = patchOf('buckets/merging/apply.ts')
 
 export const bugs: readonly Bug[] = [
@@ -146,6 +147,21 @@ export const bugs: readonly Bug[] = [
     name: 'lets a late write remove later items',
     plant: () => wrapFunction(removeField, (original, state, key, _, atMs) => original(state, key, Infinity, atMs)),
     test: late,
+  },
+  {
+    name: 'lets a late removal erase later increments',
+    patch: inShard('read !== set &&', 'false &&'),
+    test: simTest('the late copy of an acknowledged delete spares the later increments'),
+  },
+  {
+    name: 'subtracts an increment that a late removal has undone',
+    patch: inUnread('field !== key', 'true'),
+    test: stateTest('a late removal takes only the increments that its coordinator has read, and those of its batch'),
+  },
+  {
+    name: 'lets a late removal count a forgotten duplicate',
+    patch: inUnread('read.count < removed.count', 'false'),
+    test: stateTest('a late removal does not make a duplicate count that the key has forgotten since its read'),
   },
   {
     name: 'lets repeated puts remove each other',

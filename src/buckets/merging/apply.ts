@@ -13,7 +13,7 @@ import { type Applier, type BlockReason, type KeyWriter, malformed, noActorIndex
 import { decodeSet, encodeSet } from '../../storage/portable-record.ts'
 import { asViews, recordBytesOf } from '../../storage/record.ts'
 import { mergingContentType } from '../../versions/content-types.ts'
-import { addsFields } from '../../versions/merging/edit.ts'
+import { addsFields, removesValues } from '../../versions/merging/edit.ts'
 import { decodeEdits, type EditOperand, encodeOutcomes } from '../../versions/merging/edit-codec.ts'
 import { StateEditor } from '../../versions/merging/editor.ts'
 import { actorNameOf, encodeState, stateOf } from '../../versions/merging/state-codec.ts'
@@ -60,17 +60,10 @@ export class MergingApplier implements Applier {
     // The dot set drops versions of the read record that this replica has replaced or purged since.
     // Only a partition without other replicas has none, and then the stored record is complete.
     const dotSet = store.dotSetOf(partition)
-    // The edits get stamps above all that the coordinator has read, so that they win against
-    // acknowledged writes even if this node's clock is behind.
-    const readStampUs = read.versions.reduce((latest, { stamp }) => Math.max(latest, stamp?.timeUs ?? 0), 0)
-    return this.#edit(
-      edits,
-      isKnown || dotSet === undefined ? stored : joinWithDotSet(stored, read, dotSet),
-      readStampUs,
-    )
+    return this.#edit(edits, isKnown || dotSet === undefined ? stored : joinWithDotSet(stored, read, dotSet), read)
   }
 
-  #edit(edits: EditOperand, set: VersionSet, readStampUs: number): BlockReason {
+  #edit(edits: EditOperand, set: VersionSet, read: VersionSet): BlockReason {
     const { writes, valueBytesMax } = edits
     const writer = this.#writer
     const { store, frame, result } = writer
@@ -87,6 +80,9 @@ export class MergingApplier implements Applier {
     // count as expired, because other replicas may have purged them.
     const nowMs = Math.max(clockMs, closedMs)
     const state = stateOf(set, nowMs)
+    // The edits get stamps above all that the coordinator has read, so that they win against
+    // acknowledged writes even if this node's clock is behind.
+    const readStampUs = read.versions.reduce((latest, { stamp }) => Math.max(latest, stamp?.timeUs ?? 0), 0)
     // No real time is that late, and the stamps after it must still be safe integers.
     if (state === undefined || Math.max(readStampUs, state.stampUs, state.expiry.stampUs) > 2 ** 52)
       return malformed('stored value')
@@ -96,6 +92,7 @@ export class MergingApplier implements Applier {
     const editor = new StateEditor(state, {
       dot: { actor: actorNameOf(actors.lowOf(actor), actors.highOf(actor)), counter: countersPerDot * dot.counter },
       readStampUs,
+      readState: read !== set && writes.some(({ edit }) => removesValues(edit)) ? stateOf(read, nowMs) : undefined,
       nowMs,
       closedMs,
       horizonMs: stableMs ?? closedMs,

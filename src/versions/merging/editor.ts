@@ -32,6 +32,7 @@ import {
   type Tally,
   typeOfField,
 } from './state.ts'
+import { UnreadIncrements } from './unread-increments.ts'
 import { StateView, totalOf } from './view.ts'
 
 export type EditorOptions = {
@@ -39,6 +40,8 @@ export type EditorOptions = {
   readonly dot: EditDot
   /** The latest stamp that their coordinator has read. The edits get later ones. */
   readonly readStampUs: number
+  /** The state that it has read. Only removals need it, and only if the replica has another state. */
+  readonly readState?: MergingState | undefined
   /** Times in milliseconds since 1970. Edits that began before `closedMs` are refused. */
   readonly nowMs: number
   readonly closedMs: number
@@ -63,6 +66,7 @@ const magnitudeOf = (total: bigint): bigint => (total < 0n ? -total : total)
 export class StateEditor {
   readonly #state: MergingState
   readonly #options: EditorOptions
+  readonly #unread: UnreadIncrements | undefined
   #counter: number
   #stampUs: number
   #view!: StateView
@@ -81,6 +85,7 @@ export class StateEditor {
     forgetSubtotalsBefore(state, options.horizonMs)
     for (const write of state.recentWrites) this.#recentWritesBytes += recentWriteBytes(write)
     this.#measure()
+    this.#unread = options.readState && new UnreadIncrements(state, options.readState, options.dot)
   }
 
   get hasValue(): boolean {
@@ -212,13 +217,12 @@ export class StateEditor {
 
   #editFields({ edit, isRepeat }: EditWrite, type: MergingType, dot: EditDot, amounts: Map<string, Tally>): void {
     const state = this.#state
-    const { nowMs } = this.#options
     const { clears, fields, contentType } = edit
     const stampUs = this.#stampUs
     let hasRemovedIncrements = false
     if (clears) {
       for (const key of state.fields.keys())
-        if (typeOfField(key) !== type || !fields.has(key.slice(1))) removeField(state, key, stampUs, nowMs)
+        if (typeOfField(key) !== type || !fields.has(key.slice(1))) this.#removeField(key, stampUs)
     }
     for (const [name, { removes, value, isJson, amount }] of fields) {
       const key = fieldKeyOf(type, name)
@@ -227,7 +231,7 @@ export class StateEditor {
         hasRemovedIncrements ||= (state.fields.get(key)?.subtotals.length ?? 0) > 0
         // A repeated put only hides the earlier items. If two repeats each removed the first attempt
         // of the other, then both writes would count as removed.
-        removeField(state, key, isRepeat && value !== undefined ? 0 : stampUs, nowMs)
+        this.#removeField(key, isRepeat && value !== undefined ? 0 : stampUs)
       }
       let { items, subtotals } = state.fields.get(key) ?? emptyField
       if (value !== undefined)
@@ -245,6 +249,12 @@ export class StateEditor {
     }
     if (clears || hasRemovedIncrements) this.#measure()
     else this.#type = this.#bytes === 0 ? undefined : type
+  }
+
+  #removeField(key: string, itemsBeforeUs: number): void {
+    const { nowMs } = this.#options
+    if (this.#unread === undefined) removeField(this.#state, key, itemsBeforeUs, nowMs)
+    else this.#unread.removeField(key, this.#stampUs, itemsBeforeUs, nowMs)
   }
 
   #resultOf({ fields }: Edit, type: MergingType, existed: boolean): Edited {

@@ -109,6 +109,34 @@ test('Merging: a hedged increment counts once, also after later ones of its writ
   assert.deepEqual(cluster.client.values(first, key, 'all'), ['11'])
 })
 
+for (const { name, before, op, after } of [
+  { name: 'increments', before: '1000', op: 'increment', after: '7' },
+  { name: 'increments of a new key', before: undefined, op: 'increment', after: '7' },
+  { name: 'put', before: '1000', op: 'put', after: 'new' },
+  { name: 'put of a new key', before: undefined, op: 'put', after: 'new' },
+] as const) {
+  test(`Merging: the late copy of an acknowledged delete spares the later ${name}`, () => {
+    using cluster = new Cluster('late delete', { exchangePauseMs: 1e9 })
+    const { sim } = cluster
+    const [first, , coordinator] = cluster.replicas
+    if (before !== undefined) cluster.write(first, op, before, { w: 'all' })
+    const { deliver } = sim.network
+    let held: Uint8Array | undefined
+    sim.network.deliver = (from, to, bytes) => {
+      if (to === first.name && hasKind(bytes, FrameKind.edit)) held ??= bytes
+      else if (bytes[0] !== Channel.data || (from !== first.name && to !== first.name)) deliver(from, to, bytes)
+    }
+    cluster.write(coordinator, 'delete')
+    cluster.write(first, op, after, { w: 'one' })
+    const stored = sim.held(first, key)
+    deliver(coordinator.name, first.name, held!)
+    sim.pass(10)
+    assert.notDeepEqual(sim.held(first, key), stored, 'The replica must apply the late copy')
+    sim.network.deliver = deliver
+    assert.deepEqual(cluster.client.values(first, key, 'all'), [after])
+  })
+}
+
 /** Makes the first replica apply each round that it gets, while the others learn nothing from it. */
 function muteFirstReplica({ sim, replicas: [first] }: Cluster): () => void {
   const { deliver } = sim.network

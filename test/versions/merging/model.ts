@@ -80,7 +80,12 @@ class Replica {
 }
 
 type Write = EditWrite & { readonly id: number }
-type Attempt = { readonly receiver: EditIdentity; readonly writes: readonly Write[] }
+type Attempt = {
+  readonly receiver: EditIdentity
+  readonly writes: readonly Write[]
+  /** What the coordinator of a hedged attempt has read. Other attempts read their own replica. */
+  readonly read?: Pick<Replica, 'set' | 'history'>
+}
 
 export class KeyModel {
   readonly #random: SeededRandom
@@ -99,7 +104,7 @@ export class KeyModel {
   #pending: PendingHorizon | undefined
   #nowMs = 1_700_000_000_000
   #writes = 0
-  readonly counts = { purges: 0, duplicates: 0, refusals: 0, revivals: 0 }
+  readonly counts = { purges: 0, duplicates: 0, refusals: 0, revivals: 0, spared: 0 }
 
   /** With expiries, the model knows what must not be shown, and what has been kept alive. */
   constructor(seed: string, withExpiry: boolean) {
@@ -160,6 +165,7 @@ export class KeyModel {
     }))
     writer.sequence += writes.length
     const attempt = { receiver: isOfReceiver ? identity : noIdentity, writes }
+    const hedged = { ...attempt, read: { set: replica.set, history: replica.history } }
     if (!this.#apply(replica, attempt)) {
       this.counts.refusals++
       this.#apply(replica, { receiver: noIdentity, writes: [{ ...writes[0]!, ...noIdentity }] })
@@ -167,13 +173,15 @@ export class KeyModel {
     }
     if (random.chance(2, 3)) return
     const repeat = { ...writes[0]!, timeUs: writes[0]!.timeUs + 500, isRepeat: true }
-    this.#attempts.push(isOfReceiver || random.chance(1, 2) ? attempt : { receiver: noIdentity, writes: [repeat] })
+    this.#attempts.push(isOfReceiver || random.chance(1, 2) ? hedged : { receiver: noIdentity, writes: [repeat] })
     writer.id += this.#writers.length
   }
 
   /** Returns false if the replica has refused the writes. */
   #apply(replica: Replica, attempt: Attempt): boolean {
     const nowMs = this.#nowMs
+    const { read } = attempt
+    if (read !== undefined) replica.merge(read)
     const actor = this.#replicas.indexOf(replica)
     const dot = { actor, counter: replica.dots[actor]!.size + 1 }
     const alive = this.#shownWrites(replica)
@@ -182,36 +190,43 @@ export class KeyModel {
     const editor = new StateEditor(state, {
       dot: { actor: actorNameOf(actor, 0), counter: 256 * dot.counter },
       readStampUs: 0,
+      readState: read && stateOf(read.set, nowMs),
       nowMs,
       closedMs: nowMs - BucketLimits.stampAgeMsMax,
       horizonMs: replica.stable.horizonMs,
       isReplicated: true,
       valueBytesMax: 1000,
     })
-    const expiryBefore = state.expiry
+    const { expiry: expiryBefore, stampUs: latestUs } = state
+    const unread = replica.history.effects.difference((read ?? replica).history.effects)
     if (editor.apply(attempt).every((outcome) => typeof outcome === 'string')) return false
     const value = encodeState(state, editor.hasValue).slice()
     const content = { value, contentType: mergingContentType, expiresAtMs: editor.hasValue ? state.expiry.atMs : nowMs }
     replica.set = add({ ...replica.set, versions: [] }, versionOf(content, dot, undefined, false))
     replica.dots[actor]!.add(dot.counter)
-    for (const write of attempt.writes)
-      if (!replica.history.applied.has(write.id)) replica.history = this.#after(replica.history, write)
+    for (const write of attempt.writes) {
+      const spared = write.timeUs <= latestUs ? unread : new Set<Effect>()
+      if (!replica.history.applied.has(write.id)) replica.history = this.#after(replica.history, write, spared)
+    }
     if (state.expiry !== expiryBefore)
       this.#expiryWrites.push({ write: attempt.writes.at(-1)!.id, ...state.expiry, alive, expired })
     this.#messages.push({ set: replica.set, history: replica.history })
     return true
   }
 
-  #after(history: History, { id, edit, timeUs, isRepeat }: Write): History {
+  #after(history: History, { id, edit, timeUs, isRepeat }: Write, spared: ReadonlySet<Effect>): History {
     if (this.#replicas.some((each) => each.history.applied.has(id))) {
       this.counts.duplicates++
       this.#duplicated.add(id)
     }
     const [effects, removed] = [new Set(history.effects), new Set(history.removed)]
-    for (const { write, field, stampUs } of history.effects) {
+    for (const effect of history.effects) {
+      const { write, field, stampUs } = effect
       const own = edit.fields.get(field)
       const isRemoval = edit.clears || (own?.removes === true && !(isRepeat && own.value !== undefined))
-      if (isRemoval && (field !== 'm' || stampUs < timeUs)) removed.add(write)
+      if (!isRemoval) continue
+      if (field === 'm' ? stampUs < timeUs : !spared.has(effect)) removed.add(write)
+      else if (field !== 'm') this.counts.spared++
     }
     for (const [field, { value, amount }] of edit.fields)
       if ((value ?? amount) !== undefined) effects.add({ write: id, field, amount: amount ?? 0n, stampUs: timeUs })

@@ -32,16 +32,16 @@ import { KeyModel } from './model.ts'
 
 for (const withExpiry of [false, true]) {
   test(`Merging: replicas show what a model says, ${withExpiry ? 'with' : 'without'} expiries`, () => {
-    const counts = { purges: 0, duplicates: 0, refusals: 0, revivals: 0 }
+    const counts = { purges: 0, duplicates: 0, refusals: 0, revivals: 0, spared: 0 }
     for (let run = 0; run < 150 * scale; run++) {
       const name = `${seed} ${run}`
       const model = new KeyModel(name, withExpiry)
       assert.doesNotThrow(() => model.run(150), `The seed is "${name}"`)
-      for (const name of ['purges', 'duplicates', 'refusals', 'revivals'] as const) counts[name] += model.counts[name]
+      for (const name of Object.keys(counts) as (keyof typeof counts)[]) counts[name] += model.counts[name]
     }
-    const { revivals, ...others } = counts
+    const { revivals, spared, ...others } = counts
     assert.ok(
-      Object.values(withExpiry ? counts : others).every((count) => count > 20),
+      [...Object.values(others), withExpiry ? revivals : spared].every((count) => count > 20),
       JSON.stringify(counts),
     )
   })
@@ -67,12 +67,12 @@ const writeOf = (edit: Partial<Edit>, write: Partial<EditWrite> = {}): EditWrite
 })
 
 /** Applies a batch a millisecond after the last one. */
-function applied(key: Key, actor: number, batch: BatchedEdits) {
+function applied(key: Key, actor: number, batch: BatchedEdits, read?: Key) {
   const nowMs = ++lastMs
   const state = stateOf(siblingsOf(key), nowMs)!
   const dot = { actor: actorNameOf(actor, 0), counter: 256 * nowMs }
   const options = { dot, readStampUs: 0, nowMs, closedMs: 5, horizonMs, isReplicated: true, valueBytesMax: 2 ** 20 }
-  const editor = new StateEditor(state, options)
+  const editor = new StateEditor(state, { ...options, readState: read && stateOf(siblingsOf(read), nowMs) })
   const outcomes = editor.apply(batch)
   return { outcomes, key: [encodeState(state, editor.hasValue).slice()] }
 }
@@ -349,6 +349,42 @@ test('Merging: the increments of a batch are one recent write, and count once', 
   assert.equal(shown(first, second), `string =${2 * BucketLimits.editsPerBatchMax}`)
   const reset = roundOf(plus(1n), plus(1n), deleting, plus(10n), plus(10n))
   assert.equal(shown(applied([], 1, reset).key, applied([], 2, reset).key), 'string =20')
+})
+
+test('Merging: a late removal takes only the increments that its coordinator has read, and those of its batch', () => {
+  for (const [edits, expected] of [
+    [[deleting], 'string =7'],
+    [[put('500')], 'string =507'],
+    [[plus(20n), deleting, plus(300n)], 'string =307'],
+    [[plus(20n), deleting, plus(40n), deleting], 'string =7'],
+  ] as const) {
+    const read = edited([], 1, plus(1000n))
+    const batch = roundOf(...edits)
+    const acknowledged = applied(read, 2, batch).key
+    const late = applied(edited(edited(read, 3, plus(3n)), 1, plus(4n)), 1, batch, read).key
+    assert.deepEqual([shown(late), shown(late, acknowledged)], [expected, expected])
+  }
+})
+
+test('Merging: a removal that is the latest write also takes the increments that its coordinator has missed', () => {
+  const missed = edited([], 1, plus(7n))
+  assert.equal(shown(applied(missed, 1, roundOf(deleting), []).key), 'absent')
+})
+
+test('Merging: a late removal does not revive the increments that it spares', () => {
+  const read = expiringSoon(plus(1000n))
+  const batch = roundOf(deleting)
+  const later = edited(read, 1, plus(7n))
+  lastMs += 200
+  assert.equal(shown(applied(edited(later, 1, plus(20n)), 1, batch, read).key), 'string =20')
+})
+
+test('Merging: a late removal does not make a duplicate count that the key has forgotten since its read', () => {
+  const read = edited([], 2, plus(1000n))
+  const duplicates = [1, 2].flatMap((actor) => edited(read, actor, plus(1n), { writer: 1 }))
+  const batch = roundOf(deleting)
+  horizonMs = lastMs + 1
+  assert.equal(shown(applied(edited(duplicates, 1, plus(0n)), 1, batch, read).key), 'absent')
 })
 
 test('Merging: an increment does not expire with one of its batch that had expired before it arrived', () => {

@@ -1,0 +1,88 @@
+/**
+ * Keeps a removal that arrives late from erasing later increments. Say a delete is on its way to
+ * replica A when a network partition begins. The coordinator hedges, and B acknowledges the delete.
+ * A counts seven more likes, and gets its copy of the delete when the partition heals.
+ *
+ * Later items survive that, because each has a stamp. But a subtotal does not record when its
+ * increments were made. So if the key has a later write than the removal, the removal takes only the
+ * increments that its coordinator has read, and those that precede it in its own batch.
+ */
+import { forgetWritesBefore } from './recent-writes.ts'
+import {
+  type Duplicate,
+  type EditDot,
+  emptyField,
+  type MergingState,
+  removeField,
+  type Subtotal,
+  setField,
+  subtotalOf,
+  wholeOf,
+} from './state.ts'
+
+/** The increments that a replica has before a batch, and that the batch's coordinator has not read. */
+export class UnreadIncrements {
+  readonly #state: MergingState
+  readonly #beforeBatch: MergingState
+  readonly #read: MergingState
+  readonly #dot: EditDot
+
+  /** The edits of the batch get the dots after `dot`. May change `read`. */
+  constructor(state: MergingState, read: MergingState, dot: EditDot) {
+    this.#state = state
+    this.#beforeBatch = { ...state, fields: new Map(state.fields) }
+    this.#read = read
+    this.#dot = dot
+    // Moves all surplus that the coordinator has read into the watermarks, for `#hasUnreadSurplus`.
+    forgetWritesBefore(read, Number.POSITIVE_INFINITY)
+  }
+
+  /** Like `removeField` of state.ts, but spares the unread increments if they may be later than `stampUs`. */
+  removeField(key: string, stampUs: number, itemsBeforeUs: number, atMs: number): void {
+    const state = this.#state
+    const { subtotals } = state.fields.get(key) ?? emptyField
+    removeField(state, key, itemsBeforeUs, atMs)
+    if (this.#beforeBatch.stampUs < stampUs || subtotals.some((each) => this.#hasUnreadSurplus(key, each))) return
+    const unread = subtotals.map((each) => this.#unreadPartOf(key, each, atMs))
+    const { items, subtotals: removed } = state.fields.get(key) ?? emptyField
+    setField(state, key, { items, subtotals: removed.map((each, index) => unread[index] ?? each) })
+    if (unread.some((each) => each?.actor === this.#dot.actor)) this.#forgetAmountsOfBatch(key)
+  }
+
+  /**
+   * Whether a watermark includes a duplicate that the coordinator has not read (recent-writes.ts).
+   * A watermark from the read would make that duplicate count. But the horizon has then advanced since
+   * the read, so all replicas are in contact, and an acknowledged copy of the removal would be known here.
+   */
+  #hasUnreadSurplus(key: string, { actor, removed }: Subtotal): boolean {
+    const read = subtotalOf(this.#read, key, actor)?.removed
+    return read?.upTo === removed.upTo && read.count < removed.count
+  }
+
+  /**
+   * Returns undefined if the subtotal has no unread increments. A watermark covers only the oldest
+   * increments, so those of the batch are undone instead. No other replica has seen them yet.
+   */
+  #unreadPartOf(key: string, subtotal: Subtotal, atMs: number): Subtotal | undefined {
+    const before = subtotalOf(this.#beforeBatch, key, subtotal.actor)
+    const read = subtotalOf(this.#read, key, subtotal.actor)
+    const removed = read !== undefined && read.counter > subtotal.removed.upTo ? wholeOf(read, atMs) : subtotal.removed
+    if (before === undefined || before.counter <= removed.upTo) return undefined
+    const { expired } = subtotal
+    if (expired === undefined || expired.upTo <= removed.upTo) return { ...before, removed, expired: undefined }
+    return { ...before, removed, expired: expired.upTo > before.counter ? wholeOf(before, expired.atMs) : expired }
+  }
+
+  /** Otherwise readers would subtract an increment that was undone, once the join finds its duplicate. */
+  #forgetAmountsOfBatch(key: string): void {
+    const { actor, counter } = this.#dot
+    const withoutField = (duplicate: Duplicate): Duplicate =>
+      duplicate.actor === actor && duplicate.counter > counter
+        ? { ...duplicate, amounts: duplicate.amounts.filter(([field]) => field !== key) }
+        : duplicate
+    this.#state.recentWrites = this.#state.recentWrites.map((write) => ({
+      ...write,
+      duplicates: write.duplicates.map(withoutField),
+    }))
+  }
+}
