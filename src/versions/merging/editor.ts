@@ -116,6 +116,9 @@ export class StateEditor {
   apply(batch: BatchedEdits): (Edited | EditRefusal)[] {
     const outcomes: (Edited | EditRefusal)[] = []
     for (const group of groupsOf(batch)) outcomes.push(...this.#applyGroup(group))
+    // A key without a value can still hold the duplicate of a removed increment. A replica that purges
+    // the key forgets that it is a duplicate, so it would count in a join with that replica's next state.
+    if (!this.hasValue) expireAll(this.#state, this.#options.nowMs)
     return outcomes
   }
 

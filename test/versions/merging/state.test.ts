@@ -167,6 +167,13 @@ test('Merging: a value that had expired when its key was created again stays gon
   assert.equal(shown(window, edited([], 2, next)), 'string =1 expires')
 })
 
+test('Merging: the duplicate of a deleted increment stays gone when a replica purges the key and creates it again', () => {
+  const [first, duplicate] = [1, 2].map((actor) => edited([], actor, plus(100n), { writer: 1 })) as [Key, Key]
+  const empty = edited([...edited(first, 1, deleting), ...duplicate], 2, removing('other'))
+  assert.equal(shown(empty), 'absent')
+  assert.equal(shown(empty, edited([], 1, plus(1n))), 'string =1')
+})
+
 const persisting = { setsExpiry: true, expiresAtMs: 0 }
 
 /** Returns a key whose expiry is about to pass, as both sites have it when their link is cut. */
