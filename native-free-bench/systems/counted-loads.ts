@@ -1,22 +1,22 @@
-/** The loads whose garbage and peer messages `tools/profile.ts` counts. */
-import { type Settings, scaled } from '../harness/case.ts'
+/** The loads whose garbage `tools/profile.ts` counts, and test/process/garbage.test.ts limits. */
 import { Dataset } from '../load/dataset.ts'
 import { httpGets, httpNewPuts, httpPuts } from '../load/http-requests.ts'
 import { setPipelines } from '../load/redis-pipelines.ts'
 import type { StartCounted } from './counted-servers.ts'
 import { Cluster, startRedisServer } from './sunwise-servers.ts'
 
-const dataOf = (settings: Settings): Dataset => new Dataset(scaled(10_000, settings))
+/** With far fewer keys, the writes in flight would conflict, and need a second pass. */
+const keys = 10_000
 
 const redisSets: StartCounted = async (settings, environment, program) => {
-  const data = dataOf(settings)
+  const data = new Dataset(keys)
   const servers = await startRedisServer(settings.directory, data, environment, program)
   return { servers, members: [], ...setPipelines(data, 1, false) }
 }
 
 function http(size: number, requestsOf: typeof httpGets | typeof httpNewPuts, bucket = 'default'): StartCounted {
   return async (settings, environment, program) => {
-    const data = dataOf(settings)
+    const data = new Dataset(keys)
     const options = { size, program, environmentOf: () => environment }
     const cluster = await Cluster.start(settings.directory, data, bucket, options)
     return { servers: cluster, members: cluster.nodes, requests: requestsOf(data, undefined, bucket) }
