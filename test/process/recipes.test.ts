@@ -136,8 +136,13 @@ async function checkEmailRaces(applications: readonly Application[]): Promise<vo
   const loser = await bucketOf(applications[0]!, 'users').get(ids.find((id) => id !== winner)!)
   assert.notEqual(loser!.expiresAtMs, undefined)
   const closed = await race('two@x.org', (each, id) => each['setEmail']!(id, 'two@x.org'))
-  await bucketOf(applications[0]!, 'users').delete(closed)
+  await atOnce(applications, 3, (each) => each['closeAccount']!(closed))
+  assert.equal(await bucketOf(applications[0]!, 'emails').has('two@x.org'), false)
   await race('two@x.org', (each, id) => each['signUp']!(id, id, 'two@x.org'))
+  assert.equal(await applications[0]!['signUp']!('refused', 'Typo', 'two@x.org'), false)
+  assert.equal(await applications[1]!['signUp']!('refused', 'Alan', 'three@x.org'), true)
+  const corrected = await bucketOf(applications[2]!, 'users').get('refused')
+  assert.deepEqual(corrected?.content, { name: 'Alan', email: 'three@x.org' })
 }
 
 /** Stalls a sign-up or a change before each of its steps, while a rival asks for the same address. */
