@@ -109,7 +109,7 @@ groups:
           summary: A site is more than a minute behind the others
           description: >-
             The site {{ $labels.site }} lacks writes of the last {{ $value | humanizeDuration }}. They
-            are lost if the site that has them is lost. Check the link, and run "sunwise status".
+            are lost if the site that has them is lost. Check the network, and run "sunwise status".
       - alert: SunwiseDiskFillsUp
         expr: predict_linear(sunwise_disk_free_bytes[6h], 24 * 3600) < 0
         for: 1h

@@ -38,7 +38,7 @@ const kinds: readonly Kind[] = [
   },
   {
     run: 'torture',
-    what: 'Nodes are killed, paused, cut off, wiped and replaced under load (`node test/torture/torture.ts`)',
+    what: 'Nodes are killed, paused, isolated, wiped and replaced under load (`node test/torture/torture.ts`)',
     text: (runs) =>
       `${sum(runs, 'rounds')} rounds, ${faultsOf(runs)} faults, ${sum(runs, 'acked')} acknowledged writes, ${sum(runs, 'strongCalls')} calls to a strong bucket`,
   },

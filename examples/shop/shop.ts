@@ -9,7 +9,7 @@ export async function setUp(store: Store): Promise<void> {
 }
 
 export function shopOf(store: Store) {
-  // Every site takes writes, also while it is cut off. Concurrent changes add up.
+  // Every site accepts writes, even when isolated. Concurrent changes add up.
   const shop = store.bucket('shop')
   // One site orders all writes, so the balance is exact and never below zero.
   const accounts = store.bucket('strong')

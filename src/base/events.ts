@@ -194,7 +194,7 @@ export const EventTable = {
       f.unreachableSite === undefined
         ? `${f.member} is down: it does not respond at ${f.address}. Start it, or check the network. ` +
           `If it is lost for good: sunwise cluster remove ${f.member}`
-        : `${f.member} is down: no node of its site "${f.unreachableSite}" responds. Check the link and the nodes. ` +
+        : `${f.member} is down: no node of its site "${f.unreachableSite}" responds. Check the network and the nodes. ` +
           `Only if the site is lost for good: sunwise cluster remove --site ${f.unreachableSite}`,
   ),
   'member.stopped': warn(

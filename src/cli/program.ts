@@ -214,7 +214,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
       '--nodes <count>',
       `number of nodes, 1 to ${devNodesMax} (default: 1). With --sites: in each site (default: 3)`,
     )
-    .option('--sites <count>', 'run 2 or 3 sites, with a slow link that the console can cut')
+    .option('--sites <count>', 'run 2 or 3 sites, which you can disconnect in the console')
   addAdmin(
     'status',
     'say whether all is well, and show each node and all work in progress',

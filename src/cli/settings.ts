@@ -134,7 +134,7 @@ const rows = {
   },
   redisBucket: {
     argument: '<name>',
-    help: 'bucket of Redis database 0. With a bucket that merges, every site takes writes, also while it is cut off',
+    help: 'bucket of Redis database 0. With a bucket that merges, every site accepts writes, even when isolated',
     expected: bucketNameRule,
     fallback: strongBucketName,
     parse: (text) => (isBucketName(text) ? text : undefined),

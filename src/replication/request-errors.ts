@@ -62,8 +62,9 @@ export function withSiteAdvice(
   if (typeof site !== 'string' || routing.isSiteAlive(site) || !replicas.every((node) => routing.isGone(node)))
     return error
   const message = isStrong
-    ? `Cannot reach the site "${site}", which is the home of the strong buckets. Read with r=one to accept an old ` +
-      `value. If the site is lost for good, run "sunwise cluster remove --site ${site} --force"`
+    ? `Cannot reach the site "${site}", which is the home of the strong buckets. Retry when it is back, or read ` +
+      'an old value with r=one. If the site is lost for good, accept the loss of its last writes with ' +
+      `"sunwise cluster remove --site ${site} --force"`
     : `Cannot reach the site "${site}", but the request needs every site. Use the level quorum to stay in this site`
   const { code, outcome, extra } = error
   return new SunwiseError(code, message, { outcome, extra: { ...extra, siteUnreachable: true } })

@@ -26,14 +26,14 @@ browserTest('Console: only dev --sites has a button that cuts and heals the link
   )
   const { http } = dev.nodes[0]!
   await page.goto(http)
-  await panel.getByRole('button', { name: 'Cut the link' }).click()
-  await panel.getByText('The simulated link is cut').waitFor()
+  await panel.getByRole('button', { name: 'Disconnect' }).click()
+  await panel.getByText('A simulated network partition').waitFor()
   await page.locator('[data-node=n2][data-liveness=down]').waitFor()
   await dev.write(0, 'key', 'in the east')
   assert.equal((await dev.request(1, 'GET', 'key')).status, 404)
 
   await page.reload()
-  await panel.getByRole('button', { name: 'Heal the link' }).click()
+  await panel.getByRole('button', { name: 'Reconnect' }).click()
   await page.locator('[data-node=n2][data-liveness=up]').waitFor()
   await until('the write arrives', async () => (await dev.request(1, 'GET', 'key')).status === 200)
 

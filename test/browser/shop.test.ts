@@ -33,7 +33,7 @@ test('Shop: likes and cart add up after a cut, and only the home takes payments 
   await east.shows('3 0 0 | 1 × pear | €28')
   await west.shows('2 1 0 | 1 × pear, 2 × plum | €30')
 
-  await page.getByRole('button', { name: 'Heal the link' }).click()
+  await page.getByRole('button', { name: 'Reconnect' }).click()
   await bothShow('4 1 0 | 2 × pear, 1 × plum | €28')
   await west.says('This site reaches the home of your balance again. Nothing was charged.')
   assert.equal(await west.pay(), 'Paid. Thank you!')

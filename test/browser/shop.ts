@@ -35,8 +35,8 @@ export async function openShop(page: Page, shop: TestProcess): Promise<{ east: S
 /** Also waits until the west has noticed the cut. An earlier payment would have an unknown outcome. */
 export async function cutLink(page: Page, shop: TestProcess): Promise<void> {
   const start = shop.stderr.length
-  await page.getByRole('button', { name: 'Cut the link' }).click()
-  await page.getByRole('button', { name: 'Heal the link' }).waitFor()
+  await page.getByRole('button', { name: 'Disconnect' }).click()
+  await page.getByRole('button', { name: 'Reconnect' }).waitFor()
   const isNoticed = (): boolean => /n2 member\.(suspected|down)/.test(shop.stderr.slice(start))
   await until('the west notices the cut', isNoticed, shop.waiting())
 }

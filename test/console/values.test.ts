@@ -203,7 +203,7 @@ describe('buckets in the console', () => {
     assert.match(local!.text, /before it in its site/)
     const [reads, failures] = guaranteesOf({ ...plain, w: 'each' }, 3, 3, 2)
     assert.doesNotMatch(reads!.text, /site/)
-    assert.match(failures!.text, /Writes fail while any site is cut off/)
+    assert.match(failures!.text, /Writes fail while any site is isolated/)
   })
 
   it('counts only the replicas that the nodes can hold', () => {

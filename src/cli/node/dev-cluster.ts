@@ -425,7 +425,7 @@ function printSites(context: CommandContext, nodes: readonly NodeReady[], { site
   note(terminal, '')
   for (const [site, own] of Map.groupBy(nodes, (_, index) => sites[index]!))
     note(terminal, `  ${site.padEnd(9)}${own.map(({ http }) => http).join(' ')}`)
-  note(terminal, `  link     ${siteRoundTripMs} ms for a round trip; cut and heal it in the console`)
+  note(terminal, `  link     ${siteRoundTripMs} ms for a round trip; disconnect the sites in the console`)
 }
 
 /** Runs a cluster until it is stopped or fails. */

@@ -60,7 +60,7 @@ const wordings = {
     message: ({ who, are }) => `the site${are === 'is' ? '' : 's'} ${who} ${are} unreachable`,
     // As for `noQuorum`, the command mentions `--force` when it is refused.
     advice: (site) =>
-      `Check the link and the nodes. A site catches up by itself when it returns. Only if it is lost for good: sunwise cluster remove --site ${site}`,
+      `Check the network and the nodes. A site catches up by itself when it returns. Only if it is lost for good: sunwise cluster remove --site ${site}`,
   },
   down: {
     severity: 'warning',

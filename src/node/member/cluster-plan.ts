@@ -152,7 +152,7 @@ function unsentRisk({ site, lastContact: { sinceMs, lagMs } }: LostSite): Risk {
       : `So are those of the ${(lagMs / 1000).toFixed(1)} s before, which is the lag in its last report`
   const why =
     `The site "${site}" has been unreachable since ${time} or earlier: all writes that it took since are lost. ` +
-    `${before}. Make sure that its nodes are stopped while they are cut off, or they go on as a second cluster`
+    `${before}. Make sure that its nodes are stopped while they are isolated, or they continue as a second cluster`
   return { risk: 'DATA_LOSS', why }
 }
 

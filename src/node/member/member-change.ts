@@ -46,14 +46,14 @@ export function homeRefusalOf(
   if (!hasSite(topology, site)) return undefined
   const cannot = `Cannot make "${site}" the home`
   if (!members.some((member) => member.site === site && isAlive(member.nodeId)))
-    return refusal('BAD_SITE', `${cannot}: it is unreachable. Check the link and its nodes`)
+    return refusal('BAD_SITE', `${cannot}: it is unreachable. Check the network and its nodes`)
   const canMove = (partition: PartitionState): boolean =>
     readGroups(partition, strongScope, siteLookupOf(topology)).every((group) => hasMajority(group, isAlive))
   if (partitions.some(canMove)) return undefined
   const where = topology.spans ? 'all sites' : `their home "${home}"`
   const why = `the strong buckets need a majority of their replicas in ${where} to move, and have none`
   const advice = `If a site is lost for good, its removal moves the home: sunwise cluster remove --site ${topology.spans ? 'SITE' : home} --force`
-  return refusal('FORCE_NEEDED', `${cannot}: ${why}. Check the link and the nodes. ${advice}`)
+  return refusal('FORCE_NEEDED', `${cannot}: ${why}. Check the network and the nodes. ${advice}`)
 }
 
 /** Returns the changes to make in one epoch. A forced removal does not come here. */

@@ -189,7 +189,7 @@ function ttlMsOf(value: unknown): number {
 /** @throws SunwiseError `BAD_TTL` */
 function expiryOf(value: unknown): number {
   if (typeof value === 'number' && isExpiryMs(value)) return value
-  return refuse('The field expiresAtMs is not a number of milliseconds since 1970', 'BAD_TTL')
+  return refuse('The field expiresAtMs is not a valid time. Send whole milliseconds since 1970', 'BAD_TTL')
 }
 
 function etagsOf(value: unknown, name: string): WriteRequestOptions['ifMatch'] {

@@ -62,7 +62,7 @@ function failures(bucket: BucketJson, replicas: number, r: number, w: number, si
   if (replicas === 1) return ['A key is unavailable while its one node is down.', true]
   const [reading, writing] = [bucket.r, bucket.w].map((level): Statement => {
     if (mayDegrade(level, replicas)) return ['work while one replica is up, and are degraded without a majority', false]
-    if (sites > 1 && spansSites(level)) return ['fail while any site is cut off', true]
+    if (sites > 1 && spansSites(level)) return ['fail while any site is isolated', true]
     const spare = replicas - countOf(level, replicas)
     return spare === 0 ? ['need every replica', true] : [`work with ${spare} of ${replicas} replicas down`, false]
   }) as [Statement, Statement]

@@ -20,12 +20,12 @@ export function DevLinkPanel({ link: { site, isCut, roundTripMs } }: { link: Dev
         <Icon name={isCut ? 'warning' : 'info'} />
         <p>
           {isCut
-            ? `The simulated link is cut, so ${site} reaches no other site.`
-            : `A simulated link connects the sites. A round trip takes ${roundTripMs} ms.`}
+            ? `A simulated network partition isolates ${site}.`
+            : `A simulated network connects the sites. A round trip takes ${roundTripMs} ms.`}
         </p>
         {may('admin') && (
           <Button isSmall isBusy={toggle.isBusy} onClick={toggle.run}>
-            {isCut ? 'Heal the link' : 'Cut the link'}
+            {isCut ? 'Reconnect' : 'Disconnect'}
           </Button>
         )}
       </section>
