@@ -4,7 +4,9 @@ import { inChild } from '../systems/child-process.ts'
 import { roundTripMs, type SitesOptions } from '../systems/sunwise-sites.ts'
 
 /** The nodes of both sites share this machine, so the rate is far below its peak. */
-const perSecond = 500
+const perSecond = 200
+/** For each site and each kind of bucket. Every write runs on all six nodes. */
+const chartPerSecond = 10
 
 const optionsOf = (settings: Settings): SitesOptions => ({
   directory: settings.directory,
@@ -31,8 +33,8 @@ const sitesLatency: Case = {
   baselines: [],
 }
 
-const sitesCut: Case = {
-  name: 'sites-cut',
+const sitesLoss: Case = {
+  name: 'sites-loss',
   title: 'Two sites: a network partition, and then the loss of a site',
   setup: `${sites} ${load} After a partition of 15 s, the home site is killed, and the other continues for 15 s.`,
   unit: 'failed requests',
@@ -40,7 +42,7 @@ const sitesCut: Case = {
   startsEmpty: true,
   runsOnce: true,
   limit: 0,
-  sunwise: (settings) => inChild('sunwise-sites', 'cutAndLoss', optionsOf(settings)),
+  sunwise: (settings) => inChild('sunwise-sites', 'partitionAndLoss', optionsOf(settings)),
   baselines: [],
 }
 
@@ -48,17 +50,17 @@ const sitesPartition: Case = {
   name: 'sites-partition',
   title: 'Two sites: writes before, during and after a network partition',
   setup:
-    `${sites} Each site gets 50 writes per second over HTTP for each kind of bucket, and none is retried. ` +
+    `${sites} Each site gets ${chartPerSecond} writes per second over HTTP for each kind of bucket, and none is retried. ` +
     'The partition lasts 20 s, as do the phases before and after it.',
   unit: 'failed requests',
-  estimatedSeconds: 110,
+  estimatedSeconds: 180,
   startsEmpty: true,
   runsOnce: true,
   limit: 0,
   sunwise: (settings) =>
     inChild('sunwise-sites', 'writesAroundPartition', {
       ...optionsOf(settings),
-      perSecond: 50,
+      perSecond: chartPerSecond,
       partitionMs: settings.durationMs ?? 40 * settings.roundMs,
     }),
   baselines: [],
@@ -90,10 +92,10 @@ const sitesBytes: Case = {
 
 const sitesCatchUp: Case = {
   name: 'sites-catch-up',
-  title: 'Two sites: catching up after a cut',
+  title: 'Two sites: catching up after a network partition',
   setup:
-    `${sites} During a cut of five minutes, one site gets 2,000 new keys per second. The time counts from the end ` +
-    'of the cut until the lag is 0. The peak rate is that of pipelined puts of new keys before the cut.',
+    `${sites} During a partition of five minutes, one site gets 2,000 new keys per second. The time counts from the end ` +
+    'of the partition until the lag is 0. The peak rate is that of pipelined puts of new keys before it.',
   unit: 'x the peak rate',
   estimatedSeconds: 420,
   startsEmpty: true,
@@ -122,7 +124,7 @@ const sitesStrong: Case = {
 
 export const sitesCases: readonly Case[] = [
   sitesLatency,
-  sitesCut,
+  sitesLoss,
   sitesPartition,
   sitesLastNode,
   sitesBytes,

@@ -23,7 +23,7 @@ export function describeEnvironment(): string {
   ]
   return [
     `build of commit ${currentCommit()}, ${new Date().toISOString().slice(0, 10)}`,
-    `${availableParallelism()} x ${cpus()[0]?.model}, ${Math.round(totalmem() / 2 ** 30)} GiB, ${platform()} ${release()}`,
+    `${availableParallelism()} cores of ${cpus()[0]?.model}, ${Math.round(totalmem() / 2 ** 30)} GiB, ${platform()} ${release()}`,
     versions.join(', '),
   ].join('; ')
 }

@@ -6,7 +6,7 @@ import type { Baseline, Case, Measurement, Metrics, Settings, System, Timeline, 
 import { busyCores, isOnPath } from './machine.ts'
 import { median, ratio, rounded, spread } from './statistics.ts'
 
-/** The medians of one system's rounds. */
+/** The medians of one system's rounds. Failed requests are added up, because a median could hide them. */
 export type Medians = { readonly value: number; readonly metrics: Metrics }
 
 export type BaselineResult = Pick<Baseline, 'name' | 'usage' | 'program' | 'target'> & {
@@ -115,9 +115,13 @@ async function waitUntilIdle(): Promise<number> {
 
 function mediansOf(rounds: readonly Measurement[]): Medians {
   const medianOf = (figure: (round: Measurement) => number): number => rounded(median(rounds.map(figure)))
+  const metricOf = (name: string): number =>
+    name === 'failed requests'
+      ? rounds.reduce((sum, { metrics }) => sum + metrics![name]!, 0)
+      : medianOf(({ metrics }) => metrics![name]!)
   const names = Object.keys(rounds[0]!.metrics ?? {})
   return {
     value: medianOf(({ value }) => value),
-    metrics: Object.fromEntries(names.map((name) => [name, medianOf(({ metrics }) => metrics![name]!)])),
+    metrics: Object.fromEntries(names.map((name) => [name, metricOf(name)])),
   }
 }

@@ -59,3 +59,9 @@ export const httpSwap: SwapProtocol<string> = {
   },
   versionOf: (header) => /^HTTP\/1\.1 2.*\r\netag: *("\w+")/is.exec(header.toString())?.[1],
 }
+
+/** Returns gets and puts in turn. */
+export function httpGetsAndPuts(data: Dataset): Uint8Array[] {
+  const puts = httpPuts(data)
+  return httpGets(data).flatMap((get, index) => [get, puts.at(-1 - index)!])
+}

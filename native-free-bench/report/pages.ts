@@ -89,7 +89,6 @@ function runOf({ environment }: PublishedResult) {
   const [commit, machine, versions, rounds] = environment.split('; ') as [string, string, string, string]
   return {
     commit: commit.replace(/.*commit /, ''),
-    isBuilt: commit.startsWith('build of'),
     machine,
     versions,
     rounds: Number.parseInt(rounds, 10),
@@ -121,19 +120,17 @@ export function setupTable(results: readonly PublishedResult[]): string {
   const machines = [...new Set(results.map(machineOf))]
   const rows = results.map((result) => {
     const { name, setup, warning } = result
-    const { commit, isBuilt, rounds } = runOf(result)
+    const { commit, rounds } = runOf(result)
     return [
       `\`${name}\``,
       warning === undefined ? setup : `${setup} Warning: ${warning}.`,
-      isBuilt ? commit : `${commit} †`,
+      commit,
       String(machines.indexOf(machineOf(result)) + 1),
       String(rounds),
     ]
   })
-  const sources = '† The library, the client and single servers ran from the sources instead of the built package.'
   return [
     markdownTable(['Case', 'Setup', 'Commit and date', 'Machine', 'Rounds'], rows),
-    ...(results.every((result) => runOf(result).isBuilt) ? [] : [sources]),
     ...machines.map((machine, index) => wrapped(`Machine ${index + 1}: ${machine}`)),
   ].join('\n\n')
 }

@@ -38,9 +38,12 @@ const perSecond = (value: number): string => `${numberText(value)} per second`
 const p99 = (ms: number): string => `p99 of ${numberText(ms)} ms`
 const failedOf = (failures: number, all: number): string => `${numberText(failures)} of ${numberText(all)} failed`
 
-const nodeFaultCells: Row['cells'] = ({ value, metric }) => [
+const p99Change = (metric: Figures['metric']): string =>
+  `from ${numberText(metric('p99 ms before'))} to ${numberText(metric('p99 ms'))} ms`
+
+const nodeFaultCells: Row['cells'] = ({ metric }) => [
   `${p99(metric('p99 ms'))}, ${numberText(metric('failed requests'))} failed`,
-  `${numberText(value)} times the p99 before`,
+  `before: ${p99(metric('p99 ms before'))}`,
 ]
 
 export const questions: readonly Question[] = [
@@ -154,7 +157,7 @@ export const questions: readonly Question[] = [
           `A strong write from outside the home site has a ${p99(metric('p99 ms from the other site'))}.`,
       },
       {
-        caseName: 'sites-cut',
+        caseName: 'sites-loss',
         work: 'requests to an available bucket during a network partition and the loss of a site',
         cells: ({ value, metric }) => [failedOf(value, metric('requests')), ''],
         answer: ({ value, metric }) =>
@@ -180,16 +183,16 @@ export const questions: readonly Question[] = [
         caseName: 'cluster-kill',
         work: 'requests while one of three nodes is killed and restarts',
         cells: nodeFaultCells,
-        answer: ({ value, metric }) =>
-          `While one of three nodes is killed and restarts, ${numberText(metric('failed requests'))} requests to an ` +
-          `available bucket fail in the median round, and the p99 is ${numberText(value)} times what it was before.`,
+        answer: ({ metric }) =>
+          `While one of three nodes was killed and restarted, ${numberText(metric('failed requests'))} requests to an ` +
+          `available bucket failed in all rounds together, and the p99 went ${p99Change(metric)}.`,
         isInReadme: true,
       },
       {
         caseName: 'cluster-slow-node',
         work: 'requests while one of three nodes is slow',
         cells: nodeFaultCells,
-        answer: ({ value }) => `While one node is slow, the p99 is ${numberText(value)} times what it was before.`,
+        answer: ({ metric }) => `While one node was slow, it went ${p99Change(metric)}.`,
       },
       {
         caseName: 'sites-last-node',

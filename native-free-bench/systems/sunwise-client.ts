@@ -7,8 +7,12 @@ import type { Measurement, System } from '../harness/case.ts'
 import { openLoop } from '../load/calls.ts'
 import { Dataset, keyBuffer, keyText } from '../load/dataset.ts'
 import { Histogram } from '../load/histogram.ts'
+import { httpGetsAndPuts } from '../load/http-requests.ts'
+import { sendLoad } from '../load/socket-load.ts'
 import { type ClientLoad, clientUnderLoad } from './client-under-load.ts'
 import { Processes, waitUntilOk } from './processes.ts'
+import { unpipelined } from './server-under-load.ts'
+import { untilHealthy } from './steady-state.ts'
 import { Cluster, type Security, type SunwiseNode, startAlone } from './sunwise-servers.ts'
 
 export type ServerAccess = { readonly security: Security; readonly proxy?: 'nginx' | 'haproxy' }
@@ -105,6 +109,8 @@ export function joiningNode(options: ClusterOptions & { readonly valueBytes: num
 /** Sends the client's load for one phase. */
 type Phase = () => Promise<void>
 
+const recoveryMsMax = 120_000
+
 /** Applies `fault` to another node of one cluster in each round. */
 async function withFault(
   options: ClusterOptions,
@@ -113,7 +119,10 @@ async function withFault(
   const data = new Dataset(options.keys)
   const cluster = await Cluster.start(options.directory, data)
   let round = 0
-  const run = (): Promise<Measurement> => {
+  const run = async (): Promise<Measurement> => {
+    // A node that has just started is slow, which would make the fault look harmless in comparison.
+    await sendLoad({ ...unpipelined, ports: cluster.ports, requests: httpGetsAndPuts(data) }, 2 * options.phaseMs)
+    await untilHealthy(cluster.nodes, AbortSignal.timeout(recoveryMsMax))
     const node = cluster.nodes[round++ % cluster.nodes.length]!
     return measureSlowdown(cluster, data, options, (phase) => fault(node, phase))
   }
@@ -139,7 +148,11 @@ export async function measureSlowdown(
   await disturb(() => openLoop({ durationMs: phaseMs, perSecond }, 64, disturbed, operate))
   return {
     value: disturbed.percentile(99) / normal.percentile(99),
-    metrics: { 'p99 ms': disturbed.percentile(99) / 1e6, 'failed requests': failures },
+    metrics: {
+      'p99 ms': disturbed.percentile(99) / 1e6,
+      'p99 ms before': normal.percentile(99) / 1e6,
+      'failed requests': failures,
+    },
   }
 }
 

@@ -11,7 +11,7 @@ import { unusedPort } from '../../test/support/unused-port.ts'
 import { connect } from '../harness/build.ts'
 import type { Measurement, System } from '../harness/case.ts'
 import { Dataset, keyText } from '../load/dataset.ts'
-import { httpGets, httpIncrements, httpNewPuts, httpPuts, httpRequest } from '../load/http-requests.ts'
+import { httpGets, httpGetsAndPuts, httpIncrements, httpNewPuts, httpPuts, httpRequest } from '../load/http-requests.ts'
 import { type LoadOptions, type LoadResult, type RequestSource, sendLoad } from '../load/socket-load.ts'
 import { recordSteps } from '../load/time-series.ts'
 import { waitUntil, waitUntilOk } from './processes.ts'
@@ -82,11 +82,6 @@ function loadAt(
   return { ports: nodes.map(({ port }) => port), requests, ...concurrency }
 }
 
-function getsAndPuts(data: Dataset): Uint8Array[] {
-  const puts = httpPuts(data)
-  return httpGets(data).flatMap((get, index) => [get, puts.at(-1 - index)!])
-}
-
 const p99MsOf = ({ latency }: LoadResult): number => latency.percentile(99) / 1e6
 
 /** Lets a node use only the CPU time that others leave. On Linux, each thread has its own priority. */
@@ -108,7 +103,7 @@ export async function latency(options: SitesOptions): Promise<System> {
   ])
   // At the moderate rate, V8 would still be compiling the servers in the measured rounds.
   for (const sites of [one, two]) {
-    await sendLoad(loadAt(sites.east, getsAndPuts(data)), 3 * phaseMs)
+    await sendLoad(loadAt(sites.east, httpGetsAndPuts(data)), 3 * phaseMs)
     await sites.caughtUp()
   }
   for (const node of two.west) runInBackground(node)
@@ -127,14 +122,14 @@ export async function latency(options: SitesOptions): Promise<System> {
   return { run, close: async () => void (await Promise.all([one.close(), two.close()])) }
 }
 
-/** Counts the failed requests in both sites around a cut, and in the west around the loss of the east. */
-export async function cutAndLoss(options: SitesOptions): Promise<System> {
+/** Counts the failed requests in both sites around a partition, and in the west around the loss of the east. */
+export async function partitionAndLoss(options: SitesOptions): Promise<System> {
   const { keys, perSecond, phaseMs } = options
   const data = new Dataset(keys)
   const { links, east, west, caughtUp, close } = await startBoth(options, data)
   /** Starts the fault while requests are in flight. */
   const loadDuring = async (nodes: readonly SunwiseNode[], phases: number, fault: () => Promise<unknown>) => {
-    const load = sendLoad(loadAt(nodes, getsAndPuts(data)), phases * phaseMs, perSecond)
+    const load = sendLoad(loadAt(nodes, httpGetsAndPuts(data)), phases * phaseMs, perSecond)
     return (await Promise.all([load, delay(phaseMs).then(fault)]))[0]
   }
   const run = async (): Promise<Measurement> => {
@@ -149,8 +144,8 @@ export async function cutAndLoss(options: SitesOptions): Promise<System> {
       value: cut.failures + loss.failures,
       metrics: {
         requests: cut.responses + loss.responses,
-        'failed around the cut': cut.failures,
-        'p99 ms around the cut': p99MsOf(cut),
+        'failed around the partition': cut.failures,
+        'p99 ms around the partition': p99MsOf(cut),
         'p99 ms around the loss': p99MsOf(loss),
       },
     }
@@ -198,8 +193,10 @@ export async function writesAroundPartition(options: SitesOptions & { readonly p
     for (const { origin } of [...east, ...west]) await waitUntilOk(`${origin}/v1/buckets/${bucketsByKind.merging}`)
     const others = [httpIncrements(data, undefined, bucketsByKind.merging), httpPuts(data, undefined, 'strong')]
     const writes = httpPuts(data).flatMap((put, index) => [put, ...others.map((each) => each[index]!)])
-    await sendLoad(loadAt([...east, ...west], writes), 4 * phaseMs)
+    await sendLoad(loadAt([...east, ...west], writes), 12 * phaseMs)
     await caughtUp()
+    // The replicas then compare all that the peak load has changed, which must not be part of the chart.
+    await sendLoad(loadAt([...east, ...west], writes), 6 * phaseMs, loads.length * perSecond)
     // A load that cannot succeed at all must fail the case, and not look like an outage.
     for (const { site, kind, write } of loads)
       await waitUntil(`${kind} writes succeed in the ${site}`, () => write(0).then(() => true))
@@ -246,7 +243,7 @@ export async function lastNode({ directory, nodesPerSite, keys, perSecond, phase
     // The first node received all writes of the data, so no get finds its key missing.
     await Promise.all(east.slice(1).map((node) => node.kill()))
     await delay(2000)
-    const result = await sendLoad(loadAt(east.slice(0, 1), getsAndPuts(data)), 3 * phaseMs, perSecond)
+    const result = await sendLoad(loadAt(east.slice(0, 1), httpGetsAndPuts(data)), 3 * phaseMs, perSecond)
     return { value: result.failures, metrics: { requests: result.responses, 'p99 ms': p99MsOf(result) } }
   }
   return { run, close }
@@ -276,7 +273,7 @@ export async function linkBytes(options: SitesOptions): Promise<System> {
   return { run, close }
 }
 
-/** Compares the rate at which the west gets the writes of a cut with the peak rate of writes. */
+/** Compares the rate at which the west gets the writes of a partition with the peak rate of writes. */
 export async function catchUp(options: SitesOptions & { readonly cutMs: number }): Promise<System> {
   const { links, east, west, caughtUp, close } = await startBoth(options)
   const data = new Dataset(0)
@@ -319,7 +316,7 @@ export async function catchUp(options: SitesOptions & { readonly cutMs: number }
 
 /** Counts the round trips between the sites that a strong increment waits for. */
 export async function strongIncrements(options: SitesOptions): Promise<System> {
-  const { east, west, close } = await startBoth(options)
+  const { east, west, caughtUp, close } = await startBoth(options)
   let calls = 0
   const increments: RequestSource = {
     // Odd keys are new, and even keys repeat.
@@ -327,7 +324,8 @@ export async function strongIncrements(options: SitesOptions): Promise<System> {
     onResponse() {},
   }
   // The first request of a partition starts its term, which is not the usual cost.
-  await sendLoad(loadAt(east, increments), 2 * options.phaseMs)
+  await sendLoad(loadAt(east, increments), 6 * options.phaseMs)
+  await caughtUp()
   const measure = async (nodes: readonly SunwiseNode[]): Promise<number> =>
     p99MsOf(await sendChecked(loadAt(nodes, increments), options.phaseMs, options.perSecond))
   const run = async (): Promise<Measurement> => {

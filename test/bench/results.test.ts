@@ -47,6 +47,15 @@ test('runCase() alternates the systems, and reports the medians of the rounds af
   assert.equal(result.baselines[0]?.spread, 0.5, 'the ratios 1, 2 and 3 have the quartiles 1.5 and 2.5')
 })
 
+test('runCase() reports the failed requests of all rounds, even if most rounds have none', async () => {
+  const failures = [0, 0, 7, 0]
+  const result = await run('op/s', 3, async () => ({
+    run: () => ({ value: 1, metrics: { 'failed requests': failures.shift()! } }),
+    close() {},
+  }))
+  assert.deepEqual(result.sunwise.metrics, { 'failed requests': 7 })
+})
+
 test('runCase() fails and closes all systems if one does not start or measures nonsense', async () => {
   const log: string[] = []
   const broken = baseline('', () => Promise.reject(new Error('It broke')))
