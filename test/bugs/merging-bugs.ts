@@ -155,7 +155,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'subtracts an increment that a late removal has undone',
-    patch: inUnread('field !== key', 'true'),
+    patch: inUnread('field === key', 'false'),
     test: stateTest('a late removal takes only the increments that its coordinator has read, and those of its batch'),
   },
   {

@@ -85,7 +85,7 @@ export class StateEditor {
     forgetSubtotalsBefore(state, options.horizonMs)
     for (const write of state.recentWrites) this.#recentWritesBytes += recentWriteBytes(write)
     this.#measure()
-    this.#unread = options.readState && new UnreadIncrements(state, options.readState, options.dot)
+    this.#unread = options.readState && new UnreadIncrements(state, options.readState, options.dot, options.horizonMs)
   }
 
   get hasValue(): boolean {
@@ -116,9 +116,7 @@ export class StateEditor {
   apply(batch: BatchedEdits): (Edited | EditRefusal)[] {
     const outcomes: (Edited | EditRefusal)[] = []
     for (const group of groupsOf(batch)) outcomes.push(...this.#applyGroup(group))
-    // A key without a value can still hold the duplicate of a removed increment. A replica that purges
-    // the key forgets that it is a duplicate, so it would count in a join with that replica's next state.
-    if (!this.hasValue) expireAll(this.#state, this.#options.nowMs)
+    if (!this.hasValue) discardSurplus(this.#state, this.#options.nowMs)
     return outcomes
   }
 
@@ -282,6 +280,17 @@ function incremented(subtotals: readonly Subtotal[], { actor, counter }: EditDot
   const removed = own?.removed ?? { count: 0, sum: 0n, upTo: counter - 1, atMs: 0 }
   const next = { actor, counter, added: addTallies(own?.added ?? noIncrements, amount), removed, expired: own?.expired }
   return own === undefined ? [...subtotals, next] : subtotals.map((subtotal) => (subtotal === own ? next : subtotal))
+}
+
+/**
+ * A key without a value can still hold the duplicate of an increment that was removed or has expired.
+ * A replica that purges the key forgets that it is a duplicate, so it would count in a join with that
+ * replica's next state. Therefore the duplicate is removed too, or marked as expired.
+ */
+function discardSurplus(state: MergingState, nowMs: number): void {
+  for (const [key, { subtotals }] of state.fields)
+    if (subtotals.every(({ expired }) => expired === undefined)) removeField(state, key, 0, nowMs)
+  expireAll(state, nowMs)
 }
 
 /** Forgets the subtotals that were wholly removed before the horizon. */

@@ -54,7 +54,7 @@ export function forEachSurplus(
     duplicate.amounts.map(([key, amount]) => ({ key, duplicate, amount })),
   )
   for (const [key, all] of Map.groupBy(amounts, ({ key }) => key)) {
-    const counted = all.filter(({ duplicate }) => isCounted(state, key, duplicate))
+    const counted = all.filter(({ duplicate, amount }) => amount.count > 0 && isCounted(state, key, duplicate))
     for (const { duplicate, amount } of counted.slice(counted.length === all.length ? 1 : 0))
       visit(key, duplicate.actor, amount)
   }

@@ -56,6 +56,7 @@ export type Field = { readonly items: readonly Item[]; readonly subtotals: reado
 export type Duplicate = EditDot & {
   /** How many edits of the write it has applied. The replica has refused the others. */
   readonly edits: number
+  /** A count of 0 marks increments that a removal has undone (unread-increments.ts). */
   readonly amounts: readonly (readonly [field: string, amount: Tally])[]
 }
 

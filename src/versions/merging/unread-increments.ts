@@ -7,12 +7,14 @@
  * increments were made. So if the key has a later write than the removal, the removal takes only the
  * increments that its coordinator has read, and those that precede it in its own batch.
  */
+import { removeExpiredBefore } from './expiry.ts'
 import { forgetWritesBefore } from './recent-writes.ts'
 import {
   type Duplicate,
   type EditDot,
   emptyField,
   type MergingState,
+  noIncrements,
   removeField,
   type Subtotal,
   setField,
@@ -28,12 +30,13 @@ export class UnreadIncrements {
   readonly #dot: EditDot
 
   /** The edits of the batch get the dots after `dot`. May change `read`. */
-  constructor(state: MergingState, read: MergingState, dot: EditDot) {
+  constructor(state: MergingState, read: MergingState, dot: EditDot, horizonMs: number) {
     this.#state = state
     this.#beforeBatch = { ...state, fields: new Map(state.fields) }
     this.#read = read
     this.#dot = dot
     // Moves all surplus that the coordinator has read into the watermarks, for `#hasUnreadSurplus`.
+    removeExpiredBefore(read, horizonMs)
     forgetWritesBefore(read, Number.POSITIVE_INFINITY)
   }
 
@@ -46,13 +49,14 @@ export class UnreadIncrements {
     const unread = subtotals.map((each) => this.#unreadPartOf(key, each, atMs))
     const { items, subtotals: removed } = state.fields.get(key) ?? emptyField
     setField(state, key, { items, subtotals: removed.map((each, index) => unread[index] ?? each) })
-    if (unread.some((each) => each?.actor === this.#dot.actor)) this.#forgetAmountsOfBatch(key)
+    if (unread.some((each) => each?.actor === this.#dot.actor)) this.#markUndone(key)
   }
 
   /**
    * Whether a watermark includes a duplicate that the coordinator has not read (recent-writes.ts).
    * A watermark from the read would make that duplicate count. But the horizon has then advanced since
    * the read, so all replicas are in contact, and an acknowledged copy of the removal would be known here.
+   * This cannot be detected if a concurrent removal has moved the watermark too.
    */
   #hasUnreadSurplus(key: string, { actor, removed }: Subtotal): boolean {
     const read = subtotalOf(this.#read, key, actor)?.removed
@@ -73,16 +77,17 @@ export class UnreadIncrements {
     return { ...before, removed, expired: expired.upTo > before.counter ? wholeOf(before, expired.atMs) : expired }
   }
 
-  /** Otherwise readers would subtract an increment that was undone, once the join finds its duplicate. */
-  #forgetAmountsOfBatch(key: string): void {
+  /** Notes in the recent writes of the batch that their increments were undone, so that no duplicate counts. */
+  #markUndone(key: string): void {
     const { actor, counter } = this.#dot
-    const withoutField = (duplicate: Duplicate): Duplicate =>
-      duplicate.actor === actor && duplicate.counter > counter
-        ? { ...duplicate, amounts: duplicate.amounts.filter(([field]) => field !== key) }
-        : duplicate
+    const marked = (duplicate: Duplicate): Duplicate => {
+      if (duplicate.actor !== actor || duplicate.counter <= counter) return duplicate
+      const amounts = duplicate.amounts.map(([field, tally]) => [field, field === key ? noIncrements : tally] as const)
+      return { ...duplicate, amounts }
+    }
     this.#state.recentWrites = this.#state.recentWrites.map((write) => ({
       ...write,
-      duplicates: write.duplicates.map(withoutField),
+      duplicates: write.duplicates.map(marked),
     }))
   }
 }

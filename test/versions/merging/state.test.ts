@@ -172,6 +172,8 @@ test('Merging: the duplicate of a deleted increment stays gone when a replica pu
   const empty = edited([...edited(first, 1, deleting), ...duplicate], 2, removing('other'))
   assert.equal(shown(empty), 'absent')
   assert.equal(shown(empty, edited([], 1, plus(1n))), 'string =1')
+  const persisted = edited(duplicate, 3, { ...plus(5n), ...persisting })
+  assert.equal(shown(persisted, edited(empty, 2, { ...plus(1n), ...touching(100) })), 'string =6 expires')
 })
 
 const persisting = { setsExpiry: true, expiresAtMs: 0 }
@@ -376,6 +378,22 @@ test('Merging: a late removal takes only the increments that its coordinator has
 test('Merging: a removal that is the latest write also takes the increments that its coordinator has missed', () => {
   const missed = edited([], 1, plus(7n))
   assert.equal(shown(applied(missed, 1, roundOf(deleting), []).key), 'absent')
+})
+
+test('Merging: an increment that a late removal has undone does not return with its first attempt', () => {
+  const first = edited([], 2, plus(20n), { writer: 1 })
+  const writes = [writeOf(plus(20n), { writer: 1, isRepeat: true }), writeOf(deleting)]
+  const later = edited(edited([], 1, plus(1n)), 1, plus(1n))
+  assert.equal(shown(applied(later, 1, { receiver: noIdentity, writes }, []).key, first), 'string =2')
+})
+
+test('Merging: a late removal spares the later increments of a key with old duplicates and expired values', () => {
+  const expired = edited(expiringSoon(plus(5n)), 2, plus(5n))
+  lastMs += 200
+  const read = [1, 2].flatMap((actor) => edited(expired, actor, plus(1n), { writer: 1 }))
+  horizonMs = lastMs + 1
+  const batch = roundOf(deleting)
+  assert.equal(shown(applied(edited(read, 1, plus(7n)), 1, batch, read).key), 'string =7')
 })
 
 test('Merging: a late removal does not revive the increments that it spares', () => {
