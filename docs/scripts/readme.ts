@@ -41,7 +41,7 @@ import { commands as redisCommands } from '../../src/server/redis/command-table.
 import { unsupportedCommands } from '../../src/server/redis/commands/unsupported.ts'
 import { evidenceTable, readEvidence } from './evidence.ts'
 import { readRepair, readScale, repairTable, scaleTables } from './scale.ts'
-import { billionTable, largeTable, readLarge } from './storage-sizing.ts'
+import { billionTable, largeTable, moderateNodeText, readLarge } from './storage-sizing.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 const program = join(root, 'src', 'main.ts')
@@ -741,7 +741,7 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
     'bench-summary': readmeSummary(benchmarks),
     'bench-results': questionSections(benchmarks),
     'bench-setups': setupTable(benchmarks),
-    cost: costTable(benchmarks),
+    cost: `${costTable(benchmarks)}\n\n${moderateNodeText(readLarge(root))}`,
     sizing: sizingTable(benchmarks),
     machines: machinesTable(benchmarks),
     large: largeTable(readLarge(root)),

@@ -91,6 +91,20 @@ export function largeTable(evidence: LargeEvidence): string {
 /** A member of a cluster needs a tenth more memory than a single node. */
 const memberFactor = 1.1
 
+/** The README's example. */
+const moderateKeys = 10e6
+
+/** Returns a sentence with the memory and the disk of a node that holds `moderateKeys`. */
+export function moderateNodeText({ sizes, valueBytes }: LargeEvidence): string {
+  const bytesOf = (part: 'tableBytes' | 'indexBytes'): number => moderateKeys * perKey(sizes.at(-1)!, 'read', part)
+  const budget = GiB * Math.ceil((overwriteFactor * bytesOf('indexBytes')) / StorageLimits.tableIndexShare / GiB)
+  const disk = overwriteFactor * (bytesOf('tableBytes') + moderateKeys * clusterBytesPerRecord) + budget
+  return (
+    `A node with ${text(moderateKeys / 1e6)} million values of ${text(valueBytes / 1024)} KB needs at least ` +
+    `${Math.ceil((memberFactor * residentBytesMax(budget)) / GiB)} GiB of memory and ${text(disk / 1e9)} GB of disk.`
+  )
+}
+
 /** Returns what each node needs in clusters that hold a billion keys. */
 export function billionTable({ sizes, keyBytes, valueBytes }: LargeEvidence): string {
   const largest = sizes.at(-1)!

@@ -110,7 +110,7 @@ export function readmeSummary(results: readonly PublishedResult[]): string {
   return [
     ...chartParagraphs(results, ''),
     markdownTable(['Work', 'Sunwise', 'Compared with', 'Ratio'], cells),
-    wrapped(`Measured on ${[...machines].join(', and on ')}. The load and all nodes share one machine.`),
+    wrapped(`The load and all nodes shared one machine: ${[...machines].join(', or ')}.`),
   ].join('\n\n')
 }
 

@@ -20,6 +20,8 @@ import type { Row } from './questions.ts'
 export const sizingInputs: readonly Pick<Row, 'caseName' | 'against'>[] = [
   { caseName: 'cluster-get' },
   { caseName: 'cluster-put' },
+  { caseName: 'strong-get' },
+  { caseName: 'strong-put' },
   { caseName: mixFiveNodes.name, against: /Sunwise/ },
   { caseName: mixLatency.name },
 ]
@@ -43,14 +45,14 @@ const metricsOf = (results: readonly CaseResult[], name: string): Metrics =>
   results.find((each) => each.name === name)!.sunwise.metrics
 
 /** Returns the CPU time in µs that three nodes need for a read and for a write of a small value. */
-const smallValueMicros = (results: readonly CaseResult[]): [number, number] => [
-  metricsOf(results, 'cluster-get')[serverCpu]!,
-  metricsOf(results, 'cluster-put')[serverCpu]!,
+const smallValueMicros = (results: readonly CaseResult[], group: 'cluster' | 'strong'): [number, number] => [
+  metricsOf(results, `${group}-get`)[serverCpu]!,
+  metricsOf(results, `${group}-put`)[serverCpu]!,
 ]
 
 /** Extrapolates from the CPU time of a cluster's requests to the cores that a load needs. */
 export function sizingTable(results: readonly CaseResult[]): string {
-  const [read, write] = smallValueMicros(results)
+  const [read, write] = smallValueMicros(results, 'cluster')
   const rows = exampleLoads.map(([reads, writes]) => {
     const cores = (reads * read + writes * write) / 1e6
     return [numberText(reads), numberText(writes), cores.toFixed(1), String(Math.ceil(headroom * cores))]
@@ -64,6 +66,9 @@ export function sizingTable(results: readonly CaseResult[]): string {
 /** Returns the cores to plan for a rate of requests that each take this CPU time. */
 const coresFor = (perSecond: number, micros: number): number => Math.ceil((headroom * perSecond * micros) / 1e6)
 
+/** Returns the nodes to plan for this CPU time of the node threads, each of which can use only one core. */
+const nodesFor = (perSecond: number, micros: number): number => Math.max(replicas, coresFor(perSecond, micros))
+
 /** Formats the figures for pipelined requests and for the low rate as a range. */
 function rangeText(metrics: Metrics, metric: string, figureOf: (measured: number) => number): string {
   const ends = [metric, atLowRate(metric)].map((name) => figureOf(metrics[name]!)).sort((left, right) => left - right)
@@ -73,8 +78,7 @@ function rangeText(metrics: Metrics, metric: string, figureOf: (measured: number
 /** Returns the ranges of nodes and of cores to plan for the mix at a rate. */
 function machinesFor(perSecond: number, metrics: Metrics): { nodes: string; cores: string } {
   return {
-    // A node thread cannot use more than one core.
-    nodes: rangeText(metrics, nodeThreadsCpu, (micros) => Math.max(replicas, coresFor(perSecond, micros))),
+    nodes: rangeText(metrics, nodeThreadsCpu, (micros) => nodesFor(perSecond, micros)),
     cores: rangeText(metrics, serverCpu, (micros) => coresFor(perSecond, micros)),
   }
 }
@@ -96,16 +100,26 @@ function computedRow(metrics: Metrics): string[] {
 /** Shows the machines for the README's load with default settings, for small values and for the mix. */
 export function costTable(results: readonly CaseResult[]): string {
   const readsPerWrite = large.reads / large.writes
-  const [read, write] = smallValueMicros(results)
-  const smallCores = coresFor(moderatePerSecond, (readsPerWrite * read + write) / (readsPerWrite + 1))
-  const { nodes, cores } = machinesFor(moderatePerSecond, metricsOf(results, mixFiveNodes.name))
+  const planOf = (micros: number, nodes = replicas): string => {
+    const cores = Math.ceil(coresFor(moderatePerSecond, micros) / nodes)
+    return `${nodes} nodes with ${cores} ${cores === 1 ? 'core' : 'cores'} each`
+  }
+  const smallPlanOf = (group: 'cluster' | 'strong'): string => {
+    const [read, write] = smallValueMicros(results, group)
+    return planOf((readsPerWrite * read + write) / (readsPerWrite + 1))
+  }
+  const mix = metricsOf(results, mixFiveNodes.name)
+  const mixPlanOf = (nameOf: (metric: string) => string): string =>
+    planOf(mix[nameOf(serverCpu)]!, nodesFor(moderatePerSecond, mix[nameOf(nodeThreadsCpu)]!))
   const rows = [
-    [`${numberText(defaultValueBytes)} bytes, in memory`, String(replicas), String(smallCores)],
-    [`${numberText(mixValueBytes)} bytes, mostly read from files`, nodes, cores],
+    [`${numberText(defaultValueBytes)} bytes, in memory`, smallPlanOf('cluster')],
+    ['the same, in a strong bucket', smallPlanOf('strong')],
+    [`${numberText(mixValueBytes)} bytes, mostly read from files, pipelined`, mixPlanOf((metric) => metric)],
+    ['the same, without pipelining', `up to ${mixPlanOf(atLowRate)}`],
   ]
   return [
     `For ${numberText(moderatePerSecond)} requests per second, with ${readsPerWrite} reads for each synced write, plan:`,
-    markdownTable(['Values', 'Nodes', 'Cores of all nodes together'], rows),
+    markdownTable(['Values', 'Machines'], rows),
   ].join('\n\n')
 }
 

@@ -214,13 +214,17 @@ test('costTable() plans twice the busy cores for 10,000 requests per second, on 
   const table = costTable([
     resultOf('cluster-get', { 'server CPU µs/op': 100 }),
     resultOf('cluster-put', { 'server CPU µs/op': 1200 }),
+    resultOf('strong-get', { 'server CPU µs/op': 100 }),
+    resultOf('strong-put', { 'server CPU µs/op': 100 }),
     resultOf('mix-five-nodes', {
       ...{ 'server CPU µs/op': 300, 'server CPU µs/op at the low rate': 810 },
       ...{ 'node threads CPU µs/op': 50, 'node threads CPU µs/op at the low rate': 250 },
     }),
   ])
-  assert.match(table, /in memory \| 3 \| 4 \|/)
-  assert.match(table, /from files \| 3 to 5 \| 6 to 17 \|/)
+  assert.match(table, /in memory \| 3 nodes with 2 cores each/)
+  assert.match(table, /strong bucket \| 3 nodes with 1 core each/)
+  assert.match(table, /pipelined \| 3 nodes with 2 cores each/)
+  assert.match(table, /without pipelining \| up to 5 nodes with 4 cores each/)
 })
 
 test("measurementOf() reads the rate of one benchmark from db_bench's output", () => {
