@@ -114,7 +114,7 @@ function removeSurplus(state: MergingState, write: RecentWrite): boolean {
     const { items, subtotals } = state.fields.get(key)!
     const corrected = (subtotal: Subtotal): Subtotal => ({
       ...subtotal,
-      removed: { ...subtotal.removed, ...addTallies(subtotal.removed, amount) },
+      removed: { ...subtotal.removed, ...addTallies(subtotal.removed, amount), atMs: 0 },
     })
     setField(state, key, { items, subtotals: subtotals.map((each) => (each.actor === actor ? corrected(each) : each)) })
   }

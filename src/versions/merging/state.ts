@@ -44,7 +44,7 @@ export type Watermark = Tally & { readonly upTo: number; readonly atMs: number }
 /** The increments of one actor. The dot is that of the last one. */
 export type Subtotal = EditDot & {
   readonly added: Tally
-  /** Its tally also has the later increments that turned out to be duplicates. */
+  /** Its tally also has the later increments that turned out to be duplicates. Its `atMs` is then 0. */
   readonly removed: Watermark
   /** Set if further increments have expired. Unlike a removal, that can be undone. */
   readonly expired: Watermark | undefined

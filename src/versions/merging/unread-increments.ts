@@ -56,11 +56,12 @@ export class UnreadIncrements {
    * Whether a watermark includes a duplicate that the coordinator has not read (recent-writes.ts).
    * A watermark from the read would make that duplicate count. But the horizon has then advanced since
    * the read, so all replicas are in contact, and an acknowledged copy of the removal would be known here.
-   * This cannot be detected if a concurrent removal has moved the watermark too.
    */
   #hasUnreadSurplus(key: string, { actor, removed }: Subtotal): boolean {
     const read = subtotalOf(this.#read, key, actor)?.removed
-    return read?.upTo === removed.upTo && read.count < removed.count
+    if (read === undefined) return false
+    if (read.upTo === removed.upTo) return read.count < removed.count
+    return removed.atMs === 0 && removed.count > 0
   }
 
   /**

@@ -405,11 +405,14 @@ test('Merging: a late removal does not revive the increments that it spares', ()
 })
 
 test('Merging: a late removal does not make a duplicate count that the key has forgotten since its read', () => {
-  const read = edited([], 2, plus(1000n))
+  const older = edited([], 2, plus(1000n))
+  const read = edited(older, 2, plus(50n))
   const duplicates = [1, 2].flatMap((actor) => edited(read, actor, plus(1n), { writer: 1 }))
+  const concurrentDelete = edited(older, 3, deleting)
   const batch = roundOf(deleting)
   horizonMs = lastMs + 1
-  assert.equal(shown(applied(edited(duplicates, 1, plus(0n)), 1, batch, read).key), 'absent')
+  for (const key of [duplicates, [...duplicates, ...concurrentDelete]])
+    assert.equal(shown(applied(edited(key, 1, plus(0n)), 1, batch, read).key), 'absent')
 })
 
 test('Merging: an increment does not expire with one of its batch that had expired before it arrived', () => {
