@@ -176,6 +176,16 @@ test('Merging: the duplicate of a deleted increment stays gone when a replica pu
   assert.equal(shown(persisted, edited(empty, 2, { ...plus(1n), ...touching(100) })), 'string =6 expires')
 })
 
+test('Merging: the duplicate of an expired increment stays gone when a replica purges the key and creates it again', () => {
+  const field = { type: 'hash', fields: new Map([['n', fieldIncrement(100n)]]) } as const
+  const [first, duplicate] = [1, 2].map((actor) => edited([], actor, field, { writer: 1 })) as [Key, Key]
+  const expiring = edited(first, 1, touching(100))
+  lastMs += 200
+  const empty = edited([...edited(expiring, 1, setting('f', '1')), ...duplicate], 2, removing('f'))
+  assert.equal(shown(empty), 'absent')
+  assert.equal(shown(empty, edited([], 1, setting('g', '2'))), 'hash g=2')
+})
+
 const persisting = { setsExpiry: true, expiresAtMs: 0 }
 
 /** Returns a key whose expiry is about to pass, as both sites have it when their link is cut. */
