@@ -24,7 +24,7 @@ WORKDIR /app
 COPY package.json package-lock.json .npmrc ./
 RUN npm ci --ignore-scripts
 COPY tsconfig.json tsconfig.build.json ./
-COPY deploy/build.ts deploy/build-code.ts deploy/build-console.ts deploy/build-types.ts deploy/function-scope.ts deploy/
+COPY deploy/*.ts deploy/
 COPY src src/
 RUN node deploy/build.ts
 # Without --legacy-peer-deps, npm would keep TypeScript as an optional peer of valibot.

@@ -64,6 +64,16 @@ export function mapping(value: Yaml, ...path: (string | number)[]): YamlMapping 
   return found
 }
 
+/** Returns the lines without comments, with continuation lines joined. */
+export function instructionsOf(text: string): string[] {
+  const lines = text.split('\n').filter((line) => !line.startsWith('#'))
+  return lines
+    .join('\n')
+    .replaceAll(/\\\n\s*/g, '')
+    .split('\n')
+    .filter((line) => line !== '')
+}
+
 /** Variables that the image sets for every container. */
 export const imageEnvironment = Object.fromEntries(
   [...dockerfile.match(/^ENV (.+)$/m)![1]!.matchAll(/(SUNWISE_[A-Z_]+)=(\S+)/g)].map(([, name, value]) => [

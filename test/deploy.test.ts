@@ -1,7 +1,7 @@
 /**
  * Checks the files of deploy/ against the code: every variable, flag, port, route, path and
- * version. Also checks that sizes and times are consistent. Does not run Docker. The Helm chart
- * has its own tests, in helm.test.ts.
+ * version. Also checks that sizes and times are consistent. image.test.ts runs the steps of the
+ * Dockerfile, and helm.test.ts checks the Helm chart.
  */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
@@ -25,6 +25,7 @@ import {
   httpPort,
   image,
   imageEnvironment,
+  instructionsOf,
   list,
   manifest,
   mapping,
@@ -44,16 +45,6 @@ import { runProcess, program as sunwise } from './support/test-process.ts'
 
 const unit = textOf('deploy', 'systemd', 'sunwise.service')
 const [composition] = documentsOf(textOf('deploy', 'compose.yaml'))
-
-/** Returns the lines without comments, with continuation lines joined. */
-function instructionsOf(text: string): string[] {
-  const lines = text.split('\n').filter((line) => !line.startsWith('#'))
-  return lines
-    .join('\n')
-    .replaceAll(/\\\n\s*/g, '')
-    .split('\n')
-    .filter((line) => line !== '')
-}
 
 /** Returns the value of a directive, which must occur once in the unit. */
 function directive(name: string): string {
@@ -97,7 +88,7 @@ test('Deploy: every Sunwise variable and flag in the files exists', () => {
   assert.ok(named > 30)
 })
 
-test('Deploy: the Dockerfile copies existing files, uses the tested Node, and runs as non-root', () => {
+test('Deploy: the Dockerfile copies only admitted files, uses the tested Node, and runs as non-root', () => {
   const steps = instructionsOf(dockerfile)
   assert.ok(steps.includes(`ARG NODE_VERSION=${manifest.devDependencies['node']}`))
   const bases = steps.filter((step) => step.startsWith('FROM '))
@@ -111,10 +102,7 @@ test('Deploy: the Dockerfile copies existing files, uses the tested Node, and ru
   for (const step of steps.filter((line) => /^COPY (?!--from)/.test(line))) {
     for (const path of step.split(' ').slice(1, -1)) copied.add(path.replace(/\/$/, ''))
   }
-  for (const path of copied) assert.ok(existsSync(join(root, path)), `There is no ${path}`)
   assert.deepEqual([...copied].sort(), admitted.sort(), 'The Dockerfile copies exactly what .dockerignore admits')
-  for (const [, script] of dockerfile.matchAll(/^RUN node (\S+)$/gm))
-    assert.ok(copied.has(script!), `${script} is copied`)
   assert.ok(steps.includes('RUN npm ci --omit=dev --ignore-scripts --legacy-peer-deps'))
 
   const last = steps.slice(steps.lastIndexOf(bases[1]!))
