@@ -62,6 +62,7 @@ function main(args: readonly string[]): number {
   }
   console.log(`The ${chosen.length} nearest of ${tests.length} test files:\n  ${chosen.join('\n  ')}`)
   const { status } = spawnSync(process.execPath, ['test/suite.ts', 'fast', ...chosen], { cwd: root, stdio: 'inherit' })
+  console.log(`To run their slow tests: npm run test:slow -- ${chosen.join(' ')}`)
   return status ?? 1
 }
 

@@ -7,7 +7,7 @@ import { authorizationOf } from './console-cluster.ts'
 const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true })
 
 browserTest(
-  'Console: says what a bucket guarantees, and creates, changes and deletes it (slow)',
+  'Console: says what a bucket guarantees, and creates, changes and deletes it (nightly)',
   async ({ page, open, node }) => {
     const dialog = page.getByRole('dialog')
     const stored = async () => {
@@ -63,7 +63,7 @@ browserTest(
   },
 )
 
-browserTest('Console: manages a user, and shows its token only once (slow)', async ({ page, open, node }) => {
+browserTest('Console: manages a user, and shows its token only once (nightly)', async ({ page, open, node }) => {
   const dialog = page.getByRole('dialog')
   const login = { user: 'shop@example', password: 'password of the shop' }
   const statusOf = async (authorization: string) =>
@@ -105,7 +105,7 @@ browserTest('Console: manages a user, and shows its token only once (slow)', asy
 })
 
 browserTest(
-  'Console: lets a monitor change only its own password, and stay logged in (slow)',
+  'Console: lets a monitor change only its own password, and stay logged in (nightly)',
   async ({ page, open, node }) => {
     const login = { user: 'watcher', password: 'password of the watcher' }
     await node.json('PUT', `/v1/users/${login.user}`, { role: 'monitor', password: login.password })
@@ -130,7 +130,7 @@ browserTest(
   },
 )
 
-browserTest('Console: shows the plan and the risks before members change (slow)', async ({ page, open, node }) => {
+browserTest('Console: shows the plan and the risks before members change (nightly)', async ({ page, open, node }) => {
   const dialog = page.getByRole('dialog')
   type Cluster = { members: { name: string; nodeId: string; state: string; weight: number }[] }
   const cluster = () => node.json<Cluster>('GET', '/v1/cluster')

@@ -35,9 +35,9 @@ after(() =>
 
 /**
  * The test also fails if the page throws, violates its content security policy, opens a native
- * dialog, or sends a request to anything but a node. `title` must end in ` (slow)`.
+ * dialog, or sends a request to anything but a node. `title` must end in ` (nightly)`.
  */
-export function browserTest(title: `${string} (slow)`, body: (fixture: BrowserFixture) => Promise<void>): void {
+export function browserTest(title: `${string} (nightly)`, body: (fixture: BrowserFixture) => Promise<void>): void {
   test(title, { skip: chromiumPath === undefined && 'chromium is not installed' }, async (t) => {
     sharedCluster ??= ConsoleCluster.start()
     sharedBrowser ??= launchBrowser()

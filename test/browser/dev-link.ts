@@ -5,7 +5,7 @@ import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
 import { browserTest } from './browser-test.ts'
 
-browserTest('Console: only dev --sites has a button that cuts and heals the link (slow)', async (fixture) => {
+browserTest('Console: only dev --sites has a button that cuts and heals the link (nightly)', async (fixture) => {
   const { t, page, open, faults } = fixture
   const panel = page.getByRole('region', { name: 'Simulated link' })
   await open('/')

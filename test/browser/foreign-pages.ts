@@ -24,7 +24,7 @@ const embedding = (tag: string, url: string): string => `new Promise((resolve) =
 
 const needsChromium = { skip: chromiumPath === undefined && 'chromium is not installed' }
 
-test('A foreign page can neither run a value nor see that it exists (slow)', needsChromium, async (t) => {
+test('A foreign page can neither run a value nor see that it exists (nightly)', needsChromium, async (t) => {
   const flags = ['--shards', '1', '--allowed-hosts', 'kv.example']
   await using node = await ServerProcess.start(temporaryDirectory(t), { flags })
   for (const [tag, [type, value]] of Object.entries(values))

@@ -13,33 +13,36 @@ async function assertInert(page: Page, within = page.getByRole('main')): Promise
   assert.equal(await page.evaluate('globalThis.attacked'), undefined)
 }
 
-browserTest('Console: markup in keys, values, siblings and tokens stays text (slow)', async ({ node, page, open }) => {
-  await node.json('PUT', '/v1/buckets/hostile', {})
-  const path = `/v1/kv/hostile/${encodeURIComponent(markup)}`
-  await node.json('PUT', path, markup, { 'content-type': 'text/html' })
-  for (let count = 0; count < 30; count++) await node.request('GET', path)
-  await open('/#/load')
-  await assertInert(page, page.getByRole('table', { name: 'Busiest keys' }))
-  await page.goto(`${node.origin}/#/keys?bucket=hostile`)
-  await assertInert(page)
-  await page.getByRole('link', { name: 'attacked=1' }).click()
-  await assertInert(page, page.getByRole('region', { name: 'Value' }))
+browserTest(
+  'Console: markup in keys, values, siblings and tokens stays text (nightly)',
+  async ({ node, page, open }) => {
+    await node.json('PUT', '/v1/buckets/hostile', {})
+    const path = `/v1/kv/hostile/${encodeURIComponent(markup)}`
+    await node.json('PUT', path, markup, { 'content-type': 'text/html' })
+    for (let count = 0; count < 30; count++) await node.request('GET', path)
+    await open('/#/load')
+    await assertInert(page, page.getByRole('table', { name: 'Busiest keys' }))
+    await page.goto(`${node.origin}/#/keys?bucket=hostile`)
+    await assertInert(page)
+    await page.getByRole('link', { name: 'attacked=1' }).click()
+    await assertInert(page, page.getByRole('region', { name: 'Value' }))
 
-  const context = String((await node.request('GET', path)).headers['sunwise-context'])
-  for (const [index, type] of ['image/svg+xml', 'application/json'].entries()) {
-    const headers = { 'content-type': type, 'sunwise-context': context }
-    await node.json('PUT', path, JSON.stringify({ [markup]: markup + index }), headers)
-  }
-  await page.reload()
-  await assertInert(page, page.getByRole('region', { name: 'Siblings' }))
+    const context = String((await node.request('GET', path)).headers['sunwise-context'])
+    for (const [index, type] of ['image/svg+xml', 'application/json'].entries()) {
+      const headers = { 'content-type': type, 'sunwise-context': context }
+      await node.json('PUT', path, JSON.stringify({ [markup]: markup + index }), headers)
+    }
+    await page.reload()
+    await assertInert(page, page.getByRole('region', { name: 'Siblings' }))
 
-  await node.json('POST', '/v1/tokens', { user: admin.user, description: markup })
-  await page.goto(`${node.origin}/#/users`)
-  await page.getByRole('heading', { name: 'Users', level: 1 }).waitFor()
-  await assertInert(page)
-})
+    await node.json('POST', '/v1/tokens', { user: admin.user, description: markup })
+    await page.goto(`${node.origin}/#/users`)
+    await page.getByRole('heading', { name: 'Users', level: 1 }).waitFor()
+    await assertInert(page)
+  },
+)
 
-browserTest('Console: a stored page runs no script when its address is opened (slow)', async ({ node, page }) => {
+browserTest('Console: a stored page runs no script when its address is opened (nightly)', async ({ node, page }) => {
   const values = {
     'text/html': '<script>attacked=1</script>',
     'image/svg+xml': '<svg xmlns="http://www.w3.org/2000/svg"><script>attacked=1</script></svg>',
@@ -55,7 +58,7 @@ browserTest('Console: a stored page runs no script when its address is opened (s
   }
 })
 
-browserTest('Console: the browser refuses markup, inline scripts and other hosts (slow)', async (fixture) => {
+browserTest('Console: the browser refuses markup, inline scripts and other hosts (nightly)', async (fixture) => {
   const { cluster, page, open, faults } = fixture
   await open('/')
   await assert.rejects(page.evaluate(`document.body.innerHTML = ${JSON.stringify(markup)}`), /TrustedHTML/)

@@ -32,7 +32,7 @@ const shownValue = (page: Page, text: string) => page.getByRole('region', { name
 const editor = (page: Page) => page.getByRole('textbox', { name: 'Value', exact: true })
 
 browserTest(
-  'Console: merges siblings, and keeps a write that arrives meanwhile (slow)',
+  'Console: merges siblings, and keeps a write that arrives meanwhile (nightly)',
   async ({ page, open, node }) => {
     const path = pathOf('default', 'merge:cart')
     const cart = (rest: string): string => `{"id":9007199254740993,${rest}}`
@@ -63,7 +63,7 @@ browserTest(
 )
 
 browserTest(
-  'Console: edits and deletes any key, and keeps its type and expiry (slow)',
+  'Console: edits and deletes any key, and keeps its type and expiry (nightly)',
   async ({ page, open, node }) => {
     await node.json('PUT', '/v1/buckets/edits', { ttl: '1d' })
     const [dots, binary] = [pathOf('edits', '..'), pathOf('edits', Buffer.of(0xff, 0))]
@@ -107,7 +107,7 @@ browserTest(
 )
 
 browserTest(
-  'Console: asks before it overwrites a newer value in an lww bucket (slow)',
+  'Console: asks before it overwrites a newer value in an lww bucket (nightly)',
   async ({ page, open, node }) => {
     await node.json('PUT', '/v1/buckets/last-write', { conflict: 'lww' })
     const path = pathOf('last-write', 'flag')
@@ -123,7 +123,7 @@ browserTest(
 )
 
 browserTest(
-  'Console: creates a merging bucket, and its edits keep those of other clients (slow)',
+  'Console: creates a merging bucket, and its edits keep those of other clients (nightly)',
   async ({ page, open, node }) => {
     const input = (name: string) => page.getByRole('textbox', { name, exact: true })
     const cell = (name: string) => page.getByRole('cell', { name, exact: true })
@@ -194,7 +194,7 @@ browserTest(
 )
 
 browserTest(
-  'Console: shows the ETag of a strong key, and never replaces a newer value unasked (slow)',
+  'Console: shows the ETag of a strong key, and never replaces a newer value unasked (nightly)',
   async ({ page, open, node }) => {
     const path = pathOf('strong', 'flag')
     const { headers } = await node.request('PUT', path, 'old')
@@ -216,7 +216,7 @@ browserTest(
 )
 
 browserTest(
-  'Console: lets a reader page through keys, and see huge and hostile ones (slow)',
+  'Console: lets a reader page through keys, and see huge and hostile ones (nightly)',
   async ({ page, open, node }) => {
     const reader = { user: 'keys-reader', password: 'password of the reader' }
     await node.json('PUT', '/v1/buckets/reads', {})
@@ -254,7 +254,7 @@ browserTest(
 )
 
 browserTest(
-  'Console: an uploaded file keeps its type, and counts in its bucket (slow)',
+  'Console: an uploaded file keeps its type, and counts in its bucket (nightly)',
   async ({ page, open, node }) => {
     await node.json('PUT', '/v1/buckets/uploads', {})
     const path = pathOf('uploads', 'logo')

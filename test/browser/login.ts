@@ -11,7 +11,7 @@ async function assertKeepsOnlySession(page: Page): Promise<string> {
   return kept[0]!
 }
 
-browserTest('Console: a login outlasts a reload, but not a logout (slow)', async ({ cluster, node, page }) => {
+browserTest('Console: a login outlasts a reload, but not a logout (nightly)', async ({ cluster, node, page }) => {
   const form = page.getByRole('heading', { name: 'Log in' })
   const ring = page.getByRole('heading', { name: 'Ring', level: 1 })
   await page.goto(`${node.origin}/#/ring`)
@@ -37,7 +37,7 @@ browserTest('Console: a login outlasts a reload, but not a logout (slow)', async
   await form.waitFor()
 })
 
-browserTest('Console: a monitor sees no keys, and is logged out with its token (slow)', async ({ node, page }) => {
+browserTest('Console: a monitor sees no keys, and is logged out with its token (nightly)', async ({ node, page }) => {
   await node.json('PUT', '/v1/kv/default/login:secret', 'not for monitors')
   await node.json('PUT', '/v1/users/watcher', { role: 'monitor', password: 'password of the watcher' })
   const { id, token } = await node.json<{ id: string; token: string }>('POST', '/v1/tokens', { user: 'watcher' })

@@ -10,7 +10,7 @@ const partitions = (page: Page, state: string, count: 'all' | 'some') =>
   page.locator(`[data-state=${state}]${count === 'all' ? '[data-count="1024"]' : ':not([data-count="0"])'}`)
 const goTo = (page: Page, name: string) => page.getByRole('navigation').getByRole('link', { name }).click()
 
-browserTest('Console: a killed node shows within three seconds, and so does its return (slow)', async (fixture) => {
+browserTest('Console: a killed node shows within three seconds, and so does its return (nightly)', async (fixture) => {
   const { t, cluster, page, open } = fixture
   const victim = cluster.nodes[2]!
   await cluster.untilHealthy()
@@ -42,7 +42,7 @@ browserTest('Console: a killed node shows within three seconds, and so does its 
   await partitions(page, 'healthy', 'all').waitFor()
 })
 
-browserTest('Console: the ring shows data that moves to a new node (slow)', async ({ cluster, page, open }) => {
+browserTest('Console: the ring shows data that moves to a new node (nightly)', async ({ cluster, page, open }) => {
   await open('/#/ring')
   await partitions(page, 'healthy', 'all').waitFor()
   const { name } = await cluster.addNode()

@@ -21,7 +21,7 @@ async function untilShown(page: Page, title: string, text: string): Promise<void
   await main.getByText(text).filter({ visible: true }).first().waitFor()
 }
 
-browserTest('Console: the keyboard opens every page, and all of them load under 80 KB (slow)', async (fixture) => {
+browserTest('Console: the keyboard opens every page, and all of them load under 80 KB (nightly)', async (fixture) => {
   const { node, page, open } = fixture
   await node.json('PUT', '/v1/kv/default/pages:one', 'one')
   const sizes: Promise<number>[] = []
@@ -51,7 +51,7 @@ browserTest('Console: the keyboard opens every page, and all of them load under 
   assert.ok(bytes > 10_000 && bytes < 80_000, `${bytes} bytes`)
 })
 
-browserTest('Console: every page has an address, and fits a phone (slow)', async ({ node, page, open }) => {
+browserTest('Console: every page has an address, and fits a phone (nightly)', async ({ node, page, open }) => {
   await node.json('PUT', `/v1/kv/default/pages:${'long'.repeat(50)}`, 'long'.repeat(500))
   await page.setViewportSize({ width: 360, height: 700 })
   await open('/')
@@ -68,7 +68,7 @@ browserTest('Console: every page has an address, and fits a phone (slow)', async
   }
 })
 
-browserTest('Console: the theme follows the system until the user chooses one (slow)', async ({ page, open }) => {
+browserTest('Console: the theme follows the system until the user chooses one (nightly)', async ({ page, open }) => {
   const untilBackground = (theme: 'light' | 'dark') =>
     until(`the page is ${theme}`, async () => {
       const color = await page.evaluate<string>('getComputedStyle(document.body).backgroundColor')

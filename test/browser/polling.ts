@@ -6,7 +6,7 @@ import { logIn, submitLogin } from './browser.ts'
 import { browserTest } from './browser-test.ts'
 import { admin } from './console-cluster.ts'
 
-browserTest('Console: a wrong password does not open the password dialog of the browser (slow)', async (fixture) => {
+browserTest('Console: a wrong password does not open the password dialog of the browser (nightly)', async (fixture) => {
   const { node, page } = fixture
   const devTools = await page.context().newCDPSession(page)
   const prompts: string[] = []
@@ -26,7 +26,7 @@ browserTest('Console: a wrong password does not open the password dialog of the 
   assert.deepEqual(prompts, [])
 })
 
-browserTest('Console: a hidden tab does not poll (slow)', async ({ page, open }) => {
+browserTest('Console: a hidden tab does not poll (nightly)', async ({ page, open }) => {
   await page.clock.install()
   await open('/')
   await page.locator('[data-node]').first().waitFor()
@@ -43,7 +43,7 @@ browserTest('Console: a hidden tab does not poll (slow)', async ({ page, open })
   await until('the console polls again', async () => (await page.evaluate<number>('polls')) > 0)
 })
 
-browserTest('Console: its own polls are not operations (slow)', async ({ node, page, open }) => {
+browserTest('Console: its own polls are not operations (nightly)', async ({ node, page, open }) => {
   await open('/#/ring')
   // The first sample after this moment may cover requests of earlier tests.
   const { atMs } = await node.json<ClusterStatus>('GET', '/v1/status')
@@ -56,7 +56,7 @@ browserTest('Console: its own polls are not operations (slow)', async ({ node, p
   assert.partialDeepStrictEqual((await samples()).at(-1), { readsPerSecond: 0, writesPerSecond: 0, errorsPerSecond: 0 })
 })
 
-browserTest('Console: it links to the others when its node dies, and needs no majority (slow)', async (fixture) => {
+browserTest('Console: it links to the others when its node dies, and needs no majority (nightly)', async (fixture) => {
   const { cluster, node, page } = fixture
   const [serving, other] = [cluster.nodes[1]!, cluster.nodes[2]!]
   await logIn(page, `${serving.origin}/#/ring`, admin)

@@ -9,7 +9,7 @@ import { cutLink, openShop, startShop } from './shop.ts'
 const skip = chromiumPath === undefined && 'chromium is not installed'
 const refusal = 'This site cannot reach the home of your balance. Nothing was charged.'
 
-test('Shop: likes and cart add up after a cut, and only the home takes payments (slow)', { skip }, async (t) => {
+test('Shop: likes and cart add up after a cut, and only the home takes payments (nightly)', { skip }, async (t) => {
   const directory = temporaryDirectory(t)
   await using shop = startShop(directory)
   await using browser = await launchBrowser()

@@ -24,7 +24,7 @@ test('Examples: each is tested, with the versions of the packages that it names'
   }
 })
 
-test('Examples: they work on three nodes, also when one is killed (slow)', async (t) => {
+test('Examples: they work on three nodes, also when one is killed (nightly)', async (t) => {
   await using held = new AsyncDisposableStack()
   const directory = temporaryDirectory(t)
   linkCompatPackages(directory)

@@ -7,11 +7,11 @@ import { range } from '../support/concurrency.ts'
 import { compatSkip as skip } from '../support/sources.ts'
 import { runVitest } from './vitest.ts'
 
-test('Keyv: the official suite passes, embedded and through the client (slow)', { skip }, async (t) => {
+test('Keyv: the official suite passes, embedded and through the client (nightly)', { skip }, async (t) => {
   assert.ok((await runVitest(t, 'keyv.spec.ts')) > 80)
 })
 
-test('Keyv: versions 5 and 6 (slow)', { skip }, async (t) => {
+test('Keyv: versions 5 and 6 (nightly)', { skip }, async (t) => {
   const { Keyv: Keyv5 } = await import('keyv')
   const { Keyv: Keyv6 } = await import('keyv6')
   await runChecks(t, {

@@ -12,7 +12,7 @@ import { Browser } from './browser.ts'
 const cwd = join(import.meta.dirname, 'next-app')
 const next = [process.execPath, join(import.meta.dirname, 'node_modules', 'next', 'dist', 'bin', 'next')]
 
-test('Next.js: two servers share pages, cached functions and revalidations (slow)', { skip }, async (t) => {
+test('Next.js: two servers share pages, cached functions and revalidations (nightly)', { skip }, async (t) => {
   await using held = new AsyncDisposableStack()
   held.defer(() => rmSync(join(cwd, '.next'), { recursive: true, force: true }))
   const { embedded } = held.use(await openStores())

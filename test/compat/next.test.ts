@@ -24,7 +24,7 @@ const handlersOf = (store: Store): [CacheHandler, CacheHandler] => [
   componentCacheHandler(store),
 ]
 
-test("Next.js: the handler of 'use cache' (slow)", { skip }, (t) =>
+test("Next.js: the handler of 'use cache' (nightly)", { skip }, (t) =>
   runChecks(t, {
     'a read waits for a pending entry, and each read has its own stream': async (store) => {
       const [here, there] = handlersOf(store)
@@ -84,7 +84,7 @@ test("Next.js: the handler of 'use cache' (slow)", { skip }, (t) =>
   }),
 )
 
-test('Next.js: the handler of pages and fetched data (slow)', { skip }, async (t) => {
+test('Next.js: the handler of pages and fetched data (nightly)', { skip }, async (t) => {
   function serverOf(store: Store, buildId: string): IncrementalHandler {
     const serverDistDir = join(temporaryDirectory(t), 'server')
     mkdirSync(serverDistDir)

@@ -12,7 +12,7 @@ import { Browser, serve } from './browser.ts'
 
 const windowMs = 600_000
 
-test('Rate limits: express-rate-limit (slow)', { skip }, async (t) => {
+test('Rate limits: express-rate-limit (nightly)', { skip }, async (t) => {
   const { default: express } = await import('express')
   const { rateLimit } = await import('express-rate-limit')
   const appOf = (limiter: ReturnType<typeof rateLimit>) =>
@@ -78,7 +78,7 @@ test('Rate limits: express-rate-limit (slow)', { skip }, async (t) => {
   })
 })
 
-test('Rate limits: @fastify/rate-limit (slow)', { skip }, async (t) => {
+test('Rate limits: @fastify/rate-limit (nightly)', { skip }, async (t) => {
   const { fastify } = await import('fastify')
   const { fastifyRateLimit } = await import('@fastify/rate-limit')
   async function appOf(store: Store, settings: RateLimitPluginOptions) {

@@ -24,7 +24,9 @@ test('Redis application: "Move from Redis" shows the configuration of its proxy'
   assert.equal(/^```haproxy\n([^`]*)```$/m.exec(page)?.[1], redisProxyConfiguration)
 })
 
-test('Redis application: no session or count is lost while each node is killed in turn (slow)', { skip }, async (t) => {
+test('Redis application: no session or count is lost while each node is killed in turn (nightly)', {
+  skip,
+}, async (t) => {
   await using held = new AsyncDisposableStack()
   const directory = temporaryDirectory(t)
   linkCompatPackages(directory)

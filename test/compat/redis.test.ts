@@ -91,7 +91,7 @@ async function runPrograms(t: TestContext, port: number): Promise<void> {
   })
 }
 
-test('Redis clients work on one node (slow)', { skip: compatSkip, concurrency: true }, async (t) => {
+test('Redis clients work on one node (nightly)', { skip: compatSkip, concurrency: true }, async (t) => {
   const port = await unusedPort()
   await using server = await ServerProcess.start(temporaryDirectory(t), { flags: redisFlags(port) })
   await allowBatches(server)
@@ -99,7 +99,7 @@ test('Redis clients work on one node (slow)', { skip: compatSkip, concurrency: t
   await runPrograms(t, port)
 })
 
-test('Redis clients go on when their node is killed (slow)', { skip: clusterSkip, concurrency: true }, async (t) => {
+test('Redis clients go on when their node is killed (nightly)', { skip: clusterSkip, concurrency: true }, async (t) => {
   await using held = new AsyncDisposableStack()
   // The proxy sends every client to the first node, as long as that one lives.
   const cluster = await startRedisCluster(held, temporaryDirectory(t), 'first')

@@ -40,7 +40,7 @@ const exercise = `async function exercise(store, { acquireLock }) {
   await store.close()
 }`
 
-describe('Runtimes (slow)', { skip: compatSkip }, () => {
+describe('Runtimes (nightly)', { skip: compatSkip }, () => {
   let server: LocalStore
   let connecting: string
   const opening = 'await open({ temporary: true })'

@@ -124,9 +124,11 @@ for (const [kind, options] of Object.entries({
   'an available one': { bucket: 'available' },
   'a merging one': { bucket: 'merging' },
 })) {
-  test(`Sessions: @fastify/session in ${kind} (slow)`, { skip }, (t) => runChecks(t, checksOf(startFastify, options)))
+  test(`Sessions: @fastify/session in ${kind} (nightly)`, { skip }, (t) =>
+    runChecks(t, checksOf(startFastify, options)),
+  )
 
-  test(`Sessions: express-session in ${kind} (slow)`, { skip }, (t) =>
+  test(`Sessions: express-session in ${kind} (nightly)`, { skip }, (t) =>
     runChecks(t, {
       ...checksOf(startExpress, options),
       'lists, counts and clears sessions': async (store) => {

@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import { compatSkip as skip } from '../support/sources.ts'
 import { runProcess } from '../support/test-process.ts'
 
-test('The adapters and examples fit the types of the real packages (slow)', { skip }, async () => {
+test('The adapters and examples fit the types of the real packages (nightly)', { skip }, async () => {
   const compiler = join(import.meta.dirname, '..', '..', 'node_modules', 'typescript', 'bin', 'tsc')
   const { code, stdout } = await runProcess([process.execPath, compiler, '-p', import.meta.dirname])
   assert.deepEqual({ code, stdout }, { code: 0, stdout: '' })

@@ -5,7 +5,7 @@ import { runChecks } from '../adapters/stores.ts'
 import { compatSkip as skip } from '../support/sources.ts'
 import { until } from '../support/wait.ts'
 
-test('Unstorage (slow)', { skip }, async (t) => {
+test('Unstorage (nightly)', { skip }, async (t) => {
   const { createStorage } = await import('unstorage')
   await runChecks(t, {
     'responds like the memory driver': async (store) => {

@@ -38,7 +38,7 @@ async function outputOf(statements: string, ...flags: string[]): Promise<string>
   return readFileSync(output, 'utf8')
 }
 
-test('The built code loads no variable that V8 takes for mutable, and looks up no limit (slow)', async () => {
+test('The built code loads no variable that V8 takes for mutable, and looks up no limit (nightly)', async () => {
   // The first runs on the application's thread, and the second in a shard.
   for (const name of ['#begin', '#whyNoDots']) {
     const bytecode = await outputOf(
@@ -51,7 +51,7 @@ test('The built code loads no variable that V8 takes for mutable, and looks up n
   }
 })
 
-test('A stack trace of the built code has the names of the sources, and the right lines (slow)', async () => {
+test('A stack trace of the built code has the names of the sources, and the right lines (nightly)', async () => {
   const stack = await outputOf("await store.put('', 'value').catch((error) => console.log(error.stack))")
   const [, name, file, line, column] = /at (\w+) \(file:\/\/(.+):(\d+):(\d+)\)/.exec(stack) ?? assert.fail(stack)
   assert.ok(

@@ -39,7 +39,7 @@ function createRepository(files: Readonly<Record<string, string>> = {}) {
   return { cwd, git, release }
 }
 
-test('A release sets the version everywhere, packs, tests the tarball, and commits nothing (slow)', async () => {
+test('A release sets the version everywhere, packs, tests the tarball, and commits nothing (nightly)', async () => {
   const { cwd, git, release } = createRepository()
   const { code, stdout, stderr } = await release('10.0.0-rc.1')
   assert.equal(code, 0, stderr)
@@ -62,7 +62,7 @@ test('A release sets the version everywhere, packs, tests the tarball, and commi
   assert.deepEqual([git('rev-list', '--count', '--all'), git('tag')], ['1\n', ''])
 })
 
-test('A release whose tarball fails its test leaves no change and no tarball (slow)', async () => {
+test('A release whose tarball fails its test leaves no change and no tarball (nightly)', async () => {
   const { cwd, git, release } = createRepository({ 'test/slow.sh': 'exit 1' })
   const { code, stderr } = await release('9.0.1')
   assert.equal(code, 1)
@@ -70,7 +70,7 @@ test('A release whose tarball fails its test leaves no change and no tarball (sl
   assert.deepEqual([git('status', '--porcelain'), existsSync(join(cwd, 'sunwise-9.0.1.tgz'))], ['', false])
 })
 
-test('A release refuses a bad version, an empty changelog, uncommitted changes and missing tools (slow)', async () => {
+test('A release refuses a bad version, an empty changelog, uncommitted changes and missing tools (nightly)', async () => {
   const { cwd, git, release } = createRepository({ 'test/compat/package.json': '{"dependencies":{"publint":"1"}}' })
   const refuses = async (words: string[], why: RegExp): Promise<void> => {
     const before = git('diff')

@@ -23,7 +23,7 @@ function founder(name: string, shards: number): Founder {
 
 const originOf = (server: ServerProcess): string => `http://127.0.0.1:${server.ready.port}`
 
-test('A write that was given up at its paused receiver replaces no later write or delete (slow)', async () => {
+test('A write that was given up at its paused receiver replaces no later write or delete (nightly)', async () => {
   await using held = new AsyncDisposableStack()
   const servers = await foundCluster(held, [founder('a', 1), founder('b', 2), founder('c', 1)])
   const [first, second, third] = servers

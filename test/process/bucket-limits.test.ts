@@ -9,7 +9,7 @@ import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
 import { ServerProcess } from './server-process.ts'
 
-test('No metric or document shows a limited user the name or a key of another bucket (slow)', async () => {
+test('No metric or document shows a limited user the name or a key of another bucket (nightly)', async () => {
   const folder = temporaryDirectory()
   const [adminFile, password] = [join(folder, 'admin'), 'correct horse battery']
   writeFileSync(adminFile, `root:${password}\n`)

@@ -11,7 +11,7 @@ import { ServerProcess } from './server-process.ts'
 const roundsWanted = Math.round(25 * scale)
 const directory = temporaryDirectory()
 
-test('Node: a recreated bucket shows no old values and loses no new writes (slow)', async () => {
+test('Node: a recreated bucket shows no old values and loses no new writes (nightly)', async () => {
   await using server = await ServerProcess.start(directory, { flags: ['--shards', '2'] })
   const json = { 'content-type': 'application/json' }
   const keys = Array.from({ length: 8 }, (_, index) => `/v1/kv/storm/key-${index}`)

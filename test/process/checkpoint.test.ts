@@ -45,7 +45,7 @@ async function run(...words: readonly string[]): Promise<ProcessExit> {
   return ended
 }
 
-test('sunwise checkpoint: a kill of the command or the server leaves a complete directory or none (slow)', {
+test('sunwise checkpoint: a kill of the command or the server leaves a complete directory or none (nightly)', {
   timeout: 300_000 * scale,
 }, async (context) => {
   const root = temporaryDirectory(context)

@@ -21,7 +21,7 @@ const root = temporaryDirectory()
 
 const common = ['--shards', '1', '--memory', '96mb', '--durability', 'os']
 
-test('Client and server understand each other (slow)', async () => {
+test('Client and server understand each other (nightly)', async () => {
   await using server = await ServerProcess.start(join(root, 'one'), { flags: common })
   await using client = connect({ endpoints: [server.ready.http], timeoutMs: 60_000 })
   const bytes = Buffer.from([0, 255, 10])
@@ -101,7 +101,7 @@ test('Client and server understand each other (slow)', async () => {
   )
 })
 
-test('One paused node of three fails no read on a healthy node, although writes wait for it (slow)', async () => {
+test('One paused node of three fails no read on a healthy node, although writes wait for it (nightly)', async () => {
   await using held = new AsyncDisposableStack()
   const founders = ['a', 'b', 'c'].map((name) => ({ directory: join(root, name), flags: common }))
   const [healthy, , paused] = await foundCluster(held, founders)
@@ -130,7 +130,7 @@ test('One paused node of three fails no read on a healthy node, although writes 
   await Promise.all(stuck)
 })
 
-test('No call of a client fails while one node of three is paused, continues, and is killed (slow)', async () => {
+test('No call of a client fails while one node of three is paused, continues, and is killed (nightly)', async () => {
   await using held = new AsyncDisposableStack()
   const founders = ['d', 'e', 'f'].map((name) => ({ directory: join(root, name), flags: common }))
   const servers = await foundCluster(held, founders)
@@ -164,7 +164,7 @@ test('No call of a client fails while one node of three is paused, continues, an
   assert.deepEqual(failures, [])
 })
 
-test('Client tells a node from nginx and haproxy (slow)', {
+test('Client tells a node from nginx and haproxy (nightly)', {
   skip: lacksProgram('nginx', 'haproxy'),
 }, async (t) => {
   const learnDepth = t.mock.method(Endpoint.prototype, 'learnDepth')

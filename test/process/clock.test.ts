@@ -21,7 +21,7 @@ async function keysAt(server: ServerProcess): Promise<string[]> {
   }
 }
 
-test('A member whose clock is 3 hours ahead keeps unexpired values and warns about its clock (slow)', async (t) => {
+test('A member whose clock is 3 hours ahead keeps unexpired values and warns about its clock (nightly)', async (t) => {
   const directory = temporaryDirectory(t)
   const flags = ['--shards', '1', '--memory', '96mb']
   await using held = new AsyncDisposableStack()
@@ -53,7 +53,7 @@ test('A member whose clock is 3 hours ahead keeps unexpired values and warns abo
   }
 })
 
-test('A single node whose clock was set back shows true times over HTTP and Redis, and says so (slow)', async (t) => {
+test('A single node whose clock was set back shows true times over HTTP and Redis, and says so (nightly)', async (t) => {
   const directory = temporaryDirectory(t)
   const flags = ['--shards', '1', '--memory', '96mb', ...redisFlags]
   const path = '/v1/kv/default/session'

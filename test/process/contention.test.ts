@@ -14,7 +14,7 @@ const founder = (name: string): Founder => ({
 })
 const soldOut = new Error('Sold out')
 
-test('Clients of three nodes compete for the same keys (slow)', { timeout: 240_000 }, async (t) => {
+test('Clients of three nodes compete for the same keys (nightly)', { timeout: 240_000 }, async (t) => {
   await using held = new AsyncDisposableStack()
   const servers = await foundCluster(held, [founder('a'), founder('b'), founder('c')])
   const clients = servers.map(({ ready }) => held.use(connect({ endpoints: [ready.http], timeoutMs: 60_000 })))

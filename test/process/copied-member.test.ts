@@ -70,7 +70,7 @@ async function serves(server: ServerProcess, key: string): Promise<void> {
   assert.deepEqual([got.status, got.body.toString()], [200, key])
 }
 
-test('A copy of a live member exits with an error, but a copy of a stopped member replaces it (slow)', async () => {
+test('A copy of a live member exits with an error, but a copy of a stopped member replaces it (nightly)', async () => {
   await using first = await ready(spawn('first', []))
   const seeds = [first.ready.peer!]
   await using second = await ready(spawn('second', seeds))
@@ -136,7 +136,7 @@ async function command(server: ServerProcess, ...words: string[]): Promise<{ cod
   return { code, text: terminal.output + terminal.errorText }
 }
 
-test('A founder notices a snapshot from the time when it ran alone (slow)', async () => {
+test('A founder notices a snapshot from the time when it ran alone (nightly)', async () => {
   const flags = ['--shards', '1', '--memory', '128mb']
   await using alone = await ready(new ServerProcess(join(root, 'founder'), { flags }))
   assert.equal((await alone.request('PUT', pathOf('{one}key'), 'old')).status, 204)
@@ -171,7 +171,7 @@ test('A founder notices a snapshot from the time when it ran alone (slow)', asyn
   }
 })
 
-describe('Three members with restored or moved disks (slow)', () => {
+describe('Three members with restored or moved disks (nightly)', () => {
   const names = ['a', 'b', 'c'] as const
   type Name = (typeof names)[number]
   const nodes = {} as Record<Name, ServerProcess>

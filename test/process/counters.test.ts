@@ -11,7 +11,7 @@ const flags = ['--shards', '1', '--memory', '96mb']
 const founder = (name: string): Founder => ({ directory: join(root, name), flags })
 const upTo = (count: number): number[] => Array.from({ length: count }, (_, index) => index + 1)
 
-test('1,000 simultaneous increments through three nodes return 1,000 different totals, and a retry counts once (slow)', {
+test('1,000 simultaneous increments through three nodes return 1,000 different totals, and a retry counts once (nightly)', {
   timeout: 240_000,
 }, async () => {
   await using held = new AsyncDisposableStack()

@@ -23,7 +23,7 @@ function idleConnection(port: number): { readonly socket: Socket; readonly isOpe
   return { socket, isOpen: () => isOpen }
 }
 
-test('a server short of descriptors refuses new connections until others close, but no writes (slow)', {
+test('a server short of descriptors refuses new connections until others close, but no writes (nightly)', {
   timeout: 240_000,
   skip: lacksFile('/proc/self/limits'),
 }, async (t) => {
@@ -53,7 +53,7 @@ test('a server short of descriptors refuses new connections until others close, 
   assert.equal((await server.stop()).code, 0)
 })
 
-test('a shard that crashes without free descriptors restarts once one is available (slow)', {
+test('a shard that crashes without free descriptors restarts once one is available (nightly)', {
   timeout: 240_000,
   skip: lacksProgram('prlimit') || lacksFile('/proc/self/fd'),
 }, async (t) => {
@@ -79,7 +79,7 @@ test('a shard that crashes without free descriptors restarts once one is availab
   assert.equal((await server.stop()).code, 0)
 })
 
-test('an embedded store without free descriptors refuses writes with OVERLOADED and recovers later (slow)', {
+test('an embedded store without free descriptors refuses writes with OVERLOADED and recovers later (nightly)', {
   timeout: 240_000,
 }, async (t) => {
   const writer = join(import.meta.dirname, 'descriptors-writer.ts')

@@ -28,7 +28,7 @@ async function startDev(count: number): Promise<Dev> {
 
 const peersOf = (dev: Dev): string[] => dev.nodes.map(({ peer }) => peer)
 
-test('dev --nodes: all nodes stop together and restart with the same data and ports (slow)', async () => {
+test('dev --nodes: all nodes stop together and restart with the same data and ports (nightly)', async () => {
   await using dev = await startDev(2)
   assert.deepEqual(
     dev.nodes.map(({ name }) => name),
@@ -61,7 +61,7 @@ test('dev --nodes: all nodes stop together and restart with the same data and po
     assert.match(again.stderr, new RegExp(` ${name} node.stopped: stopped cleanly`, 'm'))
 })
 
-test('dev --nodes: a taken port is replaced, a third node joins, and a killed node is restarted (slow)', async () => {
+test('dev --nodes: a taken port is replaced, a third node joins, and a killed node is restarted (nightly)', async () => {
   const kept = decodePeerPorts(readFileSync(join(directory, 'dev.json'), 'utf8'))
   const otherServer = createServer().listen(kept[0]!, '127.0.0.1')
   await within('the port is taken', once(otherServer, 'listening'))
@@ -97,7 +97,7 @@ test('dev --nodes: a taken port is replaced, a third node joins, and a killed no
   assert.equal(existsSync(pidFile), false)
 })
 
-test('dev --nodes: killing dev ends all nodes and loses no acknowledged write (slow)', async () => {
+test('dev --nodes: killing dev ends all nodes and loses no acknowledged write (nightly)', async () => {
   await using dev = await startDev(3)
   await dev.check('second', 'through n3')
   await dev.write(1, 'third', 'through n2')
@@ -118,7 +118,7 @@ const setLink = (http: string, isCut: boolean, headers = {}) =>
 const statusAt = async (http: string): Promise<ClusterStatus> =>
   JSON.parse((await requestAt(portOf(http), false, 'GET', '/v1/status')).body.toString())
 
-test('dev --sites: any node cuts and heals the slow link, but not for a foreign page (slow)', async (t) => {
+test('dev --sites: any node cuts and heals the slow link, but not for a foreign page (nightly)', async (t) => {
   const own = temporaryDirectory(t)
   await using dev = await Dev.start(own, '--sites', '2')
   const [east, west] = [dev.nodes[0]!.http, dev.nodes[3]!.http]
@@ -150,7 +150,7 @@ test('dev --sites: any node cuts and heals the slow link, but not for a foreign 
   await again.check('cut', 'in the east')
 })
 
-test('Neither start nor dev without sites has the route of the link (slow)', async (t) => {
+test('Neither start nor dev without sites has the route of the link (nightly)', async (t) => {
   const env = { [devLinkVariable]: '1' }
   await using server = await ServerProcess.start(temporaryDirectory(t), { flags: ['--shards', '1'], env })
   await using dev = await Dev.start(temporaryDirectory(t), '--nodes', '2')

@@ -128,7 +128,7 @@ async function prepared(): Promise<{ readonly from: string; readonly witness: Wi
   return { from, witness }
 }
 
-test('One failed file system call loses no acknowledged write and never ends the server silently (slow)', {
+test('One failed file system call loses no acknowledged write and never ends the server silently (nightly)', {
   timeout: 240_000 * scale,
 }, async (context) => {
   const random = new SeededRandom(seed)

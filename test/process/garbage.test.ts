@@ -32,7 +32,7 @@ async function leastGarbage(directory: string, load: string, bytesMax: number): 
 }
 
 for (const { load, request, bytesMax } of limits) {
-  test(`A pipelined ${request} allocates at most ${bytesMax} bytes (slow)`, async (t) => {
+  test(`A pipelined ${request} allocates at most ${bytesMax} bytes (nightly)`, async (t) => {
     const bytes = await withOwnBuild(() => withDataDirectory((directory) => leastGarbage(directory, load, bytesMax)))
     t.diagnostic(`${Math.round(bytes)} bytes per request`)
     assert.ok(bytes > 0 && bytes <= bytesMax)

@@ -10,7 +10,7 @@ import { promisify } from 'node:util'
 import { networkProblem, unshareFlags } from './host-network.ts'
 import type { NodeFindings } from './hosts.ts'
 
-test('Three hosts: a disconnected host does not stop the others and catches up when it returns (slow)', async (t) => {
+test('Three hosts: a disconnected host does not stop the others and catches up when it returns (nightly)', async (t) => {
   const problem = networkProblem()
   if (problem !== undefined) return t.skip(problem)
   const words = [...unshareFlags, process.execPath, join(import.meta.dirname, 'hosts.ts')]

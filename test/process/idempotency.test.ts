@@ -11,7 +11,7 @@ import { foundCluster } from './found-cluster.ts'
 
 const upTo = (count: number): number[] => Array.from({ length: count }, (_, index) => index + 1)
 
-test('An idempotency key counts once per user, on all nodes, also when a node dies (slow)', {
+test('An idempotency key counts once per user, on all nodes, also when a node dies (nightly)', {
   timeout: 120_000,
 }, async () => {
   await using held = new AsyncDisposableStack()

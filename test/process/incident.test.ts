@@ -24,7 +24,7 @@ async function logged(server: ServerProcess, name: string, message: RegExp): Pro
   return find()!
 }
 
-test('The logs explain a join that stalls on a full disk, and a node that is killed (slow)', async (t) => {
+test('The logs explain a join that stalls on a full disk, and a node that is killed (nightly)', async (t) => {
   const root = temporaryDirectory(t)
   await using held = new AsyncDisposableStack()
   const founder = (name: string) => ({ directory: join(root, name), flags: flagsOf(name) })

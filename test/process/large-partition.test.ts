@@ -250,7 +250,7 @@ class Trial implements AsyncDisposable {
   }
 }
 
-test('A large partition on one node costs what changes or is requested (slow)', options, async (t) => {
+test('A large partition on one node costs what changes or is requested (nightly)', options, async (t) => {
   await using trial = new Trial(t)
   await trial.start('only')
   await trial.step('the fill', { read: 2 * trial.allBytes, compacted: 7 * trial.allBytes }, () => trial.fill())
@@ -258,7 +258,7 @@ test('A large partition on one node costs what changes or is requested (slow)', 
   await trial.removeMost()
 })
 
-test('A large partition in two sites costs what changes or is requested (slow)', options, async (t) => {
+test('A large partition in two sites costs what changes or is requested (nightly)', options, async (t) => {
   await using trial = new Trial(t)
   const { nodes } = trial
   await trial.found(['east1', 'east2', 'east3', 'west1'])

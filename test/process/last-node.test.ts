@@ -9,7 +9,7 @@ import { until } from '../support/wait.ts'
 import { TorturedCluster, type TorturedNode } from '../torture/tortured-cluster.ts'
 import { pathOf, problemOf } from './server-process.ts'
 
-test('The last node of three serves degraded requests, and the others catch up when they return (slow)', async () => {
+test('The last node of three serves degraded requests, and the others catch up when they return (nightly)', async () => {
   await using cluster = new TorturedCluster({ random: new SeededRandom('last'), hasHook: false, log: () => {} })
   await cluster.begin(3)
   const [last, ...others] = cluster.nodes as [TorturedNode, TorturedNode, TorturedNode]
@@ -75,7 +75,7 @@ test('The last node of three serves degraded requests, and the others catch up w
   assert.deepEqual(cluster.wrong, [])
 })
 
-test('A site that is cut off stays ready and is not degraded, and an export names the other site (slow)', async () => {
+test('A site that is cut off stays ready and is not degraded, and an export names the other site (nightly)', async () => {
   await using cluster = new TorturedCluster({ random: new SeededRandom('cut'), hasHook: false, log: () => {} })
   await cluster.begin(2, [], ['east', 'west'])
   const [east, west] = cluster.nodes as [TorturedNode, TorturedNode]

@@ -38,7 +38,7 @@ async function untilSlow(server: ServerProcess, wanted: Partial<SlowRequest>, ac
   await until(JSON.stringify(wanted), isFound, { explain: () => JSON.stringify(found.slice(0, 5)) })
 }
 
-test('Load: any node names the hot key, and the queue, disk or replica that makes requests slow (slow)', async (t) => {
+test('Load: any node names the hot key, and the queue, disk or replica that makes requests slow (nightly)', async (t) => {
   await using held = new AsyncDisposableStack()
   const founders = ['db1', 'db2', 'db3'].map((name) => faulty(temporaryDirectory(t), 1, ['--name', name]))
   const [db1, db2, db3] = (await foundCluster(held, founders)) as [ServerProcess, ServerProcess, ServerProcess]
@@ -104,7 +104,7 @@ test('Load: any node names the hot key, and the queue, disk or replica that make
   assert.match(load.summary, /lack db3, which did not respond/)
 })
 
-test('Load: SLOWLOG and the metrics have all threads and protocols, no values, and respect rights (slow)', async (t) => {
+test('Load: SLOWLOG and the metrics have all threads and protocols, no values, and respect rights (nightly)', async (t) => {
   const options = faulty(temporaryDirectory(t), 2, redisFlags)
   await using server = await ServerProcess.start(options.directory, options)
   await server.untilServing()

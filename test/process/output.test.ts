@@ -45,14 +45,14 @@ async function survives(
   assert.equal((await server.stop()).code, 0)
 }
 
-test('a server whose output goes to a full disk keeps serving and exits with 0 (slow)', {
+test('a server whose output goes to a full disk keeps serving and exits with 0 (nightly)', {
   skip: lacksFile('/dev/full'),
 }, async (t) => {
   const full = openSync('/dev/full', 'w')
   await survives(t, full, () => closeSync(full))
 })
 
-test('a server whose log nobody reads keeps serving and exits with 0 (slow)', async (t) => {
+test('a server whose log nobody reads keeps serving and exits with 0 (nightly)', async (t) => {
   const path = join(temporaryDirectory(t), 'pipe')
   execFileSync('mkfifo', [path])
   const pipe = openSync(path, constants.O_RDWR | constants.O_NONBLOCK)
@@ -63,7 +63,7 @@ test('a server whose log nobody reads keeps serving and exits with 0 (slow)', as
   await survives(t, pipe, () => {})
 })
 
-test('a server keeps serving while its terminal is stopped with Ctrl-S (slow)', {
+test('a server keeps serving while its terminal is stopped with Ctrl-S (nightly)', {
   skip: spawnSync('script', ['-qefc', 'true', '/dev/null']).status !== 0 && 'needs the script command of util-linux',
 }, async (t) => {
   const port = await unusedPort()
@@ -88,7 +88,7 @@ test('a server keeps serving while its terminal is stopped with Ctrl-S (slow)', 
   assert.equal((await terminal.end()).code, 0)
 })
 
-test('a server keeps serving after its output pipe and its terminal close (slow)', async (t) => {
+test('a server keeps serving after its output pipe and its terminal close (nightly)', async (t) => {
   await survives(t, 'pipe', (server) => {
     server.child.stdout!.destroy()
     server.child.stderr!.destroy()
@@ -97,7 +97,7 @@ test('a server keeps serving after its output pipe and its terminal close (slow)
   })
 })
 
-test('a closed pipe ends a command quietly and keeps its exit code, but a full disk is an error (slow)', {
+test('a closed pipe ends a command quietly and keeps its exit code, but a full disk is an error (nightly)', {
   skip: lacksFile('/dev/full'),
 }, async (t) => {
   await using server = await ServerProcess.start(temporaryDirectory(t))

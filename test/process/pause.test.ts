@@ -36,7 +36,7 @@ async function putWithShortTimeout(server: ServerProcess, key: string): Promise<
   }
 }
 
-test('Writes that clients abandoned on a paused node do not override later writes or deletes (slow)', async () => {
+test('Writes that clients abandoned on a paused node do not override later writes or deletes (nightly)', async () => {
   await using held = new AsyncDisposableStack()
   const [first, second, third] = await foundCluster(held, [founder('a', 1), founder('b', 2), founder('c', 1)])
   let said = ''

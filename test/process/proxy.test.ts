@@ -37,7 +37,7 @@ async function sunwise(endpoint: string, ...words: string[]): Promise<string> {
   return terminal.output
 }
 
-describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () => {
+describe('A cluster behind a proxy (nightly)', skipWithout('nginx', 'haproxy'), () => {
   const held = new AsyncDisposableStack()
   const servers: ServerProcess[] = []
   let root: string

@@ -44,7 +44,7 @@ async function alwaysHolds(attempt: () => Promise<boolean>): Promise<boolean> {
   return true
 }
 
-test('A client gets degraded responses only if it reaches no node with a quorum (slow)', async () => {
+test('A client gets degraded responses only if it reaches no node with a quorum (nightly)', async () => {
   await using cluster = newCluster()
   await cluster.begin(3)
   const endpoints = cluster.nodes.map(({ server }) => server!.ready.http)
@@ -84,7 +84,7 @@ test('A client gets degraded responses only if it reaches no node with a quorum 
   assert.equal((await free.bucket('counts').get('count', { r: 'all' }))?.text(), '24')
 })
 
-test('Writes and a watch in progress leave a node that loses its quorum, and count once (slow)', async () => {
+test('Writes and a watch in progress leave a node that loses its quorum, and count once (nightly)', async () => {
   await using cluster = newCluster()
   await cluster.begin(3)
   const endpoints = cluster.nodes.map(({ server }) => server!.ready.http)
@@ -127,7 +127,7 @@ test('Writes and a watch in progress leave a node that loses its quorum, and cou
   for (const key of keys) assert.equal((await counts.get(key, { r: 'all' }))?.text(), '5', key)
 })
 
-test('A client uses another site only while its own node lacks a quorum (slow)', async () => {
+test('A client uses another site only while its own node lacks a quorum (nightly)', async () => {
   await using cluster = newCluster()
   await cluster.begin(4, [], ['east', 'east', 'east', 'west'])
   const endpoints = [cluster.nodes[0]!, cluster.nodes[3]!].map(({ server }) => server!.ready.http)
@@ -142,7 +142,7 @@ test('A client uses another site only while its own node lacks a quorum (slow)',
   await until('the client is back in its site', isInEast)
 })
 
-test('The documented proxies use an isolated node only if no other is left (slow)', { skip }, async (t) => {
+test('The documented proxies use an isolated node only if no other is left (nightly)', { skip }, async (t) => {
   await using cluster = newCluster()
   await cluster.begin(3)
   const root = temporaryDirectory(t)
@@ -205,7 +205,7 @@ test('The documented nginx never repeats a write that a node may have applied', 
   }
 })
 
-test('A call to a strong bucket fails before its deadline while the home is cut off (slow)', async () => {
+test('A call to a strong bucket fails before its deadline while the home is cut off (nightly)', async () => {
   await using cluster = newCluster()
   await cluster.begin(3, [], ['east', 'west', 'west'])
   const west = cluster.nodes.slice(1).map(({ server }) => server!)

@@ -390,7 +390,7 @@ test('Every recipe with code has a check with concurrent calls', () => {
   )
 })
 
-test('The recipes work with concurrent calls on three nodes (slow)', async (t) => {
+test('The recipes work with concurrent calls on three nodes (nightly)', async (t) => {
   await using held = new AsyncDisposableStack()
   const directory = temporaryDirectory(t)
   symlinkSync(join(root, 'node_modules'), join(directory, 'node_modules'))

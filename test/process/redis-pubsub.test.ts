@@ -15,7 +15,7 @@ const founder = (name: string, shards: number): Founder => ({
 })
 const upTo = (count: number): number[] => Array.from({ length: count }, (_, index) => index)
 
-test('messages reach all nodes in order, and a paused or killed node delays nothing for long (slow)', {
+test('messages reach all nodes in order, and a paused or killed node delays nothing for long (nightly)', {
   timeout: 120_000,
 }, async () => {
   await using held = new AsyncDisposableStack()

@@ -17,7 +17,7 @@ const increment = "local n = (redis.call('get', KEYS[1]) or 0) + 1 redis.call('s
 /** They have different leaders, so that the killed node leads some and holds others. */
 const keys = ['a', 'b', 'c', 'd', 'e', 'f']
 
-test('Scripts and INCR on three nodes count exactly, also after a runaway script and a kill (slow)', {
+test('Scripts and INCR on three nodes count exactly, also after a runaway script and a kill (nightly)', {
   timeout: 120_000,
 }, async () => {
   await using held = new AsyncDisposableStack()

@@ -58,7 +58,7 @@ test('Secure a cluster: the page needs at most ten commands, and none has --inse
   assert.doesNotMatch(page, /insecure/i)
 })
 
-test('Secure a cluster: the commands of the page give three nodes with TLS and users, which recover from the loss of all hosts (slow)', async (t) => {
+test('Secure a cluster: the commands of the page give three nodes with TLS and users, which recover from the loss of all hosts (nightly)', async (t) => {
   const problem = lacksProgram('bash', 'curl', 'openssl') || networkProblem()
   if (problem !== undefined) return t.skip(problem)
   const root = temporaryDirectory(t)

@@ -69,7 +69,7 @@ class Writer {
   }
 }
 
-test('A site joins under writes and becomes the home, and the first site leaves (slow)', async () => {
+test('A site joins under writes and becomes the home, and the first site leaves (nightly)', async () => {
   await using held = new AsyncDisposableStack()
   const [east] = await foundCluster(held, [nodeOf('grows', 'east1'), nodeOf('grows', 'east2')])
   const { members } = await read(east, '/v1/cluster')
@@ -103,7 +103,7 @@ test('A site joins under writes and becomes the home, and the first site leaves 
   await writer.check(west)
 })
 
-test('Strong buckets that span three sites lose nothing when their home is lost and removed (slow)', async () => {
+test('Strong buckets that span three sites lose nothing when their home is lost and removed (nightly)', async () => {
   await using held = new AsyncDisposableStack()
   const [east, west] = await foundCluster(held, [
     nodeOf('spans', 'east1'),
@@ -127,7 +127,7 @@ test('Strong buckets that span three sites lose nothing when their home is lost 
   await writer.check(west)
 })
 
-test('A site that is lost with all voters lags, and its removal first says what is lost (slow)', async () => {
+test('A site that is lost with all voters lags, and its removal first says what is lost (nightly)', async () => {
   await using held = new AsyncDisposableStack()
   const [east, west] = await foundCluster(held, [nodeOf('lost', 'east1'), nodeOf('lost', 'west1')])
   await rest(west)
@@ -158,7 +158,7 @@ test('A site that is lost with all voters lags, and its removal first says what 
   await run(west, 'put key value --bucket strong')
 })
 
-test('A backup of one site saves its copy of the strong buckets while their home is lost (slow)', async () => {
+test('A backup of one site saves its copy of the strong buckets while their home is lost (nightly)', async () => {
   await using held = new AsyncDisposableStack()
   const [east, west] = await foundCluster(held, [nodeOf('backup', 'east1'), nodeOf('backup', 'west1')])
   const directory = join(root, 'backup', 'backups')
@@ -184,7 +184,7 @@ test('A backup of one site saves its copy of the strong buckets while their home
   assert.deepEqual((await run(server, 'list --bucket strong')).trim().split('\n').sort(), keys.sort())
 })
 
-test('A site that starts after its forced removal hands over its writes, and says when to stop it (slow)', async () => {
+test('A site that starts after its forced removal hands over its writes, and says when to stop it (nightly)', async () => {
   await using held = new AsyncDisposableStack()
   const [eastNode, westNode] = [nodeOf('returns', 'east1'), nodeOf('returns', 'west1')]
   const [east, west] = await foundCluster(held, [eastNode, westNode])

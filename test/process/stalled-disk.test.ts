@@ -28,7 +28,7 @@ async function stalledAt(server: ServerProcess): Promise<string[]> {
   return nodes.flatMap(({ nodeId, problems }) => (problems.includes('diskStalled') ? nodeId : []))
 }
 
-test('A member whose shard is blocked by its disk is not ready, is avoided, and recovers (slow)', async (t) => {
+test('A member whose shard is blocked by its disk is not ready, is avoided, and recovers (nightly)', async (t) => {
   await using held = new AsyncDisposableStack()
   const founders = [0, 1, 2].map(() => faulty(temporaryDirectory(t), 1))
   const servers = await foundCluster(held, founders)
@@ -67,7 +67,7 @@ test('A member whose shard is blocked by its disk is not ready, is avoided, and 
     for (const key of keys) assert.equal(await textAt(sick, `/v1/kv/${name}/${key}`), 'during')
 })
 
-test('A single node with two shards reports syncs that hang or are slow, and stays ready (slow)', async (t) => {
+test('A single node with two shards reports syncs that hang or are slow, and stays ready (nightly)', async (t) => {
   const check = async (impair: (orders: string, shard: number) => Promise<unknown>): Promise<void> => {
     const options = faulty(temporaryDirectory(t), 2)
     await using server = await ServerProcess.start(options.directory, options)

@@ -9,7 +9,7 @@ import { until } from '../support/wait.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
 import { foundCluster } from './found-cluster.ts'
 
-test('The next status after a node pauses or dies names it, and so does a lost quorum (slow)', async () => {
+test('The next status after a node pauses or dies names it, and so does a lost quorum (nightly)', async () => {
   await using cluster = await ConsoleCluster.start()
   const [db1, db2, db3] = cluster.nodes as [ConsoleNode, ConsoleNode, ConsoleNode]
   const status = (): Promise<ClusterStatus> => db1.json('GET', '/v1/status?since=0')
@@ -40,7 +40,7 @@ test('The next status after a node pauses or dies names it, and so does a lost q
   await until('the log says so', () => /problem\.began: db1 cannot reach/.test(db1.process.stderr))
 })
 
-test('With one node dead and one disk full, status and metrics say what clients see (slow)', async (t) => {
+test('With one node dead and one disk full, status and metrics say what clients see (nightly)', async (t) => {
   const root = temporaryDirectory(t)
   await using held = new AsyncDisposableStack()
   const founder = (name: string) => ({ directory: join(root, name), flags: ['--name', name, '--shards', '1'] })

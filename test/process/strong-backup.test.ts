@@ -52,7 +52,7 @@ function transfer(bank: StrongBucket, writer: number, count: number): Promise<un
 }
 
 for (const nodes of [1, 3]) {
-  test(`A backup under transfers holds whole transactions only, ${nodes === 1 ? 'on one node' : 'in a cluster'} (slow)`, {
+  test(`A backup under transfers holds whole transactions only, ${nodes === 1 ? 'on one node' : 'in a cluster'} (nightly)`, {
     timeout: 300_000,
   }, async (t) => {
     const root = temporaryDirectory(t)
@@ -101,7 +101,7 @@ for (const nodes of [1, 3]) {
   })
 }
 
-test('Strong keys from a checkpoint stay writable, alone and in a new cluster, and ETags grow (slow)', {
+test('Strong keys from a checkpoint stay writable, alone and in a new cluster, and ETags grow (nightly)', {
   timeout: 300_000,
 }, async (t) => {
   const root = temporaryDirectory(t)

@@ -28,7 +28,7 @@ const asAdmin = { Authorization: `Basic ${btoa(`${admin.user}:${admin.password}`
 const small = ['--shards', '1', '--memory', '96mb']
 const tlsFlags = ({ certificate, key }: CertificateFiles): string[] => ['--tls-cert', certificate, '--tls-key', key]
 
-test('A server that others can reach starts only with TLS and users, and --insecure keeps its users (slow)', async () => {
+test('A server that others can reach starts only with TLS and users, and --insecure keeps its users (nightly)', async () => {
   const directory = join(root, 'rules')
   const files = await createCertificate(certs, 'rules')
   const everywhere = [...small, '--http', '0.0.0.0:0']
@@ -50,7 +50,7 @@ test('A server that others can reach starts only with TLS and users, and --insec
   }
 })
 
-test('A node that needs users and joins a cluster without any accepts nobody until it has one (slow)', async () => {
+test('A node that needs users and joins a cluster without any accepts nobody until it has one (nightly)', async () => {
   const directory = join(root, "it's locked")
   const [port, peer] = [await unusedPort(), `127.0.0.1:${await unusedPort()}`]
   const flags = [...small, '--http', `0.0.0.0:${port}`, '--behind-tls-proxy', '--peer', peer, '--join', peer]
@@ -94,7 +94,7 @@ async function namesAt(port: number, ca: string): Promise<string> {
   return [...new Set(await Promise.all(range(24).map(nameOf)))].sort().join()
 }
 
-test('Every serving thread takes a renewed certificate, and so does one that restarts (slow)', async () => {
+test('Every serving thread takes a renewed certificate, and so does one that restarts (nightly)', async () => {
   const files = await createCertificate(certs, 'old')
   const next = await createCertificate(certs, 'new')
   const { ca } = pemOf(files)
@@ -128,7 +128,7 @@ test('Every serving thread takes a renewed certificate, and so does one that res
   assert.equal((await workers.stop()).code, 0)
 })
 
-test('A watch works over TLS, and its server stops without waiting for it (slow)', async () => {
+test('A watch works over TLS, and its server stops without waiting for it (nightly)', async () => {
   const files = await createCertificate(certs, 'watch')
   await using server = await ServerProcess.start(join(root, 'watch'), { flags: [...small, ...tlsFlags(files)] })
   await using client = connect({ endpoints: [server.ready.http], ca: pemOf(files).ca })
@@ -142,7 +142,7 @@ test('A watch works over TLS, and its server stops without waiting for it (slow)
   await ended
 })
 
-test('curl, doctor and the documented proxies accept the certificates of sunwise cert (slow)', async (t) => {
+test('curl, doctor and the documented proxies accept the certificates of sunwise cert (nightly)', async (t) => {
   const missing = lacksProgram('curl', 'nginx', 'haproxy')
   if (missing) return t.skip(missing)
   const files = await createCertificate(certs, 'node,kv.example.org')

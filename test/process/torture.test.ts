@@ -125,7 +125,7 @@ function more(count: number, done: () => number): Promise<void> {
   return until(`${count} more operations`, () => done() >= target, { explain: () => said.join('\n') })
 }
 
-test('Replicas agree and keep acknowledged writes after a kill, a pause and a partition (slow)', async () => {
+test('Replicas agree and keep acknowledged writes after a kill, a pause and a partition (nightly)', async () => {
   await run.begin()
   const { cluster, stats } = run
   const [a, b, c] = cluster.nodes as [TorturedNode, TorturedNode, TorturedNode]
@@ -151,7 +151,7 @@ test('Replicas agree and keep acknowledged writes after a kill, a pause and a pa
   assert.ok(ok >= 100 && transfers > 0 && holds > 0, JSON.stringify(run.strongStats))
 })
 
-test('A rolling restart fails no client request (slow)', async () => {
+test('A rolling restart fails no client request (nightly)', async () => {
   const { cluster } = run
   assert.deepEqual(run.violations, [], 'The run found no violation')
   const timeoutMs = 30_000

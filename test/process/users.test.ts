@@ -19,7 +19,7 @@ async function statusAt(server: ServerProcess, authorization?: string): Promise<
   return (await server.request('GET', pathOf('key'), undefined, authorization ? { authorization } : {})).status
 }
 
-test('Users: the control socket adds the first admin and resets a password, and both last (slow)', async () => {
+test('Users: the control socket adds the first admin and resets a password, and both last (nightly)', async () => {
   await using held = new AsyncDisposableStack()
   const [directory, restored] = ['data', 'restored'].map((name) => join(temporaryDirectory(), name))
   const local = `--data-dir ${directory}`
@@ -56,7 +56,7 @@ test('Users: the control socket adds the first admin and resets a password, and 
   await assertLogins()
 })
 
-test('Users: a revoked token fails on all nodes when the command returns (slow)', async () => {
+test('Users: a revoked token fails on all nodes when the command returns (nightly)', async () => {
   await using held = new AsyncDisposableStack()
   const root = temporaryDirectory()
   writeFileSync(join(root, 'admin'), 'root:open sesame\n')
@@ -115,7 +115,7 @@ test('Users: a revoked token fails on all nodes when the command returns (slow)'
   assert.match((await admin('user remove app')).errors, /apply it when they return: db2\n$/)
 })
 
-test('Users: concurrent requests through several nodes stay within the limit on own tokens (slow)', async () => {
+test('Users: concurrent requests through several nodes stay within the limit on own tokens (nightly)', async () => {
   await using held = new AsyncDisposableStack()
   const root = temporaryDirectory()
   const founders = ['1', '2'].map((shards) => ({ directory: join(root, shards), flags: ['--shards', shards] }))

@@ -8,7 +8,7 @@ import { until, within } from '../support/wait.ts'
 import { nextLines } from '../support/watch.ts'
 import { TorturedCluster, type TorturedNode } from '../torture/tortured-cluster.ts'
 
-test('Watchers follow a cluster through the loss of two nodes, and say what is degraded (slow)', async () => {
+test('Watchers follow a cluster through the loss of two nodes, and say what is degraded (nightly)', async () => {
   await using cluster = new TorturedCluster({ random: new SeededRandom('watch'), hasHook: false, log: () => {} })
   await cluster.begin(3)
   const [last, ...others] = cluster.nodes as [TorturedNode, TorturedNode, TorturedNode]
@@ -60,7 +60,7 @@ test('Watchers follow a cluster through the loss of two nodes, and say what is d
   assert.match(command.stderr, /^warning: degraded/)
 })
 
-test('A watcher leaves a node that is cut off, and one that cannot leave is told (slow)', async () => {
+test('A watcher leaves a node that is cut off, and one that cannot leave is told (nightly)', async () => {
   await using cluster = new TorturedCluster({ random: new SeededRandom('cut'), hasHook: false, log: () => {} })
   await cluster.begin(3)
   const endpoints = cluster.nodes.map(({ server }) => server!.ready.http)

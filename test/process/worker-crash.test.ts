@@ -80,7 +80,7 @@ for (const [fault, message] of [
   ['throw', 'Thrown by order'],
   ['exit', 'exited with code 7'],
 ] as const) {
-  test(`A worker that does "${fault}" under load is restarted, and nothing acknowledged is lost (slow)`, {
+  test(`A worker that does "${fault}" under load is restarted, and nothing acknowledged is lost (nightly)`, {
     timeout: 240_000,
   }, async () => {
     const paths = newPaths()
@@ -115,7 +115,7 @@ for (const [fault, message] of [
   })
 }
 
-test('A disk error as a checkpoint starts fails the checkpoint, and the shard restarts without data loss (slow)', {
+test('A disk error as a checkpoint starts fails the checkpoint, and the shard restarts without data loss (nightly)', {
   timeout: 240_000,
 }, async () => {
   const paths = newPaths()
@@ -131,7 +131,7 @@ test('A disk error as a checkpoint starts fails the checkpoint, and the shard re
   assert.equal((await requestOnNewConnection(server, 'PUT', pathOf(key!), 'after'))?.status, 204)
 })
 
-test('A worker with data in tables restarts after a crash without losing acknowledged writes (slow)', {
+test('A worker with data in tables restarts after a crash without losing acknowledged writes (nightly)', {
   timeout: 240_000,
 }, async () => {
   const paths = newPaths()
@@ -169,7 +169,7 @@ test('A worker with data in tables restarts after a crash without losing acknowl
   assert.deepEqual(await readBack(again, witness), [])
 })
 
-test('Two workers that crash at the same time both restart and reach each other again (slow)', {
+test('Two workers that crash at the same time both restart and reach each other again (nightly)', {
   timeout: 240_000,
 }, async () => {
   const paths = newPaths()
@@ -194,7 +194,7 @@ test('Two workers that crash at the same time both restart and reach each other 
   assert.equal((await server.stop()).code, 0)
 })
 
-test('A worker in an endless loop is detected and restarted while the other shard keeps serving (slow)', {
+test('A worker in an endless loop is detected and restarted while the other shard keeps serving (nightly)', {
   timeout: 240_000,
 }, async () => {
   const paths = newPaths()
@@ -235,7 +235,7 @@ test('A worker in an endless loop is detected and restarted while the other shar
   assert.equal((await server.stop()).code, 0)
 })
 
-test('SIGTERM ends a server with a worker in an endless loop, and nothing acknowledged is lost (slow)', {
+test('SIGTERM ends a server with a worker in an endless loop, and nothing acknowledged is lost (nightly)', {
   timeout: 240_000,
 }, async () => {
   const paths = newPaths()
@@ -250,7 +250,7 @@ test('SIGTERM ends a server with a worker in an endless loop, and nothing acknow
   assert.deepEqual(await readBack(again, witness), [])
 })
 
-test('A worker that stalls for a second is not treated as hung (slow)', { timeout: 240_000 }, async () => {
+test('A worker that stalls for a second is not treated as hung (nightly)', { timeout: 240_000 }, async () => {
   const paths = newPaths()
   await using server = await start(paths)
   await giveOrder(paths.orders, 1, 'stall')
@@ -272,7 +272,7 @@ async function startImpaired(...orders: readonly string[]): Promise<ServerProces
   return server
 }
 
-test('A worker that is busy for longer than the limit on hangs, but makes progress, is not restarted (slow)', {
+test('A worker that is busy for longer than the limit on hangs, but makes progress, is not restarted (nightly)', {
   timeout: 240_000,
 }, async () => {
   await using server = await startImpaired('drag append 2400')
@@ -282,7 +282,7 @@ test('A worker that is busy for longer than the limit on hangs, but makes progre
   assert.doesNotMatch(server.stderr, /crashed/)
 })
 
-test('A bug in a Redis command fails that request, changes nothing, and restarts nothing (slow)', {
+test('A bug in a Redis command fails that request, changes nothing, and restarts nothing (nightly)', {
   timeout: 240_000,
 }, async () => {
   await using server = await startImpaired('break append', 'break strlen')
@@ -296,7 +296,7 @@ test('A bug in a Redis command fails that request, changes nothing, and restarts
   assert.doesNotMatch(server.stderr, /crashed/)
 })
 
-test('A stop during a slow sync waits for the sync and exits cleanly (slow)', {
+test('A stop during a slow sync waits for the sync and exits cleanly (nightly)', {
   timeout: 240_000,
 }, async () => {
   const paths = newPaths()
@@ -308,7 +308,7 @@ test('A stop during a slow sync waits for the sync and exits cleanly (slow)', {
   assert.equal((await server.stop()).code, 0, server.stderr)
 })
 
-test('Requests for a shard that is down get 503 SHARD_UNAVAILABLE with outcome none (slow)', {
+test('Requests for a shard that is down get 503 SHARD_UNAVAILABLE with outcome none (nightly)', {
   timeout: 240_000,
 }, async () => {
   const paths = newPaths()
@@ -346,7 +346,7 @@ test('Requests for a shard that is down get 503 SHARD_UNAVAILABLE with outcome n
   assert.ok(refusals.some((response) => problemOf(response).outcome === 'none'))
 })
 
-test('Crashes never end the process, but the third disk error within a minute does, and says why (slow)', {
+test('Crashes never end the process, but the third disk error within a minute does, and says why (nightly)', {
   timeout: 240_000,
 }, async () => {
   const paths = newPaths()
@@ -372,7 +372,7 @@ test('Crashes never end the process, but the third disk error within a minute do
   assert.equal((await again.request('GET', pathOf('key'))).body.toString(), 'acknowledged')
 })
 
-test('A write whose fdatasync fails is not acknowledged, and the shard restarts with a new actor (slow)', {
+test('A write whose fdatasync fails is not acknowledged, and the shard restarts with a new actor (nightly)', {
   timeout: 240_000,
 }, async () => {
   const paths = newPaths()
@@ -416,7 +416,7 @@ test('A write whose fdatasync fails is not acknowledged, and the shard restarts 
   assert.deepEqual(await readBack(again, witness), [])
 })
 
-test('A failed sync during a stop is reported, and the server exits with 1 (slow)', {
+test('A failed sync during a stop is reported, and the server exits with 1 (nightly)', {
   timeout: 240_000,
 }, async () => {
   const paths = newPaths()
@@ -433,7 +433,7 @@ test('A failed sync during a stop is reported, and the server exits with 1 (slow
   assert.equal((await again.request('GET', pathOf(key))).body.toString(), '19')
 })
 
-test('A cluster member whose only shard crashes keeps its connections and serves r=one reads (slow)', {
+test('A cluster member whose only shard crashes keeps its connections and serves r=one reads (nightly)', {
   timeout: 240_000,
 }, async () => {
   const flags = ['--shards', '1', '--memory', '96mb']

@@ -13,7 +13,7 @@ const delayMs = 50
 const keys = Array.from({ length: 24 }, (_, index) => `key ${index}`)
 const pathOf = (key: string, query: string): string => `/v1/kv/default/${encodeURIComponent(key)}?${query}`
 
-test('Zones 50 ms apart: r=one reads stay local, and a lost zone costs no acknowledged write (slow)', async () => {
+test('Zones 50 ms apart: r=one reads stay local, and a lost zone costs no acknowledged write (nightly)', async () => {
   await using cluster = new TorturedCluster({ random: new SeededRandom('zones'), hasHook: false, log: () => {} })
   const zones = ['a', 'a', 'b', 'c']
   await cluster.begin(zones.length, zones)

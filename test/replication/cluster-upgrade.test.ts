@@ -14,7 +14,7 @@ import { ClusterSim } from '../sim/cluster/cluster-sim.ts'
 import { profileOf, upgradePrefix } from '../sim/cluster/profile.ts'
 import type { SimNode } from '../sim/cluster/sim-node.ts'
 import { nextBuild } from '../sim/cluster/upgrades.ts'
-import { scale, seed } from '../tier.ts'
+import { cases, isFullSize, seed } from '../tier.ts'
 
 const [old, next] = [supportedVersions.newest, nextBuild.newest]
 
@@ -135,12 +135,12 @@ test('A member that has lost its disk takes the version of its cluster', () => {
 
 test('Upgrades and rollbacks among other faults break no guarantee (slow)', () => {
   let raised = 0
-  for (let index = 0; index < 8 * scale; index++) {
+  for (let index = 0; index < cases(8); index++) {
     const sim = new ClusterSim(profileOf(`${upgradePrefix}${1000 * seed + index}`, 200))
     const result = sim.run()
     sim.dispose()
     assert.deepEqual(result.violations, [], `seed ${result.seed}`)
     raised += result.faults['versionRaised'] ?? 0
   }
-  assert.ok(raised > 0, 'Some run raises the version under load')
+  if (isFullSize) assert.ok(raised > 0, 'Some run raises the version under load')
 })

@@ -1,15 +1,21 @@
 /** The verdict on a run, and the last lines that it prints. */
-import type { TestResult } from './json-reporter.ts'
-import { isFailed, type TierResult } from './run-tier.ts'
+import { isFailed, type TestResult } from './json-reporter.ts'
+import type { TierResult } from './run-tier.ts'
+import { tiers } from './tiers.ts'
 
-const slowestFilesShown = 10
 const errorCharactersMax = 1200
 
 const hasRunNothing = ({ tests }: TierResult): boolean => tests.every(({ outcome }) => outcome === 'skipped')
 
 export const isPassed = (result: TierResult): boolean => !hasRunNothing(result) && !result.tests.some(isFailed)
 
-const secondsOf = (ms: number): string => `${Math.round(ms / 1000)} s`
+function budgetLinesOf({ tier, seconds, fileSeconds }: TierResult): string[] {
+  const { run, file } = tiers[tier].budgetSeconds
+  const lineOf = (name: string, taken: number, budget: number): string[] =>
+    Math.round(taken) > budget ? [`Over budget: ${name} took ${Math.round(taken)} s instead of ${budget} s`] : []
+  const slowestFirst = Object.entries(fileSeconds).sort(([, a], [, b]) => b - a)
+  return [...lineOf('this run', seconds, run), ...slowestFirst.flatMap(([name, taken]) => lineOf(name, taken, file))]
+}
 
 /** Repeats the error, because a log that is cut short keeps only these lines. */
 function errorLinesOf({ name, error }: TestResult): string[] {
@@ -20,26 +26,20 @@ function errorLinesOf({ name, error }: TestResult): string[] {
 }
 
 export function closingLines(result: TierResult): readonly string[] {
-  const { tests, flaky, durationMs } = result
+  const { tests, seconds, failureLogs } = result
   const { pass = [], fail = [], skipped = [] } = Object.groupBy(tests, ({ outcome }) => outcome)
-  const slowest = [...Map.groupBy(tests, ({ file }) => file)]
-    .map(([file, own]) => ({ file, ms: own.reduce((sum, test) => sum + test.durationMs, 0) }))
-    .sort((a, b) => b.ms - a.ms)
-    .slice(0, slowestFilesShown)
   const reasons = [...Map.groupBy(skipped, ({ reason }) => reason)]
   const titleOf = ({ file, name }: TestResult): string => `${file}: ${name}`
   return [
-    'Slowest files:',
-    ...slowest.map(({ file, ms }) => `${secondsOf(ms).padStart(7)}  ${file}`),
-    ...[...flaky, ...fail].flatMap(errorLinesOf),
+    ...budgetLinesOf(result),
+    ...fail.flatMap(errorLinesOf),
+    ...failureLogs.map((path) => `Details: ${path}`),
     ...reasons.map(([reason, { length }]) => `Skipped ${length}: ${reason}`),
     `ℹ tests ${tests.length}`,
     `ℹ pass ${pass.length}`,
     `ℹ fail ${fail.length}`,
     `ℹ skipped ${skipped.length}`,
-    `ℹ flaky ${flaky.length}`,
-    `ℹ time ${secondsOf(durationMs)}`,
-    ...flaky.map((test) => `FLAKY, passed when repeated: ${titleOf(test)}`),
+    `ℹ time ${seconds} s`,
     ...fail.map((test) => `FAILED: ${titleOf(test)}`),
     ...(hasRunNothing(result) ? ['FAILED: no test ran'] : []),
   ]

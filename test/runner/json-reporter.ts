@@ -12,18 +12,25 @@ export type TestResult = {
   readonly reason?: string
   /** The error of a failed test. */
   readonly error?: string
-  /** 0 for a subtest, whose time is part of its parent's. */
+  /** The time of the test itself, without that of its subtests. */
   readonly durationMs: number
 }
 
+export const isFailed = ({ outcome }: TestResult): boolean => outcome === 'fail'
+
 export default async function* jsonReporter(events: AsyncIterable<TestEvent>): AsyncGenerator<string> {
   const results: TestResult[] = []
+  // Node reports subtests before their parent. This has their time so far, by depth.
+  const subtestsMs: number[] = []
   for await (const { type, data } of events) {
     if (type !== 'test:pass' && type !== 'test:fail') continue
     const { file = '', name, nesting, details } = data
+    const durationMs = Math.max(0, details.duration_ms - (subtestsMs[nesting + 1] ?? 0))
+    subtestsMs[nesting + 1] = 0
+    subtestsMs[nesting] = (subtestsMs[nesting] ?? 0) + details.duration_ms
     // Node also reports suites. They count only if they fail.
     if (type === 'test:pass' && details.type === 'suite') continue
-    const result = { file, name, durationMs: nesting === 0 ? details.duration_ms : 0 }
+    const result = { file, name, durationMs: Math.round(durationMs) }
     const skip = data.skip ?? data.todo
     if (type === 'test:fail') results.push({ ...result, outcome: 'fail', error: data.details.error.message })
     else if (skip === undefined || skip === false) results.push({ ...result, outcome: 'pass' })

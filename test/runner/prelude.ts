@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { beforeEach, type TestContext, test } from 'node:test'
 import { sharedBuild, startThreadsFrom } from '../support/built-program.ts'
+import { startLogSection } from '../support/node-log.ts'
 import { slowTitle } from '../tier.ts'
 
 if (sharedBuild !== undefined) startThreadsFrom(sharedBuild)
@@ -10,14 +11,20 @@ if (sharedBuild !== undefined) startThreadsFrom(sharedBuild)
 // of them started would keep the process alive.
 for (const title of ['The process runs', 'The process runs (slow)']) test(title, () => {})
 
-// A slow subtest of a fast test would be in neither tier: the fast tier leaves it out, and the slow
-// tier leaves out its parent. So the parent fails.
+beforeEach((context) => startLogSection((context as TestContext).fullName))
+
+// CI would never run a slow subtest of a fast test: the fast tier leaves it out, and the slow tier
+// leaves out its parent. So the parent fails.
 beforeEach((context) => {
   const parent = context as TestContext
   if (parent.fullName.split(' > ').some((title) => slowTitle.test(title))) return
   parent.test = new Proxy(parent.test, {
     apply(start, self, args) {
-      assert.doesNotMatch(String(args[0]), slowTitle, `"${args[0]}" would never run. Mark its parent as slow instead.`)
+      assert.doesNotMatch(
+        String(args[0]),
+        slowTitle,
+        `"${args[0]}" would never run in CI. Mark its parent as slow instead.`,
+      )
       return Reflect.apply(start, self, args)
     },
   })

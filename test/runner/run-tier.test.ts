@@ -1,15 +1,18 @@
 import assert from 'node:assert/strict'
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { testsOf } from '../nearest-tests.ts'
 import { projectFiles } from '../support/sources.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { batchesOf, partOf } from './batches.ts'
 import { closingLines, isPassed } from './closing-lines.ts'
-import { runTier, type TierOptions } from './run-tier.ts'
+import { readTimes } from './recorded-times.ts'
+import { runTier } from './run-tier.ts'
+import type { Tier } from './tiers.ts'
 
 /** Runs a tier of a project that consists of these files. */
-async function run(tier: TierOptions['tier'], texts: Readonly<Record<string, string>>) {
+async function run(tier: Tier, texts: Readonly<Record<string, string>>) {
   const root = temporaryDirectory()
   for (const [file, text] of Object.entries(texts)) {
     mkdirSync(dirname(join(root, file)), { recursive: true })
@@ -19,20 +22,19 @@ async function run(tier: TierOptions['tier'], texts: Readonly<Record<string, str
     )
   }
   const files = Object.keys(texts).filter((file) => file.endsWith('.test.mjs'))
-  const result = await runTier({ root, tier, files, print: () => {} })
+  const batches = batchesOf(root, tier, files, {})
+  const result = await runTier({ root, tier, batches, lanes: 2, resultsFolder: 'results', print: () => {} })
   const names = result.tests.map(({ name }) => name).sort()
-  return { names, isPassed: isPassed(result), lines: closingLines(result) }
+  return { root, names, isPassed: isPassed(result), lines: closingLines(result) }
 }
 
-const failsOnce = (title: string): string =>
-  `test('${title}', () => { if (!fs.existsSync('${title}')) throw fs.writeFileSync('${title}', '') ?? new Error() })`
-
-test('Runner: each test is in exactly one tier, also in a suite or with a title from another file', async () => {
+test('Runner: each test is in exactly one tier, also in a suite or with a title from another file (slow)', async () => {
   const project = {
     'test/a.test.mjs': `
       test('a', () => {})
       test('b (slow)', (t) => t.test('c', () => {}))
-      suite('d (slow)', () => { test('e', () => {}) })
+      suite('d (slow)', () => { test('e', () => {}); test('k (nightly)', () => {}) })
+      suite('l (nightly)', () => { test('m', () => {}); test('n (slow)', () => {}) })
       suite('f', () => { test('g (slow)', () => {}) })`,
     'test/hooks/c.test.mjs': `
       let timer
@@ -42,30 +44,48 @@ test('Runner: each test is in exactly one tier, also in a suite or with a title 
     'test/helper.mjs': `export const define = () => test('h (slow)', () => {})`,
     'test/other/b.test.mjs': `import { define } from '../helper.mjs'\ndefine()\ntest('i', (t) => t.skip('needs x'))`,
   }
-  const [fast, slow] = [await run('fast', project), await run('slow', project)]
+  const [fast, slow, all] = [await run('fast', project), await run('slow', project), await run('all', project)]
   assert.deepEqual(fast.names, ['a', 'i'])
   assert.deepEqual(slow.names, ['b (slow)', 'c', 'e', 'g (slow)', 'h (slow)', 'j (slow)'])
-  assert.ok(fast.isPassed && slow.isPassed)
-  assert.match(fast.lines.join('\n'), /Skipped 1: needs x\nℹ tests 2\nℹ pass 1\nℹ fail 0\nℹ skipped 1\nℹ flaky 0\n/)
+  assert.deepEqual(all.names, [...fast.names, ...slow.names, 'k (nightly)', 'm', 'n (slow)'].sort())
+  assert.ok(fast.isPassed && slow.isPassed && all.isPassed)
+  assert.match(fast.lines.join('\n'), /Skipped 1: needs x\nℹ tests 2\nℹ pass 1\nℹ fail 0\nℹ skipped 1\n/)
 })
 
-test('Runner: only a slow test with real processes is repeated, once, and printed as flaky', async () => {
-  const flaky = await run('slow', { 'test/process/a.test.mjs': failsOnce('a (slow)') })
-  assert.ok(flaky.isPassed)
-  assert.equal(flaky.lines.at(-1), 'FLAKY, passed when repeated: test/process/a.test.mjs: a (slow)')
-  const failed = await run('slow', {
-    'test/sim/a.test.mjs': failsOnce('a (slow)'),
-    'test/process/b.test.mjs': `test('b (slow)', () => {
-      fs.appendFileSync('runs', 'x')
-      if (fs.statSync('runs').size < 3) throw new Error()
-    })`,
+test('Runner: a test that fails once fails the run, and only its nodes keep their log (slow)', async () => {
+  const withNode = (rest: string): string => `
+    import { runProcess } from '${import.meta.resolve('../support/test-process.ts')}'
+    test('a (slow)', async () => {
+      await runProcess(['sh', '-c', 'echo lost a write >&2'])
+      ${rest}
+    })`
+  const { root, isPassed, lines } = await run('slow', {
+    'test/process/a.test.mjs': withNode(`if (!fs.existsSync('ran')) throw fs.writeFileSync('ran', '') ?? new Error()`),
+    'test/process/b.test.mjs': withNode(''),
   })
-  assert.ok(failed.lines.includes('ℹ fail 2') && !failed.isPassed)
-  const fast = await run('fast', { 'test/process/a.test.mjs': failsOnce('a') })
-  assert.deepEqual([fast.isPassed, fast.lines.at(-1)], [false, 'FAILED: test/process/a.test.mjs: a'])
+  assert.deepEqual([isPassed, lines.at(-1)], [false, 'FAILED: test/process/a.test.mjs: a (slow)'])
+  const logs = readdirSync(join(root, 'results')).filter((name) => name.endsWith('.log'))
+  assert.deepEqual(logs, ['process-a.test.nodes.log'])
+  assert.ok(lines.includes(`Details: results/${logs[0]}`))
+  assert.match(readFileSync(join(root, 'results', logs[0]!), 'utf8'), /▶ a \(slow\)\n.*\[\d+\] lost a write\n/s)
 })
 
-test('Runner: a run fails if nothing ran, or if a test was lost on the way', async () => {
+test('Runner: a run names the files that exceed their budget, and still passes', () => {
+  const tests = [{ file: 'long', name: 'a', outcome: 'pass', durationMs: 499_000 }] as const
+  const result = { tier: 'fast', seconds: 500, fileSeconds: { short: 1, long: 499 }, tests, failureLogs: [] } as const
+  const named = closingLines(result).flatMap((line) => /^Over budget: (.+) took/.exec(line)?.[1] ?? [])
+  assert.deepEqual([named, isPassed(result)], [['this run', 'long'], true])
+})
+
+test('Runner: each file is in exactly one part', () => {
+  const files = projectFiles('test/**/*.test.ts')
+  const batches = batchesOf(join(import.meta.dirname, '../..'), 'all', files, readTimes('all'))
+  const parts = [1, 2, 3].map((part) => partOf(batches, part, 3).flatMap((batch) => batch.files))
+  assert.deepEqual(parts.flat().sort(), files)
+  assert.ok(parts.every(({ length }) => length > 0))
+})
+
+test('Runner: a run fails if nothing ran, or if a test was lost on the way (slow)', async () => {
   const passing = `test('a', () => {})\n`
   for (const [text, lastLine] of [
     [`test('a (slow)', () => {})`, /no test ran/],

@@ -1,151 +1,84 @@
 /**
- * Runs one of the two tiers with `node --test`, in two processes at a time. One runs tests in real time, and
- * the other simulated tests at a lower priority. So tests with deadlines rarely compete with each other.
+ * Runs batches in several lanes, each with one process at a time. Half of the lanes begin with the tests
+ * in real time, and the others with simulated tests at a lower priority. So tests with deadlines rarely
+ * compete with each other.
  *
- * Only the title decides the tier of a test, and both tiers load every file. The rest of this file
- * decides which files share a process, never which tests run.
+ * No test runs twice, because a lost write that shows only now and then must fail the run.
  */
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
-import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
-import { constants, getPriority, setPriority, tmpdir } from 'node:os'
-import { join, relative, resolve } from 'node:path'
-import { finished } from 'node:stream/promises'
-import { setTimeout as sleep } from 'node:timers/promises'
-import { fileURLToPath } from 'node:url'
-import { scale, slowTitle } from '../tier.ts'
-import type { TestResult } from './json-reporter.ts'
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { type Batch, expectedSecondsOf } from './batches.ts'
+import { isFailed, type TestResult } from './json-reporter.ts'
+import type { FileSeconds } from './recorded-times.ts'
+import { type BatchOptions, type BatchResult, runBatch } from './run-batch.ts'
+import { type Tier, tiers } from './tiers.ts'
 
-export type TierOptions = {
-  readonly root: string
-  readonly tier: 'fast' | 'slow'
-  /** Paths relative to `root`. */
-  readonly files: readonly string[]
-  readonly print: (text: string) => void
+export type TierOptions = BatchOptions & {
+  readonly batches: readonly Batch[]
+  readonly lanes: number
+  readonly print: (line: string) => void
 }
 
+/** A run also writes this to `results.json` in its folder. */
 export type TierResult = {
-  /** The last result of each test. */
+  readonly tier: Tier
+  readonly seconds: number
+  readonly fileSeconds: FileSeconds
   readonly tests: readonly TestResult[]
-  /** The tests that failed and then passed. */
-  readonly flaky: readonly TestResult[]
-  readonly durationMs: number
+  /** The files with the output and the nodes' logs of failed batches. */
+  readonly failureLogs: readonly string[]
 }
 
-/** These files start real processes, which a busy machine can delay. Their slow tests may repeat. */
-const realProcesses =
-  /^test\/(process\/|browser\/|compat\/(examples|next-app|redis|redis-app)\.|bench\/(smoke|soak)\.|package\.|readme\.)/
-
-/** These files have no deadlines in real time, so they yield the processor to the others. */
-const simulated = /^test\/(base|cluster|fuzz|replication|scenarios|shard|sim|storage|versions)\//
-
-const isSimulated = (files: readonly string[]): boolean => files.every((file) => simulated.test(file))
-
-/** A short file whose slow tests take longest. It starts first. */
-const longest = 'test/bench/smoke.test.ts'
-
-/** Measures the heap of its process, so it cannot share one. */
-const measuresHeap = 'test/server/http/young-requests.test.ts'
-
-const prelude = fileURLToPath(new URL('./prelude.ts', import.meta.url))
-
-const slowFilesPerProcess = 8
-
-const testLimitMs = 450_000 * scale
-/** Ends a process that hangs. A test's own time limit cannot stop a loop that never yields. */
-const processLimitMs = 4 * testLimitMs
-
-/** Returns the files of each process, largest first, so that both lanes end close together. */
-function batchesOf({ root, tier, files }: TierOptions): readonly (readonly string[])[] {
-  const texts = new Map(files.map((file) => [file, readFileSync(join(root, file), 'utf8')]))
-  const hasSlowTests = (file: string): boolean => texts.get(file)!.includes('(slow)')
-  const slowSimulated = files.filter((file) => simulated.test(file) && hasSlowTests(file))
-  // V8 needs some seconds to reach full speed, so neighbouring files share a process.
-  const batchOf = (file: string): string | number => {
-    if (tier === 'slow' && !hasSlowTests(file)) return 'others'
-    if (tier === 'slow')
-      return simulated.test(file) ? Math.floor(slowSimulated.indexOf(file) / slowFilesPerProcess) : file
-    return file === measuresHeap ? file : file.split('/').slice(0, -1).slice(0, 2).join('/')
-  }
-  const sizeOf = (batch: readonly string[]): number => batch.reduce((sum, file) => sum + texts.get(file)!.length, 0)
-  const rankOf = (batch: readonly string[]): number => Number(batch[0] === longest)
-  return [...Map.groupBy(files, batchOf).values()].sort((a, b) => rankOf(b) - rankOf(a) || sizeOf(b) - sizeOf(a))
+/** Gives each file the time of its own tests, and an equal share of the rest, such as loading and hooks. */
+function fileSecondsOf({ files }: Batch, { tests, durationMs }: BatchResult): [string, number][] {
+  const ownMs = files.map((file) => tests.reduce((sum, test) => sum + (test.file === file ? test.durationMs : 0), 0))
+  const shareMs = (durationMs - ownMs.reduce((sum, ms) => sum + ms)) / files.length
+  return files.map((file, index) => [file, Math.round(ownMs[index]! + shareMs) / 1000])
 }
 
-/** Runs the files in one process, and prints its output when it has ended. */
-async function runBatch({ root, tier, print }: TierOptions, files: readonly string[]): Promise<readonly TestResult[]> {
-  const scratch = mkdtempSync(join(tmpdir(), 'sunwise-suite-'))
-  const report = join(scratch, 'report.json')
-  const flags = [
-    '--test',
-    '--test-isolation=none',
-    `--test-timeout=${testLimitMs}`,
-    `--test-${tier === 'slow' ? 'name' : 'skip'}-pattern=${slowTitle.source}`,
-    ...['--test-reporter=spec', '--test-reporter-destination=stdout'],
-    ...[`--test-reporter=${import.meta.resolve('./json-reporter.ts')}`, `--test-reporter-destination=${report}`],
-  ]
-  const startMs = performance.now()
-  const { NODE_TEST_CONTEXT: _, ...inherited } = process.env
-  const child = spawn(process.execPath, [...flags, prelude, ...files], {
-    cwd: root,
-    stdio: ['ignore', 'pipe', 'pipe'],
-    timeout: processLimitMs,
-    killSignal: 'SIGKILL',
-    env: {
-      // Makes malloc get large buffers from the system, already zeroed. Reused memory must be
-      // zeroed first.
-      MALLOC_MMAP_THRESHOLD_: String(2 ** 20),
-      NODE_COMPILE_CACHE: join(import.meta.dirname, '../../node_modules/.cache/compile'),
-      ...inherited,
-    },
-  })
-  if (isSimulated(files)) setPriority(child.pid!, Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL))
-  let output = ''
-  const streams = [child.stdout, child.stderr]
-  for (const stream of streams) stream.setEncoding('utf8').on('data', (text) => (output += text))
-  const [code, signal] = await once(child, 'exit')
-  // A process that a test left behind can keep the pipes open.
-  await Promise.race([Promise.all(streams.map((stream) => finished(stream))), sleep(5000, undefined, { ref: false })])
-  for (const stream of streams) stream.destroy()
-  const label = files.length === 1 ? files[0]! : `${files[0]} and ${files.length - 1} more`
-  print(`\n▶ ${label}, ${Math.round((performance.now() - startMs) / 1000)} s\n${output}`)
-
-  const json = existsSync(report) ? readFileSync(report, 'utf8') : ''
-  rmSync(scratch, { recursive: true })
-  const reported: readonly TestResult[] = json === '' ? [] : JSON.parse(json)
-  const tests = reported
-    .filter((test) => test.file !== prelude || isFailed(test))
-    .map((test) => ({ ...test, file: relative(root, resolve(root, test.file)) }))
-  if (json !== '' && (code === 0 || tests.some(isFailed))) return tests
-  const name = `the process ended with ${signal ?? `code ${code}`} ${json === '' ? 'before' : 'after'} its last test`
-  return [...tests, { file: label, name, outcome: 'fail', durationMs: 0 }]
-}
-
-export const isFailed = ({ outcome }: TestResult): boolean => outcome === 'fail'
+/** Returns the output of a process without the lines of tests that passed. */
+const failuresIn = (path: string): string => readFileSync(path, 'utf8').replaceAll(/^ *✔ .*\n/gm, '')
 
 export async function runTier(options: TierOptions): Promise<TierResult> {
+  const { root, tier, batches, lanes, print } = options
+  const folder = join(root, options.resultsFolder)
+  rmSync(folder, { recursive: true, force: true })
+  mkdirSync(folder, { recursive: true })
   const startMs = performance.now()
+  const seconds = (): number => Math.round((performance.now() - startMs) / 1000)
+  const ended = new Map<Batch, BatchResult>()
   const tests: TestResult[] = []
-  const flaky: TestResult[] = []
-  const toRepeat = new Map<readonly string[], readonly TestResult[]>()
-  const batches = batchesOf(options)
-  const [inRealTime, inSimulation] = [batches.filter((files) => !isSimulated(files)), batches.filter(isSimulated)]
-  const runFirst = async (files: readonly string[]): Promise<void> => {
-    const first = await runBatch(options, files)
-    const mayRepeat = options.tier === 'slow' && files.every((file) => realProcesses.test(file))
-    if (mayRepeat && first.some(isFailed)) toRepeat.set(files, first)
-    else tests.push(...first)
+  const failureLogs: string[] = []
+
+  let progressAtSeconds = 0
+  const printProgress = ({ name }: Batch): void => {
+    if (seconds() < progressAtSeconds + tiers[tier].progressSeconds) return
+    progressAtSeconds = seconds()
+    const percent = Math.floor((100 * expectedSecondsOf([...ended.keys()])) / expectedSecondsOf(batches))
+    print(
+      `${`${percent} %`.padStart(5)} ${`${seconds()} s`.padStart(7)} ${`${tests.length} tests`.padStart(11)}  ${name}`,
+    )
   }
-  const lane = async (...queues: (readonly string[])[][]): Promise<void> => {
-    for (const queue of queues) while (queue.length > 0) await runFirst(queue.shift()!)
+  const run = async (batch: Batch): Promise<void> => {
+    const result = await runBatch(options, batch)
+    ended.set(batch, result)
+    tests.push(...result.tests)
+    if (result.tests.some(isFailed)) {
+      failureLogs.push(...[result.output, result.nodeLog].filter((path) => path !== undefined))
+      print(`\n▶ ${batch.name}\n${failuresIn(join(root, result.output))}`)
+    }
+    printProgress(batch)
   }
-  await Promise.all([lane(inRealTime, inSimulation), lane(inSimulation, inRealTime)])
-  // A file repeats alone, because its neighbour may be what delayed it. It repeats as a whole, because
-  // its tests may build on each other.
-  for (const [files, first] of toRepeat) {
-    const last = await runBatch(options, files)
-    if (!last.some(isFailed)) flaky.push(...first.filter(isFailed))
-    tests.push(...last)
+
+  const queues = [false, true].map((isSimulated) => batches.filter((batch) => batch.isSimulated === isSimulated))
+  const runLane = async (lane: number): Promise<void> => {
+    for (const queue of lane % 2 === 0 ? queues : queues.toReversed())
+      while (queue.length > 0) await run(queue.shift()!)
   }
-  return { tests, flaky, durationMs: performance.now() - startMs }
+  await Promise.all(Array.from({ length: lanes }, (_, lane) => runLane(lane)))
+
+  const fileSeconds = Object.fromEntries([...ended].flatMap(([batch, result]) => fileSecondsOf(batch, result)))
+  const result = { tier, seconds: seconds(), fileSeconds, tests, failureLogs }
+  writeFileSync(join(folder, 'results.json'), JSON.stringify(result, undefined, 2))
+  return result
 }

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fc } from '../support/property.ts'
-import { scale } from '../tier.ts'
+import { cases, isFullSize } from '../tier.ts'
 import { StorageWorkload, type StorageWorkloadOptions } from './workload/storage-workload.ts'
 
 const segmentBytes = 16384
@@ -67,9 +67,10 @@ function runModel(name: string, runs: number, steps: number, options: RunOptions
         for (const [event, count] of Object.entries(workload.tally)) sum[event] = (sum[event] ?? 0) + count
       }),
       // Runs beyond memory are long. Shrinking them would take minutes, and the seed is enough.
-      { numRuns: Math.ceil(runs * scale), ...(exceedsMemory ? { endOnFailure: true } : {}) },
+      { numRuns: cases(runs), ...(exceedsMemory ? { endOnFailure: true } : {}) },
     )
     t.diagnostic(JSON.stringify(sum))
+    if (!isFullSize) return
     const occurred = (event: string): boolean => (sum[event] ?? 0) > 0
     for (const event of commonEvents) assert.ok(occurred(event), `Some ${event}`)
     assert.deepEqual(tableEvents.filter(occurred), exceedsMemory ? tableEvents : [])

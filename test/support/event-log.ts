@@ -3,10 +3,18 @@ import { type EventName, messageOf } from '../../src/base/events.ts'
 import type { ApplicationLogger } from '../../src/embedded/open-options.ts'
 import type { Logger } from '../../src/env.ts'
 import { EventLog } from '../../src/monitoring/event-log.ts'
+import { appendToNodeLog } from './node-log.ts'
+
+let logCount = 0
 
 /** Returns the log of a node that passes each message to `take`, or appends it to an array. */
 export function testLog(take: string[] | ((message: string) => void) = []): EventLog {
-  return new EventLog(({ message }) => (Array.isArray(take) ? take.push(message) : take(message)))
+  const source = `node ${++logCount}`
+  return new EventLog(({ message }) => {
+    appendToNodeLog(source, message)
+    if (Array.isArray(take)) take.push(message)
+    else take(message)
+  })
 }
 
 /** Returns a logger that sums up nothing, and uses no clock. */

@@ -2,6 +2,7 @@
 import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { sharedBuild } from './built-program.ts'
+import { appendToNodeLog } from './node-log.ts'
 import { type WaitOptions, within } from './wait.ts'
 
 export const sourceProgram = join(import.meta.dirname, '..', '..', 'src', 'main.ts')
@@ -36,15 +37,19 @@ export class TestProcess implements AsyncDisposable {
       env: { ...process.env, ...env },
       ...options,
     })
+    const log = (text: string): void => appendToNodeLog(String(this.child.pid), text)
+    log(`started: ${command.join(' ')}`)
     this.child.stdout?.setEncoding('utf8').on('data', (text: string) => {
       this.stdout += text
       this.#onOutput()
     })
     this.child.stderr?.setEncoding('utf8').on('data', (text: string) => {
       this.stderr = (this.stderr + text).slice(-stderrCharactersMax)
+      log(text)
     })
     this.exited = new Promise((resolve) => {
       this.child.on('close', (code, signal) => {
+        log(`ended with ${signal ?? `code ${code}`}`)
         this.#hasExited = true
         this.#onOutput()
         resolve({ code, signal, stdout: this.stdout, stderr: this.stderr })

@@ -6,7 +6,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Router } from '../../../src/buckets/router.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { standalone } from '../../../src/replication/router/standalone.ts'
-import { seed as firstSeed, scale } from '../../tier.ts'
+import { cases, seed as firstSeed } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, faultKinds, moveKinds, timeKinds } from './cluster-sim.ts'
 import { SimClient } from './sim-client.ts'
 import { clusterKey, type SimNode } from './sim-node.ts'
@@ -34,7 +34,7 @@ test('Blind writes: overlapping writes show one value, through faults and wrong 
 })
 
 test('Blind writes: no read shows siblings, at any level and while partitions move (slow)', () => {
-  for (let index = 0; index < 4 * scale; index++) {
+  for (let index = 0; index < cases(4); index++) {
     const seed = `blind ${firstSeed} ${index}`
     checkRun({ seed, w: 'one', degrades: true })
     checkRun({ seed, nodes: 5, faults: [...faultKinds, ...timeKinds, ...moveKinds] })

@@ -5,9 +5,9 @@ import { dataMessage } from '../../../src/replication/replica/peer-network.ts'
 import { decodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { sumOfCounts } from '../../support/counts.ts'
-import { seed as firstSeed, scale } from '../../tier.ts'
+import { cases, seed as firstSeed, isFullSize, seeds } from '../../tier.ts'
 import { framesIn } from './batches.ts'
-import { ClusterSim, type ClusterSimOptions, faultKinds, losingKinds } from './cluster-sim.ts'
+import { ClusterSim, type ClusterSimOptions, type FaultKind, faultKinds, losingKinds } from './cluster-sim.ts'
 import { Channel, tap, tapData } from './message-tap.ts'
 import { clientsOf, hotKeySeedOf, profileOf } from './profile.ts'
 import { SimClient } from './sim-client.ts'
@@ -61,19 +61,18 @@ test('ClusterSim: without faults every write succeeds, and a lone blind writer c
 
 test('ClusterSim: all faults together cause no lost writes, resurrected deletes or stale quorum reads (slow)', () => {
   let acked = 0
-  for (let seed = 0; seed < 30 * scale; seed++)
-    acked += run({ seed: `all ${seed}`, nodes: 3 + (seed % 5) }).workload.acked
-  assert.ok(acked > 30 * 40 * scale, `${acked} writes were acknowledged`)
+  for (const seed of seeds(30)) acked += run({ seed: `all ${seed}`, nodes: 3 + (seed % 5) }).workload.acked
+  assert.ok(acked > 40 * cases(30), `${acked} writes were acknowledged`)
 })
 
-test('ClusterSim: seeds of the sweep break no promise (slow)', () => sweep(firstSeed, 40 * scale))
+test('ClusterSim: seeds of the sweep break no promise (slow)', () => sweep(firstSeed, cases(40)))
 
-test('ClusterSim: a few seeds of the sweep break no promise', () => sweep(firstSeed + 260 * scale, 4 * scale))
+test('ClusterSim: a few seeds of the sweep break no promise', () => sweep(firstSeed + 260, cases(4)))
 
-test('ClusterSim: further seeds of the sweep break no promise (slow)', () => sweep(firstSeed + 40 * scale, 60 * scale))
+test('ClusterSim: further seeds of the sweep break no promise (nightly)', () => sweep(firstSeed + cases(40), cases(60)))
 
 test('ClusterSim: reads of hot keys that race writes are never stale, and never go back (slow)', () => {
-  const results = Array.from({ length: 10 * scale }, (_, index) => {
+  const results = Array.from({ length: cases(10) }, (_, index) => {
     const sim = new ClusterSim(profileOf(hotKeySeedOf(firstSeed + index), sweepOperations))
     const { violations, settledReads } = sim.run()
     assert.deepEqual(violations, [], `npm run sim -- --seed ${sim.options.seed} --ops ${sweepOperations}`)
@@ -81,64 +80,86 @@ test('ClusterSim: reads of hot keys that race writes are never stale, and never 
     return settledReads
   })
   const used = sumOfCounts(results)
+  if (!isFullSize) return
   for (const rule of ['quorum', 'median']) assert.ok(used[rule]! > 0, `Some read was settled by: ${rule}`)
 })
 
-test('ClusterSim: clusters with one or two replicas break no promise under all faults (slow)', () => {
-  for (let seed = firstSeed; seed < firstSeed + 8 * scale; seed++)
-    run({ seed: `few replicas ${seed}`, replicationFactor: 1 + (seed % 2), operations: sweepOperations })
-})
+const faultsExcept = (...kinds: readonly FaultKind[]): FaultKind[] => faultKinds.filter((kind) => !kinds.includes(kind))
 
-test('ClusterSim: requests that degrade lose no acknowledged writes, also if one disk is lost (slow)', () => {
-  const faults = [...faultKinds.filter((kind) => kind !== 'skew'), 'lostDisk'] as const
-  for (let seed = 0; seed < 8 * scale; seed++) {
-    const degrading = { nodes: 4 + (seed % 4), degrades: true }
-    run({ seed: `degrading ${seed}`, ...degrading })
-    run({ seed: `degrading losing ${seed}`, ...degrading, faults })
-  }
-})
+type FaultMix = {
+  readonly title: string
+  readonly seedCount: number
+  readonly optionsOf: (seed: number) => Partial<ClusterSimOptions>
+}
 
-test('ClusterSim: acknowledged writes with durability os survive killed processes (slow)', () => {
-  const faults = faultKinds.filter((kind) => kind !== 'power')
-  for (let seed = 0; seed < 20 * scale; seed++) run({ seed: `os ${seed}`, durability: 'os', faults })
-})
-
-test('ClusterSim: no acknowledged write is lost when one node loses its disk or unsynced writes (slow)', () => {
-  for (let seed = 0; seed < 30 * scale; seed++) {
-    const others = faultKinds.filter((kind) => kind !== 'power' && kind !== 'diskError')
-    run({ seed: `losing ${seed}`, durability: 'os', faults: [...others, ...losingKinds] })
-  }
-})
-
-test('ClusterSim: with one replica per key, a lost disk may lose writes that were already read (slow)', () => {
-  const keys = Array.from({ length: 60 }, (_, index) => `{tag${index % 4}}key${index}`)
-  for (let seed = 0; seed < 12 * scale; seed++)
-    run({
-      seed: `alone ${seed}`,
-      nodes: 3,
+/** By the prefix of their seeds. */
+const faultMixes: Readonly<Record<string, FaultMix>> = {
+  'few replicas': {
+    title: 'clusters with one or two replicas break no promise under all faults',
+    seedCount: 8,
+    optionsOf: (seed) => ({ replicationFactor: 1 + (seed % 2), operations: sweepOperations }),
+  },
+  degrading: {
+    title: 'requests that degrade lose no acknowledged writes',
+    seedCount: 8,
+    optionsOf: (seed) => ({ nodes: 4 + (seed % 4), degrades: true }),
+  },
+  'degrading losing': {
+    title: 'requests that degrade lose no acknowledged writes, also if one disk is lost',
+    seedCount: 8,
+    optionsOf: (seed) => ({ nodes: 4 + (seed % 4), degrades: true, faults: [...faultsExcept('skew'), 'lostDisk'] }),
+  },
+  os: {
+    title: 'acknowledged writes with durability os survive killed processes',
+    seedCount: 20,
+    optionsOf: () => ({ durability: 'os', faults: faultsExcept('power') }),
+  },
+  losing: {
+    title: 'no acknowledged write is lost when one node loses its disk or unsynced writes',
+    seedCount: 30,
+    optionsOf: () => ({ durability: 'os', faults: [...faultsExcept('power', 'diskError'), ...losingKinds] }),
+  },
+  dots: {
+    title: 'a node that lost unsynced writes never reuses a dot',
+    seedCount: 10,
+    optionsOf: () => ({ operations: 600, durability: 'os', faults: ['lostWrites', 'delay', 'partition', 'pause'] }),
+  },
+  alone: {
+    title: 'with one replica per key, a lost disk may lose writes that were already read',
+    seedCount: 12,
+    optionsOf: () => ({
       replicationFactor: 1,
-      keys,
+      keys: Array.from({ length: 60 }, (_, index) => `{tag${index % 4}}key${index}`),
       faults: ['lostDisk', 'oldSnapshot'],
       features: [],
-    })
-})
+    }),
+  },
+  noticed: {
+    title: 'quorum reads miss nothing after one node detects that it lost data',
+    seedCount: 9,
+    optionsOf: (seed) => ({
+      nodes: 3 + (seed % 3),
+      hasManyKeys: true,
+      operations: 1000,
+      faults: [...faultsExcept('diskError', 'diskFull'), 'lostDisk', 'oldSnapshot', 'damage', 'damage', 'damage'],
+    }),
+  },
+  tables: {
+    title: 'with far more data than memory, no write is lost and no delete is undone',
+    seedCount: 10,
+    optionsOf: () => ({ hasManyKeys: true, operations: 800 }),
+  },
+}
 
-test('ClusterSim: quorum reads miss nothing after one node detects that it lost data (slow)', () => {
-  for (let seed = 0; seed < 9 * scale; seed++) {
-    const kinds = ['lostDisk', 'oldSnapshot', 'damage', 'damage', 'damage'] as const
-    const faults = [...faultKinds.filter((kind) => kind !== 'diskError' && kind !== 'diskFull'), ...kinds]
-    run({ seed: `noticed ${seed}`, nodes: 3 + (seed % 3), hasManyKeys: true, operations: 1000, faults })
-  }
-})
-
-test('ClusterSim: with far more data than memory, no write is lost and no delete is undone (slow)', () => {
-  for (let seed = 0; seed < 10 * scale; seed++)
-    run({ seed: `tables ${seed}`, nodes: 3, hasManyKeys: true, operations: 800 })
-})
+for (const [prefix, { title, seedCount, optionsOf }] of Object.entries(faultMixes)) {
+  test(`ClusterSim: ${title} (slow)`, () => {
+    for (const seed of seeds(seedCount)) run({ seed: `${prefix} ${seed}`, ...optionsOf(seed) })
+  })
+}
 
 test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a lost replica disk (slow)', () => {
   const keys = Array.from({ length: 40 }, (_, index) => `{tag${index % 10}}key${index}`)
-  for (let seed = 0; seed < 3 * scale; seed++) {
+  for (const seed of seeds(3)) {
     const sim = new ClusterSim({ seed: `fallbacks ${seed}`, nodes: 5, operations: 0, faults: [], keys, degrades: true })
     sim.start()
     sim.pass(2500)
@@ -210,7 +231,7 @@ test('ClusterSim: a down replica gets a write whose coordinator was killed befor
 })
 
 test('ClusterSim: hints reach their targets despite lost messages (slow)', () => {
-  for (let seed = 0; seed < 3 * scale; seed++) {
+  for (const seed of seeds(3)) {
     const keys = Array.from({ length: 40 }, (_, index) => `{tag${index % 4}}key${index}`)
     const sim = new ClusterSim({ seed: `hints ${seed}`, nodes: 3, operations: 0, faults: [], keys })
     sim.start()
@@ -378,11 +399,4 @@ test('ClusterSim: a write whose messages arrive twice is applied once', () => {
     set.vector.map(({ counter }) => counter),
     [1],
   )
-})
-
-test('ClusterSim: a node that lost unsynced writes never reuses a dot (slow)', () => {
-  for (let seed = 0; seed < 10 * scale; seed++) {
-    const faults = ['lostWrites', 'delay', 'partition', 'pause'] as const
-    run({ seed: `dots ${seed}`, operations: 600, faults, durability: 'os' })
-  }
 })

@@ -17,16 +17,16 @@ import type { ListPage, ListRequestOptions } from '../../../src/replication/requ
 import type { ShardPage } from '../../../src/shard/list-codec.ts'
 import { decodePage, encodeList } from '../../../src/shard/list-codec.ts'
 import { pageResultOf } from '../../support/pages.ts'
-import { scale } from '../../tier.ts'
+import { cases, seeds } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, changeKinds, faultKinds } from './cluster-sim.ts'
 import { tapData } from './message-tap.ts'
 import { SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
 /** Runs several seeds. On average, at least `listsMin` lists per seed must complete. */
-function run(name: string, seeds: number, listsMin: number, options: Partial<ClusterSimOptions>): void {
+function run(name: string, seedCount: number, listsMin: number, options: Partial<ClusterSimOptions>): void {
   let listed = 0
-  for (let seed = 0; seed < seeds * scale; seed++) {
+  for (const seed of seeds(seedCount)) {
     const sim = new ClusterSim({
       seed: `${name} ${seed}`,
       nodes: 5,
@@ -39,7 +39,7 @@ function run(name: string, seeds: number, listsMin: number, options: Partial<Clu
     listed += sim.listers.ended
     sim.dispose()
   }
-  assert.ok(listed >= seeds * listsMin * scale, `${listed} lists`)
+  assert.ok(listed >= listsMin * cases(seedCount), `${listed} lists`)
 }
 
 test('Lists: under all faults, acknowledged keys are listed once and deleted keys never (slow)', () => {

@@ -8,7 +8,7 @@ import { isPartitionMessage } from '../../../src/replication/replica/partition-m
 import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import type { WriteOperation, WriteRequestOptions } from '../../../src/replication/requests.ts'
 import { lowerLimits } from '../../support/limits.ts'
-import { scale, seed } from '../../tier.ts'
+import { cases, seed } from '../../tier.ts'
 import { hasKind } from './batches.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { mergingPrefix, profileOf } from './profile.ts'
@@ -327,9 +327,9 @@ function profilesOf(count: number, hasTinyLimits: boolean): ClusterSimOptions[] 
 }
 
 test('Merging: random runs keep all guarantees (slow)', () => {
-  for (const profile of profilesOf(8 * scale, false)) assertNoViolations(profile)
+  for (const profile of profilesOf(cases(8), false)) assertNoViolations(profile)
 })
 
 test('Merging: random runs with many writers and tiny limits keep all guarantees (slow)', () => {
-  for (const profile of profilesOf(8 * scale, true)) assertNoViolations(profile)
+  for (const profile of profilesOf(cases(8), true)) assertNoViolations(profile)
 })

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { saveIntervalMs } from '../../../src/replication/repair/peer-progress.ts'
 import { Channel } from '../../../src/replication/replica/peer-network.ts'
 import { putBucket } from '../../cluster/topology/bucket-changes.ts'
-import { scale, seed } from '../../tier.ts'
+import { cases, seed } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, faultKinds } from './cluster-sim.ts'
 import { tap, tapData } from './message-tap.ts'
 import { requestChange, SimClient } from './sim-client.ts'
@@ -236,11 +236,11 @@ function run(name: string, faults: ClusterSimOptions['faults']): number {
 
 test('Restored disks: reads miss nothing while one node is rolled back again and again (slow)', () => {
   let noticed = 0
-  for (let index = 0; index < 3 * scale; index++)
+  for (let index = 0; index < cases(3); index++)
     noticed += run(`rollback ${seed} ${index}`, ['rollback', 'rollback', 'loss', 'delay', 'partition'])
   assert.ok(noticed > 0)
 })
 
 test('Restored disks: no other fault is mistaken for a rollback (slow)', () => {
-  for (let index = 0; index < 3 * scale; index++) assert.equal(run(`plain ${seed} ${index}`, faultKinds), 0)
+  for (let index = 0; index < cases(3); index++) assert.equal(run(`plain ${seed} ${index}`, faultKinds), 0)
 })

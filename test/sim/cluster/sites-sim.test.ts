@@ -9,6 +9,7 @@ import { changeHome, changeMembers, forceRemove } from '../../../src/cluster/top
 import { ThreadLimits } from '../../../src/config.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import { bytesOf } from '../../support/bytes.ts'
+import { cases, seed as firstSeed } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { tapData } from './message-tap.ts'
 import { profileOf } from './profile.ts'
@@ -296,9 +297,10 @@ function checkSeeds(first: number, count: number): void {
   }
 }
 
-test('Random runs with sites break no guarantee', () => checkSeeds(0, 4))
+test('Random runs with sites break no guarantee', () => checkSeeds(firstSeed, cases(4)))
 
-test('Random runs of every theme with sites break no guarantee (slow)', () => checkSeeds(4, 24))
+test('Random runs of every theme with sites break no guarantee (slow)', () =>
+  checkSeeds(firstSeed + cases(4), cases(24)))
 
 test('A home that lost all its disks does not end its resync while the other site is cut off (slow)', () => {
   const { sim, client, east } = inSites('empty home', [3, 3], { consistency: 'strong', exchangePauseMs: 100 })

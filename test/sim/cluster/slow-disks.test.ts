@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { scale, seed } from '../../tier.ts'
+import { cases, seed } from '../../tier.ts'
 import { ClusterSim } from './cluster-sim.ts'
 import { LargePartition } from './large-partition.ts'
 import { mergingPrefix, profileOf, slowDiskNumberOf, watchPrefix } from './profile.ts'
@@ -40,7 +40,7 @@ for (const shardBlocks of [true, false]) {
 
 for (const prefix of ['', strongPrefix, sitesPrefix, mergingPrefix, watchPrefix]) {
   test(`Slow disks: seeds like ${prefix}7 keep all guarantees, and come to rest (slow)`, () => {
-    const count = 2 * scale
+    const count = cases(2)
     const all = Array.from({ length: 10 * count }, (_, index) =>
       profileOf(prefix + slowDiskNumberOf(seed + index), 200),
     )

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
-import { seed as firstSeed, scale } from '../../tier.ts'
+import { cases, seeds } from '../../tier.ts'
 import { ClusterSim } from './cluster-sim.ts'
 import { diskFull, refuseEntries, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
@@ -65,7 +65,7 @@ for (const consistency of ['available', 'strong'] as const) {
 
   test(`Disks that hang at random break no guarantee of ${consistency} buckets (slow)`, () => {
     let seedsWithStalls = 0
-    for (let number = firstSeed; number < firstSeed + 4 * scale; number++) {
+    for (const number of seeds(4)) {
       const seed = `stalled-${number}`
       const sim = new ClusterSim({
         seed,
@@ -98,7 +98,7 @@ for (const consistency of ['available', 'strong'] as const) {
       sim.dispose()
     }
     // A run may kill each node before its disk counts as stalled.
-    assert.ok(seedsWithStalls >= 3 * scale, `Only ${seedsWithStalls} runs had a stalled disk`)
+    assert.ok(seedsWithStalls >= cases(3), `Only ${seedsWithStalls} runs had a stalled disk`)
   })
 }
 

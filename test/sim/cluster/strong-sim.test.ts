@@ -11,7 +11,7 @@ import { dataCommands } from '../../../src/redis/data-commands.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import type { ReadResponse, TransactionResponse, TransactOperation } from '../../../src/replication/requests.ts'
 import { type Counts, sumOfCounts } from '../../support/counts.ts'
-import { seed as firstSeed, scale } from '../../tier.ts'
+import { cases, seed as firstSeed, isFullSize } from '../../tier.ts'
 import { entriesIn, splitBatch } from './batches.ts'
 import { ClusterSim } from './cluster-sim.ts'
 import { Channel, tap, tapData } from './message-tap.ts'
@@ -40,10 +40,11 @@ function textOf({ values }: ReadResponse): string {
   return Buffer.from(values[0]!.value).toString()
 }
 
-test('Strong buckets: a few seeds of the sweep are linearizable', () => void sweep(firstSeed + 40 * scale, 3 * scale))
+test('Strong buckets: a few seeds of the sweep are linearizable', () => void sweep(firstSeed + cases(40), cases(3)))
 
 test('Strong buckets: seeds of the sweep are linearizable (slow)', () => {
-  const used = sweep(firstSeed, 40 * scale)
+  const used = sweep(firstSeed, cases(40))
+  if (!isFullSize) return
   for (const rule of ['quorum', 'proof', 'leader']) assert.ok(used[rule]! > 0, `Some read was settled by: ${rule}`)
 })
 

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { seed as firstSeed, scale } from '../../tier.ts'
+import { cases, seed as firstSeed, seeds } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, changeKinds, faultKinds, losingKinds } from './cluster-sim.ts'
 import { profileOf } from './profile.ts'
 
@@ -16,7 +16,7 @@ function start(seed: string, options: Partial<ClusterSimOptions>): ClusterSim {
 
 test('ClusterSim: membership changes under all faults lose no writes and undo no deletes (slow)', () => {
   let epochs = 0
-  for (let seed = 0; seed < scale; seed++) {
+  for (const seed of seeds(1)) {
     const sim = new ClusterSim({
       seed: `members ${seed}`,
       nodes: 6,
@@ -29,13 +29,13 @@ test('ClusterSim: membership changes under all faults lose no writes and undo no
     epochs += sim.topology.epoch
     sim.dispose()
   }
-  assert.ok(epochs > 10 * scale, `${epochs} epochs`)
+  assert.ok(epochs > 10 * cases(1), `${epochs} epochs`)
 })
 
 for (const consistency of ['available', 'strong'] as const) {
   test(`ClusterSim: ${consistency} buckets keep their guarantees while the replication factor changes (slow)`, () => {
     let changed = 0
-    for (let seed = firstSeed; seed < firstSeed + 2 * scale; seed++) {
+    for (const seed of seeds(2)) {
       const sim = start(`replicas ${seed}`, {
         consistency,
         nodes: 5,
@@ -56,7 +56,7 @@ for (const consistency of ['available', 'strong'] as const) {
 
 test('ClusterSim: sweep seeds with one membership change break no guarantee (slow)', () => {
   let changed = 0
-  for (let seed = firstSeed; seed < firstSeed + 3 * scale; seed++) {
+  for (const seed of seeds(3)) {
     const profile = profileOf(String(seed), 400)
     // Half of the faults are changes of members. Clients are slow, so that they are active while
     // data moves.
@@ -73,7 +73,7 @@ test('ClusterSim: sweep seeds with one membership change break no guarantee (slo
 })
 
 test('ClusterSim: a cluster grows from 1 to 3 members and shrinks to 1 while nodes crash (slow)', () => {
-  for (let seed = 0; seed < scale; seed++) {
+  for (const seed of seeds(1)) {
     const sim = start(`grow ${seed}`, { members: 1 })
     sim.start()
     sim.pass(1000)

@@ -1,12 +1,12 @@
 /** Tests watchers in simulated clusters. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { scale, seed } from '../../tier.ts'
+import { cases, seed } from '../../tier.ts'
 import { ClusterSim } from './cluster-sim.ts'
 import { profileOf, watchPrefix } from './profile.ts'
 
 test('Watchers show what a list shows once the faults have ended (slow)', () => {
-  for (let index = 0; index < 12 * scale; index++) {
+  for (let index = 0; index < cases(12); index++) {
     const sim = new ClusterSim(profileOf(`${watchPrefix}${1000 * seed + index}`, 200))
     const result = sim.run()
     sim.dispose()

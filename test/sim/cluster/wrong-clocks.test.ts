@@ -1,7 +1,7 @@
 /** Clusters whose clocks jump: seeds of the sweep, and single cases step by step. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { scale, seed } from '../../tier.ts'
+import { seeds } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { profileOf } from './profile.ts'
 import { SimClient } from './sim-client.ts'
@@ -25,7 +25,7 @@ function simCluster(options: Partial<ClusterSimOptions>) {
 }
 
 test('Wrong clocks: seeds with one or all clocks wrong are linearizable, and locks have one holder (slow)', () => {
-  for (let index = seed; index < seed + 6 * scale; index++) {
+  for (const index of seeds(6)) {
     const sim = new ClusterSim(profileOf(clockSeedOf(index), 200))
     assert.deepEqual(sim.run().violations, [], `npm run sim -- --seed ${sim.options.seed} --ops 200`)
     assert.ok(sim.strong!.acked > 0)
