@@ -1,7 +1,6 @@
 /**
  * Runs all browser tests in one process, so that they share a cluster. Each imported file also runs
- * alone: `node --test test/browser/FILE`. All of their titles end in (nightly), which tells the runner
- * to give this file its own process.
+ * alone: `node --test test/browser/FILE`.
  */
 import './login.ts'
 import './pages.ts'

@@ -25,6 +25,8 @@ const connectsMax = 200
 
 export type Attack = {
   readonly name: string
+  /** CI runs a few attacks of different kinds. The others run at night. */
+  readonly runsInCi?: true
   /** Sends the attack. Its connections stay open until the well-behaved user has finished. */
   readonly run: (attacker: Attacker) => Promise<unknown>
 }

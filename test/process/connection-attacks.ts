@@ -33,6 +33,7 @@ export const connectionAttacks: readonly Attack[] = [
   },
   {
     name: 'wrong tokens with much input behind them',
+    runsInCi: true,
     run: async (attacker) => {
       const rest = 'x'.repeat(192 * 1024)
       await attacker.flood('redis', 4000, commandText(['AUTH', wrongToken]) + commandText(['SET', 'k', rest]))
@@ -66,6 +67,7 @@ export const connectionAttacks: readonly Attack[] = [
   },
   {
     name: 'readers that never read',
+    runsInCi: true,
     run: async (attacker) => {
       await prepare(attacker, [['SET', 'large', megabyte]])
       await Promise.all([

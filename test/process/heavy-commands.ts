@@ -58,6 +58,7 @@ async function sendBatches(attacker: Attacker, bucket: string, operationAt: (ind
 export const heavyCommands: readonly Attack[] = [
   {
     name: 'patterns that take long to match',
+    runsInCi: true,
     run: async (attacker) => {
       const client = await attacker.redis()
       const patterns = times(4000, () => `*[${'q'.repeat(4000)}]`)

@@ -28,7 +28,8 @@ const attacks: readonly Attack[] = [
 const skip = lacksFile('/proc/self/status')
 
 for (const attack of attacks) {
-  test(`A node withstands ${attack.name} (slow)`, { skip, timeout: 120_000 }, async (context) => {
+  const tier = attack.runsInCi ? '(slow)' : '(nightly)'
+  test(`A node withstands ${attack.name} ${tier}`, { skip, timeout: 120_000 }, async (context) => {
     context.diagnostic(await withstand(attack))
   })
 }
