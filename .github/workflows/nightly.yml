@@ -1,0 +1,52 @@
+# actionlint checks this workflow, but no host has run it yet.
+name: Nightly
+
+on:
+  schedule:
+    - cron: '17 2 * * *'
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    name: All tests, part ${{ matrix.part }}
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [1, 2, 3, 4, 5]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-node@v5
+        with: { node-version: 24, cache: npm }
+      - uses: mamba-org/setup-micromamba@v2
+      - run: npm ci && npm run install:compat && .ci/install-programs all
+      - run: npm run test:all -- --part ${{ matrix.part }}/${{ strategy.job-total }}
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: test-results-${{ matrix.part }}
+          path: test-results/
+
+  sweep:
+    name: 500 new seeds of the simulator
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-node@v5
+        with: { node-version: 24, cache: npm }
+      - run: npm ci
+      - run: npx node test/sim/sweep.ts --seeds 500 --ops 200 --first "$((20000000 + 500 * GITHUB_RUN_NUMBER))"
+
+  audit:
+    name: Known vulnerabilities
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v5
+      # This includes the devDependencies, because the build bundles some of them.
+      - run: npm audit
