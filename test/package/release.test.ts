@@ -20,13 +20,13 @@ function createRepository(files: Readonly<Record<string, string>> = {}) {
   for (const path of ['README.md', '.gitignore', 'deploy', ...projectFiles('docs/**/*.md')])
     cpSync(join(root, path), join(cwd, path), { recursive: true })
   mkdirSync(join(cwd, 'test', 'compat'), { recursive: true })
-  const manifest = { name: 'sunwise', version: current, files: [], scripts: { 'test:slow': 'sh test/slow.sh' } }
+  const manifest = { name: 'sunwise', version: current, files: [], scripts: { 'test:all': 'sh test/all.sh' } }
   const all = {
     'package.json': JSON.stringify(manifest),
     'package-lock.json': JSON.stringify({ version: current, lockfileVersion: 3, packages: {} }),
     'CHANGELOG.md': changelog,
     'test/compat/package.json': '{}',
-    'test/slow.sh': 'echo "$1 tests $RELEASE_TARBALL"',
+    'test/all.sh': 'echo "$1 tests $RELEASE_TARBALL"',
     ...files,
   }
   for (const [path, text] of Object.entries(all)) writeFileSync(join(cwd, path), text)
@@ -63,7 +63,7 @@ test('A release sets the version everywhere, packs, tests the tarball, and commi
 })
 
 test('A release whose tarball fails its test leaves no change and no tarball (nightly)', async () => {
-  const { cwd, git, release } = createRepository({ 'test/slow.sh': 'exit 1' })
+  const { cwd, git, release } = createRepository({ 'test/all.sh': 'exit 1' })
   const { code, stderr } = await release('9.0.1')
   assert.equal(code, 1)
   assert.match(stderr, /test\/package\.test\.ts\. All files are restored/)

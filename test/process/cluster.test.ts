@@ -195,7 +195,7 @@ test('A cluster of processes keeps all acknowledged writes through a kill, a res
   for (const node of all) assert.equal((await node.stop()).code, 0)
 })
 
-test('Nodes with the same --join list wait for "cluster init", which works only once', async () => {
+test('Nodes with the same --join list wait for "cluster init", which works only once (slow)', async () => {
   const ports = await Promise.all(Array.from({ length: 4 }, () => unusedPort()))
   const [firstPeer, secondPeer, firstHttp, secondHttp] = ports as [number, number, number, number]
   const listed = `127.0.0.1:${firstPeer},127.0.0.1:${secondPeer}`

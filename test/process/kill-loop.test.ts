@@ -68,7 +68,7 @@ test(`Server: ${kills} kills under load lose nothing acknowledged and revive not
       }
       await using server = await ServerProcess.start(directory, { flags })
       wrong.push(...(await readBack(server, witness)))
-      assert.deepEqual(wrong, [], `After kill ${kill}; the directory ${directory} is kept`)
+      assert.deepEqual(wrong, [], `After kill ${kill}`)
       const load = startLoad(server, witness, 8)
       const enough = witness.acknowledgedWrites + writesPerRunMin
       await underLoad(server, `${enough} writes are acknowledged`, () => witness.acknowledgedWrites >= enough)
@@ -80,7 +80,7 @@ test(`Server: ${kills} kills under load lose nothing acknowledged and revive not
     }
     await using server = await ServerProcess.start(directory)
     wrong.push(...(await readBack(server, witness)))
-    assert.deepEqual(wrong, [], `After the last kill; the directory ${directory} is kept`)
+    assert.deepEqual(wrong, [], 'After the last kill')
     assert.equal((await server.stop()).code, 0)
     // A clean stop loses nothing either.
     await using again = await ServerProcess.start(directory)
@@ -118,7 +118,7 @@ test(`Server: ${kills} kills while data goes to tables, and tables are compacted
       const flags = flagsOf(kill)
       await using server = await ServerProcess.start(directory, { flags })
       wrong.push(...(await readBack(server, witness)))
-      assert.deepEqual(wrong, [], `After kill ${kill}; the directory ${directory} is kept`)
+      assert.deepEqual(wrong, [], `After kill ${kill}`)
       const load = startLoad(server, witness, 8, bulky)
       // Half of the kills come soon after a new table, the others at any time.
       const isNew = (name: string): boolean => !tables.has(name)
@@ -131,7 +131,7 @@ test(`Server: ${kills} kills while data goes to tables, and tables are compacted
     }
     await using server = await ServerProcess.start(directory, { flags: flagsOf(0) })
     wrong.push(...(await readBack(server, witness)))
-    assert.deepEqual(wrong, [], `After the last kill; the directory ${directory} is kept`)
+    assert.deepEqual(wrong, [], 'After the last kill')
     assert.equal((await server.stop()).code, 0)
   } finally {
     const seconds = Math.round((performance.now() - started) / 1000)

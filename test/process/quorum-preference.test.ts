@@ -177,7 +177,7 @@ test('The documented proxies use an isolated node only if no other is left (nigh
   assert.equal(value?.degraded, true)
 })
 
-test('The documented nginx never repeats a write that a node may have applied', { skip }, async (t) => {
+test('The documented nginx never repeats a write that a node may have applied (nightly)', { skip }, async (t) => {
   for (const hasQuorum of [true, false]) {
     await using held = new AsyncDisposableStack()
     const applied: string[] = []

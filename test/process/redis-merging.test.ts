@@ -35,7 +35,7 @@ function drawCommand(random: SeededRandom, key: string): Command {
 
 const isRead = ([name]: Command): boolean => /^(H?GET|TYPE|EXISTS|SCARD|HLEN|SISMEMBER)$/.test(String(name))
 
-describe('Redis with --redis-bucket', () => {
+describe('Redis with --redis-bucket (slow)', () => {
   const directory = mkdtempSync(join(tmpdir(), 'sunwise-redis-merging-'))
   let server: ServerProcess
   let merging: RespClient

@@ -4,6 +4,7 @@ import { connect, type Socket } from 'node:net'
 import { type RunningServer, type ServerOptions, startServer } from '../../src/node/server.ts'
 import { testLog } from './event-log.ts'
 import { temporaryPath } from './temporary-directory.ts'
+import { patient } from './wait.ts'
 
 /** All text is latin1. A status is its text, and an error is an object. */
 export type Resp =
@@ -91,6 +92,18 @@ export class RespClient implements Disposable {
   call(...args: readonly (string | number)[]): Promise<Resp> {
     this.write(commandText(args))
     return this.next()
+  }
+
+  /**
+   * Gives a command the `patient` time limit. The protocol has no option for that, so this sends the
+   * command again if it timed out without any effect.
+   */
+  async callPatiently(...args: readonly (string | number)[]): Promise<Resp> {
+    const endMs = performance.now() + patient.timeoutMs
+    for (;;) {
+      const reply = await this.call(...args)
+      if (!/^{"error":"TRYAGAIN .*\bTIMEOUT\b/.test(JSON.stringify(reply)) || performance.now() > endMs) return reply
+    }
   }
 
   write(text: string): void {

@@ -1,23 +1,14 @@
 /** The default time to live of a bucket, on each path that a Redis write can take. */
 import assert from 'node:assert/strict'
-import { after, test } from 'node:test'
+import { after, before, describe, test } from 'node:test'
 import { connect } from '../../../src/client/connect.ts'
 import { RespClient, startRedisServer } from '../../support/redis.ts'
-
-const server = await startRedisServer()
-const store = connect({ endpoints: [`http://127.0.0.1:${server.address.port}`] })
-after(async () => {
-  await store.close()
-  await server.close()
-})
+import { patient } from '../../support/wait.ts'
 
 /** More than 32 bits of milliseconds. */
 const defaultDays = 100
 const daySeconds = 86_400
 const ttlMs = defaultDays * daySeconds * 1000
-await store.putBucket('db1', { consistency: 'strong', ttlMs })
-await store.putBucket('db2', { conflict: 'merge', ttlMs })
-await store.putBucket('db3', { conflict: 'lww', ttlMs })
 
 /** Commands between commas, and the days for which they leave the key `k`. */
 type Case = readonly [lines: string, days: number | 'for ever']
@@ -65,31 +56,43 @@ const inStrongBuckets: readonly Case[] = [
 type Send = (client: RespClient, commands: readonly string[][]) => Promise<unknown>
 
 const oneByOne: Send = async (client, commands) => {
-  for (const args of commands) await client.call(...args)
+  for (const args of commands) await client.callPatiently(...args)
 }
 const inPipeline: Send = (client, commands) => Promise.all(commands.map((args) => client.call(...args)))
 const inTransaction: Send = (client, commands) => inPipeline(client, [['multi'], ...commands, ['exec']])
 const inScript: Send = (client, commands) => {
   const calls = commands.map((args) => `redis.call('${args.join("', '")}')`)
-  return client.call('eval', calls.join('\n'), 2, 'k', '{k}2')
+  return client.callPatiently('eval', calls.join('\n'), 2, 'k', '{k}2')
 }
 
-for (const [kind, database, cases, ways] of [
-  ['a strong', 1, inStrongBuckets, [oneByOne, inTransaction, inScript]],
-  ['a merging', 2, inMergingBuckets, [oneByOne, inPipeline, inTransaction]],
-  ['an available', 3, inAllBuckets, [oneByOne, inPipeline]],
-] as const) {
-  test(`In ${kind} bucket, a key that is created or replaced without an expiry gets the default (slow)`, async () => {
-    using client = await RespClient.connect(server.port)
-    await client.call('select', database)
-    for (const send of ways) {
-      for (const [lines, days] of cases) {
-        await client.call('del', 'k', '{k}2')
-        const commands = lines.split(', ').map((line) => line.split(' '))
-        await send(client, commands)
-        const seconds = Number(await client.call('ttl', 'k'))
-        assert.equal(seconds === -1 ? 'for ever' : Math.round(seconds / daySeconds), days, `${send.name}: ${lines}`)
-      }
-    }
+describe('The default time to live (slow)', () => {
+  let server: Awaited<ReturnType<typeof startRedisServer>>
+  before(async () => {
+    server = await startRedisServer()
+    await using store = connect({ endpoints: [`http://127.0.0.1:${server.address.port}`], ...patient })
+    await store.putBucket('db1', { consistency: 'strong', ttlMs })
+    await store.putBucket('db2', { conflict: 'merge', ttlMs })
+    await store.putBucket('db3', { conflict: 'lww', ttlMs })
   })
-}
+  after(() => server.close())
+
+  for (const [kind, database, cases, ways] of [
+    ['a strong', 1, inStrongBuckets, [oneByOne, inTransaction, inScript]],
+    ['a merging', 2, inMergingBuckets, [oneByOne, inPipeline, inTransaction]],
+    ['an available', 3, inAllBuckets, [oneByOne, inPipeline]],
+  ] as const) {
+    test(`In ${kind} bucket, a key that is created or replaced without an expiry gets the default`, async () => {
+      using client = await RespClient.connect(server.port)
+      await client.call('select', database)
+      for (const send of ways) {
+        for (const [lines, days] of cases) {
+          await client.call('del', 'k', '{k}2')
+          const commands = lines.split(', ').map((line) => line.split(' '))
+          await send(client, commands)
+          const seconds = Number(await client.call('ttl', 'k'))
+          assert.equal(seconds === -1 ? 'for ever' : Math.round(seconds / daySeconds), days, `${send.name}: ${lines}`)
+        }
+      }
+    })
+  }
+})

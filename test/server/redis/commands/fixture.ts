@@ -1,18 +1,19 @@
 /** What the tests of server commands share. */
 import assert from 'node:assert/strict'
-import { after, before, type TestContext } from 'node:test'
+import { after, type TestContext } from 'node:test'
 import type { ServerOptions } from '../../../../src/node/server.ts'
 import { type Resp, RespClient, startRedisServer } from '../../../support/redis.ts'
 
-/** Starts one node for the tests of a file. Returns a function that connects to it until the test ends. */
+/**
+ * Returns a function that connects to a node until the test ends. The tests of a file share that node.
+ * The first of them starts it, so a tier that runs none of them does not pay for it.
+ */
 export function useServer(options: Partial<ServerOptions> = {}): (t: TestContext) => Promise<RespClient> {
-  let server: Awaited<ReturnType<typeof startRedisServer>>
-  before(async () => {
-    server = await startRedisServer(options)
-  })
-  after(() => server.close())
+  let server: ReturnType<typeof startRedisServer> | undefined
+  after(async () => (await server)?.close())
   return async (t) => {
-    const client = await RespClient.connect(server.port)
+    server ??= startRedisServer(options)
+    const client = await RespClient.connect((await server).port)
     t.after(() => client.close())
     return client
   }

@@ -56,7 +56,7 @@ test('Concurrent scripts that make keys from a counter each get their own', asyn
     Array.from({ length: 8 }, async (_, index) => {
       using own = await connect()
       const declared = index % 2 === 0 ? [0] : [1, '{o}next']
-      return await Promise.all([1, 2, 3].map(() => own.call('eval', create, ...declared)))
+      return await Promise.all([1, 2, 3].map(() => own.callPatiently('eval', create, ...declared)))
     }),
   )
   assert.deepEqual(new Set(ids.flat()), new Set(ids.flat().map((_, at) => at + 1)))
