@@ -145,3 +145,18 @@ test('Cluster: the other nodes forget a member that left and stopped (slow)', ()
     assert.equal(node.peers.membership.stateOf(gone.nodeId), undefined, name)
   sim.dispose()
 })
+
+test('Cluster: a write whose shard stops before it responds has an unknown outcome', () => {
+  const sim = new ClusterSim({ seed: 'unknown', nodes: 1, operations: 0, faults: [], keys: [key] })
+  const client = new SimClient(sim).start()
+  const [node] = sim.nodes
+  client.put(node!, key, 'old')
+  node!.hangDisk()
+  const attempt = client.begin(node!, key, 'new', { timeoutMs: 100 })
+  sim.pass(20)
+  node!.restartShard(false)
+  node!.resumeDisk()
+  sim.pass(2000)
+  assert.deepEqual([attempt.error?.outcome, client.values(node!, key)], ['unknown', ['new']])
+  sim.dispose()
+})

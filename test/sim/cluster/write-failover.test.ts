@@ -327,3 +327,16 @@ test('Coordinator: a request does not wait for its deadline after its connection
   const { error } = timed(200, () => put(sim, other, 'one of three', { timeoutMs: 60_000 }))
   assert.deepEqual([error?.code, error?.outcome], ['QUORUM_NOT_MET', 'partial'])
 })
+
+test('Coordinator: a replica that missed a write gets it from an exchange if the coordinator dies (slow)', () => {
+  const sim = new ClusterSim({ seed: 'no hint', nodes: 3, operations: 0, faults: [], keys: ['key'] })
+  const client = new SimClient(sim).start()
+  const [first, second, third] = sim.replicasOf('key')
+  sim.network.cut(first!.name, third!.name)
+  client.put(first!, 'key', 'missed')
+  first!.kill()
+  assert.equal(client.held(third!, 'key'), undefined)
+  sim.passUntil(() => client.held(third!, 'key') !== undefined, 30_000)
+  for (const node of [second!, third!]) assert.equal(client.held(node, 'key'), 'missed', node.name)
+  sim.dispose()
+})

@@ -91,3 +91,22 @@ test('Responses: their context removes no value from a replica that lacks what h
   client.put(third!, key, 'Bob 2', { context: bob.context, w: 'one' })
   assert.deepEqual(client.values(third!, key, 'one').sort(), ['Bob 2', 'base'])
 })
+
+test('Responses: their context does not cover a sibling that was written without a context', () => {
+  const { client, replicas, context } = simCluster('blind sibling', 3)
+  const [first, second] = replicas
+  client.put(first!, 'key', 'Ada', { w: 'all' })
+  const bob = client.put(second!, 'key', 'Bob 1', { context, w: 'all' })
+  client.put(second!, 'key', 'Bob 2', { context: bob.context, w: 'all' })
+  assert.deepEqual(client.values(first!, 'key'), ['Ada', 'Bob 2'])
+})
+
+test('Responses: two clients that both found a key absent keep both their values', () => {
+  const { client, replicas } = simCluster('absent', 3)
+  const [first, second] = replicas
+  const key = '{key}absent'
+  const [ada, bob] = [client.get(first!, key), client.get(second!, key)]
+  client.put(first!, key, 'Ada', { context: ada.context })
+  client.put(second!, key, 'Bob', { context: bob.context })
+  assert.deepEqual(client.values(first!, key), ['Ada', 'Bob'])
+})
