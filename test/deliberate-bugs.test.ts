@@ -9,8 +9,8 @@
  * 2. If the bug is out of reach from outside, give it a `patch` of the source (bugs/patch.ts). Keep
  *    the patch short. A test below reports it when the code that it refers to changes.
  *
- * The random sweep must also find a bug that has `foundBySeed`. Changes of the code shift such
- * seeds. SUNWISE_TEST_SEED starts the sweep elsewhere, and the report shows the failing seed.
+ * Name a quick, deterministic test that states the broken rule. Do not name a sweep of the
+ * simulator, because each change of the code shifts the seeds that find the bug.
  *
  * Broken readers and compactions have their own tests: storage/memory/memtable-reader-threads.test.ts
  * and versions/causal-histories.test.ts.

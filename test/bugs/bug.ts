@@ -14,8 +14,6 @@ export type Bug = {
   readonly plant?: () => void
   /** Changes the source of a module, in every thread and process of the test. */
   readonly patch?: Patch
-  /** A seed of the random sweep that also finds the bug. */
-  readonly foundBySeed?: number
 }
 
 /** The files of this folder that export `bugs`. */

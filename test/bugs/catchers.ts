@@ -54,12 +54,12 @@ export const clusterSimTest = (name: string) => ({
   file: 'test/sim/cluster/cluster-sim.test.ts',
   name: `ClusterSim: ${name}`,
 })
-export const randomSweep = clusterSimTest('seeds of the sweep break no promise')
-export const strongTest = (name: string) => ({
-  file: 'test/sim/cluster/strong-sim.test.ts',
-  name: `Strong buckets: ${name}`,
+export const mutationTest = (name: string) => ({ file: 'test/versions/mutation.test.ts', name })
+export const writesTest = (name: string) => ({ file: 'test/buckets/available/writes.test.ts', name: `Writes: ${name}` })
+export const secondPass = (name: string) => ({
+  file: 'test/sim/cluster/second-pass.test.ts',
+  name: `Second pass: ${name}`,
 })
-export const strongSweep = strongTest('seeds of the sweep are linearizable')
 export const responses = (name: string) => ({
   file: 'test/sim/cluster/write-responses.test.ts',
   name: `Responses: ${name}`,
@@ -97,9 +97,6 @@ export const ledgerTest = (name: string) => ({
   name: `RepairTracker: ${name}`,
 })
 export const hintRecord = (name: string) => ({ file: 'test/shard/hint-record.test.ts', name: `Shard: ${name}` })
-export const allFaults = clusterSimTest(
-  'all faults together cause no lost writes, resurrected deletes or stale quorum reads',
-)
 export const slowRepair = {
   file: 'test/sim/cluster/read-failover.test.ts',
   name: 'Coordinator: a read waits for a slow repair if the third replica does not respond',

@@ -24,7 +24,6 @@ import { ShardReader } from '../../src/storage/shard-reader.ts'
 import { returnedToWriter } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import {
-  allFaults,
   batchesTest,
   bucketsTest,
   clusterSimTest,
@@ -38,10 +37,14 @@ import {
   scenario,
   slowRepair,
   topologyRegression,
+  writesTest,
 } from './catchers.ts'
 import { during, overriding, stubIf, withArguments, withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
 
-const hotKeys = clusterSimTest('reads of hot keys that race writes are never stale, and never go back')
+const median = {
+  file: 'test/buckets/available/reads.test.ts',
+  name: 'Reads: of three blind versions, the median is the response, and the two later ones vouch for it',
+}
 
 export const bugs: readonly Bug[] = [
   {
@@ -83,7 +86,6 @@ export const bugs: readonly Bug[] = [
       replace: 'const isSame = true || ',
     },
     test: batchesTest('a replica returns only the records that differ'),
-    foundBySeed: 1_000_000,
   },
   {
     name: 'confirms a record of an earlier term',
@@ -101,12 +103,12 @@ export const bugs: readonly Bug[] = [
   {
     name: 'ends a read that races a write without an agreeing quorum',
     patch: { file: 'src/replication/coordinator/quorum-read.ts', find: 'this.suffice(same)', replace: 'true' },
-    test: hotKeys,
+    test: median,
   },
   {
     name: 'takes the latest of three versions for their median',
     patch: { file: 'src/buckets/available/reads.ts', find: 'latest.at(-1)!', replace: 'latest[0]' },
-    test: hotKeys,
+    test: median,
   },
   {
     name: 'takes the earliest of three versions for their median',
@@ -115,7 +117,7 @@ export const bugs: readonly Bug[] = [
       find: 'latest.at(-1)!',
       replace: 'responses.at(-1)',
     },
-    test: hotKeys,
+    test: median,
   },
   {
     name: 'skips read repair',
@@ -130,7 +132,6 @@ export const bugs: readonly Bug[] = [
       replace: '$&; if (this.position >= 0) this.acks |= stale, this.onQuorum()',
     },
     test: slowRepair,
-    foundBySeed: 1_000_006,
   },
   {
     name: 'ignores differing responses',
@@ -139,7 +140,7 @@ export const bugs: readonly Bug[] = [
       find: 'this.#sameAs(firstPosition(acks)) === acks',
       replace: 'true',
     },
-    test: allFaults,
+    test: batchesTest('with r=all, a read returns a value that only one replica has'),
   },
   {
     name: 'counts a failure as an ack',
@@ -157,7 +158,7 @@ export const bugs: readonly Bug[] = [
       find: 'withOutcome(error, this.outcome)',
       replace: "withOutcome(error, this.outcome === 'partial' ? 'none' : this.outcome)",
     },
-    test: allFaults,
+    test: writesTest('a failure has the outcome none only if no replica can have the write'),
   },
   {
     name: 'reports an unacknowledged forwarded write as not applied',
@@ -230,7 +231,10 @@ export const bugs: readonly Bug[] = [
       find: "isWrite ? 'unknown' : 'none'",
       replace: "'none'",
     },
-    test: allFaults,
+    test: {
+      file: 'test/sim/cluster/shard-loss.test.ts',
+      name: 'Cluster: a write whose shard stops before it responds has an unknown outcome',
+    },
   },
   {
     name: 'reports a write that a silent replica may have named as not applied',

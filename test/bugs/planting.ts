@@ -5,7 +5,6 @@ import type { TestContext } from 'node:test'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { TestProcess } from '../support/test-process.ts'
 import { type Bug, bugLists, bugsIn, type Catcher } from './bug.ts'
-import { randomSweep, strongSweep } from './catchers.ts'
 
 export type ListedBug = Bug & { readonly list: string }
 
@@ -26,7 +25,6 @@ async function runTest(
   bug: Pick<ListedBug, 'list' | 'name' | 'patch'>,
   { file, name }: Catcher,
   scale: number,
-  seed = 1,
 ): Promise<Outcome> {
   const env = {
     NODE_TEST_CONTEXT: undefined,
@@ -35,7 +33,7 @@ async function runTest(
     SUNWISE_TEST_PLANT: `${bug.list}:${bug.name}`,
     SUNWISE_TEST_PATCH: bug.patch && JSON.stringify(bug.patch),
     SUNWISE_TEST_SCALE: String(scale),
-    SUNWISE_TEST_SEED: String(seed),
+    SUNWISE_TEST_SEED: '1',
     NODE_OPTIONS: `${process.env['NODE_OPTIONS'] ?? ''} --import=${import.meta.resolve('./preload.ts')}`,
     // Modules with setters would displace the plain ones from the usual cache.
     NODE_COMPILE_CACHE: join(root, 'node_modules/.cache/compile-bugs'),
@@ -66,10 +64,7 @@ function assertCaught(t: TestContext, { result, output }: Outcome): void {
 /** Adds a subtest that passes if the bug's test fails. */
 export function testWithBug(parent: TestContext, bug: ListedBug): Promise<void> {
   return parent.test(`${bug.list}:${bug.name}`, async (t) => {
-    const sweep = bug.test === strongSweep ? strongSweep : randomSweep
-    if (bug.test !== sweep) assertCaught(t, await runTest(t, bug, bug.test, scaleWithBug))
-    if (bug.foundBySeed === undefined) return
-    assertCaught(t, await runTest(t, bug, sweep, scaleWithBug, bug.foundBySeed))
+    assertCaught(t, await runTest(t, bug, bug.test, scaleWithBug))
   })
 }
 

@@ -16,10 +16,10 @@ import { PeerRequestServer } from '../../src/replication/replica/peer-request-se
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
 import type { Bug } from './bug.ts'
 import {
-  allFaults,
   bucketsTest,
   clusterSimTest,
   exchangesTest,
+  failover,
   fallbacks,
   hintStoreTest,
   ledgerTest,
@@ -103,7 +103,7 @@ export const bugs: readonly Bug[] = [
       find: 'const difference = this.#keysLeft.pop()',
       replace: 'this.#keysLeft.length = 0; $&',
     },
-    test: allFaults,
+    test: failover('a replica that missed a write gets it from an exchange if the coordinator dies'),
   },
   {
     name: 'joins dot sets although a key failed',
@@ -189,7 +189,6 @@ export const bugs: readonly Bug[] = [
     name: 'drops a hint for lack of space without marking the pair dirty',
     plant: () => stubIf(during(HintStore, 'missed'), RepairTracker, 'markDirty', undefined),
     test: hintStoreTest("beyond its bytes a replica's hint is dropped and counted, a fallback's refused"),
-    foundBySeed: 1_000_166,
   },
   {
     name: 'drops an old hint that is the only copy',

@@ -5,7 +5,6 @@
  */
 import { createRequire, syncBuiltinESMExports } from 'node:module'
 import { slowTitle } from '../tier.ts'
-import { randomSweep } from './catchers.ts'
 import { collectSetters } from './inject.ts'
 
 let titles = new Set<string>()
@@ -23,8 +22,7 @@ syncBuiltinESMExports()
 
 collectSetters()
 const { bugs } = await import('./planting.ts')
-const catchers = [...bugs, { name: 'foundBySeed', test: randomSweep }]
-for (const [file, own] of Map.groupBy(catchers, ({ test }) => test.file)) {
+for (const [file, own] of Map.groupBy(bugs, ({ test }) => test.file)) {
   titles = new Set()
   await import(`../../${file}`)
   for (const { name, test } of own)

@@ -1,7 +1,4 @@
-/**
- * Deliberate bugs in strong buckets. No test was written for those in `found`. The random sweep of the
- * simulator must find each one.
- */
+/** Deliberate bugs in strong buckets. */
 
 import { FrameKind } from '../../src/batch/frame.ts'
 import { KeyRecord } from '../../src/batch/key-record.ts'
@@ -26,7 +23,6 @@ import { decodeResponse, isWrite } from '../../src/versions/strong/request-codec
 import { withResponse } from '../../src/versions/strong/responses.ts'
 import { isSettled } from '../../src/versions/strong/step.ts'
 import type { Bug } from './bug.ts'
-import { strongSweep } from './catchers.ts'
 import { during, overriding, withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
 
 function resumeTerms(): void {
@@ -45,104 +41,10 @@ function resumeTerms(): void {
   })
 }
 
-const found: readonly Omit<Bug, 'test'>[] = [
-  {
-    name: 'does not sync a promise to another leader',
-    plant: () => {
-      const isReading = during(OwnReplica, 'submit')
-      wrap(Promises, 'promise', (original, partition, term, done) =>
-        isReading() ? done(undefined) : original(partition, term, done),
-      )
-    },
-    foundBySeed: 30,
-  },
-  { name: 'uses its term again after a restart', plant: resumeTerms, foundBySeed: 6 },
-  {
-    name: 'does not read a key at its first use in a term',
-    plant: () =>
-      wrap(Prepares, 'prepare', (original, entry, group, handler, token) =>
-        isReservedKey(entry.key)
-          ? original(entry, group, handler, token)
-          : handler.onResult(new ResponseFrame().create(ResponseFlag.same, 0), token),
-      ),
-    foundBySeed: 16,
-  },
-  {
-    name: 'needs a majority of only one group during a move',
-    plant: () => {
-      const isAccepting = during(Replications, 'replicate')
-      wrap(Routes, 'of', (original, partition, scope) => {
-        const route = original(partition, scope)
-        return isAccepting()?.[0].hasTerm
-          ? overriding(route, { groups: [route.readers], writers: route.readers })
-          : route
-      })
-    },
-    foundBySeed: 88,
-  },
-  {
-    name: 'lets a restored disk vote',
-    plant: () =>
-      withOptions(OwnReplica, ({ localShards }) => ({
-        localShards: overriding(localShards, {
-          isResyncing: () => false,
-          submit(entry, handler, token) {
-            const { flags } = entry
-            if (entry.kind <= FrameKind.prepare) entry.flags |= RequestFlag.repair
-            localShards.submit(entry, handler, token)
-            if (entry.bytes > 0) entry.flags = flags
-          },
-        }),
-      })),
-    foundBySeed: 17,
-  },
-  {
-    name: 'does not record a failed condition',
-    plant: () =>
-      wrapFunction(withResponse, (original, metadata, writer, response) =>
-        'code' in decodeResponse(response)! ? metadata : original(metadata, writer, response),
-      ),
-    foundBySeed: 15,
-  },
-  {
-    name: 'leaves half a transaction after a change of leader',
-    plant: () =>
-      wrap(LocalShards, 'submit', (original, entry, ...rest) => {
-        const isClaim = entry.kind === FrameKind.step && entry.stepKind === StepKind.claimIntent
-        if (isClaim) entry.stepKind = StepKind.deleteIntent
-        original(entry, ...rest)
-      }),
-    foundBySeed: 14,
-  },
-  {
-    name: 'reads a key of a running transaction without its leader',
-    plant() {
-      const isReading = during(KeyRecord, 'isSettled')
-      wrapFunction(isInTransactionAt, (original, ...args) => !isReading() && original(...args))
-      wrapFunction(isSettled, (original, { metadata: _, ...set }, nowMs) => original(set, nowMs))
-    },
-    foundBySeed: 134,
-  },
-  {
-    name: 'answers a read as the leader without confirming its term',
-    plant: () =>
-      wrap(Replications, 'replicate', (original, entry, record, holder, flags, stampUs, handler, token) => {
-        if (record.length > emptyRecord.length) return original(entry, record, holder, flags, stampUs, handler, token)
-        handler.onResult(new ResponseFrame().create(0, 0).setReceipt(encodeReceipt(1, 1, 0, false, [])), token)
-      }),
-    foundBySeed: 48,
-  },
-  {
-    name: 'runs Redis commands again when a node repeats them at a new leader',
-    plant: () =>
-      wrapFunction(
-        isWrite,
-        (original, operation) => operation.mutation.kind !== 'commandSequence' && original(operation),
-      ),
-    foundBySeed: 80,
-  },
-]
-
+const strongFailover = (name: string) => ({
+  file: 'test/sim/cluster/strong-failover.test.ts',
+  name: `Strong failover: ${name}`,
+})
 const runTest = (name: string) => ({
   file: 'test/buckets/strong/leader-proposal.test.ts',
   name: `LeaderProposal: ${name}`,
@@ -165,7 +67,108 @@ const prepare = 'src/buckets/strong/prepare.ts'
 const run = 'src/buckets/strong/leader-proposal.ts'
 
 export const bugs: readonly Bug[] = [
-  ...found.map((bug) => ({ ...bug, test: strongSweep })),
+  {
+    name: 'does not sync a promise to another leader',
+    plant: () => {
+      const isReading = during(OwnReplica, 'submit')
+      wrap(Promises, 'promise', (original, partition, term, done) =>
+        isReading() ? done(undefined) : original(partition, term, done),
+      )
+    },
+    test: strongFailover('a replica still refuses the former leader after a restart'),
+  },
+  {
+    name: 'uses its term again after a restart',
+    plant: resumeTerms,
+    test: strongFailover('a restarted leader returns its unfinished write only once a majority has it'),
+  },
+  {
+    name: 'does not read a key at its first use in a term',
+    plant: () =>
+      wrap(Prepares, 'prepare', (original, entry, group, handler, token) =>
+        isReservedKey(entry.key)
+          ? original(entry, group, handler, token)
+          : handler.onResult(new ResponseFrame().create(ResponseFlag.same, 0), token),
+      ),
+    test: strongFailover('a new leader finds an acknowledged write that its own replica missed'),
+  },
+  {
+    name: 'needs a majority of only one group during a move',
+    plant: () => {
+      const isAccepting = during(Replications, 'replicate')
+      wrap(Routes, 'of', (original, partition, scope) => {
+        const route = original(partition, scope)
+        return isAccepting()?.[0].hasTerm
+          ? overriding(route, { groups: [route.readers], writers: route.readers })
+          : route
+      })
+    },
+    test: strongFailover('during a move, a write also needs a majority of the new replicas'),
+  },
+  {
+    name: 'lets a restored disk vote',
+    plant: () =>
+      withOptions(OwnReplica, ({ localShards }) => ({
+        localShards: overriding(localShards, {
+          isResyncing: () => false,
+          submit(entry, handler, token) {
+            const { flags } = entry
+            if (entry.kind <= FrameKind.prepare) entry.flags |= RequestFlag.repair
+            localShards.submit(entry, handler, token)
+            if (entry.bytes > 0) entry.flags = flags
+          },
+        }),
+      })),
+    test: strongFailover('a replica with a restored disk does not count for a majority'),
+  },
+  {
+    name: 'does not record a failed condition',
+    plant: () =>
+      wrapFunction(withResponse, (original, metadata, writer, response) =>
+        'code' in decodeResponse(response)! ? metadata : original(metadata, writer, response),
+      ),
+    test: {
+      file: 'test/versions/strong/step.test.ts',
+      name: 'runStep() stores a failed condition, so that a repeat fails although the condition now holds',
+    },
+  },
+  {
+    name: 'leaves half a transaction after a change of leader',
+    plant: () =>
+      wrap(LocalShards, 'submit', (original, entry, ...rest) => {
+        const isClaim = entry.kind === FrameKind.step && entry.stepKind === StepKind.claimIntent
+        if (isClaim) entry.stepKind = StepKind.deleteIntent
+        original(entry, ...rest)
+      }),
+    test: strongFailover('a new leader completes a transaction of which only one key was written'),
+  },
+  {
+    name: 'reads a key of a running transaction without its leader',
+    plant() {
+      const isReading = during(KeyRecord, 'isSettled')
+      wrapFunction(isInTransactionAt, (original, ...args) => !isReading() && original(...args))
+      wrapFunction(isSettled, (original, { metadata: _, ...set }, nowMs) => original(set, nowMs))
+    },
+    test: runTest('single reads see no key of a transaction before the others'),
+  },
+  {
+    name: 'answers a read as the leader without confirming its term',
+    plant: () =>
+      wrap(Replications, 'replicate', (original, entry, record, holder, flags, stampUs, handler, token) => {
+        if (record.length > emptyRecord.length) return original(entry, record, holder, flags, stampUs, handler, token)
+        handler.onResult(new ResponseFrame().create(0, 0).setReceipt(encodeReceipt(1, 1, 0, false, [])), token)
+      }),
+    test: strongFailover('a leader that does not know of its successor returns no old value'),
+  },
+  {
+    name: 'runs Redis commands again when a node repeats them at a new leader',
+    plant: () =>
+      wrapFunction(
+        isWrite,
+        (original, operation) => operation.mutation.kind !== 'commandSequence' && original(operation),
+      ),
+    test: strongFailover('a Redis INCR counts once if its node repeats it at a new leader'),
+  },
   {
     name: 'responds to a read or a repeat from an unconfirmed record',
     plant: () => wrap(Terms, 'markUnconfirmed', () => {}),
@@ -264,7 +267,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'ends a strong read that races a write without an agreeing majority',
     patch: { file: 'src/replication/coordinator/quorum-read.ts', find: 'this.suffice(same)', replace: 'true' },
-    test: strongSweep,
+    test: strongFailover('a read of three different records returns a value that survives the leader'),
   },
   {
     name: 'takes a majority for all replicas',

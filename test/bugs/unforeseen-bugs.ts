@@ -1,7 +1,4 @@
-/**
- * Deliberate bugs in writes that were chosen without a look at the simulator's checkers. They show
- * whether it finds mistakes that it was not built for.
- */
+/** Deliberate bugs in writes that were chosen without a look at the simulator's checkers. */
 
 import { FrameKind } from '../../src/batch/frame.ts'
 import { handlerOf, nobody } from '../../src/batch/operation.ts'
@@ -12,7 +9,7 @@ import { apply, seenIn } from '../../src/versions/mutation.ts'
 import { decodeMutation } from '../../src/versions/mutation-codec.ts'
 import { compareStamps } from '../../src/versions/stamp.ts'
 import type { Bug } from './bug.ts'
-import { randomSweep } from './catchers.ts'
+import { mutationTest, responses, secondPass, writesTest } from './catchers.ts'
 import { wrap, wrapFunction } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
@@ -20,8 +17,7 @@ export const bugs: readonly Bug[] = [
     name: 'compares stamps by their time alone',
     patch: { file: 'src/buckets/available/apply.ts', find: '|| id - stamp.id', replace: '' },
     plant: () => wrapFunction(compareStamps, (original, a, b) => (a && b ? a.timeUs - b.timeUs : original(a, b))),
-    test: randomSweep,
-    foundBySeed: 2,
+    test: mutationTest('apply() stores a first pass only if it is later than the last blind stamp and has no siblings'),
   },
   {
     name: 'acknowledges a second pass with the acks of the first',
@@ -42,8 +38,7 @@ export const bugs: readonly Bug[] = [
         handler.onResult(first.acks, token)
       })
     },
-    test: randomSweep,
-    foundBySeed: 1,
+    test: secondPass('a write fails if only its first pass reaches a quorum'),
   },
   {
     name: 'leaves the dot of a context to the replica that applies the write first',
@@ -59,8 +54,7 @@ export const bugs: readonly Bug[] = [
         original(isApplying ? context : { ...context, dot: undefined }, actors),
       )
     },
-    test: randomSweep,
-    foundBySeed: 8,
+    test: responses('a replica that missed the last write of a client fetches it before the next write'),
   },
   {
     name: 'forgets the silent replicas once another has assigned a dot',
@@ -69,8 +63,7 @@ export const bugs: readonly Bug[] = [
       find: 'protected onQuorum(): void {',
       replace: "$& this.waiting = 0; if (this.outcome === 'unknown') this.outcome = 'none';",
     },
-    test: randomSweep,
-    foundBySeed: 18,
+    test: writesTest('a write with a context gets a dedup id if its first replica is still silent'),
   },
   {
     name: 'does not say in an ack that the replica lost data',

@@ -5,7 +5,7 @@ import { decodeContext } from '../../src/versions/context.ts'
 import { stableOf } from '../../src/versions/stability.ts'
 import { join, joinVectors, joinWithDotSet, replace } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
-import { allFaults, responses } from './catchers.ts'
+import { mergeCommand, mutationTest, responses } from './catchers.ts'
 import { overriding, wrapFunction } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
@@ -35,7 +35,7 @@ export const bugs: readonly Bug[] = [
       wrapFunction(joinWithDotSet, (original, local, incoming, ...rest) =>
         local.versions.length > 0 ? incoming : original(local, incoming, ...rest),
       ),
-    test: allFaults,
+    test: mergeCommand('concurrent versions become siblings, whatever order they arrive in'),
   },
   {
     name: 'replaces versions that the context does not cover',
@@ -43,7 +43,7 @@ export const bugs: readonly Bug[] = [
       wrapFunction(replace, (original, set, seen) =>
         original(set, { ...seen, vector: joinVectors(seen.vector, set.vector) }),
       ),
-    test: allFaults,
+    test: mutationTest('apply() replaces what the context covers, or everything on a sole replica'),
   },
   {
     name: 'forgets the vector of the losing side of a merge',

@@ -1,7 +1,4 @@
-/**
- * Deliberate bugs in the write path: one for each of its rules. The random sweep of the simulator
- * must find those with a seed. The others need rare coincidences, so a directed test catches them.
- */
+/** Deliberate bugs in the write path: one for each of its rules. */
 
 import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { Writes } from '../../src/buckets/available/writes.ts'
@@ -26,7 +23,7 @@ import {
   type VersionSet,
 } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
-import { batchesTest, randomSweep } from './catchers.ts'
+import { batchesTest, mutationTest, responses, secondPass, writesTest } from './catchers.ts'
 import { during, overriding, wrap, wrapFunction } from './inject.ts'
 
 /** Changes the sets that reads and replicas merge, except in exchanges. */
@@ -43,13 +40,17 @@ const duplicates = (name: string) => ({
   file: 'test/sim/cluster/write-duplicates.test.ts',
   name: `Duplicates: ${name}`,
 })
+const shardWrites = (name: string) => ({ file: 'test/shard/replicated-writes.test.ts', name: `Shard: ${name}` })
+const lastBlindStampTest = mutationTest(
+  'Last blind stamp: a merge drops earlier blind versions, but never one that was written with a context',
+)
 
-const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
+export const bugs: readonly Bug[] = [
   // The order of blind writes.
   {
     name: 'ignores the last blind stamp in a merge',
     plant: () => changeMerges((set) => ({ ...set, lastBlindStamp: undefined })),
-    foundBySeed: 15,
+    test: lastBlindStampTest,
   },
   {
     name: 'lets a stamp replace a write that had a context',
@@ -58,7 +59,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
         const versions = set.versions.filter(({ stamp }) => compareStamps(stamp, set.lastBlindStamp) >= 0)
         return versions.length === set.versions.length ? set : { ...set, versions }
       }),
-    foundBySeed: 1,
+    test: lastBlindStampTest,
   },
   {
     name: 'replaces by dots in a first pass',
@@ -76,7 +77,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   {
     name: 'ignores what acks say about a first pass',
     plant: () => wrapFunction(agreesWith, () => true),
-    foundBySeed: 28,
+    test: secondPass('a write replaces a put with a later stamp that its first replica missed'),
   },
   {
     name: 'accepts an ack with the new version alone, whatever else it has seen',
@@ -94,7 +95,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
         agreesWith,
         (original, merged, sent) => merged.versions.every(({ tombstone }) => tombstone) || original(merged, sent),
       ),
-    foundBySeed: 119,
+    test: secondPass('a write replaces a delete with a later stamp that its first replica missed'),
   },
   {
     name: 'stamps a second pass above the last blind stamp of one replica only',
@@ -103,7 +104,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
       find: 'laterStamp(seen.lastBlindStamp, set.lastBlindStamp)',
       replace: 'seen.lastBlindStamp ?? set.lastBlindStamp',
     },
-    foundBySeed: 25,
+    test: secondPass('a write replaces a put with a later stamp that its first replica missed'),
   },
   {
     name: 'replaces nothing by dots in a second pass',
@@ -112,7 +113,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
         const { isBlind, context } = mutation
         return original(isBlind && context ? { ...mutation, context: { ...context, vector: [] } } : mutation)
       }),
-    foundBySeed: 25,
+    test: secondPass('a write replaces a value that was written with a context'),
   },
 
   // Batches.
@@ -157,7 +158,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
         const wasAborted = handler.isAborted?.(token) === true
         original(entry, overriding(handler, { isAborted: () => wasAborted }), token)
       }),
-    foundBySeed: 5,
+    test: writesTest('after a stall, a second pass waits until the signal of its client is current'),
   },
   {
     name: 'stamps a write again directly after a pause',
@@ -166,7 +167,6 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
       file: 'test/buckets/available/writes.test.ts',
       name: 'Writes: a write that waited out a pause starts only if its client is still there',
     },
-    foundBySeed: 191,
   },
   {
     name: 'stamps a write again after its deadline',
@@ -175,7 +175,10 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
         entry.deadline += 2000
         original(entry, handler, token)
       }),
-    foundBySeed: 9,
+    test: {
+      file: 'test/sim/cluster/late-writes.test.ts',
+      name: 'Abandoned writes: they lose after a cut of the receiver for 1 s',
+    },
   },
 
   // Contexts.
@@ -188,12 +191,12 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
         const { values, etag, receipt } = response
         return etag === undefined ? { values, etag, context: undefined, receipt } : response
       }),
-    foundBySeed: 8,
+    test: responses('two clients that both found a key absent keep both their values'),
   },
   {
     name: 'covers the winner in the response to a write that lost',
     plant: () => wrapFunction(returnedToWriter, (original, set, written) => (written ? original(set, written) : set)),
-    foundBySeed: 108,
+    test: mutationTest('returnedToWriter() covers a blind write that lost, but not the winner'),
   },
   {
     name: 'covers a blind sibling by the last blind stamp in the response to a write',
@@ -202,7 +205,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
         ...original(set, written),
         lastBlindStamp: set.lastBlindStamp,
       })),
-    foundBySeed: 1,
+    test: responses('their context does not cover a sibling that was written without a context'),
   },
 
   // Duplicates and repeats.
@@ -221,7 +224,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   {
     name: 'shows each duplicate of a write',
     plant: () => wrapFunction(liveVersions, (_, { versions }, nowMs) => versions.filter((each) => isLive(each, nowMs))),
-    foundBySeed: 25,
+    test: mutationTest('Duplicates are shown once, and every node shows the same one'),
   },
   {
     name: 'keeps no id of a write that two replicas may have named',
@@ -235,7 +238,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
         const dedupIds = set.dedupIds.filter(({ id }) => set.versions.some(({ stamp }) => stamp?.id === id))
         return original(dedupIds.length === set.dedupIds.length ? set : { ...set, dedupIds }, ...rest)
       }),
-    foundBySeed: 5,
+    test: shardWrites('a merge stores a dedup id even if all versions of the key were purged'),
   },
 
   // Purges.
@@ -247,7 +250,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
         (original, u8, i32, at, stable) =>
           isLeftOut(u8, i32, at, stable) && original(u8, i32, at, { ...stable, horizonMs: Infinity }),
       ),
-    foundBySeed: 53,
+    test: shardWrites('a blind tombstone defeats late writes until the horizon has passed it, and is then purged'),
   },
   {
     name: 'assigns a dot to a write whose stamp is before the closed time',
@@ -260,7 +263,6 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
       file: 'test/shard/replicated-writes.test.ts',
       name: 'Shard: a stamp before the closed time is not applied, and the response has that time',
     },
-    foundBySeed: 13,
   },
   {
     name: 'advances the horizon before the dots named until then are stable',
@@ -276,5 +278,3 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
     },
   },
 ]
-
-export const bugs: readonly Bug[] = planted.map((bug) => ({ test: randomSweep, ...bug }))
