@@ -39,12 +39,12 @@ import type { CommandGroup } from '../../src/redis/command.ts'
 import { routes } from '../../src/server/http/routes.ts'
 import { commands as redisCommands } from '../../src/server/redis/command-table.ts'
 import { unsupportedCommands } from '../../src/server/redis/commands/unsupported.ts'
+import { program } from '../../test/support/test-process.ts'
 import { evidenceTable, readEvidence } from './evidence.ts'
 import { readRepair, readScale, repairTable, scaleTables } from './scale.ts'
 import { billionTable, largeTable, moderateNodeText, readLarge } from './storage-sizing.ts'
 
 const root = join(import.meta.dirname, '..', '..')
-const program = join(root, 'src', 'main.ts')
 
 /** Returns the text of every page, by its path from the project's root. */
 export function readPages(): ReadonlyMap<string, string> {
@@ -666,7 +666,7 @@ export async function recordSession(commands: readonly string[]): Promise<{ read
     const { child, line } = await startCluster(directory, ports)
     try {
       // The pages call the program by its name.
-      const sunwise = `sunwise() { node ${join(root, 'src', 'main.ts')} "$@"; }`
+      const sunwise = `sunwise() { node ${program} "$@"; }`
       const parts = commands.map((command, index) => `printf '\\036${index}\\n'\n${replaced(command, toActual)}\n`)
       const endpoint = `http://127.0.0.1:${ports[0]}`
       const environment = {

@@ -34,12 +34,15 @@ export function withBuildOf<Result>(checkout: string, use: (build: string) => Pr
   })
 }
 
+/** Makes the systems that `use` starts run the build in this folder. */
+export function withBuild<Result>(build: string, use: () => Promise<Result>): Promise<Result> {
+  process.env[buildVariable] = build
+  return use().finally(() => delete process.env[buildVariable])
+}
+
 /** Builds this checkout. The systems that `use` starts run that build. */
 export function withOwnBuild<Result>(use: () => Promise<Result>): Promise<Result> {
-  return withBuildOf(root, (build) => {
-    process.env[buildVariable] = build
-    return use().finally(() => delete process.env[buildVariable])
-  })
+  return withBuildOf(root, (build) => withBuild(build, use))
 }
 
 /** Returns the path of a file of the measured build, such as `main.js`. */

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { withOwnBuild } from '../../native-free-bench/harness/build.ts'
+import { withBuild } from '../../native-free-bench/harness/build.ts'
 import { withDataDirectory } from '../../native-free-bench/harness/data-directory.ts'
 import { Histogram } from '../../native-free-bench/load/histogram.ts'
 import { drawRunChart } from '../../native-free-bench/soak/chart.ts'
@@ -26,6 +26,7 @@ import { evidencePath, readPublishedRun, runNames, runReport } from '../../nativ
 import { runSoak } from '../../native-free-bench/soak/soak-run.ts'
 import { workMetrics } from '../../native-free-bench/systems/node-usage.ts'
 import { allMetrics } from '../../src/monitoring/metrics/metric-table.ts'
+import { buildOnce } from '../support/built-program.ts'
 
 test('Soak: in two minutes with little memory, no request fails and a node joins (slow)', async (t) => {
   // Another test file may start after the peak was measured, and take half of the machine.
@@ -33,7 +34,9 @@ test('Soak: in two minutes with little memory, no request fails and a node joins
   const sizes = { ...load, records: 135_000, shards: 1, memoryMiB: 64, stepMsMax: 180_000, quietMs: 1000 }
   const lines: string[] = []
   const recording = await withDataDirectory((directory) =>
-    withOwnBuild(() => runSoak({ ...sizes, directory, output: directory, print: (line) => lines.push(line) })),
+    withBuild(buildOnce(), () =>
+      runSoak({ ...sizes, directory, output: directory, print: (line) => lines.push(line) }),
+    ),
   )
   const report = [...lines, runReport(recording)].join('\n')
   t.diagnostic(report)

@@ -4,10 +4,11 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { withOwnBuild } from '../../native-free-bench/harness/build.ts'
+import { withBuild } from '../../native-free-bench/harness/build.ts'
 import { withDataDirectory } from '../../native-free-bench/harness/data-directory.ts'
 import { countedLoads } from '../../native-free-bench/systems/counted-loads.ts'
 import { CountedServers, garbage } from '../../native-free-bench/systems/counted-servers.ts'
+import { buildOnce } from '../support/built-program.ts'
 
 const limits = [
   { load: 'set', request: 'Redis SET on one node', bytesMax: 1000 },
@@ -33,7 +34,9 @@ async function leastGarbage(directory: string, load: string, bytesMax: number): 
 
 for (const { load, request, bytesMax } of limits) {
   test(`A pipelined ${request} allocates at most ${bytesMax} bytes (nightly)`, async (t) => {
-    const bytes = await withOwnBuild(() => withDataDirectory((directory) => leastGarbage(directory, load, bytesMax)))
+    const bytes = await withBuild(buildOnce(), () =>
+      withDataDirectory((directory) => leastGarbage(directory, load, bytesMax)),
+    )
     t.diagnostic(`${Math.round(bytes)} bytes per request`)
     assert.ok(bytes > 0 && bytes <= bytesMax)
   })
