@@ -32,16 +32,3 @@ export const clusterSlowNode: Case = {
   sunwise: (settings) => inChild('sunwise-client', 'slowNode', optionsOf(settings)),
   baselines: [],
 }
-
-export const clusterHungDisk: Case = {
-  name: 'cluster-hung-disk',
-  title: 'Three nodes: puts while one disk hangs',
-  setup:
-    '`sunwise/client` keeps 32 puts in flight in an available bucket, and 32 in a strong one. All syncs of one node ' +
-    'hang for 10 s. The result is that of the worse bucket in the last 5 s.',
-  unit: 'x the rate before',
-  estimatedSeconds: 150,
-  limit: 0.8,
-  sunwise: (settings) => inChild('sunwise-hung-disk', 'hungDisk', optionsOf(settings)),
-  baselines: [],
-}

@@ -6,7 +6,7 @@ import { type Baseline, type Case, type Settings, type Start, scaled } from '../
 import { Dataset } from '../load/dataset.ts'
 import { httpGets, httpPuts } from '../load/http-requests.ts'
 import { putMethod, putRequest, rangeMethod, rangeRequest, startEtcd } from '../systems/etcd.ts'
-import { pipelined, underLoad, unpipelined } from '../systems/server-under-load.ts'
+import { underLoad, unpipelined } from '../systems/server-under-load.ts'
 import { Cluster } from '../systems/sunwise-servers.ts'
 
 const dataOf = (settings: Settings): Dataset => new Dataset(scaled(10_000, settings))
@@ -15,7 +15,7 @@ const dataOf = (settings: Settings): Dataset => new Dataset(scaled(10_000, setti
 export const timingOf = ({ roundMs }: Settings) => ({ roundMs: 2 * roundMs, warmUpMs: 40 * roundMs })
 
 /** A server that is compiled ahead of time only needs to fill its caches. */
-export const nativeTimingOf = (settings: Settings) => ({ ...timingOf(settings), warmUpMs: 4 * settings.roundMs })
+const nativeTimingOf = (settings: Settings) => ({ ...timingOf(settings), warmUpMs: 4 * settings.roundMs })
 
 /** A merging bucket, which gets counters instead of the values. */
 export const counterBucket = 'counters'
@@ -37,13 +37,13 @@ export function sunwise(requestsOf: typeof httpGets, bucket = 'default', concurr
   }
 }
 
-function etcd(usage: string, grpcMethod: string, requestOf: typeof putRequest, { inFlight } = unpipelined): Baseline {
+function etcd(usage: string, grpcMethod: string, requestOf: typeof putRequest): Baseline {
   const start: Start = async (settings) => {
     const data = dataOf(settings)
     const requests = Array.from(data.sample, (index) => requestOf(data, index))
     return underLoad(await startEtcd(settings.directory, data), {
       ...nativeTimingOf(settings),
-      inFlight,
+      ...unpipelined,
       requests,
       grpcMethod,
     })
@@ -53,17 +53,15 @@ function etcd(usage: string, grpcMethod: string, requestOf: typeof putRequest, {
 
 const linearizableRange: typeof putRequest = (_, index) => rangeRequest(index, false)
 
-export const etcdGet = (target: number, concurrency = unpipelined): Baseline => ({
-  ...etcd('gRPC, linearizable', rangeMethod, linearizableRange, concurrency),
+export const etcdGet = (target: number): Baseline => ({
+  ...etcd('gRPC, linearizable', rangeMethod, linearizableRange),
   target,
 })
 
-export const etcdPut = (target: number, concurrency = unpipelined): Baseline => ({
-  ...etcd('gRPC', putMethod, putRequest, concurrency),
+export const etcdPut = (target: number): Baseline => ({
+  ...etcd('gRPC', putMethod, putRequest),
   target,
 })
-
-export const pipelinedSetup = '384 requests in flight. Sunwise has 12 connections with 32 requests each.'
 
 export const clusterGet: Case = {
   name: 'cluster-get',
@@ -75,16 +73,6 @@ export const clusterGet: Case = {
   baselines: [etcdGet(3.5), etcd('gRPC, serializable', rangeMethod, (_, index) => rangeRequest(index, true))],
 }
 
-export const clusterGetPipelined: Case = {
-  name: 'cluster-get-pipelined',
-  title: 'Three nodes: read, pipelined',
-  setup: `10K keys, ${pipelinedSetup}`,
-  unit: 'op/s',
-  estimatedSeconds: 45,
-  sunwise: sunwise(httpGets, 'default', pipelined),
-  baselines: [etcdGet(10, pipelined)],
-}
-
 export const clusterPut: Case = {
   name: 'cluster-put',
   title: 'Three nodes: synced write',
@@ -93,14 +81,4 @@ export const clusterPut: Case = {
   estimatedSeconds: 45,
   sunwise: sunwise(httpPuts),
   baselines: [etcdPut(1)],
-}
-
-export const clusterPutPipelined: Case = {
-  name: 'cluster-put-pipelined',
-  title: 'Three nodes: synced write, pipelined',
-  setup: `10K keys, ${pipelinedSetup}`,
-  unit: 'op/s',
-  estimatedSeconds: 45,
-  sunwise: sunwise(httpPuts, 'default', pipelined),
-  baselines: [etcdPut(2.2, pipelined)],
 }

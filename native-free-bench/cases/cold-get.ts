@@ -15,38 +15,31 @@ function cold({ directory }: Settings, system: System): System {
   return { ...system, run }
 }
 
-function coldCase(name: string, title: string, inFlight: number, target: number): Case {
-  const optionsOf = (settings: Settings) => ({
-    ...settings,
-    keys: scaled(1_000_000, settings),
-    valueBytes: 1000,
-    memoryBytes: 96 * 2 ** 20,
-    reads: scaled(10_000, settings),
-    inFlight,
-  })
-  return {
-    name,
-    title,
-    setup: `1M keys of 1 KB, 96 MiB of memory, ${inFlight} in flight. The page cache is dropped before each round of 10,000 reads.`,
-    unit: 'op/s',
-    estimatedSeconds: 60,
-    startsCold: true,
-    sunwise: async (settings) => cold(settings, await inChild('sunwise-library', 'randomGet', optionsOf(settings))),
-    baselines: [
-      {
-        name: 'disk',
-        usage: `${inFlight === 1 ? 'fs.readSync' : 'fs.read'} of 4 KiB`,
-        target,
-        start: async (settings) => cold(settings, await inChild('disk', 'randomRead', optionsOf(settings))),
-      },
-    ],
-  }
-}
+const inFlight = 64
 
-export const coldGetSerial = coldCase('cold-get-serial', 'In the process: read 1 KB from disk, one at a time', 1, 0.6)
-export const coldGetConcurrent = coldCase(
-  'cold-get-concurrent',
-  'In the process: read 1 KB from disk, 64 at a time',
-  64,
-  0.5,
-)
+const optionsOf = (settings: Settings) => ({
+  ...settings,
+  keys: scaled(1_000_000, settings),
+  valueBytes: 1000,
+  memoryBytes: 96 * 2 ** 20,
+  reads: scaled(10_000, settings),
+  inFlight,
+})
+
+export const coldGetConcurrent: Case = {
+  name: 'cold-get-concurrent',
+  title: `In the process: read 1 KB from disk, ${inFlight} at a time`,
+  setup: `1M keys of 1 KB, 96 MiB of memory, ${inFlight} in flight. The page cache is dropped before each round of 10,000 reads.`,
+  unit: 'op/s',
+  estimatedSeconds: 60,
+  startsCold: true,
+  sunwise: async (settings) => cold(settings, await inChild('sunwise-library', 'randomGet', optionsOf(settings))),
+  baselines: [
+    {
+      name: 'disk',
+      usage: 'fs.read of 4 KiB',
+      target: 0.5,
+      start: async (settings) => cold(settings, await inChild('disk', 'randomRead', optionsOf(settings))),
+    },
+  ],
+}

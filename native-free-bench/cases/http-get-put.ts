@@ -3,33 +3,31 @@
  * TLS. Every request has a token.
  */
 import { type Case, type Settings, type System, scaled } from '../harness/case.ts'
-import { Dataset, defaultValueBytes, mixValueBytes } from '../load/dataset.ts'
-import { httpGets, httpMix, httpPuts } from '../load/http-requests.ts'
+import { Dataset, defaultValueBytes } from '../load/dataset.ts'
+import { httpGets, httpPuts } from '../load/http-requests.ts'
 import { startFastify } from '../systems/fastify.ts'
-import { type Concurrency, pipelined, type Servers, underLoad, unpipelined } from '../systems/server-under-load.ts'
+import { type Servers, underLoad, unpipelined } from '../systems/server-under-load.ts'
 import { type Security, startServer } from '../systems/sunwise-servers.ts'
 
-type Work = Pick<Case, 'name' | 'title' | 'setup'> & {
+type Work = Pick<Case, 'name' | 'title'> & {
   readonly requestsOf: typeof httpGets
-  readonly valueBytes: number
-  /** For Sunwise. fastify always gets `unpipelined`. */
-  readonly concurrency: Concurrency
   readonly target: number
 }
 
-function httpCase({ requestsOf, valueBytes, concurrency, target, ...description }: Work): Case {
-  const dataOf = (settings: Settings): Dataset => new Dataset(scaled(10_000, settings), valueBytes)
-  const measure = (servers: Servers, settings: Settings, concurrency: Concurrency): System =>
+function httpCase({ requestsOf, target, ...description }: Work): Case {
+  const dataOf = (settings: Settings): Dataset => new Dataset(scaled(10_000, settings))
+  const measure = (servers: Servers, settings: Settings): System =>
     underLoad(servers, {
-      ...concurrency,
+      ...unpipelined,
       requests: requestsOf(dataOf(settings), servers.token),
       roundMs: 2 * settings.roundMs,
       warmUpMs: 6 * settings.roundMs,
     })
   const sunwise = (security: Security) => async (settings: Settings) =>
-    measure(await startServer(settings.directory, dataOf(settings), security), settings, concurrency)
+    measure(await startServer(settings.directory, dataOf(settings), security), settings)
   return {
     ...description,
+    setup: '10K keys, one serving thread, 64 connections with keep-alive, a token on every request.',
     unit: 'op/s',
     estimatedSeconds: 45,
     sunwise: sunwise('token'),
@@ -38,21 +36,14 @@ function httpCase({ requestsOf, valueBytes, concurrency, target, ...description 
         name: 'fastify',
         usage: 'stores nothing',
         target,
-        start: async (settings) => measure(await startFastify(valueBytes), settings, unpipelined),
+        start: async (settings) => measure(await startFastify(defaultValueBytes), settings),
       },
       { name: 'Sunwise', usage: 'TLS', start: sunwise('token and TLS') },
     ],
   }
 }
 
-const small = {
-  setup: '10K keys, one serving thread, 64 connections with keep-alive, a token on every request.',
-  valueBytes: defaultValueBytes,
-  concurrency: unpipelined,
-}
-
 export const httpGet = httpCase({
-  ...small,
   name: 'http-get',
   title: 'One server, HTTP: read',
   requestsOf: httpGets,
@@ -60,21 +51,8 @@ export const httpGet = httpCase({
 })
 
 export const httpPut = httpCase({
-  ...small,
   name: 'http-put',
   title: 'One server, HTTP: synced write',
   requestsOf: httpPuts,
   target: 1.4,
-})
-
-export const httpPipelined = httpCase({
-  name: 'http-pipelined',
-  title: 'One server, pipelined HTTP: 10 reads to 1 synced write',
-  setup:
-    '10K keys, values of 1,000 bytes, one serving thread, a token on every request. ' +
-    'Sunwise has 12 connections with 32 requests each, fastify 64 connections with one.',
-  requestsOf: httpMix,
-  valueBytes: mixValueBytes,
-  concurrency: pipelined,
-  target: 4,
 })

@@ -1,13 +1,13 @@
 /** Counters in a merging bucket, compared with other buckets of the same three nodes. */
 import type { Case } from '../harness/case.ts'
-import { httpGets, httpHotIncrements, httpIncrements, httpPuts } from '../load/http-requests.ts'
+import { httpHotIncrements, httpIncrements, httpPuts } from '../load/http-requests.ts'
 import { pipelined } from '../systems/server-under-load.ts'
-import { counterBucket, pipelinedSetup, sunwise } from './cluster-get-put.ts'
+import { counterBucket, sunwise } from './cluster-get-put.ts'
 
 const mergingIncrement: Case = {
   name: 'merging-increment',
   title: 'Three nodes: increments of different keys in a merging bucket',
-  setup: `10K keys, ${pipelinedSetup}`,
+  setup: '10K keys, 384 requests in flight. Sunwise has 12 connections with 32 requests each.',
   unit: 'op/s',
   estimatedSeconds: 65,
   sunwise: sunwise(httpIncrements, counterBucket, pipelined),
@@ -33,14 +33,4 @@ const mergingHotKey: Case = {
   ],
 }
 
-const mergingGet: Case = {
-  name: 'merging-get',
-  title: 'Three nodes: read of a counter in a merging bucket',
-  setup: `10K keys, ${pipelinedSetup}`,
-  unit: 'op/s',
-  estimatedSeconds: 65,
-  sunwise: sunwise(httpGets, counterBucket, pipelined),
-  baselines: [{ name: 'Sunwise', usage: 'a plain value', target: 0.7, start: sunwise(httpGets, 'default', pipelined) }],
-}
-
-export const mergingCases: readonly Case[] = [mergingIncrement, mergingHotKey, mergingGet]
+export const mergingCases: readonly Case[] = [mergingIncrement, mergingHotKey]

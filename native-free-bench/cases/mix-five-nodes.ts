@@ -85,7 +85,7 @@ class MixCluster {
     const [data, sentBefore] = [this.#data, this.#sent]
     const concurrency = perSecond === undefined ? pipelined : unpipelined
     if (levels === undefined) {
-      const requests = { request: () => httpMixRequest(data, data.nextIndex(), this.#sent++), onResponse() {} }
+      const requests = () => httpMixRequest(data, data.nextIndex(), this.#sent++)
       await sendChecked({ ...concurrency, ports: this.#cluster.ports, requests }, durationMs, perSecond)
     } else {
       const call = () => this.#callClient(levels)

@@ -49,7 +49,7 @@ class MixLoad {
   /** Returns the result, and the CPU time per request. */
   async send(concurrency: Concurrency, durationMs: number, perSecond?: number) {
     const { ports, processes } = this.#servers
-    const requests = { request: () => this.#requests[this.#sent++ % this.#requests.length]!, onResponse() {} }
+    const requests = () => this.#requests[this.#sent++ % this.#requests.length]!
     const [sent, before] = [this.#sent, processes.cpuMicros()]
     for (;;) {
       const result = await sendChecked({ ...concurrency, ports, requests }, durationMs, perSecond)

@@ -79,37 +79,6 @@ const sitesLastNode: Case = {
   baselines: [],
 }
 
-const sitesBytes: Case = {
-  name: 'sites-bytes',
-  title: 'Two sites: traffic on the link for a put of 1,000 bytes',
-  setup: `${sites} ${perSecond} puts per second. Counts both directions, less the traffic of the idle cluster.`,
-  unit: 'bytes/op',
-  estimatedSeconds: 80,
-  limit: 1250,
-  sunwise: (settings) => inChild('sunwise-sites', 'linkBytes', optionsOf(settings)),
-  baselines: [],
-}
-
-const sitesCatchUp: Case = {
-  name: 'sites-catch-up',
-  title: 'Two sites: catching up after a network partition',
-  setup:
-    `${sites} During a partition of five minutes, one site gets 2,000 new keys per second. The time counts from the end ` +
-    'of the partition until the lag is 0. The peak rate is that of pipelined puts of new keys before it.',
-  unit: 'x the peak rate',
-  estimatedSeconds: 420,
-  startsEmpty: true,
-  runsOnce: true,
-  limit: 0.5,
-  sunwise: (settings) =>
-    inChild('sunwise-sites', 'catchUp', {
-      ...optionsOf(settings),
-      perSecond: 2000,
-      cutMs: settings.durationMs ?? (settings.isSmoke ? 100 : 300_000),
-    }),
-  baselines: [],
-}
-
 const sitesStrong: Case = {
   name: 'sites-strong',
   title: 'Two sites: whole round trips within the p99 of a strong increment at home',
@@ -122,12 +91,4 @@ const sitesStrong: Case = {
   baselines: [],
 }
 
-export const sitesCases: readonly Case[] = [
-  sitesLatency,
-  sitesLoss,
-  sitesPartition,
-  sitesLastNode,
-  sitesBytes,
-  sitesCatchUp,
-  sitesStrong,
-]
+export const sitesCases: readonly Case[] = [sitesLatency, sitesLoss, sitesPartition, sitesLastNode, sitesStrong]

@@ -32,7 +32,7 @@ export const syncedPut: Case = {
       name: 'The disk',
       usage: 'one sync per record',
       target: 10,
-      start: (settings) => inChild('disk', 'append', { ...settings, recordsPerSync: 1 }),
+      start: (settings) => inChild('disk', 'append', settings),
     },
     {
       name: 'Sunwise',

@@ -3,20 +3,14 @@
 /** Higher is better for rates, their ratio and the share of fast requests, else lower. */
 export type Unit =
   | 'op/s'
-  | 'keys/s'
   | 'ns/op'
   | 'µs/op'
-  | 'bytes/op'
   | 'x normal p99'
   | '% of a core'
   | '% below 1 ms'
   | 'x the rate before'
-  | 'x the peak rate'
-  | 'x the keys of two minutes'
   | 'failed requests'
   | 'round trips'
-  | 'x a put and a get'
-  | 'MB'
 
 /** Secondary figures, by a name that includes the unit. */
 export type Metrics = Readonly<Record<string, number>>
@@ -119,8 +113,6 @@ export const debianPackages = {
   'redis-server': 'redis-server',
   'valkey-server': 'valkey-server',
   'redis-benchmark': 'redis-tools',
-  nginx: 'nginx',
-  haproxy: 'haproxy',
 }
 
 export type Program = keyof typeof debianPackages

@@ -8,7 +8,7 @@ import { debianPackages } from './case.ts'
 
 export const root = join(import.meta.dirname, '..', '..')
 
-const npmBaselines = ['lmdb', 'classic-level', 'fastify', 'ioredis']
+const npmBaselines = ['lmdb', 'fastify', 'ioredis']
 /** The unit of the CPU times in /proc. */
 const tickMicros = 10_000
 
@@ -38,8 +38,7 @@ function packageVersion(name: string): string {
 }
 
 export function programVersion(program: string): string {
-  // nginx knows only the short flag, and prints to stderr.
-  const { stdout, stderr } = spawnSync(program, [program.match(/nginx|haproxy/) ? '-v' : '--version'])
+  const { stdout, stderr } = spawnSync(program, ['--version'])
   return /\d+\.\d+\.\d+/.exec(`${stdout}${stderr}`)?.[0] ?? 'of unknown version'
 }
 

@@ -33,12 +33,11 @@ export function nanosPerCall(roundMs: number, call: () => void): Rounds {
 export function operationsPerSecond(
   { roundMs, inFlight }: { readonly roundMs: number; readonly inFlight: number },
   call: (index: number) => unknown,
-  operationsPerCall = 1,
 ): Rounds {
   const loop = (durationMs: number): Promise<Throughput> => closedLoop({ durationMs }, inFlight, call)
   return {
-    run: async () => ({ value: operationsPerCall * (await loop(roundMs)).perSecond }),
-    work: async (durationMs) => operationsPerCall * (await loop(durationMs)).calls,
+    run: async () => ({ value: (await loop(roundMs)).perSecond }),
+    work: async (durationMs) => (await loop(durationMs)).calls,
   }
 }
 

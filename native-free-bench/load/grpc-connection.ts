@@ -27,13 +27,13 @@ export function grpcMessage(message: Uint8Array): Uint8Array {
   return Buffer.concat([prefix, message])
 }
 
-type Call = { readonly slot: number; message: Buffer | undefined }
+type Call = { readonly slot: number; hasMessage: boolean }
 
 export class GrpcConnection {
   /** Calls that ended without a message. A gRPC server reports an error with headers alone. */
   failures = 0
   readonly #write: (bytes: Buffer) => void
-  readonly #onResponse: (slot: number, message: Buffer | undefined) => void
+  readonly #onResponse: (slot: number) => void
   readonly #calls = new Map<number, Call>()
   /** Calls that wait until the server's flow control admits them. */
   readonly #waiting: { readonly slot: number; readonly message: Uint8Array }[] = []
@@ -44,11 +44,7 @@ export class GrpcConnection {
   #partialFrame: Buffer | undefined
 
   /** `method` is the path of the calls. `onResponse` receives each finished call. */
-  constructor(
-    method: string,
-    write: (bytes: Buffer) => void,
-    onResponse: (slot: number, message: Buffer | undefined) => void,
-  ) {
+  constructor(method: string, write: (bytes: Buffer) => void, onResponse: (slot: number) => void) {
     this.#write = write
     this.#onResponse = onResponse
     const literal = (text: string): number[] => [text.length, ...Buffer.from(text)]
@@ -71,7 +67,7 @@ export class GrpcConnection {
     this.#sendWindow -= message.length
     const stream = this.#nextStream
     this.#nextStream += 2
-    this.#calls.set(stream, { slot, message: undefined })
+    this.#calls.set(stream, { slot, hasMessage: false })
     const headers = frame(Frame.headers, Flag.endHeaders, stream, this.#headers)
     this.#headers = indexedHeaders
     this.#write(Buffer.concat([headers, frame(Frame.data, Flag.endStream, stream, message)]))
@@ -106,7 +102,7 @@ export class GrpcConnection {
 
   #onData(stream: number, payload: Buffer): void {
     const call = this.#calls.get(stream)
-    if (call !== undefined && payload.length > 0) call.message = payload
+    if (call !== undefined && payload.length > 0) call.hasMessage = true
     this.#receivedBytes += payload.length
     if (this.#receivedBytes < windowStepBytes) return
     this.#write(windowUpdate(this.#receivedBytes))
@@ -117,8 +113,8 @@ export class GrpcConnection {
     const call = this.#calls.get(stream)
     if (call === undefined) return
     this.#calls.delete(stream)
-    if (call.message === undefined) this.failures++
-    this.#onResponse(call.slot, call.message)
+    if (!call.hasMessage) this.failures++
+    this.#onResponse(call.slot)
   }
 }
 

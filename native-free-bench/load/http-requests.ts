@@ -1,16 +1,8 @@
-/** Prepared HTTP requests for the sample of a dataset. */
-import type { SwapProtocol } from './compare-and-swap.ts'
 import { type Dataset, isWriteOfMix, keyText } from './dataset.ts'
 import type { RequestSource } from './socket-load.ts'
 
-export function httpRequest(
-  method: string,
-  path: string,
-  body?: Uint8Array,
-  token?: string,
-  ...fields: string[]
-): Uint8Array {
-  const lines = [`${method} ${path} HTTP/1.1`, 'Host: 127.0.0.1', ...fields]
+export function httpRequest(method: string, path: string, body?: Uint8Array, token?: string): Uint8Array {
+  const lines = [`${method} ${path} HTTP/1.1`, 'Host: 127.0.0.1']
   if (token !== undefined) lines.push(`Authorization: Bearer ${token}`)
   if (body !== undefined) lines.push('Content-Type: application/octet-stream', `Content-Length: ${body.length}`)
   return Buffer.concat([Buffer.from(`${lines.join('\r\n')}\r\n\r\n`), body ?? Buffer.alloc(0)])
@@ -39,7 +31,7 @@ export function httpHotIncrements(_data: Dataset, token?: string, bucket = 'defa
 /** Returns puts of keys that are not in `data`. No key is used twice. */
 export function httpNewPuts(data: Dataset, token?: string, bucket = 'default'): RequestSource {
   let index = data.count
-  return { request: () => httpRequest('PUT', pathOf(index, bucket), data.value(index++), token), onResponse() {} }
+  return () => httpRequest('PUT', pathOf(index, bucket), data.value(index++), token)
 }
 
 /** Returns the request of the mix for record `index`. The number of the `call` decides whether it writes. */
@@ -50,14 +42,6 @@ export function httpMixRequest(data: Dataset, index: number, call: number): Uint
 
 export function httpMix(data: Dataset): Uint8Array[] {
   return Array.from(data.sample, (index, call) => httpMixRequest(data, index, call))
-}
-
-export const httpSwap: SwapProtocol<string> = {
-  request(data, index, etag) {
-    const condition = etag === undefined ? 'If-None-Match: *' : `If-Match: ${etag}`
-    return httpRequest('PUT', pathOf(index, 'strong'), data.value(index), undefined, condition)
-  },
-  versionOf: (header) => /^HTTP\/1\.1 2.*\r\netag: *("\w+")/is.exec(header.toString())?.[1],
 }
 
 /** Returns gets and puts in turn. */

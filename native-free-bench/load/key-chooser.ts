@@ -4,8 +4,8 @@
  *
  * ZipfianChooser uses Gray's method ("Quickly generating billion-record synthetic databases",
  * SIGMOD 1994) with YCSB's constant 0.99. Record 0 is the most popular. ScrambledChooser
- * distributes the popular records with a hash, as YCSB does. LatestChooser prefers the newest
- * records. Adding a record takes constant time, because the sum over the previous records is kept.
+ * distributes the popular records with a hash, as YCSB does. Adding a record takes constant time,
+ * because the sum over the previous records is kept.
  */
 import { assert } from '../../src/base/assert.ts'
 
@@ -22,26 +22,6 @@ export type KeyChooser = {
 
 /** Returns a number from 0 (included) to 1 (excluded). */
 const fraction = (draws: Draws): number => draws.u32() / 2 ** 32
-
-/** Chooses all records with the same probability. */
-export class UniformChooser implements KeyChooser {
-  readonly #draws: Draws
-  #count: number
-
-  constructor(draws: Draws, count: number) {
-    assert(count >= 1, 'There must be a record to choose')
-    this.#draws = draws
-    this.#count = count
-  }
-
-  next(): number {
-    return Math.floor(fraction(this.#draws) * this.#count)
-  }
-
-  grow(count: number): void {
-    this.#count = Math.max(this.#count, count)
-  }
-}
 
 /** YCSB's exponent: the probability of the record with rank r is proportional to 1 / r^0.99. */
 export const zipfianExponent = 0.99
@@ -93,26 +73,6 @@ export class ScrambledChooser implements KeyChooser {
 
   next(): number {
     return mixed(this.#zipfian.next()) % this.#count
-  }
-
-  grow(count: number): void {
-    this.#zipfian.grow(count)
-    this.#count = Math.max(this.#count, count)
-  }
-}
-
-/** Prefers the newest records, which have the greatest numbers. */
-export class LatestChooser implements KeyChooser {
-  readonly #zipfian: ZipfianChooser
-  #count: number
-
-  constructor(draws: Draws, count: number) {
-    this.#zipfian = new ZipfianChooser(draws, count)
-    this.#count = count
-  }
-
-  next(): number {
-    return this.#count - 1 - this.#zipfian.next()
   }
 
   grow(count: number): void {

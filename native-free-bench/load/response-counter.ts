@@ -6,7 +6,6 @@ const headerBytesMax = 64 * 1024
 export class ResponseCounter {
   /** Responses with a status other than 2xx. */
   failures = 0
-  lastHeader = ''
   #bodyBytesLeft = 0
   #partialHeader: Buffer | undefined
 
@@ -23,8 +22,7 @@ export class ResponseCounter {
           this.#partialHeader = bytes.subarray(offset)
           break
         }
-        this.lastHeader = bytes.toString('latin1', offset, end)
-        this.#bodyBytesLeft = this.#parseHeader(this.lastHeader)
+        this.#bodyBytesLeft = this.#parseHeader(bytes.toString('latin1', offset, end))
         offset = end + headerEnd.length
       } else {
         const skipped = Math.min(this.#bodyBytesLeft, bytes.length - offset)

@@ -13,18 +13,11 @@ import { GrpcConnection } from './grpc-connection.ts'
 import { Histogram } from './histogram.ts'
 import { ResponseCounter } from './response-counter.ts'
 
-/** The header of an HTTP response, or a gRPC message. A failed gRPC call has an empty text. */
-export type ResponseData = string | Buffer
-
-/** Builds requests one by one. With pipelining, `response` may be that of a later request. */
-export type RequestSource = {
-  request(slot: number): Uint8Array
-  /** An exception fails the run. */
-  onResponse(slot: number, response: ResponseData): void
-}
+/** Builds the next request. */
+export type RequestSource = () => Uint8Array
 
 /** Counts the responses of one connection. */
-export type Counter = Pick<ResponseCounter, 'push' | 'failures' | 'lastHeader'>
+export type Counter = Pick<ResponseCounter, 'push' | 'failures'>
 
 export type LoadOptions = {
   /** Ports on 127.0.0.1. The requests are spread evenly over them. */
@@ -101,8 +94,7 @@ class LoadRun {
     const { ports, inFlight, connections = inFlight, requests, grpcMethod } = options
     const { createCounter = () => new ResponseCounter() } = options
     this.#ca = options.ca
-    this.#source =
-      'request' in requests ? requests : { request: () => requests[this.#sent % requests.length]!, onResponse() {} }
+    this.#source = typeof requests === 'function' ? requests : () => requests[this.#sent % requests.length]!
     this.#durationMs = durationMs
     this.#intervalMs = perSecond === undefined ? 0 : 1000 / perSecond
     this.#freeSlots = Array.from({ length: inFlight }, (_, slot) => slot)
@@ -141,7 +133,7 @@ class LoadRun {
       if (responses > waiting.length) throw new Error('The server sent more responses than requests')
       // The requests that follow one read leave in one write.
       if (responses > 1) socket.cork()
-      for (let left = responses; left > 0; left--) this.#onResponse(waiting.shift()!, counter.lastHeader)
+      for (let left = responses; left > 0; left--) this.#onResponse(waiting.shift()!)
       if (responses > 1) socket.uncork()
     })
     const send = (slot: number, request: Uint8Array): void => {
@@ -161,7 +153,7 @@ class LoadRun {
     const grpc = new GrpcConnection(
       method,
       (bytes) => socket.write(bytes),
-      (slot, message) => this.#onResponse(slot, message ?? ''),
+      (slot) => this.#onResponse(slot),
     )
     return { socket, counter: grpc, send: (slot, request) => grpc.call(slot, request) }
   }
@@ -196,7 +188,7 @@ class LoadRun {
       // Each connection gets one of the first requests, because a server soon closes one that has sent nothing.
       const slot = (this.#sent < this.#connections.length ? this.#freeSlots.shift() : this.#freeSlots.pop())!
       this.#sinceMs[slot] = this.#dueMs(nowMs)
-      const request = this.#source.request(slot)
+      const request = this.#source()
       this.#sent++
       this.#connections[slot % this.#connections.length]!.send(slot, request)
     }
@@ -211,10 +203,9 @@ class LoadRun {
     setImmediate(() => this.#poll())
   }
 
-  #onResponse(slot: number, response: ResponseData): void {
+  #onResponse(slot: number): void {
     const nowMs = performance.now()
     this.#latency.record((nowMs - this.#sinceMs[slot]!) * 1e6)
-    this.#source.onResponse(slot, response)
     this.#responses++
     this.#freeSlots.push(slot)
     this.#sendDue(nowMs)

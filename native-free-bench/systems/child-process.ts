@@ -10,11 +10,9 @@ import { profilerFlags } from './processes.ts'
 /** The files of systems/ whose exported functions start a system. */
 type Modules = {
   disk: typeof import('./disk.ts')
-  level: typeof import('./level.ts')
   lmdb: typeof import('./lmdb.ts')
   redis: typeof import('./redis.ts')
   'sunwise-client': typeof import('./sunwise-client.ts')
-  'sunwise-hung-disk': typeof import('./sunwise-hung-disk.ts')
   'sunwise-library': typeof import('./sunwise-library.ts')
   'sunwise-sites': typeof import('./sunwise-sites.ts')
 }

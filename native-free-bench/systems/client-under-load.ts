@@ -1,14 +1,14 @@
 /** Measures a server through its client library, as one application process uses it. */
 import type { Measurement, System } from '../harness/case.ts'
 import { closedLoop } from '../load/calls.ts'
-import { Dataset, defaultValueBytes, isWriteOfMix, keyText, mixValueBytes } from '../load/dataset.ts'
+import { Dataset, keyText } from '../load/dataset.ts'
 import type { Processes } from './processes.ts'
 import { serverCpu } from './server-under-load.ts'
 
 export type ClientLoad = {
   readonly directory: string
   readonly keys: number
-  readonly operation: 'get' | 'put' | 'mix'
+  readonly operation: 'get' | 'put'
   readonly inFlight: number
   readonly roundMs: number
   readonly warmUpMs: number
@@ -23,13 +23,12 @@ type Client = {
 /** Loads the keys and warms up. Closing the system closes the client and stops the server. */
 export async function clientUnderLoad(client: Client, server: Processes, load: ClientLoad): Promise<System> {
   const { keys, operation, inFlight, roundMs, warmUpMs } = load
-  const data = new Dataset(keys, operation === 'mix' ? mixValueBytes : defaultValueBytes)
+  const data = new Dataset(keys)
   await closedLoop({ calls: keys }, 64, (index) => client.put(keyText(index), data.value(index)))
   const nextKey = data.textKeys()
   const put = (index: number) => client.put(nextKey(), data.value(index))
   const get = async () => data.checkLength((await client.get(nextKey()))?.length)
-  const mix = (index: number) => (isWriteOfMix(index) ? put(index) : get())
-  const call = { get, put, mix }[operation]
+  const call = { get, put }[operation]
   await closedLoop({ durationMs: warmUpMs }, inFlight, call)
   const run = async (): Promise<Measurement> => {
     const before = server.cpuMicros()

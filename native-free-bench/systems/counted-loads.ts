@@ -1,17 +1,17 @@
 /** The loads whose garbage `tools/profile.ts` counts, and test/process/garbage.test.ts limits. */
 import { Dataset } from '../load/dataset.ts'
 import { httpGets, httpNewPuts, httpPuts } from '../load/http-requests.ts'
-import { setPipelines } from '../load/redis-pipelines.ts'
+import { redisSets } from '../load/redis-requests.ts'
 import type { StartCounted } from './counted-servers.ts'
 import { Cluster, startRedisServer } from './sunwise-servers.ts'
 
 /** With far fewer keys, the writes in flight would conflict, and need a second pass. */
 const keys = 10_000
 
-const redisSets: StartCounted = async (settings, environment, program) => {
+const redis: StartCounted = async (settings, environment, program) => {
   const data = new Dataset(keys)
   const servers = await startRedisServer(settings.directory, data, environment, program)
-  return { servers, members: [], ...setPipelines(data, 1, false) }
+  return { servers, members: [], ...redisSets(data) }
 }
 
 function http(size: number, requestsOf: typeof httpGets | typeof httpNewPuts, bucket = 'default'): StartCounted {
@@ -24,7 +24,7 @@ function http(size: number, requestsOf: typeof httpGets | typeof httpNewPuts, bu
 }
 
 export const countedLoads: Readonly<Record<string, StartCounted>> = {
-  set: redisSets,
+  set: redis,
   get: http(3, httpGets),
   put: http(3, httpPuts),
   'strong-put': http(3, httpPuts, 'strong'),

@@ -1,41 +1,34 @@
 /** The disk itself: the least work that any store must do to write or read records. */
-import { closeSync, fdatasyncSync, fsyncSync, openSync, read, readSync, writeSync } from 'node:fs'
+import { closeSync, fdatasyncSync, fsyncSync, openSync, read, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import type { Measurement, System } from '../harness/case.ts'
+import type { Measurement, Settings, System } from '../harness/case.ts'
 import { closedLoop, measureReads } from '../load/calls.ts'
 import { defaultValueBytes, keyBytes } from '../load/dataset.ts'
 import type { RandomReadOptions } from './library-options.ts'
 
-type Options = {
-  readonly directory: string
-  readonly roundMs: number
-  readonly recordsPerSync: number
-  readonly valueBytes?: number
-}
-
 const fileBytes = 16 * 2 ** 20
 const pageBytes = 4096
 
-/** Appends records to a preallocated file, with one write and one fdatasync per group. */
-export function append({ directory, roundMs, recordsPerSync, valueBytes = defaultValueBytes }: Options): System {
+/** Appends records to a preallocated file, with one write and one fdatasync per record. */
+export function append({ directory, roundMs }: Settings): System {
   const file = openSync(join(directory, `append-${process.pid}`), 'w')
   writeSync(file, Buffer.alloc(fileBytes))
   fsyncSync(file)
-  const group = Buffer.alloc(recordsPerSync * (keyBytes + valueBytes), 7)
+  const record = Buffer.alloc(keyBytes + defaultValueBytes, 7)
   let offset = 0
   const commit = (): void => {
-    if (offset + group.length > fileBytes) offset = 0
-    offset += writeSync(file, group, 0, group.length, offset)
+    if (offset + record.length > fileBytes) offset = 0
+    offset += writeSync(file, record, 0, record.length, offset)
     fdatasyncSync(file)
   }
   const run = async (): Promise<Measurement> => ({
-    value: recordsPerSync * (await closedLoop({ durationMs: roundMs }, 1, commit)).perSecond,
+    value: (await closedLoop({ durationMs: roundMs }, 1, commit)).perSecond,
   })
   return { run, close: () => closeSync(file) }
 }
 
-/** Reads random pages of a file as large as the data. Concurrent reads use Node's thread pool. */
+/** Reads random pages of a file as large as the data. The reads use Node's thread pool. */
 export function randomRead({ directory, keys, valueBytes, reads, inFlight }: RandomReadOptions): System {
   const file = openSync(join(directory, `read-${process.pid}`), 'w+')
   const random = new SeededRandom('pages')
@@ -45,13 +38,12 @@ export function randomRead({ directory, keys, valueBytes, reads, inFlight }: Ran
   while (bytes < keys * valueBytes) bytes += writeSync(file, chunk)
   fsyncSync(file)
   const nextOffset = (): number => random.below(Math.floor(bytes / pageBytes)) * pageBytes
-  const readNow = (): number => readSync(file, chunk, 0, pageBytes, nextOffset())
   const readOnPool = (): Promise<void> =>
     new Promise((resolve, reject) => {
       read(file, chunk, 0, pageBytes, nextOffset(), (error) => (error === null ? resolve() : reject(error)))
     })
   return {
-    run: () => measureReads(reads, inFlight, inFlight === 1 ? readNow : readOnPool),
+    run: () => measureReads(reads, inFlight, readOnPool),
     close: () => closeSync(file),
   }
 }

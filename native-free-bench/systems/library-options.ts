@@ -15,13 +15,13 @@ export type PutOptions = LibraryOptions & {
   readonly isSynced: boolean
 }
 
-export type BatchOptions = LibraryOptions & { readonly batchSize: number }
-
 export type LibraryYcsbOptions = LibraryOptions & YcsbOptions
 
 /** For data that is larger than the memory of the store. */
 export type TableOptions = LibraryOptions & { readonly memoryBytes: number }
 
-export type ColdGetOptions = TableOptions & { readonly reads: number }
-
-export type RandomReadOptions = ColdGetOptions & { readonly valueBytes: number; readonly inFlight: number }
+export type RandomReadOptions = TableOptions & {
+  readonly reads: number
+  readonly valueBytes: number
+  readonly inFlight: number
+}

@@ -16,14 +16,6 @@ export async function get(options: LibraryOptions): Promise<System> {
   return { ...nanosPerCall(options.roundMs, read), close: () => database.close() }
 }
 
-/** `getBinaryFast` takes bytes and returns a buffer that the next call overwrites. */
-export async function getFast(options: LibraryOptions): Promise<System> {
-  const { database, data } = await openLoaded(options, 'binary')
-  const nextKey = data.binaryKeys()
-  const read = (): void => data.checkLength(database.getBinaryFast(nextKey())?.length)
-  return { ...nanosPerCall(options.roundMs, read), close: () => database.close() }
-}
-
 export async function put(options: PutOptions): Promise<System> {
   const { database, data } = await openLoaded(options, 'binary')
   const write = (call: number): Promise<boolean> => database.put(keyBuffer(data.nextIndex()), data.value(call))
@@ -34,7 +26,6 @@ export async function ycsb(options: LibraryYcsbOptions): Promise<System> {
   const { database, data } = await openLoaded(options, 'text', keysOf(options))
   const rounds = ycsbRounds(
     {
-      get: (key) => database.getBinary(key),
       put: (key, value) => database.put(key, value),
       list: (prefix) => database.getRange({ start: prefix, end: `${prefix}~` }),
     },

@@ -7,7 +7,7 @@ import { checkNoMisses } from './redis.ts'
 import { type ServerLoad, type Servers, serverCpu } from './server-under-load.ts'
 
 export type BenchmarkLoad = Pick<ServerLoad, 'roundMs' | 'warmUpMs'> & {
-  readonly command: 'get' | 'set' | 'set-ex' | 'incr'
+  readonly command: 'get' | 'set'
   readonly connections: number
   /** Commands in a pipeline. */
   readonly depth: number
@@ -20,20 +20,13 @@ const timeoutMs = 120_000
 
 export function underRedisBenchmark({ ports, processes }: Servers, load: BenchmarkLoad): System {
   const { command, connections, depth, data } = load
-  // The program has no built-in test with an expiry.
-  const commandFlags =
-    command === 'set-ex' ? ['SET', 'key:__rand_int__', 'x'.repeat(data.valueBytes), 'EX', '3600'] : ['-t', command]
   let perSecond = 0
   // The program takes a number of requests, so the previous rate sets the duration.
   const send = async (durationMs: number): Promise<Measurement & { requests: number }> => {
     const pipelines = Math.ceil(Math.max(requestsMin, (perSecond * durationMs) / 1000) / depth)
     const requests = depth * Math.max(connections, pipelines)
-    const flags = { p: ports[0], c: connections, P: depth, n: requests, r: data.count, d: data.valueBytes }
-    const args = [
-      '--csv',
-      ...Object.entries(flags).flatMap(([name, value]) => [`-${name}`, String(value)]),
-      ...commandFlags,
-    ]
+    const flags = { t: command, p: ports[0], c: connections, P: depth, n: requests, r: data.count, d: data.valueBytes }
+    const args = ['--csv', ...Object.entries(flags).flatMap(([name, value]) => [`-${name}`, String(value)])]
     const before = processes.cpuMicros()
     const { stdout } = await promisify(execFile)('redis-benchmark', args, { timeout: timeoutMs })
     const serverMicros = processes.cpuMicros() - before

@@ -5,7 +5,7 @@ import { Redis } from 'ioredis'
 import { unusedPort } from '../../test/support/unused-port.ts'
 import type { System } from '../harness/case.ts'
 import type { Dataset } from '../load/dataset.ts'
-import { benchmarkKey } from '../load/redis-pipelines.ts'
+import { benchmarkKey } from '../load/redis-requests.ts'
 import { type ClientLoad, clientUnderLoad } from './client-under-load.ts'
 import { Processes, waitUntil } from './processes.ts'
 import type { Servers } from './server-under-load.ts'
@@ -26,16 +26,11 @@ async function withClient<Result>(port: number, use: (redis: Redis) => Promise<R
 }
 
 /** Starts a server, and returns its port when it responds. */
-async function startOne(
-  processes: Processes,
-  program: RedisProgram,
-  directory: string,
-  flags: readonly string[] = [],
-): Promise<number> {
+async function startOne(processes: Processes, program: RedisProgram, directory: string): Promise<number> {
   const port = await unusedPort()
   processes.spawn(program, [
     ...['--bind', host, '--port', String(port), '--dir', mkdtempSync(join(directory, 'redis-'))],
-    ...['--appendonly', 'yes', '--appendfsync', 'always', '--save', '', '--repl-diskless-sync-delay', '0', ...flags],
+    ...['--appendonly', 'yes', '--appendfsync', 'always', '--save', ''],
   ])
   await waitUntil(`${program} responds`, () => withClient(port, async (redis) => (await redis.ping()) === 'PONG'))
   return port
@@ -58,18 +53,11 @@ export function oneServer(options: ClientLoad & { readonly autoPipelining: boole
   })
 }
 
-/** Starts a primary with its replicas, and loads `data`. Returns the port of the primary only. */
-export function startRedis(program: RedisProgram, directory: string, data: Dataset, replicas = 0): Promise<Servers> {
+/** Starts a server, and loads `data`. */
+export function startRedis(program: RedisProgram, directory: string, data: Dataset): Promise<Servers> {
   return Processes.start(async (processes) => {
     const port = await startOne(processes, program, directory)
-    for (let left = replicas; left > 0; left--)
-      await startOne(processes, program, directory, ['--replicaof', host, String(port)])
     await loadRecords(port, data)
-    const areSynced = async (redis: Redis): Promise<boolean> => {
-      await redis.set(benchmarkKey(0), data.value(0))
-      return String(await redis.call('WAITAOF', 1, replicas, 200)) === `1,${replicas}`
-    }
-    if (replicas > 0) await waitUntil('the replicas have synced the records', () => withClient(port, areSynced))
     return { ports: [port], processes }
   })
 }

@@ -7,35 +7,30 @@ import { mkdtempSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import type { Measurement, System } from '../harness/case.ts'
-import { dropPageCache } from '../harness/data-directory.ts'
 import { defaultValueBytes, keyBytes } from '../load/dataset.ts'
 import type { LibraryOptions, TableOptions } from './library-options.ts'
 
-type DbBench = { readonly path: string; run(benchmarks: string, ...flags: string[]): Promise<string> }
+type DbBench = (benchmarks: string, ...flags: string[]) => Promise<string>
 
 /** Fills a new database in each round, from one thread. */
 export async function fill(options: TableOptions): Promise<System> {
-  const { run } = dbBench(options, memoryFlags(options))
+  const run = dbBench(options, memoryFlags(options))
   return { run: async () => measurementOf(await run('fillrandom'), 'fillrandom'), close: () => {} }
 }
 
 /** Each of `threads` threads makes `keys` synced puts. */
 export async function syncedPut(options: LibraryOptions & { readonly threads: number }): Promise<System> {
-  const { run } = dbBench(options, ['--sync=1', `--threads=${options.threads}`])
+  const run = dbBench(options, ['--sync=1', `--threads=${options.threads}`])
   return { run: async () => measurementOf(await run('fillrandom'), 'fillrandom'), close: () => {} }
 }
 
 /** Reads random keys of a fully compacted database, from one thread. */
-export async function tableGet(
-  options: TableOptions & { readonly reads: number; readonly isCold?: boolean },
-): Promise<System> {
-  const { path, run } = dbBench(options, memoryFlags(options))
+export async function tableGet(options: TableOptions & { readonly reads: number }): Promise<System> {
+  const run = dbBench(options, memoryFlags(options))
   await run('fillrandom,compact')
   return {
-    run: async () => {
-      if (options.isCold) dropPageCache(path)
-      return measurementOf(await run('readrandom', '--use_existing_db=1', `--reads=${options.reads}`), 'readrandom')
-    },
+    run: async () =>
+      measurementOf(await run('readrandom', '--use_existing_db=1', `--reads=${options.reads}`), 'readrandom'),
     close: () => {},
   }
 }
@@ -61,9 +56,8 @@ function dbBench({ directory, keys, valueBytes = defaultValueBytes }: LibraryOpt
     ...[`--db=${path}`, `--num=${keys}`, `--key_size=${keyBytes}`, `--value_size=${valueBytes}`],
     ...['--compression_type=none', '--bloom_bits=10', ...flags],
   ]
-  const run: DbBench['run'] = async (benchmarks, ...more) => {
+  return async (benchmarks, ...more) => {
     const args = [...common, `--benchmarks=${benchmarks}`, ...more]
     return (await promisify(execFile)('db_bench', args, { maxBuffer: 2 ** 26 })).stdout
   }
-  return { path, run }
 }

@@ -13,8 +13,6 @@ export type Servers = {
 }
 
 export type ServerLoad = Omit<LoadOptions, 'ports' | 'ca'> & {
-  /** Operations in each request, if it is a whole pipeline. Default 1. */
-  readonly operations?: number
   readonly roundMs: number
   /** Additional load before the first round, so that V8 can compile the server. */
   readonly warmUpMs: number
@@ -39,7 +37,6 @@ export async function sendChecked(options: LoadOptions, durationMs: number, perS
 export function underLoad({ ports, processes, ca }: Servers, load: ServerLoad): System {
   const send = (durationMs: number, perSecond?: number): Promise<LoadResult> =>
     sendChecked({ ...load, ports, ca }, durationMs, perSecond)
-  const { operations = 1 } = load
   let peak = 0
   const run = async (): Promise<Measurement> => {
     if (peak === 0) await send(load.warmUpMs)
@@ -51,11 +48,11 @@ export function underLoad({ ports, processes, ca }: Servers, load: ServerLoad): 
     const metrics = {
       'p50 ms at half load': latency.percentile(50) / 1e6,
       'p99 ms at half load': latency.percentile(99) / 1e6,
-      [serverCpu]: serverMicros / (responses * operations),
-      'load generator CPU µs/op': (own.user + own.system) / (responses * operations),
+      [serverCpu]: serverMicros / responses,
+      'load generator CPU µs/op': (own.user + own.system) / responses,
     }
-    return { value: perSecond * operations, metrics }
+    return { value: perSecond, metrics }
   }
-  const work = async (durationMs: number): Promise<number> => operations * (await send(durationMs)).responses
+  const work = async (durationMs: number): Promise<number> => (await send(durationMs)).responses
   return { run, work, close: () => processes.close() }
 }

@@ -1,7 +1,6 @@
 /** Sunwise servers, used through `sunwise/client`. */
 import { setTimeout as delay } from 'node:timers/promises'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
-import { documentedProxy, startProxy } from '../../test/process/proxy-process.ts'
 import { connect } from '../harness/build.ts'
 import type { Measurement, System } from '../harness/case.ts'
 import { openLoop } from '../load/calls.ts'
@@ -10,29 +9,20 @@ import { Histogram } from '../load/histogram.ts'
 import { httpGetsAndPuts } from '../load/http-requests.ts'
 import { sendLoad } from '../load/socket-load.ts'
 import { type ClientLoad, clientUnderLoad } from './client-under-load.ts'
-import { Processes, waitUntilOk } from './processes.ts'
+import { Processes } from './processes.ts'
 import { unpipelined } from './server-under-load.ts'
 import { untilHealthy } from './steady-state.ts'
-import { Cluster, type Security, type SunwiseNode, startAlone } from './sunwise-servers.ts'
+import { Cluster, type SunwiseNode, startAlone } from './sunwise-servers.ts'
 
-export type ServerAccess = { readonly security: Security; readonly proxy?: 'nginx' | 'haproxy' }
-
-export function oneServer(options: ClientLoad & ServerAccess): Promise<System> {
+export function oneServer(options: ClientLoad): Promise<System> {
   return Processes.start(async (processes) => {
-    const { port, clientOptions } = await startAlone(processes, options.directory, options.security)
-    // A proxy whose first health check fails refuses requests until later ones have passed.
-    if (options.proxy !== undefined) await waitUntilOk(`http://127.0.0.1:${port}/readyz`)
-    const proxy =
-      options.proxy && (await startProxy(options.proxy, options.directory, documentedProxy(options.proxy, [port])))
-    const client = connect(proxy === undefined ? clientOptions : { ...clientOptions, endpoints: [proxy.origin] })
+    const { clientOptions } = await startAlone(processes, options.directory, 'token')
+    const client = connect(clientOptions)
     return clientUnderLoad(
       {
         get: async (key) => (await client.get(key))?.value,
         put: (key, value) => client.put(key, value),
-        close: async () => {
-          await client.close()
-          await proxy?.[Symbol.asyncDispose]()
-        },
+        close: () => client.close(),
       },
       processes,
       options,
@@ -75,35 +65,6 @@ export function slowNode(options: ClusterOptions): Promise<System> {
     }
     await load
   })
-}
-
-/** Adds a fourth node to a new cluster in each round, and measures until no data moves. */
-export function joiningNode(options: ClusterOptions & { readonly valueBytes: number }): System {
-  const run = async (): Promise<Measurement> => {
-    const data = new Dataset(options.keys, options.valueBytes)
-    const cluster = await Cluster.start(options.directory, data)
-    try {
-      let seconds = 0
-      const { value, metrics } = await measureSlowdown(cluster, data, options, async (phase) => {
-        const startMs = performance.now()
-        const joined = cluster
-          .addNode()
-          .then(() => cluster.balanced())
-          .finally(() => {
-            seconds = (performance.now() - startMs) / 1000
-          })
-        const load = async (): Promise<void> => {
-          while (seconds === 0) await phase()
-        }
-        await Promise.all([joined, load()])
-      })
-      const keys = await countKeysOf(cluster.nodes.at(-1)!, data)
-      return { value: keys / seconds, metrics: { 'x normal p99': value, ...metrics } }
-    } finally {
-      await cluster.processes.close()
-    }
-  }
-  return { run, close: () => {} }
 }
 
 /** Sends the client's load for one phase. */

@@ -7,14 +7,11 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { LocalStore, SyncReads } from '../../src/index.ts'
 import { open } from '../harness/build.ts'
 import type { Measurement, System } from '../harness/case.ts'
-import { dropPageCache } from '../harness/data-directory.ts'
 import { bytesWritten } from '../harness/machine.ts'
 import { closedLoop, measureReads, nanosPerCall, operationsPerSecond, type Throughput } from '../load/calls.ts'
 import { Dataset, keyBuffer, keyBytes } from '../load/dataset.ts'
 import { keysOf, ycsbRounds } from '../load/ycsb.ts'
 import type {
-  BatchOptions,
-  ColdGetOptions,
   LibraryOptions,
   LibraryYcsbOptions,
   PutOptions,
@@ -46,42 +43,16 @@ export async function get(options: LibraryOptions): Promise<System> {
   return { ...nanosPerCall(options.roundMs, read), close: () => store.close() }
 }
 
-/** `getInto` takes bytes and copies the value into the caller's buffer. */
-export async function getInto(options: LibraryOptions): Promise<System> {
-  const { store, data } = await openLoaded(options)
-  const nextKey = data.binaryKeys()
-  const value = new Uint8Array(data.valueBytes)
-  const read = (): void => data.checkLength(store.getInto(nextKey(), value))
-  return { ...nanosPerCall(options.roundMs, read), close: () => store.close() }
-}
-
-/** `get` returns a promise of the value and its version. */
-export async function getAsync(options: LibraryOptions & InBucket & { readonly inFlight: number }): Promise<System> {
-  const { store, bucket, data } = await openLoaded(options)
-  const nextKey = data.textKeys()
-  const read = async (): Promise<void> => data.checkLength((await bucket.get(nextKey()))?.value.length)
-  return { ...operationsPerSecond(options, read), close: () => store.close() }
-}
-
 export async function put(options: PutOptions & InBucket): Promise<System> {
   const { store, bucket, data } = await openLoaded(options)
   const write = (call: number): Promise<unknown> => bucket.put(keyBuffer(data.nextIndex()), data.value(call))
   return { ...operationsPerSecond(options, write), close: () => store.close() }
 }
 
-export async function batchPut(options: BatchOptions): Promise<System> {
-  const { roundMs, batchSize } = options
-  const { store, data } = await openLoaded(options)
-  const indexes = (): number[] => Array.from({ length: batchSize }, () => data.nextIndex())
-  const write = (): Promise<void> => putAll(store, data, indexes())
-  return { ...operationsPerSecond({ roundMs, inFlight: 1 }, write, batchSize), close: () => store.close() }
-}
-
 export async function ycsb(options: LibraryYcsbOptions): Promise<System> {
   const { store, data } = await openLoaded(options, keysOf(options))
   const rounds = ycsbRounds(
     {
-      get: (key) => store.getSync(key),
       put: (key, value) => store.put(key, value),
       list: (prefix) => store.list({ prefix }),
     },
@@ -114,26 +85,12 @@ export async function tableGet(options: TableOptions): Promise<System> {
   const nextKey = opened.data.binaryKeys()
   const value = new Uint8Array(opened.data.valueBytes)
   const readLength = (): number => opened.store.getInto(nextKey(), value)
-  const read = (durationMs: number): Promise<Throughput> => readRandom(opened, readLength, 500, { durationMs })
+  const read = (durationMs: number): Promise<Throughput> => readRandom(opened, readLength, durationMs)
   return {
     run: async () => ({ value: (await read(options.roundMs)).perSecond }),
     work: async (durationMs) => (await read(durationMs)).calls,
     close: () => opened.store.close(),
   }
-}
-
-/** Reads from tables whose files are not in the page cache. */
-export async function coldTableGet(options: ColdGetOptions & { readonly inFlight: number }): Promise<System> {
-  const { reads, inFlight } = options
-  const opened = await openCompacted(options)
-  const nextKey = opened.data.binaryKeys()
-  const readLength = async (): Promise<number> => (await opened.store.get(nextKey()))?.value.length ?? -1
-  const run = async (): Promise<Measurement> => {
-    dropPageCache(opened.dir)
-    const { perSecond } = await readRandom(opened, readLength, inFlight, { calls: Math.ceil(reads / inFlight) })
-    return { value: perSecond }
-  }
-  return { run, close: () => opened.store.close() }
 }
 
 /** Reads keys that all have a value, with `get`. */
@@ -159,12 +116,7 @@ async function openLoaded(options: OpenOptions, keyOf: KeyOf = keyBuffer): Promi
   return opened
 }
 
-async function putAll(
-  bucket: AvailableBucket,
-  data: Dataset,
-  indexes: readonly number[],
-  keyOf: KeyOf = keyBuffer,
-): Promise<void> {
+async function putAll(bucket: AvailableBucket, data: Dataset, indexes: readonly number[], keyOf: KeyOf): Promise<void> {
   const puts = indexes.map((index): BatchOperation => ({ op: 'put', key: keyOf(index), value: data.value(index) }))
   for (const { error } of await bucket.batch(puts)) if (error !== undefined) throw error
 }
@@ -193,27 +145,17 @@ async function untilCompacted(): Promise<void> {
   throw new Error(`Compaction did not finish within ${compactionTimeoutMs / 1000} s`)
 }
 
-/** Reads random keys in groups. Each group waits for the promises of its reads. */
-async function readRandom(
-  { data }: Opened,
-  readLength: () => number | Promise<number>,
-  groupSize: number,
-  until: Parameters<typeof closedLoop>[0],
-): Promise<Throughput> {
+/** Reads random keys in groups, so that the loop adds little to the time of a read. */
+async function readRandom({ data }: Opened, readLength: () => number, durationMs: number): Promise<Throughput> {
+  const groupSize = 500
   let found = 0
-  const count = (length: number): void => {
-    if (length === -1) return
-    data.checkLength(length)
-    found++
-  }
-  const { calls, perSecond } = await closedLoop(until, 1, () => {
-    const pending: Promise<void>[] = []
+  const { calls, perSecond } = await closedLoop({ durationMs }, 1, () => {
     for (let read = 0; read < groupSize; read++) {
       const length = readLength()
-      if (typeof length === 'number') count(length)
-      else pending.push(length.then(count))
+      if (length === -1) continue
+      data.checkLength(length)
+      found++
     }
-    return Promise.all(pending)
   })
   const share = found / (calls * groupSize)
   if (Math.abs(share - shareWritten) > 0.08) {

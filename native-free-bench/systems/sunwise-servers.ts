@@ -92,7 +92,7 @@ export class SunwiseNode {
   }
 }
 
-export type Security = 'none' | 'token' | 'token and TLS'
+export type Security = 'token' | 'token and TLS'
 
 /** Runs a command of `sunwise`, and returns its output. */
 async function sunwise(args: readonly string[], input = ''): Promise<string> {
@@ -121,7 +121,6 @@ export async function startAlone(
     await using client = connect(open)
     return (await client.get('ready')) === undefined
   })
-  if (security === 'none') return { port, clientOptions: open }
   await sunwise(['user', 'add', 'bench', '--role=admin', `--data-dir=${own}`], 'only for the benchmark\n')
   const { token } = JSON.parse(await sunwise(['token', 'create', 'bench', `--data-dir=${own}`, '--output=json']))
   return { port, clientOptions: { ...open, token } }
@@ -136,8 +135,6 @@ export function startServer(directory: string, data: Dataset, security: Security
   })
 }
 
-export const redisFlag = (port: number): string => `--redis=127.0.0.1:${port}`
-
 /** Starts one server that is in no cluster, and loads `data`. Returns its Redis port. */
 export function startRedisServer(
   directory: string,
@@ -147,7 +144,7 @@ export function startRedisServer(
 ): Promise<Servers> {
   return Processes.start(async (processes) => {
     const port = await unusedPort()
-    const node = await SunwiseNode.start(processes, directory, [redisFlag(port)], env, program)
+    const node = await SunwiseNode.start(processes, directory, [`--redis=127.0.0.1:${port}`], env, program)
     await node.ready()
     await loadRecords(port, data)
     return { ports: [port], processes }
@@ -166,8 +163,6 @@ type ClusterOptions = {
   readonly environmentOf?: (node: number) => NodeJS.ProcessEnv
   /** Replaces the built program. */
   readonly program?: string | undefined
-  /** Runs when all nodes are ready. They are stopped if it fails. */
-  readonly prepare?: () => Promise<void>
 }
 
 export class Cluster implements Servers {
@@ -203,7 +198,6 @@ export class Cluster implements Servers {
       const init = `${cluster.nodes[0]!.origin}/v1/cluster/init`
       await waitUntil('the cluster is founded', async () => (await fetch(init, { method: 'POST' })).ok)
       await cluster.balanced()
-      await options.prepare?.()
       return cluster
     })
   }

@@ -11,17 +11,16 @@ import { unusedPort } from '../../test/support/unused-port.ts'
 import { connect } from '../harness/build.ts'
 import type { Measurement, System } from '../harness/case.ts'
 import { Dataset, keyText } from '../load/dataset.ts'
-import { httpGets, httpGetsAndPuts, httpIncrements, httpNewPuts, httpPuts, httpRequest } from '../load/http-requests.ts'
+import { httpGets, httpGetsAndPuts, httpIncrements, httpPuts, httpRequest } from '../load/http-requests.ts'
 import { type LoadOptions, type LoadResult, type RequestSource, sendLoad } from '../load/socket-load.ts'
 import { recordSteps } from '../load/time-series.ts'
 import { waitUntil, waitUntilOk } from './processes.ts'
-import { pipelined, sendChecked, unpipelined } from './server-under-load.ts'
+import { sendChecked, unpipelined } from './server-under-load.ts'
 import { Cluster, type SunwiseNode } from './sunwise-servers.ts'
 
 export const roundTripMs = 80
 /** A slow cluster should miss its target, and not fail the case. */
 const catchUpMsMax = 1_200_000
-const connectedMsMax = 20_000
 
 export type SitesOptions = {
   readonly directory: string
@@ -249,80 +248,13 @@ export async function lastNode({ directory, nodesPerSite, keys, perSecond, phase
   return { run, close }
 }
 
-/** Measures the bytes that cross the link for each put of 1,000 bytes. */
-export async function linkBytes(options: SitesOptions): Promise<System> {
-  const { links, east, caughtUp, close } = await startBoth(options)
-  const puts = loadAt(east, httpPuts(new Dataset(options.keys, 1000)))
-  /** Both phases end alike, because the status causes traffic too. */
-  const trafficOf = async (work: () => Promise<unknown>) => {
-    const [before, startMs] = [links.bytesBetweenSites, performance.now()]
-    await work()
-    await delay(3 * roundTripMs)
-    await caughtUp()
-    return { bytes: links.bytesBetweenSites - before, seconds: (performance.now() - startMs) / 1000 }
-  }
-  const run = async (): Promise<Measurement> => {
-    const idle = await trafficOf(() => delay(options.phaseMs))
-    const idlePerSecond = idle.bytes / idle.seconds
-    let count = 0
-    const { bytes, seconds } = await trafficOf(async () => {
-      count = (await sendChecked(puts, options.phaseMs, options.perSecond)).responses
-    })
-    return { value: (bytes - seconds * idlePerSecond) / count, metrics: { 'idle bytes/s': idlePerSecond } }
-  }
-  return { run, close }
-}
-
-/** Compares the rate at which the west gets the writes of a partition with the peak rate of writes. */
-export async function catchUp(options: SitesOptions & { readonly cutMs: number }): Promise<System> {
-  const { links, east, west, caughtUp, close } = await startBoth(options)
-  const data = new Dataset(0)
-  const puts = loadAt(east, httpNewPuts(data), pipelined)
-  const run = async (): Promise<Measurement> => {
-    const warmUp = await sendLoad(puts, 3 * options.phaseMs)
-    await caughtUp()
-    const peak = await sendLoad(puts, options.phaseMs)
-    const peakRate = peak.perSecond * (1 - peak.failures / peak.responses)
-    await caughtUp()
-    links.cutOff('east')
-    let missed = 0
-    // This rate leaves some connections idle, and a server closes those in the end.
-    for (let leftMs = options.cutMs; leftMs > 0; leftMs -= connectedMsMax)
-      missed += (await sendChecked(puts, Math.min(leftMs, connectedMsMax), options.perSecond)).responses
-    const [bytesBefore, healedMs] = [links.bytesBetweenSites, performance.now()]
-    links.heal()
-    await caughtUp()
-    const seconds = (performance.now() - healedMs) / 1000
-    const bytes = links.bytesBetweenSites - bytesBefore
-    // The lag is the cluster's own claim. A read in the west asks no replica of the east.
-    await using client = connect({ endpoints: [west[0]!.origin] })
-    const first = warmUp.responses + peak.responses
-    for (let index = first + missed - 1; index >= first; index -= Math.ceil(missed / 500))
-      if ((await client.get(keyText(index))) === undefined)
-        throw new Error(`The lag is 0, but the west lacks key ${index}`)
-    return {
-      value: missed / seconds / peakRate,
-      metrics: {
-        'keys/s': missed / seconds,
-        'peak op/s': peakRate,
-        keys: missed,
-        's to catch up': seconds,
-        'link bytes/key': bytes / missed,
-      },
-    }
-  }
-  return { run, close }
-}
-
 /** Counts the round trips between the sites that a strong increment waits for. */
 export async function strongIncrements(options: SitesOptions): Promise<System> {
   const { east, west, caughtUp, close } = await startBoth(options)
   let calls = 0
-  const increments: RequestSource = {
-    // Odd keys are new, and even keys repeat.
-    request: () => httpRequest('POST', `/v1/kv/strong/${++calls % 2 === 1 ? calls : calls % 100}?increment=1`),
-    onResponse() {},
-  }
+  // Odd keys are new, and even keys repeat.
+  const increments: RequestSource = () =>
+    httpRequest('POST', `/v1/kv/strong/${++calls % 2 === 1 ? calls : calls % 100}?increment=1`)
   // The first request of a partition starts its term, which is not the usual cost.
   await sendLoad(loadAt(east, increments), 6 * options.phaseMs)
   await caughtUp()

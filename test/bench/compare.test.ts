@@ -46,12 +46,12 @@ test('Two builds run on the same core, and each is charged its own CPU time (slo
 test('Only cases with a steady load can be compared', () => {
   const isRefused = (name: string): boolean => refusalOf(addCases(name)[0]!) !== undefined
   const steady = ['memory-get', 'table-get', 'http-put', 'client-get', 'redis-get-16', 'cluster-put', 'mix-cpu']
-  const others = ['mix-latency', 'watch-idle', 'cluster-join', 'table-fill', 'table-get-cold', 'cold-get-serial']
+  const others = ['mix-latency', 'cluster-idle', 'steady-join', 'table-fill-1kb', 'cold-get-concurrent']
   assert.deepEqual([...steady, ...others].filter(isRefused), others)
 })
 
 test('compare.ts names all that keeps it from running, before it builds (slow)', async () => {
-  const args = [join(root, 'native-free-bench', 'tools', 'compare.ts'), 'nowhere', 'mix-latency', 'redis-get-1']
+  const args = [join(root, 'native-free-bench', 'tools', 'compare.ts'), 'nowhere', 'mix-latency', 'redis-get-16']
   await assert.rejects(
     promisify(execFile)(process.execPath, args, { env: { PATH: '' } }),
     /needs Linux, taskset .* two cores.*\nCannot build nowhere.*\nCannot compare mix-latency: .*\n.* without redis-benchmark/,

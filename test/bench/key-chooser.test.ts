@@ -2,9 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
   type KeyChooser,
-  LatestChooser,
   ScrambledChooser,
-  UniformChooser,
   ZipfianChooser,
   zipfianExponent,
 } from '../../native-free-bench/load/key-chooser.ts'
@@ -31,11 +29,6 @@ function zipfShares(count: number): number[] {
 
 const near = (actual: number, expected: number, tolerance: number, what: string): void =>
   assert.ok(Math.abs(actual - expected) <= tolerance * expected, `${what}: ${actual}, expected ${expected}`)
-
-test('UniformChooser draws every record about equally often', () => {
-  const counts = countsOf(new UniformChooser(new SeededRandom(1), 100), 100)
-  for (const [record, count] of counts.entries()) near(count, draws / 100, 0.12, `record ${record}`)
-})
 
 test("ZipfianChooser follows Zipf's law: exactly for the first two ranks, closely for the mass of the others", () => {
   const count = 10_000
@@ -74,16 +67,8 @@ test('ScrambledChooser spreads the popular records of a Zipf distribution over t
   assert.ok(inLowHalf >= 3 && inLowHalf <= 17, `${inLowHalf} of 20 in the low half`)
 })
 
-test('LatestChooser prefers the newest record, also after records were added', () => {
-  const chooser = new LatestChooser(new SeededRandom(6), 100)
-  chooser.grow(1000)
-  const counts = countsOf(chooser, 1000)
-  near(counts[999]! / draws, zipfShares(1000)[0]!, 0.03, 'the newest')
-  assert.ok(counts[999]! > counts[998]! && counts[998]! > counts[900]!)
-})
-
 test('Key choosers draw the same records from the same seed', () => {
-  for (const make of [UniformChooser, ZipfianChooser, ScrambledChooser, LatestChooser]) {
+  for (const make of [ZipfianChooser, ScrambledChooser]) {
     const left = new make(new SeededRandom('x'), 1000)
     const right = new make(new SeededRandom('x'), 1000)
     for (let draw = 0; draw < 100; draw++) assert.equal(left.next(), right.next(), make.name)

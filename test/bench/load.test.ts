@@ -6,38 +6,22 @@ import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { openLoop } from '../../native-free-bench/load/calls.ts'
-import { compareAndSwap } from '../../native-free-bench/load/compare-and-swap.ts'
-import { Dataset } from '../../native-free-bench/load/dataset.ts'
 import { grpcMessage } from '../../native-free-bench/load/grpc-connection.ts'
 import { Histogram } from '../../native-free-bench/load/histogram.ts'
-import { httpRequest, httpSwap } from '../../native-free-bench/load/http-requests.ts'
-import { BulkCounter, LineCounter } from '../../native-free-bench/load/redis-pipelines.ts'
+import { httpRequest } from '../../native-free-bench/load/http-requests.ts'
+import { LineCounter } from '../../native-free-bench/load/redis-requests.ts'
 import { ResponseCounter } from '../../native-free-bench/load/response-counter.ts'
 import { sendLoad } from '../../native-free-bench/load/socket-load.ts'
-import { etcdSwap } from '../../native-free-bench/systems/etcd.ts'
 import { listen } from '../support/listen.ts'
 import { fc } from '../support/property.ts'
 
-test('LineCounter counts whole pipelines, however the bytes are split, and throws at an error', () => {
-  const pipeline = '+OK\r\n+OK\r\n*2\r\n:1\r\n:-1\r\n'
-  const bytes = Buffer.from(pipeline.repeat(3).slice(0, -1))
+test('LineCounter counts whole responses, however the bytes are split, and throws at an error', () => {
+  const bytes = Buffer.from('+OK\r\n'.repeat(3).slice(0, -1))
   for (let at = 0; at <= bytes.length; at++) {
-    const counter = new LineCounter(5)
+    const counter = new LineCounter()
     assert.equal(counter.push(bytes.subarray(0, at)) + counter.push(bytes.subarray(at)), 2)
     assert.equal(counter.push(Buffer.from('\n')), 1)
     assert.throws(() => counter.push(Buffer.from('+OK\r\n-TRYAGAIN later\r\n')), /replied -TRYAGAIN later$/)
-  }
-})
-
-test('BulkCounter counts whole pipelines, however the bytes are split, and throws at a miss or an error', () => {
-  const bytes = Buffer.from('$4\r\n-\r\n$\r\n'.repeat(6).slice(0, -1))
-  for (let at = 0; at <= bytes.length; at++) {
-    for (const reply of ['$-1', '$40', '-TRYAGAIN later']) {
-      const counter = new BulkCounter(2, 4)
-      assert.equal(counter.push(bytes.subarray(0, at)) + counter.push(bytes.subarray(at)), 2)
-      assert.equal(counter.push(Buffer.from('\n')), 1)
-      assert.throws(() => counter.push(Buffer.from(`${reply}\r\n`)), { message: `The server replied ${reply}` })
-    }
   }
 })
 
@@ -83,25 +67,6 @@ test('sendLoad() counts all HTTP responses, and open-loop latency starts when a 
   const open = await sendLoad(options, 100, 200)
   assert.deepEqual([open.responses, requests], [20, 20])
   assert.ok(open.latency.percentile(0) > 90e6, 'the stall of the first request delays all the others')
-})
-
-test("compareAndSwap() sends each key's last version, and fails if a write does not apply", async () => {
-  const etags = new Map<string, string>()
-  let writes = 0
-  await using server = createServer(({ url, headers }, response) => {
-    const applies = etags.has(url!) ? headers['if-match'] === etags.get(url!) : headers['if-none-match'] === '*'
-    etags.set(url!, `"${++writes}"`)
-    response.writeHead(applies ? 204 : 412, { ETag: etags.get(url!), 'Content-Length': 0 }).end()
-  })
-  const options = { ports: [await listen(server)], inFlight: 2, requests: compareAndSwap(new Dataset(5), 2, httpSwap) }
-  while (writes < 20 || etags.size < 4) assert.equal((await sendLoad(options, 5)).failures, 0)
-  assert.equal(etags.size, 4)
-  for (const url of etags.keys()) etags.set(url, '"other"')
-  await assert.rejects(sendLoad(options, 5), /A compare-and-swap of record \d failed: HTTP\/1.1 412/)
-
-  const headerOfRevision300 = [0x0a, 5, 0x08, 1, 0x18, 0xac, 0x02]
-  const versionOf = (...bytes: number[]) => etcdSwap.versionOf(Buffer.from(grpcMessage(Uint8Array.from(bytes))))
-  assert.deepEqual([versionOf(...headerOfRevision300, 0x10, 1), versionOf(...headerOfRevision300)], [300, undefined])
 })
 
 test('openLoop() counts the latency of a call from the time when it was due', async () => {

@@ -143,20 +143,13 @@ test('Failed calls count in the step in which they were due, and the chart shows
   assert.match(questionSections([result]), /0 of 12 failed \| strong writes: 3 of 6 failed .*partition\.svg\)$/s)
 })
 
-test('A limit of a metric has its own row, which says whether it is missed', () => {
-  const sunwise = { value: 900, metrics: { 'messages/op': 0.5 } }
-  const limits = { limit: 1000, metricLimits: { 'messages/op': 0.4 } }
-  const table = terminalTable([{ name: '', title: '', setup: '', unit: 'bytes/op', baselines: [], sunwise, ...limits }])
-  assert.match(table, /900 bytes\/op +at most 1,000 *\n.* 0\.5 messages\/op +at most 0\.4, missed/)
-})
-
 test('Publishing keeps the results of other published cases, and of cases with a missing baseline', () => {
   const sunwise = { value: 1, metrics: {} }
   const resultOf = (name: string, environment: string, isMissing = false) => ({
     ...{ name, environment, title: '', setup: '', unit: 'op/s' as const, sunwise },
     baselines: [{ name: 'other', usage: '', ...(isMissing ? {} : { medians: sunwise }) }],
   })
-  const published = ['memory-get', 'table-get', 'http-get', 'ycsb-a'].map((name) => resultOf(name, 'old'))
+  const published = ['memory-get', 'table-get', 'http-get', 'http-put'].map((name) => resultOf(name, 'old'))
   const merged = withNewResults(published, [resultOf('http-get', 'new'), resultOf('table-get', 'new', true)])
   assert.deepEqual(
     merged.map(({ name, environment }) => `${name} ${environment}`),

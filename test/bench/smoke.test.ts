@@ -14,7 +14,7 @@ const bench = (args: readonly string[], env = process.env) =>
   promisify(execFile)(process.execPath, [main, ...args], { env })
 
 /**
- * All cases take ten minutes. So the seed chooses every fourth, unless the scale is above 1. The large
+ * All cases take minutes. So the seed chooses every fourth, unless the scale is above 1. The large
  * cluster always runs, because it fails if a request does or a step does not end, and has no other test.
  */
 const cases = allCases
@@ -34,9 +34,9 @@ test('Each benchmark case measures Sunwise and its installed baselines (slow)', 
 })
 
 test('The benchmarks name a missing program, and run the other systems (slow)', async () => {
-  const { stdout, stderr } = await bench(['synced-put', 'redis-get', '--smoke', '--rounds', '1'], { PATH: '' })
+  const { stdout, stderr } = await bench(['synced-put', 'redis', '--smoke', '--rounds', '1'], { PATH: '' })
   assert.match(stderr, /Skipping RocksDB: db_bench is not on the PATH/)
-  assert.match(stderr, /Skipping redis-get-1, redis-get-16, redis-get-64: redis-benchmark is not on the PATH/)
+  assert.match(stderr, /Skipping redis-get-16, redis-set-16: redis-benchmark is not on the PATH/)
   assert.match(stdout, /RocksDB .* not installed/)
   assert.match(stdout, /lmdb .*x as fast/)
 })
