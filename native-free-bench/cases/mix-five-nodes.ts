@@ -5,13 +5,14 @@
  * A request has no single price. Each turn of a thread has a fixed cost, which the requests of that turn
  * share. So every setting is measured twice: pipelined at full speed, and at a low fixed rate.
  */
+
+import { createHistogram } from 'node:perf_hooks'
 import type { Client, QuorumLevel } from '../../src/client/connect.ts'
 import { connect } from '../harness/build.ts'
 import { type Case, type Measurement, type Metrics, type Settings, type Start, scaled } from '../harness/case.ts'
 import { threadMicrosOf, threadTimesOf } from '../harness/thread-times.ts'
 import { closedLoop, openLoop } from '../load/calls.ts'
 import { Dataset, isWriteOfMix, keyText, mixValueBytes } from '../load/dataset.ts'
-import { Histogram } from '../load/histogram.ts'
 import { httpMixRequest } from '../load/http-requests.ts'
 import { fill } from '../systems/fill.ts'
 import { readWork } from '../systems/node-usage.ts'
@@ -90,7 +91,7 @@ class MixCluster {
     } else {
       const call = () => this.#callClient(levels)
       if (perSecond === undefined) await closedLoop({ durationMs }, concurrency.inFlight, call)
-      else await openLoop({ durationMs, perSecond }, concurrency.inFlight, new Histogram(), call)
+      else await openLoop({ durationMs, perSecond }, concurrency.inFlight, createHistogram(), call)
     }
     return this.#sent - sentBefore
   }

@@ -5,6 +5,7 @@
 import { type Baseline, type Case, type Settings, type Start, scaled } from '../harness/case.ts'
 import { Dataset, mixValueBytes } from '../load/dataset.ts'
 import { httpMix } from '../load/http-requests.ts'
+import { percentBelowMs } from '../load/latency.ts'
 import { startFastify } from '../systems/fastify.ts'
 import {
   type Concurrency,
@@ -131,7 +132,7 @@ export const mixLatency: Case = {
       const { latency, micros } = await load.send(unpipelined, 2 * roundMs, latencyPerSecond)
       const [p50, p99] = [latency.percentile(50) / 1e6, latency.percentile(99) / 1e6]
       const metrics = { 'p50 ms': p50, 'p99 ms': p99, [serverCpu]: micros }
-      return { value: (100 * latency.countAtMost(1e6)) / latency.count(), metrics }
+      return { value: percentBelowMs(latency, 1), metrics }
     }
     return { run, close: load.close }
   },

@@ -1,7 +1,9 @@
 /** The load generator for libraries and clients: loops that call a function. */
+
+import type { RecordableHistogram } from 'node:perf_hooks'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Measurement, System } from '../harness/case.ts'
-import type { Histogram } from './histogram.ts'
+import { recordMs } from './latency.ts'
 
 /** Reading the clock after every call would cost as much as a fast call. */
 const callsPerClockRead = 1000
@@ -75,7 +77,7 @@ export async function measureReads(reads: number, inFlight: number, read: () => 
 export async function openLoop(
   { durationMs, perSecond }: { readonly durationMs: number; readonly perSecond: number },
   inFlight: number,
-  latency: Histogram,
+  latency: RecordableHistogram,
   call: (index: number) => unknown,
 ): Promise<void> {
   const startMs = performance.now()
@@ -84,6 +86,6 @@ export async function openLoop(
     const waitMs = dueMs - performance.now()
     if (waitMs > 0) await delay(waitMs)
     await call(index)
-    latency.record((performance.now() - dueMs) * 1e6)
+    recordMs(latency, performance.now() - dueMs)
   })
 }

@@ -8,9 +8,10 @@
  */
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
+import { createHistogram, type RecordableHistogram } from 'node:perf_hooks'
 import { connect as connectTls } from 'node:tls'
 import { GrpcConnection } from './grpc-connection.ts'
-import { Histogram } from './histogram.ts'
+import { recordMs } from './latency.ts'
 import { ResponseCounter } from './response-counter.ts'
 
 /** Builds the next request. */
@@ -42,7 +43,7 @@ export type LoadResult = {
   readonly failures: number
   readonly perSecond: number
   /** In nanoseconds. */
-  readonly latency: Histogram
+  readonly latency: RecordableHistogram
 }
 
 type Connection = {
@@ -83,7 +84,7 @@ class LoadRun {
   readonly #freeSlots: number[]
   /** When the request of each slot was sent (closed loop) or due (open loop). */
   readonly #sinceMs: Float64Array
-  readonly #latency = new Histogram()
+  readonly #latency = createHistogram()
   readonly #result = Promise.withResolvers<LoadResult>()
   #startMs = 0
   #sent = 0
@@ -205,7 +206,7 @@ class LoadRun {
 
   #onResponse(slot: number): void {
     const nowMs = performance.now()
-    this.#latency.record((nowMs - this.#sinceMs[slot]!) * 1e6)
+    recordMs(this.#latency, nowMs - this.#sinceMs[slot]!)
     this.#responses++
     this.#freeSlots.push(slot)
     this.#sendDue(nowMs)

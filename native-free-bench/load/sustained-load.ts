@@ -5,7 +5,8 @@
  * A timer drives it, which leaves the cores to the servers. Latency counts from the time when a
  * request was due, so it includes up to a millisecond of waiting for that timer.
  */
-import { Histogram } from './histogram.ts'
+import { createHistogram, type RecordableHistogram } from 'node:perf_hooks'
+import { recordMs } from './latency.ts'
 
 export type Failure = {
   readonly operation: string
@@ -29,7 +30,7 @@ export type Sender = Disposable & {
 export type Interval = {
   readonly successes: number
   /** Of all requests, also the failed ones, in nanoseconds. */
-  readonly latency: Histogram
+  readonly latency: RecordableHistogram
   readonly failures: readonly Failures[]
 }
 
@@ -40,7 +41,7 @@ export class SustainedLoad implements Disposable {
   readonly sender: Sender
   #inFlight = 0
   #successes = 0
-  #latency = new Histogram()
+  #latency = createHistogram()
   readonly #failures = new Map<string, Failures>()
   #sendDue = (): void => {}
   #isClosed = false
@@ -88,7 +89,7 @@ export class SustainedLoad implements Disposable {
   takeInterval(): Interval {
     const interval = { successes: this.#successes, latency: this.#latency, failures: [...this.#failures.values()] }
     this.#successes = 0
-    this.#latency = new Histogram()
+    this.#latency = createHistogram()
     this.#failures.clear()
     return interval
   }
@@ -122,7 +123,7 @@ export class SustainedLoad implements Disposable {
   }
 
   #count(dueMs: number, failure: Failure | undefined): void {
-    this.#latency.record((performance.now() - dueMs) * 1e6)
+    recordMs(this.#latency, performance.now() - dueMs)
     if (failure === undefined) this.#successes++
     else {
       const key = `${failure.operation} ${failure.code}`

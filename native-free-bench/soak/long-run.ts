@@ -4,11 +4,11 @@
  */
 import { appendFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { createHistogram } from 'node:perf_hooks'
 import { createInterface } from 'node:readline'
 import { RepairLimits, residentBytesMax } from '../../src/config.ts'
 import { describeEnvironment } from '../harness/machine.ts'
 import { Dataset, mixRecordBytes, mixValueBytes } from '../load/dataset.ts'
-import { Histogram } from '../load/histogram.ts'
 import { type Sender, SustainedLoad } from '../load/sustained-load.ts'
 import { fill } from '../systems/fill.ts'
 import { unpipelined } from '../systems/server-under-load.ts'
@@ -47,7 +47,7 @@ export class LongRun implements AsyncDisposable {
   private constructor(cluster: Cluster, options: LongRunOptions) {
     this.cluster = cluster
     this.#options = options
-    const takeInterval = () => this.#load?.takeInterval() ?? { successes: 0, latency: new Histogram(), failures: [] }
+    const takeInterval = () => this.#load?.takeInterval() ?? { successes: 0, latency: createHistogram(), failures: [] }
     this.recorder = new Recorder({ ...options, nodes: cluster.nodes, takeInterval })
   }
 

@@ -1,9 +1,9 @@
 /** Runs the steps of a long run one after another, and writes their samples to its recording. */
 import { join } from 'node:path'
+import { createHistogram, type RecordableHistogram } from 'node:perf_hooks'
 import { setTimeout as delay } from 'node:timers/promises'
 import { busyMs } from '../harness/machine.ts'
 import { rounded } from '../harness/statistics.ts'
-import { Histogram } from '../load/histogram.ts'
 import type { Interval } from '../load/sustained-load.ts'
 import { type NodeWork, readUsage, readWork, workBetween } from '../systems/node-usage.ts'
 import type { SunwiseNode } from '../systems/sunwise-servers.ts'
@@ -69,7 +69,7 @@ export class Recorder {
       (note): StepEnd => ({ type: 'step', step, hasFailed: false, note: typeof note === 'string' ? note : undefined }),
       (error: Error): StepEnd => ({ type: 'step', step, hasFailed: true, note: error.message }),
     )
-    const latency = new Histogram()
+    const latency = createHistogram()
     let end: StepEnd | undefined
     while (end === undefined) {
       end = await Promise.race([ended, delay(sampleMs, undefined, { ref: false })])
@@ -80,10 +80,10 @@ export class Recorder {
     return !end.hasFailed
   }
 
-  async #sample(step: StepName, stepLatency: Histogram): Promise<void> {
+  async #sample(step: StepName, stepLatency: RecordableHistogram): Promise<void> {
     const { nodes, takeInterval, print } = this.#options
     const { successes, latency, failures } = takeInterval()
-    stepLatency.merge(latency)
+    stepLatency.add(latency)
     const [before, now] = [this.#previous, { second: this.#second, busyMs: busyMs() }]
     this.#previous = now
     const seconds = rounded(now.second - before.second)
@@ -95,7 +95,7 @@ export class Recorder {
       successes,
       p50Ms: rounded(latency.percentile(50) / 1e6),
       p99Ms: rounded(latency.percentile(99) / 1e6),
-      maxMs: rounded(latency.max() / 1e6),
+      maxMs: rounded(latency.max / 1e6),
       stepP99Ms: rounded(stepLatency.percentile(99) / 1e6),
       failures,
       machineCpuSeconds: rounded((now.busyMs - before.busyMs) / 1000),

@@ -1,11 +1,12 @@
 /** Sunwise servers, used through `sunwise/client`. */
+
+import { createHistogram } from 'node:perf_hooks'
 import { setTimeout as delay } from 'node:timers/promises'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { connect } from '../harness/build.ts'
 import type { Measurement, System } from '../harness/case.ts'
 import { openLoop } from '../load/calls.ts'
 import { Dataset, keyBuffer, keyText } from '../load/dataset.ts'
-import { Histogram } from '../load/histogram.ts'
 import { httpGetsAndPuts } from '../load/http-requests.ts'
 import { sendLoad } from '../load/socket-load.ts'
 import { type ClientLoad, clientUnderLoad } from './client-under-load.ts'
@@ -104,7 +105,7 @@ export async function measureSlowdown(
     const request = call % 2 === 0 ? client.put(keyText(index), data.value(index)) : client.get(keyText(index))
     return request.catch(() => failures++)
   }
-  const [normal, disturbed] = [new Histogram(), new Histogram()]
+  const [normal, disturbed] = [createHistogram(), createHistogram()]
   await openLoop({ durationMs: phaseMs, perSecond }, 64, normal, operate)
   await disturb(() => openLoop({ durationMs: phaseMs, perSecond }, 64, disturbed, operate))
   return {

@@ -2,13 +2,14 @@
 import assert from 'node:assert/strict'
 import { createServer } from 'node:http'
 import { createServer as createHttp2Server } from 'node:http2'
+import { createHistogram } from 'node:perf_hooks'
 import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { openLoop } from '../../native-free-bench/load/calls.ts'
 import { grpcMessage } from '../../native-free-bench/load/grpc-connection.ts'
-import { Histogram } from '../../native-free-bench/load/histogram.ts'
 import { httpRequest } from '../../native-free-bench/load/http-requests.ts'
+import { percentBelowMs, recordMs } from '../../native-free-bench/load/latency.ts'
 import { LineCounter } from '../../native-free-bench/load/redis-requests.ts'
 import { ResponseCounter } from '../../native-free-bench/load/response-counter.ts'
 import { sendLoad } from '../../native-free-bench/load/socket-load.ts'
@@ -54,7 +55,7 @@ test('sendLoad() counts all HTTP responses, and open-loop latency starts when a 
   })
   const options = { ports: [await listen(server)], inFlight: 1, requests: [httpRequest('GET', '/')] }
   const closed = await sendLoad({ ...options, inFlight: 3 }, 20)
-  assert.deepEqual([closed.responses, closed.latency.count(), closed.failures], [requests, requests, 0])
+  assert.deepEqual([closed.responses, closed.latency.count, closed.failures], [requests, requests, 0])
 
   requests = 0
   let connections = 0
@@ -66,14 +67,23 @@ test('sendLoad() counts all HTTP responses, and open-loop latency starts when a 
   stallMs = 200
   const open = await sendLoad(options, 100, 200)
   assert.deepEqual([open.responses, requests], [20, 20])
-  assert.ok(open.latency.percentile(0) > 90e6, 'the stall of the first request delays all the others')
+  assert.ok(open.latency.min > 90e6, 'the stall of the first request delays all the others')
+})
+
+test('percentBelowMs() counts all latencies, including those of calls that started early', () => {
+  const latency = createHistogram()
+  for (let call = 0; call < 1000; call++) recordMs(latency, call - 0.5)
+  assert.deepEqual(
+    [0, 249, 2000].map((ms) => percentBelowMs(latency, ms)),
+    [0, 25, 100],
+  )
 })
 
 test('openLoop() counts the latency of a call from the time when it was due', async () => {
-  const latency = new Histogram()
+  const latency = createHistogram()
   await openLoop({ durationMs: 100, perSecond: 200 }, 1, latency, (index) => index === 0 && delay(200))
-  assert.equal(latency.count(), 20)
-  assert.ok(latency.percentile(0) > 90e6, 'the stall of the first call delays all the others')
+  assert.equal(latency.count, 20)
+  assert.ok(latency.min > 90e6, 'the stall of the first call delays all the others')
 })
 
 test('sendLoad() multiplexes gRPC calls on one connection, and counts errors', async () => {

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { createHistogram } from 'node:perf_hooks'
 import { test } from 'node:test'
 import { withBuild } from '../../native-free-bench/harness/build.ts'
 import { withDataDirectory } from '../../native-free-bench/harness/data-directory.ts'
-import { Histogram } from '../../native-free-bench/load/histogram.ts'
 import { drawRunChart } from '../../native-free-bench/soak/chart.ts'
 import { goalsOf, isMet, soakGoalsOf } from '../../native-free-bench/soak/goals.ts'
 import { checkDiskSpace } from '../../native-free-bench/soak/large-run.ts'
@@ -132,7 +132,7 @@ test('Long runs: a run is reported and drawn from its file, wherever it was inte
 
 test('Long runs: a step that throws is recorded as failed, and the next one runs', () =>
   withDataDirectory(async (output) => {
-    const takeInterval = () => ({ successes: 7, latency: new Histogram(), failures: [] })
+    const takeInterval = () => ({ successes: 7, latency: createHistogram(), failures: [] })
     const recorder = new Recorder({ output, nodes: [], takeInterval, print() {} })
     await recorder.begin(runOf('soak').setup)
     assert.equal(await recorder.step('join', () => Promise.reject(new Error('It broke.'))), false)

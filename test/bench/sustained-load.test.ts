@@ -52,5 +52,5 @@ test('SustainedLoad counts a stall also for the requests that waited for a conne
     response.end(url)
   })
   assert.equal(successes, 100)
-  assert.equal(latency.countAtMost(250e6), 0)
+  assert.ok(latency.min > 250e6)
 })
