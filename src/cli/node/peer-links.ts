@@ -23,8 +23,6 @@ type PeerLink = {
   readonly isBetweenSites: boolean
   isCut: boolean
   delayMs: number
-  /** Bytes delivered so far. */
-  bytes: number
 }
 
 export type ProxiedNode = {
@@ -95,10 +93,7 @@ class Flow {
       if (this.#waitingBytes <= waitingBytesMax) this.#from.resume()
       if (next.bytes === 'close') this.#to.destroy()
       else if (next.bytes === 'end') this.#to.end()
-      else {
-        this.#link.bytes += next.bytes.length
-        this.#to.write(next.bytes)
-      }
+      else this.#to.write(next.bytes)
     }
   }
 }
@@ -137,11 +132,6 @@ export class PeerLinks implements Disposable {
   flagsOf(name: string): string[] {
     const { port, advertised, site } = this.#endpoints.get(name)!
     return [`--peer=${peerHost}:${port}`, `--advertise=${advertised}`, ...(site ? [`--site=${site}`] : [])]
-  }
-
-  /** Bytes delivered from any site to another, in both directions. */
-  get bytesBetweenSites(): number {
-    return this.#allLinks().reduce((sum, link) => sum + (link.isBetweenSites ? link.bytes : 0), 0)
   }
 
   /** Whether any link is cut. */
@@ -193,7 +183,7 @@ export class PeerLinks implements Disposable {
     let link = links.get(to)
     if (link === undefined) {
       const isBetweenSites = site !== this.#endpoints.get(to)!.site
-      link = { isBetweenSites, isCut: false, delayMs: this.#usualDelayMs(isBetweenSites), bytes: 0 }
+      link = { isBetweenSites, isCut: false, delayMs: this.#usualDelayMs(isBetweenSites) }
       links.set(to, link)
     }
     return link

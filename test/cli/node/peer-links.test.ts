@@ -42,16 +42,14 @@ async function echoOf(socket: Socket, bytes: string | Buffer): Promise<Buffer> {
   return (await within('the echo', once(socket, 'data')))[0]
 }
 
-test('PeerLinks delays and counts the traffic between sites, and only that', async (t) => {
-  const { links, dial } = await threeNodes(t)
+test('PeerLinks delays the traffic between sites, and only that', async (t) => {
+  const { dial } = await threeNodes(t)
   const [near, far] = [await dial('east1', 'east2'), await dial('east1', 'west1')]
-  const [before, startMs] = [links.bytesBetweenSites, performance.now()]
+  const startMs = performance.now()
   const farEcho = echoOf(far, 'far')
-  await echoOf(near, 'near')
-  assert.ok(links.bytesBetweenSites - before <= 'far'.length, 'The near echo comes first')
+  assert.equal(String(await Promise.race([farEcho, echoOf(near, 'near')])), 'near')
   await farEcho
   assert.ok(performance.now() - startMs >= roundTripMs)
-  assert.equal(links.bytesBetweenSites - before, 2 * 'far'.length)
 })
 
 test('PeerLinks holds back the traffic of a site that is cut off, and delivers it afterwards', async (t) => {
