@@ -278,7 +278,7 @@ test('Every command, script, flag, variable and metric that the pages name exist
   const called = [...shell.matchAll(/^(?:\$ )?sunwise ([a-z]+)/gm)].map((match) => match[1]!)
   assert.ok(called.length > 20)
   for (const command of called) assert.ok(commands.includes(command), `There is no command ${command}`)
-  const programs = ['test/soak/restarts.ts', 'test/torture/torture.ts', 'test/sim/main.ts', 'test/sim/sweep.ts']
+  const programs = ['test/torture/torture.ts', 'test/sim/main.ts', 'test/sim/sweep.ts']
   const options = programs.map((path) => readFileSync(join(root, path), 'utf8')).join('\n')
   // Flags of docs/scripts/readme.ts, Node, curl, npm, tar, systemctl, docker, kubectl, helm, aws and esbuild.
   const foreign = [

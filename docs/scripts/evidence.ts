@@ -44,13 +44,13 @@ const kinds: readonly Kind[] = [
   },
   {
     run: 'restarts',
-    what: 'Ten times as much data as memory, with kills and restarts (`node test/soak/restarts.ts`)',
+    what: 'Ten times as much data as memory, with kills and restarts (`node test/torture/torture.ts --nodes 1`)',
     text: (runs) =>
       `${sum(runs, 'lives')} starts, ${sum(runs, 'kills')} kills, ${sum(runs, 'acknowledgedWrites')} acknowledged writes`,
   },
   {
     run: 'large',
-    what: 'A large store is loaded, backed up, restored and compared (`test/soak/large.ts` of that commit)',
+    what: 'A large store is loaded, backed up, restored and compared (by a test of that commit)',
     text: (runs) => {
       const last = latest(runs)
       return `latest run: ${thousands(last['records'])} records with ${mebibytes(last['memoryBytes'])} of memory, ${thousands(last['loadPerSecond'])} puts/s, ${thousands(last['readsPerSecond'])} gets/s, restart in ${thousands(last['restartMs'])} ms`

@@ -1,8 +1,8 @@
 /** Generates the storage figures of docs/operations/sizing.md from docs/evidence/large.json. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import type { LargeEvidence, LargeSize } from '../../native-free-bench/soak/large-node-run.ts'
 import { residentBytesMax, StorageLimits } from '../../src/config.ts'
-import type { LargeEvidence, LargeSize } from '../../test/soak/large.ts'
 import { originOf, tableLines } from './scale.ts'
 
 const GiB = 2 ** 30

@@ -7,7 +7,7 @@ import { clusterGet, clusterPut } from './cluster-get-put.ts'
 import { clusterIdle } from './cluster-idle.ts'
 import { coldGetConcurrent } from './cold-get.ts'
 import { httpGet, httpPut } from './http-get-put.ts'
-import { largeCluster, soak } from './long-runs.ts'
+import { largeCluster, largeNode, soak } from './long-runs.ts'
 import { memoryGet } from './memory-get.ts'
 import { mergingCases } from './merging.ts'
 import { mixCpu, mixCpuUnpipelined, mixLatency } from './mix.ts'
@@ -32,5 +32,5 @@ export const allCases: readonly Case[] = [
   ...sitesCases,
   ...redisCases,
   ...[mixCpu, mixCpuUnpipelined, mixFiveNodes, mixLatency],
-  ...[soak, largeCluster],
+  ...[soak, largeCluster, largeNode],
 ]

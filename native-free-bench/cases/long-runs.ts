@@ -1,10 +1,11 @@
-/** The runs that record samples while they last. docs/soak.md and docs/large-cluster.md describe them. */
+/** The long runs, which save their results while they last. */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import type { Case, Measurement, Settings } from '../harness/case.ts'
 import { resultsFolder } from '../harness/data-directory.ts'
 import { drawRunChart } from '../soak/chart.ts'
 import { isMet, largeGoalsOf, soakGoalsOf } from '../soak/goals.ts'
+import { runLargeNode } from '../soak/large-node-run.ts'
 import { runLargeCluster } from '../soak/large-run.ts'
 import type { LongRunOptions } from '../soak/long-run.ts'
 import type { Recording, RunName } from '../soak/recording.ts'
@@ -16,19 +17,25 @@ const minuteMs = 60_000
 const full = { shards: 2, quietMs: 10_000, peakMs: 15_000 }
 const smoke = { records: 2000, shards: 1, memoryMiB: 256, quietMs: 500, warmUpMsMax: 0, peakMs: 1000, peakShare: 0.05 }
 
-/** Gives a run its output directory, and prints its report. */
-async function record(
-  name: RunName,
-  { directory, isSmoke }: Settings,
-  run: (options: Pick<LongRunOptions, 'directory' | 'output' | 'print'>) => Promise<Recording>,
-): Promise<Recording> {
+/** Creates the directory for the output of a run. `evidence` is the file in it that can be published. */
+function createOutput(name: string, evidence: string, { directory, isSmoke }: Settings) {
   const time = new Date().toISOString().replace(/[-:]|\..*/g, '')
   const output = relative('.', join(isSmoke ? directory : resultsFolder, `${name}-${time}`))
   mkdirSync(output)
-  const publish = `node native-free-bench/tools/publish-soak.ts ${join(output, 'samples.jsonl')}`
-  console.error(`The samples, the nodes' log and the chart go to ${output}`)
+  const publish = `node native-free-bench/tools/publish-soak.ts ${join(output, evidence)}`
+  console.error(`The files of this run go to ${output}`)
   console.error(`To publish this run, also if it fails or is interrupted: ${publish}`)
-  const recording = await run({ directory, output, print: console.error })
+  return { output, publish }
+}
+
+/** Gives a run of a cluster its output directory, and prints its report. */
+async function record(
+  name: RunName,
+  settings: Settings,
+  run: (options: Pick<LongRunOptions, 'directory' | 'output' | 'print'>) => Promise<Recording>,
+): Promise<Recording> {
+  const { output, publish } = createOutput(name, 'samples.jsonl', settings)
+  const recording = await run({ directory: settings.directory, output, print: console.error })
   writeFileSync(join(output, 'chart.svg'), drawRunChart(recording))
   console.log(`\n${runReport(recording)}\n\nTo publish this run: ${publish}`)
   return recording
@@ -63,6 +70,12 @@ async function measureLargeCluster(settings: Settings): Promise<Measurement> {
   return { value: goals.failures.value }
 }
 
+async function measureLargeNode(settings: Settings): Promise<Measurement> {
+  const { isSmoke, keys = isSmoke ? 800 : 20_000_000 } = settings
+  const { sizes } = await runLargeNode(createOutput('large-node', 'large.json', settings).output, keys, isSmoke)
+  return { value: 1000 * sizes.at(-1)!.read.get.cpuMs }
+}
+
 export const soak: Case = {
   name: 'soak',
   title: 'Three nodes, then four: p99 after an hour at half the peak',
@@ -87,5 +100,17 @@ export const largeCluster: Case = {
   startsEmpty: true,
   runsOnce: true,
   sunwise: async (settings) => ({ run: () => measureLargeCluster(settings), close() {} }),
+  baselines: [],
+}
+
+export const largeNode: Case = {
+  name: 'large-node',
+  title: 'In the process: CPU time of a get, after a store has grown to 20 million keys',
+  setup: 'Values of 1 KB, two shards and 1 GiB. The process is killed and restarted at each of four sizes.',
+  unit: 'µs/op',
+  estimatedSeconds: 1800,
+  startsEmpty: true,
+  runsOnce: true,
+  sunwise: async (settings) => ({ run: () => measureLargeNode(settings), close() {} }),
   baselines: [],
 }

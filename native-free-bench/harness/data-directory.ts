@@ -1,6 +1,16 @@
 /** Directories for the data of the measured systems. */
 import { execFileSync } from 'node:child_process'
-import { closeSync, existsSync, fdatasyncSync, mkdirSync, mkdtempSync, openSync, readdirSync, rmSync } from 'node:fs'
+import {
+  closeSync,
+  existsSync,
+  fdatasyncSync,
+  mkdirSync,
+  mkdtempSync,
+  openSync,
+  readdirSync,
+  rmSync,
+  statSync,
+} from 'node:fs'
 import { join } from 'node:path'
 
 /** Git ignores this folder. */
@@ -21,6 +31,12 @@ export async function withDataDirectory<Result>(use: (directory: string) => Prom
     process.off('exit', remove)
     remove()
   }
+}
+
+/** Returns the size of all files below a directory, even if a compaction deletes some meanwhile. */
+export function bytesIn(directory: string): number {
+  const names = readdirSync(directory, { recursive: true, encoding: 'utf8' })
+  return names.reduce((sum, name) => sum + (statSync(join(directory, name), { throwIfNoEntry: false })?.size ?? 0), 0)
 }
 
 /**

@@ -78,7 +78,12 @@ export function cpuMicrosOf(pid: number): number {
   return (Number(fields[11]) + Number(fields[12])) * tickMicros
 }
 
-/** Returns the number of bytes that all threads of this process have written. */
-export function bytesWritten(): number {
-  return Number(/^wchar: (\d+)$/m.exec(readFileSync('/proc/self/io', 'latin1'))![1])
+/** Returns a number from a file of /proc/PID. It covers all threads of the process. */
+export function procField(pid: number, file: 'status' | 'io', name: string): number {
+  return Number(new RegExp(`^${name}:\\s+(\\d+)`, 'm').exec(readFileSync(`/proc/${pid}/${file}`, 'latin1'))![1])
 }
+
+/** Returns the number of bytes that this process has written. */
+export const bytesWritten = (): number => procField(process.pid, 'io', 'wchar')
+
+export const peakResidentBytes = (pid = process.pid): number => 1024 * procField(pid, 'status', 'VmHWM')

@@ -28,7 +28,7 @@ const idleCores = 0.1
 const idleWaitMs = 10_000
 const idleSampleMs = 250
 /** More background load than this gives the result a warning. */
-const busyCoresMax = 0.5
+export const busyCoresMax = 0.5
 /** In any other unit, 0 means that the measurement has failed. */
 const unitsWithZero: readonly Unit[] = ['% below 1 ms', 'failed requests', 'round trips']
 

@@ -1,7 +1,7 @@
 /** Reads what a running node uses: from its metrics, from Linux and from its directory. */
-import { readdir, readFile, stat } from 'node:fs/promises'
+import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { cpuMicrosOf } from '../harness/machine.ts'
+import { cpuMicrosOf, peakResidentBytes, procField } from '../harness/machine.ts'
 import { threadMicrosOf } from '../harness/thread-times.ts'
 import type { SunwiseNode } from './sunwise-servers.ts'
 
@@ -58,14 +58,7 @@ export async function readMetric(node: SunwiseNode, name: string): Promise<numbe
   return sum(series)
 }
 
-/** Returns a function that looks up the numbers in a file of /proc/PID. */
-async function readProcFile({ pid }: SunwiseNode, name: 'status' | 'io'): Promise<(field: string) => number> {
-  const text = await readFile(`/proc/${pid}/${name}`, 'latin1')
-  return (field) => Number(new RegExp(`^${field}:\\s+(\\d+)`, 'm').exec(text)![1])
-}
-
 export async function readUsage(node: SunwiseNode): Promise<NodeUsage> {
-  const kibibytesOf = await readProcFile(node, 'status')
   let [diskBytes, logAndReserveBytes] = [0, 0]
   for (const path of await readdir(node.directory, { recursive: true })) {
     // A compaction may have deleted the file.
@@ -74,8 +67,8 @@ export async function readUsage(node: SunwiseNode): Promise<NodeUsage> {
     if (path.startsWith('log/') || path === 'reserve') logAndReserveBytes += bytes
   }
   return {
-    residentBytes: 1024 * kibibytesOf('VmRSS'),
-    residentBytesPeak: 1024 * kibibytesOf('VmHWM'),
+    residentBytes: 1024 * procField(node.pid, 'status', 'VmRSS'),
+    residentBytesPeak: peakResidentBytes(node.pid),
     diskBytes,
     logAndReserveBytes,
     keys: await readMetric(node, 'sunwise_shard_records'),
@@ -86,12 +79,11 @@ export async function readUsage(node: SunwiseNode): Promise<NodeUsage> {
 export async function readWork(node: SunwiseNode): Promise<NodeWork> {
   const metrics = await fetchMetrics(node)
   const counts = Object.entries(workMetrics).map(([figure, name]) => [figure, sum(seriesOf(metrics, name))])
-  const bytesOf = await readProcFile(node, 'io')
   return {
     cpuSeconds: cpuMicrosOf(node.pid) / 1e6,
     compilerSeconds: threadMicrosOf([node.pid]).compiler / 1e6,
-    readBytes: bytesOf('rchar'),
-    deviceReadBytes: bytesOf('read_bytes'),
+    readBytes: procField(node.pid, 'io', 'rchar'),
+    deviceReadBytes: procField(node.pid, 'io', 'read_bytes'),
     ...Object.fromEntries(counts),
   }
 }

@@ -32,10 +32,16 @@ test('Benchmarks: folders do not import each other in circles', () => {
   assertNoCycle(ofFolders.filter(({ from, to }) => from !== to))
 })
 
-/** The parts of src/ that generate load or format results. No case measures them. */
+/** The parts of src/ that generate load, read counters or format results. No case measures them. */
 const helpers = [
   ...['base/assert', 'base/seeded-random', 'client/response-parser', 'cluster/slots', 'config'],
-  ...['cli/node/peer-links', 'cli/quantity', 'cli/text-table'],
+  ...[
+    'cli/node/peer-links',
+    'cli/quantity',
+    'cli/text-table',
+    'monitoring/metrics/metric-table',
+    'storage/shard-memory',
+  ],
 ].map((name) => `../src/${name}.ts`)
 
 test('Benchmarks: the library and the client come from the build, not from the sources', () => {

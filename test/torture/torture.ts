@@ -1,36 +1,20 @@
-/**
- * `node test/torture/torture.ts --minutes N [--nodes 3|5] [--seed S] [--faults a,b]` tests a
- * cluster of real processes under faults and load (torture-run.ts).
- *
- * The seed determines the faults and the workload, but not their exact timing, so a seed does not
- * reproduce a run exactly. A summary is appended to docs/evidence/runs.jsonl.
- *
- * Exit codes: 1 if anything was wrong, 2 for invalid arguments. After a failure, the directory with
- * data, logs, faults and histories is kept.
- */
-import { execFileSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
-import { appendFileSync, mkdirSync } from 'node:fs'
+import { appendFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { sourceUnderTest } from '../source-under-test.ts'
-import { type TortureFault, TortureRun, tortureFaults } from './torture-run.ts'
+import { builtProgram } from '../support/built-program.ts'
+import { RestartRun } from './restart-run.ts'
+import { TortureRun, tortureFaults } from './torture-run.ts'
 
 const project = join(import.meta.dirname, '..', '..')
 const clients = 12
 const strikeMs = 40_000
 const pauseMsMax = 4_000
 
-type Plan = {
-  readonly minutes: number
-  readonly nodes: number
-  readonly seed: number
-  readonly faults: readonly TortureFault[]
-}
-
 /** Parses the arguments. Returns undefined if they are invalid. */
-function planOf(): Plan | undefined {
+function planOf() {
   try {
     const { values } = parseArgs({
       options: {
@@ -38,64 +22,65 @@ function planOf(): Plan | undefined {
         nodes: { type: 'string', default: '3' },
         seed: { type: 'string', default: String(randomInt(2 ** 31)) },
         faults: { type: 'string', default: tortureFaults.join(',') },
+        shards: { type: 'string', default: '2' },
+        times: { type: 'string', default: '10' },
       },
     })
     const [minutes, nodes, seed] = [Number(values.minutes), Number(values.nodes), Number(values.seed)]
     const words = values.faults.split(',').filter((word) => word !== '')
     const faults = tortureFaults.filter((fault) => words.includes(fault))
-    const isRight = minutes > 0 && Number.isInteger(nodes) && nodes >= 3 && nodes <= 9 && Number.isSafeInteger(seed)
-    return isRight && faults.length === words.length ? { minutes, nodes, seed, faults } : undefined
+    const [shardsMax, times] = [Number(values.shards), Number(values.times)]
+    const isInRange = minutes > 0 && times > 0 && shardsMax > 0 && (nodes === 1 || (nodes >= 3 && nodes <= 9))
+    const isRight = isInRange && [nodes, seed, shardsMax].every(Number.isSafeInteger) && faults.length === words.length
+    return isRight ? { minutes, nodes, seed, faults, shardsMax, times } : undefined
   } catch {
     return undefined
   }
 }
 
+function clusterFigures({ rounds, faultCounts, stats, strongStats: strong }: TortureRun): object {
+  const strongCalls = strong.ok + strong.refused + strong.failed + strong.unknown
+  return { rounds, faults: faultCounts, ...stats, strongCalls, strong }
+}
+
 const plan = planOf()
 if (plan === undefined) {
-  const usage = 'Usage: node test/torture/torture.ts [--minutes N] [--nodes 3 to 9] [--seed S] [--faults a,b]'
-  process.stderr.write(`${usage}\nFaults: ${tortureFaults.join(', ')}\n`)
+  console.error('Usage: node test/torture/torture.ts [--minutes N] [--seed S] [--nodes 3 to 9] [--faults a,b]')
+  console.error('       node test/torture/torture.ts [--minutes N] [--seed S] --nodes 1 [--shards N] [--times N]')
+  console.error(`Faults: ${tortureFaults.join(', ')}`)
   process.exit(2)
 }
 // Read before the run because the working tree may change during it.
 const source = sourceUnderTest()
-execFileSync(process.execPath, [join(project, 'deploy', 'build.ts')], { stdio: 'inherit' })
+const { minutes, nodes, seed, faults, shardsMax, times } = plan
+const common = { random: new SeededRandom(seed), program: builtProgram(), say: console.log }
 const beganMs = performance.now()
-const { minutes, nodes, seed, faults } = plan
-await using run = new TortureRun({
-  nodes,
-  random: new SeededRandom(seed),
-  faults,
-  clients,
-  strikeMs,
-  pauseMsMax,
-  program: join(project, 'dist', 'main.js'),
-  say: (line) => void process.stdout.write(`${line}\n`),
-})
-run.say(`torture of ${minutes} minutes, ${nodes} nodes; seed ${seed}; ${faults.join(', ')}; ${run.cluster.directory}`)
+await using run =
+  nodes === 1
+    ? new RestartRun({ ...common, shardsMax, times })
+    : new TortureRun({ ...common, nodes, faults, clients, strikeMs, pauseMsMax })
+const { directory } = run instanceof TortureRun ? run.cluster : run
+run.say(
+  `torture of ${minutes} minutes; seed ${seed}; ${nodes === 1 ? 'one node' : `${nodes} nodes; ${faults.join(', ')}`}; ${directory}`,
+)
 // An interrupted run must not leave processes or files behind.
 for (const signal of ['SIGINT', 'SIGTERM'] as const) {
   process.once(signal, () => run[Symbol.asyncDispose]().finally(() => process.exit(1)))
 }
 await run.run(minutes * 60_000)
-const { ok, refused, failed, unknown } = run.strongStats
 const line = {
-  run: 'torture',
+  run: nodes === 1 ? 'restarts' : 'torture',
   at: new Date().toISOString(),
   ...source,
   minutes,
   nodes,
   seed,
-  rounds: run.rounds,
-  faults: run.faultCounts,
-  ...run.stats,
-  strongCalls: ok + refused + failed + unknown,
-  strong: run.strongStats,
+  ...(run instanceof TortureRun ? clusterFigures(run) : { shardsMax, times, ...run.figures }),
   refusals: Object.fromEntries(run.refusals),
   failures: run.violations.length,
   seconds: Math.round((performance.now() - beganMs) / 1000),
 }
-mkdirSync(join(project, 'docs', 'evidence'), { recursive: true })
 appendFileSync(join(project, 'docs', 'evidence', 'runs.jsonl'), `${JSON.stringify(line)}\n`)
 run.say(JSON.stringify(line))
-if (run.violations.length > 0) run.say(`wrong; seed ${seed}; the directory ${run.cluster.directory} is kept`)
+if (run.violations.length > 0) run.say(`wrong; seed ${seed}; the directory ${directory} is kept`)
 process.exitCode = run.violations.length === 0 ? 0 : 1

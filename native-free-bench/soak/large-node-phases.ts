@@ -1,6 +1,6 @@
-/** The phases of large.ts. Each runs in a new process, which opens the store and reports figures. */
+/** The phases of large-node-run.ts. Each runs in a new process, which ends by a kill. */
 import assert from 'node:assert/strict'
-import { readdirSync, readFileSync, statSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Worker } from 'node:worker_threads'
@@ -9,7 +9,10 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { LocalStore } from '../../src/index.ts'
 import { sumOverShards } from '../../src/monitoring/metrics/metric-table.ts'
 import { ControlWord, type ShardMemory } from '../../src/storage/shard-memory.ts'
-import { applicationLogger } from '../support/event-log.ts'
+import { applicationLogger } from '../../test/support/event-log.ts'
+import { open } from '../harness/build.ts'
+import { bytesIn } from '../harness/data-directory.ts'
+import { bytesWritten, peakResidentBytes, procField } from '../harness/machine.ts'
 
 export type Phase = {
   readonly name: 'load' | 'read' | 'delete'
@@ -18,10 +21,11 @@ export type Phase = {
   /** `load` writes the keys from `firstKey` on. Afterwards the store has `keys` keys. */
   readonly firstKey: number
   readonly keys: number
+  readonly isSmoke: boolean
 }
 
 /** What all threads of the process have used. `reads` counts read system calls of any kind. */
-export type Cost = {
+type Cost = {
   readonly ms: number
   readonly cpuMs: number
   readonly reads: number
@@ -32,7 +36,7 @@ export type Figures = { readonly [Name in Phase['name']]: Awaited<ReturnType<Lar
 export const valueBytes = 1024
 export const shards = 2
 export const keysPerUser = 10
-export const batchKeys = 500
+const batchKeys = 500
 const batchesInFlight = 4
 const gets = 10_000
 const lists = 3
@@ -51,19 +55,9 @@ function valueAt(index: number): Uint8Array {
   return noise.subarray(start, start + valueBytes)
 }
 
-const procField = (file: string, name: string): number =>
-  Number(new RegExp(`${name}:\\s+(\\d+)`).exec(readFileSync(`/proc/self/${file}`, 'utf8'))![1])
-const peakResidentBytes = (): number => 1024 * procField('status', 'VmHWM')
-
-const bytesIn = (directory: string): number =>
-  (readdirSync(directory, { recursive: true }) as string[]).reduce(
-    (sum, name) => sum + (statSync(join(directory, name), { throwIfNoEntry: false })?.size ?? 0),
-    0,
-  )
-
 function used(): Cost {
   const { user, system } = process.cpuUsage()
-  const io = { reads: procField('io', 'syscr'), writtenBytes: procField('io', 'wchar') }
+  const io = { reads: procField(process.pid, 'io', 'syscr'), writtenBytes: bytesWritten() }
   return { ms: performance.now(), cpuMs: (user + system) / 1000, ...io }
 }
 
@@ -76,7 +70,7 @@ async function costOf(times: number, work: () => Promise<unknown>): Promise<Cost
   return { ms: mean('ms'), cpuMs: mean('cpuMs'), reads: mean('reads'), writtenBytes: mean('writtenBytes') }
 }
 
-export class LargeStore {
+class LargeStore {
   readonly #phase: Phase
   #store!: LocalStore
   #controls: readonly ShardMemory['control'][] = []
@@ -134,10 +128,7 @@ export class LargeStore {
     return { deletes, settle, space: this.#space(), residentBytes: peakResidentBytes() }
   }
 
-  /** Opens the built package, as users do. Threads that run TypeScript need more memory. */
   async #open(): Promise<void> {
-    const built = join(import.meta.dirname, '..', '..', 'dist', 'index.js')
-    const { open } = (await import(built)) as typeof import('../../src/index.ts')
     const { directory: dir, memoryBytes } = this.#phase
     const logger = applicationLogger((line) => process.stderr.write(`${line}\n`))
     // The check for damage would add its reads to those of gets and lists.
@@ -188,6 +179,7 @@ export class LargeStore {
 
   /** Waits until no compaction has run for `forMs`. */
   async #settle(forMs: number): Promise<void> {
+    if (this.#phase.isSmoke) return
     const isCompacting = (): boolean =>
       this.#controls.some((control) => Atomics.load(new Int32Array(control), ControlWord.runningCompactions) > 0)
     for (let busyMs = performance.now(); performance.now() - busyMs < forMs; await delay(100)) {
@@ -204,4 +196,10 @@ export class LargeStore {
   async #list(prefix: string, matches: number): Promise<void> {
     assert.equal((await Array.fromAsync(this.#store.list({ prefix }))).length, matches, prefix)
   }
+}
+
+if (import.meta.main) {
+  const phase = JSON.parse(process.argv[2]!) as Phase
+  writeFileSync(process.argv[3]!, JSON.stringify(await new LargeStore(phase)[phase.name]()))
+  process.kill(process.pid, 'SIGKILL')
 }

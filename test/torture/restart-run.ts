@@ -1,6 +1,4 @@
 /**
- * Restart test: `node test/soak/restarts.ts --minutes N [--seed S] [--shards N] [--times N]`
- *
  * Runs a server with far more data than memory under mixed load. The server is stopped, killed and
  * restarted with other numbers of shards. At the end, all data is read back by get and by list.
  *
@@ -14,28 +12,22 @@
  * Each client writes only its own keys. So the writes of a key are ordered, and a `Witness`
  * knows the allowed results. Keys of a group share a hash tag, which keeps the list of a group
  * short.
- *
- * The seed determines the requests, not their timing, so a seed does not repeat a run exactly.
- *
- * Appends one line of results to docs/evidence/runs.jsonl. Exit code 1: something was wrong, and
- * the directory is kept. Exit code 2: invalid arguments.
  */
 
-import { execFileSync } from 'node:child_process'
-import { randomInt } from 'node:crypto'
-import { appendFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { parseArgs } from 'node:util'
-import { SeededRandom } from '../../src/base/seeded-random.ts'
+import { bytesIn } from '../../native-free-bench/harness/data-directory.ts'
+import { peakResidentBytes } from '../../native-free-bench/harness/machine.ts'
+import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { residentBytesMax } from '../../src/config.ts'
 import { type HttpResponse, problemOf, ServerProcess } from '../process/server-process.ts'
-import { sourceUnderTest } from '../source-under-test.ts'
 import { forEachConcurrently, range } from '../support/concurrency.ts'
 import { Load } from '../support/load.ts'
 import { type Interval, Witness } from '../support/witness.ts'
-import { SoakValues } from './soak-values.ts'
+import { NumberedValues } from './numbered-values.ts'
+import type { RunOptions } from './torture-run.ts'
 
 const MiB = 1024 * 1024
 const clients = 16
@@ -48,84 +40,95 @@ const valueBytesMean = 5200
 const memoryOfShard = 70 * MiB
 /** Tolerance between the clock that is read around a request and the clock of the server. */
 const clockSlackMs = 20
-const wrongMax = 20
-const project = join(import.meta.dirname, '..', '..')
+const violationsMax = 20
 const durabilities = ['sync', 'interval', 'os'] as const
-/**
- * The compiled program, as users install it. Threads that run TypeScript need some ten megabytes
- * more each.
- */
-const program = join(project, 'dist', 'main.js')
 
-type Plan = {
-  readonly minutes: number
-  readonly seed: number
+type RestartOptions = Pick<RunOptions, 'random' | 'say'> & {
+  /** A build, because threads that run TypeScript would exceed the limit on memory. */
+  readonly program: string
   readonly shardsMax: number
+  /** The live data, as a multiple of the server's memory. */
   readonly times: number
 }
 
-/** One run over one directory. */
-class RestartRun {
+export class RestartRun implements AsyncDisposable {
   readonly directory = mkdtempSync(join(tmpdir(), 'sunwise-restarts-'))
-  readonly wrong: string[] = []
+  readonly violations: string[] = []
   readonly refusals = new Map<string, number>()
   readonly witness = new Witness<number, number>()
   readonly stats = { lives: 0, kills: 0, stops: 0, puts: 0, deletes: 0, expiring: 0, gets: 0, lists: 0 }
   readonly keys: number
   memoryBytesMost = 0
   diskBytesMost = 0
-  filledBytes = 0
-  readonly #plan: Plan
+  readonly #options: RestartOptions
   readonly #random: SeededRandom
-  readonly #values: SoakValues
+  readonly #values: NumberedValues
   readonly #started = performance.now()
   #writes = 0
+  #server: ServerProcess | undefined
 
-  constructor(plan: Plan) {
-    this.#plan = plan
-    this.#random = new SeededRandom(plan.seed)
-    this.#values = new SoakValues((into) => this.#random.fill(into))
-    const groups = Math.ceil((this.memoryBytes * plan.times) / valueBytesMean / groupKeys / clients)
+  constructor(options: RestartOptions) {
+    this.#options = options
+    this.#random = options.random
+    this.#values = new NumberedValues((into) => this.#random.fill(into))
+    const groups = Math.ceil((this.memoryBytes * options.times) / valueBytesMean / groupKeys / clients)
     this.keys = groups * groupKeys * clients
   }
 
   /** Memory of the server in bytes, shared by all shards. */
   get memoryBytes(): number {
-    return this.#plan.shardsMax * memoryOfShard
+    return this.#options.shardsMax * memoryOfShard
   }
 
-  get seconds(): number {
-    return Math.round((performance.now() - this.#started) / 1000)
+  /** The figures of the run, for docs/evidence/runs.jsonl. */
+  get figures(): object {
+    const { keys, memoryBytes, memoryBytesMost, diskBytesMost, stats } = this
+    const { acknowledgedWrites, unknownWrites } = this.witness
+    return { keys, memoryBytes, memoryBytesMost, diskBytesMost, ...stats, acknowledgedWrites, unknownWrites }
   }
 
-  async run(): Promise<void> {
-    await using first = await this.#start(this.#plan.shardsMax, 'os')
+  /** Fills the server, and then restarts it for `durationMs`, or until the first violation. */
+  run(durationMs: number): Promise<void> {
+    return this.#run(durationMs).catch((error: Error) => this.#note(error.stack ?? String(error)))
+  }
+
+  /** Ends the server. Keeps the directory only after a violation. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    const isRight = this.violations.length === 0
+    await this.#server?.kill()
+    if (isRight) rmSync(this.directory, { recursive: true, force: true })
+  }
+
+  async #run(durationMs: number): Promise<void> {
+    await using first = await this.#start(this.#options.shardsMax, 'os')
     await this.#fill(first)
     await this.#end(first, false)
-    const byMs = performance.now() + this.#plan.minutes * 60_000
-    while (performance.now() < byMs && this.wrong.length === 0) {
+    const byMs = performance.now() + durationMs
+    while (performance.now() < byMs && this.violations.length === 0) {
       await using server = await this.#start(
-        this.#random.between(1, this.#plan.shardsMax),
+        this.#random.between(1, this.#options.shardsMax),
         this.#random.pick(durabilities),
       )
       await this.#poll(server, 400)
       const uptimeMs = Math.min(byMs - performance.now(), this.#random.between(3000, 20_000))
       await this.#load(server, Math.max(1000, uptimeMs), this.#random.chance(2, 3))
     }
-    if (this.wrong.length > 0) return
-    await using last = await this.#start(this.#plan.shardsMax, 'sync')
+    if (this.violations.length > 0) return
+    await using last = await this.#start(this.#options.shardsMax, 'sync')
     await this.#verify(last)
     await this.#end(last, false)
   }
 
   say(text: string): void {
-    process.stdout.write(`${String(this.seconds).padStart(6)} s  ${text}\n`)
+    this.#options.say(`${((performance.now() - this.#started) / 1000).toFixed(1).padStart(8)} s  ${text}`)
   }
 
   async #start(shards: number, durability: string): Promise<ServerProcess> {
     const begun = performance.now()
     const flags = ['--shards', String(shards), '--durability', durability, '--memory', `${this.memoryBytes / MiB}mb`]
-    const server = await ServerProcess.start(this.directory, { flags, program })
+    const server = new ServerProcess(this.directory, { flags, program: this.#options.program })
+    this.#server = server
+    if (!(await server.isReady())) throw new Error(`The server did not start: ${server.stderr}`)
     await server.untilServing()
     this.stats.lives++
     const { recoveredRecords } = server.ready
@@ -149,46 +152,26 @@ class RestartRun {
   }
 
   #measure(server: ServerProcess): void {
-    const status = readFileSync(`/proc/${server.pid}/status`, 'utf8')
-    const kilobytes = Number(/VmHWM:\s+(\d+)/.exec(status)?.[1] ?? 0)
-    this.memoryBytesMost = Math.max(this.memoryBytesMost, kilobytes * 1024)
-    const bound = residentBytesMax(this.memoryBytes)
-    if (kilobytes * 1024 > bound) {
-      this.#note(`It had ${Math.round(kilobytes / 1024)} MiB in memory, and may have ${Math.round(bound / MiB)}`)
-    }
-    this.diskBytesMost = Math.max(this.diskBytesMost, this.#diskBytes())
-  }
-
-  #diskBytes(): number {
-    let bytes = 0
-    for (const name of readdirSync(this.directory, { recursive: true }) as string[]) {
-      bytes += statSync(join(this.directory, name), { throwIfNoEntry: false })?.size ?? 0
-    }
-    return bytes
+    const [bytes, bound] = [peakResidentBytes(server.pid), residentBytesMax(this.memoryBytes)]
+    if (bytes > bound) this.#note(`The server had ${bytes} bytes in memory, but may have only ${bound}`)
+    this.memoryBytesMost = Math.max(this.memoryBytesMost, bytes)
+    this.diskBytesMost = Math.max(this.diskBytesMost, bytesIn(this.directory))
   }
 
   #note(problem: string): void {
-    if (this.wrong.length < wrongMax) this.say(`WRONG: ${problem}`)
-    this.wrong.push(problem)
+    if (this.violations.length < violationsMax) this.say(`WRONG: ${problem}`)
+    this.violations.push(problem)
   }
 
   /** Writes every key once. */
   async #fill(server: ServerProcess): Promise<void> {
-    let filled = 0
-    const ticking = setInterval(() => {
-      this.say(`fill: ${filled} of ${this.keys} keys, ${Math.round(this.filledBytes / MiB)} MiB`)
-    }, 10_000)
-    try {
-      await forEachConcurrently(range(this.keys), clients, async (key) => {
-        filled = key
-        while (!(await this.#put(server, key, 0))) await sleep(5)
-      })
-    } finally {
-      clearInterval(ticking)
-    }
-    this.say(
-      `filled: ${this.keys} keys, ${Math.round(this.filledBytes / MiB)} MiB, memory ${this.memoryBytes / MiB} MiB`,
-    )
+    await forEachConcurrently(range(this.keys), clients, async (key) => {
+      if (key % 50_000 === 0) this.say(`fill: key ${key} of ${this.keys}`)
+      while (!(await this.#put(server, key, 0))) {
+        if (server.isGone) throw new Error(`The server ended during the fill: ${server.stderr.slice(-2000)}`)
+        await sleep(5)
+      }
+    })
   }
 
   /** Runs mixed load for `uptimeMs`, then kills or stops the server under load. */
@@ -197,7 +180,7 @@ class RestartRun {
     const random = this.#random.fork(`life ${this.stats.lives}`)
     const randoms = Array.from({ length: clients }, (_, client) => random.fork(`client ${client}`))
     const load = new Load(clients, async (client) =>
-      server.isGone || this.wrong.length > 0 ? 'done' : this.#operate(server, client, randoms[client]!),
+      server.isGone || this.violations.length > 0 ? 'done' : this.#operate(server, client, randoms[client]!),
     )
     await Promise.race([sleep(uptimeMs), server.exited])
     if (server.isGone) this.#note(`The server ended under load: ${server.stderr.slice(-2000)}`)
@@ -206,7 +189,7 @@ class RestartRun {
     await load.stop()
     const writes = this.witness.acknowledgedWrites - before
     this.say(
-      `${isKill ? 'killed' : 'stopped'} after ${Math.round(uptimeMs / 1000)} s: ${writes} writes; disk ${Math.round(this.#diskBytes() / MiB)} MiB`,
+      `${isKill ? 'killed' : 'stopped'} after ${Math.round(uptimeMs / 1000)} s: ${writes} writes; disk ${Math.round(bytesIn(this.directory) / MiB)} MiB`,
     )
   }
 
@@ -233,9 +216,7 @@ class RestartRun {
     this.stats.puts++
     if (ttlMs > 0) this.stats.expiring++
     const expiry = ttlMs === 0 ? undefined : { fromMs: fromMs + ttlMs, toMs: Date.now() + clockSlackMs + ttlMs }
-    const isKnown = this.#recorded(key, response, write, expiry)
-    if (isKnown) this.filledBytes += value.length
-    return isKnown
+    return this.#recorded(key, response, write, expiry)
   }
 
   async #delete(server: ServerProcess, key: number): Promise<void> {
@@ -319,7 +300,7 @@ class RestartRun {
     await forEachConcurrently(keys, clients, async (key) => {
       if (key % 50_000 === 0) this.say(`verify: key ${key} of ${this.keys}`)
       while (!(await this.#get(server, key))) {
-        if (server.isGone || this.wrong.length > wrongMax) return void keys.return(undefined)
+        if (server.isGone || this.violations.length > violationsMax) return void keys.return(undefined)
         await sleep(5)
       }
     })
@@ -359,68 +340,3 @@ const bytesOf = ({ value, value64 }: ListedRow): Buffer =>
   value64 === undefined ? Buffer.from(value ?? '') : Buffer.from(value64, 'base64url')
 const nameOf = (key: number): string => `{${Math.floor(key / groupKeys)}}${key % groupKeys}`
 const pathOf = (key: number): string => `/v1/kv/default/${encodeURIComponent(nameOf(key))}`
-
-/** Returns the parsed arguments, or `undefined` if they are invalid. */
-function planOf(): Plan | undefined {
-  try {
-    const { values } = parseArgs({
-      options: {
-        minutes: { type: 'string', default: '3' },
-        seed: { type: 'string', default: String(randomInt(2 ** 31)) },
-        shards: { type: 'string', default: '2' },
-        times: { type: 'string', default: '10' },
-      },
-    })
-    const plan = {
-      minutes: Number(values.minutes),
-      seed: Number(values.seed),
-      shardsMax: Number(values.shards),
-      times: Number(values.times),
-    }
-    const isRight = plan.minutes > 0 && plan.times > 0 && Number.isInteger(plan.shardsMax) && plan.shardsMax > 0
-    return isRight && Number.isSafeInteger(plan.seed) ? plan : undefined
-  } catch {
-    return undefined
-  }
-}
-
-const plan = planOf()
-if (plan === undefined) {
-  process.stderr.write(
-    'Usage: node test/soak/restarts.ts [--minutes N] [--seed S] [--shards N at most] [--times N the memory]\n',
-  )
-  process.exit(2)
-}
-// Read before the run, because files may change meanwhile.
-const source = sourceUnderTest()
-execFileSync(process.execPath, [join(project, 'deploy', 'build.ts')], { stdio: 'inherit' })
-const restarts = new RestartRun(plan)
-restarts.say(`run of ${plan.minutes} minutes; seed ${plan.seed}; ${restarts.directory}`)
-try {
-  await restarts.run()
-} catch (error) {
-  restarts.wrong.push(String(error))
-  process.stderr.write(`${error instanceof Error ? error.stack : error}\n`)
-}
-const line = {
-  run: 'restarts',
-  at: new Date().toISOString(),
-  ...source,
-  ...plan,
-  keys: restarts.keys,
-  memoryBytes: restarts.memoryBytes,
-  memoryBytesMost: restarts.memoryBytesMost,
-  diskBytesMost: restarts.diskBytesMost,
-  ...restarts.stats,
-  acknowledgedWrites: restarts.witness.acknowledgedWrites,
-  unknownWrites: restarts.witness.unknownWrites,
-  refusals: Object.fromEntries(restarts.refusals),
-  failures: restarts.wrong.length,
-  seconds: restarts.seconds,
-}
-mkdirSync(join(project, 'docs', 'evidence'), { recursive: true })
-appendFileSync(join(project, 'docs', 'evidence', 'runs.jsonl'), `${JSON.stringify(line)}\n`)
-restarts.say(JSON.stringify(line))
-if (restarts.wrong.length === 0) rmSync(restarts.directory, { recursive: true, force: true })
-else restarts.say(`${restarts.wrong.length} wrong; seed ${plan.seed}; the directory ${restarts.directory} is kept`)
-process.exitCode = restarts.wrong.length === 0 ? 0 : 1

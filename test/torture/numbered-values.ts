@@ -1,5 +1,5 @@
 /** Incompressible values, each derived from the number of its write. */
-export class SoakValues {
+export class NumberedValues {
   static readonly bytesMin = 50
   static readonly bytesMax = 20_000
   readonly #pool: Buffer
@@ -16,7 +16,7 @@ export class SoakValues {
    */
   of(write: number): Buffer {
     const spread = Math.imul(write, 0x9e37_79b1) >>> 0
-    const { bytesMin, bytesMax } = SoakValues
+    const { bytesMin, bytesMax } = NumberedValues
     // Half of the values are small. The others have any size.
     const bound = (spread & 1) === 0 ? 600 : bytesMax
     const bytes = bytesMin + ((spread >>> 4) % (bound - bytesMin + 1))

@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { SoakValues } from './soak-values.ts'
+import { NumberedValues } from './numbered-values.ts'
 
-test('SoakValues: writeOf() identifies the write of a value and rejects damaged values', () => {
+test('NumberedValues: writeOf() identifies the write of a value and rejects damaged values', () => {
   const random = new SeededRandom(3)
-  const values = new SoakValues((into) => random.fill(into))
+  const values = new NumberedValues((into) => random.fill(into))
   for (let write = 1; write < 500; write++) {
     const value = values.of(write)
-    assert.ok(value.length >= SoakValues.bytesMin && value.length <= SoakValues.bytesMax)
+    assert.ok(value.length >= NumberedValues.bytesMin && value.length <= NumberedValues.bytesMax)
     assert.equal(values.writeOf(value), write)
     const damaged = Buffer.from(value)
     damaged[20 + (write % 30)]! ^= 1
