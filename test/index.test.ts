@@ -114,7 +114,7 @@ test('Store.getInto() writes at the start of the given view, aligned or not', as
   }
 })
 
-test('A read receipt reports durable only while no write skipped the sync', async () => {
+test('A read receipt reports durable only while no write skipped the sync (slow)', async () => {
   await using fresh = await openAt(temporaryPath(), { shards: 1 })
   assert.equal((await fresh.put('synced', '1')).receipt.durable, true)
   assert.equal((await fresh.get('synced'))!.receipt.durable, true)
@@ -157,7 +157,7 @@ test('A string with a lone surrogate is not a valid key', async () => {
   assert.throws(() => store.getInto(half, new Uint8Array(9)), hasCode('BAD_KEY'))
 })
 
-test('Any view or buffer works as key and value in every call', async () => {
+test('Any view or buffer works as key and value in every call (slow)', async () => {
   const floats = new Float32Array([0.25, -1.5, 3.75])
   const raw = new Uint8Array(floats.buffer.slice(0))
   const forms: readonly (readonly [string, Exclude<Key, string>])[] = [
@@ -243,7 +243,7 @@ test('Durations may be fractional but must be numbers', async () => {
   assert.equal(textOf(store.getSync('computed')), 'value')
 })
 
-test('Keys and values may contain any byte', async () => {
+test('Keys and values may contain any byte (slow)', async () => {
   const value = Uint8Array.from({ length: 256 }, (_, index) => index)
   for (let byte = 0; byte < 256; byte++) await store.put(new Uint8Array([255, byte]), value.subarray(byte))
   for (let byte = 0; byte < 256; byte++) {
@@ -328,7 +328,7 @@ test('A write without a context replaces all siblings', async () => {
   assert.deepEqual(textsOf(await store.get('blind')), ['one'])
 })
 
-test('The caller may reuse a key buffer as soon as a call has returned', async () => {
+test('The caller may reuse a key buffer as soon as a call has returned (slow)', async () => {
   await using store = await openAt(temporaryPath())
   const key = Buffer.from('mine')
   const writing = store.put(key, 'value')
@@ -524,7 +524,7 @@ test('Values of 16 MiB work if the store allows them (slow)', { timeout: 240_000
   assert.equal(listed, 16 * MiB)
 })
 
-test('Siblings that exceed the combined size limit are VERSION_SET_TOO_LARGE', async () => {
+test('Siblings that exceed the combined size limit are VERSION_SET_TOO_LARGE (slow)', async () => {
   const value = new Uint8Array(MiB)
   const { context } = await store.put('heavy', value)
   await store.put('heavy', value, { context })
@@ -574,7 +574,7 @@ test('Data beyond the memory budget moves to tables and survives a restart (slow
 
 // Many at once.
 
-test('Concurrent writes all apply, and the last write of a key wins', async () => {
+test('Concurrent writes all apply, and the last write of a key wins (slow)', async () => {
   const writes: Promise<unknown>[] = []
   for (let round = 0; round < 20; round++) {
     for (let key = 0; key < 50; key++) writes.push(store.put(`many ${key}`, `${round}`))
@@ -583,7 +583,7 @@ test('Concurrent writes all apply, and the last write of a key wins', async () =
   for (let key = 0; key < 50; key++) assert.equal(textOf(store.getSync(`many ${key}`)), '19')
 })
 
-test('Calls beyond the limit of pending requests get OVERLOADED with outcome none', async () => {
+test('Calls beyond the limit of pending requests get OVERLOADED with outcome none (slow)', async () => {
   const outcomes = await Promise.allSettled(
     Array.from({ length: 9000 }, (_, index) => store.put(`flood ${index}`, 'value', { durability: 'os' })),
   )
@@ -694,7 +694,7 @@ test('A list returns a consistent snapshot of each partition of up to 1,000 keys
   }
 })
 
-test('Store.list() returns every key once across pages, with or without values', async () => {
+test('Store.list() returns every key once across pages, with or without values (slow)', async () => {
   await store.putBucket('listed')
   const bucket = store.bucket('listed')
   const expected = new Map<string, string>()
@@ -766,7 +766,7 @@ test('A bucket with conflict "lww" keeps one value whatever the contexts', async
 
 // Opening and closing.
 
-test('open() refuses invalid options with BAD_CONFIG', async () => {
+test('open() refuses invalid options with BAD_CONFIG (slow)', async () => {
   const dir = temporaryPath()
   for (const options of [
     { shards: -1 },
@@ -803,7 +803,7 @@ test('A directory can be opened once at a time and is free again after close() (
   assert.equal(textOf(second.getSync('key')), 'still works')
 })
 
-test('After close() every call fails with CLOSED, and a second close() waits for the first', async () => {
+test('After close() every call fails with CLOSED, and a second close() waits for the first (slow)', async () => {
   const dir = temporaryPath()
   const closed = await openAt(dir)
   const bucket = closed.bucket('default')
@@ -829,7 +829,7 @@ test('After close() every call fails with CLOSED, and a second close() waits for
   assert.throws(() => closed.getInto(bytesOf('key'), new Uint8Array(1)), hasCode('CLOSED'))
 })
 
-test('"await using" closes the store at the end of its block', async () => {
+test('"await using" closes the store at the end of its block (slow)', async () => {
   const dir = temporaryPath()
   let left: LocalStore
   {
@@ -1130,7 +1130,7 @@ test('A call that follows a batch does not overtake its operations', async () =>
   assert.equal(await store.get(key), undefined)
 })
 
-test('A list shows a partition as of one moment, even with many deleted keys in it', async () => {
+test('A list shows a partition as of one moment, even with many deleted keys in it (slow)', async () => {
   await store.putBucket('moment', { r: 2 })
   const bucket = store.bucket('moment')
   const dead = Array.from({ length: 2000 }, (_, index) => `{tag}m${index}`)

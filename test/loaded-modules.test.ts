@@ -50,7 +50,7 @@ test('An embedded store loads no HTTP server in any thread (slow)', async () => 
   assert.equal(packagesIn(urls, 'valibot').length, 1, 'Only the node thread checks buckets')
 })
 
-test('The client and the adapters load no package, no native code and nothing of a server', async () => {
+test('The client and the adapters load no package, no native code and nothing of a server (slow)', async () => {
   const program = join(directory, 'client.mjs')
   const entries = Object.values(libraryEntries).filter((name) => name !== 'index')
   const code = `${entries.map((name) => `import ${source(`${name}.ts`)}`).join('\n')}
@@ -69,7 +69,7 @@ test('The client and the adapters load no package, no native code and nothing of
   )
 })
 
-test('The fast path loads no fastify, and a health check no validator or logger', async () => {
+test('The fast path loads no fastify, and a health check no validator or logger (slow)', async () => {
   const program = join(directory, 'server.mjs')
   const code = `
     import { writeSync } from 'node:fs'
@@ -86,7 +86,7 @@ test('The fast path loads no fastify, and a health check no validator or logger'
     assert.deepEqual(packagesIn(urls, name), [], name)
 })
 
-test('`sunwise get` loads neither a server nor other commands', async () => {
+test('`sunwise get` loads neither a server nor other commands (slow)', async () => {
   const urls = await modulesOf(join(root, 'src', 'main.ts'), 'get', 'a', '--endpoint', 'http://127.0.0.1:9')
   assert.ok(urls.some((url) => url.endsWith('/src/client/http-client.ts')))
   assert.deepEqual(packagesIn(urls, 'valibot'), [])

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { testsOf } from './nearest-tests.ts'
 
-test('npm run t: finds the tests that import a file, nearest first', () => {
+test('npm run t: finds the tests that import a file, nearest first (slow)', () => {
   assert.equal(testsOf(['src/base/crc16.ts'])[0], 'test/base/crc16.test.ts')
   assert.ok(testsOf(['test/conformance/clock-suite.ts']).length > 0, 'No test is in the same folder')
   const ofStore = testsOf(['src/storage/store.ts'])

@@ -112,7 +112,7 @@ test('Package: the install has at most 70 packages and 45 MB (slow)', (t) => {
 })
 
 for (const [checker, ...flags] of [['publint', '--strict'], ['attw']] as const) {
-  test(`Package: ${checker} finds no problem in the tarball (slow)`, { skip: compatSkip }, async () => {
+  test(`Package: ${checker} finds no problem in the tarball (nightly)`, { skip: compatSkip }, async () => {
     const path = join(root, 'test', 'compat', 'node_modules', '.bin', checker)
     await using checking = new TestProcess([process.execPath, path, tarball, ...flags], { cwd: folder })
     const { code, stdout, stderr } = await checking.end(240_000)
@@ -241,7 +241,7 @@ test('Package: the installed server serves requests within its memory limit and 
   })
 })
 
-test('Package: require, the adapters, certificates and the console work on the oldest Node (slow)', async () => {
+test('Package: require, the adapters, certificates and the console work on the oldest Node (nightly)', async () => {
   const node = await nodeOf(oldest)
   const script = join(app, 'required.cjs')
   writeFileSync(
@@ -270,7 +270,7 @@ test('Package: library and client pass the conformance suites on the oldest Node
   })
 })
 
-test('Package: a store goes from the oldest Node to the newest, and back (slow)', async () => {
+test('Package: a store goes from the oldest Node to the newest, and back (nightly)', async () => {
   const script = join(app, 'count.js')
   writeFileSync(
     script,
@@ -290,7 +290,7 @@ test('Package: a store goes from the oldest Node to the newest, and back (slow)'
   }
 })
 
-test('Package: a cluster on the oldest Node restarts, exports, and is backed up and restored (slow)', async () => {
+test('Package: a cluster on the oldest Node restarts, exports, and is backed up and restored (nightly)', async () => {
   await using held = new AsyncDisposableStack()
   const node = await nodeOf(oldest)
   const options = { node, program, flags: ['--shards', '1'] }
@@ -333,7 +333,7 @@ test('Package: a cluster on the oldest Node restarts, exports, and is backed up 
   }
 })
 
-test('Package: on the oldest Node, members of a set whose hashes could collide do not stall a node (slow)', async () => {
+test('Package: on the oldest Node, members of a set whose hashes could collide do not stall a node (nightly)', async () => {
   const options = { node: await nodeOf(oldest), program, flags: [...redisFlags, '--shards', '1'] }
   await using server = await ServerProcess.start(join(folder, 'flooded'), options)
   using redis = await RespClient.connect(server.redisPort)
@@ -345,7 +345,7 @@ test('Package: on the oldest Node, members of a set whose hashes could collide d
 
 // The first cannot parse `using`, and lacks parts of `node:zlib`. The second is only one patch too old.
 for (const version of ['20.20.2', '24.14.0']) {
-  test(`Package: Node ${version} is refused before any file is touched (slow)`, async () => {
+  test(`Package: Node ${version} is refused before any file is touched (nightly)`, async () => {
     const node = await nodeOf(version)
     const cwd = temporaryDirectory()
     const cache = join(app, 'node_modules', 'sunwise', 'node_modules', '.cache')
@@ -364,7 +364,7 @@ for (const version of ['20.20.2', '24.14.0']) {
   })
 }
 
-test('Package: the types work with node10, node16 and bundler module resolution (slow)', async () => {
+test('Package: the types work with node10, node16 and bundler module resolution (nightly)', async () => {
   const { typescript, node } = { typescript: '5.9.3', node: manifest.devDependencies['@types/node'] }
   const packages = [`typescript@${typescript}`, `@types/node@${node}`]
   await run('npm', ['install', ...installFlags, ...packages], { cwd: app, timeout: 240_000 })

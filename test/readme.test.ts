@@ -150,7 +150,8 @@ test('The table of limits shows the values of the configuration', () => {
 
 for (const [path, page] of pages) {
   if (!page.includes('<!-- session:begin -->')) continue
-  test(`The terminals of ${path} print what the page shows (slow)`, async (context) => {
+  const tier = path === 'docs/getting-started.md' ? '(slow)' : '(nightly)'
+  test(`The terminals of ${path} print what the page shows ${tier}`, async (context) => {
     for (const tool of ['bash', 'curl']) {
       if (spawnSync(tool, ['--version']).error === undefined) continue
       return context.skip(`There is no ${tool} here`)
@@ -176,7 +177,7 @@ test('masked() hides only the parts of an output that differ between runs', () =
   assert.notEqual(masked('{"code":"NOT_FOUND"}'), masked('{"code":"CONFLICT"}'))
 })
 
-test('The TypeScript examples of each page compile and print the output that the page shows (slow)', async (context) => {
+test('The TypeScript examples of each page compile and print the output that the page shows (nightly)', async (context) => {
   const directory = temporaryDirectory(context)
   await using server = await ServerProcess.start(join(directory, 'server'), {
     flags: ['--shards', '1', '--memory', '96mb'],

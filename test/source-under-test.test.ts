@@ -8,7 +8,7 @@ import { temporaryDirectory } from './support/temporary-directory.ts'
 
 const root = temporaryDirectory()
 
-test('sourceUnderTest() reports modified tracked files, except those in docs/evidence', () => {
+test('sourceUnderTest() reports modified tracked files, except those in docs/evidence (slow)', () => {
   const git = (...words: string[]): void => {
     execFileSync('git', ['-c', 'user.name=a', '-c', 'user.email=a@example.org', ...words], { cwd: root })
   }

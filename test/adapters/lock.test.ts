@@ -42,7 +42,7 @@ function failingOnce(store: Store, method: keyof Bucket, when: 'applied' | 'late
   return { store: failing, hasFailed: () => held !== undefined, late: () => held!() }
 }
 
-test('Lock: acquire and release', (t) =>
+test('Lock: acquire and release (slow)', (t) =>
   runChecks(t, {
     'has one holder, and its token is the ETag of the acquiring write': async (store) => {
       let token: string

@@ -34,7 +34,7 @@ const before = (store: Store, method: keyof Bucket, meanwhile: () => Promise<unk
     return await call()
   })
 
-test('Adapters on a merging bucket', (t) =>
+test('Adapters on a merging bucket (slow)', (t) =>
   runChecks(t, {
     'a logout wins over a write that has already read the session': async (store) => {
       const sessions = sessionsOf(store)

@@ -7,7 +7,7 @@ import { unstorageDriver } from '../../src/adapters/unstorage.ts'
 import { open } from '../../src/index.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 
-test('The cache adapters and the reads without a promise return the winner of siblings', async (t) => {
+test('The cache adapters and the reads without a promise return the winner of siblings (slow)', async (t) => {
   await using store = await open({ dir: temporaryDirectory(t), shards: 1, durability: 'os' })
   const [keyv, driver] = [keyvAdapter(store), unstorageDriver(store)]
   const next = new (incrementalCacheHandler(store))({})

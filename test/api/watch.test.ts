@@ -136,10 +136,10 @@ async function testWatch(t: TestContext, store: Store): Promise<void> {
 
 for (const [kind, options] of [
   ['a single node', {}],
-  ['a member (slow)', { peer: '127.0.0.1:0' }],
+  ['a member', { peer: '127.0.0.1:0' }],
 ] as const) {
   describe(`Watch on ${kind}`, () => {
-    test('in the client and the library', async (t) => {
+    test('in the client and the library (slow)', async (t) => {
       await using store = await open({ dir: temporaryDirectory(), ...small, ...options })
       await using client = connect({ endpoints: [store.url!], ...patient })
       await testWatch(t, client)

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { EventTable } from '../../src/base/events.ts'
 
-test('Some code emits each event of the table', () => {
+test('Some code emits each event of the table (slow)', () => {
   const paths = globSync(join(import.meta.dirname, '../../src/**/*.ts')).filter((path) => !path.endsWith('/events.ts'))
   const text = paths.map((path) => readFileSync(path, 'utf8')).join('\n')
   const isEmitted = (name: string): boolean =>

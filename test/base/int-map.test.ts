@@ -79,7 +79,7 @@ function bytesGrownOld(map: { set(key: number, value: unknown): unknown; delete(
   return oldBytes() - before
 }
 
-test('IntMap does not promote short-lived values to the old generation', () => {
+test('IntMap does not promote short-lived values to the old generation (slow)', () => {
   const bytes = bytesGrownOld(new IntMap())
   assert.ok(bytes < 1_000_000, `${bytes} of 40 million bytes reached the old generation`)
 })

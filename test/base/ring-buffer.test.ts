@@ -326,7 +326,7 @@ const runOf = fc
     ),
   )
 
-test('A ring buffer behaves as a queue for any run of reservations, publications, drains, throws and sleeps', () => {
+test('A ring buffer behaves as a queue for any run of reservations, publications, drains, throws and sleeps (slow)', () => {
   fc.assert(
     fc.property(runOf, ([capacityBytes, outboxBytesMax, steps]) => {
       const { producer, consumer } = pairOf(capacityBytes, outboxBytesMax)
@@ -608,7 +608,7 @@ test('RingProducer.requestSpace() reports space or a wakeup follows, whenever th
   assert.ok(points >= 2, `only ${points} points`)
 })
 
-test('Ring buffers allocate nothing for small messages', () => {
+test('Ring buffers allocate nothing for small messages (slow)', () => {
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as () => void
   const { producer, consumer } = pairOf(1 << 20, 0)

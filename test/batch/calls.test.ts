@@ -11,7 +11,7 @@ type Call = { readonly token: number; readonly target: number; readonly deadline
 const error = new SunwiseError('TIMEOUT', 'Late')
 const sorted = (ids: Iterable<number>): number[] => [...ids].sort((a, b) => a - b)
 
-test('Calls: each call gets one result, as in a model, also if handlers start and end other calls', () => {
+test('Calls: each call gets one result, as in a model, also if handlers start and end other calls (slow)', () => {
   for (let round = 0; round < 20 * scale; round++) {
     const random = new SeededRandom(`calls ${seed} ${round}`)
     // Both the ids and the low bits of the time wrap around.

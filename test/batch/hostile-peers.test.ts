@@ -118,7 +118,7 @@ function request(router: Router, bucket: ResolvedBucket, random: SeededRandom, d
 }
 
 for (const consistency of ['available', 'strong'] as const) {
-  test(`Hostile peers: changed entries and results about ${consistency} buckets break no member`, (t) => {
+  test(`Hostile peers: changed entries and results about ${consistency} buckets break no member (slow)`, (t) => {
     const counts = { changes: 0, succeeded: 0, failed: 0 }
     for (let round = 0; round < 2 * scale; round++) {
       const name = `hostile ${consistency} ${seed} ${round}`

@@ -162,7 +162,7 @@ class RandomOperation extends Operation {
   }
 }
 
-test('Operation: results may come early, late or within other results, and each entry gets one response', () => {
+test('Operation: results may come early, late or within other results, and each entry gets one response (slow)', () => {
   for (let attempt = 0; attempt < 20 * scale; attempt++) {
     const world = new World(new SeededRandom(`operations ${seed} ${attempt}`))
     const { random, pool, budget, requests, calls } = world

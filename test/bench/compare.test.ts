@@ -31,7 +31,7 @@ function fakeBuild(directory: string, bytes: number): string {
   return build
 }
 
-test('Two builds run on the same core, and each is charged its own CPU time (slow)', { skip }, () =>
+test('Two builds run on the same core, and each is charged its own CPU time (nightly)', { skip }, () =>
   withDataDirectory(async (directory) => {
     const builds = [fakeBuild(directory, 10_000), fakeBuild(directory, 1_000_000)]
     const rounds = await measureSideBySide(builds, 'memory-get', settingsOf(directory, true))
@@ -50,7 +50,7 @@ test('Only cases with a steady load can be compared', () => {
   assert.deepEqual([...steady, ...others].filter(isRefused), others)
 })
 
-test('compare.ts names all that keeps it from running, before it builds (slow)', async () => {
+test('compare.ts names all that keeps it from running, before it builds (nightly)', async () => {
   const args = [join(root, 'native-free-bench', 'tools', 'compare.ts'), 'nowhere', 'mix-latency', 'redis-get-16']
   await assert.rejects(
     promisify(execFile)(process.execPath, args, { env: { PATH: '' } }),

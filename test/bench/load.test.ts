@@ -86,7 +86,7 @@ test('openLoop() counts the latency of a call from the time when it was due', as
   assert.ok(latency.min > 90e6, 'the stall of the first call delays all the others')
 })
 
-test('sendLoad() multiplexes gRPC calls on one connection, and counts errors', async () => {
+test('sendLoad() multiplexes gRPC calls on one connection, and counts errors (slow)', async () => {
   // A few hundred of these exceed the flow control windows of both sides.
   const [good, bad] = [grpcMessage(Buffer.alloc(12_000)), grpcMessage(Buffer.from('bad'))]
   const seen = { connections: 0, calls: 0, errors: 0 }

@@ -20,7 +20,7 @@ const program = `
   process.stdin.on('data', () => worker.postMessage(allocate()))
 `
 
-test('Probes count the heap and the buffers of all threads, also after they were collected', async (t) => {
+test('Probes count the heap and the buffers of all threads, also after they were collected (slow)', async (t) => {
   const probes = await Probes.listen()
   const child = spawn(process.execPath, ['-e', program], {
     env: probes.environment,

@@ -21,7 +21,7 @@ const cases = allCases
   .filter(isInstalled)
   .filter((each, index) => scale > 1 || (index + seed) % 4 === 0 || each === largeCluster)
 
-test('Each benchmark case measures Sunwise and its installed baselines (slow)', { timeout: 1_500_000 }, async () => {
+test('Each benchmark case measures Sunwise and its installed baselines (nightly)', { timeout: 1_500_000 }, async () => {
   const { stdout, stderr } = await bench([...cases.map(({ name }) => name), '--smoke', '--rounds', '1']).catch(
     (error: Error) => assert.fail(error.message.replaceAll(/^\[\d+\/\d+\] .*\n/gm, '')),
   )
@@ -33,7 +33,7 @@ test('Each benchmark case measures Sunwise and its installed baselines (slow)', 
   }
 })
 
-test('The benchmarks name a missing program, and run the other systems (slow)', async () => {
+test('The benchmarks name a missing program, and run the other systems (nightly)', async () => {
   const { stdout, stderr } = await bench(['synced-put', 'redis', '--smoke', '--rounds', '1'], { PATH: '' })
   assert.match(stderr, /Skipping RocksDB: db_bench is not on the PATH/)
   assert.match(stderr, /Skipping redis-get-16, redis-set-16: redis-benchmark is not on the PATH/)
@@ -41,7 +41,7 @@ test('The benchmarks name a missing program, and run the other systems (slow)', 
   assert.match(stdout, /lmdb .*x as fast/)
 })
 
-test('The benchmarks refuse an unknown case, and do not publish a smoke run (slow)', async () => {
+test('The benchmarks refuse an unknown case, and do not publish a smoke run (nightly)', async () => {
   await assert.rejects(bench(['no-such-case']), /There is no such case/)
   await assert.rejects(bench(['--smoke', '--publish']), /'--publish' cannot be used with option '--smoke'/)
 })

@@ -28,7 +28,7 @@ import { workMetrics } from '../../native-free-bench/systems/node-usage.ts'
 import { allMetrics } from '../../src/monitoring/metrics/metric-table.ts'
 import { buildOnce } from '../support/built-program.ts'
 
-test('Soak: in two minutes with little memory, no request fails and a node joins (slow)', async (t) => {
+test('Soak: in two minutes with little memory, no request fails and a node joins (nightly)', async (t) => {
   // Another test file may start after the peak was measured, and take half of the machine.
   const load = { durationMs: 120_000, warmUpMsMax: 0, peakMs: 3000, peakShare: 0.2 }
   const sizes = { ...load, records: 135_000, shards: 1, memoryMiB: 64, stepMsMax: 180_000, quietMs: 1000 }
@@ -106,7 +106,7 @@ test('Long runs: the report sums the work of the nodes in a step, and shows it p
     assert.ok(report.includes(row), `${row} in\n${report}`)
 })
 
-test('Long runs: a run is reported and drawn from its file, wherever it was interrupted', () =>
+test('Long runs: a run is reported and drawn from its file, wherever it was interrupted (slow)', () =>
   withDataDirectory(async (directory) => {
     for (const name of runNames) {
       const path = join(directory, name)

@@ -27,7 +27,7 @@ async function send(paths: readonly string[], serve: RequestListener): Promise<I
   return load.takeInterval()
 }
 
-test('SustainedLoad counts failures by their code, and goes on', async () => {
+test('SustainedLoad counts failures by their code, and goes on (slow)', async () => {
   const { successes, failures } = await send(
     ['/right', '/wrong', '/expired', '/lost', '/reset'],
     ({ url }, response) => {

@@ -28,7 +28,7 @@ test('Coordinator limits the bytes of pending writes and releases them afterward
   fixture.assertReleased()
 })
 
-test('Coordinator limits the number of pending requests', () => {
+test('Coordinator limits the number of pending requests (slow)', () => {
   const fixture = new CoordinatorFixture('a', ThreadLimits.pendingBytesMax)
   for (let count = 0; count <= ThreadLimits.pendingRequestsMax; count++) fixture.get({ r: 1 })
   assert.deepEqual(fixture.results, ['OVERLOADED none'])
@@ -63,7 +63,7 @@ test('Coordinator: the caller may reuse the key and the value once mutate() retu
   assert.deepEqual([fixture.put({ context }).results, fixture.writes.nodes], [[], ['a']])
 })
 
-test('Coordinator: writes that wait for a hung replica retain only their own memory', {
+test('Coordinator: writes that wait for a hung replica retain only their own memory (slow)', {
   skip: lacksMemoryUsage(),
 }, () => {
   const fixture = new CoordinatorFixture('a', 1 << 20)
@@ -79,7 +79,7 @@ test('Coordinator: writes that wait for a hung replica retain only their own mem
   assert.ok(held < 1024 * 1024, `${count / waitingOfEach} small writes hold ${held} bytes`)
 })
 
-test('Coordinator: a call to a silent replica does not retain a write that another one applied', {
+test('Coordinator: a call to a silent replica does not retain a write that another one applied (slow)', {
   skip: lacksMemoryUsage(),
 }, () => {
   const fixture = new CoordinatorFixture('elsewhere')

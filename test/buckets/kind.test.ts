@@ -35,7 +35,7 @@ for (const [kind, properties] of Object.entries(kinds)) {
     return { sim, client, replicas, keysAt, outsider: sim.nodes.find((node) => !replicas.includes(node))! }
   }
 
-  test(`${kind} bucket: every node reads and lists what any node has written, until it is deleted or expires`, (t) => {
+  test(`${kind} bucket: every node reads and lists what any node has written, until it is deleted or expires (slow)`, (t) => {
     const { sim, client, replicas, outsider, keysAt } = clusterOf(t)
     const assertSeen = (values: string[]): void => {
       for (const node of sim.nodes) assert.deepEqual(client.values(node, 'key'), values)
@@ -59,7 +59,7 @@ for (const [kind, properties] of Object.entries(kinds)) {
     )
   })
 
-  test(`${kind} bucket: requests go on without one replica, and need a majority at the level quorum`, (t) => {
+  test(`${kind} bucket: requests go on without one replica, and need a majority at the level quorum (slow)`, (t) => {
     const { sim, client, replicas, outsider } = clusterOf(t)
     replicas[0].kill()
     client.put(outsider, 'key', 'kept')

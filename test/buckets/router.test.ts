@@ -433,7 +433,7 @@ test('Router.batch(): a read after a write of its key is refused if its level ne
   )
 })
 
-test('Router.batch(): operations on the same key take effect in batch order', () => {
+test('Router.batch(): operations on the same key take effect in batch order (slow)', () => {
   const operation = fc.record({
     op: fc.constantFrom('get', 'put', 'put', 'delete'),
     key: fc.nat(5),
@@ -550,7 +550,7 @@ test('Router.list() lists keys in order for any page size, prefix and number of 
   )
 })
 
-test('Router.list(): writes and deletes between pages neither skip nor repeat other keys', () => {
+test('Router.list(): writes and deletes between pages neither skip nor repeat other keys (slow)', () => {
   fc.assert(
     fc.property(fc.integer(), fc.integer({ min: 1, max: 20 }), (seed, limit) => {
       const random = new SeededRandom(seed)

@@ -1,4 +1,4 @@
-/** Runs the test that must catch a bug, in a process where that bug is planted. */
+/** Runs the test that must catch a bug, at the size and seed of CI, in a process where that bug is planted. */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
@@ -14,8 +14,6 @@ for (const list of bugLists) for (const bug of await bugsIn(list)) bugs.push({ .
 const root = join(import.meta.dirname, '../..')
 const outputCharactersMax = 100_000
 const limitMs = 240_000
-/** Few random cases may expose a bug, so tests draw this many times more. */
-const scaleWithBug = 4
 
 type Outcome = { readonly result: 'passed' | 'failed' | 'hung' | 'not run'; readonly output: string }
 
@@ -24,7 +22,6 @@ async function runTest(
   t: TestContext,
   bug: Pick<ListedBug, 'list' | 'name' | 'patch'>,
   { file, name }: Catcher,
-  scale: number,
 ): Promise<Outcome> {
   const env = {
     NODE_TEST_CONTEXT: undefined,
@@ -32,8 +29,8 @@ async function runTest(
     SUNWISE_TEST_BUILD: undefined,
     SUNWISE_TEST_PLANT: `${bug.list}:${bug.name}`,
     SUNWISE_TEST_PATCH: bug.patch && JSON.stringify(bug.patch),
-    SUNWISE_TEST_SCALE: String(scale),
-    SUNWISE_TEST_SEED: '1',
+    SUNWISE_TEST_SCALE: undefined,
+    SUNWISE_TEST_SEED: undefined,
     NODE_OPTIONS: `${process.env['NODE_OPTIONS'] ?? ''} --import=${import.meta.resolve('./preload.ts')}`,
     // Modules with setters would displace the plain ones from the usual cache.
     NODE_COMPILE_CACHE: join(root, 'node_modules/.cache/compile-bugs'),
@@ -64,14 +61,14 @@ function assertCaught(t: TestContext, { result, output }: Outcome): void {
 /** Adds a subtest that passes if the bug's test fails. */
 export function testWithBug(parent: TestContext, bug: ListedBug): Promise<void> {
   return parent.test(`${bug.list}:${bug.name}`, async (t) => {
-    assertCaught(t, await runTest(t, bug, bug.test, scaleWithBug))
+    assertCaught(t, await runTest(t, bug, bug.test))
   })
 }
 
 /** Adds a subtest that passes if the bug's test passes with the same hooks, but without the bug. */
 export function testWithoutBug(parent: TestContext, bug: ListedBug): Promise<void> {
   return parent.test(`without a bug: ${bug.test.name}`, async (t) => {
-    const { result, output } = await runTest(t, { list: bug.list, name: '' }, bug.test, 1)
+    const { result, output } = await runTest(t, { list: bug.list, name: '' }, bug.test)
     assert.equal(result, 'passed', output)
   })
 }

@@ -4,12 +4,12 @@
  * all bugs at once, so it needs a process of its own.
  */
 import { createRequire, syncBuiltinESMExports } from 'node:module'
-import { slowTitle } from '../tier.ts'
+import { nightlyTitle, slowTitle } from '../tier.ts'
 import { collectSetters } from './inject.ts'
 
 let titles = new Set<string>()
 const record = (title: string) => titles.add(title.replace(slowTitle, ''))
-const enter = (...args: unknown[]) => (args.at(-1) as () => void)()
+const enter = (title: string, ...rest: unknown[]) => nightlyTitle.test(title) || (rest.at(-1) as () => void)()
 const ignore = () => {}
 const hooks = { before: ignore, after: ignore, beforeEach: ignore, afterEach: ignore }
 Object.assign(createRequire(import.meta.url)('node:test'), hooks, {
@@ -26,7 +26,7 @@ for (const [file, own] of Map.groupBy(bugs, ({ test }) => test.file)) {
   titles = new Set()
   await import(`../../${file}`)
   for (const { name, test } of own)
-    if (!titles.has(test.name)) console.log(`${name}: ${file} has no test "${test.name}"`)
+    if (!titles.has(test.name)) console.log(`${name}: ${file} has no test "${test.name}" that CI runs`)
 }
 for (const { name, plant } of bugs) {
   try {

@@ -234,7 +234,7 @@ test('list escapes keys and values that are unsafe for a terminal', async () => 
   assert.equal((await run(server, ['list', '-b', 'absent'])).code, 3)
 })
 
-test('Every error code makes the command exit with the exit code of the error table', async () => {
+test('Every error code makes the command exit with the exit code of the error table (slow)', async () => {
   await using server = await FakeServer.start()
   for (const code of Object.keys(ErrorTable) as ErrorCode[]) {
     server.intercept = (_, response) => {
@@ -249,7 +249,7 @@ test('Every error code makes the command exit with the exit code of the error ta
   }
 })
 
-test('A write that lost its connection exits with 6, and an unreachable server with 5', async () => {
+test('A write that lost its connection exits with 6, and an unreachable server with 5 (slow)', async () => {
   const server = await FakeServer.start()
   server.intercept = (_, response) => {
     response.socket!.destroy()
@@ -325,7 +325,7 @@ test('Errors are coloured on a terminal, unless NO_COLOR or FORCE_COLOR says oth
   assert.ok((await errorsWith(false, { FORCE_COLOR: '1' })).startsWith(red))
 })
 
-test('import restores the bucket content that export wrote', async () => {
+test('import restores the bucket content that export wrote (slow)', async () => {
   await using source = await FakeServer.start()
   await using target = await FakeServer.start()
   const bytes = fc.uint8Array({ minLength: 1, maxLength: 30 })
@@ -436,7 +436,7 @@ test('import --skip resumes where an earlier import stopped', async () => {
   assert.deepEqual([second.stored, server.values.size], [500, 1_000])
 })
 
-test('import finishes its batches in flight on SIGINT, and prints where to resume', async () => {
+test('import finishes its batches in flight on SIGINT, and prints where to resume (slow)', async () => {
   await using server = await FakeServer.start()
   const file = join(folder, 'long.ndjson')
   writeFileSync(file, Array.from({ length: 50_000 }, (_, index) => `{"key":"k${index}","value":"v"}`).join('\n'))
@@ -456,7 +456,7 @@ test('import finishes its batches in flight on SIGINT, and prints where to resum
   assert.deepEqual([terminal.listenerCount, terminal.exitCodes], [0, []])
 })
 
-test('import keeps its memory bounded while the server is slow', async () => {
+test('import keeps its memory bounded while the server is slow (slow)', async () => {
   await using server = await FakeServer.start()
   let produced = 0
   const source = new Readable({

@@ -307,7 +307,7 @@ test('Client skips a server that does not listen', async () => {
   await rejectsWith(lone.put('k', 'v'), 'NOT_READY', 'none')
 })
 
-test('A server that stops responding delays few reads, and each only briefly', async () => {
+test('A server that stops responding delays few reads, and each only briefly (slow)', async () => {
   await using fixture = await Fixture.start(2, { timeoutMs: 60_000 })
   fixture.noMoves[Symbol.dispose]()
   const { client, servers } = fixture
@@ -523,7 +523,7 @@ test('Client.update() retries after conflicting writes until its deadline (slow)
   })
 })
 
-test('Hundreds of concurrent merges of one key all succeed with few retries', async () => {
+test('Hundreds of concurrent merges of one key all succeed with few retries (slow)', async () => {
   await using fixture = await Fixture.start(2)
   const { client } = fixture
   const count = 300

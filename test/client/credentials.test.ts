@@ -146,7 +146,7 @@ test('The client reads a replaced token or password file after a 401, and no cal
   }
 })
 
-test('The client reads a replaced authority when it cannot verify a certificate', async (t) => {
+test('The client reads a replaced authority when it cannot verify a certificate (slow)', async (t) => {
   const old = await createCertificate(temporaryDirectory(t), 'db1')
   const current = await createCertificate(temporaryDirectory(t), 'db1')
   const server = createServer(pemOf(current), (_, response) => response.writeHead(403).end())

@@ -132,7 +132,7 @@ test('Client moves a get, a list and a batch of reads away from a silent server'
   await Promise.all(reads.map(run))
 })
 
-test('Client waits for a slow server if no other server is left', async () => {
+test('Client waits for a slow server if no other server is left (slow)', async () => {
   const slowly = async (): Promise<false> => await delay(700, false as const)
   await using plain = await Pair.start()
   await using lone = await FakeServer.start()

@@ -40,7 +40,7 @@ const holding =
 const arrival = (server: ScriptedServer, count: number): Promise<void> =>
   until(`${count} requests have arrived`, () => server.requests.length >= count)
 
-test('Client sends the gets of one iteration in one write, and the writes in another', async () => {
+test('Client sends the gets of one iteration in one write, and the writes in another (slow)', async () => {
   using _ = withoutMoves()
   await using server = await ScriptedServer.start()
   await using client = await clientOf(server)
@@ -243,7 +243,7 @@ test('Client refuses a certificate of another authority or host, sends nothing, 
   assert.deepEqual([misnamed.requests.length, good.requests.length], [0, 4])
 })
 
-test("Client reports the error that a server sends at the server's deadline", async () => {
+test("Client reports the error that a server sends at the server's deadline (slow)", async () => {
   await using first = await FakeServer.start()
   await using second = await FakeServer.start()
   first.intercept = second.intercept = ({ query }, response) => {
@@ -258,7 +258,7 @@ test("Client reports the error that a server sends at the server's deadline", as
   )
 })
 
-test('A client keeps the process alive while a call is pending, and no longer', async () => {
+test('A client keeps the process alive while a call is pending, and no longer (slow)', async () => {
   await using server = await ScriptedServer.start()
   server.onRequest = (request) => request.key !== 'never' && setTimeout(() => request.respond(), 100)
   const script = `

@@ -64,7 +64,7 @@ async function afterSilence(setup: Setup, calls: (client: Client, server: FakeSe
 const many = (client: Client) =>
   Promise.all(Array.from({ length: 60 }, (_, index) => (index % 2 ? client.get('k') : client.put(`k${index}`, 'v'))))
 
-test('Calls move from silent connections to new ones', { concurrency: true }, async (t) => {
+test('Calls move from silent connections to new ones (slow)', { concurrency: true }, async (t) => {
   const cases: Record<string, [Setup, Parameters<typeof afterSilence>[1]]> = {
     'a get': [{}, (client) => client.get('k')],
     'a list': [{}, (client) => client.list().next()],

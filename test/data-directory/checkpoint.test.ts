@@ -174,7 +174,7 @@ test('verify reports damage at the end of the log of a checkpoint, and a store r
   await rejectsWith(openStore(target), 'LOG_CORRUPT')
 })
 
-test('a later context of the original does not replace a write to its checkpoint', async () => {
+test('a later context of the original does not replace a write to its checkpoint (slow)', async () => {
   const target = temporaryPath()
   await using original = await openStore(temporaryPath())
   await original.put('a', 'shared')
@@ -187,7 +187,7 @@ test('a later context of the original does not replace a write to its checkpoint
   assert.equal((await copy.put('a', 'concurrent', { context: later.context })).siblings, 2)
 })
 
-test('a member of a cluster refuses a checkpoint, running or stopped', async () => {
+test('a member of a cluster refuses a checkpoint, running or stopped (slow)', async () => {
   const [data, target] = [temporaryPath(), temporaryPath()]
   const refusal = { code: 'DIRECTORY_UNUSABLE', message: /member of a cluster; use "sunwise backup create"/ }
   {
@@ -198,7 +198,7 @@ test('a member of a cluster refuses a checkpoint, running or stopped', async () 
   assert.equal(existsSync(target), false)
 })
 
-test('a checkpoint leaves an existing directory unchanged, even one that appears during the copy', async () => {
+test('a checkpoint leaves an existing directory unchanged, even one that appears during the copy (slow)', async () => {
   await using store = await openStore(temporaryPath())
   const target = temporaryPath()
   const occupy = (): void => {
@@ -211,7 +211,7 @@ test('a checkpoint leaves an existing directory unchanged, even one that appears
   await rejectsWith(createCheckpoint(temporaryPath(), temporaryPath()), 'DIRECTORY_UNUSABLE')
 })
 
-test('a checkpoint must not be inside the data directory', async () => {
+test('a checkpoint must not be inside the data directory (slow)', async () => {
   const data = temporaryPath()
   await using store = await openStore(data)
   await store.put('a', 'b')
@@ -231,7 +231,7 @@ test('a checkpoint must not be inside the data directory', async () => {
   await rejectsWith(store.checkpoint(undefined as never), 'BAD_CONFIG')
 })
 
-test('a target that cannot be a directory is refused with DIRECTORY_UNUSABLE', { timeout: 60_000 }, async () => {
+test('a target that cannot be a directory is refused with DIRECTORY_UNUSABLE (slow)', { timeout: 60_000 }, async () => {
   await using store = await openStore(temporaryPath())
   const file = temporaryPath()
   writeFileSync(file, '')
@@ -242,7 +242,7 @@ test('a target that cannot be a directory is refused with DIRECTORY_UNUSABLE', {
   }
 })
 
-test('a checkpoint gets its name only after all its files are synced, and no store opens it before', async (t) => {
+test('a checkpoint gets its name only after all its files are synced, and no store opens it before (slow)', async (t) => {
   await using store = await openStore(temporaryPath())
   await store.put('a', 'b')
   const [parent, killed] = [temporaryPath(), temporaryPath()]
@@ -316,7 +316,7 @@ test('only one checkpoint runs at a time, and an aborted checkpoint releases its
   assert.deepEqual(await findingsOf(target), [])
 })
 
-test('the control socket rejects invalid requests, and is replaced after a crash', async () => {
+test('the control socket rejects invalid requests, and is replaced after a crash (slow)', async () => {
   const data = temporaryPath()
   {
     await using store = await openStore(data)
@@ -405,7 +405,7 @@ test('a checkpoint fails if a table is missing or truncated, and reports the tab
   await createCheckpoint(data, target)
 })
 
-test('Stores that continue from the same checkpoint give their next writes different ETags', async () => {
+test('Stores that continue from the same checkpoint give their next writes different ETags (slow)', async () => {
   const [source, copy] = [temporaryPath(), temporaryPath()]
   const etagAfterPut = async (dir: string): Promise<string> => {
     await using store = await openStore(dir)

@@ -53,7 +53,7 @@ function runPeer(
   return responses.map((line) => JSON.parse(line) as { code: string; message: string })
 }
 
-test('makeDirectory() reports the first inaccessible path and how to fix it', { timeout: 90_000 }, (t) => {
+test('makeDirectory() reports the first inaccessible path and how to fix it (slow)', { timeout: 90_000 }, (t) => {
   const root = rootFor(t)
   const paths = ['', 'catalog', 'catalog/data.mdb', 'lock.1', 'log/1', 'log/1/0/00001.wal', 'tables/1.sst', 'reserve']
   const refused = paths.map((path, index) => join(dataDirectory(root, `data-${index}`), path))
@@ -77,7 +77,7 @@ test('makeDirectory() reports the first inaccessible path and how to fix it', { 
   assert.equal(responses.at(-1)!.code, 'OK', responses.at(-1)!.message)
 })
 
-test('a lock of another user is reported as inaccessible, not as in use', { timeout: 90_000 }, (t) => {
+test('a lock of another user is reported as inaccessible, not as in use (slow)', { timeout: 90_000 }, (t) => {
   const directory = dataDirectory(rootFor(t), 'data')
   takeAway(join(directory, 'lock.1'))
   for (const opening of ['holderOf', 'pinFiles']) {

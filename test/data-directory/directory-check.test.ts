@@ -125,7 +125,7 @@ test('checkTables() stops if the node no longer holds the tables (slow)', async 
   }
 })
 
-test('checkDirectory() reports a damaged log', async () => {
+test('checkDirectory() reports a damaged log (slow)', async () => {
   const data = join(root, 'logged')
   {
     await using store = await open({ dir: data, shards: 1, memoryBytes: 72 * MiB })
@@ -140,7 +140,7 @@ test('checkDirectory() reports a damaged log', async () => {
   assert.match(findings[0]!, /^log of shard 0: .*00000\.wal/)
 })
 
-test('a missing log is reported by checkDirectory() and fails a checkpoint', async () => {
+test('a missing log is reported by checkDirectory() and fails a checkpoint (slow)', async () => {
   const data = join(root, 'logless')
   await (await open({ dir: data, shards: 1, memoryBytes: 72 * MiB })).close()
   rmSync(join(data, 'log'), { recursive: true })

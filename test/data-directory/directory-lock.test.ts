@@ -80,7 +80,7 @@ test('acquireDirectoryLock() reports the process that holds the directory', asyn
   await (await acquireDirectoryLock(directory)).release()
 })
 
-test('acquireDirectoryLock() takes over from a process that was killed', async (t) => {
+test('acquireDirectoryLock() takes over from a process that was killed (slow)', async (t) => {
   const directory = temporaryDirectory(t)
   for (let round = 0; round < 2; round++) {
     const peer = new Peer(t, directory)
@@ -92,7 +92,7 @@ test('acquireDirectoryLock() takes over from a process that was killed', async (
   }
 })
 
-test('acquireDirectoryLock() treats a suspended process as the holder', async (t) => {
+test('acquireDirectoryLock() treats a suspended process as the holder (slow)', async (t) => {
   const directory = temporaryDirectory(t)
   const peer = new Peer(t, directory)
   assert.equal(await peer.request('take'), 'held')
@@ -101,7 +101,7 @@ test('acquireDirectoryLock() treats a suspended process as the holder', async (t
   peer.signal('SIGCONT')
 })
 
-test('acquireDirectoryLock(): exactly one of many concurrent calls in a process succeeds', async (t) => {
+test('acquireDirectoryLock(): exactly one of many concurrent calls in a process succeeds (slow)', async (t) => {
   const directory = temporaryDirectory(t)
   for (let round = 0; round < 20 * scale; round++) {
     const tries = await Promise.allSettled(Array.from({ length: 8 }, () => acquireDirectoryLock(directory)))
@@ -116,7 +116,7 @@ test('acquireDirectoryLock(): exactly one of many concurrent calls in a process 
   assert.ok(readdirSync(directory).length <= 2, readdirSync(directory).join())
 })
 
-test('acquireDirectoryLock(): exactly one of many processes takes over from a dead holder', {
+test('acquireDirectoryLock(): exactly one of many processes takes over from a dead holder (slow)', {
   timeout: 60_000,
 }, async (t) => {
   const directory = temporaryDirectory(t)
@@ -252,7 +252,7 @@ test('acquireDirectoryLock() reports an unknown holder if the listener responds 
   }
 })
 
-test('a held lock does not keep the process alive', async (t) => {
+test('a held lock does not keep the process alive (slow)', async (t) => {
   const directory = temporaryDirectory(t)
   const peer = new Peer(t, directory)
   assert.equal(await peer.request('take'), 'held')

@@ -59,7 +59,7 @@ async function salvage(directory: string): Promise<string> {
   return said.join('\n')
 }
 
-test('A store that crashed is refused without its log files', async () => {
+test('A store that crashed is refused without its log files (slow)', async () => {
   const dir = temporaryPath()
   await using store = await open({ ...options, dir })
   await store.put('key', 'value')

@@ -44,7 +44,7 @@ test('open() rejects when the node thread ends before it has started', { timeout
   await rejectsWith(opening, 'INTERNAL')
 })
 
-test('open() calls the logger of the application as pino expects, and survives its exceptions', async () => {
+test('open() calls the logger of the application as pino expects, and survives its exceptions (slow)', async () => {
   await rejectsWith(open({ ...options(), logger: (() => {}) as never }), 'BAD_CONFIG')
   const logger = {
     calls: [] as [Record<string, unknown>, string][],
@@ -90,7 +90,7 @@ test('When the node thread ends, pending calls settle, later calls fail, and clo
   assert.match(stored, settled[0]!.status === 'fulfilled' ? /^late$/ : /^(value|late)$/)
 })
 
-test('close() responds to pending requests first, including admin requests', {
+test('close() responds to pending requests first, including admin requests (slow)', {
   timeout: 120_000,
 }, async () => {
   const store = await open(options())
@@ -101,7 +101,7 @@ test('close() responds to pending requests first, including admin requests', {
   assert.equal((await bucket).name, 'bucket')
 })
 
-test('When the node thread ends during close(), all pending calls settle', {
+test('When the node thread ends during close(), all pending calls settle (slow)', {
   timeout: 120_000,
 }, async () => {
   const store = await open(options())

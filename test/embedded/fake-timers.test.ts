@@ -5,7 +5,7 @@ import { open } from '../../src/index.ts'
 import { runProcess } from '../support/test-process.ts'
 import { useStore, useStores } from './fake-timers-scenario.ts'
 
-test('The library and the client work under fake timers', async (t) => {
+test('The library and the client work under fake timers (slow)', async (t) => {
   t.mock.timers.enable()
   t.mock.method(performance, 'now', () => Date.now())
   await useStores((ms) => t.mock.timers.tick(ms))

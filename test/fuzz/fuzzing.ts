@@ -10,11 +10,8 @@ import { scale, seed } from '../tier.ts'
 /** Target number of executions, unless the time limit ends the run first. */
 const executionsWanted = 1_000_000 * scale
 const durationMsMax = 500 * scale
-/**
- * Fewer executions do not count as fuzzing. A slow machine gets more time for them, up to a limit.
- */
+/** Fewer executions do not count as fuzzing, so a slow machine takes more time for them. */
 const executionsMin = 2000
-const durationMsLimit = 60_000
 
 /** Values at which formats often break. */
 const edges = [0, 1, 2, 3, 4, 7, 8, 15, 16, 31, 32, 63, 64, 127, 128, 129, 254, 255]
@@ -37,7 +34,7 @@ export type FuzzOptions = {
 
 /** Defines a test that runs `check` on as many inputs as time allows, a million by default. */
 export function fuzz(name: string, makeOptions: (t: TestContext) => FuzzOptions): void {
-  test(`Fuzzing: ${name}`, (t) => {
+  test(`Fuzzing: ${name} (slow)`, (t) => {
     const options = makeOptions(t)
     const random = new SeededRandom(`${name} ${seed}`)
     const changer = new Changer(options, random)
@@ -54,8 +51,7 @@ export function fuzz(name: string, makeOptions: (t: TestContext) => FuzzOptions)
         if (options.check(input, random)) accepted++
         executions++
         if ((executions & 255) !== 0) continue
-        const durationMs = performance.now() - startMs
-        if (durationMs > (executions < executionsMin ? durationMsLimit : durationMsMax)) break
+        if (executions >= executionsMin && performance.now() - startMs > durationMsMax) break
       }
     } catch (error) {
       const shown = JSON.stringify(textOf(input.subarray(0, 2000)))
@@ -69,7 +65,6 @@ export function fuzz(name: string, makeOptions: (t: TestContext) => FuzzOptions)
     t.diagnostic(
       `seed ${seed}: ${executions} executions in ${Math.round(performance.now() - startMs)} ms, ${accepted} accepted`,
     )
-    if (executions < executionsMin) throw new Error(`Only ${executions} executions`)
     if (accepted === 0) throw new Error('No input was accepted: the fuzzer knows no valid one')
     if (accepted === executions) throw new Error('No input was refused')
   })

@@ -255,7 +255,7 @@ describe('the linearizability checker', () => {
     })
   }
 
-  it('agrees with brute force on small random histories', () => {
+  it('agrees with brute force on small random histories (slow)', () => {
     const random = new SeededRandom(seed)
     const counts = { linearizable: 0, violation: 0, undecided: 0 }
     for (let round = 0; round < 600 * scale; round++) {
@@ -278,7 +278,7 @@ describe('the linearizability checker', () => {
     assert.ok(counts.violation > 60 * scale && counts.linearizable > 60 * scale, JSON.stringify(counts))
   })
 
-  it('needs few steps for a long history of 64 clients, some with unknown outcomes', () => {
+  it('needs few steps for a long history of 64 clients, some with unknown outcomes (slow)', () => {
     const history = randomHistory(new SeededRandom(1), 3000, 64, 0.01)
     const verdict = checkLinearizable(history, { stepsMax: 100 * history.length })
     assert.equal(verdict.kind, 'linearizable', 'report' in verdict ? verdict.report : '')
@@ -308,7 +308,7 @@ describe('the linearizability checker', () => {
     assert.equal(checkLinearizable(history, { stepsMax: 30_000 }).kind, 'linearizable')
   })
 
-  it('needs few steps for two counters with many unknown increments that differ in their expiry', () => {
+  it('needs few steps for two counters with many unknown increments that differ in their expiry (slow)', () => {
     const increments = Array.from({ length: 30 }, (_, index) => 2 + index).flatMap((at) => [
       call(at, at + 1, { op: 'increment', key: 'a', by: 1, expiry: { earliest: at + 5, latest: at + 6 } }, unknown),
       call(at, at + 1, add(1, 'b'), unknown),

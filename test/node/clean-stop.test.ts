@@ -70,8 +70,7 @@ const damages: readonly (readonly [string, number, (path: string) => void])[] = 
 ]
 
 for (const [index, [what, left, damage]] of damages.entries()) {
-  const tier = index === 0 ? '' : ' (slow)'
-  test(`A log whose newest segment ${what} is refused after a clean stop; salvage keeps the rest${tier}`, async () => {
+  test(`A log whose newest segment ${what} is refused after a clean stop; salvage keeps the rest (slow)`, async () => {
     const dir = copyOf()
     damage(logOf(dir))
     const [finding] = await checkLogs(dir)
@@ -107,7 +106,7 @@ test('An intact log opens after repeated clean stops, and with another number of
   for (const key of [...keys, 'start 0', 'start 2']) assert.ok(store.getSync(key) !== undefined)
 })
 
-test('A copy of a running node opens although the end of its log is missing', async () => {
+test('A copy of a running node opens although the end of its log is missing (slow)', async () => {
   const dir = copyOf()
   const store = await open({ ...options, dir })
   const running = join(root, 'running')

@@ -43,7 +43,7 @@ async function rowsOf<Row>(directory: string, read: (record: NodeRecord) => Row 
   }
 }
 
-test('Node.start() creates a private directory and starts all shards', async () => {
+test('Node.start() creates a private directory and starts all shards (slow)', async () => {
   const directory = join(temporaryPath(), 'deep', 'inside')
   const node = await start(directory, { shards: 2, memoryBytes: 160 * MiB })
   assert.equal(node.shards, 2)
@@ -58,7 +58,7 @@ test('Node.start() creates a private directory and starts all shards', async () 
   await node.close()
 })
 
-test('Node keeps its identity and actor across clean stops and clears its unsynced flag', async () => {
+test('Node keeps its identity and actor across clean stops and clears its unsynced flag (slow)', async () => {
   const directory = temporaryPath()
   const first = await start(directory, { durability: 'os' })
   const { nodeId } = first.identity
@@ -73,7 +73,7 @@ test('Node keeps its identity and actor across clean stops and clears its unsync
   assert.deepEqual(await rowsOf(directory, (record) => record.actor), actor)
 })
 
-test('Node takes a new actor if unsynced writes may have been lost', async () => {
+test('Node takes a new actor if unsynced writes may have been lost (slow)', async () => {
   const directory = temporaryPath()
   await (await start(directory)).close()
   const before = await rowsOf(directory, async (record) => {
@@ -115,7 +115,7 @@ test('Node.start() refuses a directory that another node holds', async () => {
   await node.close()
 })
 
-test('Node stops when its lock file is removed, before another node uses the directory', {
+test('Node stops when its lock file is removed, before another node uses the directory (slow)', {
   timeout: 30_000,
 }, async () => {
   const directory = temporaryPath()
@@ -156,7 +156,7 @@ test('Node.start() finishes deleting a log generation after a crash (slow)', asy
   assert.deepEqual((await rowsOf(directory, (record) => record.log!)).retired, [])
 })
 
-test('Node.start() deletes the log generation of an interrupted and abandoned reshard', async () => {
+test('Node.start() deletes the log generation of an interrupted and abandoned reshard (slow)', async () => {
   const directory = temporaryPath()
   await (await start(directory)).close()
   mkdirSync(join(directory, 'log', '2', '0'), { recursive: true })
@@ -165,7 +165,7 @@ test('Node.start() deletes the log generation of an interrupted and abandoned re
   assert.deepEqual(readdirSync(join(directory, 'log')), ['1'])
 })
 
-test('Node.admin() applies bucket changes durably and one at a time', async () => {
+test('Node.admin() applies bucket changes durably and one at a time (slow)', async () => {
   const directory = temporaryPath()
   const node = await start(directory)
   const made = await Promise.all(
@@ -187,7 +187,7 @@ test('Node.admin() applies bucket changes durably and one at a time', async () =
 })
 
 for (const shards of [1, 2, 3]) {
-  test(`Node.start() with ${shards} shards does not take a missing log of one of two for an empty one`, async () => {
+  test(`Node.start() with ${shards} shards does not take a missing log of one of two for an empty one (slow)`, async () => {
     const directory = temporaryPath()
     const memoryBytes = 256 * MiB
     await (await start(directory, { shards: 2, memoryBytes })).close()
@@ -199,7 +199,7 @@ for (const shards of [1, 2, 3]) {
   })
 }
 
-test('Node.start() refuses logs without their catalog and works again once it is restored', async () => {
+test('Node.start() refuses logs without their catalog and works again once it is restored (slow)', async () => {
   const directory = temporaryPath()
   await (await start(directory)).close()
   const catalog = join(directory, 'catalog')

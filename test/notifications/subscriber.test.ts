@@ -77,7 +77,7 @@ class Fixture {
   }
 }
 
-test('Subscriber: every change is followed by its notification or by a reset, whatever the links lose', () => {
+test('Subscriber: every change is followed by its notification or by a reset, whatever the links lose (slow)', () => {
   for (let seed = 0; seed < 100; seed++) {
     const fixture = new Fixture(`notifications ${seed}`)
     const { random } = fixture
@@ -140,7 +140,7 @@ test('Subscriber: a publisher that falls silent causes one reset, and another wh
   assert.deepEqual(calls, ['reset', 'reset', 'reset'])
 })
 
-test('Subscriber: thousands of topics are subscribed in several messages, and expire without renewals', () => {
+test('Subscriber: thousands of topics are subscribed in several messages, and expire without renewals (slow)', () => {
   const fixture = new Fixture('many')
   const listeners = Array.from({ length: 3000 }, (_, index) => fixture.listen(`${'k'.repeat(100)}${index}/`))
   fixture.pass(500)

@@ -125,7 +125,7 @@ test('HostCatalog: a corrupt row is CATALOG_CORRUPT, never a wrong value', async
   assert.equal(catalog.get('large/1')?.length, 5_000)
 })
 
-test('HostCatalog.open() reports CATALOG_CORRUPT if the file is missing, truncated or damaged', async (t) => {
+test('HostCatalog.open() reports CATALOG_CORRUPT if the file is missing, truncated or damaged (slow)', async (t) => {
   const path = await filledDirectory(t)
   const file = join(path, 'data.mdb')
   const whole = readFileSync(file)
@@ -304,7 +304,7 @@ test('HostCatalog refuses commits beyond its queue limit without applying them (
   await catalog.close()
 })
 
-test('HostCatalog preallocates space for a commit so that LMDB never hits a full disk', async (t) => {
+test('HostCatalog preallocates space for a commit so that LMDB never hits a full disk (slow)', async (t) => {
   const path = join(temporaryDirectory(t), 'catalog')
   const catalog = await HostCatalog.open(path)
   const file = join(path, 'data.mdb')
@@ -325,7 +325,7 @@ test('HostCatalog preallocates space for a commit so that LMDB never hits a full
   await catalog.close()
 })
 
-test('HostCatalog: a killed process leaves an intact file with every acknowledged commit', {
+test('HostCatalog: a killed process leaves an intact file with every acknowledged commit (slow)', {
   timeout: 300_000,
 }, async (t) => {
   const path = join(temporaryDirectory(t), 'catalog')
@@ -387,7 +387,7 @@ function runBehind(t: TestContext, command: readonly string[], script: string): 
   return stdout.trim().split('\n')
 }
 
-test('HostCatalog: a full disk fails commits with DISK_FULL, and they resume once there is space', {
+test('HostCatalog: a full disk fails commits with DISK_FULL, and they resume once there is space (slow)', {
   timeout: 300_000,
 }, (t) => {
   const directory = temporaryDirectory(t)
@@ -423,7 +423,7 @@ test('HostCatalog: a full disk fails commits with DISK_FULL, and they resume onc
   assert.deepEqual(lines, ['done', 'DISK_FULL DISK_FULL true', 'done', 'done true', 'true'])
 })
 
-test('HostCatalog: after an LMDB error all commits fail, and a restart finds only whole commits', {
+test('HostCatalog: after an LMDB error all commits fail, and a restart finds only whole commits (slow)', {
   timeout: 300_000,
   // strace finds the file of a descriptor there.
   skip: lacksFile('/proc/self/fd'),

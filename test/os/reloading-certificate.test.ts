@@ -20,7 +20,7 @@ async function open(directory: string) {
   return { files, clock, warnings, loaded }
 }
 
-test('ReloadingCertificate keeps the old pair until both new files are there, and says why once', async (t) => {
+test('ReloadingCertificate keeps the old pair until both new files are there, and says why once (slow)', async (t) => {
   const directory = temporaryDirectory(t)
   const { files, warnings, loaded } = await open(directory)
   const next = await createCertificate(directory, 'new')

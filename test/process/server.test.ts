@@ -17,7 +17,9 @@ function failureOf(ending: ProcessExit): { readonly error: string; readonly code
   return JSON.parse(line) as { error: string; code: string }
 }
 
-test('SIGTERM: the server responds to all pending requests, then exits with 0', { timeout: 240_000 }, async () => {
+test('SIGTERM: the server responds to all pending requests, then exits with 0 (slow)', {
+  timeout: 240_000,
+}, async () => {
   const directory = temporaryPath()
   await using server = await ServerProcess.start(directory, { flags: ['--shards', '2'] })
   const { port } = server.ready
@@ -118,7 +120,7 @@ test('A second server on the same directory fails with DIRECTORY_LOCKED and the 
   assert.equal((await third.request('GET', pathOf('key'))).body.toString(), 'value')
 })
 
-test('A PUT with the context of an earlier PUT keeps concurrent values of other clients', {
+test('A PUT with the context of an earlier PUT keeps concurrent values of other clients (slow)', {
   timeout: 120_000,
 }, async () => {
   await using server = await ServerProcess.start(temporaryPath(), { flags: ['--shards', '1'] })

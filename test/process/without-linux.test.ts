@@ -12,7 +12,7 @@ import { pathOf, redisFlags, ServerProcess } from './server-process.ts'
 const wrapper = existsSync('/proc/self') ? withTmpfs('/proc', 'ro') : []
 const skip = wrapper.length > 0 && lacksWrapper(wrapper)
 
-test('A server and its commands work without /proc, shared ports and short paths', { skip }, async (t) => {
+test('A server and its commands work without /proc, shared ports and short paths (slow)', { skip }, async (t) => {
   // Neither the data directory nor the temporary directory fits the address of a Unix socket.
   const long = join(temporaryDirectory(t), 'x'.repeat(110))
   mkdirSync(long)

@@ -16,7 +16,7 @@ const unicodeText = fc.string({ unit: 'binary' })
 const piece = fc.oneof(fc.uint8Array({ maxLength: 4 }), unicodeText, fc.constantFrom('\\', '"', '\\udc80', 'u00e9'))
 const binaryText = fc.array(piece.map(binaryOf), { maxLength: 4 }).map((pieces) => pieces.join(''))
 
-test('Any bytes are stored as valid JSON, and come back the same', () => {
+test('Any bytes are stored as valid JSON, and come back the same (slow)', () => {
   fc.assert(
     fc.property(fc.array(fc.tuple(binaryText, binaryText), { minLength: 1 }), (pairs) => {
       const hash = new Map(pairs)

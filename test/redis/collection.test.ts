@@ -30,7 +30,7 @@ test('Collections: golden vectors', () => {
   assert.equal(toHex(storedFormOf('set', bytesOf('[ ]'), new WorkMeter())), hex('01 00000000', '5b 20 5d'))
 })
 
-test('Collections: edits act like those of a Map, and equal fields give equal bytes', () => {
+test('Collections: edits act like those of a Map, and equal fields give equal bytes (slow)', () => {
   const name = fc.constantFrom(...names)
   const step = fc.record({
     edit: fc.array(fc.tuple(name, fc.option(name, { nil: undefined, freq: 3 })), { maxLength: 6 }),
@@ -85,7 +85,7 @@ test('Collections: the limit on a value applies to its JSON', () => {
   database.check(['sadd s a b', 2], ['expire s 1', 1], ['sunionstore t s', 2], ['sadd s c', /would have 13 bytes/])
 })
 
-test('Collections: no command throws or grows without bound on malformed bytes', () => {
+test('Collections: no command throws or grows without bound on malformed bytes (slow)', () => {
   const random = new SeededRandom(seed)
   const commands = {
     hash: ['hget 1', 'hexists 1', 'hlen 0', 'hgetall 0', 'hset 2', 'hset 6', 'hdel 1', 'hdel 5', 'hrandfield 0'],
@@ -114,7 +114,7 @@ test('Collections: no command throws or grows without bound on malformed bytes',
   }
 })
 
-test('Collections: no choice or order of names makes the work quadratic', () => {
+test('Collections: no choice or order of names makes the work quadratic (slow)', () => {
   const patterns: ((index: number) => string)[] = [
     (index) => String(index * 65_536),
     (index) => String(1e6 - index),

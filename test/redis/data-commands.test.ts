@@ -37,7 +37,7 @@ const fragments = [
   '["a"]',
 ]
 
-test('No arguments and no stored bytes make a command throw, or use a key that it does not declare', () => {
+test('No arguments and no stored bytes make a command throw, or use a key that it does not declare (slow)', () => {
   const random = new SeededRandom(seed)
   const commands = [...dataCommands.values()]
   const database = new Database()

@@ -39,7 +39,7 @@ function run(lines: readonly string[], { mayStop = false, isHeavy = true } = {})
   return { replies: repliesIn(output), changes, workUnits }
 }
 
-test('Work: many commands on a large collection cost about as much as one', () => {
+test('Work: many commands on a large collection cost about as much as one (slow)', () => {
   const cases = [
     { one: ['srem s 0'], many: times(90, (index) => `srem s ${index}`) },
     { one: ['sintercard 1 s'], many: [`sintercard 100${' s'.repeat(100)}`] },
@@ -106,7 +106,7 @@ test('Work: a pipeline keeps the commands before the one that exceeds the limit'
   assert.deepEqual([replies.length, [...changes.keys()]], [1, ['first']])
 })
 
-test('Commands that share decoded collections act as if each ran alone', () => {
+test('Commands that share decoded collections act as if each ran alone (slow)', () => {
   const random = new SeededRandom(seed)
   const commands = [...dataCommands.values()].filter(({ name }) => !/rand|spop/.test(name))
   const alone = new Database()

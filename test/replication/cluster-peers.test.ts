@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { Channel } from '../../src/replication/replica/peer-network.ts'
 import { ClusterSim } from '../sim/cluster/cluster-sim.ts'
 
-test('ClusterPeers: only a node whose pause was long logs it, and it blames no other node', () => {
+test('ClusterPeers: only a node whose pause was long logs it, and it blames no other node (slow)', () => {
   const sim = new ClusterSim({ seed: 'paused', nodes: 3, operations: 0, faults: [] })
   sim.start()
   sim.pass(3000)

@@ -62,13 +62,13 @@ function assertFailed(result: Upgrade | SunwiseError, code: string, outcome: str
   assert.match(result.message, message)
 }
 
-test('An upgrade changes nothing if no node supports a newer version', () => {
+test('An upgrade changes nothing if no node supports a newer version (slow)', () => {
   using cluster = simCluster(0)
   assert.deepEqual(cluster.upgrade(), { previous: old, clusterVersion: old })
   assert.deepEqual(cluster.versions(), all(old, old))
 })
 
-test('An upgrade names a node that is old or down, and leaves all nodes free to roll back', () => {
+test('An upgrade names a node that is old or down, and leaves all nodes free to roll back (slow)', () => {
   using cluster = simCluster(2)
   const { sim, last } = cluster
   assertFailed(cluster.upgrade(), 'CONFLICT', 'none', new RegExp(`${last.nodeId} supports only cluster version`))
@@ -83,7 +83,7 @@ test('An upgrade names a node that is old or down, and leaves all nodes free to 
   assert.deepEqual(cluster.upgrade(), { previous: next, clusterVersion: next })
 })
 
-test('A node that is rolled back during an upgrade keeps the version from rising, until it is upgraded again', () => {
+test('A node that is rolled back during an upgrade keeps the version from rising, until it is upgraded again (slow)', () => {
   using cluster = simCluster(3)
   const { sim, last } = cluster
   const result = cluster.upgrade(() => cluster.restart(last, supportedVersions))
@@ -123,7 +123,7 @@ test('Revoked credentials neither prepare nor raise a version', () => {
   assert.deepEqual(cluster.versions(), all(old, next))
 })
 
-test('A member that has lost its disk takes the version of its cluster', () => {
+test('A member that has lost its disk takes the version of its cluster (slow)', () => {
   using cluster = simCluster(3)
   const { sim, last } = cluster
   cluster.upgrade()

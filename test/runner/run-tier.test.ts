@@ -99,7 +99,7 @@ test('Runner: a run fails if nothing ran, or if a test was lost on the way (slow
   }
 })
 
-test('Runner: it finds every file of this project that defines tests', () => {
+test('Runner: it finds every file of this project that defines tests (slow)', () => {
   const root = join(import.meta.dirname, '../..')
   const lost = projectFiles('{src,test,docs,deploy,native-free-bench}/**/*.{ts,mts,js,mjs}').filter(
     (file) =>

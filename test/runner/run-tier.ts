@@ -49,25 +49,26 @@ export async function runTier(options: TierOptions): Promise<TierResult> {
   const ended = new Map<Batch, BatchResult>()
   const tests: TestResult[] = []
   const failureLogs: string[] = []
+  /** The second at which each running batch started. */
+  const running = new Map<Batch, number>()
 
-  let progressAtSeconds = 0
-  const printProgress = ({ name }: Batch): void => {
-    if (seconds() < progressAtSeconds + tiers[tier].progressSeconds) return
-    progressAtSeconds = seconds()
-    const percent = Math.floor((100 * expectedSecondsOf([...ended.keys()])) / expectedSecondsOf(batches))
-    print(
-      `${`${percent} %`.padStart(5)} ${`${seconds()} s`.padStart(7)} ${`${tests.length} tests`.padStart(11)}  ${name}`,
-    )
+  const printProgress = (): void => {
+    let done = expectedSecondsOf([...ended.keys()])
+    for (const [batch, start] of running) done += Math.min(seconds() - start, 0.9 * batch.expectedSeconds)
+    const percent = Math.floor((100 * done) / expectedSecondsOf(batches))
+    const names = [...running.keys()].map(({ name }) => name).join(', ')
+    print(`${String(percent).padStart(3)} % ${String(seconds()).padStart(5)} s  ${names}`)
   }
   const run = async (batch: Batch): Promise<void> => {
+    running.set(batch, seconds())
     const result = await runBatch(options, batch)
+    running.delete(batch)
     ended.set(batch, result)
     tests.push(...result.tests)
     if (result.tests.some(isFailed)) {
       failureLogs.push(...[result.output, result.nodeLog].filter((path) => path !== undefined))
       print(`\n▶ ${batch.name}\n${failuresIn(join(root, result.output))}`)
     }
-    printProgress(batch)
   }
 
   const queues = [false, true].map((isSimulated) => batches.filter((batch) => batch.isSimulated === isSimulated))
@@ -75,6 +76,7 @@ export async function runTier(options: TierOptions): Promise<TierResult> {
     for (const queue of lane % 2 === 0 ? queues : queues.toReversed())
       while (queue.length > 0) await run(queue.shift()!)
   }
+  using _progress = setInterval(printProgress, 1000 * tiers[tier].progressSeconds)
   await Promise.all(Array.from({ length: lanes }, (_, lane) => runLane(lane)))
 
   const fileSeconds = Object.fromEntries([...ended].flatMap(([batch, result]) => fileSecondsOf(batch, result)))

@@ -8,7 +8,7 @@ type TierRules = {
   readonly flags: readonly string[]
   /** A run reports that it exceeded a budget, but does not fail, because the machine may be busy. */
   readonly budgetSeconds: { readonly run: number; readonly file: number }
-  /** The minimum time between two lines of progress. */
+  /** The time between two lines of progress. */
   readonly progressSeconds: number
 }
 
@@ -18,18 +18,18 @@ export const tiers: Readonly<Record<Tier, TierRules>> = {
   fast: {
     flags: [skip(slowTitle), skip(nightlyTitle)],
     budgetSeconds: { run: 120, file: 10 },
-    progressSeconds: 5,
+    progressSeconds: 10,
   },
   slow: {
     flags: [`--test-name-pattern=${slowTitle.source}`, skip(nightlyTitle)],
     budgetSeconds: { run: 1200, file: 90 },
-    progressSeconds: 30,
+    progressSeconds: 60,
   },
   all: {
     flags: [],
     // A file cannot be split, so it must fit into a part.
     budgetSeconds: { run: Number.POSITIVE_INFINITY, file: 1200 },
-    progressSeconds: 30,
+    progressSeconds: 60,
   },
 }
 

@@ -28,8 +28,17 @@ function headOf(text: string, word: string): string {
     .slice(word.length + 2)
 }
 
-/** Scenarios that move much data. */
-const slowFiles = ['abort.txt', 'stale-epoch-write.txt', 'replace.txt']
+/** Scenarios that take over a second. */
+const slowFiles = [
+  'abort.txt',
+  'degraded.txt',
+  'exchange.txt',
+  'join.txt',
+  'leave.txt',
+  'replace.txt',
+  'stale-epoch-read.txt',
+  'stale-epoch-write.txt',
+]
 
 for (const file of files) {
   const text = readFileSync(join(import.meta.dirname, file), 'utf8')

@@ -11,7 +11,7 @@ import { redisFlags, ServerProcess } from '../process/server-process.ts'
 import { textOf } from '../support/bytes.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 
-test('Hashes and sets are JSON for the library, in memory and after a restart', async (t) => {
+test('Hashes and sets are JSON for the library, in memory and after a restart (slow)', async (t) => {
   const dir = temporaryDirectory(t)
   const json = '{"b":"1","a":"2"}'
   const put = { op: 'put', value: json, contentType: hashContentType } as const
@@ -38,7 +38,7 @@ test('Hashes and sets are JSON for the library, in memory and after a restart', 
   }
 })
 
-test('Hashes and sets of the largest size go through HTTP, scripts, an export and an import', async (t) => {
+test('Hashes and sets of the largest size go through HTTP, scripts, an export and an import (slow)', async (t) => {
   const members = Array.from({ length: 2000 }, (_, index) => String(index))
   const json = JSON.stringify(members)
   const flags = [...redisFlags, '--shards', '1', '--value-max', String(json.length)]

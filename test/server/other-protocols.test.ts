@@ -49,7 +49,7 @@ async function sendUntilClosed(port: number, message: string): Promise<void> {
   await within(`the node closes the connection of ${JSON.stringify(message)}`, closed).finally(() => socket.destroy())
 }
 
-test('Redis port: a message of another protocol closes the connection, and its commands do not run', async () => {
+test('Redis port: a message of another protocol closes the connection, and its commands do not run (slow)', async () => {
   const { port } = await serverOnce()
   using witness = await RespClient.connect(port)
   for (const command of ['INCR planted\r\n', commandText(['INCR', 'planted'])]) {
@@ -79,7 +79,7 @@ test('Redis port: an inline command may fail, and only a line that names no comm
   await assert.rejects(client.next(), /closed/)
 })
 
-test('HTTP port: a message of another protocol closes the connection, and its requests do not run', async () => {
+test('HTTP port: a message of another protocol closes the connection, and its requests do not run (slow)', async () => {
   const { port } = (await serverOnce()).address
   const put =
     'PUT /v1/kv/default/planted HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\nConnection: close\r\n\r\nx'

@@ -60,7 +60,7 @@ test('Scheduler serves a lone connection immediately, and batches again under lo
   assert.ok(many.at(-1)!.schedule.isQueued)
 })
 
-test('Scheduler ends a turn after its time and one step, however many connections have work', async () => {
+test('Scheduler ends a turn after its time and one step, however many connections have work (slow)', async () => {
   for (const stepMs of [0.125, 3, 40]) {
     const { working, finish } = setUp()
     const all = Array.from({ length: 300 }, (_, at) => working(`user ${at % 7}`, 5, stepMs))

@@ -138,7 +138,7 @@ test('A failed handshake, a damaged record and a renegotiation end only their ow
   assert.deepEqual(statusesOf(await exchange(good, put)), [204])
 })
 
-test('Handshakes count against the connection limit, and a drain ends them', async (t) => {
+test('Handshakes count against the connection limit, and a drain ends them (slow)', async (t) => {
   await using harness = await start({
     limits: { ...limitsFor(1024), connectionsMax: 2, loginMs: 600_000 },
   })

@@ -33,7 +33,7 @@ for (const [who, heavyUser, user, bucket] of [
   ['another user', 'mallory', 'alice', strongBucket],
   ['another bucket, without users,', undefined, undefined, bucketOf()],
 ] as const) {
-  test(`Backlog: a write of ${who} passes small commands on a large value`, () => {
+  test(`Backlog: a write of ${who} passes small commands on a large value (slow)`, () => {
     const { fixture, write, heavy } = busyFixture(heavyUser)
     const light = write({ op: 'put', key: bytesOf('small'), value: bytesOf('x'), options: { user } }, bucket)
     for (let round = 0; light.calls === 0 && round < 100; round++) fixture.iterate()
@@ -44,7 +44,7 @@ for (const [who, heavyUser, user, bucket] of [
   })
 }
 
-test('Backlog: the commands of one key stay in order, whoever sends them', () => {
+test('Backlog: the commands of one key stay in order, whoever sends them (slow)', () => {
   const { fixture, write, heavy } = busyFixture('mallory')
   write({ op: 'put', key: large, value: bytesOf('last'), options: { user: 'alice' } })
   fixture.settle()
@@ -52,7 +52,7 @@ test('Backlog: the commands of one key stay in order, whoever sends them', () =>
   assert.deepEqual([countDone(heavy), textOf(stored!.value), stored!.expiresAtMs], [touches, 'last', undefined])
 })
 
-test('Backlog: a user gets only its share of the waiting bytes', () => {
+test('Backlog: a user gets only its share of the waiting bytes (slow)', () => {
   const { fixture, write } = busyFixture('mallory')
   const value = new Uint8Array(1024 * 1024)
   const put = (user: string) => write({ op: 'put', key: bytesOf(user), value, options: { user } }, bucketOf())
@@ -65,7 +65,7 @@ test('Backlog: a user gets only its share of the waiting bytes', () => {
   assert.notEqual(other.response, undefined)
 })
 
-test('Backlog: large responses wait for the earlier ones to leave, and other users pass them', () => {
+test('Backlog: large responses wait for the earlier ones to leave, and other users pass them (slow)', () => {
   const { fixture, write } = busyFixture('mallory')
   fixture.settle()
   const gets = Array.from({ length: 8 }, () => ({ op: 'get', key: large }) as const)

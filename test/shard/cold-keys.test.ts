@@ -212,7 +212,7 @@ test('Shard: keeps a table block while a command needs it, then reuses its buffe
   assert.ok(watch.buffers.size < watch.loads / 4, `${watch.buffers.size} buffers for ${watch.loads} blocks`)
 })
 
-test('Shard: damage found by the slow read of a write starts a check of the table', () => {
+test('Shard: damage found by the slow read of a write starts a check of the table (slow)', () => {
   const run = new Run(7)
   const { store } = run.fixture
   const tables = store.tables

@@ -224,7 +224,7 @@ test('Shard: a hint that would grow too large is refused, and keeps its earlier 
   assert.deepEqual(valuesOf(read(fixture)!.set!), [`1${value}`])
 })
 
-test('Shard: memory and log reclaim the space of dropped hints', () => {
+test('Shard: memory and log reclaim the space of dropped hints (slow)', () => {
   const disk = diskOf('hints go')
   const fixture = fixtureOf(disk, { segmentBytes: 16384, segments: 48, budgetBytes: 16 * 16384 })
   const all = Array.from({ length: Limits.partitions }, (_, index) => index)

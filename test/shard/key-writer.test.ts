@@ -217,7 +217,7 @@ class Draws {
   }
 }
 
-test('KeyWriter: entries give the same results and records in place as when they are decoded', (t) => {
+test('KeyWriter: entries give the same results and records in place as when they are decoded (slow)', (t) => {
   const inPlace = new Map<string, number>()
   for (let round = 0; round < 4 * scale; round++) {
     const random = new SeededRandom(`in place ${seed} ${round}`)

@@ -48,7 +48,7 @@ test('A list on a slow disk fetches only the blocks that its limit and its bound
   }
 })
 
-test('A list on a slow disk fetches the matches of many partitions together', () => {
+test('A list on a slow disk fetches the matches of many partitions together (slow)', () => {
   const matches = namesOf('user:42:', 30)
   const fixture = slowShard([...matches, ...namesOf('user:43:', 500)])
   const { keys, iterations, fetches } = firstPage(fixture, () => fixture.page('user:42:', 100, undefined))
@@ -67,7 +67,7 @@ test('A list on a slow disk fetches no partition after the one that fills its pa
 })
 
 for (const order of ['ascending', 'scattered']) {
-  test(`A list on a slow disk fetches little more than a large partition has, with keys written in ${order} order`, () => {
+  test(`A list on a slow disk fetches little more than a large partition has, with keys written in ${order} order (slow)`, () => {
     // The long middle makes separators that do not fit into their entries of the index.
     const names = namesOf('{one}', 3000).map((name) => `${name.slice(0, -1)} in the middle ${name.at(-1)}`)
     let isSlow = false

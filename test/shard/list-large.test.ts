@@ -64,7 +64,7 @@ test('Lists: each iteration visits a bounded number of records, even for a hash 
   }
 })
 
-test('Lists with a prefix that matches no key visit a bounded number of records per iteration', () => {
+test('Lists with a prefix that matches no key visit a bounded number of records per iteration (slow)', () => {
   const fixture = new ListFixture({ seed: 2, segments: 60 })
   // All keys are in partitions that one command may scan.
   const tags = Array.from({ length: 1000 }, (_, tag) => `{${tag}}`).filter((tag) => partitionOfKey(bytesOf(tag)) < 64)

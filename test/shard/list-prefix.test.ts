@@ -27,7 +27,7 @@ const tags = Array.from(
 const nameOf = (index: number): string => `${String(index).padStart(6, '0')}${tags[index % partitions]}`
 const namesOf = (count: number): string[] => Array.from({ length: count }, (_, index) => nameOf(index))
 
-test('A list by prefix seeks in the memory of each partition, and follows new and deleted keys', () => {
+test('A list by prefix seeks in the memory of each partition, and follows new and deleted keys (slow)', () => {
   const fixture = new ListFixture({ seed: 1, segments: 48, hasTables: false })
   const names = namesOf(256 * partitions)
   fixture.put(names)
@@ -97,7 +97,7 @@ test('A small partition with a key order is listed in one piece, also after many
   assert.deepEqual([entriesOf(page).length, page.end], [20, undefined])
 })
 
-test('A list by prefix reads about one block per partition and table', () => {
+test('A list by prefix reads about one block per partition and table (slow)', () => {
   const fixture = new ListFixture({ seed: 3, segments: 12 })
   const names = namesOf(300 * partitions)
   fixture.put(names, 200)
@@ -110,7 +110,7 @@ test('A list by prefix reads about one block per partition and table', () => {
   assert.ok(bytes < 2200 * reads, `${bytes} bytes in ${reads} reads`)
 })
 
-test('A list by prefix reads only the tables and partitions that may have a match', () => {
+test('A list by prefix reads only the tables and partitions that may have a match (slow)', () => {
   const fixture = new ListFixture({ seed: 7, segments: 12 })
   const keyOf = (index: number): string => `${index % 2 === 0 ? 'cart' : 'user'}:${1000 + (index >>> 2)}:${index % 4}`
   fixture.put(

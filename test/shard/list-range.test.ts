@@ -65,7 +65,7 @@ test('Lists of ranges use the key order of a large tag, also one that does not f
   }
 })
 
-test('A page of a range reads a few blocks of a large tag, in both directions', () => {
+test('A page of a range reads a few blocks of a large tag, in both directions (slow)', () => {
   const fixture = new ListFixture({ seed: 4, segments: 12 })
   const names = namesOf(10_000)
   fixture.put(names, 200)

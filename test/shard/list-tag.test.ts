@@ -11,7 +11,7 @@ type Page = {
   readonly cursor: Uint8Array | undefined
 }
 
-test('A list whose prefix contains a whole hash tag returns all matches from one partition', () => {
+test('A list whose prefix contains a whole hash tag returns all matches from one partition (slow)', () => {
   const random = new SeededRandom('tagged lists')
   const fixture = new ShardFixture({
     disk: new SimDisk(),

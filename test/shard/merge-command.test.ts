@@ -75,7 +75,7 @@ function merge(sim: ClusterSim, node: SimNode, set: Uint8Array, bucketId = 1): s
 const textOf = (sim: ClusterSim, node: SimNode): string =>
   Buffer.from(sim.held(node, key.toString())).toString('latin1')
 
-test('Shard: an acknowledged merge survives a power cut, together with its dot set', () => {
+test('Shard: an acknowledged merge survives a power cut, together with its dot set (slow)', () => {
   const { sim, node } = nodeAlone()
   assert.equal(merge(sim, node, setOf([[0, 2, 'value two']], [{ actor: 0, counter: 2 }])), 'ok')
   node.cutPower()
@@ -332,7 +332,7 @@ test('Shard: a put that leaves siblings above the size limit is refused, a delet
   assert.equal(write(false, 300, first), 'VERSION_SET_TOO_LARGE none')
 })
 
-test('Shard: the maximum siblings of all replicas fit into one record of the smallest segment', () => {
+test('Shard: the maximum siblings of all replicas fit into one record of the smallest segment (slow)', () => {
   const valueBytesMax = Limits.valueBytesDefault
   const replicas = Limits.replicasMax
   const segmentBytes = 2 * versionSetBytesMax(valueBytesMax)

@@ -25,7 +25,7 @@ function shardWith(keys: readonly string[], isReplicated = false) {
   return { control: new Int32Array(memory.control), check }
 }
 
-test('A partition is oversized near the limit of a table, of memory or of the disk', () => {
+test('A partition is oversized near the limit of a table, of memory or of the disk (slow)', () => {
   const { control, check } = shardWith(namesOf('user:{big\n}:', 1000))
   assert.equal(check(), undefined)
   {
@@ -44,14 +44,14 @@ test('A partition is oversized near the limit of a table, of memory or of the di
   assert.equal(check(), undefined)
 })
 
-test('An oversized partition names no tag unless most of its keys have it', () => {
+test('An oversized partition names no tag unless most of its keys have it (slow)', () => {
   const tags = namesOf('', 10_000).filter((tag) => partitionOfKey(bytesOf(tag)) === 7)
   const { check } = shardWith(tags.flatMap((tag) => namesOf(`{${tag}}`, 100)))
   using _ = lowerLimits({ partitionBytesWarn: 300_000 })
   assert.deepEqual([check()?.partition, check()?.tag], [7, undefined])
 })
 
-test('The size of a partition includes its leaf index, which counts against the limit of a table', () => {
+test('The size of a partition includes its leaf index, which counts against the limit of a table (slow)', () => {
   const keys = namesOf(`{big}${'k'.repeat(1000)}`, 500)
   const { check } = shardWith(keys, true)
   using _ = lowerLimits({ partitionBytesWarn: 300_000 })

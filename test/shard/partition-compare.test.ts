@@ -56,7 +56,7 @@ function keysInLeaves({ store }: ShardFixture, first: number, count: number): st
     .sort()
 }
 
-test('PartitionCompare: writes are served while a hash tree is built in slices', () => {
+test('PartitionCompare: writes are served while a hash tree is built in slices (slow)', () => {
   const fixture = fixtureWithKeys()
   const isBuilt = (): boolean => {
     const hashes = query(fixture, CompareVerb.children, numbers(0, 1))
@@ -76,7 +76,7 @@ test('PartitionCompare: writes are served while a hash tree is built in slices',
   assert.ok(iterations >= keyCount / sliceRecordsMax, `${iterations} iterations`)
 })
 
-test('PartitionCompare: the keys of leaves are a consistent snapshot despite concurrent writes', () => {
+test('PartitionCompare: the keys of leaves are a consistent snapshot despite concurrent writes (slow)', () => {
   const fixture = fixtureWithKeys()
   const requested = query(fixture, CompareVerb.leafKeys, numbers(100, 400))
   for (let iteration = 0; requested.calls === 0; iteration++) {
@@ -91,7 +91,7 @@ test('PartitionCompare: the keys of leaves are a consistent snapshot despite con
   assert.deepEqual(reported, keysInLeaves(fixture, 100, 400))
 })
 
-test('PartitionCompare: a repeated request includes newer writes', () => {
+test('PartitionCompare: a repeated request includes newer writes (slow)', () => {
   const fixture = fixtureWithKeys()
   const late = query(fixture, CompareVerb.leafKeys, numbers(0, 300))
   fixture.settle()
@@ -104,7 +104,7 @@ test('PartitionCompare: a repeated request includes newer writes', () => {
   assert.deepEqual(keysOf(again.response!), keysInLeaves(fixture, 0, 300))
 })
 
-test('PartitionCompare: a request beyond the queue limit is refused and can be retried', () => {
+test('PartitionCompare: a request beyond the queue limit is refused and can be retried (slow)', () => {
   const fixture = fixtureWithKeys()
   const requested = Array.from({ length: shardComparesPendingMax + 1 }, (_, index) =>
     query(fixture, CompareVerb.leafKeys, numbers(index, 1)),

@@ -67,7 +67,7 @@ function ingest(fixture: ListFixture, names: readonly string[], firstCounter: nu
   fixture.put(left)
 }
 
-test('A list by a delimited prefix searches only the partitions that may have a match', (t) => {
+test('A list by a delimited prefix searches only the partitions that may have a match (slow)', (t) => {
   const fixture = new ListFixture({ seed: 1, segments: 40 })
   const [fresh, ...names] = cartsOf(0, 8000).filter(isEarly)
   fixture.put(names, 1000)
@@ -82,7 +82,7 @@ test('A list by a delimited prefix searches only the partitions that may have a 
   assert.equal(fixture.page('user:none:', 100, undefined).iterations, 1)
 })
 
-test('A list replaces the filter of prefixes when it is full', (t) => {
+test('A list replaces the filter of prefixes when it is full (slow)', (t) => {
   const fixture = new ListFixture({ seed: 2, segments: 48, hasTables: false })
   fixture.put(cartsOf(0, 3000).filter(isEarly))
   fixture.list('user:1:', 100)
@@ -93,7 +93,7 @@ test('A list replaces the filter of prefixes when it is full', (t) => {
   assert.ok(searches < 10, `${searches} searches`)
 })
 
-test('The filter of prefixes shares the memory of key orders, and is dropped when unused', () => {
+test('The filter of prefixes shares the memory of key orders, and is dropped when unused (slow)', () => {
   const fixture = new ListFixture({ seed: 3, segments: 48, hasTables: false })
   const boundBytes = listOrdersShare * 48 * 65536
   const names = cartsOf(0, 30_000).filter(isEarly)

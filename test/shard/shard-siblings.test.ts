@@ -33,7 +33,7 @@ test('Shard: deletes with an old context are refused at the cap of versions (slo
     assert.deepEqual(await store.get('key').then((entry) => new TextDecoder().decode(entry?.value)), 'not seen')
   }))
 
-test('Shard: writes that expire at once and have an old context are refused at the cap of versions', () =>
+test('Shard: writes that expire at once and have an old context are refused at the cap of versions (slow)', () =>
   withStore(async (store) => {
     const { context } = await store.put('key', 'seen')
     await store.put('key', 'not seen')

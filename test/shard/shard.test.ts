@@ -240,7 +240,7 @@ test('Shard: at the cap of siblings, a write that adds one is refused, a merging
   assert.equal(fixture.put(key, bytesOf('merged'), { context: all }).response!.siblings, 1)
 })
 
-test('Shard: a write is refused when the siblings together would be too large', () => {
+test('Shard: a write is refused when the siblings together would be too large (slow)', () => {
   const valueBytesMax = Limits.valueBytesDefault
   const { fixture } = openFixture({ segmentBytes: 16 * 1024 * 1024, segments: 12 })
   const value = new Uint8Array(valueBytesMax - 100)

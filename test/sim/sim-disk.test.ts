@@ -753,7 +753,7 @@ test('an error at any call reaches the program as a coded error', () => {
   }
 })
 
-test('the same seed gives the same run', () => {
+test('the same seed gives the same run (slow)', () => {
   const run = (seed: number): string => {
     const random = new SeededRandom(seed)
     const trace: string[] = []
@@ -795,7 +795,7 @@ test('the same seed gives the same run', () => {
   assert.notEqual(run(1), run(2))
 })
 
-test('synced data survives any sequence of writes, syncs, kills and power cuts', () => {
+test('synced data survives any sequence of writes, syncs, kills and power cuts (slow)', () => {
   const step = fc.oneof(
     fc.record({ kind: fc.constant('write' as const), at: fc.nat(2500), length: fc.integer({ min: 1, max: 900 }) }),
     fc.record({ kind: fc.constantFrom('sync' as const, 'crash' as const, 'kill' as const) }),

@@ -13,7 +13,7 @@ import { ShardFixture } from '../support/shard-fixture.ts'
 import { scale } from '../tier.ts'
 import { logWorkload } from './workload/storage-workload.ts'
 
-test('Store: a value read as durable after a failed sync and a restart survives a power cut', () => {
+test('Store: a value read as durable after a failed sync and a restart survives a power cut (slow)', () => {
   for (let seed = 0; seed < 16 * scale; seed++) {
     const disk = new SimDisk({ random: new SeededRandom(seed) })
     const clock = new SimClock()

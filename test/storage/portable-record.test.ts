@@ -61,7 +61,7 @@ const arbitrarySet: fc.Arbitrary<VersionSet> = fc
     return { versions, vector, lastBlindStamp, dedupIds: dedupIds.toSorted((a, b) => a.id - b.id) }
   })
 
-test('decodeSet() restores an encoded set and maps its actors to local indices', () => {
+test('decodeSet() restores an encoded set and maps its actors to local indices (slow)', () => {
   fc.assert(
     fc.property(arbitrarySet, (set) => {
       const bytes = encodeSet(set, here)
@@ -231,7 +231,7 @@ const arbitraryCommonSet = fc
     return version.isBlind ? { ...set, lastBlindStamp: version.stamp, ...(metadata && { metadata }) } : set
   })
 
-test('RecordCursor converts a single-version record to the same bytes and digests as its version set', () => {
+test('RecordCursor converts a single-version record to the same bytes and digests as its version set (slow)', () => {
   const cursor = new RecordCursor()
   fc.assert(
     fc.property(arbitraryCommonSet, (set) => {
@@ -255,7 +255,7 @@ test('RecordCursor converts a single-version record to the same bytes and digest
   )
 })
 
-test('RecordCursor stores a valid set for whatever bytes it loads, and loads no set with siblings', () => {
+test('RecordCursor stores a valid set for whatever bytes it loads, and loads no set with siblings (slow)', () => {
   const cursor = new RecordCursor()
   const damage = fc.tuple(fc.nat(), fc.nat(255))
   fc.assert(

@@ -80,7 +80,7 @@ function runModel(name: string, runs: number, steps: number, options: RunOptions
 
 const common = { preallocate: true, completions: 'immediate', shards: 1, keys: 40 } as const
 
-runModel('synced writes equal the model through stops, kills and power cuts', 20, 1500, {
+runModel('synced writes equal the model through stops, kills and power cuts (slow)', 20, 1500, {
   ...common,
   durabilities: ['sync'],
 })

@@ -88,7 +88,7 @@ test('ShardStore.changeActor() works with a full log, and the next record uses t
   assert.equal(next.store.nextCounter(next.partitionOf('new')), 2, 'The counter continues after the restart')
 })
 
-test('LogActors reserves entries for actors of this node when others fill the table', () => {
+test('LogActors reserves entries for actors of this node when others fill the table (slow)', () => {
   const { actors: memory } = createShardMemory({ segmentBytes: 8192, segments: 2, chunksMax: 64, budgetBytes: 16_384 })
   const actors = new LogActors(memory)
   const known = Array.from({ length: 61_000 }, (_, low) => ({ low, high: 1 }))

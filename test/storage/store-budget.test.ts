@@ -83,7 +83,7 @@ function assertHolds(
   for (const key of keys) assert.equal(textAt(fixture, key), held.get(key), key)
 }
 
-test('Store: at its memory budget it flushes, serves reads and stays within the budget', () => {
+test('Store: at its memory budget it flushes, serves reads and stays within the budget (slow)', () => {
   for (const bytes of [0, 60, 700, 3500]) {
     const { fixture } = openFixture()
     const held = fill(fixture, bytes)
@@ -92,7 +92,7 @@ test('Store: at its memory budget it flushes, serves reads and stays within the 
   }
 })
 
-test('Store: at its memory budget it accepts writes that do not grow', () => {
+test('Store: at its memory budget it accepts writes that do not grow (slow)', () => {
   const { fixture } = openFixture()
   const held = fill(fixture, 200)
   let iteration = 0
@@ -107,7 +107,7 @@ test('Store: at its memory budget it accepts writes that do not grow', () => {
   assertHolds(fixture, held)
 })
 
-test('Store: at its memory budget every key can be deleted, and the space is usable again', () => {
+test('Store: at its memory budget every key can be deleted, and the space is usable again (slow)', () => {
   for (const durability of ['os', 'sync'] as const) {
     const { fixture, disk } = openFixture(durability)
     for (let round = 0; round < 3; round++) {
@@ -131,7 +131,7 @@ test('Store: at its memory budget every key can be deleted, and the space is usa
   }
 })
 
-test('Store: memory and file count stay bounded while a few keys are overwritten', () => {
+test('Store: memory and file count stay bounded while a few keys are overwritten (slow)', () => {
   for (const durability of ['os', 'sync'] as const) {
     const { fixture, disk } = openFixture(durability)
     const random = new SeededRandom(durability)
@@ -154,7 +154,7 @@ test('Store: memory and file count stay bounded while a few keys are overwritten
   }
 })
 
-test('Store: putting and deleting new keys never fills it, because tombstones are dropped', () => {
+test('Store: putting and deleting new keys never fills it, because tombstones are dropped (slow)', () => {
   const { fixture, disk } = openFixture()
   const writes = 4000 * scale
   for (let write = 0; write < writes; write++) {

@@ -21,7 +21,7 @@ function pass(fixture: ShardFixture): void {
 }
 
 for (const segmentsThatFit of [6, 9, 14]) {
-  test(`Store: after deletes a disk that was full takes writes again, with space for ${segmentsThatFit} segments`, () => {
+  test(`Store: after deletes a disk that was full takes writes again, with space for ${segmentsThatFit} segments (slow)`, () => {
     const disk = new SimDisk({ capacityBytes: (segmentsThatFit + 0.5) * segmentBytes })
     const options = { segmentBytes, segments: 48, disk, clock: new SimClock() }
     const fixture = new ShardFixture(options).open()
@@ -61,7 +61,7 @@ for (const segmentsThatFit of [6, 9, 14]) {
   })
 }
 
-test('Store: a write that a full disk refused with outcome none stays absent when its log file grows', () => {
+test('Store: a write that a full disk refused with outcome none stays absent when its log file grows (slow)', () => {
   const options = { segmentBytes: 1024 * 1024, segments: 8, preallocate: true }
   for (let change = 1; change <= 12; change++) {
     const disk = new SimDisk({ capacityBytes: 64 * 1024 })

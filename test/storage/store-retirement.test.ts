@@ -33,7 +33,7 @@ const versionOf = (fixture: StoreFixture, key: string): number => Number(fixture
 
 for (const copies of [0, 1]) {
   const what = copies === 0 ? 'all of whose records were overwritten' : 'with a record that is still live'
-  test(`Store: a segment ${what} is retired after what is newer is on stable storage`, () => {
+  test(`Store: a segment ${what} is retired after what is newer is on stable storage (slow)`, () => {
     let recycled = 0
     for (let seed = 0; seed < 60; seed++) {
       const random = new SeededRandom(seed)

@@ -60,7 +60,7 @@ test('The estimates of a few keys in memory are exact, with overwrites, deletes 
   assert.deepEqual(countsAt(nowMs + 1000), ['20 0 0', '3 0 0', '0 0 0'])
 })
 
-test('A key in tables counts once, until it is deleted or expires, also after a restart', () => {
+test('A key in tables counts once, until it is deleted or expires, also after a restart (slow)', () => {
   const { store, write, estimate, restart } = opened()
   write(5, { bucketId: 2 })
   write(1000, { bucketId: 3, expiresAtMs: nowMs + 1000 })

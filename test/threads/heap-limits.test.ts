@@ -26,7 +26,7 @@ async function youngMiBWith(memoryMiB: number): Promise<number> {
   return Number(stdout)
 }
 
-test('limitMainHeap() lets the young generation grow in proportion to the memory', async () => {
+test('limitMainHeap() lets the young generation grow in proportion to the memory (slow)', async () => {
   const [small, large] = await Promise.all([youngMiBWith(256), youngMiBWith(2048)])
   assert.ok(small > 2 && small < 7 && large > 12, `${small} and ${large} MiB`)
 })

@@ -68,7 +68,7 @@ const run = <Output>(pool: JobPool, kind: string, input: unknown): Promise<Outpu
     pool.run(kind, input, (error, output) => (error === undefined ? resolve(output as Output) : reject(error)))
   })
 
-test('JobPool runs a compaction on its own thread and reports the tables written', async () => {
+test('JobPool runs a compaction on its own thread and reports the tables written (slow)', async () => {
   const pool = new JobPool(directory)
   makeTable(1, 100)
   makeTable(2, 50)
@@ -80,7 +80,7 @@ test('JobPool runs a compaction on its own thread and reports the tables written
   await pool.close()
 })
 
-test('JobPool lowers the priority of compactions, but not of ingests', {
+test('JobPool lowers the priority of compactions, but not of ingests (slow)', {
   skip: lacksFile('/proc/thread-self') || (getPriority() >= 10 && 'the priority of this process is already low'),
 }, async (t) => {
   const pool = new JobPool(directory)
@@ -92,7 +92,7 @@ test('JobPool lowers the priority of compactions, but not of ingests', {
   assert.equal(lowered().length, 1)
 })
 
-test('JobPool compresses compacted tables on request and compacts compressed tables', async () => {
+test('JobPool compresses compacted tables on request and compacts compressed tables (slow)', async () => {
   const pool = new JobPool(directory)
   makeTable(11, 200)
   const packed = await run<CompactionOutput>(pool, 'compact', { ...compactionOf([11], 12), compresses: true })
@@ -124,7 +124,7 @@ test('JobPool reports job errors by code and crashes as INTERNAL, and the next j
   await pool.close()
 })
 
-test('JobPool throttles non-urgent jobs, and close() aborts them without leftover files', {
+test('JobPool throttles non-urgent jobs, and close() aborts them without leftover files (slow)', {
   timeout: 120_000,
 }, async () => {
   const pool = new JobPool(directory)

@@ -57,8 +57,7 @@ const runs: readonly { readonly name: string; readonly capacityBytes: number; re
 
 for (const { name, capacityBytes, traffic: part } of runs) {
   for (const role of ['produce', 'consume'] as const) {
-    const tier = role === 'produce' ? '' : ' (slow)'
-    test(`Another thread ${role}s: ${name}${tier}`, deadline, async () => {
+    test(`Another thread ${role}s: ${name} (slow)`, deadline, async () => {
       const traffic: Traffic = { ...defaultTraffic, ...part, seed: role === 'produce' ? 11 : 12 }
       const scaled = { ...traffic, messages: Math.ceil(traffic.messages * scale) }
       const region = createRing(capacityBytes)
@@ -141,7 +140,7 @@ test(
   },
 )
 
-test('A terminated producer leaves only whole messages, and a new ring buffer works', deadline, async () => {
+test('A terminated producer leaves only whole messages, and a new ring buffer works (slow)', deadline, async () => {
   const draw = new Draw(9)
   let total = 0
   for (let epoch = 1; epoch <= Math.ceil(10 * scale); epoch++) {
@@ -185,7 +184,7 @@ test('A terminated producer leaves only whole messages, and a new ring buffer wo
   console.log(`terminated producers: ${total} whole messages`)
 })
 
-test('A terminated consumer lets the ring buffer fill up, and a new ring buffer works', deadline, async () => {
+test('A terminated consumer lets the ring buffer fill up, and a new ring buffer works (slow)', deadline, async () => {
   for (let epoch = 1; epoch <= Math.ceil(5 * scale); epoch++) {
     const traffic = { ...defaultTraffic, seed: epoch, messages: 1e9 }
     const region = createRing(64 * 1024)

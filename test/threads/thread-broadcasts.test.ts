@@ -199,7 +199,7 @@ test('a message or responses beyond the limit fail', () => {
   assert.equal(cluster.send('a1', 'node', 'x'.repeat(ThreadLimits.broadcastBytesMax)).error?.code, 'REQUEST_TOO_LARGE')
 })
 
-test('a thread refuses messages while too many wait', (t) => {
+test('a thread refuses messages while too many wait (slow)', (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] })
   const cluster = new Cluster()
   cluster.listen('a2')

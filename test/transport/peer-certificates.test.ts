@@ -146,7 +146,7 @@ test('PeerTransport: a node with the certificate of another node is refused in b
   assert.equal(impostor.heard(), 0)
 })
 
-test('PeerTransport: a certificate that is only for clients cannot act as a node in either direction', async (t) => {
+test('PeerTransport: a certificate that is only for clients cannot act as a node in either direction (slow)', async (t) => {
   const directory = temporaryDirectory(t)
   const a = await open(t, 1, { certificates: await createCertificate(directory, 'a') })
   const b = await open(t, 2, { certificates: await createCertificate(directory, `b,sunwise:node:${idOf(2)}`) })

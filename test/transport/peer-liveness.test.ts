@@ -19,7 +19,7 @@ import { until } from '../support/wait.ts'
 import { clusterId, helloFrame, idOf, listening, pair, rawConnection, textOf, ways } from './peer-fixture.ts'
 
 for (const [way, optionsOf] of ways) {
-  test(`PeerTransport ${way}: who is alive is heard past all that waits to be sent`, async (t) => {
+  test(`PeerTransport ${way}: who is alive is heard past all that waits to be sent (slow)`, async (t) => {
     // The clock stands still, so that no connection is closed as idle or dead on a busy machine.
     const clock = new SimClock()
     const [a, b] = await pair(t, [
@@ -52,7 +52,7 @@ function bufferBytes(): number {
   return process.memoryUsage().arrayBuffers
 }
 
-test('PeerTransport: a peer that stops reading uses bounded memory and is declared dead', {
+test('PeerTransport: a peer that stops reading uses bounded memory and is declared dead (slow)', {
   skip: lacksMemoryUsage(),
 }, async (t) => {
   const clock = new SimClock()

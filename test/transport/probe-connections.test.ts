@@ -177,7 +177,7 @@ test('Probe priority: at the limit of outgoing connections, the least recently u
   assert.equal(open.size, peerProbeConnectionsOutMax)
 })
 
-test('Probe priority: at the limit of incoming connections, the least recently used one is closed', async (t) => {
+test('Probe priority: at the limit of incoming connections, the least recently used one is closed (slow)', async (t) => {
   const clock = new SimClock()
   const [a, b] = await pair(t, [{}, { clock }])
   a.transport.send(b.transport.address, textOf('data'), 'bulk')

@@ -53,7 +53,7 @@ function testHistories(context: TestContext, kinds: readonly Operation[0][], has
   if (hasDotSets) assert.ok(collected >= runs, 'tombstones are purged while writes continue')
 }
 
-test('Causal histories: version sets show exactly the maximal writes seen, and converge', (context) => {
+test('Causal histories: version sets show exactly the maximal writes seen, and converge (slow)', (context) => {
   testHistories(context, plainKinds, false)
 })
 

@@ -229,7 +229,7 @@ for (const [title, keepsAllIds] of [
   ['replicas converge, lose no write, and no replaced write returns', false],
   ['if all ids are kept, the order of merges does not matter', true],
 ] as const) {
-  test(`Stamped writes: ${title}`, () => {
+  test(`Stamped writes: ${title} (slow)`, () => {
     const numRuns = Math.ceil(300 * scale)
     let duplicates = 0
     fc.assert(

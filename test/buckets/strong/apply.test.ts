@@ -177,7 +177,7 @@ const put = (key: string, text: string): TransactOperation => ({
   value: bytesOf(text),
 })
 
-test('Steps: a transaction is all or nothing, at whichever call the power is cut', () => {
+test('Steps: a transaction is all or nothing, at whichever call the power is cut (slow)', () => {
   let crashes = 0
   const text = (letter: string): string => letter.repeat(900)
   for (let call = 1, hasCrashed = true; hasCrashed; call++) {
@@ -263,7 +263,7 @@ test('Steps: a single node takes the writes of clients after its clock was set b
   assert.equal(run.values(a), '3')
 })
 
-test('Steps: an idempotency record lasts its time, wherever it is, and whatever happens to its key', () => {
+test('Steps: an idempotency record lasts its time, wherever it is, and whatever happens to its key (slow)', () => {
   const once = { idempotencyKey: 'once', ttlMs: 1000 }
   for (const end of ['delete', 'expiry in memory', 'expiry in a table', 'reshard'] as const) {
     const run = new Run()
@@ -285,7 +285,7 @@ test('Steps: an idempotency record lasts its time, wherever it is, and whatever 
   }
 })
 
-test('Steps: idempotency records count as no keys, and leave the tables after their time', () => {
+test('Steps: idempotency records count as no keys, and leave the tables after their time (slow)', () => {
   const run = new Run()
   const texts = Array.from({ length: 600 }, (_, index) => `order-${index}`)
   for (const idempotencyKey of texts) run.write(a, '1', { idempotencyKey })
@@ -462,7 +462,7 @@ test('Steps: a replica with a full disk accepts what reads, deletes and begun tr
   assert.deepEqual(replica.merge(next.run(2, requestOf(putOf(b, 'x'.repeat(100))))), ['DISK_FULL'])
 })
 
-test('Steps: with full memory and disk, deletes of large values in tables need only their tombstones', () => {
+test('Steps: with full memory and disk, deletes of large values in tables need only their tombstones (slow)', () => {
   const [node, other] = [new Replica(), new Replica(10)]
   const { fixture, clock } = node
   const named = (name: string, length = 20): string[] => Array.from({ length }, (_, index) => `{tag}${name}${index}`)

@@ -80,7 +80,7 @@ test('LeaderProposal: a transaction commits only once a majority has the records
   assert.deepEqual([client.values(second, a), client.values(third, b)], [['old'], []])
 })
 
-test('LeaderProposal: a write waits for a running transaction, and a transaction for a running write', () => {
+test('LeaderProposal: a write waits for a running transaction, and a transaction for a running write (slow)', () => {
   for (const isWriteFirst of [false, true]) {
     const { sim, client, leader, second, third } = simCluster('no overlap')
     for (const name of [a, b]) client.put(leader, name, 'old')
@@ -123,7 +123,7 @@ test('LeaderProposal: single reads see no key of a transaction before the others
   assert.deepEqual([client.values(second, a), client.values(second, b)], [['new'], ['new']])
 })
 
-test('LeaderProposal: a record that all replicas have is not read while an intent will replace it', () => {
+test('LeaderProposal: a record that all replicas have is not read while an intent will replace it (slow)', () => {
   const { sim, client, leader, second, third, accept } = withStranded('open intent', undefined)
   // The next leader finds the key absent. Its transaction gets no further than the intent.
   leader.kill()
@@ -153,7 +153,7 @@ test('LeaderProposal: a record that all replicas have is not read while an inten
   assert.deepEqual([client.values(leader, a), client.values(leader, b)], [['created'], ['new']])
 })
 
-test('LeaderProposal: with full replicas, a new leader reads keys without writing them again', () => {
+test('LeaderProposal: with full replicas, a new leader reads keys without writing them again (slow)', () => {
   for (const areAllFull of [false, true]) {
     const { sim, client, leader, second, third } = simCluster('unanimous')
     transact(client, leader, put(a, 'a'), put(b, 'b'))
@@ -171,7 +171,7 @@ test('LeaderProposal: with full replicas, a new leader reads keys without writin
   }
 })
 
-test('LeaderProposal: with full replicas, a record is written again if a replica that may have a later one is silent', () => {
+test('LeaderProposal: with full replicas, a record is written again if a replica that may have a later one is silent (slow)', () => {
   for (const isDown of [false, true]) {
     const { sim, client, leader, second, third, accept } = withStranded('not unanimous', 'old')
     if (isDown) leader.kill()
@@ -187,7 +187,7 @@ test('LeaderProposal: with full replicas, a record is written again if a replica
   }
 })
 
-test('LeaderProposal: with full replicas, a record is written again if a former replica may have a later one', () => {
+test('LeaderProposal: with full replicas, a record is written again if a former replica may have a later one (slow)', () => {
   const { sim, client, leader, second, third } = simCluster('former replica', { nodes: 4 })
   const other = sim.nodes.find((node) => !sim.replicasOf(key).includes(node))!
   const moved = (state: PartitionState, partition: number): PartitionState =>

@@ -15,7 +15,7 @@ test('a strong request counts as one pending request, also at its own leader', (
   }
 })
 
-test("a client's retry that the key may have forgotten is refused, and does not take a later time", () => {
+test("a client's retry that the key may have forgotten is refused, and does not take a later time (slow)", () => {
   const { sim, client, second } = simCluster('late retry')
   const identity = { id: 1, issuedAtMs: second.clock.epochMs() }
   const first = client.begin(second, key, 'once', { identity })

@@ -117,7 +117,7 @@ test('Leader: records as large as their requests need no window', () => {
   assert.equal(sent.length, 10)
 })
 
-test('Leader: requests and runs that have ended keep no large buffers', { skip: lacksMemoryUsage() }, () => {
+test('Leader: requests and runs that have ended keep no large buffers (slow)', { skip: lacksMemoryUsage() }, () => {
   const { sent, write, responses } = leaderFixture()
   const before = usedArrayBufferBytes()
   for (let index = 0; index < 32; index++) write(strong(1), `{${index}}a`, record, `{${index}}b`)

@@ -35,7 +35,7 @@ function secondsUntilReturn({ sim }: SimClient, other: SimNode, share: number): 
   return Math.round((sim.events.nowMs - beganMs) / 1000)
 }
 
-test('Leadership: a node leads its share again 30 s after its return, and no request fails meanwhile', () => {
+test('Leadership: a node leads its share again 30 s after its return, and no request fails meanwhile (slow)', () => {
   const { sim, client, leader } = simCluster('returns', { nodes: 4 })
   const shares = sim.nodes.map(ledBy)
   assert.equal(
@@ -68,7 +68,7 @@ test('Leadership: a node leads its share again 30 s after its return, and no req
   assert.deepEqual(sim.nodes.map(ledBy), shares)
 })
 
-test('Leadership: the wait doubles while a node is displaced again soon, and is reset after a calm time', () => {
+test('Leadership: the wait doubles while a node is displaced again soon, and is reset after a calm time (slow)', () => {
   const { sim, client, leader } = simCluster('flapping', shortWait)
   const others = sim.nodes.filter((node) => node !== leader)
   const shares = others.map(ledBy)
@@ -94,7 +94,7 @@ test('Leadership: a transfer to a node that has just died holds up requests only
   client.put(second, key, 'meanwhile', { timeoutMs: 400 })
 })
 
-test('Leadership: a node that hands a partition back does not count as displaced', () => {
+test('Leadership: a node that hands a partition back does not count as displaced (slow)', () => {
   const { sim, client, leader, second, third } = simCluster('both ways', shortWait)
   const shares = sim.nodes.map(ledBy)
   // Each of two nodes leads more partitions of the other than it transfers at once.
@@ -109,7 +109,7 @@ test('Leadership: a node that hands a partition back does not count as displaced
   assert.deepEqual(sim.nodes.map(ledBy), shares)
 })
 
-test('Leadership: a full or resyncing node takes over no partition', () => {
+test('Leadership: a full or resyncing node takes over no partition (slow)', () => {
   for (const trouble of ['full', 'resyncing']) {
     const { sim, client, leader } = simCluster(trouble, shortWait)
     const share = ledBy(leader)

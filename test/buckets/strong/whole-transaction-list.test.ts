@@ -53,7 +53,7 @@ class Bank {
   }
 }
 
-test('A list of whole transactions shows none that runs between its pages', () => {
+test('A list of whole transactions shows none that runs between its pages (slow)', () => {
   const random = new SeededRandom('whole transactions')
   const bank = new Bank()
   const keyOf = (): string => `{a}${random.below(3)}${random.below(10)}`
@@ -67,7 +67,7 @@ test('A list of whole transactions shows none that runs between its pages', () =
   }
 })
 
-test('A list of whole transactions covers all partitions, and large replaced values', () => {
+test('A list of whole transactions covers all partitions, and large replaced values (slow)', () => {
   const bank = new Bank()
   for (let index = 0; index < 100; index++) bank.change([`key ${index}`, 'v'])
   const large = Array.from({ length: 12 }, (_, index) => `{a}z${index}`)

@@ -23,7 +23,7 @@ import { FakeTerminal } from '../fake-terminal.ts'
 import { succeed, sunwise } from '../run-command.ts'
 import { startMember } from './fake-member.ts'
 
-test('A backup in a directory is the same stream as on standard output, and only its owner can read it', async (t) => {
+test('A backup in a directory is the same stream as on standard output, and only its owner can read it (slow)', async (t) => {
   await using member = await startMember(1)
   const directory = join(temporaryDirectory(t), 'new', 'backups')
   t.mock.method(Date, 'now', () => 1_790_000_000_000)
@@ -81,7 +81,7 @@ test('A backup gets its number only after all its files are synced', async (t) =
   assert.ok(after.has(statSync(directory).ino))
 })
 
-test('A backup that fails or is interrupted leaves nothing, and removes no earlier one', async (t) => {
+test('A backup that fails or is interrupted leaves nothing, and removes no earlier one (slow)', async (t) => {
   await using member = await startMember(1001)
   const directory = temporaryDirectory(t)
   await succeed(`backup create ${directory}`, '', member.env)
@@ -101,7 +101,7 @@ test('A backup that fails or is interrupted leaves nothing, and removes no earli
   }
 })
 
-test('backup create keeps the latest backups of one store, and removes what killed commands left', async (t) => {
+test('backup create keeps the latest backups of one store, and removes what killed commands left (slow)', async (t) => {
   await using member = await startMember(1)
   await using other = await startMember(0, 'c2')
   const directory = temporaryDirectory(t)
@@ -115,7 +115,7 @@ test('backup create keeps the latest backups of one store, and removes what kill
   assert.match(output, /^2 .*\n3 {2}\S+Z {2}1 bucket, 1 key, 0 users, \d+ B {2}read from all replicas\n$/)
 })
 
-test('A backup continues its list at another node of the same cluster, and says if it read only a majority', async (t) => {
+test('A backup continues its list at another node of the same cluster, and says if it read only a majority (slow)', async (t) => {
   await using first = await startMember(1001)
   await using stranger = await startMember(0, 'c2')
   await using second = await startMember(1001)
@@ -140,7 +140,7 @@ test('A backup continues its list at another node of the same cluster, and says 
   assert.deepEqual(stranger.lists(), [])
 })
 
-test('A backup or an export names a missing site and fails, unless --one-site accepts that', async (t) => {
+test('A backup or an export names a missing site and fails, unless --one-site accepts that (slow)', async (t) => {
   await using member = await startMember(1)
   const directory = temporaryDirectory(t)
   member.onData = ({ query }, response) => {
@@ -187,7 +187,7 @@ test('spareEndpoints() sends credentials neither without TLS nor to this machine
   assert.deepEqual(spareEndpoints(new URL('https://me:secret@a:1'), urls).map(String), ['https://me:secret@b:1/'])
 })
 
-test('backup verify finds damage, and backup restore then changes nothing', async (t) => {
+test('backup verify finds damage, and backup restore then changes nothing (slow)', async (t) => {
   await using source = await startMember(3)
   await using target = await startMember(0)
   const directory = temporaryDirectory(t)

@@ -113,7 +113,7 @@ test('The writer writes the golden vector, apart from the choices of zstd', asyn
   for (const stream of [written, golden]) assert.deepEqual(forge(framesOf(stream)), stream)
 })
 
-test('A record may be larger than a frame, and is compressed', async () => {
+test('A record may be larger than a frame, and is compressed (slow)', async () => {
   const line = Buffer.from(
     `${randomBytes(16)
       .toString('hex')
@@ -124,7 +124,7 @@ test('A record may be larger than a frame, and is compressed', async () => {
   assert.ok(stream.length < line.length / 100)
 })
 
-test('No cut and no changed bit passes for a whole backup', async () => {
+test('No cut and no changed bit passes for a whole backup (slow)', async () => {
   await assertRefused([], /it is empty/)
   for (let at = 1; at < golden.length; at++) await assertRefused([golden.subarray(0, at)], /it is cut short/)
   for (let at = 0; at < golden.length; at++) await assertRefused([golden.with(at, golden[at]! ^ (1 << (at % 8)))])
@@ -175,7 +175,7 @@ test('Valid checksums do not make a reader accept a bomb, or frames that make no
   await assertRefused([partsOf(golden)[0]!, Buffer.of(FrameKind.header), u32(2 ** 32 - 1)], /is too long/)
 })
 
-test('An endless row of buckets is refused', async () => {
+test('An endless row of buckets is refused (slow)', async () => {
   const frames = framesOf(golden)
   const discarded = Array.from({ length: sectionsMax + 1 }, () => frames.slice(4, 6)).flat()
   await assertRefused([forge([frames[0]!, ...discarded])], /too many buckets/)

@@ -109,7 +109,7 @@ test('A backup create - that fails or is interrupted leaves a stream that verify
   }
 })
 
-test('A restore from a damaged pipe says what it has written, and can be repeated', async () => {
+test('A restore from a damaged pipe says what it has written, and can be repeated (slow)', async () => {
   await using source = await startMember(2)
   await using target = await startMember(0)
   addBucket(source, 'carts', 1001)
@@ -170,7 +170,7 @@ test('A restore from a pipe checks the store before its first write, and each va
   assert.match(await restore(' --no-users'), /nothing was restored.*is not empty/s)
 })
 
-test('A bucket that is deleted during a backup is not restored, and one that is created is', async (t) => {
+test('A bucket that is deleted during a backup is not restored, and one that is created is (slow)', async (t) => {
   await using source = await startMember(1)
   addBucket(source, 'gone', 1001)
   source.onData = ({ path, query }) => {

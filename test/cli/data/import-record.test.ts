@@ -21,7 +21,7 @@ function recordOf(
   return { key: Buffer.from(key).toString('latin1'), value: Buffer.from(value).toString('latin1'), contentType, ttlMs }
 }
 
-test('exportLine() output parses back to the same record, for any bytes', () => {
+test('exportLine() output parses back to the same record, for any bytes (slow)', () => {
   const stored = fc.record({
     key: fc.oneof(
       fc.uint8Array({ minLength: 1, maxLength: 40 }),

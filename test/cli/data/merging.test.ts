@@ -20,7 +20,7 @@ async function createBucket(name: string) {
   return store.bucket(name)
 }
 
-test('edit, incr, touch, put, get, list and delete work in a merging bucket', async () => {
+test('edit, incr, touch, put, get, list and delete work in a merging bucket (slow)', async () => {
   const shop = await createBucket('shop')
   const run = (line: string) => outputOf(`${line} --bucket shop`)
   assert.match(await outputOf('bucket list'), /^shop +available .* merge /m)
@@ -43,7 +43,7 @@ test('edit, incr, touch, put, get, list and delete work in a merging bucket', as
   assert.equal(await run('list {s} --values'), '{s}cart\t{"note":"a=b","pear":-3}\n{s}likes\t42\n')
 })
 
-test('edit explains its mistakes, and changes nothing', async () => {
+test('edit explains its mistakes, and changes nothing (slow)', async () => {
   const bucket = await createBucket('mistakes')
   const { etag } = await bucket.edit('cart', { set: { note: 'gift' } })
   for (const [flags, code, message] of [
@@ -66,7 +66,7 @@ test('edit explains its mistakes, and changes nothing', async () => {
   assert.match((await succeed('edit --help')).output, /Examples:.*sunwise edit cart:ada/s)
 })
 
-test('An import or a restore brings back counters, sets and maps, and a repeat doubles nothing', async () => {
+test('An import or a restore brings back counters, sets and maps, and a repeat doubles nothing (slow)', async () => {
   const [original, copy] = [await createBucket('original'), await createBucket('copy')]
   const contentOf = async (name: string) =>
     new Map(

@@ -50,7 +50,7 @@ async function startFake(t: TestContext, replies: Readonly<Record<string, string
 const importFrom = (host: string, port: number, flags = '') =>
   sunwise(`import redis://:sesame@${host}:${port} --endpoint http://127.0.0.1:${store.address.port}${flags}`)
 
-test('import prints no control character and no stack trace, whatever Redis replies', async (t) => {
+test('import prints no control character and no stack trace, whatever Redis replies (slow)', async (t) => {
   const hostile = [
     `-ERR ${attack}\r\n`,
     `+${attack}\r\n`,

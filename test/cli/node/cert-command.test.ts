@@ -14,7 +14,7 @@ function filesOf(directory: string): Record<string, string> {
   return Object.fromEntries(names.sort().map((name) => [name, readFileSync(join(directory, name), 'utf8')]))
 }
 
-test('cert creates an authority and a directory for each host, with private keys, and prints the flags', async (t) => {
+test('cert creates an authority and a directory for each host, with private keys, and prints the flags (slow)', async (t) => {
   const directory = join(temporaryDirectory(t), 'certs')
   const { code, output } = await runCert(directory, 'db1,10.0.0.11', 'db2')
   assert.equal(code, 0)

@@ -66,7 +66,7 @@ test('PeerLinks holds back the traffic of a site that is cut off, and delivers i
   assert.ok(performance.now() - startMs >= roundTripMs, 'The link stays slow')
 })
 
-test('PeerLinks stops reading from a cut link when its buffer is full, and loses nothing', async (t) => {
+test('PeerLinks stops reading from a cut link when its buffer is full, and loses nothing (slow)', async (t) => {
   const { links, dial } = await threeNodes(t)
   const far = await dial('east1', 'west1')
   links.cutOff('east')
@@ -88,7 +88,7 @@ test('PeerLinks stops reading from a cut link when its buffer is full, and loses
   await until('all bytes come back', () => echoed === total)
 })
 
-test('PeerLinks releases a connection that both nodes have ended during a cut', async (t) => {
+test('PeerLinks releases a connection that both nodes have ended during a cut (slow)', async (t) => {
   const { links, dial, accepted } = await threeNodes(t)
   const far = await dial('east1', 'west1')
   links.cutOff('east')

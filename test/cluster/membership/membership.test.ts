@@ -25,7 +25,7 @@ function cluster(seed: string, count: number): MembershipSim {
 }
 
 for (const count of [2, 3, 5, 30]) {
-  test(`Membership: of ${count} members one crashes, and all see it down; it comes back, and all see it alive`, (t) => {
+  test(`Membership: of ${count} members one crashes, and all see it down; it comes back, and all see it alive (slow)`, (t) => {
     for (let run = 0; run < Math.ceil(5 * scale); run++) {
       const seed = `crash ${count} ${run}`
       const sim = cluster(seed, count)
@@ -59,7 +59,7 @@ test('Membership: a leaving member is marked as left at once, without a suspicio
   assert.ok(sim.observations.every(({ state }) => state === 'left'))
 })
 
-test('Membership: a member that stalls repeatedly marks no other member dead, and recovers', (t) => {
+test('Membership: a member that stalls repeatedly marks no other member dead, and recovers (slow)', (t) => {
   const sim = cluster('stalls', 30)
   const slow = sim.members[7]!
   for (let round = 0; round < 20; round++) {
@@ -76,7 +76,7 @@ test('Membership: a member that stalls repeatedly marks no other member dead, an
   assert.ok(sim.runUntil(() => sim.hasConverged(), 60 * seconds) !== undefined)
 })
 
-test('Membership: no member is marked dead when 10 % of the packets are lost', (t) => {
+test('Membership: no member is marked dead when 10 % of the packets are lost (slow)', (t) => {
   const sim = cluster('loss', 30)
   sim.network.lossOneIn = 10
   sim.run(300 * seconds)
@@ -105,7 +105,7 @@ test('Membership: no member is marked dead under loss and stalls when probes nee
   )
 })
 
-test('Membership: probes on new TLS connections cause no suspicion at a round trip of 220 ms', () => {
+test('Membership: probes on new TLS connections cause no suspicion at a round trip of 220 ms (slow)', () => {
   const sim = cluster('distant', 40)
   sim.network.roundTripMs = 220
   sim.run(60 * seconds)
@@ -163,7 +163,7 @@ test('Membership: both sides of a network partition see the other down, and reun
   assert.ok(sim.runUntil(() => sim.hasConverged(), 120 * seconds) !== undefined)
 })
 
-test('Membership: a member that was cut off is alive for all within 3 s after reconnecting', () => {
+test('Membership: a member that was cut off is alive for all within 3 s after reconnecting (slow)', () => {
   for (const [count, cutMs] of [
     [3, 25],
     [5, 100],
@@ -204,7 +204,7 @@ test('Membership: a member with a bad connection suspects others less often (slo
   assert.ok(accusations[0]! * 2 < accusations[1]!, `${accusations}`)
 })
 
-test('Membership: 100,000 forged nodes do not exceed the limit of known members', () => {
+test('Membership: 100,000 forged nodes do not exceed the limit of known members (slow)', () => {
   const membership = new Membership({
     nodeId: '00000000000000aa',
     address: 'a:1',

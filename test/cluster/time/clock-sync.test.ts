@@ -224,7 +224,7 @@ test('Clocks: the store time catches up with a horizon that is later than the sa
   assert.ok(clocks.store.every((seconds) => seconds >= 3597))
 })
 
-test('Clocks: after any jumps, cuts and restarts, all nodes agree and the store time has not gone back', () => {
+test('Clocks: after any jumps, cuts and restarts, all nodes agree and the store time has not gone back (slow)', () => {
   for (let run = seed; run < seed + 15 * scale; run++) {
     const random = new SeededRandom(`clocks ${run}`)
     const exact = new Array<number>(random.between(1, 5)).fill(0)

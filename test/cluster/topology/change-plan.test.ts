@@ -39,7 +39,7 @@ function planned(topology: Topology, changes: readonly MemberChange[], isAlive: 
 }
 const risksOf = ({ risks }: ChangePlan): readonly string[] => risks.map(({ risk }) => risk)
 
-test('planOf() predicts the replicas of each node, also while partitions move', (t) => {
+test('planOf() predicts the replicas of each node, also while partitions move (slow)', (t) => {
   const random = new SeededRandom('change plans')
   let plans = 0
   for (let run = 0; run < 20; run++) {

@@ -105,7 +105,7 @@ test('MoveDriver advances as soon as the last node is ready, without polling aga
   assert.deepEqual(drivers.stages, ['streaming'])
 })
 
-test('MoveDriver adapts the batch size to how long batches take', () => {
+test('MoveDriver adapts the batch size to how long batches take (slow)', () => {
   const planned = afterTransition(clusterOf(3, Limits.partitions), (before) => changeMembers(before, [joinOf(3)]))
   const left = movesLeft(planned)
   const drivers = new Drivers(planned)
@@ -129,7 +129,7 @@ test('MoveDriver lets batches with little data grow, even if faults delay them',
   assert.deepEqual(drivers.batches, [64, 256])
 })
 
-test('MoveDriver restarts with small batches after an abort or a change of driver', () => {
+test('MoveDriver restarts with small batches after an abort or a change of driver (slow)', () => {
   const drivers = new Drivers(
     afterTransition(clusterOf(3, Limits.partitions), (before) => changeMembers(before, [joinOf(3)])),
   )

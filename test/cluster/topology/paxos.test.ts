@@ -89,7 +89,7 @@ function run(
   return { decisions, deliveries }
 }
 
-test('Paxos: one value is decided despite lost, repeated and reordered messages', (t) => {
+test('Paxos: one value is decided despite lost, repeated and reordered messages (slow)', (t) => {
   let deliveries = 0
   for (let seed = 0; seed < 2000 * scale; seed++) {
     const outcome = run(seed)

@@ -137,7 +137,7 @@ test('placeReplicas(): placements stay valid when members, weights, zones or cop
   fc.assert(property, { numRuns: Math.ceil(40 * scale) })
 })
 
-test('placeReplicas(): the load of each node is within one replica of its fair share', () => {
+test('placeReplicas(): the load of each node is within one replica of its fair share (slow)', () => {
   for (const zones of [1, 3]) {
     for (const isMixed of [false, true]) {
       for (const nodes of nodeCounts) {
@@ -182,7 +182,7 @@ test('placeReplicas(): joins, leaves and weight changes move little more than th
   }
 })
 
-test('placeReplicas() balances the load better than token rings and rendezvous hashing', () => {
+test('placeReplicas() balances the load better than token rings and rendezvous hashing (slow)', () => {
   const rows = placementFigures([12, 48], Limits.partitions)
   assert.equal(rows.length, 4)
   for (const { ours, tokens, rendezvous } of rows) {

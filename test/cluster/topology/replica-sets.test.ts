@@ -66,7 +66,7 @@ test('checkEpochs(): a replica accepts requests only from its own and adjacent s
   }
 })
 
-test('checkEpochs(): if a request is accepted, read and write majorities overlap', () => {
+test('checkEpochs(): if a request is accepted, read and write majorities overlap (slow)', () => {
   const random = new SeededRandom('fences')
   const majority = (list: readonly string[]): number => Math.floor(list.length / 2) + 1
   /** Whether every majority of one list meets every majority of the other. */

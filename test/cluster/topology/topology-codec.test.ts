@@ -90,7 +90,7 @@ test('Topology codec: one declared field of a bucket is checked, compared, encod
   assert.partialDeepStrictEqual(withQuota(after, 10), { refused: 'BAD_BUCKET' })
 })
 
-test('Topology codec: the longest lists and texts fit the limits of the codec', () => {
+test('Topology codec: the longest lists and texts fit the limits of the codec (slow)', () => {
   const base = { ...created(2), replicationFactor: 1 }
   const longest = {
     name: 'n'.repeat(ClusterLimits.memberNameBytesMax),

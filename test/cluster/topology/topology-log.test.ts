@@ -296,7 +296,7 @@ test('TopologyLog: a forced epoch removes a voter and discards what that voter d
   assert.ok(!voter.topologyLog.topology!.members.some(({ nodeId }) => nodeId === voter.nodeId))
 })
 
-test('TopologyLog: a lagging node receives a delta or the whole topology, whichever is smaller', () => {
+test('TopologyLog: a lagging node receives a delta or the whole topology, whichever is smaller (slow)', () => {
   const sim = new TopologyLogSim('lag')
   sim.startAtRest(3)
   const lagging = sim.nodes[2]!
@@ -642,7 +642,7 @@ test('TopologyLog: a node without a cluster refuses changes and follows only the
   assert.equal(second.topologyLog.digest, sim.nodes[0]!.topologyLog.digest)
 })
 
-test('TopologyLog: at most 64 changes can be pending', () => {
+test('TopologyLog: at most 64 changes can be pending (slow)', () => {
   const sim = new TopologyLogSim('many')
   sim.startAtRest(3)
   const [node] = sim.nodes as [SimNode]

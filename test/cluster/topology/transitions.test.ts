@@ -383,7 +383,7 @@ test('votersOf() takes the first 1, 3 or 5 by join order, one of each zone first
   assert.equal(votersOfZones('a', 'a', 'a', 'b', 'b', 'c', 'c'), '0 3 5 1 4')
 })
 
-test('Topology: random changes keep every epoch valid, and all planned moves finish', (t) => {
+test('Topology: random changes keep every epoch valid, and all planned moves finish (slow)', (t) => {
   const random = new SeededRandom('topology lives')
   let epochs = 0
   for (let run = 0; run < Math.ceil(60 * scale); run++) {

@@ -99,7 +99,7 @@ test('Users: invalid, unknown and repeated changes are refused', () => {
   for (const [change, code] of cases) assert.equal(refusalOf(before, change), code, JSON.stringify(change))
 })
 
-test('Users: the numbers of users and tokens are limited', () => {
+test('Users: the numbers of users and tokens are limited (slow)', () => {
   const users = Array.from({ length: ClusterLimits.usersMax - 1 }, (_, index) => put(`u${index}`, 'read'))
   const tokens = Array.from({ length: ClusterLimits.tokensMax }, (_, index) => token(index, 'root'))
   const full = applied(onlyRoot, ...users, ...tokens)

@@ -107,7 +107,7 @@ test('Load: at a low rate every operation counts, for one minute', async () => {
   assert.deepEqual((await fixture.monitor.gather(anonymous)).keys, [])
 })
 
-test('Load: among 400,000 different keys, few samples find a hot one and its rate, and no other', async (t) => {
+test('Load: among 400,000 different keys, few samples find a hot one and its rate, and no other (slow)', async (t) => {
   t.mock.method(Math, 'random', () => 0.3)
   const fixture = new Fixture()
   const sampled = recordedRequest({ bucketId: 1, keys: [''] })

@@ -44,7 +44,7 @@ test('History: the p99 ignores the slowest hundredth, and ends at the last bound
   assert.equal(sample(6000).p99Ms, 10_000)
 })
 
-test('History: it keeps ten minutes, in the order of time even if the clock is set back', () => {
+test('History: it keeps ten minutes, in the order of time even if the clock is set back (slow)', () => {
   const { history, sample } = start()
   for (let nowMs = 0; nowMs <= 3_600_000; nowMs += sampleIntervalMs / 4) if (history.isDue(nowMs)) sample(nowMs)
   const timesSince = (sinceMs: number): number[] => history.since(sinceMs).map(({ atMs }) => atMs)

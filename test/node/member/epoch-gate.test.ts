@@ -71,7 +71,7 @@ test('EpochGate refuses an entry that it held back if its bucket changed meanwhi
   assert.deepEqual(await outcomesOf({ bucket: undefined }), ['NOT_READY', 'NOT_READY', 'ran'])
 })
 
-test('EpochGate releases the bytes of a request while others still wait', (t) => {
+test('EpochGate releases the bytes of a request while others still wait (slow)', (t) => {
   const gate = gateOf({ usersVersion: 1, bucket: undefined })
   t.mock.method(gate.sync, 'isCatchingUp', () => true)
   const value = new Uint8Array(ThreadLimits.pendingBytesMax / 16)

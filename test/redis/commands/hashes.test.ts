@@ -25,7 +25,7 @@ test('A hash keeps its expiry, and ends with its last field', () => {
   )
 })
 
-test('HSCAN returns all matches, and stops a search that takes too long', () => {
+test('HSCAN returns all matches, and stops a search that takes too long (slow)', () => {
   new Database().check(
     ['hset h ab 1 b 2 ac 3', 3],
     ['hscan h 0 match a* count 1', ['0', ['ab', '1', 'ac', '3']]],

@@ -182,7 +182,7 @@ class Fixture {
   }
 }
 
-test('AntiEntropy: request ids are not reused after a restart', () => {
+test('AntiEntropy: request ids are not reused after a restart (slow)', () => {
   const [before, after] = [new Fixture(), new Fixture()]
   before.pass(90_000)
   after.pass(90_000)

@@ -84,7 +84,7 @@ test('Moves count copied bytes as progress, and name the nodes that block them',
   assert.partialDeepStrictEqual(fixture.after(0), { kind: 'moves', blocked: left, waitsFor: [idOf(3)] })
 })
 
-test('A join counts the partitions that the node gets, without those that only reorder their replicas', () => {
+test('A join counts the partitions that the node gets, without those that only reorder their replicas (slow)', () => {
   const fixture = new Fixture()
   fixture.topology = afterTransition(clusterOf(3, 1024), (before) => changeMembers(before, [joinOf(3)]))
   assert.ok(movesLeft(fixture.topology) > 768)

@@ -169,7 +169,7 @@ test('Exchange: an exchange that is cut ends exactly once, as partial', () => {
   assert.ok(fixture.ended.length === 1 && exchange.isPartial && exchange.repaired < keysEach)
 })
 
-test('Exchange: a full node fails thousands of keys without deep recursion', () => {
+test('Exchange: a full node fails thousands of keys without deep recursion (slow)', () => {
   const fixture = new Fixture()
   fixture.keys = 20_000
   fixture.isFull = true

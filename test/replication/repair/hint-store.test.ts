@@ -366,7 +366,7 @@ test("HintStore: beyond its bytes a replica's hint is dropped and counted, a fal
   assert.equal(node.records(), node.hints.count, 'A refused hint is not stored')
 })
 
-test('HintStore: loads more hints from disk as it delivers those in memory', () => {
+test('HintStore: loads more hints from disk as it delivers those in memory (slow)', () => {
   const node = new HintFixture('many')
   node.alive.delete('n1')
   const keys = Array.from({ length: 700 }, (_, index) => `k${index}`)
@@ -439,7 +439,7 @@ test('HintStore: keeps the only copy of a write when its key is missed again aft
   assert.deepEqual(node.drain(), ['n2 a one'])
 })
 
-test('HintStore: keeps hints of a deleted bucket if the shard refuses, without deep recursion', () => {
+test('HintStore: keeps hints of a deleted bucket if the shard refuses, without deep recursion (slow)', () => {
   const node = new HintFixture('refused')
   node.alive.delete('n1')
   for (let index = 0; index < 5000; index++) node.hints.missed('n1', bucketId, bytesOf(`${index}`))

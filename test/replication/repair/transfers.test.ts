@@ -314,7 +314,7 @@ test('Transfers: a restart does not continue the transfer of a resync that has e
   assert.deepEqual(next.pass(1000).requested, [])
 })
 
-test('Transfers: a damaged chunk fails only its own partition', () => {
+test('Transfers: a damaged chunk fails only its own partition (slow)', () => {
   const fixture = new Fixture()
   const topology = topologyAt('streaming', 5)
   const count = 5 * RepairLimits.ingestsMax

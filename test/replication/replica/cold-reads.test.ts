@@ -108,7 +108,7 @@ class ColdShard {
   }
 }
 
-test('A cold read loads one block on the calling thread, and does not ask the shard', () => {
+test('A cold read loads one block on the calling thread, and does not ask the shard (slow)', () => {
   const shard = new ColdShard()
   const { store } = shard.fixture
   const { loads } = store.tables.view
@@ -134,7 +134,7 @@ test('A cold read does not see a write that was sent after it', () => {
   assert.equal(textIn(result.response), valueText(3))
 })
 
-test('A cold read in a batch stays before a later write of its key, also if tables change', () => {
+test('A cold read in a batch stays before a later write of its key, also if tables change (slow)', () => {
   const shard = new ColdShard()
   shard.held = []
   const operations = [
@@ -150,7 +150,7 @@ test('A cold read in a batch stays before a later write of its key, also if tabl
   assert.equal(textIn((read as { response?: ReadResponse }).response), valueText(3))
 })
 
-test('A cold read continues if a compaction closes its table, and reports no damage', () => {
+test('A cold read continues if a compaction closes its table, and reports no damage (slow)', () => {
   const shard = new ColdShard()
   const tablePaths = (): string[] => shard.disk.paths().filter((path) => path.startsWith('tables/'))
   const before = tablePaths()
@@ -176,7 +176,7 @@ test('A cold read of a damaged block fails, and starts a check of the table', ()
   shard.runUntil(() => shard.fixture.store.tables.health.damagedTables > 0)
 })
 
-test('Cold reads of a hung disk time out, and their memory stays bounded', () => {
+test('Cold reads of a hung disk time out, and their memory stays bounded (slow)', () => {
   const shard = new ColdShard()
   const loadsMax = threadLoadBytesMax / blockBufferBytes(1)
   shard.held = []
@@ -203,7 +203,7 @@ test('A cold read fails if its shard stops meanwhile', () => {
   assert.equal(stored.error?.code, 'SHARD_UNAVAILABLE')
 })
 
-test('A cold read fails if its partition is dropped meanwhile', () => {
+test('A cold read fails if its partition is dropped meanwhile (slow)', () => {
   for (const isInShard of [false, true]) {
     const shard = new ColdShard()
     const { replica } = shard.fixture

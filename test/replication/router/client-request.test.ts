@@ -21,7 +21,7 @@ const key = bytesOf('key')
 const open = (): ShardFixture =>
   new ShardFixture({ disk: new SimDisk(), clock: new SimClock(), segmentBytes: 32 * 1024 }).open()
 
-test('Router: a waiting write retains neither its large entry nor the memory of its caller', {
+test('Router: a waiting write retains neither its large entry nor the memory of its caller (slow)', {
   skip: lacksMemoryUsage(),
 }, () => {
   for (const bucket of buckets) {

@@ -129,7 +129,7 @@ class Fixture {
   }
 }
 
-test('Watchers converge, and never go back, through slow reads, pauses, failures, expiry and resets', () => {
+test('Watchers converge, and never go back, through slow reads, pauses, failures, expiry and resets (slow)', () => {
   for (let seed = 0; seed < 50 * scale; seed++) {
     const random = new SeededRandom(`watchers ${seed}`)
     const fixture = new Fixture(random.pick([ThreadLimits.watchBytesMax, 13_000]))
@@ -183,7 +183,7 @@ test('Watchers of one key share a read, and the notifications of three replicas 
   for (const { lines } of clients) assert.deepEqual(lines, ['reset', 'ready', 'put a'])
 })
 
-test('Watchers: a paused consumer causes no reads, and gets a reset beyond the limit of keys', () => {
+test('Watchers: a paused consumer causes no reads, and gets a reset beyond the limit of keys (slow)', () => {
   for (const [count, resets] of [
     [ThreadLimits.watchChangedKeysMax, 1],
     [ThreadLimits.watchChangedKeysMax + 1, 2],

@@ -23,7 +23,7 @@ test('a client that repeats one outdated secret keeps the shortest delay', () =>
   for (let count = 0; count < 10; count++) assert.equal(queue.fail(outdated), ConnectionLimits.loginDelayMsMin)
 })
 
-test('a full queue admits a login from another address, or for another name, and checks it first', () => {
+test('a full queue admits a login from another address, or for another name, and checks it first (slow)', () => {
   for (const honest of [login('b', 'root'), login('proxy', 'ann')]) {
     const queue = new LoginQueue(() => 0)
     for (let count = 0; count < ConnectionLimits.loginsWaitingMax; count++)

@@ -10,7 +10,7 @@ import {
   withHashLock,
 } from '../../../src/server/auth/passwords.ts'
 
-test('a hash has its own salt, and matches only its password, however its accents are composed', async () => {
+test('a hash has its own salt, and matches only its password, however its accents are composed (slow)', async () => {
   const [one, other] = await Promise.all([hashPassword('caf\u00e9 au lait'), hashPassword('caf\u00e9 au lait')])
   assert.match(one, /^\$scrypt\$ln=15,r=8,p=1\$/)
   assert.notEqual(one, other)
@@ -36,7 +36,7 @@ test('a password that is short, long or has control characters is refused, and n
   }
 })
 
-test('the threads of a node compute one hash at a time', async () => {
+test('the threads of a node compute one hash at a time (slow)', async () => {
   const lock = new BigInt64Array(new SharedArrayBuffer(8))
   // Holders now, and overlaps so far.
   const counts = new Int32Array(new SharedArrayBuffer(8))

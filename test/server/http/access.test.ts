@@ -53,7 +53,7 @@ function call(harness: Harness, route: Route, method: string, bucket: string, he
   return harness.call(method, path, body === undefined ? { headers } : { headers: { ...headers, ...json }, body })
 }
 
-test('Every route admits exactly the roles and buckets that it should', async () => {
+test('Every route admits exactly the roles and buckets that it should (slow)', async () => {
   await using harness = await start()
   for (const [rank, role] of roles.entries()) {
     for (const limit of [undefined, ['mine']]) {
@@ -103,7 +103,7 @@ test('A user who is no admin may put a bucket only if that changes nothing', asy
   assert.deepEqual(await harness.json('GET', '/v1/buckets', { headers }), { httpStatus, buckets: [present] })
 })
 
-test('Without valid credentials, every route but the health checks responds with 401', async () => {
+test('Without valid credentials, every route but the health checks responds with 401 (slow)', async () => {
   await using harness = await start()
   for (const headers of [{}, { Authorization: 'Digest abc' }]) {
     for (const route of routes) {

@@ -22,7 +22,7 @@ async function checkAlive(harness: Harness, what: string): Promise<void> {
   assert.deepEqual(harness.logged, [], what)
 }
 
-testEveryPath('Malformed HTTP gets one problem response and closes the connection', async (start) => {
+testEveryPath('Malformed HTTP gets one problem response and closes the connection (slow)', async (start) => {
   await using harness = await start()
   const cases: [string, string, number, string][] = [
     [
@@ -188,7 +188,7 @@ testEveryPath('Keys may contain overlong and surrogate UTF-8 sequences', async (
   assert.equal((await harness.call('GET', '/v1/kv/default/%2f')).status, 404)
 })
 
-testEveryPath('1,000 pipelined requests get responses in order', async (start) => {
+testEveryPath('1,000 pipelined requests get responses in order (slow)', async (start) => {
   await using harness = await start()
   const count = 1000
   const requests = Array.from({ length: count }, (_, index) =>
@@ -287,7 +287,7 @@ test('Announced but missing bodies and slow bodies do not block other writes', a
   for (const socket of others) socket.destroy()
 })
 
-testEveryPath('An endless body over the limit gets a 413 before the connection closes', async (start) => {
+testEveryPath('An endless body over the limit gets a 413 before the connection closes (slow)', async (start) => {
   await using harness = await start({ limits: limitsFor(1000) })
   const chunk = `800\r\n${'x'.repeat(2048)}\r\n`
   const chunked = await harness.raw([`${put}Transfer-Encoding: chunked\r\n\r\n`, chunk, chunk])
@@ -300,7 +300,7 @@ testEveryPath('An endless body over the limit gets a 413 before the connection c
   await checkAlive(harness, 'an endless body')
 })
 
-test('A value sent in 20,000 one-byte chunks is stored intact', async () => {
+test('A value sent in 20,000 one-byte chunks is stored intact (slow)', async () => {
   await using harness = await Harness.start()
   const value = Array.from({ length: 20_000 }, (_, index) => String(index % 10)).join('')
   const chunks = [...value].map((byte) => `1\r\n${byte}\r\n`).join('')
@@ -309,7 +309,7 @@ test('A value sent in 20,000 one-byte chunks is stored intact', async () => {
   assert.equal((await harness.call('GET', '/v1/kv/default/k')).body.toString(), value)
 })
 
-test('Hostile JSON is refused before it is parsed', async () => {
+test('Hostile JSON is refused before it is parsed (slow)', async () => {
   const deep = (open: string, close: string, levels: number) => open.repeat(levels) + close.repeat(levels)
   const million = `{"op":"put",${Array.from({ length: 1_000_000 }, (_, index) => `"${index}":1`).join(',')}}`
   const cases: [string, string, number][] = [
@@ -394,7 +394,7 @@ testEveryPath('A client that never reads its responses is disconnected', async (
   await checkAlive(harness, 'a slow reader')
 })
 
-test('Random bytes and mutated requests never stop the server', async () => {
+test('Random bytes and mutated requests never stop the server (slow)', async () => {
   await using harness = await Harness.start()
   const words = fc.constantFrom(
     'GET ',

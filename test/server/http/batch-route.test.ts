@@ -206,7 +206,7 @@ test('A malformed batch applies nothing and reports the index of the bad operati
   assert.equal(harness.router.writes, 0)
 })
 
-test('A batch with another content type, too many operations or too many bytes is refused', async () => {
+test('A batch with another content type, too many operations or too many bytes is refused (slow)', async () => {
   await using harness = await Harness.start()
   for (const headers of [{}, { 'Content-Type': 'text/plain' }, { 'Content-Type': 'application/json-seq' }]) {
     assert.equal((await harness.json('POST', path, { body: '[]', headers }))['httpStatus'], 415)
@@ -239,7 +239,7 @@ test('A batch with another content type, too many operations or too many bytes i
   assert.equal(timed['code'], 'BAD_TIMEOUT')
 })
 
-test('Reads beyond the response size limit of a batch fail as retryable', async () => {
+test('Reads beyond the response size limit of a batch fail as retryable (slow)', async () => {
   await using harness = await Harness.start()
   const value = Buffer.alloc(1024 * 1024, 'v')
   await harness.call('PUT', '/v1/kv/default/big', { body: value })

@@ -120,7 +120,7 @@ test('a password that changes during its check is refused', async (t) => {
   assert.equal(await login, 'UNAUTHENTICATED')
 })
 
-test('an unknown user costs the same hash, and gets the same error, as a wrong password', async (t) => {
+test('an unknown user costs the same hash, and gets the same error, as a wrong password (slow)', async (t) => {
   const costOf = (hash: string): string | undefined => hash.split('$')[2]
   assert.equal(costOf(decoyHash), costOf(await hashPassword(password)))
   const { credentials, counts } = setUp(t)

@@ -93,7 +93,7 @@ test('The client reports a degraded response in its receipt, and to onDegraded a
   await rejectsWith(client.get('k', { onDegraded: true as never }), 'BAD_REQUEST', 'none')
 })
 
-test('The command line warns of a degraded response once, on stderr', async () => {
+test('The command line warns of a degraded response once, on stderr (slow)', async () => {
   await using harness = await Harness.start()
   const environment = { SUNWISE_ENDPOINT: `http://127.0.0.1:${harness.port}` }
   const commands = ['put k v', 'get k', 'get absent', 'list', 'delete k', 'import -', 'delete k --prefix']

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import type { HttpServerOptions } from '../../../src/server/http/server.ts'
 import { createCertificate, pemOf } from '../../support/certificates.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { withoutTier } from '../../tier.ts'
 import { Harness, type RequestPath } from './http-harness.ts'
 
 export type Start = (options?: Partial<HttpServerOptions>) => Promise<Harness>
@@ -20,5 +21,5 @@ export function testEveryPath(title: string, body: (start: Start) => Promise<voi
         await context.test(through, () => body((options) => Harness.start(options, { through, ...transport })))
     })
   declare(title, {})
-  if (tls) declare(`${title}, under TLS (slow)`, { tls: certificate })
+  if (tls) declare(`${withoutTier(title)}, under TLS (slow)`, { tls: certificate })
 }

@@ -38,7 +38,7 @@ async function fuzz(context: TestContext, check: (requests: string[], random: Se
   }
 }
 
-test("Every request that the fast path's parser accepts means the same to Node's parser", async (context) => {
+test("Every request that the fast path's parser accepts means the same to Node's parser (slow)", async (context) => {
   const parser = new RequestParser()
   let acceptedCount = 0
   await fuzz(context, async (requests, random) => {
@@ -153,7 +153,7 @@ function essenceOf({ head, body }: RawResponse): string[] {
   return [...lines.sort(), body]
 }
 
-test("A connection runs exactly the requests that Node's parser finds, on whichever path", async (context) => {
+test("A connection runs exactly the requests that Node's parser finds, on whichever path (slow)", async (context) => {
   await using subject = await Subject.start()
   // This server gets the requests that Node has found, one by one, and only through fastify.
   await using control = await Subject.start()

@@ -29,7 +29,7 @@ for (const [method, rest, bytesMax] of [
   ['GET', '\r\n', 300],
   ['PUT', `Content-Length: ${value.length}\r\n\r\n${value}`, 450],
 ] as const) {
-  test(`A pipelined ${method} allocates at most ${bytesMax} bytes outside of the router`, async () => {
+  test(`A pipelined ${method} allocates at most ${bytesMax} bytes outside of the router (slow)`, async () => {
     await using harness = await Harness.start()
     const requestOf = (_: unknown, key: number): string =>
       `${method} /v1/kv/default/key${key} HTTP/1.1\r\nHost: localhost\r\n${rest}`

@@ -39,7 +39,7 @@ const document = fc.array(fc.jsonValue({ maxDepth: 4 }), { maxLength: 6 })
 /** fast-check makes -0, which JSON writes as 0. */
 const throughJson = (value: unknown): unknown => JSON.parse(JSON.stringify(value))
 
-test('JSON array elements match JSON.parse however the input is split', () => {
+test('JSON array elements match JSON.parse however the input is split (slow)', () => {
   fc.assert(
     fc.property(document, sizes, fc.integer({ min: 0, max: 3 }), (values, cuts, indent) => {
       const text = ` ${JSON.stringify(values, undefined, indent)}\r\n`

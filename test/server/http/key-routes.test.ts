@@ -61,7 +61,7 @@ testEveryPath('HEAD responds with the headers of GET and no body', async (start)
   assert.equal(missing.body.length, 0)
 })
 
-testEveryPath('Any key and any value round-trip, in the path and as base64url', async (start) => {
+testEveryPath('Any key and any value round-trip, in the path and as base64url (slow)', async (start) => {
   await using harness = await start()
   const bytes = fc.uint8Array({ minLength: 1, maxLength: 80 })
   await fc.assert(
@@ -354,7 +354,7 @@ testEveryPath('A body far above the limit gets its response, not a reset connect
   assert.equal(response['code'], 'VALUE_TOO_LARGE')
 })
 
-testEveryPath('A bucket may have a smaller limit than the server', async (start) => {
+testEveryPath('A bucket may have a smaller limit than the server (slow)', async (start) => {
   await using harness = await start()
   harness.buckets.put('small', { valueBytesMax: 10 }, undefined, () => {})
   assert.equal((await harness.call('PUT', '/v1/kv/small/k', { body: 'x'.repeat(11) })).status, 413)

@@ -105,7 +105,7 @@ test('HEAD of a list has no body', async () => {
   assert.equal(stream.headers['content-type'], 'application/x-ndjson')
 })
 
-test('An NDJSON list streams every key as one line across pages', async () => {
+test('An NDJSON list streams every key as one line across pages (slow)', async () => {
   await using harness = await Harness.start()
   fill(harness, 2500, 100)
   const response = await harness.call('GET', '/v1/kv/default?values=1', { headers: lines })
@@ -145,7 +145,7 @@ test('An NDJSON list waits for a slow reader and stops when the client disconnec
   assert.deepEqual(harness.logged, [])
 })
 
-test('An NDJSON list that fails midway does not look complete', async () => {
+test('An NDJSON list that fails midway does not look complete (slow)', async () => {
   await using harness = await Harness.start()
   fill(harness, 2500)
   const list = harness.router.list.bind(harness.router)

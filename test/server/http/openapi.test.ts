@@ -28,7 +28,7 @@ async function documentText(): Promise<string> {
 
 const allMethods = ['GET', 'HEAD', 'PUT', 'DELETE', 'POST', 'PATCH', 'OPTIONS', 'TRACE']
 
-test('The server serves exactly the paths and methods of /openapi.json', async () => {
+test('The server serves exactly the paths and methods of /openapi.json (slow)', async () => {
   await using harness = await Harness.start()
   const document: Document = JSON.parse((await harness.call('GET', '/openapi.json')).body.toString())
   assert.equal(document.openapi, '3.1.0')

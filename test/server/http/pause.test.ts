@@ -147,20 +147,23 @@ test('HttpServer: after a stall, the end of a connection behind many large write
   assert.equal(harness.router.writes, 0)
 })
 
-testEveryPath('HttpServer: a write whose timeout passed behind earlier requests is not applied', async (start) => {
-  const { harness, pause } = await startPausable(start)
-  await using _ = harness
-  const { router } = harness
-  const client = new Client(harness)
-  router.holding = true
-  const health = 'GET /healthz HTTP/1.1\r\n\r\n'
-  client.socket.write(harness.onPath(get('slow')) + health + harness.onPath(put('late?timeout=200ms')))
-  await until('the read runs', () => router.held.length === 1)
-  pause(200)
-  router.holding = false
-  router.held[0]!()
-  await until('all get responses', () => statusesOf(client.text).length === 3)
-  assert.deepEqual(statusesOf(client.text), [404, 200, 504])
-  assert.equal(router.writes, 0)
-  client.socket.destroy()
-})
+testEveryPath(
+  'HttpServer: a write whose timeout passed behind earlier requests is not applied (slow)',
+  async (start) => {
+    const { harness, pause } = await startPausable(start)
+    await using _ = harness
+    const { router } = harness
+    const client = new Client(harness)
+    router.holding = true
+    const health = 'GET /healthz HTTP/1.1\r\n\r\n'
+    client.socket.write(harness.onPath(get('slow')) + health + harness.onPath(put('late?timeout=200ms')))
+    await until('the read runs', () => router.held.length === 1)
+    pause(200)
+    router.holding = false
+    router.held[0]!()
+    await until('all get responses', () => statusesOf(client.text).length === 3)
+    assert.deepEqual(statusesOf(client.text), [404, 200, 504])
+    assert.equal(router.writes, 0)
+    client.socket.destroy()
+  },
+)

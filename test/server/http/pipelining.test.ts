@@ -78,7 +78,7 @@ function stepOf(model: Map<string, string>, value: string, random: SeededRandom)
   return { request: withBody('POST /v1/batch/strong', batch, 'Content-Type: application/json'), status: 200 }
 }
 
-test('Pipelined requests of one key keep their order, in every spelling and across both paths', async () => {
+test('Pipelined requests of one key keep their order, in every spelling and across both paths (slow)', async () => {
   await using harness = await Harness.start()
   harness.addStrongBucket()
   const random = new SeededRandom(seed)
@@ -167,7 +167,7 @@ for (const [what, request] of [
   ['reads through fastify', head('GET /v1/kv/default/small', 'Connection: keep-alive, TE')],
   ['writes that do not complete', withBody('PUT /v1/kv/default/small', 'x'.repeat(1000))],
 ] as const) {
-  test(`A client that pipelines and never reads holds bounded memory: ${what}`, async (context) => {
+  test(`A client that pipelines and never reads holds bounded memory: ${what} (slow)`, async (context) => {
     await using harness = await Harness.start()
     await harness.call('PUT', '/v1/kv/default/small', { body: 'x'.repeat(3000) })
     await harness.call('PUT', '/v1/kv/default/large', { body: 'x'.repeat(500_000) })

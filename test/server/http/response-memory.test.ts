@@ -48,7 +48,7 @@ async function readStatuses(socket: Socket, count: number): Promise<readonly num
 }
 
 testEveryPath(
-  'Pipelined reads wait for the client to read earlier responses instead of being refused',
+  'Pipelined reads wait for the client to read earlier responses instead of being refused (slow)',
   async (start) => {
     await using harness = await startWithValue(start)
     // More than the socket buffers hold.
@@ -80,7 +80,7 @@ testEveryPath('Closing a connection releases the response memory that it reserve
   assert.deepEqual(statuses, Array<number>(10).fill(200))
 })
 
-testEveryPath('Small reads pipelined behind large ones succeed', async (start) => {
+testEveryPath('Small reads pipelined behind large ones succeed (slow)', async (start) => {
   await using harness = await startWithValue(start)
   await harness.call('PUT', '/v1/kv/default/small', { body: 'x' })
   const requests = [
@@ -94,7 +94,7 @@ testEveryPath('Small reads pipelined behind large ones succeed', async (start) =
 })
 
 testEveryPath(
-  'While response memory is full, small responses and writes succeed and large reads get 503',
+  'While response memory is full, small responses and writes succeed and large reads get 503 (slow)',
   async (start) => {
     const large = 24 * 1024 * 1024
     const smallLimits = { ...limits, valueBytesMax: large, pendingResponseBytesMax: large + valueBytes / 2 }
@@ -201,7 +201,7 @@ test('Overlapping batches release exactly the memory that they reserved', async 
   }
 })
 
-test('Fewer pipelined reads run at once when their values are large', async () => {
+test('Fewer pipelined reads run at once when their values are large (slow)', async () => {
   await using harness = await Harness.start()
   const { router } = harness
   await harness.call('PUT', '/v1/kv/default/large', { body: Buffer.alloc(1024 * 1024, 'x') })

@@ -184,7 +184,7 @@ test('A write that arrives while the server closes the connection gets 503 with 
   assert.equal(harness.router.writes, 0)
 })
 
-test('A write behind a slowly read response is served although the server drains meanwhile', async () => {
+test('A write behind a slowly read response is served although the server drains meanwhile (slow)', async () => {
   // More than the socket buffers hold.
   const bytes = 16 * 1024 * 1024
   const harness = await Harness.start({ limits: limitsFor(bytes) })
@@ -206,7 +206,7 @@ test('A write behind a slowly read response is served although the server drains
   assert.equal(harness.router.writes, 2)
 })
 
-test('While draining, /readyz is 503 and the last pipelined response closes the connection', async () => {
+test('While draining, /readyz is 503 and the last pipelined response closes the connection (slow)', async () => {
   const harness = await Harness.start()
   harness.router.holding = true
   const socket = connect(harness.port, '127.0.0.1')

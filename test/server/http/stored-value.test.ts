@@ -23,7 +23,7 @@ test('A receipt reports acks, replicas and whether it is degraded', () => {
   assert.deepEqual(JSON.parse(`{"x":1${receiptMembers(degraded, true)}}`).receipt, degraded)
 })
 
-test('A value is returned as JSON text only if it is UTF-8, and round-trips either way', () => {
+test('A value is returned as JSON text only if it is UTF-8, and round-trips either way (slow)', () => {
   fc.assert(
     fc.property(
       fc.oneof(

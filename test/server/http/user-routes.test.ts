@@ -14,7 +14,7 @@ function clientOf(harness: Harness, authorization: string) {
     harness.json(method, path, body === undefined ? { headers } : { headers, body: JSON.stringify(body) })
 }
 
-test('An admin creates, lists, changes and removes users and tokens, and sees no hash', async () => {
+test('An admin creates, lists, changes and removes users and tokens, and sees no hash (slow)', async () => {
   await using harness = await Harness.start()
   const root = clientOf(harness, `Bearer ${harness.users.add('root', 'admin').secret}`)
   const { change } = harness.users
@@ -45,7 +45,7 @@ test('An admin creates, lists, changes and removes users and tokens, and sees no
   assert.equal((await root('DELETE', '/v1/users/root'))['code'], 'CONFLICT')
 })
 
-test('A user sets its own password and creates its own tokens, but not with a token', async () => {
+test('A user sets its own password and creates its own tokens, but not with a token (slow)', async () => {
   await using harness = await Harness.start()
   const root = clientOf(harness, `Bearer ${harness.users.add('root', 'admin').secret}`)
   const own = harness.users.add('ada', 'monitor', ['a'])
@@ -102,7 +102,7 @@ async function startWithAda(t: TestContext) {
   return { harness, root, token, logIn }
 }
 
-test('A session follows the rights of its user, and ends with the credentials that created it', async (t) => {
+test('A session follows the rights of its user, and ends with the credentials that created it (slow)', async (t) => {
   const { root, token, logIn } = await startWithAda(t)
   const sessions = [await logIn(basic('ada', password)), await logIn(`Bearer ${token.secret}`)]
   const rolesOf = () =>
@@ -116,14 +116,14 @@ test('A session follows the rights of its user, and ends with the credentials th
   assert.deepEqual(await rolesOf(), ['UNAUTHENTICATED', 'UNAUTHENTICATED'])
 })
 
-test('A session creates no credentials that outlast it', async (t) => {
+test('A session creates no credentials that outlast it (slow)', async (t) => {
   const session = await (await startWithAda(t)).logIn(basic('ada', password))
   assert.equal((await session('POST', '/v1/sessions'))['code'], 'FORBIDDEN')
   assert.equal((await session('POST', '/v1/tokens'))['code'], 'FORBIDDEN')
   assert.equal((await session('PUT', '/v1/users/ada/password', { password }))['code'], 'FORBIDDEN')
 })
 
-test('The hashes of a backup cannot sign a session, also after a restore', async (t) => {
+test('The hashes of a backup cannot sign a session, also after a restore (slow)', async (t) => {
   const { harness, root } = await startWithAda(t)
   const [{ passwordHash }] = (await root('GET', '/v1/backup/users'))['users'] as [{ passwordHash: string }]
   const claims = { name: 'ada', tokenId: undefined, expiresAtMs: Number.MAX_SAFE_INTEGER }

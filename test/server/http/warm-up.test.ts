@@ -6,7 +6,7 @@ import { warmUp } from '../../../src/server/http/warm-up.ts'
 import { until } from '../../support/wait.ts'
 import { Harness } from './http-harness.ts'
 
-test('The warm-up uses the fast path of a store with users, and its server admits no other process', async (t) => {
+test('The warm-up uses the fast path of a store with users, and its server admits no other process (slow)', async (t) => {
   for (const hasUsers of [false, true]) {
     const sockets: Socket[] = []
     const onSocket = (message: unknown): number => sockets.push((message as { socket: Socket }).socket)

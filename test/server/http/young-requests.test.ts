@@ -40,7 +40,7 @@ async function repeat(port: number, request: string, times: number): Promise<voi
   )
 }
 
-test('Requests leave almost nothing in the old generation of the heap', async () => {
+test('Requests leave almost nothing in the old generation of the heap (slow)', async () => {
   await using harness = await Harness.start()
   const put = 'PUT /v1/kv/default/key HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\n\r\nvalue'
   await repeat(harness.port, 'GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n', 1600)

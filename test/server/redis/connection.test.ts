@@ -101,7 +101,7 @@ test('Redis connection: after a pause, only writes of clients that are still con
   assert.equal(await waits.call('SET', 'later', 1), 'OK')
 })
 
-test('Redis connection: a client may send a long pipeline before it reads', async () => {
+test('Redis connection: a client may send a long pipeline before it reads (slow)', async () => {
   await using harness = await RedisHarness.start()
   using client = await harness.connect()
   await client.call('SET', 'k', 'x'.repeat(100))
@@ -112,7 +112,7 @@ test('Redis connection: a client may send a long pipeline before it reads', asyn
   for (let count = 0; count < 30_000; count++) assert.equal(((await client.next()) as string).length, 100)
 })
 
-test('Redis connection: clients that never read stay within the budget, and are closed in the end', async () => {
+test('Redis connection: clients that never read stay within the budget, and are closed in the end (slow)', async () => {
   await using harness = await RedisHarness.start()
   const { responses } = harness.admission
   using other = await harness.connect()
@@ -129,7 +129,7 @@ test('Redis connection: clients that never read stay within the budget, and are 
   for (const client of slow) client.close()
 })
 
-test('Redis connection: an endless pipeline behind slow writes stays in the socket', async () => {
+test('Redis connection: an endless pipeline behind slow writes stays in the socket (slow)', async () => {
   await using harness = await RedisHarness.start()
   using client = await harness.connect()
   harness.held = []
@@ -138,7 +138,7 @@ test('Redis connection: an endless pipeline behind slow writes stays in the sock
   assert.ok(harness.listener.arrivals < 20, `${harness.listener.arrivals} reads`)
 })
 
-test('Redis connection: slow writes on many connections stay within the budget, and all succeed', async () => {
+test('Redis connection: slow writes on many connections stay within the budget, and all succeed (slow)', async () => {
   await using harness = await RedisHarness.start()
   await using open = new AsyncDisposableStack()
   const clients = await Promise.all(Array.from({ length: 40 }, async () => open.use(await harness.connect())))
@@ -154,7 +154,7 @@ test('Redis connection: slow writes on many connections stay within the budget, 
   assert.deepEqual(new Set((await replies).flat()), new Set(['OK']))
 })
 
-test('Redis connection: large commands that never end stay within the budget', async () => {
+test('Redis connection: large commands that never end stay within the budget (slow)', async () => {
   await using harness = await RedisHarness.start()
   const { bodies } = harness.admission
   using first = await harness.connect()
@@ -290,7 +290,7 @@ test('Redis connection: a stop ends a busy connection, and every applied write h
   assert.deepEqual([harness.held, textOf(harness.contents.get('n')!.value)], [[], String(acknowledged)])
 })
 
-test('Redis connection: queued commands do not keep the input alive that arrived with them', async () => {
+test('Redis connection: queued commands do not keep the input alive that arrived with them (slow)', async () => {
   await using harness = await RedisHarness.start()
   using client = await harness.connect()
   await client.call('MULTI')

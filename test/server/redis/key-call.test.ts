@@ -30,7 +30,7 @@ const commands = [
   ...['-7', '+7', '7,safe', '1:0:0', '9223372036854775807'].map((amount) => ['INCRBY', amount]),
 ]
 
-test('KeyCall: a command alone does what it does in a transaction, where it is a command sequence', async (t) => {
+test('KeyCall: a command alone does what it does in a transaction, where it is a command sequence (slow)', async (t) => {
   const client = await connect(t)
   let count = 0
   const outcomeOf = async ([first, ...state]: string[], [name, ...args]: string[], isAlone: boolean) => {

@@ -119,7 +119,7 @@ function assertOncePerPeer(receivers: readonly string[]): void {
 }
 
 for (const consistency of ['available', 'strong'] as const) {
-  test(`Batches: reads of an unchanged ${consistency} bucket take one message for each peer, and its response`, () => {
+  test(`Batches: reads of an unchanged ${consistency} bucket take one message for each peer, and its response (slow)`, () => {
     const fixture = new Fixture(`unchanged ${consistency}`, { consistency })
     for (const at of fixture.nodes) {
       const responses = fixture.read(at, [...keys, 'absent'])
@@ -139,7 +139,7 @@ for (const consistency of ['available', 'strong'] as const) {
     }
   })
 
-  test(`Batches: on five nodes, reads of ${consistency} buckets take one message for each peer`, () => {
+  test(`Batches: on five nodes, reads of ${consistency} buckets take one message for each peer (slow)`, () => {
     const fixture = new Fixture('five nodes', { nodes: 5, consistency })
     const [at] = fixture.nodes
     for (const names of [fixture.keysAt(at, true), fixture.keysAt(at, false), keys]) {
@@ -152,7 +152,7 @@ for (const consistency of ['available', 'strong'] as const) {
   })
 }
 
-test('Batches: a replica returns only the records that differ', () => {
+test('Batches: a replica returns only the records that differ (slow)', () => {
   for (const r of ['quorum', 'all'] as const) {
     const fixture = new Fixture(`differ ${r}`)
     const [writer, , stale] = fixture.nodes
@@ -170,7 +170,7 @@ test('Batches: a replica returns only the records that differ', () => {
   }
 })
 
-test('Batches: with r=all, a read returns a value that only one replica has', () => {
+test('Batches: with r=all, a read returns a value that only one replica has (slow)', () => {
   for (const position of [1, 2]) {
     const fixture = new Fixture(`one differs ${position}`)
     fixture.isLost = ({ type }) => type === 'replicate'
@@ -181,7 +181,7 @@ test('Batches: with r=all, a read returns a value that only one replica has', ()
   }
 })
 
-test('Batches: a silent replica delays reads only until the next one is asked', () => {
+test('Batches: a silent replica delays reads only until the next one is asked (slow)', () => {
   const fixture = new Fixture('silent')
   let silent: string | undefined
   fixture.isLost = ({ type, to }) => {
@@ -195,7 +195,7 @@ test('Batches: a silent replica delays reads only until the next one is asked', 
   assert.equal(fixture.nodes[0].node.coordinator.parts.budget.bytes, 0)
 })
 
-test('Batches: a batch has a largest size, and the records that reads hold have a limit', () => {
+test('Batches: a batch has a largest size, and the records that reads hold have a limit (slow)', () => {
   const fixture = new Fixture('limits', { valueBytes: 4000 })
   const [at] = fixture.nodes
   fixture.read(at, new Array(600).fill('k'.repeat(1000)))
@@ -216,7 +216,7 @@ test('Batches: a batch has a largest size, and the records that reads hold have 
   }
 })
 
-test('Batches: a strong read asks more than a majority once a replica has promised a later term', () => {
+test('Batches: a strong read asks more than a majority once a replica has promised a later term (slow)', () => {
   for (const isOwn of [true, false]) {
     const fixture = new Fixture(`promised ${isOwn}`, { consistency: 'strong' })
     const [at, ...others] = fixture.nodes
@@ -231,7 +231,7 @@ test('Batches: a strong read asks more than a majority once a replica has promis
   }
 })
 
-test('Batches: a replica that lost its disk does not confirm that a key is absent', () => {
+test('Batches: a replica that lost its disk does not confirm that a key is absent (slow)', () => {
   const fixture = new Fixture('lost disk')
   const [holder, lost, stale] = fixture.nodes
   fixture.isLost = ({ type, to }) => type === 'replicate' && to === stale.name
@@ -249,7 +249,7 @@ test('Batches: a replica that lost its disk does not confirm that a key is absen
   assert.ok(fixture.receiversOf(FrameKind.read).includes(lost.name))
 })
 
-test('Batches: puts that begin together take one message for each peer', () => {
+test('Batches: puts that begin together take one message for each peer (slow)', () => {
   const fixture = new Fixture('puts')
   const attempts = fixture.put(fixture.nodes[0], keys)
   assert.ok(attempts.every(({ response }) => response!.receipt.acks === 2 && response!.receipt.durable))
@@ -258,7 +258,7 @@ test('Batches: puts that begin together take one message for each peer', () => {
   assert.equal(fixture.batches.length, 4)
 })
 
-test('Batches: strong puts that begin together share their messages, also for new keys', () => {
+test('Batches: strong puts that begin together share their messages, also for new keys (slow)', () => {
   const fixture = new Fixture('strong puts', { consistency: 'strong' })
   // A tag gives a new key the partition of an old one, whose leader is already chosen.
   const newKeys = keys.map((key) => `{${key}}new`)
@@ -277,7 +277,7 @@ test('Batches: strong puts that begin together share their messages, also for ne
   }
 })
 
-test('Batches: puts on five nodes share their messages, and each reaches its own replicas', () => {
+test('Batches: puts on five nodes share their messages, and each reaches its own replicas (slow)', () => {
   const fixture = new Fixture('five nodes', { nodes: 5 })
   const [at] = fixture.nodes
   for (const isReplica of [true, false]) {
@@ -308,7 +308,7 @@ test('Batches: only the key that the first replica had missed takes a second pas
   assert.deepEqual(fixture.entriesOf(FrameKind.replicate).map(keyOf).sort(), [...keys, ...keys, missed, missed].sort())
 })
 
-test('Batches: an entry that a replica refuses or ignores fails alone, and delays no other', () => {
+test('Batches: an entry that a replica refuses or ignores fails alone, and delays no other (slow)', () => {
   const fixture = new Fixture('alone')
   const [at, other] = fixture.nodes
   refuseEntries(other, (entry) => ({ key3: diskFull, key7: 'silent' as const })[keyOf(entry)])

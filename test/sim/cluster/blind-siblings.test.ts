@@ -81,10 +81,10 @@ function shownAfterFailedSecondPass(hasContext: boolean): string[] {
   return shown
 }
 
-test('Blind writes: a failed write is no sibling of a value from the time as a single node', () => {
+test('Blind writes: a failed write is no sibling of a value from the time as a single node (slow)', () => {
   assert.deepEqual(shownAfterFailedSecondPass(false), ['later'])
 })
 
-test('Blind writes: a failed write does not hide a value that was written with a context', () => {
+test('Blind writes: a failed write does not hide a value that was written with a context (slow)', () => {
   assert.deepEqual(shownAfterFailedSecondPass(true), ['alone', 'later'])
 })

@@ -44,7 +44,7 @@ function keepUninformed({ sim }: SimClient, { name }: SimNode): () => void {
   return tap(sim, ({ channel, to }) => channel !== Channel.topologyLog || to !== name)
 }
 
-test('Buckets: comparing with a replica that does not know a new bucket loses no data', () => {
+test('Buckets: comparing with a replica that does not know a new bucket loses no data (slow)', () => {
   // There is space for one hint.
   const { client, sim, replicas } = simCluster('unheard of', { hintBytesMax: 1 })
   const [first, , late] = replicas
@@ -68,7 +68,7 @@ test('Buckets: comparing with a replica that does not know a new bucket loses no
     for (const node of replicas) assert.equal(other.held(node, key), `other ${key}`, `${key} on ${node.name}`)
 })
 
-test('Buckets: a replica accepts and keeps writes to a bucket that it does not know yet', () => {
+test('Buckets: a replica accepts and keeps writes to a bucket that it does not know yet (slow)', () => {
   const { client, sim, replicas } = simCluster('taken')
   const [first, , late] = replicas
   const inform = keepUninformed(client, late)

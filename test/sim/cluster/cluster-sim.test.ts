@@ -207,7 +207,7 @@ test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a
   }
 })
 
-test('ClusterSim: a down replica gets a write whose coordinator was killed before it stored the hint', () => {
+test('ClusterSim: a down replica gets a write whose coordinator was killed before it stored the hint (slow)', () => {
   const sim = new ClusterSim({ seed: 'no hint', nodes: 3, operations: 0, faults: [], keys: ['key'] })
   const client = new SimClient(sim).start()
   const [first, second, last] = sim.replicasOf('key') as [SimNode, SimNode, SimNode]
@@ -281,7 +281,7 @@ test('ClusterSim: hints reach their targets despite lost messages (slow)', () =>
   }
 })
 
-test('ClusterSim: an exchange that fails to repair a key does not merge dot sets, so the key survives', () => {
+test('ClusterSim: an exchange that fails to repair a key does not merge dot sets, so the key survives (slow)', () => {
   const keys = ['{tag}before', '{tag}key']
   const sim = new ClusterSim({ seed: 'partial', nodes: 2, operations: 0, faults: [], keys })
   sim.start()

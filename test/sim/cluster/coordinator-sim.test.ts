@@ -32,7 +32,7 @@ function put(sim: ClusterSim, at: SimNode, options: WriteRequestOptions): Sunwis
   return new SimClient(sim).attempt(at, 'key', 'value', options).error
 }
 
-test('Coordinator: a node with a wrong clock notices that, and still takes writes with a ttl', () => {
+test('Coordinator: a node with a wrong clock notices that, and still takes writes with a ttl (slow)', () => {
   const sim = start('clock astray')
   const client = new SimClient(sim)
   const [first, second] = sim.replicasOf('key') as [SimNode, SimNode]
@@ -55,7 +55,7 @@ test('Router: a context is signed with the key of the cluster', () => {
   assert.equal(typeof decoded, 'object')
 })
 
-test('Coordinator: a batch applies operations on one key in order, at any node', () => {
+test('Coordinator: a batch applies operations on one key in order, at any node (slow)', () => {
   for (const at of [0, 1, 2]) {
     const sim = start(`batch ${at}`)
     const operations: DataOperation[] = []
@@ -147,7 +147,7 @@ test('Coordinator: a write that one replica keeps refusing fails at its deadline
   assert.ok(sim.passUntil(() => first!.node.pendingCount === 0, 5000))
 })
 
-test('Coordinator: the sibling limit applies to clients but not to repair', () => {
+test('Coordinator: the sibling limit applies to clients but not to repair (slow)', () => {
   const sim = new ClusterSim({ seed: 'siblings', nodes: 3, operations: 0, faults: [], keys: ['key'] })
   // With the small memory of these nodes, the limit of bytes would come first.
   for (const node of sim.nodes) node.versionSetBytesMax = Number.MAX_SAFE_INTEGER
@@ -226,7 +226,7 @@ test('Coordinator: siblings too large for one record can still be read and repla
   for (const node of sim.nodes) assert.equal(client.held(node, 'key'), 'one')
 })
 
-test('Coordinator: receipts report nodes, fallbacks, durability, epoch, siblings and repairs', () => {
+test('Coordinator: receipts report nodes, fallbacks, durability, epoch, siblings and repairs (slow)', () => {
   const sim = new ClusterSim({ seed: 'receipt', nodes: 5, operations: 0, faults: [], keys: ['key'] })
   const client = new SimClient(sim).start()
   const [first, second, third] = sim.replicasOf('key')

@@ -35,7 +35,7 @@ function outcomesAt({ sim, last }: Three, level?: QuorumLevel): string[] {
 
 const thrice = (outcome: string): string[] => [outcome, outcome, outcome]
 
-test('The last node of three serves degraded requests, also those that began as the others died', () => {
+test('The last node of three serves degraded requests, also those that began as the others died (slow)', () => {
   const three = threeNodes('last node')
   const { sim, client, last, others } = three
   assert.deepEqual(outcomesAt(three), thrice('quorum'))
@@ -76,7 +76,7 @@ test('An explicit quorum, all or a number never degrades', () => {
     assert.deepEqual(outcomesAt(three, level), thrice('QUORUM_NOT_MET'))
 })
 
-test('One replica that is down, or a slow moment of two, degrades nothing', () => {
+test('One replica that is down, or a slow moment of two, degrades nothing (slow)', () => {
   const three = threeNodes('slow')
   for (const node of three.others) node.pause(1200)
   assert.deepEqual(outcomesAt(three), thrice('quorum'))
@@ -85,7 +85,7 @@ test('One replica that is down, or a slow moment of two, degrades nothing', () =
   assert.deepEqual(outcomesAt(three), thrice('quorum'))
 })
 
-test('A pause of the node itself degrades nothing', () => {
+test('A pause of the node itself degrades nothing (slow)', () => {
   const three = threeNodes('paused')
   const { client, sim, last } = three
   const attempt = client.begin(last, 'key', 'during', { timeoutMs: 20_000 })
@@ -95,7 +95,7 @@ test('A pause of the node itself degrades nothing', () => {
   assert.deepEqual(outcomesAt(three), thrice('quorum'))
 })
 
-test('A node that starts before the others waits for them, and degrades only after ten seconds', () => {
+test('A node that starts before the others waits for them, and degrades only after ten seconds (slow)', () => {
   for (const delayMs of [4000, Number.POSITIVE_INFINITY]) {
     const three = threeNodes('start')
     const { sim, client, last, others } = three
@@ -109,7 +109,7 @@ test('A node that starts before the others waits for them, and degrades only aft
   }
 })
 
-test('A resyncing replica never responds alone, and does not keep a whole one from responding', () => {
+test('A resyncing replica never responds alone, and does not keep a whole one from responding (slow)', () => {
   const three = threeNodes('resync')
   const { sim, client, last, others } = three
   const [whole, dead] = others as [SimNode, SimNode]
@@ -125,7 +125,7 @@ test('A resyncing replica never responds alone, and does not keep a whole one fr
   assert.deepEqual(outcomesAt(three), ['RESYNCING', 'QUORUM_NOT_MET', 'QUORUM_NOT_MET'])
 })
 
-test('A degraded delete is not purged before every replica has it', () => {
+test('A degraded delete is not purged before every replica has it (slow)', () => {
   const { sim, client, last, others } = threeNodes('purge')
   for (const node of others) node.kill()
   assert.equal(client.delete(last, 'key').receipt.degraded, true)

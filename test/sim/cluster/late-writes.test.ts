@@ -28,7 +28,7 @@ const absences = [
 
 for (const { what, isPause, isReceiver, timeoutMs } of absences) {
   for (const awayMs of [1000, 12_000, 600_000]) {
-    test(`Abandoned writes: they lose after a ${what} for ${awayMs / 1000} s${awayMs > 60_000 ? ' (slow)' : ''}`, () => {
+    test(`Abandoned writes: they lose after a ${what} for ${awayMs / 1000} s (slow)`, () => {
       for (const conflict of ['siblings', 'lww'] as const) {
         const options = { seed: 'late', nodes: 4, operations: 0, faults: [], exchangePauseMs: 2000 }
         const sim = new ClusterSim({ ...options, keys, conflict })

@@ -57,7 +57,7 @@ test('A node logs a member that was down before it started', (t) => {
   assert.deepEqual(about(first, second), ['member.down'])
 })
 
-test('The log advises the removal of a site, not of one node, if no node of that site responds', (t) => {
+test('The log advises the removal of a site, not of one node, if no node of that site responds (slow)', (t) => {
   const sim = new ClusterSim({ seed: 'site events', nodes: 4, sites: [2, 2], operations: 0, faults: [] })
   t.after(() => sim.dispose())
   sim.start()

@@ -76,7 +76,7 @@ class Cluster implements Disposable {
   }
 }
 
-test('Merging: concurrent increments at all nodes get the totals 1 to n, and share batches', () => {
+test('Merging: concurrent increments at all nodes get the totals 1 to n, and share batches (slow)', () => {
   using cluster = new Cluster('totals', { nodes: 5 })
   const { sim } = cluster
   const attempts = Array.from({ length: 100 }, (_, index) => cluster.begin(sim.nodes[index % 5]!, 'increment', '1'))
@@ -149,7 +149,7 @@ function muteFirstReplica({ sim, replicas: [first] }: Cluster): () => void {
   }
 }
 
-test('Merging: the hedged increments of many clients count once', () => {
+test('Merging: the hedged increments of many clients count once (slow)', () => {
   using cluster = new Cluster('many', { exchangePauseMs: 1e9 })
   const [, second, third] = cluster.replicas
   const unmute = muteFirstReplica(cluster)
@@ -160,7 +160,7 @@ test('Merging: the hedged increments of many clients count once', () => {
   assert.deepEqual(cluster.client.values(second, key, 'all'), ['1200'])
 })
 
-test('Merging: a key that remembers too many hedged batches stops growing, and refuses no plain write', () => {
+test('Merging: a key that remembers too many hedged batches stops growing, and refuses no plain write (slow)', () => {
   using _ = lowerLimits({ recentWritesBytesMax: 64, hedgedWritesBytesMax: 100 })
   using cluster = new Cluster('hedges', { exchangePauseMs: 1e9 })
   const { sim } = cluster
@@ -196,7 +196,7 @@ test('Merging: a hedged batch is not acknowledged if its replica has refused a p
   )
 })
 
-test('Merging: a counter that one site has kept alive survives a write after its expiry in the other', () => {
+test('Merging: a counter that one site has kept alive survives a write after its expiry in the other (slow)', () => {
   using cluster = new Cluster('alive', { nodes: 6, sites: [3, 3] })
   const { sim } = cluster
   const [[east], [west]] = [sim.sites.nodesIn('east') as [SimNode], sim.sites.nodesIn('west') as [SimNode]]
@@ -211,7 +211,7 @@ test('Merging: a counter that one site has kept alive survives a write after its
   assert.equal(cluster.write(west, 'increment', '1'), 102)
 })
 
-test('Merging: an increment is not hedged while its replica is only busy', () => {
+test('Merging: an increment is not hedged while its replica is only busy (slow)', () => {
   using cluster = new Cluster('busy')
   const { sim } = cluster
   const [first, , receiver] = cluster.replicas
@@ -224,7 +224,7 @@ test('Merging: an increment is not hedged while its replica is only busy', () =>
   assert.deepEqual([cluster.totalsOf([slow]), slow.response!.isHedged], [[1], false])
 })
 
-test('Merging: both sites write during a cut, and an increment that is repeated in the other counts once', () => {
+test('Merging: both sites write during a cut, and an increment that is repeated in the other counts once (slow)', () => {
   using cluster = new Cluster('sites', { nodes: 6, sites: [3, 3] })
   const { sim } = cluster
   const [[east], [west]] = [sim.sites.nodesIn('east') as [SimNode], sim.sites.nodesIn('west') as [SimNode]]
@@ -255,7 +255,7 @@ test('Merging: a delete removes the increments that its replica has missed', () 
   assert.deepEqual(cluster.client.values(first, key, 'all'), [])
 })
 
-test('Merging: a deleted key is purged, and a list leaves out siblings that remove each other', () => {
+test('Merging: a deleted key is purged, and a list leaves out siblings that remove each other (slow)', () => {
   using cluster = new Cluster('purge', { nodes: 2, sites: [1, 1] })
   const { sim, client } = cluster
   const [east, west] = sim.nodes as [SimNode, SimNode]
@@ -276,7 +276,7 @@ test('Merging: a deleted key is purged, and a list leaves out siblings that remo
   assert.ok(sim.passUntil(() => client.held(east, key) === undefined, 60_000))
 })
 
-test('Merging: a replica that has lost data applies no edit', () => {
+test('Merging: a replica that has lost data applies no edit (slow)', () => {
   using cluster = new Cluster('resync', { exchangePauseMs: 1e9 })
   const { sim } = cluster
   const [first, second] = cluster.replicas
@@ -325,6 +325,9 @@ function profilesOf(count: number, hasTinyLimits: boolean): ClusterSimOptions[] 
   const all = Array.from({ length: 20 * count }, (_, index) => profileOf(`${mergingPrefix}${seed + index}`, 200))
   return all.filter(({ mergingLimits }) => (mergingLimits !== undefined) === hasTinyLimits).slice(0, count)
 }
+
+test('Merging: a random run keeps all guarantees', () =>
+  assertNoViolations(profileOf(`${mergingPrefix}${seed + 200}`, 200)))
 
 test('Merging: random runs keep all guarantees (slow)', () => {
   for (const profile of profilesOf(cases(8), false)) assertNoViolations(profile)

@@ -104,7 +104,7 @@ function load(sim: ClusterSim, nodes: readonly SimNode[], durationMs: number, pr
 }
 
 for (const [name, strike] of Object.entries(faults)) {
-  test(`Reachability: an idle cluster suspects a node that is ${name} within 3 s, and no other node`, () => {
+  test(`Reachability: an idle cluster suspects a node that is ${name} within 3 s, and no other node (slow)`, () => {
     for (const nodes of [3, 5]) {
       const sim = simCluster(`idle ${name}`, nodes)
       const [first, ...others] = sim.nodes as [SimNode, ...SimNode[]]
@@ -153,7 +153,7 @@ test('Reachability: reads, writes and lists succeed within 500 ms while a node f
   }
 })
 
-test('Reachability: a healed node is not alive before its data connection works, and its gossip does no harm', () => {
+test('Reachability: a healed node is not alive before its data connection works, and its gossip does no harm (slow)', () => {
   const sim = simCluster('healed', 3)
   const [first, ...others] = sim.nodes as [SimNode, ...SimNode[]]
   cutBothWays(sim, first, others)
@@ -177,7 +177,7 @@ test('Reachability: a healed node is not alive before its data connection works,
   sim.dispose()
 })
 
-test('Reachability: requests wait briefly for a suspected node that they need', () => {
+test('Reachability: requests wait briefly for a suspected node that they need (slow)', () => {
   const sim = simCluster('needed', 3)
   const [first, second, third] = sim.nodes as [SimNode, SimNode, SimNode]
   third.kill()

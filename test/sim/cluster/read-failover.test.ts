@@ -30,7 +30,7 @@ function readEverywhere(sim: ClusterSim, client: SimClient, value: string, withi
   }
 }
 
-test('Coordinator: a read succeeds when a replica with a full disk missed the write', () => {
+test('Coordinator: a read succeeds when a replica with a full disk missed the write (slow)', () => {
   for (const position of [0, 1, 2]) {
     const { sim, client } = simCluster(`full ${position}`)
     client.put(sim.nodes[0]!, 'key', 'before', { w: 'all' })
@@ -42,7 +42,7 @@ test('Coordinator: a read succeeds when a replica with a full disk missed the wr
   }
 })
 
-test('Coordinator: with two full disks a write names them, and reads go on', () => {
+test('Coordinator: with two full disks a write names them, and reads go on (slow)', () => {
   const { sim, client } = simCluster('two full')
   client.put(sim.nodes[0]!, 'key', 'before', { w: 'all' })
   const [first, free, third] = sim.replicasOf('key') as [SimNode, SimNode, SimNode]
@@ -94,7 +94,7 @@ test('Coordinator: a read does not wait for a replica that responds to reads but
   }
 })
 
-test('Coordinator: a read waits for a slow repair if the third replica does not respond', () => {
+test('Coordinator: a read waits for a slow repair if the third replica does not respond (slow)', () => {
   const { sim, client } = simCluster('slow')
   client.put(sim.nodes[0]!, 'key', 'before', { w: 'all' })
   const [first, slow, mute] = sim.replicasOf('key') as [SimNode, SimNode, SimNode]
@@ -114,7 +114,7 @@ test('Coordinator: a read waits for a slow repair if the third replica does not 
   assert.ok(tookMs >= 700 && tookMs < 1000, `${tookMs} ms`)
 })
 
-test('Coordinator: reads stay fast however many have found a replica unreachable', () => {
+test('Coordinator: reads stay fast however many have found a replica unreachable (slow)', () => {
   const { sim, client } = simCluster('unheard')
   const [first, unheard] = sim.replicasOf('key') as [SimNode, SimNode]
   client.put(first, 'key', 'value', { w: 'all' })
@@ -128,7 +128,7 @@ test('Coordinator: reads stay fast however many have found a replica unreachable
   sim.dispose()
 })
 
-test('Coordinator: a value that a quorum read showed as replaced stays away, although only a vector tells', () => {
+test('Coordinator: a value that a quorum read showed as replaced stays away, although only a vector tells (slow)', () => {
   for (const position of [0, 1]) {
     const { sim, client } = simCluster('vector')
     const [unaware, replacer, stale] = sim.replicasOf('key') as [SimNode, SimNode, SimNode]

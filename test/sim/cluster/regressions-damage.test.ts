@@ -458,7 +458,7 @@ function assertAllHeld(client: SimClient): void {
   for (const key of keys) for (const node of nodes) assert.equal(client.held(node, key), contentOf(key), node.name)
 }
 
-test('Regression: damage of all replicas of a partition in different blocks loses nothing', () => {
+test('Regression: damage of all replicas of a partition in different blocks loses nothing (slow)', () => {
   const { client, sim } = filled('damage of all')
   for (const [index, node] of sim.nodes.entries()) {
     node.kill()
@@ -470,7 +470,7 @@ test('Regression: damage of all replicas of a partition in different blocks lose
   assertAllHeld(client)
 })
 
-test('Regression: damage that is removed right before a power cut does not delete keys on other replicas', () => {
+test('Regression: damage that is removed right before a power cut does not delete keys on other replicas (slow)', () => {
   const { client, sim, bad } = filled('damage and power cut')
   bad.kill()
   assert.ok(damageValue(bad, keys[0]!))

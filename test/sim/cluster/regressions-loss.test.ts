@@ -191,7 +191,7 @@ const keysOf = (name: string, count: number): string[] => {
   return Array.from({ length: count }, (_, index) => `${tag}${name}${index}`)
 }
 
-test('Regression: a node that lost unsynced writes reuses no dot while it is cut off', () => {
+test('Regression: a node that lost unsynced writes reuses no dot while it is cut off (slow)', () => {
   let losses = 0
   for (let seed = 0; seed < 4; seed++) {
     const client = simCluster(`unsynced ${seed}`, { durability: 'os' })
@@ -214,7 +214,7 @@ test('Regression: a node that lost unsynced writes reuses no dot while it is cut
   assert.ok(losses > 0, 'A power cut took the unsynced write')
 })
 
-test('Regression: a node restored in place does not reuse the dots of earlier writes', () => {
+test('Regression: a node restored in place does not reuse the dots of earlier writes (slow)', () => {
   const client = simCluster('set back')
   const { sim } = client
   const [first, second, third] = sim.replicasOf(key)

@@ -309,7 +309,7 @@ test('Regression: reconfiguration in a partition. In every shape, nodes agree an
   }
 })
 
-test('Regression: reconfiguration in a partition. Where a majority is gone, changes must be forced', () => {
+test('Regression: reconfiguration in a partition. Where a majority is gone, changes must be forced (slow)', () => {
   const client = simCluster('majority gone', { replicationFactor: 2 })
   const { sim } = client
   const [last, second, third] = sim.nodes
@@ -347,7 +347,7 @@ test('Regression: reconfiguration in a partition. Where a majority is gone, chan
   assert.deepEqual(client.values(last!, key), ['more'])
 })
 
-test('Regression: split brain with both sides writing. Acknowledged writes become siblings', () => {
+test('Regression: split brain with both sides writing. Acknowledged writes become siblings (slow)', () => {
   const keys = keysOf('halves', 40)
   // Three replicas on four nodes: each side has a replica of each key, and a fallback if it has
   // only one.
@@ -387,7 +387,7 @@ test('Regression: split brain with both sides writing. Acknowledged writes becom
   }
 })
 
-test('Regression: a node that pauses and whose clock goes back loses no acknowledged write', () => {
+test('Regression: a node that pauses and whose clock goes back loses no acknowledged write (slow)', () => {
   const keys = keysOf('stopped', 30)
   const client = simCluster('stopped', { keys })
   const { sim } = client

@@ -39,7 +39,7 @@ const upNodes = ({ sim }: SimClient): SimNode[] => sim.nodes.filter((node) => no
 const sumOf = (client: SimClient, of: (node: SimNode['node']) => number): number =>
   upNodes(client).reduce((sum, { node }) => sum + of(node), 0)
 
-test('Regression: kv679 lost clock. A coordinator that lost its disk does not reuse dots', () => {
+test('Regression: kv679 lost clock. A coordinator that lost its disk does not reuse dots (slow)', () => {
   for (const exchangePauseMs of [100, neverMs]) {
     const client = simCluster(`lost clock ${exchangePauseMs}`, { exchangePauseMs })
     const { sim } = client
@@ -72,7 +72,7 @@ test('Regression: a blind write replaces the old value at a coordinator that los
   assert.deepEqual(client.values(second!, key), ['later'])
 })
 
-test('Regression: kv679 lost clock. A coordinator that lost unsynced writes takes a new actor', () => {
+test('Regression: kv679 lost clock. A coordinator that lost unsynced writes takes a new actor (slow)', () => {
   const client = simCluster('lost writes', { durability: 'os' })
   const { sim } = client
   const [first, second] = sim.replicasOf(key)
@@ -157,7 +157,7 @@ test('Regression: kv679 fallbacks, the other order. A primary that lost its disk
   assert.ok(!shown.includes('alice') && !shown.includes('bob'), `${shown}`)
 })
 
-test('Regression: doomstone. An old tombstone from a fallback does not delete a new value', () => {
+test('Regression: doomstone. An old tombstone from a fallback does not delete a new value (slow)', () => {
   const client = simCluster('doomstone', { nodes: 4, degrades: true })
   const { sim } = client
   const [first, second, third] = sim.replicasOf(key)
@@ -450,7 +450,7 @@ test('Regression: hint storm. Hints are handed over slowly, and exchanges repair
   for (const each of keys) assert.equal(client.held(sleeper, each), each)
 })
 
-test('Regression: hints of a holder that was restarted reach their target', () => {
+test('Regression: hints of a holder that was restarted reach their target (slow)', () => {
   const client = simCluster('holder', { nodes: 5, degrades: true, exchangePauseMs: neverMs })
   const { sim } = client
   const [first, second, third] = sim.replicasOf(key)

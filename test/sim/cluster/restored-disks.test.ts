@@ -61,7 +61,7 @@ function createBucket(sim: ClusterSim, at: SimNode) {
   return requested.outcome!
 }
 
-test('Restored disks: a replica notices that it lost one write that it had just acknowledged', () => {
+test('Restored disks: a replica notices that it lost one write that it had just acknowledged (slow)', () => {
   const { sim, trio } = changedAfterSnapshot('one write')
   trio[2].restoreSnapshot(true)
   trio[2].start()
@@ -69,7 +69,7 @@ test('Restored disks: a replica notices that it lost one write that it had just 
 })
 
 for (const end of ['stop', 'cutPower'] as const) {
-  test(`Restored disks: the other nodes remember a later state across a restart (${end})`, () => {
+  test(`Restored disks: the other nodes remember a later state across a restart (${end}) (slow)`, () => {
     const { sim, trio } = changedAfterSnapshot(`witnesses ${end}`)
     trio[2].restoreSnapshot(true)
     if (end === 'cutPower') sim.pass(2 * saveIntervalMs)
@@ -79,7 +79,7 @@ for (const end of ['stop', 'cutPower'] as const) {
   })
 }
 
-test('Restored disks: a node notices its rollback after restarts and writes without any witness', () => {
+test('Restored disks: a node notices its rollback after restarts and writes without any witness (slow)', () => {
   const { client, sim, trio } = changedAfterSnapshot('late witness')
   const [first, second, third] = trio
   third.restoreSnapshot(true)
@@ -171,7 +171,7 @@ test('Restored disks: a member that joined after the snapshot gets no data befor
   assert.deepEqual([...responses], ['SHARD_UNAVAILABLE'])
 })
 
-test('Restored disks: the voters regain their votes after every disk was moved', () => {
+test('Restored disks: the voters regain their votes after every disk was moved (slow)', () => {
   const { client, sim, trio } = simCluster('moved', 4)
   client.put(trio[0], key, 'value', { w: 'all' })
   for (const node of sim.nodes) node.stop()
@@ -185,7 +185,7 @@ test('Restored disks: the voters regain their votes after every disk was moved',
   assert.equal(createBucket(sim, trio[2]).type, 'decided')
 })
 
-test('Restored disks: the voters regain their votes after every disk was restored', () => {
+test('Restored disks: the voters regain their votes after every disk was restored (slow)', () => {
   const { client, sim, trio } = simCluster('all restored')
   for (const node of trio) {
     sim.pass(1000)

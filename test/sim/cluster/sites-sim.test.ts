@@ -75,7 +75,7 @@ function passUntilAtRest(sim: ClusterSim, meanwhile: () => void): void {
   }
 }
 
-test('Local levels need no round trip to the other site, and each and all need one', () => {
+test('Local levels need no round trip to the other site, and each and all need one (slow)', () => {
   const { sim, client, east, west } = inSites('levels')
   for (const at of [east[0]!, west[1]!]) {
     for (const level of ['one', 'prefer-quorum', 'quorum', 3, 'each', 'all'] as const) {
@@ -107,7 +107,7 @@ test('A delete at each removes the write of its context, which has not left the 
   assert.deepEqual(client.values(east[0]!, 'key', 'all'), ['sibling'])
 })
 
-test('A write crosses to each other site once, and reaches all its replicas', () => {
+test('A write crosses to each other site once, and reaches all its replicas (slow)', () => {
   const { sim, client, east } = inSites('once', [4, 3, 3])
   const crossings = countCrossings(sim)
   for (const [index, key] of keys.entries()) client.put(east[index % 4]!, key, 'value')
@@ -121,7 +121,7 @@ for (const [how, hintBytesMax] of [
   ['hints', undefined],
   ['exchanges if the hints overflow', 1300],
 ] as const) {
-  test(`Both sites go on during a cut, report its lag, and catch up by ${how}`, () => {
+  test(`Both sites go on during a cut, report its lag, and catch up by ${how} (slow)`, () => {
     const { sim, client, east, west } = inSites(how, [4, 3], hintBytesMax === undefined ? {} : { hintBytesMax })
     const contexts = keys.map((key) => client.put(east[0]!, key, 'common', { w: 'all' }).context)
     sim.sites.cutOff('west')
@@ -155,7 +155,7 @@ for (const [how, hintBytesMax] of [
   })
 }
 
-test('Writes that a crash of a whole site kept from crossing count as lag, and arrive', () => {
+test('Writes that a crash of a whole site kept from crossing count as lag, and arrive (slow)', () => {
   const { sim, client, east, west } = inSites('crash')
   sim.sites.cutOff('west')
   client.put(east[0]!, 'key', 'value')
@@ -182,7 +182,7 @@ test('A link that is too slow for the writes turns them into hints, and fails no
   for (let index = 0; index < count; index += 97) assert.deepEqual(client.values(west[0]!, `{tag}${index}`), ['x'])
 })
 
-test('A replica that lost its disk resyncs within its site while the other is cut off', () => {
+test('A replica that lost its disk resyncs within its site while the other is cut off (slow)', () => {
   const { sim, client, east } = inSites('resync', [3, 3], { exchangePauseMs: 100 })
   client.put(east[0]!, 'key', 'value', { w: 'all' })
   sim.sites.cutOff('west')
@@ -193,7 +193,7 @@ test('A replica that lost its disk resyncs within its site while the other is cu
   assert.deepEqual(client.values(east[0]!, 'key', 3), ['value'])
 })
 
-test('A strong write takes no round trip at home and one from elsewhere, and only the home goes on during a cut', () => {
+test('A strong write takes no round trip at home and one from elsewhere, and only the home goes on during a cut (slow)', () => {
   const { sim, client, east, west } = inSites('home', [3, 3], { consistency: 'strong' })
   client.put(east[0]!, 'key', 'first')
   const trips = [...east, ...west].map((at) => roundTripsOf(sim, () => client.put(at, 'key', at.name)))
@@ -207,7 +207,7 @@ test('A strong write takes no round trip at home and one from elsewhere, and onl
   assert.deepEqual(client.values(west[0]!, 'key', 'one'), [west[2]!.name])
 })
 
-test('Strong buckets that span three sites survive the loss of any', () => {
+test('Strong buckets that span three sites survive the loss of any (slow)', () => {
   for (const lost of ['east', 'west', 'north']) {
     const { sim, client } = inSites(lost, [3, 3, 1], { consistency: 'strong', spans: true })
     const [at] = sim.sites.nodesIn(lost)
@@ -272,7 +272,7 @@ test('A site is added and removed under writes, and takes none with it (slow)', 
   assert.deepEqual([sim.memberNames.length, client.values(east[0]!, 'counter')], [3, [String(count)]])
 })
 
-test('After a lost home was removed by force, the other site serves the strong buckets', () => {
+test('After a lost home was removed by force, the other site serves the strong buckets (slow)', () => {
   const { sim, client, east, west } = inSites('lost home', [3, 3], { consistency: 'strong' })
   client.put(east[0]!, 'key', 'crossed')
   sim.pass(500)
@@ -318,7 +318,7 @@ test('A home that lost all its disks does not end its resync while the other sit
   assert.deepEqual(client.values(east[0]!, 'key', 'quorum'), ['old'])
 })
 
-test('A site catches up through another relay if one has a full disk', () => {
+test('A site catches up through another relay if one has a full disk (slow)', () => {
   const { sim, client, east, west } = inSites('full relay')
   const many = east.flatMap((at) => Array.from({ length: 100 }, (_, index) => ({ at, key: `{t}${at.name} ${index}` })))
   sim.sites.cutOff('west')
@@ -330,7 +330,7 @@ test('A site catches up through another relay if one has a full disk', () => {
   assert.ok(sim.passUntil(() => many.every(({ key }) => client.held(west[1]!, key) === 'value'), 8000))
 })
 
-test('A cut shows as lag if the strong buckets span sites', () => {
+test('A cut shows as lag if the strong buckets span sites (slow)', () => {
   const { sim, client, east } = inSites('spanning lag', [3, 3, 1], { consistency: 'strong', spans: true })
   sim.sites.cutOff('west')
   sim.pass(4000)
@@ -354,7 +354,7 @@ const losses: Record<string, (sites: Sites) => void> = {
   },
 }
 for (const [when, lose] of Object.entries(losses)) {
-  test(`A write counts as lag, and reaches the other site, if ${when}`, () => {
+  test(`A write counts as lag, and reaches the other site, if ${when} (slow)`, () => {
     const sites = inSites(when)
     const { sim, client, east, west } = sites
     lose(sites)
@@ -382,7 +382,7 @@ test('A write counts as lag, and reaches the other site, if the node that took i
   for (const key of keys) assert.deepEqual(client.values(west[0]!, key, 'quorum'), ['value'])
 })
 
-test('Writes that wait for a cut link leave room for local ones', () => {
+test('Writes that wait for a cut link leave room for local ones (slow)', () => {
   const { sim, client, east } = inSites('room')
   sim.sites.cutOff('west')
   for (let index = 0; index < ThreadLimits.pendingRequestsMax + 500; index++) {

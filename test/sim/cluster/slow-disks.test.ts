@@ -8,7 +8,7 @@ import { sitesPrefix } from './sites-profile.ts'
 import { strongPrefix } from './strong-profile.ts'
 
 for (const shardBlocks of [true, false]) {
-  test(`Slow disks: a list pays for its ${shardBlocks ? 'blocking' : 'asynchronous'} reads`, () => {
+  test(`Slow disks: a list pays for its ${shardBlocks ? 'blocking' : 'asynchronous'} reads (slow)`, () => {
     using large = new LargePartition({ nodes: 1, keyCount: 150, valueBytes: 1000 })
     const { sim, client } = large
     const at = sim.nodes[0]!

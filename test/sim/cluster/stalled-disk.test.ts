@@ -25,7 +25,7 @@ function simCluster(consistency: 'available' | 'strong', nodes = 3) {
 }
 
 for (const consistency of ['available', 'strong'] as const) {
-  test(`No request to ${consistency} buckets waits for a disk that hangs, which catches up later`, () => {
+  test(`No request to ${consistency} buckets waits for a disk that hangs, which catches up later (slow)`, () => {
     const { sim, client, first, shedding } = simCluster(consistency, 4)
     first.hangDisk()
     sim.pass(noticeMs)

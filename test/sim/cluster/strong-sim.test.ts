@@ -48,7 +48,7 @@ test('Strong buckets: seeds of the sweep are linearizable (slow)', () => {
   for (const rule of ['quorum', 'proof', 'leader']) assert.ok(used[rule]! > 0, `Some read was settled by: ${rule}`)
 })
 
-test('Strong buckets: seeds with Redis clients send every kind of command, and are linearizable', () => {
+test('Strong buckets: seeds with Redis clients send every kind of command, and are linearizable (slow)', () => {
   const sent = new Set<string>()
   for (const number of [20, 24]) {
     const profile = profileOf(strongPrefix + number, sweepOperations)
@@ -63,7 +63,7 @@ test('Strong buckets: seeds with Redis clients send every kind of command, and a
   assert.deepEqual([...sent].sort(), ['decr ok', 'del ok', 'get ok', 'incr ok', 'set ok', 'set refused'])
 })
 
-test('Strong buckets: seeds of the sweep return leadership to preferred replicas', () => {
+test('Strong buckets: seeds of the sweep return leadership to preferred replicas (slow)', () => {
   const sim = new ClusterSim(profileOf(`${strongPrefix}10`, sweepOperations))
   let transfers = 0
   tap(sim, ({ channel, body }) => {
@@ -201,7 +201,7 @@ test('Strong buckets: a read transaction and single reads see two writes in the 
   assert.notDeepEqual([ofA, ofB], ['old', 'new'])
 })
 
-test('Strong buckets: writes complete on links so slow that every leader seems silent', () => {
+test('Strong buckets: writes complete on links so slow that every leader seems silent (slow)', () => {
   const { sim, client, leader, second, third } = simCluster('slow links')
   for (const from of sim.nodes) for (const to of sim.nodes) sim.network.lag(from.name, to.name, 300)
   for (let round = 0; round < 5; round++) {
@@ -215,7 +215,7 @@ test('Strong buckets: writes complete on links so slow that every leader seems s
   }
 })
 
-test('Strong buckets: lost messages of a step hold up its partition for less than a second', () => {
+test('Strong buckets: lost messages of a step hold up its partition for less than a second (slow)', () => {
   for (const lost of ['prepare', 'replicate']) {
     const { sim, client, leader, second } = simCluster(`lost ${lost}`)
     const release = tapData(sim, ({ type }) => type !== lost)
@@ -317,7 +317,7 @@ test('Strong buckets: with a full majority a Redis MSET tries no other leader, a
   assert.match(run('mset', key, 'value', '{key}new', 'value'), /full/)
 })
 
-test('Strong buckets: a batch that its client repeated elsewhere does not go on after a long pause', () => {
+test('Strong buckets: a batch that its client repeated elsewhere does not go on after a long pause (slow)', () => {
   const { sim, client, leader, second, third } = simCluster('paused batch')
   const operationsOf = (isRepeat: boolean) =>
     [1, 2].map((sequence) => {
@@ -371,7 +371,7 @@ test('Strong buckets: a write waits for a slot lock until its commit, or for a s
   assert.equal(leader.node.promises.of(partitionOfKey(get.key)), term)
 })
 
-test('Strong buckets: replicas send no idempotency records for a list', () => {
+test('Strong buckets: replicas send no idempotency records for a list (slow)', () => {
   const { sim, client, leader, second } = simCluster('listed records')
   // This key of the same partition follows the reserved keys.
   const last = Uint8Array.of(0xff, 0xff, 1, ...Buffer.from(`{${key}}`))

@@ -133,7 +133,7 @@ test('Topology cases: a move to a dead node aborts after a minute, and completes
   load.checkAll(joiner)
 })
 
-test('Topology cases: a dead node delays only moves of data it alone holds, and no key is lost', () => {
+test('Topology cases: a dead node delays only moves of data it alone holds, and no key is lost (slow)', () => {
   const client = simCluster('alone', { replicationFactor: 1, nodes: 5, members: 4 })
   const { sim } = client
   const keys = keysOf(40)
@@ -207,7 +207,7 @@ test('Topology cases: a node removed while it was down catches up and hands over
   for (const key of keys) assert.deepEqual(client.values(sim.nodes[1]!, key), ['its own'])
 })
 
-test('Topology cases: writes from a coordinator that is one stage behind survive the move', () => {
+test('Topology cases: writes from a coordinator that is one stage behind survive the move (slow)', () => {
   const client = simCluster('one behind', { nodes: 5, members: 3, exchangePauseMs: 1e9 })
   const { sim } = client
   const behind = sim.nodes[4]!
@@ -254,7 +254,7 @@ test('Topology cases: reads show the last acknowledged write while a member is r
   load.checkAll(sim.nodes[1]!)
 })
 
-test('Topology cases: reads show the last acknowledged write while a member gains weight', () => {
+test('Topology cases: reads show the last acknowledged write while a member gains weight (slow)', () => {
   const client = simCluster('weight', { nodes: 5 })
   const { sim } = client
   const load = new Load(client, keysOf(60))
@@ -267,7 +267,7 @@ test('Topology cases: reads show the last acknowledged write while a member gain
   load.checkAll(heavy)
 })
 
-test('Topology cases: concurrent changes at different nodes apply once each, without data loss', () => {
+test('Topology cases: concurrent changes at different nodes apply once each, without data loss (slow)', () => {
   const client = simCluster('two at once', { nodes: 5, members: 4 })
   const { sim } = client
   const watch = new EpochWatch(sim)

@@ -24,7 +24,7 @@ test('TraceHash: equal traces have equal hashes, and any difference changes the 
   assert.equal(new Set([hashOf([...note]), ...others]).size, others.length + 1)
 })
 
-test('TraceHash: 100,000 traces that differ in one number have distinct hashes', () => {
+test('TraceHash: 100,000 traces that differ in one number have distinct hashes (slow)', () => {
   const random = new SeededRandom('traces')
   const seen = new Set<string>()
   const numbers = new Set<number>()

@@ -43,7 +43,7 @@ for (const kind of ['blind write', 'write with a context'] as const) {
     }
   })
 
-  test(`Duplicates: a repeated ${kind} counts once, wherever its first attempt got to`, () => {
+  test(`Duplicates: a repeated ${kind} counts once, wherever its first attempt got to (slow)`, () => {
     for (const firstAttempt of ['complete', 'on one replica', 'still on its way'] as const) {
       const { sim, client, replicas, other, context } = simCluster('repeated')
       const [first, second] = replicas

@@ -54,7 +54,7 @@ test('Coordinator: a receiver whose own disk refused a write gets it without wai
   assert.ok(sim.passUntil(() => client.held(at, 'key') === 'value', 30_000))
 })
 
-test('Coordinator: the next replica takes a write that the first one refuses', () => {
+test('Coordinator: the next replica takes a write that the first one refuses (slow)', () => {
   for (const code of ['TABLE_CORRUPT', 'SHARD_UNAVAILABLE', 'DISK_FULL'] as const) {
     const { sim, client } = simCluster(`next replica ${code}`, 5)
     const [first, second, third] = sim.replicasOf('key')
@@ -195,7 +195,7 @@ test('Coordinator: a blind write creates no siblings after the first replica was
   }
 })
 
-test('Coordinator: a blind delete removes all values despite a one-way cut between two replicas', () => {
+test('Coordinator: a blind delete removes all values despite a one-way cut between two replicas (slow)', () => {
   const { sim, client } = simCluster('one way is broken', 3, { exchangePauseMs: neverMs })
   const [first, second, third] = sim.replicasOf('key')
   const { context } = client.put(third!, 'key', 'before', { w: 'all' })
@@ -213,7 +213,7 @@ test('Coordinator: a blind delete removes all values despite a one-way cut betwe
   assert.deepEqual(client.values(third!, 'key', 'all'), [])
 })
 
-test('Coordinator: a blind write replaces a value that a short network cut hid from its node', () => {
+test('Coordinator: a blind write replaces a value that a short network cut hid from its node (slow)', () => {
   for (let round = 0; round < 12; round += 2) {
     const { sim, client } = simCluster(`short cut ${round}`, 3, { exchangePauseMs: neverMs })
     const [first, second, third] = sim.replicasOf('key')
@@ -238,7 +238,7 @@ test('Coordinator: an acked write leaves a hint for a silent replica long before
   assert.equal(second!.node.repair.hints.count, 0)
 })
 
-test('Coordinator: fallbacks keep a degraded write while one replica is up, then hand it over', () => {
+test('Coordinator: fallbacks keep a degraded write while one replica is up, then hand it over (slow)', () => {
   const { sim, client } = simCluster('one replica up', 6)
   const [first, second, third] = sim.replicasOf('key') as [SimNode, SimNode, SimNode]
   const at = sim.nodes.find((node) => !sim.replicasOf('key').includes(node))!
@@ -276,7 +276,7 @@ test('Coordinator: a write that may degrade is refused while all replicas are do
   assert.deepEqual(client.values(at, 'key', 'all'), ['before'])
 })
 
-test('Coordinator: a write that could not be sent goes to the next replica at once', () => {
+test('Coordinator: a write that could not be sent goes to the next replica at once (slow)', () => {
   const { sim, client } = simCluster('returned', 5)
   const [first] = sim.replicasOf('key')
   const other = sim.nodes.find((node) => !sim.replicasOf('key').includes(node))!

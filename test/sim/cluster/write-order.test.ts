@@ -14,7 +14,7 @@ function simCluster(seed: string, options: Partial<ClusterSimOptions>) {
   return { sim, client, replicas: sim.replicasOf('key') as [SimNode, SimNode, SimNode] }
 }
 
-test('Write order: a quorum write replaces the one before it, whatever the clocks say', () => {
+test('Write order: a quorum write replaces the one before it, whatever the clocks say (slow)', () => {
   for (const conflict of ['siblings', 'lww'] as const) {
     const { sim, client, replicas } = simCluster('wrong clocks', { nodes: 5, conflict, exchangePauseMs: 1e9 })
     const { random } = sim
@@ -56,7 +56,7 @@ test('Write order: a write replaces a value of which its witness has only a trac
   sim.dispose()
 })
 
-test('Write order: a write wins over a purged tombstone after a restart with the clock set back', () => {
+test('Write order: a write wins over a purged tombstone after a restart with the clock set back (slow)', () => {
   const { sim, client, replicas } = simCluster('purged', {})
   const [first, second, third] = replicas
   client.put(first, 'key', 'old', { w: 'all' })
@@ -100,7 +100,7 @@ test('Write order: a replica that lost its disk does not vouch for the order of 
   sim.dispose()
 })
 
-test('Write order: a delete fails while the only replica that still has the value is down', () => {
+test('Write order: a delete fails while the only replica that still has the value is down (slow)', () => {
   const { sim, client, replicas } = simCluster('lost disk, one down', { exchangePauseMs: 1e9 })
   const [keeper, emptied, behind] = replicas
   const mendBehind = partFromData(client, behind)

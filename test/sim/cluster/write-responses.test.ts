@@ -33,7 +33,7 @@ test('Responses: a writer that continues from its own response keeps siblings th
   }
 })
 
-test('Responses: a replica that missed the last write of a client fetches it before the next write', () => {
+test('Responses: a replica that missed the last write of a client fetches it before the next write (slow)', () => {
   const { sim, client, replicas, context } = simCluster('answers elsewhere', 3)
   const [first, , third] = replicas
   sim.network.cut(first!.name, third!.name)

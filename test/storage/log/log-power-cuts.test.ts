@@ -157,7 +157,7 @@ function cutRepeatedly(from: number, seeds: number): void {
   }
 }
 
-test('Log recovery: repeated power cuts leave a prefix with every synced write', () => cutRepeatedly(0, 25))
+test('Log recovery: repeated power cuts leave a prefix with every synced write (slow)', () => cutRepeatedly(0, 25))
 
 test('Log recovery: many repeated power cuts leave a prefix with every synced write (slow)', () =>
   cutRepeatedly(25 + firstSeed, 150 * scale))

@@ -358,7 +358,7 @@ test('Log recovery: records dropped after a torn group stay dropped across resta
   }
 })
 
-test('Log recovery: old groups in a recycled file are ignored', () => {
+test('Log recovery: old groups in a recycled file are ignored (slow)', () => {
   const disk = new SimDisk()
   disk.makeDirectoryNow(logDirectory)
   const options = { segments: 12, budgetBytes: 15 * 8192, preallocate: true }
@@ -397,7 +397,7 @@ for (const { files, recycled } of [
   { files: 'new', recycled: 0 },
   { files: 'reused', recycled: 12 },
 ]) {
-  test(`Log recovery: a power cut with several unsynced segments in ${files} files leaves a prefix`, () => {
+  test(`Log recovery: a power cut with several unsynced segments in ${files} files leaves a prefix (slow)`, () => {
     const disk = new SimDisk()
     disk.makeDirectoryNow(logDirectory)
     const fixture = new StoreFixture(disk, { segments: 12, budgetBytes: 15 * 8192, preallocate: true }).open()

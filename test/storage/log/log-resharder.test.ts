@@ -238,7 +238,7 @@ test('reshardLogs() preserves counters whose records no longer exist', () => {
   assert.deepEqual(countersOf(openFixture(disk, to, 1, clock)), counters)
 })
 
-test('reshardLogs() preserves the counters of the current actor when others exceed the limit', () => {
+test('reshardLogs() preserves the counters of the current actor when others exceed the limit (slow)', () => {
   const shape = { shards: 1, segmentBytes: 16384 }
   const disk = new SimDisk()
   const clock = new SimClock()

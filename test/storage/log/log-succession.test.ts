@@ -35,7 +35,7 @@ test('Store: flushing the whole log after a start keeps dot counters through a p
   assert.ok(leastUsed <= 1, 'All old segments were retired')
 })
 
-test('Store: accepts writes after a restart with less memory and a mostly dead log', () => {
+test('Store: accepts writes after a restart with less memory and a mostly dead log (slow)', () => {
   for (const segments of [12, 8, 6]) {
     const options = { seed: 1, capacityBytes: 64 * 1024 * KiB, budgetBytes: 20 * segmentBytes }
     const node = new SmallDiskNode(options)

@@ -36,7 +36,7 @@ function cutPower(disk: SimDisk, fixture: StoreFixture, work: () => void, from: 
   return path
 }
 
-test('Log recovery: a dropped group that lost only its magic does not come back', () => {
+test('Log recovery: a dropped group that lost only its magic does not come back (slow)', () => {
   const disk = new SimDisk()
   disk.makeDirectoryNow(logDirectory)
   const base = new StoreFixture(disk).open()

@@ -160,7 +160,7 @@ const skews = {
   'a few hashes': (random: SeededRandom) => Math.imul(random.below(60), 0x9e37_79b1) >>> 0,
 } as const
 
-test('HashIndex matches a Map for every distribution of hashes', () => {
+test('HashIndex matches a Map for every distribution of hashes (slow)', () => {
   for (const [name, draw] of Object.entries(skews)) {
     fc.assert(
       fc.property(fc.integer(), fc.integer({ min: 10, max: 3000 }), (seed, steps) => {
@@ -200,7 +200,7 @@ test('HashIndex matches a Map for every distribution of hashes', () => {
   }
 })
 
-test('HashIndex.shrink(): partitions that grow in turn reuse the same memory', (t) => {
+test('HashIndex.shrink(): partitions that grow in turn reuse the same memory (slow)', (t) => {
   const fixture = new Fixture(4096, 600)
   const random = new SeededRandom('in turn')
   const used: number[] = []
@@ -250,7 +250,7 @@ test('HashIndex.find() distinguishes keys with equal hashes, and buckets and par
   assert.equal(fixture.read(8, 0x1234_5678, 'key 1'), ReadResult.absent)
 })
 
-test('HashIndex: splits double the directory and keep every key visible to readers', () => {
+test('HashIndex: splits double the directory and keep every key visible to readers (slow)', () => {
   const fixture = new Fixture()
   const random = new SeededRandom('splits')
   const sizes = new Set<number>()

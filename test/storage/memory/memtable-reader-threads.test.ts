@@ -28,7 +28,7 @@ function assertHunted(result: HuntResult): void {
   assert.ok(result.retries > 0, 'Some reads raced with a write')
 }
 
-test('MemtableReader reads current values while a writer changes them', async (t) => {
+test('MemtableReader reads current values while a writer changes them (slow)', async (t) => {
   const result = await hunt({ seed, durationMs: 1000 * scale, faults: {} })
   diagnose(t, result)
   assertHunted(result)
@@ -41,7 +41,7 @@ test('MemtableReader stays correct with delays at its race windows (slow)', asyn
 })
 
 for (const faults of Object.values(brokenReaders)) {
-  test(`The hunt catches a reader that ${faults.bug.name}`, async (t) => {
+  test(`The hunt catches a reader that ${faults.bug.name} (slow)`, async (t) => {
     const result = await hunt({ seed, durationMs: 30_000, faults })
     diagnose(t, result)
     assert.notDeepEqual(result.wrong, [], 'A reader returned a wrong value')
@@ -63,7 +63,7 @@ test('MemtableReader finds existing keys while partitions are rebuilt, even with
   assert.ok(result.shrinks > 20 && result.retries > 0, 'Reads raced with the shrink')
 })
 
-test('The hunt during rebuilds catches a reader that does not check the structure version', async (t) => {
+test('The hunt during rebuilds catches a reader that does not check the structure version (slow)', async (t) => {
   const result = await huntShrinks(30_000, brokenReaders.structure)
   t.diagnostic(JSON.stringify(result))
   assert.notDeepEqual(result.wrong, [], 'A reader returned a wrong value')

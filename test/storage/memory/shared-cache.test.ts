@@ -33,7 +33,7 @@ function holds(cache: SharedCache, namespace: number, piece: number, words = pie
   return true
 }
 
-test('SharedCache returns the pieces that were inserted, and no others', () => {
+test('SharedCache returns the pieces that were inserted, and no others (slow)', () => {
   for (let seed = 0; seed < 20 * scale; seed++) {
     const random = new SeededRandom(seed)
     const cache = cacheOf(64, 1 + random.below(8))
@@ -65,7 +65,7 @@ test('SharedCache ignores inserts before grow() and large pieces, and separates 
   assert.ok(cache.isComplete)
 })
 
-test('SharedCache stores pieces larger than a frame completely or not at all', () => {
+test('SharedCache stores pieces larger than a frame completely or not at all (slow)', () => {
   for (let seed = 0; seed < 6 * scale; seed++) {
     const random = new SeededRandom(seed)
     const cache = cacheOf(2048, 1 + random.below(8))
@@ -90,7 +90,7 @@ test('SharedCache stores pieces larger than a frame completely or not at all', (
   }
 })
 
-test('SharedCache keeps pieces that are read often and evicts those read once', () => {
+test('SharedCache keeps pieces that are read often and evicts those read once (slow)', () => {
   const cache = cacheOf(1024)
   const hot = Array.from({ length: 200 }, (_, piece) => piece)
   for (const piece of hot) insert(cache, 1, piece)
@@ -107,7 +107,7 @@ test('SharedCache keeps pieces that are read often and evicts those read once', 
   assert.ok(misses < 0.02 * 200 * hot.length, `${misses} of ${200 * hot.length} reads of hot pieces missed`)
 })
 
-test('SharedCache never returns torn or wrong pieces to concurrent threads', {
+test('SharedCache never returns torn or wrong pieces to concurrent threads (slow)', {
   timeout: 60_000 * scale,
 }, async (t) => {
   const memory = createSharedCacheMemory(16 * frameBytes, frameBytes)

@@ -101,7 +101,7 @@ function namesIn(keys: Keys, order: SortedKeys, low = '', high?: string): string
   return names
 }
 
-test('SortedKeys lists all keys in order while keys are added, moved and removed', () => {
+test('SortedKeys lists all keys in order while keys are added, moved and removed (slow)', () => {
   let leaves = 0
   for (let seed = 1; seed <= 12 * scale; seed++) {
     const random = new SeededRandom(seed)
@@ -139,7 +139,7 @@ test('SortedKeys lists all keys in order while keys are added, moved and removed
   assert.ok(leaves > 200 * scale, `${leaves} leaves`)
 })
 
-test('SortedKeys seeks a range while single keys come and go, also if hashes are reused', () => {
+test('SortedKeys seeks a range while single keys come and go, also if hashes are reused (slow)', () => {
   for (let seed = 1; seed <= 9 * scale; seed++) {
     const random = new SeededRandom(seed)
     const keys = new Keys(random, [0xffff_ffff, 0xff00_003f, 0xe000_003f][seed % 3]!)
@@ -161,7 +161,7 @@ test('SortedKeys seeks a range while single keys come and go, also if hashes are
   }
 })
 
-test('A shortened SortedKeys reports its range, and the next one continues from there', () => {
+test('A shortened SortedKeys reports its range, and the next one continues from there (slow)', () => {
   const random = new SeededRandom(3)
   const keys = new Keys(random, 0xffff_ffff)
   for (let index = 0; index < 20_000; index++) keys.put(`{one}${index}`, 1)

@@ -165,7 +165,7 @@ function hintOf(index: number) {
 
 for (const hasTables of [true, false]) {
   const where = hasTables ? 'memory and tables' : 'memory'
-  test(`ShardStore.drop(): a partition leaves ${where} for good; hints of its keys and other partitions stay`, () => {
+  test(`ShardStore.drop(): a partition leaves ${where} for good; hints of its keys and other partitions stay (slow)`, () => {
     const run = new DropRun(`leaves ${where}`, hasTables)
     run.fill(hasTables ? 700 : 200)
     for (let index = 0; index < 40; index++) run.keepHint(index)
@@ -189,7 +189,7 @@ for (const hasTables of [true, false]) {
   })
 }
 
-test('ShardStore.track(): a dropped partition restarts empty with a new actor, once its data is gone', () => {
+test('ShardStore.track(): a dropped partition restarts empty with a new actor, once its data is gone (slow)', () => {
   const run = new DropRun('comes back')
   run.fill(400)
   const { actor } = run.store
@@ -210,7 +210,7 @@ test('ShardStore.track(): a dropped partition restarts empty with a new actor, o
   }
 })
 
-test('ShardStore.track(): a hash tree requested before drop() has no data of the dropped partition', () => {
+test('ShardStore.track(): a hash tree requested before drop() has no data of the dropped partition (slow)', () => {
   const run = new DropRun('tree')
   run.fill(400)
   run.store.partitions.trees.build(moved, () => {})

@@ -209,7 +209,7 @@ test('Ingests: a tombstone that is recycled meanwhile hides no newer version aft
   assert.equal(new Fixture(fixture).held('key'), 'newer')
 })
 
-test('Ingests: a power cut at any moment leaves all keys of a table or none', () => {
+test('Ingests: a power cut at any moment leaves all keys of a table or none (slow)', () => {
   const outcomes = new Set<string>()
   for (let nth = 1, hasCrashed = true; hasCrashed; nth++) {
     const fixture = new Fixture()

@@ -319,7 +319,7 @@ test('PartitionTrees: trees match the data during and after writes, flushes and 
   }
 })
 
-test('PartitionTrees: the scrub finds, reports and drops a tree that does not match its data', () => {
+test('PartitionTrees: the scrub finds, reports and drops a tree that does not match its data (slow)', () => {
   const run = new Run(1, 600)
   for (let step = 0; step < 600; step++) run.write()
   run.query()

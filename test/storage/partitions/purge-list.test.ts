@@ -46,7 +46,7 @@ test('PurgeList: each stable entry leaves once, and the others stay', () => {
   assert.equal(list.bytes, 0)
 })
 
-test('PurgeList: matches a model while records are added, replaced and become stable', () => {
+test('PurgeList: matches a model while records are added, replaced and become stable (slow)', () => {
   const random = new SeededRandom(seed)
   const list = new PurgeList(nothingStable, () => 1 << 20)
   let stable: Stable = { vector: [0, 1, 2].map((actor) => ({ actor, counter: 0 })), horizonMs: 0 }

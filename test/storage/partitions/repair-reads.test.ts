@@ -186,7 +186,7 @@ function withLongKeys(count = 2000): Run {
   return run
 }
 
-test('Builds and listings: with values of 1 KB, a build reads less than 4 % of the tables', () => {
+test('Builds and listings: with values of 1 KB, a build reads less than 4 % of the tables (slow)', () => {
   const run = new Run()
   const value = new Uint8Array(1000)
   for (const first of range(3))
@@ -201,7 +201,7 @@ test('Builds and listings: with values of 1 KB, a build reads less than 4 % of t
   assert.equal(run.step().bytesRead, 0)
 })
 
-test('Builds and listings: with values of 20 bytes, a leaf takes one small read per table', () => {
+test('Builds and listings: with values of 20 bytes, a leaf takes one small read per table (slow)', () => {
   const run = new Run()
   const value = new Uint8Array(20)
   for (const first of range(3))
@@ -232,7 +232,7 @@ test('Builds and listings: a build reads in bounded steps, nothing between them,
   assert.ok(sum(steps) < 1.01 * 2000 * (16 + 400), `${steps}`)
 })
 
-test('Builds and listings: a listing of too many leaves covers the first of them', () => {
+test('Builds and listings: a listing of too many leaves covers the first of them (slow)', () => {
   const run = withLongKeys(5000)
   for (const leaves of [range(4096), range(1024, 4)]) {
     const { covered, responseBytes, bytesRead } = run.list(leaves)
@@ -291,7 +291,7 @@ test('Builds and listings: a damaged leaf block fails them, and leads to a salva
   run.build()
 })
 
-test('Builds and listings: tables get a leaf index when their store joins a cluster, and are not listed before', () => {
+test('Builds and listings: tables get a leaf index when their store joins a cluster, and are not listed before (slow)', () => {
   const run = new Run({ isTracked: false })
   const indexed = (): boolean[] => [...run.store.tables.reads.metas()].map(([, meta]) => hasLeafIndex(meta))
   for (const index of range(300)) run.write(keyOf(index), 2000)

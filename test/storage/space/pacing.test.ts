@@ -40,7 +40,7 @@ function openShard(segmentBytes = 64 * 1024, segments = 24) {
   return { disk, jobs, random, fixture, store: fixture.store, pass, beginFlush }
 }
 
-test('Recycler: keeps pace with overwrites between two ticks, so writers never wait', () => {
+test('Recycler: keeps pace with overwrites between two ticks, so writers never wait (slow)', () => {
   const { fixture, store } = openShard(256 * 1024)
   fixture.tick()
   for (let index = 0; index < 8000; index++) {
@@ -73,7 +73,7 @@ test('Purger: deleted and expired keys leave memory although it is not short', (
   assert.deepEqual([store.index.entries, store.recycler.segments, store.isAtRest], [1, 0, true])
 })
 
-test('Purger: keeps a tombstone while a flush or a table may have the value', () => {
+test('Purger: keeps a tombstone while a flush or a table may have the value (slow)', () => {
   const { fixture, store, pass, beginFlush } = openShard()
   fixture.put(key, value)
   beginFlush()
@@ -106,7 +106,7 @@ test('Purger: keeps a tombstone until it is on stable storage', () => {
   assert.equal(store.live.tombstones, 0)
 })
 
-test('A compaction right after a flush keeps the tombstones that another replica lacks', () => {
+test('A compaction right after a flush keeps the tombstones that another replica lacks (slow)', () => {
   const { fixture, store, jobs, random, pass, beginFlush } = openShard()
   // The flush removes the keys of this partition from memory late.
   const names = Array.from({ length: 2000 }, (_, index) => `{root}${index}`)

@@ -44,7 +44,7 @@ test('BloomFilter: has no false negatives', () => {
   }
 })
 
-test('BloomFilter: the false positive rate stays within the limit for the bits per key', (t) => {
+test('BloomFilter: the false positive rate stays within the limit for the bits per key (slow)', (t) => {
   const requested = 50_000
   for (const [bits, shareMax] of [
     [8, 0.035],

@@ -505,7 +505,7 @@ function scaledShard(recordsPerMb: number, changes: Pick<LoadOptions, 'keys' | '
 }
 
 for (const writes of ['new keys', 'overwrites']) {
-  test(`CompactionPolicy: idle compactions after small flushes of ${writes} keep the tables large`, () => {
+  test(`CompactionPolicy: idle compactions after small flushes of ${writes} keep the tables large (slow)`, () => {
     const [stored, perFlush, flushes] = [40_000, 1000, 10]
     const shard = scaledShard(500, {
       keys: stored + (writes === 'new keys' ? flushes * perFlush : 0),
@@ -572,7 +572,7 @@ const atWork: CompactionState = { ...idle, isIdle: false }
 /** The defaults, adjusted to tables of some hundred bytes. */
 const small: CompactionParameters = { ...compactionDefaults, sliceBytesMin: 0, sliceBytesMax: 640, wasteBytesMin: 1 }
 
-test('CompactionPolicy: a shard that lacks some partitions compacts no more than one that has all', () => {
+test('CompactionPolicy: a shard that lacks some partitions compacts no more than one that has all (slow)', () => {
   const keys = Uint32Array.from({ length: 96_000 }, (_, key) => key)
   const bytes = keys.length * valueRecordBytes
   // The proportions of a shard of 400 MB.

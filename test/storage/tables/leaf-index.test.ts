@@ -105,7 +105,7 @@ for (const [name, counts, keyBytesMax] of [
   })
 }
 
-test('Leaf index: a scratch file that is damaged fails the table, and is removed', () => {
+test('Leaf index: a scratch file that is damaged fails the table, and is removed (slow)', () => {
   const disk = new SimDisk()
   const file = disk.createNow('table')
   const writer = new TableWriter({ file, tableId, crc32, bitsPerKey: 10, actors, leafIndex: { disk }, throttle() {} })
@@ -118,7 +118,7 @@ test('Leaf index: a scratch file that is damaged fails the table, and is removed
   assert.deepEqual(disk.paths(), ['table'])
 })
 
-test('Leaf index: adds at most 6 % to a table with values of 1 KB, and a tenth of a byte per key in memory', () => {
+test('Leaf index: adds at most 6 % to a table with values of 1 KB, and a tenth of a byte per key in memory (slow)', () => {
   const value = new Uint8Array(1000)
   for (const expiresAtMs of [0, 2 ** 41]) {
     const entries = Array.from({ length: 3000 }, (_, index) => ({

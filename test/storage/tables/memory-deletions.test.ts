@@ -46,7 +46,7 @@ const entriesOf = (fixture: StoreFixture): Entry[] =>
     }))
     .sort(compareEntries)
 
-test('compact() drops exactly the keys that are deleted in memory', () => {
+test('compact() drops exactly the keys that are deleted in memory (slow)', () => {
   const fixture = storeOfKeys()
   const disk = new SimDisk()
   disk.makeDirectoryNow('tables')
@@ -80,7 +80,7 @@ test('compact() drops exactly the keys that are deleted in memory', () => {
   assert.deepEqual(compactWith({ memory: fixture.memory, hashSeed: { low: 11, high: 22 } }).sort(), kept)
 })
 
-test('MemoryDeletions counts table keys deleted in memory over several ticks, and recounts after changes', () => {
+test('MemoryDeletions counts table keys deleted in memory over several ticks, and recounts after changes (slow)', () => {
   const fixture = storeOfKeys()
   const inTables = new Set(keys.filter((_, index) => index % 2 === 0))
   let tombstones = 1000

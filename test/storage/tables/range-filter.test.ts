@@ -14,7 +14,7 @@ const anyKey = fc
   .map((bytes) => Uint8Array.from(bytes))
 const anyEntry = fc.record({ partition: fc.nat(2), bucketId: fc.constantFrom(1, 0xffff_fff0), key: anyKey })
 
-test('RangeProbe: mayBeIn() is true for every range that contains a key of the table', () => {
+test('RangeProbe: mayBeIn() is true for every range that contains a key of the table (slow)', () => {
   const set = valueSet(new Uint8Array(0), { tombstone: true })
   fc.assert(
     fc.property(fc.array(anyEntry, { minLength: 1, maxLength: 30, size: 'max' }), fc.array(anyKey), (drawn, others) => {

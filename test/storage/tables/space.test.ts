@@ -155,7 +155,7 @@ spaceTest('after overwrites, tables take at most 1.3 times the live data (slow)'
   assert.ok(run.tableBytes <= spaceMax * run.liveBytes, run.figures)
 })
 
-spaceTest('after deletions of nine keys in ten, tables take at most 1.3 times the live data', (run) => {
+spaceTest('after deletions of nine keys in ten, tables take at most 1.3 times the live data (slow)', (run) => {
   for (let index = 0; index < keyCount; index++) run.put(keyOf(index))
   for (let index = 0; index < keyCount; index++) if (index % 10 !== 0) run.delete(keyOf(index))
   // Deletions stay in memory until enough other data is written.
@@ -164,7 +164,7 @@ spaceTest('after deletions of nine keys in ten, tables take at most 1.3 times th
   assert.ok(run.tableBytes <= spaceMax * run.liveBytes, run.figures)
 })
 
-spaceTest('what has expired leaves the disk', (run) => {
+spaceTest('what has expired leaves the disk (slow)', (run) => {
   for (let index = 0; index < keyCount; index++) {
     run.put(keyOf(index), index % 4 === 0 ? undefined : 600_000 + 10 * index)
   }
@@ -174,7 +174,7 @@ spaceTest('what has expired leaves the disk', (run) => {
   assert.ok(run.tableBytes <= spaceMax * run.liveBytes, run.figures)
 })
 
-spaceTest('what was of a deleted bucket leaves the disk, without a write', (run) => {
+spaceTest('what was of a deleted bucket leaves the disk, without a write (slow)', (run) => {
   const other = bucketOf({ name: 'other', id: bucketIdOf(7) })
   for (let index = 0; index < keyCount; index++) {
     run.put(keyOf(index), undefined, index % 3 === 0 ? bucketOf() : other)

@@ -78,7 +78,7 @@ function sorted(entries: readonly Entry[]): Entry[] {
 
 const hardEntries = fc.array(hardEntry, { minLength: 1, maxLength: 300, size: 'max' }).map(sorted)
 
-test('SSTable: the iterator and lookups return all written records, plain and compressed', () => {
+test('SSTable: the iterator and lookups return all written records, plain and compressed (slow)', () => {
   fc.assert(
     fc.property(
       hardEntries,
@@ -121,7 +121,7 @@ test('SSTable: the separator of a block is the least key that leads to it', () =
   )
 })
 
-test('SSTable: an iterator seeks to any key within its partitions, with or without a loaded filter', () => {
+test('SSTable: an iterator seeks to any key within its partitions, with or without a loaded filter (slow)', () => {
   const memory = new PoolingAllocator(1 << 20)
   fc.assert(
     fc.property(
@@ -161,7 +161,7 @@ test('SSTable: an iterator seeks to any key within its partitions, with or witho
   )
 })
 
-test('SSTable: an iterator over a partition range reads only that part of the file', () => {
+test('SSTable: an iterator over a partition range reads only that part of the file (slow)', () => {
   const entries = sorted(
     Array.from({ length: 20_000 }, (_, index) => ({
       partition: index % 256,
@@ -335,7 +335,7 @@ test('SSTable: swapped blocks and a wrong table id are detected', () => {
   assert.throws(() => readTableMeta(file, { low: 1, high: 1 }, crc32), /it is table 0123456789abcdef and not/)
 })
 
-test('SSTable: any failed write or sync is reported', () => {
+test('SSTable: any failed write or sync is reported (slow)', () => {
   const entries = Array.from({ length: 3 }, (_, index) => ({
     partition: 1,
     bucketId: 1,

@@ -172,7 +172,7 @@ class DamageRun {
   }
 }
 
-test('Tables: after a bit flip, each key returns its value or TABLE_CORRUPT, also after a restart', () => {
+test('Tables: after a bit flip, each key returns its value or TABLE_CORRUPT, also after a restart (slow)', () => {
   const run = new DamageRun('bits')
   run.fill(500)
   assert.deepEqual(run.readAll(), [])
@@ -245,7 +245,7 @@ test('Tables: damage found by a list request triggers a table check', () => {
   assert.equal(run.tables.health.damagedTables, 1)
 })
 
-test('Tables: compactions continue after a second part of the same table is damaged', () => {
+test('Tables: compactions continue after a second part of the same table is damaged (slow)', () => {
   const run = new DamageRun('second', { tags: 6 })
   run.fill(300)
   run.damage(1 / 3)
@@ -304,7 +304,7 @@ test('Tables: a table that was missing at start is not used or compacted before 
   assert.equal(run.tables.health.damagedTables, 0)
 })
 
-test('Tables: a store with a missing or truncated table starts, reports it and serves other keys', () => {
+test('Tables: a store with a missing or truncated table starts, reports it and serves other keys (slow)', () => {
   for (const harm of ['missing', 'cut', 'empty'] as const) {
     const run = new DamageRun(harm)
     run.fill(400)
@@ -333,7 +333,7 @@ test('Tables: a store with a missing or truncated table starts, reports it and s
   }
 })
 
-test('Tables: a table with read errors is retried, and marked as damaged only if they persist', () => {
+test('Tables: a table with read errors is retried, and marked as damaged only if they persist (slow)', () => {
   for (const isLasting of [false, true]) {
     const run = new DamageRun(`lasting ${isLasting}`)
     run.fill(300)

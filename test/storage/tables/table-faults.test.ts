@@ -49,7 +49,7 @@ function pointsOf(count: number, most: number): number[] {
   return Array.from({ length: wanted }, (_, index) => 1 + Math.floor(((index + offset) * count) / wanted))
 }
 
-test('Tables: the fault-injection workload covers every kind of disk call in every phase', (t) => {
+test('Tables: the fault-injection workload covers every kind of disk call in every phase (slow)', (t) => {
   t.diagnostic(`SUNWISE_TEST_SEED=${seed}`)
   t.diagnostic(JSON.stringify([...counted().devices.callsSeen].sort()))
   t.diagnostic(

@@ -120,7 +120,7 @@ test('TableFinder: keys with the same hash do not get the cached record of each 
   }
 })
 
-test('TableFinder: cached records equal a model while tables are added and replaced', () => {
+test('TableFinder: cached records equal a model while tables are added and replaced (slow)', () => {
   for (let seed = 1; seed <= 2 * scale; seed++) {
     const random = new SeededRandom(seed)
     // The smaller cache evicts all the time.

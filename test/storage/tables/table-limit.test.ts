@@ -83,7 +83,7 @@ class LimitRun {
   }
 }
 
-test('Tables: a compaction over the table size limit is reported once and retried a day later', () => {
+test('Tables: a compaction over the table size limit is reported once and retried a day later (slow)', () => {
   const run = new LimitRun()
   run.flush(6)
   run.rest()

@@ -96,7 +96,7 @@ class MemoryRun {
   }
 }
 
-test('Store: writes fail with STORE_FULL when index memory is used up, until keys are deleted', () => {
+test('Store: writes fail with STORE_FULL when index memory is used up, until keys are deleted (slow)', () => {
   const run = new MemoryRun({ segments: 8, segmentBytes: 16_384 }, 4_000)
   const error = run.fill((index) => `{one}first ${index}`)
   assert.equal(error.code, 'STORE_FULL')
@@ -135,7 +135,7 @@ test('Store: writes fail with STORE_FULL when index memory is used up, until key
   run.check()
 })
 
-test('Store: table caches leave enough space for filters and indexes to double', () => {
+test('Store: table caches leave enough space for filters and indexes to double (slow)', () => {
   const run = new MemoryRun({ segments: 10, segmentBytes: 8192 })
   // A table with many partitions has a large index for few keys.
   const nameOf = (index: number): string => `{${index % 2}}key ${index}`

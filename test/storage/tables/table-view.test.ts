@@ -107,7 +107,7 @@ test('TableView: a table that a reader may still use stays open and keeps its me
   assert.equal(openTable(view, 3).start, first.start, 'The memory of the closed table is reused')
 })
 
-test('TableFinder: a reader does not spin forever if the shard thread died while changing the view', () => {
+test('TableFinder: a reader does not spin forever if the shard thread died while changing the view (slow)', () => {
   const memory = createTableMemory(1024 * 1024, 256 * 1024)
   const view = makeView(memory)
   const table = openTable(view, 0)
@@ -185,7 +185,7 @@ test('TableView: reuses the memory of closed tables and throws STORE_FULL when i
   assert.equal(view.bytesUsed, bytesUsed)
 })
 
-test('TableFinder on other threads finds every key while tables are replaced', {
+test('TableFinder on other threads finds every key while tables are replaced (slow)', {
   timeout: 60_000 * scale,
 }, async (t) => {
   const memory = createTableMemory(1024 * 1024, 256 * 1024)
@@ -262,7 +262,7 @@ test('TableFinder: a new finder reads intact records from caches that another fi
   assert.ok(blockHits > 0, `${blockHits} came from the cache of blocks`)
 })
 
-test('TableFinder: large values from a slow disk are served intact from the cache', () => {
+test('TableFinder: large values from a slow disk are served intact from the cache (slow)', () => {
   const sizes = [3000, 4096, 20_000, 65_536, 200_000]
   const random = new SeededRandom('large values')
   const values = Array.from({ length: 60 }, (_, index) => {

@@ -31,7 +31,7 @@ import { scale, seed } from '../../tier.ts'
 import { KeyModel } from './model.ts'
 
 for (const withExpiry of [false, true]) {
-  test(`Merging: replicas show what a model says, ${withExpiry ? 'with' : 'without'} expiries`, () => {
+  test(`Merging: replicas show what a model says, ${withExpiry ? 'with' : 'without'} expiries (slow)`, () => {
     const counts = { purges: 0, duplicates: 0, refusals: 0, revivals: 0, spared: 0 }
     for (let run = 0; run < 150 * scale; run++) {
       const name = `${seed} ${run}`

@@ -116,7 +116,7 @@ function verified(
   return map
 }
 
-test('runStep() equals a map that runs each request once, through new terms, expiry and full steps', () => {
+test('runStep() equals a map that runs each request once, through new terms, expiry and full steps (slow)', () => {
   const tally = { repeats: 0, failures: 0, postponed: 0 }
   for (let run = 0; run < 40 * scale; run++) {
     const random = new SeededRandom(`steps ${seed} ${run}`)
@@ -253,7 +253,7 @@ test('runStep() changes nothing if the reply cache has no space for the response
   assert.equal(textOf(keys.resultOf(getOf('a')).returned!.value), `${accepted}`)
 })
 
-test('runStep() keeps the responses of its own requests, and a key stays small after its clients have left', () => {
+test('runStep() keeps the responses of its own requests, and a key stays small after its clients have left (slow)', () => {
   const keys = new Keys()
   const incrementBy = (id: number): StepRequest => ({
     writer: writerOf({ id, timeMs: nowMs + id }),

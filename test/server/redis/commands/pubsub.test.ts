@@ -69,7 +69,7 @@ test('RESP3 gets pushes and may send any command, and RESET unsubscribes', async
   assert.equal(await publisher.call('PUBLISH', 'three', 'x'), 0)
 })
 
-test('subscribers of both threads get a pipeline in order, and are counted until they close', async () => {
+test('subscribers of both threads get a pipeline in order, and are counted until they close (slow)', async () => {
   using held = new DisposableStack()
   using publisher = await logIn()
   // The kernel spreads the connections. That one thread gets all of them is very unlikely.
@@ -142,7 +142,7 @@ test('a subscriber that does not read is closed, and another one misses nothing 
   await slow.closed
 })
 
-test('subscribers that get a large message in a later turn still get all messages in order', async () => {
+test('subscribers that get a large message in a later turn still get all messages in order (slow)', async () => {
   using held = new DisposableStack()
   const publisher = held.use(await logIn())
   const subscribers = await Promise.all(upTo(24).map(async () => held.use(await logIn())))

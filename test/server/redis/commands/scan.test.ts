@@ -21,7 +21,7 @@ test('A database that was never written has no keys', async (t) => {
   assert.equal(errorOf(await client.call('SCAN', 0, 'COUNT', 0)), 'ERR syntax error')
 })
 
-test('SCAN returns each key once on one connection, and honours MATCH and TYPE', async (t) => {
+test('SCAN returns each key once on one connection, and honours MATCH and TYPE (slow)', async (t) => {
   const client = await connect(t)
   const [spread, tagged, odd] = [numbered('user:', 60), numbered('{t}', 60), ['a*b', 'axb', '\xff\x00']]
   await setAll(client, [...spread, ...tagged, ...odd])
@@ -38,7 +38,7 @@ test('SCAN returns each key once on one connection, and honours MATCH and TYPE',
   assert.deepEqual(await client.call('KEYS', '\xff?'), ['\xff\x00'])
 })
 
-test('An unknown cursor starts its partition again, and finishes it', async (t) => {
+test('An unknown cursor starts its partition again, and finishes it (slow)', async (t) => {
   const client = await connect(t)
   await client.call('SELECT', 1)
   const keys = numbered('{t}', 1200)
@@ -71,7 +71,7 @@ test('A call of SCAN that fails can be repeated with its cursor', async (t) => {
   assert.deepEqual(starts, [position, position])
 })
 
-test('RANDOMKEY finds the only key from any partition, and chooses among several', async (t) => {
+test('RANDOMKEY finds the only key from any partition, and chooses among several (slow)', async (t) => {
   const client = await connect(t)
   await client.call('SELECT', 2)
   const draw = async (): Promise<Set<unknown>> =>

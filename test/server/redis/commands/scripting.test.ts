@@ -21,7 +21,7 @@ after(async () => {
   await server.close()
 })
 
-test('EVAL stores values, expiries and deletes', async () => {
+test('EVAL stores values, expiries and deletes (slow)', async () => {
   await client.call('mset', '{a}old', 1, '{a}kept', 2)
   const script = `redis.call('set', KEYS[1], ARGV[1], 'ex', 100) redis.call('del', KEYS[2])
     redis.call('hset', KEYS[4], 'field', 1700000000000123) return {redis.call('get', KEYS[3]), #ARGV}`
@@ -50,7 +50,7 @@ test('A script may use keys of its slot that it has not declared', async () => {
   assert.equal(await client.call('get', String(await client.call('eval', unpredictable, 0))), 'x')
 })
 
-test('Concurrent scripts that make keys from a counter each get their own', async () => {
+test('Concurrent scripts that make keys from a counter each get their own (slow)', async () => {
   const create = "local id = redis.call('incr', '{o}next') return redis.call('setnx', '{o}' .. id, 1) * id"
   const ids = await Promise.all(
     Array.from({ length: 8 }, async (_, index) => {
@@ -90,7 +90,7 @@ test('A script writes only if it may', async () => {
   assert.equal(await client.call('exists', 'readOnly'), 0)
 })
 
-test('The scripts of a pipeline stay in order while their thread looks for one of them', async () => {
+test('The scripts of a pipeline stay in order while their thread looks for one of them (slow)', async () => {
   const append = "return redis.call('append', KEYS[1], ARGV[1])"
   const others = await Promise.all(Array.from({ length: 8 }, connect))
   for (const [index, other] of others.entries()) {
@@ -122,7 +122,7 @@ test('Every thread knows a loaded script until SCRIPT FLUSH, and none that does 
   assert.deepEqual(await client.call('script', 'exists', hash('sha1', 'return (')), [0])
 })
 
-test('A pipeline of scripts and commands applies in order', async () => {
+test('A pipeline of scripts and commands applies in order (slow)', async () => {
   const sha = hash('sha1', increment)
   const replies = Array.from({ length: 200 }, (_, at) =>
     at % 50 === 49
@@ -142,7 +142,7 @@ test('A script with an invalid key fails alone', async () => {
   assert.match(errorIn(invalid!), /BAD_KEY/)
 })
 
-test('Scripts and INCR on many connections lose no count', async () => {
+test('Scripts and INCR on many connections lose no count (slow)', async () => {
   const counts = await Promise.all(
     Array.from({ length: 8 }, async (_, index) => {
       using own = await connect()

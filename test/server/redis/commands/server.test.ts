@@ -26,7 +26,7 @@ test('CONFIG GET matches patterns, and CONFIG SET is refused', async (t) => {
   assert.match(errorOf(await client.call('CONFIG', 'SET', 'save', '')), /'config\|set' is not supported/)
 })
 
-test('DBSIZE and FLUSHDB cover all pages of one database, and FLUSHALL all databases', async (t) => {
+test('DBSIZE and FLUSHDB cover all pages of one database, and FLUSHALL all databases (slow)', async (t) => {
   const client = await connect(t)
   await setAll(client, ['a', 'b'])
   await client.call('SELECT', 1)

@@ -53,7 +53,7 @@ test('MULTI: subscriptions change at EXEC, and their messages follow its reply',
   assert.deepEqual(await client.next(), ['message', 'c', 'm'])
 })
 
-test('MULTI: SELECT applies to the later commands, and only one database is atomic', async () => {
+test('MULTI: SELECT applies to the later commands, and only one database is atomic (slow)', async () => {
   using client = await RespClient.connect(server.port)
   assert.deepEqual(await lastOf(client, 'MULTI, SELECT 7, INCR e, SELECT 8, EXEC'), ['OK', 1, 'OK'])
   assert.deepEqual(await run(client, 'GET e, SELECT 7, GET e'), [null, 'OK', '1'])
@@ -131,7 +131,7 @@ test('WATCH: any change of a key fails the transaction, until EXEC or UNWATCH', 
   assert.deepEqual(await lastOf(client, 'WATCH {w}a, DEL {w}a, UNWATCH, MULTI, INCR {w}b, EXEC'), [2])
 })
 
-test('MULTI: concurrent transfers lose nothing, and no reader sees half of one', async () => {
+test('MULTI: concurrent transfers lose nothing, and no reader sees half of one (slow)', async () => {
   const clients = await Promise.all([1, 2, 3, 4].map(() => RespClient.connect(server.port)))
   await run(clients[0]!, 'MSET {t}a 100 {t}b 0 {t}n 0')
   await Promise.all(
@@ -147,7 +147,7 @@ test('MULTI: concurrent transfers lose nothing, and no reader sees half of one',
   for (const client of clients) client.close()
 })
 
-test('Many keys: MSET, MGET and DEL take any slots, and other commands take one', async () => {
+test('Many keys: MSET, MGET and DEL take any slots, and other commands take one (slow)', async () => {
   using client = await RespClient.connect(server.port)
   const keys = Array.from({ length: 600 }, (_, at) => (at % 2 === 0 ? `{one}${at}` : `any${at}`))
   assert.equal(await client.call('MSET', ...keys.flatMap((key) => [key, key])), 'OK')
@@ -192,7 +192,7 @@ test('SET takes the largest value that --value-max allows (slow)', async (t) => 
   assert.equal(await client.call('STRLEN', key), valueBytesMax)
 })
 
-test('WATCH: a key that is watched and used counts once towards the limit of keys', async () => {
+test('WATCH: a key that is watched and used counts once towards the limit of keys (slow)', async () => {
   using client = await RespClient.connect(server.port)
   const keys = numbered('{once}', Limits.transactionOperationsMax)
   const mset = `MSET ${keys.map((key) => `${key} 1`).join(' ')}`

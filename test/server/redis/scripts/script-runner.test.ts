@@ -64,7 +64,7 @@ function run(source: string, keys: readonly string[], check = (): void => {}, qu
   })
 }
 
-test('ScriptRunner: a script runs again if a key has changed since it was read', async () => {
+test('ScriptRunner: a script runs again if a key has changed since it was read (slow)', async () => {
   // Each write waits until the slot lock has expired: one to a key that had no value, and one to a
   // key that was only read.
   write('{c}step', '1')
@@ -142,13 +142,13 @@ test('ScriptRunner: a script whose user loses its rights while it runs changes n
   assert.equal(read('demoted'), undefined)
 })
 
-test('ScriptRunner: the scripts of one user without declared keys ask for one lock of a slot at a time', async () => {
+test('ScriptRunner: the scripts of one user without declared keys ask for one lock of a slot at a time (slow)', async () => {
   slotLocksMost = 0
   await Promise.all(['a', 'b', 'c', 'd'].map((client) => run("redis.call('incr', 'found')", [], undefined, client)))
   assert.deepEqual([read('found'), slotLocksMost], ['4', 1])
 })
 
-test('ScriptRunner: batches that wait for a thread keep only small copies of their keys', async () => {
+test('ScriptRunner: batches that wait for a thread keep only small copies of their keys (slow)', async () => {
   const slots = ['a', 'b', 'c', 'd', 'e', 'f']
   for (const [bytes, readAgain] of [
     [10, 0],

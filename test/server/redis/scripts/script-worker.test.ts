@@ -65,7 +65,7 @@ function replyOf(result: ReturnType<typeof runTask>): string {
   return isError(replies[0]!) ? replies[0].text : textOf((replies[0] as { bytes: Uint8Array }).bytes)
 }
 
-test('The engine of one owner has nothing of another, whatever that one has written', () => {
+test('The engine of one owner has nothing of another, whatever that one has written (slow)', () => {
   const secret = 'the secret of ada'
   assert.equal(replyOf(run('ada', "return #redis.call('get', KEYS[1])", secret.repeat(5000))), ':85000\r\n')
   assert.ok(caller.memory.includes(secret), 'The search finds a trace where there is one')
@@ -76,7 +76,7 @@ test('The engine of one owner has nothing of another, whatever that one has writ
   assert.ok(!caller.memory.includes('planted by eve'))
 })
 
-test('An owner keeps its engine, until that has grown or many other owners have run', () => {
+test('An owner keeps its engine, until that has grown or many other owners have run (slow)', () => {
   const engineOf = (owner: string, source = ''): Engine => {
     run(owner, `${source} return redis.call('ping')`)
     return caller
