@@ -69,7 +69,7 @@ const damages: readonly (readonly [string, number, (path: string) => void])[] = 
   ],
 ]
 
-for (const [index, [what, left, damage]] of damages.entries()) {
+for (const [what, left, damage] of damages) {
   test(`A log whose newest segment ${what} is refused after a clean stop; salvage keeps the rest (slow)`, async () => {
     const dir = copyOf()
     damage(logOf(dir))

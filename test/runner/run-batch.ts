@@ -60,7 +60,9 @@ export async function runBatch({ root, tier, resultsFolder }: BatchOptions, batc
     },
   })
   closeSync(descriptor)
-  if (batch.isSimulated) setPriority(child.pid!, Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL))
+  // `npm test` runs beside a developer's other programs, where a low priority would starve it.
+  if (batch.isSimulated && tier !== 'fast')
+    setPriority(child.pid!, Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL))
   const [code, signal] = await once(child, 'exit')
 
   const json = existsSync(report) ? readFileSync(report, 'utf8') : ''

@@ -1,6 +1,6 @@
 /**
  * Runs batches in several lanes, each with one process at a time. Half of the lanes begin with the tests
- * in real time, and the others with simulated tests at a lower priority. So tests with deadlines rarely
+ * in real time, and the others with simulated tests. So tests with deadlines rarely
  * compete with each other.
  *
  * No test runs twice, because a lost write that shows only now and then must fail the run.
@@ -37,7 +37,7 @@ function fileSecondsOf({ files }: Batch, { tests, durationMs }: BatchResult): [s
 }
 
 /** Returns the output of a process without the lines of tests that passed. */
-const failuresIn = (path: string): string => readFileSync(path, 'utf8').replaceAll(/^ *✔ .*\n/gm, '')
+const failuresIn = (path: string): string => readFileSync(path, 'utf8').replaceAll(/^ *[✔▶] .*\n/gm, '')
 
 export async function runTier(options: TierOptions): Promise<TierResult> {
   const { root, tier, batches, lanes, print } = options

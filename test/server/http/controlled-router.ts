@@ -10,11 +10,9 @@ import { ShardFixture } from '../../support/shard-fixture.ts'
 
 type ArgumentsOf<Name extends keyof DataRequests> = Parameters<DataRequests[Name]>
 
-/** Holds the largest value of any test. Memory that stays unused costs nothing. */
-const segmentBytes = 64 * 1024 * 1024
-
 export class ControlledRouter implements DataRequests {
   readonly clock = new SimClock()
+  readonly #segmentBytes: number
   #fixture: ShardFixture | undefined
   /** Number of write operations received, whether or not they succeeded. */
   writes = 0
@@ -32,13 +30,21 @@ export class ControlledRouter implements DataRequests {
   holding = false
   readonly held: (() => void)[] = []
 
+  /**
+   * The node's memory follows the largest value. V8 frees shared memory late, and Linux refuses to start
+   * a child of a process that has reserved more memory than the machine has.
+   */
+  constructor(valueBytesMax: number) {
+    this.#segmentBytes = (valueBytesMax > 2 ** 20 ? 64 : 4) * 2 ** 20
+  }
+
   /** The node starts at its first use, because many tests need none. */
   get fixture(): ShardFixture {
     const { clock } = this
     this.#fixture ??= new ShardFixture({
       disk: new SimDisk(),
       clock,
-      segmentBytes,
+      segmentBytes: this.#segmentBytes,
       segments: 16,
       preallocate: false,
     }).open()

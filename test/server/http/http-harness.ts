@@ -25,6 +25,7 @@ import { type CountedResult, results } from '../../../src/server/load/bucket-cou
 import { Scheduler } from '../../../src/server/scheduler.ts'
 import { queuedList, type ServerLimits, serverLimitsOf } from '../../../src/server/services.ts'
 import { plainLogger } from '../../support/event-log.ts'
+import { appendToNodeLog } from '../../support/node-log.ts'
 import { within } from '../../support/wait.ts'
 import { authenticatorOf, FakeUsers } from '../auth/fake-users.ts'
 import { ControlledRouter } from './controlled-router.ts'
@@ -70,7 +71,7 @@ const emptyStatus = {
 } as const
 
 export class Harness {
-  readonly router = new ControlledRouter()
+  readonly router: ControlledRouter
   readonly buckets = new FakeBuckets()
   readonly users = new FakeUsers()
   readonly counterMemory = createCounterMemory(['http'], 1)
@@ -88,6 +89,7 @@ export class Harness {
   constructor(options: Partial<HttpServerOptions> = {}) {
     const realClock = { monotonicMs: () => performance.now() as MonotonicMs, epochMs: () => Date.now() as EpochMs }
     const { clock = realClock, limits = limitsFor(1024 * 1024) } = options
+    this.router = new ControlledRouter(limits.valueBytesMax)
     this.options = {
       admission: new Admission({ clock, limits, descriptorsMax: Number.POSITIVE_INFINITY }),
       list: queuedList(options.router ?? this.router, 1),
@@ -107,7 +109,10 @@ export class Harness {
       clock,
       limits,
       counters: new ClientCounters(this.counterMemory, 'http'),
-      logger: plainLogger((message) => this.logged.push(message)),
+      logger: plainLogger((message) => {
+        appendToNodeLog('http', message)
+        this.logged.push(message)
+      }),
       requestIdPrefix: 'test-',
       health: { liveProblems: () => this.live, readyProblems: () => this.ready, readyWarnings: () => this.warnings },
       upgrade: (_, done) => done(undefined, { previous: 1, clusterVersion: 1 }),
