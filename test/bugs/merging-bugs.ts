@@ -221,6 +221,11 @@ export const bugs: readonly Bug[] = [
     test: stateTest('a write that leaves the expiry alone revives nothing'),
   },
   {
+    name: 'loses an extension whose duplicate finds the key expired',
+    patch: inExpiry('expiredAtMs <= live.createdAtMs', 'true'),
+    test: stateTest('an extension holds although its duplicate finds the key expired'),
+  },
+  {
     name: 'revives values that have expired in both sites',
     patch: inExpiry('itemOf(live, key, item)?.expiredAtMs ? item', 'false ? item'),
     test: stateTest('two sites that revive values for each other leave expired what has expired in both'),

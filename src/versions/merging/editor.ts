@@ -138,6 +138,8 @@ export class StateEditor {
 
     const dot = { actor: this.#options.dot.actor, counter: ++this.#counter }
     const amounts = new Map<string, Tally>()
+    const lastExpiredAtMs = isExpired(state, this.#options.nowMs) ? state.expiry.atMs : state.expiredAtMs
+    const expiredAtMs = writes.some(({ edit }) => edit.setsExpiry) ? lastExpiredAtMs : 0
     let outcomes = writes.map((write) => this.#applyEdit(write, dot, amounts))
     const edits = outcomes.filter((outcome) => typeof outcome !== 'string').length
     if (edits === 0) return outcomes
@@ -145,7 +147,7 @@ export class StateEditor {
     if (writer !== 0) {
       let timeMs = 0
       for (const { firstMs, timeUs } of writes) timeMs = Math.max(timeMs, firstMs, Math.floor(timeUs / 1000))
-      const duplicates = [{ actor: dot.actor, counter: dot.counter, edits, amounts: [...amounts] }]
+      const duplicates = [{ actor: dot.actor, counter: dot.counter, edits, amounts: [...amounts], expiredAtMs }]
       const recent = { writer, sequence, timeMs, duplicates }
       state.recentWrites = [...state.recentWrites.filter((each) => !isConfirmed(each)), recent]
       this.#recentWritesBytes = keptBytes + recentWriteBytes(recent)

@@ -7,7 +7,7 @@
  * east's state arrives, the join **revives** them. Once the horizon has passed a mark, no such state can
  * arrive any more, and the marked values are removed.
  */
-import { isCounted, knowsWrite } from './recent-writes.ts'
+import { duplicatesIn, isCounted } from './recent-writes.ts'
 import {
   compareEditDots,
   type Duplicate,
@@ -60,8 +60,15 @@ export function removeExpiredBefore(state: MergingState, timeMs: number): void {
 const itemOf = ({ fields }: MergingState, key: string, item: Item): Item | undefined =>
   fields.get(key)?.items.find((other) => compareEditDots(item, other) === 0)
 
-const hasUnseenExpiry = (live: MergingState, state: MergingState): boolean =>
-  live.expiryDots.some((dot) => !knowsWrite(state, live, dot))
+/**
+ * Whether `live` has an expiry that `state` has not applied, not even as a duplicate. Say the east extends
+ * a session, and the client repeats that write in the west, where the session has just expired. That
+ * duplicate came too late to extend the session, so it does not count.
+ */
+function hasUnseenExpiry(live: MergingState, state: MergingState): boolean {
+  const wasInTime = ({ expiredAtMs }: Duplicate): boolean => expiredAtMs <= live.createdAtMs
+  return live.expiryDots.some((dot) => !hasSeen(state, dot) && !duplicatesIn(state, live, dot).some(wasInTime))
+}
 
 /** Whether `state` was created after an expiry that `live` has put off, by a write that `state` has not seen. */
 export function outlives(live: MergingState, state: MergingState): boolean {

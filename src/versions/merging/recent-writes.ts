@@ -13,7 +13,6 @@ import {
   compareEditDots,
   type Duplicate,
   type EditDot,
-  hasSeen,
   type Item,
   type MergingState,
   type RecentWrite,
@@ -30,8 +29,8 @@ export const compareDuplicates = (a: Duplicate, b: Duplicate): number => b.edits
 /** Returns what a write counts against `BucketLimits.recentWritesBytesMax`, which is about its stored size. */
 export function recentWriteBytes({ duplicates }: RecentWrite): number {
   let bytes = 16
-  for (const { amounts } of duplicates) {
-    bytes += 8
+  for (const { amounts, expiredAtMs } of duplicates) {
+    bytes += expiredAtMs === 0 ? 8 : 16
     for (const [key] of amounts) bytes += 7 + key.length
   }
   return bytes
@@ -60,11 +59,11 @@ export function forEachSurplus(
   }
 }
 
-/** Whether `state` has applied the write that has this dot in `other`, by this or by another duplicate. */
-export function knowsWrite(state: MergingState, other: MergingState, dot: EditDot): boolean {
-  if (hasSeen(state, dot)) return true
+/** Returns the duplicates that `state` has of the write that has this dot in `other`. */
+export function duplicatesIn(state: MergingState, other: MergingState, dot: EditDot): readonly Duplicate[] {
   const write = other.recentWrites.find(({ duplicates }) => duplicates.some((each) => compareEditDots(each, dot) === 0))
-  return state.recentWrites.some(({ writer, sequence }) => writer === write?.writer && sequence === write.sequence)
+  const own = state.recentWrites.find(({ writer, sequence }) => writer === write?.writer && sequence === write.sequence)
+  return own?.duplicates ?? []
 }
 
 /**

@@ -15,6 +15,9 @@
  *     dot              uint index of the actor, uint how much lower the counter is than the actor's
  *     tally            uint count, int sum
  *     watermark        uint how much lower `upTo` is than the subtotal's counter, tally, uint atMs
+ *
+ * Few duplicates have an `expiredAtMs`. It is stored as the count of a last tally with an empty key,
+ * which no field has.
  */
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { BucketLimits } from '../../config.ts'
@@ -49,6 +52,11 @@ export const actorNameOf = (low: number, high: number): string =>
 function writeTally({ count, sum }: Tally): void {
   writer.uint(count)
   writer.int(sum)
+}
+
+function writeAmount(key: string, amount: Tally): void {
+  writer.shortText(key)
+  writeTally(amount)
 }
 
 function writeWatermark(watermark: Watermark, counter: number): void {
@@ -111,11 +119,10 @@ export function encodeState(state: MergingState, hasValue: boolean): Uint8Array 
     for (const duplicate of write.duplicates) {
       writeDot(duplicate)
       writer.uint(duplicate.edits)
-      writer.uint(duplicate.amounts.length)
-      for (const [key, amount] of duplicate.amounts) {
-        writer.shortText(key)
-        writeTally(amount)
-      }
+      const { amounts, expiredAtMs } = duplicate
+      writer.uint(amounts.length + Number(expiredAtMs !== 0))
+      for (const [key, amount] of amounts) writeAmount(key, amount)
+      if (expiredAtMs !== 0) writeAmount('', { count: expiredAtMs, sum: 0n })
     }
   }
   const bytes = pooledCopyOf(writer.written)
@@ -249,7 +256,9 @@ class StateReader extends VarintReader {
   #duplicate(): Duplicate {
     const counter = this.#dot()
     const edits = this.uint()
-    return { actor: this.#actor, counter, edits, amounts: this.list(() => [this.shortText(), this.#tally()] as const) }
+    const amounts = this.list(() => [this.shortText(), this.#tally()] as const)
+    const expiredAtMs = amounts.at(-1)?.[0] === '' ? amounts.pop()![1].count : 0
+    return { actor: this.#actor, counter, edits, amounts, expiredAtMs }
   }
 }
 

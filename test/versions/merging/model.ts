@@ -33,11 +33,15 @@ import { lowerLimits } from '../../support/limits.ts'
 type Effect = { readonly write: number; readonly field: string; readonly amount: bigint; readonly stampUs: number }
 
 /** All applications that a replica has heard of, and the writes among them that were removed. */
-type History = { readonly applied: Set<number>; readonly effects: Set<Effect>; readonly removed: Set<number> }
+type History = {
+  readonly applied: Set<number>
+  readonly effects: Set<Effect>
+  readonly removed: Set<number>
+  readonly expiries: Set<ExpiryWrite>
+}
 
 /** One application of a write that has set the expiry. */
 type ExpiryWrite = {
-  readonly write: number
   readonly atMs: number
   readonly stampUs: number
   /** The writes that its replica showed, and those that had expired there. */
@@ -47,7 +51,7 @@ type ExpiryWrite = {
 
 class Replica {
   set: VersionSet = emptyVersionSet
-  history: History = { applied: new Set(), effects: new Set(), removed: new Set() }
+  history: History = { applied: new Set(), effects: new Set(), removed: new Set(), expiries: new Set() }
   /** By actor: the counters of all versions that it has had. */
   readonly dots: Set<number>[]
   stable = nothingStable
@@ -63,11 +67,12 @@ class Replica {
   merge({ set, history }: Pick<Replica, 'set' | 'history'>): void {
     this.set = joinWithDotSet(this.set, set, this)
     for (const { actor, counter } of set.versions) this.dots[actor]!.add(counter)
-    const { applied, effects, removed } = this.history
+    const { applied, effects, removed, expiries } = this.history
     this.history = {
       applied: applied.union(history.applied),
       effects: effects.union(history.effects),
       removed: removed.union(history.removed),
+      expiries: expiries.union(history.expiries),
     }
   }
 
@@ -95,7 +100,6 @@ export class KeyModel {
   readonly #attempts: Attempt[] = []
   /** The first is a receiver, and the others are clients. */
   readonly #writers = [1, 2, 3, 4, 5, 6].map((id) => ({ id, sequence: 0 }))
-  readonly #expiryWrites: ExpiryWrite[] = []
   /** The writes that two replicas have applied. */
   readonly #duplicated = new Set<number>()
   readonly #increments = new Map<string, number>()
@@ -184,8 +188,8 @@ export class KeyModel {
     if (read !== undefined) replica.merge(read)
     const actor = this.#replicas.indexOf(replica)
     const dot = { actor, counter: replica.dots[actor]!.size + 1 }
-    const alive = this.#shownWrites(replica)
-    const expired = new Set(this.#left(replica.history).map(({ write }) => write)).difference(alive)
+    let alive = this.#shownWrites(replica)
+    let expired = new Set(this.#left(replica.history).map(({ write }) => write)).difference(alive)
     const state = stateOf(replica.set, nowMs)!
     const editor = new StateEditor(state, {
       dot: { actor: actorNameOf(actor, 0), counter: 256 * dot.counter },
@@ -204,12 +208,20 @@ export class KeyModel {
     const content = { value, contentType: mergingContentType, expiresAtMs: editor.hasValue ? state.expiry.atMs : nowMs }
     replica.set = add({ ...replica.set, versions: [] }, versionOf(content, dot, undefined, false))
     replica.dots[actor]!.add(dot.counter)
+    const expiries = new Set(replica.history.expiries)
     for (const write of attempt.writes) {
+      if (replica.history.applied.has(write.id)) continue
       const spared = write.timeUs <= latestUs ? unread : new Set<Effect>()
-      if (!replica.history.applied.has(write.id)) replica.history = this.#after(replica.history, write, spared)
+      replica.history = this.#after(replica.history, write, spared)
+      // An expiry that has passed on its way ends the key here, before the rest of its batch applies.
+      const { setsExpiry, expiresAtMs: atMs } = write.edit
+      if (!setsExpiry || atMs > nowMs || write.timeUs <= expiryBefore.stampUs || alive.size === 0) continue
+      expiries.add({ atMs, stampUs: write.timeUs, alive, expired })
+      expired = expired.union(alive)
+      alive = new Set()
     }
-    if (state.expiry !== expiryBefore)
-      this.#expiryWrites.push({ write: attempt.writes.at(-1)!.id, ...state.expiry, alive, expired })
+    if (state.expiry !== expiryBefore) expiries.add({ ...state.expiry, alive, expired })
+    replica.history = { ...replica.history, expiries }
     this.#messages.push({ set: replica.set, history: replica.history })
     return true
   }
@@ -230,7 +242,7 @@ export class KeyModel {
     }
     for (const [field, { value, amount }] of edit.fields)
       if ((value ?? amount) !== undefined) effects.add({ write: id, field, amount: amount ?? 0n, stampUs: timeUs })
-    return { applied: new Set(history.applied).add(id), effects, removed }
+    return { ...history, applied: new Set(history.applied).add(id), effects, removed }
   }
 
   /** Like an exchange, it also closes the gaps of the dot set. */
@@ -293,16 +305,14 @@ export class KeyModel {
   #checkKeptAlive(replica: Replica): void {
     const { history } = replica
     const shown = this.#shownWrites(replica)
-    const known = this.#expiryWrites.filter(({ write }) => history.applied.has(write))
+    const known = [...history.expiries]
     for (const { write, amount } of this.#left(history)) {
       // Of a write with duplicates, none counts once one has expired.
       if (amount === 0n || this.#duplicated.has(write)) continue
       const ends = (extension: ExpiryWrite, { atMs, stampUs, expired }: ExpiryWrite): boolean =>
         stampUs >= extension.stampUs && atMs <= this.#nowMs && !expired.has(write)
       const keeps = (extension: ExpiryWrite): boolean =>
-        extension.alive.has(write) &&
-        !this.#duplicated.has(extension.write) &&
-        !known.some((each) => ends(extension, each))
+        extension.alive.has(write) && !known.some((each) => ends(extension, each))
       if (!known.some(keeps)) continue
       assert.ok(shown.has(write), `The increment ${amount.toString(4)} was kept alive, but is gone`)
       if (known.some(({ expired }) => expired.has(write))) this.counts.revivals++

@@ -370,6 +370,39 @@ test('Merging: the increments of a batch are one recent write, and count once', 
   assert.equal(shown(applied([], 1, reset).key, applied([], 2, reset).key), 'string =20')
 })
 
+test('Merging: the late copy of a batch that shortens and then extends a key ends nothing', () => {
+  const session = edited([], 1, setting('user', 'ada'))
+  const batch = roundOf(touching(5), setting('cart', '3'), touching(50_000))
+  const acknowledged = applied(session, 2, batch).key
+  lastMs += 45_000
+  assert.equal(shown(acknowledged, applied(session, 1, batch).key), 'hash cart=3,user=ada expires')
+})
+
+test('Merging: an extension holds although its duplicate finds the key expired', () => {
+  for (const [edit, total] of [
+    [{}, 100],
+    [plus(20n), 120],
+  ] as const) {
+    const counter = expiringSoon(plus(100n))
+    const extension = { ...edit, ...touching(10_000) }
+    const east = edited(counter, 1, extension, { writer: 7 })
+    lastMs += 200
+    const west = edited(counter, 2, extension, { writer: 7, isRepeat: true })
+    assert.equal(shown(east, west), `string =${total} expires`)
+    assert.equal(shown(east, edited(west, 2, { ...plus(1n), ...touching(100) })), `string =${total + 1} expires`)
+  }
+})
+
+test('Merging: the duplicate of an extension revives nothing because of an expiry that both replicas had seen', () => {
+  const old = expiringSoon(plus(7n))
+  lastMs += 200
+  const counter = edited(old, 1, plus(100n))
+  const [first, duplicate] = [1, 2].map((actor) => edited(counter, actor, persisting, { writer: 7 })) as [Key, Key]
+  const shortened = edited(first, 1, touching(100))
+  lastMs += 200
+  assert.equal(shown(edited(shortened, 1, plus(1n)), duplicate), 'string =1')
+})
+
 test('Merging: a late removal takes only the increments that its coordinator has read, and those of its batch', () => {
   for (const [edits, expected] of [
     [[deleting], 'string =7'],
