@@ -16,3 +16,9 @@ export class AssertionError extends Error {
 export function assert(condition: boolean, message: string): asserts condition {
   if (!condition) throw new AssertionError(message)
 }
+
+/**
+ * Only tests and the simulator enable these checks. They are too slow for production, or would fail
+ * on the data of a hostile peer.
+ */
+export const expensiveChecks = { areEnabled: false }

@@ -2,6 +2,7 @@
  * Applies edits to the state of a key, on the replica that gives them their dots. An edit that is
  * refused changes nothing.
  */
+import { assert, expensiveChecks } from '../../base/assert.ts'
 import { BucketLimits } from '../../config.ts'
 import { counterOf } from '../counter.ts'
 import {
@@ -16,12 +17,14 @@ import {
   groupsOf,
 } from './edit.ts'
 import { expireAll, isExpired, removeExpiredBefore } from './expiry.ts'
+import { assertState } from './invariants.ts'
 import { forgetWritesBefore, recentWriteBytes } from './recent-writes.ts'
 import {
   addTallies,
   type EditDot,
   emptyField,
   fieldKeyOf,
+  hasSeen,
   type MergingState,
   type MergingType,
   noIncrements,
@@ -117,6 +120,7 @@ export class StateEditor {
     const outcomes: (Edited | EditRefusal)[] = []
     for (const group of groupsOf(batch)) outcomes.push(...this.#applyGroup(group))
     if (!this.hasValue) discardSurplus(this.#state, this.#options.nowMs)
+    if (expensiveChecks.areEnabled) assertState(this.#state)
     return outcomes
   }
 
@@ -137,6 +141,7 @@ export class StateEditor {
     if (writes[0]!.writer !== 0 && keptBytes >= BucketLimits.recentWritesBytesMax) return ['TOO_MANY_WRITERS']
 
     const dot = { actor: this.#options.dot.actor, counter: ++this.#counter }
+    if (expensiveChecks.areEnabled) assert(!hasSeen(state, dot), 'An edit must get a new dot')
     const amounts = new Map<string, Tally>()
     const lastExpiredAtMs = isExpired(state, this.#options.nowMs) ? state.expiry.atMs : state.expiredAtMs
     const expiredAtMs = writes.some(({ edit }) => edit.setsExpiry) ? lastExpiredAtMs : 0

@@ -1,5 +1,7 @@
 /** Joins the states of a key's siblings (state.ts). */
+import { expensiveChecks } from '../../base/assert.ts'
 import { expireAll, isExpired, keepsAlive, outlives, revived, showsValueOf } from './expiry.ts'
+import { assertJoinKeeps, assertState } from './invariants.ts'
 import { alignDuplicateItems, compareDuplicates } from './recent-writes.ts'
 import {
   compareEditDots,
@@ -43,6 +45,7 @@ export function joinStates(siblings: readonly MergingState[], nowMs: number): Me
   const newest = (continues ? right : siblings).reduce(laterCreated)
   joined.createdAtMs = newest.createdAtMs
   joined.expiredAtMs = newest.expiredAtMs
+  if (expensiveChecks.areEnabled) assertState(joined)
   return joined
 }
 
@@ -112,6 +115,10 @@ function joinTwo(a: MergingState, b: MergingState): MergingState {
     if (duplicates.length > 0) recentWrites.push({ writer, sequence, timeMs, duplicates })
   }
   joined.recentWrites = recentWrites
+  if (expensiveChecks.areEnabled) {
+    assertJoinKeeps(joined, a, b)
+    assertJoinKeeps(joined, b, a)
+  }
   return joined
 }
 

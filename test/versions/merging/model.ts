@@ -27,6 +27,7 @@ import { StateView } from '../../../src/versions/merging/view.ts'
 import { versionOf } from '../../../src/versions/mutation.ts'
 import { nothingStable, type PendingHorizon, stableOf } from '../../../src/versions/stability.ts'
 import { add, covers, emptyVersionSet, joinWithDotSet, type VersionSet } from '../../../src/versions/version-set.ts'
+import { enableExpensiveChecks } from '../../support/expensive-checks.ts'
 import { lowerLimits } from '../../support/limits.ts'
 
 /** An increment of the field `a` or `b`, or a put of the field `m`. Each is one application of a write. */
@@ -120,6 +121,7 @@ export class KeyModel {
 
   run(steps: number): void {
     using _ = lowerLimits({ recentWritesBytesMax: 128 })
+    using _checks = enableExpensiveChecks()
     const random = this.#random
     for (let step = 0; step < steps; step++) {
       const replica = random.pick(this.#replicas)
