@@ -9,6 +9,7 @@
  * An exchange ends exactly once: when it is complete, by `cut`, or when a request fails. A late
  * response can still merge versions into a key, which is harmless.
  */
+import { assert } from '../../base/assert.ts'
 import { isSameBytes, u32Bytes } from '../../base/bytes.ts'
 import type { Durability } from '../../config.ts'
 import type { Clock } from '../../env.ts'
@@ -345,6 +346,7 @@ export class ReplicaExchange {
    */
   #finish(): void {
     if (this.lacksHere) return this.#end()
+    assert(this.#inFlight + this.#keysLeft.length === 0, 'An exchange must repair all keys before it joins a dot set')
     // The shard refuses the join if the generation has changed. The replica has then lost data
     // again, and the dot set would cover writes that it no longer has.
     const payload = u32Bytes(this.generation, this.#theirs.dotSet)

@@ -35,6 +35,7 @@
  * nodes at once, which could overload it. So the window shrinks while the target is down, and
  * whenever a hint fails.
  */
+import { assert } from '../../base/assert.ts'
 import { copyOf, keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
@@ -112,6 +113,8 @@ type Hint = HintKey & {
   setBytes: number
   /** Incremented by each new write for the hint, because data read before is then incomplete. */
   revision: number
+  /** The last revision whose data a replica, or the hints for all replicas, have stored. Or -1. */
+  ackedRevision: number
   /** Whether the shard has the record. If not, `#sweep` writes it again. */
   isStored: boolean
   isStoring: boolean
@@ -442,6 +445,7 @@ export class HintStore implements HintSink {
         // If the hint stays because of a newer write, the target now lacks only writes from after
         // the read. Without this, the reported lag of a busy key would grow forever.
         if (response !== undefined && to === hint.target) hint.sinceMs = readMs
+        if (response !== undefined) hint.ackedRevision = revision
         if (response !== undefined) this.#responded(hint, revision, to)
         else if (!(error instanceof CallError)) retry()
         // If a relay refused and its site has another, the next attempt uses that one. Any other
@@ -493,6 +497,7 @@ export class HintStore implements HintSink {
     const settle = (error: SunwiseError | undefined): void => {
       failed ||= error !== undefined
       if (--left > 0) return
+      if (!failed) hint.ackedRevision = revision
       if (failed) this.#wait(hint, this.#options.clock.monotonicMs() + retryMs)
       else if (hint.revision !== revision) this.#wait(hint, this.#options.clock.monotonicMs())
       else this.#drop(hint, 'droppedMoved')
@@ -559,7 +564,8 @@ export class HintStore implements HintSink {
   }
 
   #hasCapacityFor(hint: Hint, count: number): boolean {
-    return this.#bytes + count * hintBytes(hint, hint.setBytes) <= this.#bytesMax
+    // An unknown bucket has no replicas. Its hint must stay, even while hints exceed their limit.
+    return count === 0 || this.#bytes + count * hintBytes(hint, hint.setBytes) <= this.#bytesMax
   }
 
   /**
@@ -586,6 +592,7 @@ export class HintStore implements HintSink {
       key: copyOf(about.key),
       setBytes,
       revision: 0,
+      ackedRevision: -1,
       isStored: false,
       isStoring: false,
       isWaiting: true,
@@ -616,6 +623,7 @@ export class HintStore implements HintSink {
   }
 
   #begin(hint: Hint): void {
+    assert(hint.isWaiting, 'A hint must have one delivery at a time')
     const queue = this.#queues.get(hint.target)!
     hint.isWaiting = false
     queue.waiting.delete(hint)
@@ -623,6 +631,7 @@ export class HintStore implements HintSink {
   }
 
   #wait(hint: Hint, notBeforeMs: number): void {
+    assert(!hint.isWaiting, 'The delivery of a hint must end once')
     const queue = this.#queues.get(hint.target)!
     hint.isWaiting = true
     hint.notBeforeMs = notBeforeMs
@@ -630,8 +639,21 @@ export class HintStore implements HintSink {
     queue.waiting.add(hint)
   }
 
+  /** Whether the rules in the header allow dropping a hint. */
+  #mayDrop(hint: Hint, reason: keyof HintStore['counters']): boolean {
+    if (hint.ackedRevision === hint.revision) return true
+    if (reason === 'droppedDeleted') return this.#options.isRetiredBucket(hint.bucketId)
+    if (reason === 'droppedMoved') return siteOfTarget(hint.target) !== undefined
+    if (reason !== 'droppedOld') return false
+    if (hint.setBytes === 0) return !this.isLoading
+    const ageMs = this.#options.clock.monotonicMs() - hint.latestMs
+    return ageMs > this.#ageMsMax && this.#options.bucketOf(hint.bucketId) === undefined
+  }
+
   /** Removes a hint's record, then the hint itself unless a new write arrived meanwhile. */
   #drop(hint: Hint, reason: keyof HintStore['counters']): void {
+    assert(!hint.isWaiting, 'Only a hint in flight may be dropped')
+    assert(this.#mayDrop(hint, reason), 'A hint must stay until a replica has its data')
     const { revision } = hint
     this.#options.localHints.drop(hint, responseTimeoutMs, (error) => {
       const nowMs = this.#options.clock.monotonicMs()
@@ -654,6 +676,7 @@ export class HintStore implements HintSink {
 
   /** Removes a waiting hint from memory. */
   #forget(hint: Hint): void {
+    assert(hint.isWaiting, 'A hint in flight must stay in memory')
     const queue = this.#queues.get(hint.target)!
     this.#hints.delete(nameOf(hint))
     queue.waiting.delete(hint)

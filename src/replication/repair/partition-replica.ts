@@ -360,6 +360,7 @@ export class PartitionReplica {
   /** Goes from `leaving` to `gone` if the data was handed over. Returns whether it did. */
   finishHandoff(): boolean {
     if (this.#state !== 'leaving' || !this.hasExchanged) return false
+    assert(!replicasOf(this.#assignment, 'stability').includes(this.#inputs.self), 'A replica must keep its partition')
     this.#on('handedOver')
     // If this node gets the partition back before the drop ends, it starts from nothing.
     this.#tracked = 'no'

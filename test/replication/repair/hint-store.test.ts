@@ -503,6 +503,26 @@ test('HintStore: keeps hints of unknown buckets', () => {
   assert.deepEqual(node.drain(), ['n1 a one'])
 })
 
+test('HintStore: keeps the hint of an unknown bucket while hints exceed their limit', () => {
+  const node = new HintFixture('bucket')
+  node.options = { bytesMax: 100 }
+  node.restart()
+  node.keep('n1', 'a', setOf('one', 1))
+  node.isBucketKnown = false
+  node.pass(20)
+  node.isBucketKnown = true
+  assert.deepEqual(node.drain(), ['n1 a one'])
+})
+
+test('HintStore: an assertion stops a delivery that ends twice', () => {
+  const node = new HintFixture('twice')
+  node.keep('n1', 'a', setOf('one', 1))
+  node.fixture.hints.read = (_hint, _timeoutMs, done) => {
+    for (let count = 0; count < 2; count++) done(new SunwiseError('TIMEOUT', 'Failed by the test'), undefined)
+  }
+  assert.throws(() => node.pass(), /must end once/)
+})
+
 test('HintStore: drops hints of deleted buckets, whether their target is up or not', () => {
   const node = new HintFixture('deleted bucket')
   node.alive.delete('n1')
