@@ -53,7 +53,7 @@ export class Witness<Key = string, Value = string> {
         ? value === undefined || read.toMs >= expiry.fromMs
         : value === found && read.fromMs <= expiry.toMs,
     )
-    if (after.length > 0) return void this.#candidates.set(key, after)
+    if (after.length > 0) return void this.#candidates.set(key, found === undefined ? [absent] : after)
     const expected = before.map(
       ({ value, expiry }) => describe(value) + (expiry === never ? '' : ` until ${expiry.toMs} (read at ${read.toMs})`),
     )
