@@ -154,6 +154,11 @@ export const bugs: readonly Bug[] = [
     test: simTest('the late copy of an acknowledged delete spares the later increments'),
   },
   {
+    name: 'lets a late removal erase later increments, in random runs',
+    patch: inShard('read !== set &&', 'false &&'),
+    test: simTest('random runs with late removals keep all guarantees'),
+  },
+  {
     name: 'subtracts an increment that a late removal has undone',
     patch: inUnread('field === key', 'false'),
     test: stateTest('a late removal takes only the increments that its coordinator has read, and those of its batch'),

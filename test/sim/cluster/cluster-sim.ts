@@ -31,13 +31,14 @@ import {
   type NewMember,
 } from '../../../src/cluster/topology/transitions.ts'
 import { ClusterLimits, type Durability, Limits, RepairLimits, ThreadLimits } from '../../../src/config.ts'
-import type { ReadResponse, ResolvedBucket } from '../../../src/replication/requests.ts'
+import type { ReadResponse, Receipt, ResolvedBucket } from '../../../src/replication/requests.ts'
 import { decodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { join, returnedVersions, type Version, type VersionSet } from '../../../src/versions/version-set.ts'
 import { isAtRest } from '../../cluster/topology/transition-invariants.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { type Counts, sumOfCounts } from '../../support/counts.ts'
+import { enableExpensiveChecks } from '../../support/expensive-checks.ts'
 import { lowerLimits } from '../../support/limits.ts'
 import { acksAt } from './acks.ts'
 import { Ambushes, type ambushKinds } from './ambushes.ts'
@@ -303,7 +304,7 @@ const servesMs = 200
 const pollMs = 5
 /** Time after the start in which the nodes have pinged each other. */
 const firstPingsMs = 1200
-/** Errors that clients cause, whatever the nodes do. */
+/** Errors that clients cause by leaving siblings, whatever the nodes do. */
 const limitCodes = new Set(['TOO_MANY_SIBLINGS', 'VERSION_SET_TOO_LARGE'])
 
 export class ClusterSim {
@@ -433,6 +434,7 @@ export class ClusterSim {
   run(): ClusterSimResult {
     const beganMs = performance.now()
     using _ = lowerLimits({ ...this.options.mergingLimits, ...this.#slowDisks?.limits })
+    using _checks = enableExpensiveChecks()
     try {
       this.start()
       this.passUntilNoticed()
@@ -487,7 +489,7 @@ export class ClusterSim {
     this.#settle()
     merging.readFinally()
     this.#watchers.checkFinal()
-    merging.history.check(this.isStrict)
+    merging.history.check(this.isStrict, this.clocks)
   }
 
   /** Strong buckets need no exchanges, so it does not wait for them. */
@@ -619,7 +621,7 @@ export class ClusterSim {
 
   /** Records that a request for a majority failed. That is a violation at a node that must serve. */
   recordFailure(at: SimNode, request: string, reason: string): void {
-    if (!this.mustServe(at) || limitCodes.has(reason)) return
+    if (!this.mustServe(at) || (this.bucket.conflict === 'siblings' && limitCodes.has(reason))) return
     this.violations.push(
       `unavailable: ${request} failed on ${at.name} at ${this.events.nowMs.toFixed(1)} ms: ${reason}`,
     )
@@ -629,6 +631,12 @@ export class ClusterSim {
   get victimId(): string | undefined {
     const isLosing = [...losingKinds, ...imageKinds].some((kind) => this.options.faults.includes(kind))
     return isLosing ? this.nodes[this.#victim]!.nodeId : undefined
+  }
+
+  /** Whether only the node that may lose data has the write. */
+  isOfVictimAlone({ nodes }: Receipt): boolean {
+    const { victimId } = this
+    return victimId !== undefined && nodes?.every(({ node }) => node === victimId) === true
   }
 
   join(name: string): void {

@@ -335,6 +335,7 @@ test('History: after a delete request, a bucket may lose data but must not show 
   later.put(0, 10)
   assert.equal(later.read(20, 30, []).ends([]), undefined)
   assert.equal(later.read(20, 30, [9]).ends([]), 'invented')
+  assert.equal(new Story({ ...siblings, deletionMs: 25 }).read(20, 30, 'present').ends([]), 'invented')
 })
 
 test('History: a value that a read saw must not vanish, even if its write failed', () => {

@@ -130,7 +130,7 @@ export type Clocks = {
 }
 
 /** Rounding error of a clock, in milliseconds. */
-const roundingMs = 2
+export const roundingMs = 2
 
 export class History {
   /** Ordered by id, from 1. */
@@ -240,8 +240,7 @@ class KeyChecker {
     }
     const isStrict = (this.#isStrict || phase !== 'during') && endedMs < space.deletionMs
     if (shown === 'present') {
-      const isPossible = endedMs >= space.deletionMs || this.#mayBePresent(observation, isStrict)
-      if (!isPossible) fail('invented', 'it has no value')
+      if (!this.#mayBePresent(observation, isStrict)) fail('invented', 'it has no value')
       return
     }
     const values = shown.map((id) => this.#originOf(id, observation, fail))

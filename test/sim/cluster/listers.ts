@@ -9,7 +9,7 @@ import type { TopologyBucket } from '../../../src/cluster/topology/topology.ts'
 import type { ListPage } from '../../../src/replication/requests.ts'
 import { acksAt } from './acks.ts'
 import type { ClusterSim } from './cluster-sim.ts'
-import { HistoryViolation, type Observation } from './history.ts'
+import { HistoryViolation, type Observation, roundingMs } from './history.ts'
 import { graceMs } from './workload.ts'
 
 type Shown = Map<string, Observation['shown']>
@@ -153,9 +153,15 @@ export class Listers {
     }
   }
 
-  /** Returns the values without a time to live. Others expire on one clock before another. */
+  /** Returns the values that cannot have expired yet. Others expire on one clock before another. */
   #lasting(shown: Observation['shown'] = []): readonly number[] {
     const { writes } = this.#sim.history
-    return shown === 'present' ? [] : shown.filter((id) => writes[id - 1]?.ttlMs === undefined).sort((a, b) => a - b)
+    const { clocks, events } = this.#sim
+    const latestMs = clocks.leaps.reduce((ms, { byMs }) => ms + byMs, events.nowMs + clocks.apartMs + roundingMs)
+    const isLasting = (id: number): boolean => {
+      const write = writes[id - 1]
+      return write?.ttlMs === undefined || write.beganMs + write.ttlMs > latestMs
+    }
+    return shown === 'present' ? [] : shown.filter(isLasting).sort((a, b) => a - b)
   }
 }

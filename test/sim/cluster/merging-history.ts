@@ -6,12 +6,23 @@
  *   kept        an acknowledged increment or put stays, unless a removal may have seen it
  *   removed     what a removal must have seen does not come back
  *
- * "May have seen" follows the messages: a delete cannot remove what was written beyond a cut.
+ * "May have seen" follows the messages: a delete cannot remove what was written beyond a cut. The copy
+ * of a hedged or failed removal can arrive at any later time, so the clocks limit it instead: it spares
+ * the writes that began after its attempt had ended (docs/merging-buckets.md).
  */
-import { HistoryViolation } from './history.ts'
+import { type Clocks, HistoryViolation, roundingMs } from './history.ts'
 
 /** By node: the latest time there of which a node may know. */
 export type Knowledge = ReadonlyMap<string, number>
+
+export type MergingAttempt = {
+  readonly node: string
+  readonly atMs: number
+  /** When its node responded, or else its deadline. The node sends it to no replica after that. */
+  endedMs: number
+  /** Becomes undefined if the attempt is known to have lacked a majority there. */
+  site: string | undefined
+}
 
 export type MergingWrite = {
   readonly label: string
@@ -23,13 +34,11 @@ export type MergingWrite = {
   readonly value?: string
   /** It removes what it has seen of the field or the key. A put does, too. */
   readonly removes: boolean
-  /** It may give the key an expiry. */
-  readonly mayExpire: boolean
+  /** Set if it may give the key an expiry. */
+  readonly ttlMs?: number | undefined
   readonly beganMs: number
-  /** `site` becomes undefined if the attempt is known to have lacked a majority there. */
-  readonly attempts: { readonly node: string; readonly atMs: number; site: string | undefined }[]
-  /** Attempts that may have applied. */
-  unsettled: number
+  /** The attempts that may have applied. */
+  readonly attempts: MergingAttempt[]
   /** Set by the response. `site` is undefined unless a majority of that site took part. */
   ack?: {
     readonly atMs: number
@@ -49,7 +58,7 @@ export type MergingRead = {
   readonly only?: string
   readonly beganMs: number
   readonly endedMs: number
-  /** The site of which it has read a majority. `all`: the replicas have converged. */
+  /** The site of which it has read a majority. `all`: it has read every replica, or they have converged. */
   readonly site: string | undefined
 }
 
@@ -58,14 +67,15 @@ export class MergingHistory {
   readonly reads: MergingRead[] = []
 
   /** Without `isStrict`, a majority may miss acknowledged writes until the end. @throws HistoryViolation */
-  check(isStrict: boolean): void {
-    const byKey = Map.groupBy(this.writes, ({ key }) => key)
+  check(isStrict: boolean, clocks: Clocks): void {
+    const applied = this.writes.filter(({ attempts }) => attempts.length > 0)
+    const byKey = Map.groupBy(applied, ({ key }) => key)
     for (const read of this.reads) {
       const writes = byKey.get(read.key) ?? []
       const names = new Set([...read.fields.keys(), ...writes.flatMap(({ field }) => field ?? [])])
       for (const name of read.only === undefined ? names : [read.only]) {
         const own = writes.filter(({ field }) => field === undefined || field === name)
-        const problem = problemOf(read, read.fields.get(name), own, isStrict)
+        const problem = problemOf(read, read.fields.get(name), own, isStrict, clocks)
         if (problem === undefined) continue
         const all = own.map(({ label, beganMs, ack }) => `\n  ${label} ${beganMs.toFixed(1)}..${ack?.atMs.toFixed(1)}`)
         throw new HistoryViolation(
@@ -81,24 +91,23 @@ function problemOf(
   text: string | undefined,
   writes: readonly MergingWrite[],
   isStrict: boolean,
+  clocks: Clocks,
 ): string | undefined {
   const isCounter = writes.some(({ digit }) => digit !== undefined)
   const digits = isCounter ? [...BigInt(text ?? 0).toString(4)].reverse() : []
   if (digits.some((digit) => digit !== '0' && digit !== '1')) return 'counted twice'
   const isShown = ({ digit, value }: MergingWrite): boolean =>
     digit === undefined ? value !== undefined && value === text : digits[digit] === '1'
-  const shown = writes.filter((write) => isShown(write) && write.beganMs <= read.endedMs && write.unsettled > 0)
+  const shown = writes.filter((write) => isShown(write) && write.beganMs <= read.endedMs)
   const count = isCounter ? digits.filter((digit) => digit === '1').length : Number(text !== undefined)
   if (shown.length !== count || (text !== undefined && count === 0)) return 'not written'
 
   const follows = (later: { beganMs: number; site: string | undefined }, { ack }: MergingWrite): boolean =>
     ack !== undefined &&
     !ack.mayBeLost &&
-    (later.site === 'all' ||
+    ((later.site === 'all' && ack.atMs <= later.beganMs) ||
       (isStrict && later.site !== undefined && later.site === ack.site && ack.atMs < later.beganMs))
-  const removals = writes.filter(
-    ({ removes, unsettled, beganMs }) => removes && unsettled > 0 && beganMs <= read.endedMs,
-  )
+  const removals = writes.filter(({ removes, beganMs }) => removes && beganMs <= read.endedMs)
   for (const write of shown) {
     // A repeat removes nothing if it finds an earlier attempt, so each attempt must have seen the write.
     const isSeenBy = ({ beganMs, attempts }: MergingWrite): boolean =>
@@ -106,21 +115,33 @@ function problemOf(
     const removal = removals.find((each) => follows(read, each) && isSeenBy(each))
     if (removal !== undefined) return `${write.label} is back after ${removal.label}`
   }
-  if (writes.some(({ mayExpire }) => mayExpire)) return undefined
+  if (writes.some((write) => mayHaveExpired(write, read, clocks))) return undefined
   // A concurrent put may hide another one, but then the field has a value.
   const mayRemove = removals.filter(({ value }) => value === undefined)
-  const mayBeRemoved = (write: MergingWrite): boolean => mayRemove.some((removal) => mayHaveSeen(removal, write))
+  const mayBeRemoved = (write: MergingWrite): boolean =>
+    mayRemove.some((removal) => mayHaveSeen(removal, write, clocks))
   // One attempt of a put may replace a value on one side of a cut. A removal of another attempt removes both.
-  const repeatedPuts = removals.filter((put) => put.value !== undefined && put.unsettled > 1 && mayBeRemoved(put))
+  const repeatedPuts = removals.filter((put) => put.value !== undefined && put.attempts.length > 1 && mayBeRemoved(put))
   for (const write of writes) {
     if ((write.digit ?? write.value) === undefined || !follows(read, write)) continue
     if (write.digit === undefined ? text !== undefined : isShown(write)) continue
-    const mayBeReplaced = repeatedPuts.some(({ attempts }) => attempts.at(-1)!.atMs >= write.beganMs)
+    const mayBeReplaced = repeatedPuts.some((put) => mayHaveSeen(put, write, clocks))
     if (!mayBeRemoved(write) && !mayBeReplaced) return `${write.label} is lost`
   }
   return undefined
 }
 
-function mayHaveSeen({ ack }: MergingWrite, { attempts }: MergingWrite): boolean {
-  return attempts.some(({ node, atMs }) => ack?.knowledge === undefined || (ack.knowledge.get(node) ?? -1) >= atMs)
+function mayHaveSeen(removal: MergingWrite, { attempts }: MergingWrite, { apartMs }: Clocks): boolean {
+  const knowledge = removal.ack?.knowledge
+  if (knowledge !== undefined) return attempts.some(({ node, atMs }) => (knowledge.get(node) ?? -1) >= atMs)
+  return removal.attempts.some(({ endedMs }) => attempts[0]!.atMs <= endedMs + apartMs + roundingMs)
+}
+
+/** An expiry can also end later writes, if their replica has not received it. A leap is longer than any TTL. */
+function mayHaveExpired({ beganMs, ttlMs }: MergingWrite, { endedMs }: MergingRead, clocks: Clocks): boolean {
+  if (ttlMs === undefined || beganMs > endedMs) return false
+  const { apartMs, leaps = [] } = clocks
+  return (
+    beganMs + ttlMs <= endedMs + apartMs + roundingMs || leaps.some(({ atMs }) => beganMs <= atMs && atMs <= endedMs)
+  )
 }

@@ -11,7 +11,7 @@ import { lowerLimits } from '../../support/limits.ts'
 import { cases, seed } from '../../tier.ts'
 import { hasKind } from './batches.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
-import { mergingPrefix, profileOf } from './profile.ts'
+import { lateRemovalsSeedOf, mergingPrefix, profileOf } from './profile.ts'
 import { type Attempt, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
@@ -331,6 +331,10 @@ test('Merging: a random run keeps all guarantees', () =>
 
 test('Merging: random runs keep all guarantees (slow)', () => {
   for (const profile of profilesOf(cases(8), false)) assertNoViolations(profile)
+})
+
+test('Merging: random runs with late removals keep all guarantees (slow)', () => {
+  for (let run = 0; run < 3 * scale; run++) assertNoViolations(profileOf(lateRemovalsSeedOf(seed + run), 200))
 })
 
 test('Merging: random runs with many writers and tiny limits keep all guarantees (slow)', () => {

@@ -1,11 +1,20 @@
-/** The clients of a merging bucket. merging-history.ts checks what they see. */
+/**
+ * The clients of a merging bucket. merging-history.ts checks what they see. With the feature
+ * `lateRemovals`, a removal reaches its first replica only after it was hedged or has timed out.
+ */
 
 import assert from 'node:assert/strict'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { mergedVersions } from '../../../src/buckets/merging/values.ts'
 import { needsNoNumber } from '../../../src/client/call.ts'
 import { NumberedWrite } from '../../../src/client/numbered-write.ts'
-import type { QuorumLevel, Receipt, ResponseValue, WriteOperation } from '../../../src/replication/requests.ts'
+import type {
+  QuorumLevel,
+  ReadResponse,
+  Receipt,
+  ResponseValue,
+  WriteOperation,
+} from '../../../src/replication/requests.ts'
 import { type WriteNumber, WriteNumbers } from '../../../src/replication/write-numbers.ts'
 import { decodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
@@ -67,7 +76,7 @@ export class MergingWorkload {
           this.finished++
           events.after(random.fraction() ** 2 * (options.thinkMsMax ?? 200), next)
         }
-        const key = random.pick(mergingKeys)
+        const key = random.pick(this.#sim.keys)
         const planned = random.chance(1, 4) ? undefined : this.#plan(key)
         if (planned === undefined) this.#read(key, this.#sim.anyServing(), done)
         else this.#write(planned, own, done)
@@ -135,10 +144,9 @@ export class MergingWorkload {
     const write: MergingWrite = {
       ...planned,
       label: `${operation.op} ${planned.digit ?? planned.value ?? planned.field ?? ''} (write ${this.history.writes.length})`,
-      mayExpire: planned.key.includes('window'),
+      ttlMs: operation.options?.ttlMs,
       beganMs: events.nowMs,
       attempts: [],
-      unsettled: 0,
     }
     this.history.writes.push(write)
     let number = library && new NumberedWrite(library, key)
@@ -151,13 +159,13 @@ export class MergingWorkload {
       if (!isAnswered && number !== undefined && attempts < attemptsMax && !sim.isHealed)
         return events.after(random.fraction() * 100, () => attempt(sim.anyServing()))
       if (number !== undefined) {
-        number.mayHaveDuplicate ||= write.unsettled > (isAnswered ? 1 : 0)
+        number.mayHaveDuplicate ||= write.attempts.length > (isAnswered ? 1 : 0)
         number.close()
       }
       done()
     }
     const attempt = (at: SimNode | undefined): void => {
-      const isRepeat = write.unsettled > 0
+      const isRepeat = write.attempts.length > 0
       attempts++
       if (at === undefined) return events.after(50, () => end(false))
       const mustServe = sim.mustServe(at) && w === undefined && !sim.isHealed && !sim.options.mergingLimits
@@ -169,20 +177,30 @@ export class MergingWorkload {
         end(false)
       }
       const isImpatient = sim.options.features?.includes('impatience') === true && random.chance(1, 6)
-      events.after(isImpatient ? random.fraction() * 150 : timeoutMs + graceMs, giveUp)
-      write.unsettled++
-      const sent = { node: at.name, atMs: events.nowMs, site: this.#siteOf(at, w, undefined) }
+      events.after(isImpatient ? random.fraction() * 150 : timeoutMs + graceMs, () => {
+        if (mustServe && !isImpatient && !signal.aborted) sim.recordFailure(at, write.label, 'no response')
+        giveUp()
+      })
+      const sent = {
+        node: at.name,
+        atMs: events.nowMs,
+        endedMs: events.nowMs + timeoutMs,
+        site: this.#siteOf(at, w, undefined),
+      }
       write.attempts.push(sent)
+      if (write.removes && write.value === undefined && sim.options.features?.includes('lateRemovals'))
+        this.#delayRemoval(write.key, at, w)
       at.request(timeoutMs, (node, leftMs) => {
         const identity = number && { ...identityOf(number), issuedAtMs, isRepeat }
         const options = { ...operation.options, w, identity, signal, timeoutMs: leftMs }
         const beganMs = events.nowMs
         node.router.mutate(node.bucket(sim.bucket.id)!, { ...operation, key, options }, (error, response) => {
           sim.note('w', write.label, error?.code ?? 'ok', 0)
-          if (error?.outcome === 'none') write.unsettled--
+          if (error?.outcome === 'none') write.attempts.splice(write.attempts.indexOf(sent), 1)
+          sent.endedMs = Math.min(sent.endedMs, events.nowMs)
           if (response !== undefined) sent.site = this.#siteOf(at, w, response.receipt)
           if (signal.aborted) return
-          if (error !== undefined && needsNoNumber(error) && write.unsettled === 0) {
+          if (error !== undefined && needsNoNumber(error) && write.attempts.length === 0) {
             signal.aborted = true
             number!.close()
             number = undefined
@@ -199,8 +217,8 @@ export class MergingWorkload {
           write.ack = {
             atMs: events.nowMs,
             site,
-            mayBeLost: sim.victimId !== undefined && receipt.acks < 2,
-            knowledge: isHedged || write.unsettled > 1 ? undefined : new Map(this.#knowledgeOf(at.name)),
+            mayBeLost: sim.isOfVictimAlone(receipt),
+            knowledge: isHedged || write.attempts.length > 1 ? undefined : new Map(this.#knowledgeOf(at.name)),
           }
           // A repeat reports the current total, which is 0 if the field has been removed.
           const fields = new Map(totals.filter((total) => total !== 0n).map((total) => [write.field!, String(total)]))
@@ -223,11 +241,22 @@ export class MergingWorkload {
     attempt(first ?? sim.anyServing())
   }
 
-  #read(key: string, at: SimNode | undefined, done = (): void => {}): void {
+  #delayRemoval(key: string, at: SimNode, w: QuorumLevel | undefined): void {
+    const sim = this.#sim
+    const first = sim.replicasOf(key)[0]!
+    if (at === first) return
+    const delayMs = sim.random.between(700, 2000)
+    // At the level `one`, the replica can continue alone, without learning of the hedged copy.
+    if (w === 'one') for (const { name } of sim.nodes) sim.network.clog(name, first.name, delayMs + 1)
+    sim.network.clog(at.name, first.name, delayMs)
+    sim.events.after(delayMs + 10, () => this.#read(key, first, undefined, 'all'))
+  }
+
+  #read(key: string, at: SimNode | undefined, done = (): void => {}, level?: QuorumLevel): void {
     const sim = this.#sim
     const { events } = sim
     if (at === undefined) return events.after(50, done)
-    const r = this.#drawLevel()
+    const r = level ?? this.#drawLevel()
     const timeoutMs = timeoutsMs.at(-1)!
     const mustServe = sim.mustServe(at) && r === undefined && !sim.isHealed
     let isWaiting = true
@@ -235,27 +264,28 @@ export class MergingWorkload {
       if (isWaiting) done()
       isWaiting = false
     }
-    events.after(timeoutMs + graceMs, end)
+    events.after(timeoutMs + graceMs, () => {
+      if (mustServe && isWaiting) sim.recordFailure(at, `get of ${key}`, 'no response')
+      end()
+    })
     at.request(timeoutMs, (node, leftMs) => {
       const beganMs = events.nowMs
       node.router.get(node.bucket(sim.bucket.id)!, Buffer.from(key), { r, timeoutMs: leftMs }, (error, response) => {
         if (error !== undefined && mustServe) sim.recordFailure(at, `get of ${key}`, error.code)
-        if (response !== undefined) {
-          assert.ok(response.values.length <= 1, 'A reader must not see siblings')
-          const label = `a read at ${at.name} at ${beganMs.toFixed(1)} ms`
-          const site = this.#siteOf(at, r, response.receipt)
-          this.history.reads.push({
-            label,
-            key,
-            fields: fieldsOf(response.values[0]),
-            beganMs,
-            endedMs: events.nowMs,
-            site,
-          })
-        }
+        if (response !== undefined) this.recordRead(at, key, beganMs, response, r)
         end()
       })
     })
+  }
+
+  /** Adds a read that has just ended to the history. */
+  recordRead(at: SimNode, key: string, beganMs: number, { values, receipt }: ReadResponse, r?: QuorumLevel): void {
+    assert.ok(values.length <= 1, 'A reader must not see siblings')
+    const label = `a read at ${at.name} at ${beganMs.toFixed(1)} ms`
+    const { hasMoves, victimId, options } = this.#sim
+    const keepsReplicas = !hasMoves && victimId === undefined && options.sites === undefined
+    const site = r === 'all' && keepsReplicas ? 'all' : this.#siteOf(at, r, receipt)
+    this.history.reads.push({ label, key, fields: fieldsOf(values[0]), beganMs, endedMs: this.#sim.events.nowMs, site })
   }
 
   readAll(at: SimNode): void {
@@ -282,11 +312,19 @@ export class MergingWorkload {
         assert.ok(!key.includes('window') || version?.expiresAtMs !== 0, `${key} has lost its expiry on ${node.name}`)
         return fieldsOf(version)
       })
+      for (const fields of views)
+        this.history.reads.push({
+          label: 'the end',
+          key,
+          fields,
+          beganMs: nowMs,
+          endedMs: sim.events.nowMs,
+          site: 'all',
+        })
       // Clocks may disagree on what has expired.
       if (key.includes('window')) continue
       for (const view of views) assert.deepEqual(view, views[0], `Replicas differ on ${key}`)
       if (views[0]!.size > 0) present.push(key)
-      this.history.reads.push({ label: 'the end', key, fields: views[0]!, beganMs: nowMs, endedMs: nowMs, site: 'all' })
     }
     let listed: string[] | SunwiseError | undefined
     sim.anyServing()!.act(({ router }) =>

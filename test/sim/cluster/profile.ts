@@ -154,8 +154,26 @@ const themes: readonly Theme[] = [
 
 export const mergingPrefix = 'merging-'
 
+/** Removals arrive after later increments. Few writes overlap, because a further removal would excuse a loss. */
+const lateRemovals = {
+  nodes: 3,
+  faults: [],
+  conflict: 'merge',
+  features: ['lateRemovals'],
+  exchangePauseMs: seldomMs,
+  keys: mergingKeys.filter((key) => /reset|map/.test(key)),
+} satisfies Partial<ClusterSimOptions>
+const lateRemovalsOneIn = 15
+
+/** Returns one of the seeds with late removals. */
+export const lateRemovalsSeedOf = (index: number): string => `${mergingPrefix}${index * lateRemovalsOneIn}`
+
 /** Runs the clients of a merging bucket in the cluster of another seed. Half of these have sites, or degrade. */
 function mergingProfileOf(seed: string, operations: number): ClusterSimOptions {
+  const index = Number(seed.slice(mergingPrefix.length)) / lateRemovalsOneIn
+  // A quorum write would tell the first replica of an acknowledged removal, so some runs use the level `one`.
+  if (index % 2 === 0) return { seed, operations, ...lateRemovals, clients: 1, thinkMsMax: 200, w: 'one' }
+  if (index % 2 === 1) return { seed, operations, ...lateRemovals, clients: 3, thinkMsMax: 600 }
   const random = new SeededRandom(`merging ${seed}`)
   const prefix = random.pick(['', sitesPrefix])
   for (;;) {

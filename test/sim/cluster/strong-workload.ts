@@ -296,7 +296,8 @@ export class StrongWorkload {
   #readOne({ id, name }: TopologyBucket, key: string): void {
     const check = ({ values, receipt }: ReadResponse): void => {
       const value = values[0] && decoder.decode(values[0].value)
-      const writes = ({ bucket, operations }: StrongRequest): boolean =>
+      const writes = ({ bucket, operations, unsettled }: StrongRequest): boolean =>
+        unsettled > 0 &&
         bucket === name &&
         operations.some(
           (each) => each.key === key && (each.op !== 'put' ? each.op === 'increment' : each.value === value),

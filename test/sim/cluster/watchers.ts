@@ -27,9 +27,7 @@ const tickMs = 100
 const convergeMs = 60_000
 const decoder = new TextDecoder()
 
-/** Values that expire do so on one clock before another. */
-const lastingOf = ({ values, etag }: ReadResponse): string | undefined =>
-  values.some(({ expiresAtMs }) => expiresAtMs !== undefined) ? undefined : keyStateOf(etag, values.length)
+const stateOf = ({ values, etag }: ReadResponse): string | undefined => keyStateOf(etag, values.length)
 
 class SimWatcher {
   readonly name: string
@@ -119,7 +117,9 @@ class SimWatcher {
         response: { kind: 'ok', results: [{ value, etag: response.etag }] },
         endedAt: endedMs,
       })
-    } else if (merging === undefined) {
+    } else if (merging !== undefined) {
+      merging.recordRead(at, key, Math.min(beganMs, endedMs), response)
+    } else {
       const space = workload.spaceOf(bucket)
       const acks = response.receipt.degraded ? 1 : acksAt(bucket.r, space)
       const viewpoint = { beganMs: Math.min(beganMs, endedMs), endedMs, acks, site: sites.countedAt(at) }
@@ -205,7 +205,7 @@ export class SimWatchers {
     for (const key of new Set([...listed.keys(), ...watcher.shown.keys()])) {
       if (!watcher.covers(key)) continue
       const [shown, wanted] = [watcher.shown.get(key), listed.get(key)]
-      const isSame = (shown && lastingOf(shown)) === (wanted && lastingOf(wanted)) && !shown === !wanted
+      const isSame = (shown && stateOf(shown)) === (wanted && stateOf(wanted)) && !shown === !wanted
       if (!isSame) return `on ${at!.name} shows ${key} as ${shown?.etag}, and a list as ${wanted?.etag}`
       if (shown?.receipt.degraded === true) return `on ${at!.name} shows ${key} as degraded`
     }

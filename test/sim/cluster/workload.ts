@@ -56,7 +56,14 @@ export const featureKinds = [
   'retries',
 ] as const
 /** Features with their own rules in a profile, or that only `--features` enables. */
-export const otherFeatureKinds = ['weakReads', 'ownResponses', 'streaks', 'redis', ...taskKinds] as const
+export const otherFeatureKinds = [
+  'weakReads',
+  'ownResponses',
+  'streaks',
+  'lateRemovals',
+  'redis',
+  ...taskKinds,
+] as const
 export type Feature = (typeof featureKinds)[number] | (typeof otherFeatureKinds)[number]
 
 type Client = ClientMemory & {
@@ -426,7 +433,7 @@ export class Workload {
     const level = (drawn.length === 1 ? r : undefined) ?? bucket.r
     const acks = acksOf(receipt, level, space)
     const site = this.#siteOf(attempt, level, receipt)
-    const isRead = this.#staysWith(acks, space) && !this.#isOfVictimAlone(receipt)
+    const isRead = this.#staysWith(acks, space) && !this.#sim.isOfVictimAlone(receipt)
     const response = { space, key: name, shown, beganMs, endedMs: events.nowMs, acks, site, isRead, after }
     history.observations.push(response)
     client.seen.set(name, { context, response })
@@ -464,7 +471,8 @@ export class Workload {
     if (!this.#features.has('ownResponses') || !isFound) return
     const hasUnseenSiblings = response.siblings > (write.kind === 'put' ? 1 : 0)
     // Expired values are left out, too, but not counted.
-    const isPartial = hasUnseenSiblings || this.#features.has('ttl')
+    const isPartial =
+      hasUnseenSiblings || history.writes.some(({ key, ttlMs }) => key === write.key && ttlMs !== undefined)
     const shown = [write.id]
     const own = {
       shown,
@@ -481,7 +489,7 @@ export class Workload {
     const { events, victimId, shardStops } = this.#sim
     const { write, options } = drawn
     const { space } = write
-    if (this.#isOfVictimAlone(receipt)) return
+    if (this.#sim.isOfVictimAlone(receipt)) return
     const level = options.w ?? attempt.bucket.w
     const majority = acksAt('quorum', space)
     const acks = acksOf(receipt, level, space)
@@ -501,12 +509,6 @@ export class Workload {
     write.witnesses = receipt.degraded ? 0 : lasting(Math.min(acksAt(level, space), readsFirst ? readAcks : acks))
     const isQuick = events.nowMs - write.beganMs < hedgeMsLeast && shardStops === attempt.shardStops
     write.hasOneVersion = write.context !== undefined && isQuick && attempt.repeats === 0
-  }
-
-  /** Whether only the node that may lose data has the write. */
-  #isOfVictimAlone({ nodes }: Receipt): boolean {
-    const { victimId } = this.#sim
-    return victimId !== undefined && nodes?.every(({ node }) => node === victimId) === true
   }
 
   /**
