@@ -16,7 +16,7 @@ import {
   type FieldEdit,
   groupsOf,
 } from './edit.ts'
-import { expireAll, isExpired, removeExpiredBefore } from './expiry.ts'
+import { expireAll, isExpired, lastExpiryOf, removeExpiredBefore } from './expiry.ts'
 import { assertState } from './invariants.ts'
 import { forgetWritesBefore, recentWriteBytes } from './recent-writes.ts'
 import {
@@ -76,6 +76,7 @@ export class StateEditor {
   /** The key's type and size. A key without a value has no type. */
   #type: MergingType | undefined
   #bytes = 0
+  #lastExpiredAtMs = 0
   #recentWritesBytes = 0
 
   constructor(state: MergingState, options: EditorOptions) {
@@ -103,6 +104,7 @@ export class StateEditor {
       expireAll(state, nowMs)
       if (!isReplicated) removeExpiredBefore(state, Number.POSITIVE_INFINITY)
     }
+    this.#lastExpiredAtMs = lastExpiryOf(state, nowMs)
     const view = new StateView(state)
     const { type } = view
     for (const key of state.fields.keys()) {
@@ -143,8 +145,7 @@ export class StateEditor {
     const dot = { actor: this.#options.dot.actor, counter: ++this.#counter }
     if (expensiveChecks.areEnabled) assert(!hasSeen(state, dot), 'An edit must get a new dot')
     const amounts = new Map<string, Tally>()
-    const lastExpiredAtMs = isExpired(state, this.#options.nowMs) ? state.expiry.atMs : state.expiredAtMs
-    const expiredAtMs = writes.some(({ edit }) => edit.setsExpiry) ? lastExpiredAtMs : 0
+    const expiredAtMs = writes.some(({ edit }) => edit.setsExpiry) ? this.#lastExpiredAtMs : 0
     let outcomes = writes.map((write) => this.#applyEdit(write, dot, amounts))
     const edits = outcomes.filter((outcome) => typeof outcome !== 'string').length
     if (edits === 0) return outcomes

@@ -25,6 +25,17 @@ import { StateView } from './view.ts'
 
 export const isExpired = ({ expiry }: MergingState, nowMs: number): boolean => expiry.atMs !== 0 && expiry.atMs <= nowMs
 
+/** Returns when values of a state last expired, or 0. A join can mark values although the key lives on. */
+export function lastExpiryOf(state: MergingState, nowMs: number): number {
+  if (isExpired(state, nowMs)) return state.expiry.atMs
+  let atMs = state.expiredAtMs
+  for (const { items, subtotals } of state.fields.values()) {
+    for (const { expiredAtMs } of items) atMs = Math.max(atMs, expiredAtMs)
+    for (const { expired } of subtotals) atMs = Math.max(atMs, expired?.atMs ?? 0)
+  }
+  return atMs
+}
+
 /** Marks all values of a state as expired. */
 export function expireAll(state: MergingState, atMs: number): void {
   // Until the marks are final, these increments can be revived, and so can their duplicates.

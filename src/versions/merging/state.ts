@@ -58,7 +58,7 @@ export type Duplicate = EditDot & {
   readonly edits: number
   /** A count of 0 marks increments that a removal has undone (unread-increments.ts). */
   readonly amounts: readonly (readonly [field: string, amount: Tally])[]
-  /** If the write sets the expiry: when the key had last expired on its replica (expiry.ts). Otherwise 0. */
+  /** If the write sets the expiry: when values had last expired on its replica (expiry.ts). Otherwise 0. */
   readonly expiredAtMs: number
 }
 

@@ -393,6 +393,14 @@ test('Merging: an extension holds although its duplicate finds the key expired',
   }
 })
 
+test('Merging: an extension holds although a join has expired the values before its duplicate', () => {
+  const counter = expiringSoon(plus(100n))
+  const east = edited(counter, 1, persisting, { writer: 7 })
+  lastMs += 200
+  const west = edited([...counter, ...edited([], 2, plus(1n))], 2, persisting, { writer: 7 })
+  assert.equal(shown(east, west), 'string =101')
+})
+
 test('Merging: the duplicate of an extension revives nothing because of an expiry that both replicas had seen', () => {
   const old = expiringSoon(plus(7n))
   lastMs += 200
