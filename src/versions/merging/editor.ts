@@ -145,7 +145,7 @@ export class StateEditor {
     const dot = { actor: this.#options.dot.actor, counter: ++this.#counter }
     if (expensiveChecks.areEnabled) assert(!hasSeen(state, dot), 'An edit must get a new dot')
     const amounts = new Map<string, Tally>()
-    const expiredAtMs = writes.some(({ edit }) => edit.setsExpiry) ? this.#lastExpiredAtMs : 0
+    const expiredAtMs = this.#expiredAtMsFor(writes)
     let outcomes = writes.map((write) => this.#applyEdit(write, dot, amounts))
     const edits = outcomes.filter((outcome) => typeof outcome !== 'string').length
     if (edits === 0) return outcomes
@@ -161,6 +161,14 @@ export class StateEditor {
     if (!isExpired(state, this.#options.nowMs)) return outcomes
     this.#measure()
     return amended(outcomes, { exists: false, expiresAtMs: 0 })
+  }
+
+  /** Returns `Duplicate.expiredAtMs` for a group. A touch of an absent key extends nothing, as if it had just expired. */
+  #expiredAtMsFor(writes: readonly EditWrite[]): number {
+    const last = writes.findLastIndex(({ edit }) => edit.setsExpiry)
+    if (last < 0) return 0
+    const findsValue = this.hasValue || writes.some(({ edit }, index) => index <= last && addsFields(edit))
+    return findsValue ? this.#lastExpiredAtMs : this.#options.nowMs
   }
 
   #typeFor({ type }: Edit): MergingType {

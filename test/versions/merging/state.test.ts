@@ -401,6 +401,14 @@ test('Merging: an extension holds although a join has expired the values before 
   assert.equal(shown(east, west), 'string =101')
 })
 
+test('Merging: an extension holds although its duplicate arrives before the key', () => {
+  const counter = expiringSoon(plus(100n))
+  const east = edited(counter, 1, persisting, { writer: 7 })
+  const west = edited([], 2, persisting, { writer: 7 })
+  lastMs += 200
+  assert.equal(shown(east, edited([...west, ...counter], 2, plus(1n))), 'string =101')
+})
+
 test('Merging: the duplicate of an extension revives nothing because of an expiry that both replicas had seen', () => {
   const old = expiringSoon(plus(7n))
   lastMs += 200
