@@ -8,7 +8,7 @@ import { isPartitionMessage } from '../../../src/replication/replica/partition-m
 import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import type { WriteOperation, WriteRequestOptions } from '../../../src/replication/requests.ts'
 import { lowerLimits } from '../../support/limits.ts'
-import { cases, seed } from '../../tier.ts'
+import { cases, seed, seeds } from '../../tier.ts'
 import { hasKind } from './batches.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { lateRemovalsSeedOf, mergingPrefix, profileOf } from './profile.ts'
@@ -334,7 +334,7 @@ test('Merging: random runs keep all guarantees (slow)', () => {
 })
 
 test('Merging: random runs with late removals keep all guarantees (slow)', () => {
-  for (let run = 0; run < 3 * scale; run++) assertNoViolations(profileOf(lateRemovalsSeedOf(seed + run), 200))
+  for (const run of seeds(3)) assertNoViolations(profileOf(lateRemovalsSeedOf(seed + run), 200))
 })
 
 test('Merging: random runs with many writers and tiny limits keep all guarantees (slow)', () => {
