@@ -25,6 +25,8 @@ type Connection = { readonly at: SimNode; readonly member: ClusterMember; watch:
 const tickMs = 100
 /** A lost notification is found within seconds, and a reset may have to wait for the one before. */
 const convergeMs = 60_000
+/** The errors of a read from a table that is damaged or unreadable. */
+const damageCodes = new Set<string>(['TABLE_CORRUPT', 'DISK_FAILED'])
 const decoder = new TextDecoder()
 
 const stateOf = ({ values, etag }: ReadResponse): string | undefined => keyStateOf(etag, values.length)
@@ -77,7 +79,8 @@ class SimWatcher {
       connection.watch = this.#hubOf(at).watch(member.bucket(bucket.id)!, bytesOf(this.key), this.isPrefix, {
         take: (event) => this.#take(connection, event),
         fail: (error) => {
-          assert.ok(error.retryable || !this.#sim.isStrict || this.#sim.victimId !== undefined, error.message)
+          const isOfDamage = damageCodes.has(error.code) && this.#sim.victimId !== undefined
+          assert.ok(error.retryable || isOfDamage, `${error.code}: ${error.message}`)
           this.connection = undefined
         },
       })
