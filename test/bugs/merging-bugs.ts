@@ -166,7 +166,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'lets a late removal count a forgotten duplicate',
     patch: inUnread('read.count < removed.count', 'false'),
-    test: stateTest('a late removal does not make a duplicate count that the key has forgotten since its read'),
+    test: stateTest('a late removal is refused if the key has forgotten a duplicate since its read'),
   },
   {
     name: 'lets repeated puts remove each other',

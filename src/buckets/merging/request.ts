@@ -46,9 +46,7 @@ const refusalTexts: Readonly<Partial<Record<EditRefusal, string>>> = {
   TOO_MANY_WRITERS:
     'The key remembers too many numbered writes to take another one. Send the write without a writeId, and do not ' +
     'repeat it. Or keep one writeId, and confirm earlier writes with sequence and openFrom',
-  TIMEOUT:
-    'The write began more than a minute ago by the clock of its replica, which no longer knows whether it has ' +
-    'applied it. Check the clocks',
+  TIMEOUT: 'The write reached its replica too late to be applied safely. If this happens often, check the clocks',
 }
 
 const fieldIsNoInteger = 'A field that the edit increments is not an integer; set it to one, or remove it'

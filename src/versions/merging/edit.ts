@@ -67,7 +67,7 @@ export const editRefusals = [
   'TIMEOUT',
   'TOO_MANY_WRITERS',
 ] as const
-/** Why an edit changed nothing. `TIMEOUT`: it is so old that an earlier attempt may be forgotten. */
+/** Why an edit changed nothing. `TIMEOUT`: it is so late that the key may have forgotten writes that it depends on. */
 export type EditRefusal = (typeof editRefusals)[number]
 
 /** The key after an edit. */

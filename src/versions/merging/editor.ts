@@ -181,15 +181,26 @@ export class StateEditor {
     const { edit } = write
     const existed = this.hasValue
     const type = this.#typeFor(edit)
-    const refusal = write.firstMs < this.#options.closedMs ? 'TIMEOUT' : this.#refusalOf(edit, type)
-    if (refusal !== undefined) return refusal
     // A write that arrives late keeps its stamp, so it replaces no item that was put after it.
-    this.#stampUs = Math.max(this.#stampUs + 1, write.timeUs)
+    const stampUs = Math.max(this.#stampUs + 1, write.timeUs)
+    const isTooLate = write.firstMs < this.#options.closedMs || !this.#canRemove(edit, type, stampUs)
+    const refusal = isTooLate ? 'TIMEOUT' : this.#refusalOf(edit, type)
+    if (refusal !== undefined) return refusal
+    this.#stampUs = stampUs
     state.vector.set(dot.actor, dot.counter)
     state.stampUs = Math.max(state.stampUs, this.#stampUs)
     this.#setExpiry(edit, dot)
     this.#editFields(write, type, dot, amounts)
     return this.#resultOf(edit, type, existed)
+  }
+
+  #canRemove({ clears, fields }: Edit, type: MergingType, stampUs: number): boolean {
+    const unread = this.#unread
+    if (unread === undefined) return true
+    if (clears) return this.#state.fields.keys().every((key) => unread.canRemove(key, stampUs))
+    return fields
+      .entries()
+      .every(([name, { removes }]) => !removes || unread.canRemove(fieldKeyOf(type, name), stampUs))
   }
 
   #refusalOf(edit: Edit, type: MergingType): EditRefusal | undefined {
@@ -220,13 +231,13 @@ export class StateEditor {
     const { expiresAtMs: atMs, setsExpiry } = edit
     if (this.hasValue) {
       if (!setsExpiry || this.#stampUs <= state.expiry.stampUs) return
-      state.expiry = { atMs, stampUs: this.#stampUs }
+      state.expiry = { atMs, stampUs: this.#stampUs, onlyLengthens: false }
     } else {
       if (!addsFields(edit)) return
       // A key that is created without an expiry must not undo one that a concurrent write sets.
       const stampUs = Math.max(state.expiry.stampUs + 1, setsExpiry || atMs !== 0 ? this.#stampUs : 0)
       state.expiredAtMs = isExpired(state, this.#options.nowMs) ? state.expiry.atMs : 0
-      state.expiry = { atMs, stampUs }
+      state.expiry = { atMs, stampUs, onlyLengthens: false }
       state.createdAtMs = Math.max(state.createdAtMs, this.#options.nowMs)
     }
     state.expiryDots = [dot]

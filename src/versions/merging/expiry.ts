@@ -74,11 +74,17 @@ const itemOf = ({ fields }: MergingState, key: string, item: Item): Item | undef
 /**
  * Whether `live` has an expiry that `state` has not applied, not even as a duplicate. Say the east extends
  * a session, and the client repeats that write in the west, where the session has just expired. That
- * duplicate came too late to extend the session, so it does not count.
+ * duplicate came too late to extend the session, so it does not count. But it does count if both
+ * replicas had found the same values expired.
  */
-function hasUnseenExpiry(live: MergingState, state: MergingState): boolean {
-  const wasInTime = ({ expiredAtMs }: Duplicate): boolean => expiredAtMs <= live.createdAtMs
-  return live.expiryDots.some((dot) => !hasSeen(state, dot) && !duplicatesIn(state, live, dot).some(wasInTime))
+export function hasUnseenExpiry(live: MergingState, state: MergingState): boolean {
+  return live.expiryDots.some((dot) => {
+    if (hasSeen(state, dot)) return false
+    const original = duplicatesIn(live, live, dot).find((each) => compareEditDots(each, dot) === 0)
+    const wasInTime = ({ expiredAtMs }: Duplicate): boolean =>
+      expiredAtMs <= live.createdAtMs || expiredAtMs === original?.expiredAtMs
+    return !duplicatesIn(state, live, dot).some(wasInTime)
+  })
 }
 
 /** Whether `state` was created after an expiry that `live` has put off, by a write that `state` has not seen. */

@@ -1,6 +1,6 @@
 /** Joins the states of a key's siblings (state.ts). */
 import { expensiveChecks } from '../../base/assert.ts'
-import { expireAll, isExpired, keepsAlive, outlives, revived, showsValueOf } from './expiry.ts'
+import { expireAll, hasUnseenExpiry, isExpired, keepsAlive, outlives, revived, showsValueOf } from './expiry.ts'
 import { assertJoinKeeps, assertState } from './invariants.ts'
 import { alignDuplicateItems, compareDuplicates } from './recent-writes.ts'
 import {
@@ -42,6 +42,8 @@ export function joinStates(siblings: readonly MergingState[], nowMs: number): Me
   const right = withValues.filter((state) => !isMistaken(state))
   const continues = right.length < withValues.length && right.some((state) => showsValueOf(joined, state))
   if (continues && endOf(latestExpiryOf(right)) > endOf(joined.expiry)) joined.expiry = latestExpiryOf(right)
+  if (continues && joined.expiry.stampUs > latestExpiryOf(right).stampUs)
+    joined.expiry = { ...joined.expiry, onlyLengthens: true }
   const newest = (continues ? right : siblings).reduce(laterCreated)
   joined.createdAtMs = newest.createdAtMs
   joined.expiredAtMs = newest.expiredAtMs
@@ -63,8 +65,17 @@ function hasValues({ fields }: MergingState): boolean {
 
 const endOf = ({ atMs }: Expiry): number => atMs || Number.POSITIVE_INFINITY
 
+const compareExpiries = (a: Expiry, b: Expiry): number =>
+  a.stampUs - b.stampUs || a.atMs - b.atMs || Number(a.onlyLengthens) - Number(b.onlyLengthens)
+
+/** Returns the expiry that was set last, unless it may only lengthen a concurrent one that is longer. */
 function latestExpiryOf(states: readonly MergingState[]): Expiry {
-  return states.map(({ expiry }) => expiry).reduce((a, b) => ((a.stampUs - b.stampUs || a.atMs - b.atMs) >= 0 ? a : b))
+  const latest = states.map(({ expiry }) => expiry).reduce((a, b) => (compareExpiries(a, b) >= 0 ? a : b))
+  if (!latest.onlyLengthens) return latest
+  const holders = states.filter(({ expiry }) => expiry.stampUs === latest.stampUs)
+  const concurrent = states.filter((state) => holders.every((holder) => hasUnseenExpiry(state, holder)))
+  const other = concurrent.length > 0 ? latestExpiryOf(concurrent) : latest
+  return endOf(other) > endOf(latest) ? other : latest
 }
 
 function joinTwo(a: MergingState, b: MergingState): MergingState {

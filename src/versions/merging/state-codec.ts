@@ -1,23 +1,21 @@
 /**
  * The stored form of a state (state.ts): the value of a version with `mergingContentType`. varint.ts has
- * the forms of numbers and texts. A `list` is a `uint` count and its items. Version 2:
+ * the forms of numbers and texts. A `list` is a `uint` count and its items. Version 3:
  *
  *     u8 version | u8 1: no field has a value, 2: the writes exceed `BucketLimits.hedgedWritesBytesMax`
- *     uint stampUs, expiry.atMs, expiry.stampUs, createdAtMs, expiredAtMs
+ *     uint stampUs, expiry.atMs, expiry.stampUs, expiry.onlyLengthens, createdAtMs, expiredAtMs
  *     list of actors   u64 id, uint counter
  *     list of dots     the writes that have set the expiry
  *     list of fields   text key | list of items | list of subtotals
  *       item           dot, uint how much earlier its stamp is, uint 2 * expiredAtMs + isJson,
  *                      text contentType, bytes value
  *       subtotal       dot, tally | watermark removed | u8 1 if a watermark expired follows
- *     list of writes   uint writer, sequence, timeMs | list of { dot, uint edits, list of { text key, tally } }
+ *     list of writes   uint writer, sequence, timeMs | list of duplicates
+ *       duplicate      dot, uint edits, expiredAtMs | list of { text key, tally }
  *
  *     dot              uint index of the actor, uint how much lower the counter is than the actor's
  *     tally            uint count, int sum
  *     watermark        uint how much lower `upTo` is than the subtotal's counter, tally, uint atMs
- *
- * Few duplicates have an `expiredAtMs`. It is stored as the count of a last tally with an empty key,
- * which no field has.
  */
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { BucketLimits } from '../../config.ts'
@@ -39,7 +37,7 @@ import {
 } from './state.ts'
 import { VarintReader, VarintWriter } from './varint.ts'
 
-const version = 2
+const version = 3
 const Flag = { isEmpty: 1, hasTooManyWrites: 2 } as const
 const counterKey = fieldKeyOf('string', '')
 const writerBytesKept = 64 * 1024
@@ -52,11 +50,6 @@ export const actorNameOf = (low: number, high: number): string =>
 function writeTally({ count, sum }: Tally): void {
   writer.uint(count)
   writer.int(sum)
-}
-
-function writeAmount(key: string, amount: Tally): void {
-  writer.shortText(key)
-  writeTally(amount)
 }
 
 function writeWatermark(watermark: Watermark, counter: number): void {
@@ -79,6 +72,7 @@ export function encodeState(state: MergingState, hasValue: boolean): Uint8Array 
   writer.uint(stampUs)
   writer.uint(expiry.atMs)
   writer.uint(expiry.stampUs)
+  writer.uint(Number(expiry.onlyLengthens))
   writer.uint(state.createdAtMs)
   writer.uint(state.expiredAtMs)
   writer.uint(vector.size)
@@ -119,10 +113,12 @@ export function encodeState(state: MergingState, hasValue: boolean): Uint8Array 
     for (const duplicate of write.duplicates) {
       writeDot(duplicate)
       writer.uint(duplicate.edits)
-      const { amounts, expiredAtMs } = duplicate
-      writer.uint(amounts.length + Number(expiredAtMs !== 0))
-      for (const [key, amount] of amounts) writeAmount(key, amount)
-      if (expiredAtMs !== 0) writeAmount('', { count: expiredAtMs, sum: 0n })
+      writer.uint(duplicate.expiredAtMs)
+      writer.uint(duplicate.amounts.length)
+      for (const [key, amount] of duplicate.amounts) {
+        writer.shortText(key)
+        writeTally(amount)
+      }
     }
   }
   const bytes = pooledCopyOf(writer.written)
@@ -139,7 +135,7 @@ class StateReader extends VarintReader {
   state(): MergingState {
     const state = emptyState()
     state.stampUs = this.#stampUs = this.uint()
-    state.expiry = { atMs: this.uint(), stampUs: this.uint() }
+    state.expiry = { atMs: this.uint(), stampUs: this.uint(), onlyLengthens: this.uint() !== 0 }
     state.createdAtMs = this.uint()
     state.expiredAtMs = this.uint()
     for (let left = this.uint(); left > 0 && !this.failed; left--) {
@@ -165,7 +161,7 @@ class StateReader extends VarintReader {
   plainCounter(): PlainCounter | undefined {
     const stampUs = this.uint()
     const expiresAtMs = this.uint()
-    this.#skipNumbers(3)
+    this.#skipNumbers(4)
     for (let left = this.uint(); left > 0 && this.skip(8); left--) this.#skipNumbers(1)
     for (let left = this.uint(); left > 0 && !this.failed; left--) this.#skipNumbers(2)
     if (this.uint() !== 1 || this.shortText() !== counterKey || this.uint() !== 0) return undefined
@@ -190,7 +186,7 @@ class StateReader extends VarintReader {
     for (let left = this.uint(); left > 0 && !this.failed; left--) {
       this.#skipNumbers(3)
       if (this.uint() !== 1) return undefined
-      this.#skipNumbers(3)
+      this.#skipNumbers(4)
       for (let amounts = this.uint(); amounts > 0 && this.skip(this.uint()); amounts--) this.#skipNumbers(2)
     }
     if (this.failed || this.remaining !== 0 || count <= 0) return undefined
@@ -256,8 +252,8 @@ class StateReader extends VarintReader {
   #duplicate(): Duplicate {
     const counter = this.#dot()
     const edits = this.uint()
+    const expiredAtMs = this.uint()
     const amounts = this.list(() => [this.shortText(), this.#tally()] as const)
-    const expiredAtMs = amounts.at(-1)?.[0] === '' ? amounts.pop()![1].count : 0
     return { actor: this.#actor, counter, edits, amounts, expiredAtMs }
   }
 }

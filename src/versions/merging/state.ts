@@ -73,7 +73,12 @@ export type RecentWrite = {
 }
 
 /** When the key expires, in milliseconds since 1970, or 0 for never. The latest stamp wins. */
-export type Expiry = { readonly atMs: number; readonly stampUs: number }
+export type Expiry = {
+  readonly atMs: number
+  readonly stampUs: number
+  /** It was chosen for a new key although the old one lived on, so a longer concurrent expiry wins. */
+  readonly onlyLengthens: boolean
+}
 
 export type MergingState = {
   /** By actor: the state has seen all its writes up to this counter. */
@@ -103,7 +108,7 @@ export const fieldKeyOf = (type: MergingType, name: string): string => mergingTy
 export const typeOfField = (key: string): MergingType => mergingTypes[key.charCodeAt(0) - 0x30]!
 
 export function emptyState(): MergingState {
-  const expiry = { atMs: 0, stampUs: 0 }
+  const expiry = { atMs: 0, stampUs: 0, onlyLengthens: false }
   return {
     vector: new Map(),
     fields: new Map(),

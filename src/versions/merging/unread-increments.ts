@@ -40,12 +40,18 @@ export class UnreadIncrements {
     forgetWritesBefore(read, Number.POSITIVE_INFINITY)
   }
 
+  /** Whether a removal can tell the increments of a field that it must spare from those that it takes. */
+  canRemove(key: string, stampUs: number): boolean {
+    const { subtotals } = this.#state.fields.get(key) ?? emptyField
+    return this.#beforeBatch.stampUs < stampUs || !subtotals.some((each) => this.#hasUnreadSurplus(key, each))
+  }
+
   /** Like `removeField` of state.ts, but spares the unread increments if they may be later than `stampUs`. */
   removeField(key: string, stampUs: number, itemsBeforeUs: number, atMs: number): void {
     const state = this.#state
     const { subtotals } = state.fields.get(key) ?? emptyField
     removeField(state, key, itemsBeforeUs, atMs)
-    if (this.#beforeBatch.stampUs < stampUs || subtotals.some((each) => this.#hasUnreadSurplus(key, each))) return
+    if (this.#beforeBatch.stampUs < stampUs) return
     const unread = subtotals.map((each) => this.#unreadPartOf(key, each, atMs))
     const { items, subtotals: removed } = state.fields.get(key) ?? emptyField
     setField(state, key, { items, subtotals: removed.map((each, index) => unread[index] ?? each) })
@@ -54,8 +60,9 @@ export class UnreadIncrements {
 
   /**
    * Whether a watermark includes a duplicate that the coordinator has not read (recent-writes.ts).
-   * A watermark from the read would make that duplicate count. But the horizon has then advanced since
-   * the read, so all replicas are in contact, and an acknowledged copy of the removal would be known here.
+   * A watermark from the read would make that duplicate count, and removing the whole subtotal would
+   * erase later increments. So the editor refuses the removal. That is rare, because the horizon must
+   * have passed the duplicate since the read.
    */
   #hasUnreadSurplus(key: string, { actor, removed }: Subtotal): boolean {
     const read = subtotalOf(this.#read, key, actor)?.removed

@@ -419,6 +419,31 @@ test('Merging: the duplicate of an extension revives nothing because of an expir
   assert.equal(shown(edited(shortened, 1, plus(1n)), duplicate), 'string =1')
 })
 
+test('Merging: the duplicate of an extension revives nothing because of a join that both replicas had seen', () => {
+  const old = expiringSoon(plus(7n))
+  lastMs += 200
+  const counter = edited([...old, ...edited([], 2, plus(100n))], 1, plus(20n))
+  const [first, duplicate] = [1, 2].map((actor) => edited(counter, actor, persisting, { writer: 7 })) as [Key, Key]
+  const shortened = edited(first, 1, touching(100))
+  lastMs += 200
+  assert.equal(shown(edited(shortened, 1, plus(1n)), duplicate), 'string =1')
+})
+
+test('Merging: the expiry of a new key does not end the old one if its extensions arrive one by one', () => {
+  const counter = expiringSoon(plus(100n))
+  const extended = edited(counter, 1, touching(300))
+  const persisted = edited(extended, 1, persisting)
+  lastMs += 200
+  const west = edited(counter, 2, { ...plus(1n), ...touching(500) })
+  const revived = edited([...west, ...extended], 2, plus(20n))
+  const shortened = edited(revived, 2, touching(100))
+  const unaware = edited(west, 3, plus(3n))
+  lastMs += 1000
+  assert.equal(shown(revived, persisted), 'string =121')
+  assert.equal(shown(revived, persisted, unaware), 'string =124')
+  assert.equal(shown(shortened, persisted), 'absent', 'An expiry that was set for the revived key holds')
+})
+
 test('Merging: a late removal takes only the increments that its coordinator has read, and those of its batch', () => {
   for (const [edits, expected] of [
     [[deleting], 'string =7'],
@@ -463,15 +488,22 @@ test('Merging: a late removal does not revive the increments that it spares', ()
   assert.equal(shown(applied(edited(later, 1, plus(20n)), 1, batch, read).key), 'string =20')
 })
 
-test('Merging: a late removal does not make a duplicate count that the key has forgotten since its read', () => {
+test('Merging: a late removal is refused if the key has forgotten a duplicate since its read', () => {
   const older = edited([], 2, plus(1000n))
   const read = edited(older, 2, plus(50n))
   const duplicates = [1, 2].flatMap((actor) => edited(read, actor, plus(1n), { writer: 1 }))
   const concurrentDelete = edited(older, 3, deleting)
   const batch = roundOf(deleting)
   horizonMs = lastMs + 1
-  for (const key of [duplicates, [...duplicates, ...concurrentDelete]])
-    assert.equal(shown(applied(edited(key, 1, plus(0n)), 1, batch, read).key), 'absent')
+  for (const [siblings, expected] of [
+    [duplicates, 'string =1058'],
+    [[...duplicates, ...concurrentDelete], 'string =58'],
+  ] as const) {
+    const later = edited(siblings, 1, plus(7n))
+    const { key, outcomes } = applied(later, 1, batch, read)
+    assert.deepEqual([shown(key), outcomes], [expected, ['TIMEOUT']])
+    assert.equal(shown(applied(later, 1, roundOf(deleting), read).key), 'absent', 'The latest write is not refused')
+  }
 })
 
 test('Merging: an increment does not expire with one of its batch that had expired before it arrived', () => {
@@ -580,10 +612,11 @@ test('Merging: states are stored, and edits travel between nodes: their bytes ne
   const [stored, operand] = [encodeState(state, true).slice(), encodeEdit(write, 99).slice()]
   const result = encodeOutcomes([outcome!], digest, noBytes).slice()
   assert.deepEqual(decodeState(stored), state)
+  for (const version of [2, 4]) assert.equal(decodeState(stored.with(0, version)), undefined)
   assert.deepEqual(decodeEdits(operand), { valueBytesMax: 99, receiver: noIdentity, record: noBytes, writes: [write] })
   assert.deepEqual(decodeOutcome(result, 0, result.length), { ...(outcome as object), digest })
   assert.deepEqual([stored, operand, result].map(hexOf), [
-    '0200c09a0c8407c09a0cc8010001040302010500000081020100000202306601000000d9040001370002306e0001000001ffffffffffffffff0701000000010001ffffffffffffffff07ac02010703ac02010000010102306e01ffffffffffffffff07',
+    '0300c09a0c8407c09a0c00c8010001040302010500000081020100000202306601000000d9040001370002306e0001000001ffffffffffffffff0701000000010001ffffffffffffffff07ac02010703ac0201000001000102306e01ffffffffffffffff07',
     '6300000000000000000000070302c09a0c648407010a000301660b0137016e04ffffffffffffffff07017201',
     '18000000000201000000020000008407c80101ffffffffffffffff07',
   ])
