@@ -75,7 +75,7 @@ export async function runBatch({ root, tier, resultsFolder }: BatchOptions, batc
     const name = `the process ended with ${signal ?? `code ${code}`} ${json === '' ? 'before' : 'after'} its last test`
     tests.push({ file: batch.name, name, outcome: 'fail', durationMs: 0 })
   }
-  if (!tests.some(isFailed)) rmSync(nodeLog, { force: true })
+  if (!tests.some(isFailed)) for (const path of [nodeLog, `${nodeLog}.old`]) rmSync(path, { force: true })
   return {
     tests,
     durationMs: performance.now() - startMs,

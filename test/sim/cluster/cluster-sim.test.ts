@@ -67,7 +67,7 @@ test('ClusterSim: all faults together cause no lost writes, resurrected deletes 
 
 test('ClusterSim: seeds of the sweep break no promise (slow)', () => sweep(firstSeed, cases(40)))
 
-test('ClusterSim: a few seeds of the sweep break no promise', () => sweep(firstSeed + 260, cases(4)))
+test('ClusterSim: a few seeds of the sweep break no promise', () => sweep(firstSeed + cases(260), cases(4)))
 
 test('ClusterSim: further seeds of the sweep break no promise (nightly)', () => sweep(firstSeed + cases(40), cases(60)))
 

@@ -334,7 +334,7 @@ test('Merging: random runs keep all guarantees (slow)', () => {
 })
 
 test('Merging: random runs with late removals keep all guarantees (slow)', () => {
-  for (const run of seeds(3)) assertNoViolations(profileOf(lateRemovalsSeedOf(seed + run), 200))
+  for (const number of seeds(3)) assertNoViolations(profileOf(lateRemovalsSeedOf(number), 200))
 })
 
 test('Merging: random runs with many writers and tiny limits keep all guarantees (slow)', () => {

@@ -299,7 +299,7 @@ function checkSeeds(first: number, count: number): void {
 
 test('Random runs with sites break no guarantee', () => checkSeeds(firstSeed, cases(4)))
 
-test('Random runs of every theme with sites break no guarantee (slow)', () =>
+test('Further random runs with sites break no guarantee (slow)', () =>
   checkSeeds(firstSeed + cases(4), cases(24)))
 
 test('A home that lost all its disks does not end its resync while the other site is cut off (slow)', () => {

@@ -199,14 +199,12 @@ const runaways = {
 for (const [what, code] of Object.entries(runaways)) {
   test(`A script that ${what} without end is stopped, changes nothing, and harms no other (slow)`, async () => {
     assert.equal(await client.call('eval', increment, 1, `{r}${what}`), 1)
-    const beganMs = performance.now()
     const before = client.call('eval', increment, 1, `{r}${what}`)
     const runaway = client.call('eval', `redis.call('set', KEYS[1], 1000) ${code}`, 1, `{r}${what}`)
     const behind = client.call('eval', increment, 1, `{r}${what}`)
     assert.match(errorIn(await runaway), /^ERR The script (was stopped|ran out of memory).* changed nothing$/)
+    // They would fail with TRYAGAIN if the runaway had held them up beyond their deadline.
     assert.deepEqual([await before, await behind], [2, 3])
-    // The replies also wait for a new thread, on a machine that may be busy.
-    assert.ok(performance.now() - beganMs < Limits.timeoutMsDefault)
     assert.equal(await client.call('get', `{r}${what}`), '3')
   })
 }
