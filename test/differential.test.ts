@@ -33,7 +33,7 @@ function bytesOfWrite(number: number, bytes: number): Buffer {
   return value
 }
 
-test('A store larger than its memory agrees with a map and LMDB after random operations (slow)', {
+test('A store larger than its memory agrees with a map and LMDB after random operations (nightly)', {
   timeout: 120_000 * scale,
 }, async (t) => {
   t.diagnostic(`SUNWISE_TEST_SEED=${seed}`)

@@ -499,7 +499,7 @@ test('Values above the size limit are refused', async () => {
   assert.equal(store.getSync('large')!.length, MiB)
 })
 
-test('Values of 16 MiB work if the store allows them (slow)', { timeout: 240_000 }, async () => {
+test('Values of 16 MiB work if the store allows them (nightly)', { timeout: 240_000 }, async () => {
   const dir = temporaryPath()
   const options = { valueBytesMax: 16 * MiB, memoryBytes: 1100 * MiB }
   const value = Buffer.alloc(16 * MiB)
@@ -535,7 +535,7 @@ test('Siblings that exceed the combined size limit are VERSION_SET_TOO_LARGE (sl
   await store.delete('heavy')
 })
 
-test('Data beyond the memory budget moves to tables and survives a restart (slow)', {
+test('Data beyond the memory budget moves to tables and survives a restart (nightly)', {
   timeout: 240_000,
 }, async () => {
   const directory = temporaryPath()
@@ -887,7 +887,7 @@ test('Changing the shard count keeps values, siblings, deletes, expiry, buckets 
   await reopened.close()
 })
 
-test('A process with an open, idle store exits by itself after its last write settled (slow)', {
+test('A process with an open, idle store exits by itself after its last write settled (nightly)', {
   timeout: 240_000,
 }, async () => {
   for (const mode of ['idle', 'pending']) {
@@ -1074,7 +1074,7 @@ class Modelled {
   }
 }
 
-test('Store behaves like a map of version sets across restarts with any number of shards (slow)', {
+test('Store behaves like a map of version sets across restarts with any number of shards (nightly)', {
   timeout: 600_000 * scale,
 }, async () => {
   const dir = temporaryPath()

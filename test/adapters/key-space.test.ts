@@ -67,7 +67,7 @@ async function assertNoTags(store: Store, bucket: string): Promise<void> {
   assert.ok(stored.length >= keys.length && stored.every((key) => !key.includes('{')))
 }
 
-test('Adapters with long keys, braces and unpaired surrogates (slow)', (t) =>
+test('Adapters with long keys, braces and unpaired surrogates (nightly)', (t) =>
   runChecks(t, {
     keyv: async (store) => {
       const keyv = keyvAdapter(store)

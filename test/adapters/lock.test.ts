@@ -174,7 +174,7 @@ test('Lock: renewal and loss (slow)', (t) =>
     },
   }))
 
-test('Lock: turns (slow)', (t) =>
+test('Lock: turns (nightly)', (t) =>
   runChecks(t, {
     'the longest waiter takes the reservation from a later one': async (store) => {
       const holder = await acquireLock(store, 'a', long)

@@ -148,7 +148,7 @@ for (const [kind, options] of [
   })
 }
 
-test('Watch over HTTP sends events and heartbeats, and ends when its user is removed (slow)', async () => {
+test('Watch over HTTP sends events and heartbeats, and ends when its user is removed (nightly)', async () => {
   const root = temporaryDirectory()
   const adminFile = join(root, 'admin')
   writeFileSync(adminFile, 'root:open sesame')
@@ -181,7 +181,7 @@ test('Watch over HTTP sends events and heartbeats, and ends when its user is rem
   assert.match(problem!, /^event: problem\ndata: .*"code":"UNAUTHENTICATED"/)
 })
 
-test('A watcher goes on with a replaced token, and ends with a revoked one (slow)', async () => {
+test('A watcher goes on with a replaced token, and ends with a revoked one (nightly)', async () => {
   const root = temporaryDirectory()
   const [adminFile, tokenFile] = [join(root, 'admin'), join(root, 'token')]
   writeFileSync(adminFile, 'root:open sesame')

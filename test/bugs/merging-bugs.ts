@@ -47,7 +47,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'prefers a removal that lacks the duplicates',
     patch: inJoin('a.count - b.count', 'b.count - a.count'),
-    test: model,
+    test: stateTest('a duplicate counts once if only one of two replicas has forgotten its write'),
   },
   {
     name: 'applies an edit that may have been forgotten',

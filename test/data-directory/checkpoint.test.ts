@@ -262,7 +262,7 @@ test('a checkpoint gets its name only after all its files are synced, and no sto
   await rejectsWith(openStore(killed), 'CATALOG_CORRUPT')
 })
 
-test('a checkpoint to a full disk fails with DISK_FULL, and leaves nothing (slow)', async () => {
+test('a checkpoint to a full disk fails with DISK_FULL, and leaves nothing (nightly)', async () => {
   const parent = temporaryPath()
   const target = join(parent, 'checkpoint')
   await using store = await openStore(temporaryPath())
@@ -282,7 +282,7 @@ test('a checkpoint to a full disk fails with DISK_FULL, and leaves nothing (slow
   assert.deepEqual(await findingsOf(target), [])
 })
 
-test('only one checkpoint runs at a time, and an aborted checkpoint releases its files (slow)', async () => {
+test('only one checkpoint runs at a time, and an aborted checkpoint releases its files (nightly)', async () => {
   const data = temporaryPath()
   await using store = await openStore(data)
   await fill(store, 0, keys, 1)

@@ -77,7 +77,7 @@ test('checkDirectory() and doctor report damaged files, and nothing if all is in
   assert.deepEqual(readdirSync(join(root, 'checkpoints')), [])
 })
 
-test('doctor reports table damage that the node has found, also after the node stopped (slow)', async () => {
+test('doctor reports table damage that the node has found, also after the node stopped (nightly)', async () => {
   const data = join(root, 'noted')
   await makeData(data)
   const tables = join(data, 'tables')
@@ -104,7 +104,7 @@ test('doctor reports table damage that the node has found, also after the node s
   assert.deepEqual([state, /block \d+ at byte \d+ is damaged/.test(detail)], ['bad', true], detail)
 })
 
-test('checkTables() stops if the node no longer holds the tables (slow)', async () => {
+test('checkTables() stops if the node no longer holds the tables (nightly)', async () => {
   const data = join(root, 'pinned')
   await makeData(data)
   const opened = await pinFiles(data)

@@ -106,7 +106,7 @@ test('Each missing or emptied log file is noticed: after a crash, a restore and 
   assert.match(await salvage(copyOf(partial, (path) => !path.endsWith('/log'))), /its writes are lost/)
 })
 
-test('A missing catalog is refused, and missing tables are reported (slow)', async () => {
+test('A missing catalog is refused, and missing tables are reported (nightly)', async () => {
   const dir = temporaryPath()
   await using store = await open({ ...options, dir, durability: 'os' })
   for (let key = 0; key < 70; key++) await store.put(`key ${key}`, new Uint8Array(1_000_000), { timeoutMs: 60_000 })
@@ -125,7 +125,7 @@ test('A missing catalog is refused, and missing tables are reported (slow)', asy
   assert.equal(await isDoctorContent(dir), false)
 })
 
-test('A log that has shrunk can be backed up, recovered and filled again (slow)', async () => {
+test('A log that has shrunk can be backed up, recovered and filled again (nightly)', async () => {
   const dir = temporaryPath()
   const store = await open({ ...options, dir, memoryBytes: 256 * 2 ** 20 })
   const overwrite = async (times: number): Promise<void> => {

@@ -100,7 +100,7 @@ async function actorOf(directory: string): Promise<string> {
   }
 }
 
-test('a damaged block affects only its own keys, and salvage drops its partition (slow)', async () => {
+test('a damaged block affects only its own keys, and salvage drops its partition (nightly)', async () => {
   const { directory, tables } = copy()
   flip(join(directory, 'tables', tables[0]!), 100_000)
   const first = await readAll(directory)
@@ -121,7 +121,7 @@ test('a damaged block affects only its own keys, and salvage drops its partition
   await createCheckpoint(directory, join(root, 'checkpoint'))
 })
 
-test('a missing table file is reported at startup, and salvage continues without it (slow)', async () => {
+test('a missing table file is reported at startup, and salvage continues without it (nightly)', async () => {
   const { directory, tables } = copy()
   unlinkSync(join(directory, 'tables', tables[0]!))
   const first = await readAll(directory)

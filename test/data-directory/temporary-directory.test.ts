@@ -61,7 +61,7 @@ test('open() refuses names that are not meant as directories', async () => {
   }
 })
 
-test('A temporary store that is still open is removed when the process exits (slow)', async (t) => {
+test('A temporary store that is still open is removed when the process exits (nightly)', async (t) => {
   const parent = ownTmpdir(t)
   const writes = `const store = await open({ temporary: true }); await store.put('a', 1); store.put('b', 2)`
   for (const [end, code] of [
@@ -73,7 +73,7 @@ test('A temporary store that is still open is removed when the process exits (sl
   }
 })
 
-test('A temporary store removes the directories of killed processes, and no others (slow)', async (t) => {
+test('A temporary store removes the directories of killed processes, and no others (nightly)', async (t) => {
   const parent = ownTmpdir(t)
   await using running = await open({ temporary: true })
   const nameOf = (suffix: string): string => join(parent, `sunwise-temporary-${suffix}`)
@@ -96,7 +96,7 @@ test('A temporary store removes the directories of killed processes, and no othe
   assert.equal((await running.put('a', 1)).siblings, 1)
 })
 
-test('No thread of a temporary store syncs, but a store that opens later does (slow)', async (t) => {
+test('No thread of a temporary store syncs, but a store that opens later does (nightly)', async (t) => {
   const parent = ownTmpdir(t)
   const hook = `
     import fs from 'node:fs'

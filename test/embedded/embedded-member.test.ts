@@ -104,7 +104,7 @@ test('open() with `join` makes applications members: each serves all keys, and w
   assert.equal(textOf(results[1]?.entry?.value), 'yes')
 })
 
-test('A reopened member catches up on missed writes, and a leaving member hands over its data (slow)', async () => {
+test('A reopened member catches up on missed writes, and a leaving member hands over its data (nightly)', async () => {
   const log: string[] = []
   const logger = { ...applicationLogger(log), info: () => {} }
   await using first = await openAt('stays', { peer: '127.0.0.1:0', logger })
@@ -198,7 +198,7 @@ test('open() refuses invalid member options, and a start that waits for others c
   assert.equal(alone.peerAddress, undefined)
 })
 
-test('An application that returns with an empty disk says what it waits for, and gives up (slow)', async (t) => {
+test('An application that returns with an empty disk says what it waits for, and gives up (nightly)', async (t) => {
   await using first = await openAt('stays', { peer: '127.0.0.1:0' })
   const setup = { peer: `127.0.0.1:${await unusedPort()}`, join: [first.peerAddress!] }
   await using lost = await openAt('lost', setup)

@@ -158,7 +158,7 @@ test('A pending putBucket() call keeps the process alive (slow)', {
   assert.equal(stdout, 'done\n')
 })
 
-test('Synchronous reads return values that only a slow disk holds (slow)', { timeout: 120_000 }, async (t) => {
+test('Synchronous reads return values that only a slow disk holds (nightly)', { timeout: 120_000 }, async (t) => {
   // All threads consider the disk slow, so they leave reads to the pool.
   const mayWait = t.mock.method(InlineReadPolicy.prototype, 'mayWait', () => false)
   await using store = await open({ ...options(), memoryBytes: 68 * 1024 * 1024, durability: 'os' })

@@ -18,7 +18,7 @@ test('A member of a cluster works under fake timers that begin after its start (
   await useStore(member, 'member', (ms) => t.mock.timers.tick(ms))
 })
 
-test('The library and the client work if fake timers are installed before they load (slow)', async () => {
+test('The library and the client work if fake timers are installed before they load (nightly)', async () => {
   const code = `
     const { mock } = require('node:test')
     mock.timers.enable()

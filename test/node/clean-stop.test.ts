@@ -94,7 +94,7 @@ for (const [what, left, damage] of damages) {
   })
 }
 
-test('An intact log opens after repeated clean stops, and with another number of shards (slow)', async () => {
+test('An intact log opens after repeated clean stops, and with another number of shards (nightly)', async () => {
   const dir = copyOf()
   for (let start = 0; start < 3; start++) {
     const store = await open({ ...options, dir })

@@ -155,7 +155,7 @@ test('A small store can replace and delete all its keys on a full disk (slow)', 
   if (found !== undefined) assert.deepEqual(found, { freeBlocks: 0, keys: [] })
 })
 
-test('A server on a full disk refuses growing writes with 507, and recovers when space is freed (slow)', {
+test('A server on a full disk refuses growing writes with 507, and recovers when space is freed (nightly)', {
   timeout: 120_000,
 }, (t) => {
   const found = onSmallDisk(t, program, 'main.ts') as Findings | undefined

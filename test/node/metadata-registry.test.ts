@@ -72,7 +72,7 @@ test('MetadataRegistry never assigns or retires the reserved bucket id of hints'
   assert.equal(isRetired(known, hintBucketId), false)
 })
 
-test('MetadataRegistry keeps the limits on tokens, users and buckets under concurrent changes (slow)', async () => {
+test('MetadataRegistry keeps the limits on tokens, users and buckets under concurrent changes (nightly)', async () => {
   const registry = new MetadataRegistry(new NodeRecord(new SimCatalog()), MiB, async () => {}, testLog())
   await registry.putFirstAdmin('root', 'hash')
   const exceed = (limit: number, change: (index: number) => Promise<unknown>) =>

@@ -99,7 +99,7 @@ const atRest = (server: RunningServer, members: number): Promise<void> =>
 const seesAll = (server: RunningServer): Promise<void> =>
   until('it sees all members', async () => !/ down /.test(await sunwise(server, 'cluster members')))
 
-test('A node joins after a preview, is removed by force, and rejoins only on command (slow)', async () => {
+test('A node joins after a preview, is removed by force, and rejoins only on command (nightly)', async () => {
   await using cluster = new Operated()
   const a = await cluster.start('a', [])
   await a.joined
@@ -153,7 +153,7 @@ test('A node joins after a preview, is removed by force, and rejoins only on com
   assert.equal((await requestAt(a.address.port, false, 'GET', pathOf('key 9'))).body.toString(), 'value 9')
 })
 
-test('Three nodes report tasks, repair on demand, change weights and zones, and expose metrics (slow)', async () => {
+test('Three nodes report tasks, repair on demand, change weights and zones, and expose metrics (nightly)', async () => {
   await using cluster = new Operated()
   const a = await cluster.start('ra', [], { zone: 'one' })
   await a.joined

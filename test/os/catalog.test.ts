@@ -182,7 +182,7 @@ test('HostCatalog.open() reports CATALOG_CORRUPT if the file is missing, truncat
   await assert.rejects(HostCatalog.open(path), { code: 'DISK_FAILED' })
 })
 
-test('checkCatalogFile() fails only with a coded error on randomly damaged files (slow)', async (t) => {
+test('checkCatalogFile() fails only with a coded error on randomly damaged files (nightly)', async (t) => {
   const path = await filledDirectory(t)
   const file = join(path, 'data.mdb')
   const whole = readFileSync(file)
@@ -211,7 +211,7 @@ test('checkCatalogFile() fails only with a coded error on randomly damaged files
   assert.ok(refused > 20 * scale, `${refused} refused`)
 })
 
-test('checkCatalogFile(): LMDB can read every damaged file that passes the check (slow)', {
+test('checkCatalogFile(): LMDB can read every damaged file that passes the check (nightly)', {
   timeout: 300_000,
 }, async (t) => {
   const path = await filledDirectory(t)

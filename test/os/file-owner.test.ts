@@ -11,7 +11,7 @@ import { temporaryDirectory } from '../support/temporary-directory.ts'
 const nobody = 65_534
 const skip = process.getuid?.() !== 0 && 'only root can create files in the name of another user'
 
-test("What root creates in another user's directories belongs to that user (slow)", { skip }, async (t) => {
+test("What root creates in another user's directories belongs to that user (nightly)", { skip }, async (t) => {
   const home = temporaryDirectory(t)
   const dir = join(home, 'data')
   mkdirSync(dir)

@@ -76,7 +76,7 @@ test('A disk whose directory was replaced touches no file of the new one', async
   assert.deepEqual(contentOf(path), before)
 })
 
-test('A store and its checkpoint follow neither chdir nor a re-pointed link (slow)', async (t) => {
+test('A store and its checkpoint follow neither chdir nor a re-pointed link (nightly)', async (t) => {
   const [first, second, elsewhere] = [made('app', 'first'), made('app', 'second'), made('elsewhere')]
   const current = join(root, 'app', 'current')
   symlinkSync(first, current)

@@ -20,7 +20,7 @@ test('workerOptions() drops preloads and inspectors, and keeps what loading and 
   assert.deepEqual(Object.keys(options.env), ['TZ', 'NODE_COMPILE_CACHE'])
 })
 
-test("The application's preloads run in no thread of a store (slow)", async (t) => {
+test("The application's preloads run in no thread of a store (nightly)", async (t) => {
   const cwd = temporaryDirectory(t)
   for (const name of ['a', 'b', 'c', 'd']) {
     writeFileSync(join(cwd, `${name}.cjs`), `require('node:fs').writeSync(1, '${name}')`)

@@ -23,7 +23,7 @@ const limitMs = 120_000 + megabytes * 2_000
 const storedValue = (index: number): Buffer =>
   hash('shake128', `${index}`, { outputEncoding: 'buffer', outputLength: valueBytes })
 
-test('A backup of five nodes under load survives the death of its endpoint, and is restored onto two (slow)', {
+test('A backup of five nodes under load survives the death of its endpoint, and is restored onto two (nightly)', {
   timeout: 3 * limitMs,
 }, async (t) => {
   const root = temporaryDirectory(t)

@@ -23,7 +23,7 @@ type Line = {
   readonly readCode?: string
 }
 
-test('An embedded store survives two disk errors and fails with WORKERS_FAILED on the third (slow)', {
+test('An embedded store survives two disk errors and fails with WORKERS_FAILED on the third (nightly)', {
   timeout: 240_000,
 }, async (t) => {
   const root = temporaryDirectory(t)

@@ -143,7 +143,7 @@ test(`Server: ${kills} kills while data goes to tables, and tables are compacted
   assert.ok(tables.size >= kills / 2, `Only ${tables.size} tables were created`)
 })
 
-test('Server: a kill during an import loses no acknowledged record (slow)', async (context) => {
+test('Server: a kill during an import loses no acknowledged record (nightly)', async (context) => {
   const directory = temporaryDirectory(context)
   const flags = ['--shards', '2', '--memory', '140mb']
   const records = 2000

@@ -4,11 +4,11 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { connect } from '../../src/client/connect.ts'
 import { until } from '../support/wait.ts'
-import { scale, seed } from '../tier.ts'
+import { cases, seed } from '../tier.ts'
 import { TorturedCluster } from '../torture/tortured-cluster.ts'
 
-const increments = 20_000 * scale
-const cuts = Math.min(10, 2 * scale)
+const increments = cases(20_000)
+const cuts = Math.min(10, cases(2))
 const keys = Array.from({ length: 32 }, (_, index) => `counter${index}`)
 const callersPerSite = 96
 const siteOfNode = ['east', 'east', 'east', 'west', 'west', 'west']

@@ -103,7 +103,7 @@ test('A second server on the same port fails with ADDRESS_IN_USE, and the first 
   assert.equal((await first.request('PUT', pathOf('key'), 'value')).status, 204)
 })
 
-test('A second server on the same directory fails with DIRECTORY_LOCKED and the pid of the first (slow)', {
+test('A second server on the same directory fails with DIRECTORY_LOCKED and the pid of the first (nightly)', {
   timeout: 120_000,
 }, async () => {
   const directory = temporaryPath()
@@ -167,7 +167,7 @@ test('--redis serves the bucket strong, with the same rules for its address as -
   assert.equal(failureOf(await second.end()).code, 'ADDRESS_IN_USE')
 })
 
-test('Changing --shards keeps every key, delete, content type and expiry (slow)', { timeout: 240_000 }, async () => {
+test('Changing --shards keeps every key, delete, content type and expiry (nightly)', { timeout: 240_000 }, async () => {
   const directory = temporaryPath()
   const contexts = new Map<string, string>()
   const shardCounts = [1, 3, 2]
@@ -198,7 +198,7 @@ test('Changing --shards keeps every key, delete, content type and expiry (slow)'
   }
 })
 
-test('Data beyond the memory budget is served from tables, after a kill, too (slow)', {
+test('Data beyond the memory budget is served from tables, after a kill, too (nightly)', {
   timeout: 240_000,
 }, async () => {
   const directory = temporaryPath()
@@ -228,7 +228,7 @@ test('Data beyond the memory budget is served from tables, after a kill, too (sl
   await check(again)
 })
 
-test('A start fails with the file and offset of log damage, unless --salvage is given (slow)', {
+test('A start fails with the file and offset of log damage, unless --salvage is given (nightly)', {
   timeout: 240_000,
 }, async () => {
   const directory = temporaryPath()

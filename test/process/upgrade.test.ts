@@ -118,7 +118,7 @@ describe('An upgrade to a release with other formats (slow)', () => {
     builds.next = buildWith(nextRelease)
   })
 
-  test('two sites upgrade node by node with a rollback, and no request fails', async () => {
+  test('two sites upgrade node by node with a rollback, and no request fails (nightly)', async () => {
     const options = { random: new SeededRandom('upgrade'), hasHook: false, roundTripMs: 10, log: () => {} }
     await using cluster = new TorturedCluster({ ...options, program: programOf('old') })
     await cluster.begin(6, [], ['east', 'east', 'east', 'west', 'west', 'west'])

@@ -82,7 +82,7 @@ test('Work: a write of one field costs about one copy of the value', () => {
   }
 })
 
-test('Work: a transaction beyond the limit has no replies, and changes nothing (slow)', () => {
+test('Work: a transaction beyond the limit has no replies, and changes nothing (nightly)', () => {
   const unhashed = times(1000, (index) => String(index).padStart(16_384, 'a')).join(' ')
   const transactions = [
     times(100, () => 'append text a'),

@@ -245,7 +245,7 @@ test('Shard: memory and log reclaim the space of dropped hints (slow)', () => {
   assert.deepEqual(listed(fixture), [])
 })
 
-test('Shard: hints are flushed to tables and read from them, and merges remove dropped hints (slow)', () => {
+test('Shard: hints are flushed to tables and read from them, and merges remove dropped hints (nightly)', () => {
   const random = new SeededRandom('hints tables')
   const disk = diskOf('hints tables')
   const catalog = new SimCatalog({ random: random.fork('catalog'), completions: 'immediate' })

@@ -9,7 +9,7 @@ import { ListFixture } from './list-fixture.ts'
 const deadKeys = 110_000
 const liveEvery = 11
 
-test('A list over many deleted keys ends pages early, and its cursor leads to all live keys (slow)', () => {
+test('A list over many deleted keys ends pages early, and its cursor leads to all live keys (nightly)', () => {
   // Compactions fail in this fixture. They would remove the deleted keys.
   const lists = new ListFixture({ seed: 1, segments: 60 })
   const { fixture } = lists

@@ -54,7 +54,7 @@ test('Lists of ranges merge memory and tables, in both directions and on a disk 
   }
 })
 
-test('Lists of ranges use the key order of a large tag, also one that does not fit its memory (slow)', () => {
+test('Lists of ranges use the key order of a large tag, also one that does not fit its memory (nightly)', () => {
   const names = namesOf(30_000)
   for (const isCut of [false, true]) {
     const fixture = new ListFixture({ seed: 3, segments: isCut ? 60 : 140, hasTables: false })

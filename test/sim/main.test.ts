@@ -8,7 +8,7 @@ function run(...words: string[]): { readonly status: number | null; readonly std
   return spawnSync(process.execPath, [join(import.meta.dirname, 'main.ts'), ...words], { encoding: 'utf8' })
 }
 
-test('npm run sim: the last line is a JSON result, and equal arguments give equal runs (slow)', () => {
+test('npm run sim: the last line is a JSON result, and equal arguments give equal runs (nightly)', () => {
   const words = ['--seed', '7', '--nodes', '4', '--ops', '60', '--faults', 'loss,kill']
   const [first, second] = [run(...words), run(...words)]
   assert.equal(first.status, 0, first.stdout + first.stderr)
@@ -29,7 +29,7 @@ test('npm run sim: the last line is a JSON result, and equal arguments give equa
   assert.equal(JSON.parse(second.stdout.trim().split('\n').at(-1)!).hash, result.hash)
 })
 
-test('npm run sim: a scenario is printed as it runs, and unknown arguments are refused (slow)', () => {
+test('npm run sim: a scenario is printed as it runs, and unknown arguments are refused (nightly)', () => {
   const { status, stdout } = run('--scenario', 'siblings')
   assert.equal(status, 0)
   const written = readFileSync(join(import.meta.dirname, '..', 'scenarios', 'siblings.txt'), 'utf8')

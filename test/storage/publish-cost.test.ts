@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 
-test('Store: staging, publishing and reading a record with one version allocate nothing (slow)', () => {
+test('Store: staging, publishing and reading a record with one version allocate nothing (nightly)', () => {
   const script = fileURLToPath(new URL('./publish-cost.ts', import.meta.url))
   const output = execFileSync(process.execPath, ['--no-concurrent-recompilation', script], { encoding: 'utf8' })
   const { stage, publish, read } = JSON.parse(output)

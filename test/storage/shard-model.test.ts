@@ -105,18 +105,18 @@ runModel('data beyond memory, of all durabilities, loses no more than it may (sl
   ...beyondMemory,
   durabilities: ['sync', 'interval', 'os'],
 })
-runModel('data beyond memory, with a slow disk and catalog (slow)', 6, 6000, {
+runModel('data beyond memory, with a slow disk and catalog (nightly)', 6, 6000, {
   ...beyondMemory,
   completions: 'queued',
   durabilities: ['sync', 'os'],
 })
-runModel('data beyond memory in two shards (slow)', 4, 8000, {
+runModel('data beyond memory in two shards (nightly)', 4, 8000, {
   ...beyondMemory,
   shards: 2,
   keys: 800,
   durabilities: ['sync', 'os'],
 })
-runModel('data beyond memory, dealt to one to three shards at starts, loses no more than it may (slow)', 4, 8000, {
+runModel('data beyond memory, dealt to one to three shards at starts, loses no more than it may (nightly)', 4, 8000, {
   ...beyondMemory,
   shards: 3,
   keys: 800,

@@ -170,7 +170,7 @@ test('Store: putting and deleting new keys never fills it, because tombstones ar
   }
 })
 
-test('Store: random writes near the memory budget never block the store or lose data (slow)', () => {
+test('Store: random writes near the memory budget never block the store or lose data (nightly)', () => {
   fc.assert(
     fc.property(fc.integer(), fc.integer({ min: 1, max: 4000 }), (seed, sizeMax) => {
       const { fixture, disk } = openFixture()

@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Durability } from '../../src/config.ts'
 import { type DiskCallKind, SimCrash } from '../sim/sim-disk.ts'
-import { scale } from '../tier.ts'
+import { cases, isFullSize, scale } from '../tier.ts'
 import { logWorkload, type StorageWorkload, type StorageWorkloadOptions } from './workload/storage-workload.ts'
 
 type Mode = Pick<StorageWorkloadOptions, 'durabilities' | 'completions' | 'preallocate'>
@@ -34,7 +34,7 @@ function add(sum: Sum, run: StorageWorkload): void {
 
 /** Returns which calls of a kind to fail: all of them, or an even sample with a small scale. */
 function pointsOf(count: number, seed: number): number[] {
-  const step = Math.max(1, Math.round(count / (60 * scale)))
+  const step = Math.max(1, Math.round(count / cases(60)))
   return Array.from({ length: count }, (_, index) => index + 1).filter((point) => point % step === seed % step)
 }
 
@@ -117,7 +117,7 @@ for (const [name, mode] of Object.entries(modes)) {
     const sum: Sum = {}
     for (const seed of seeds) {
       const { changesTotal } = countCalls(mode, seed).disk
-      for (let change = 1; change <= changesTotal; change++) {
+      for (let change = 1; change <= changesTotal; change += isFullSize ? 1 : 3) {
         const run = logWorkload({ ...mode, seed, crashAtChange: change })
         explain(`seed ${seed}, power cut in change ${change}`, () => {
           assert.throws(() => run.run(), SimCrash)
@@ -132,7 +132,7 @@ for (const [name, mode] of Object.entries(modes)) {
   })
 }
 
-test('Store: a power cut or full disk while log files grow loses nothing that was promised (slow)', () => {
+test('Store: a power cut or full disk while log files grow loses nothing that was promised (nightly)', () => {
   const mode = { ...modes['sync']!, seed: 1, segmentBytes: 64 * 1024 }
   const plain = logWorkload({ ...mode })
   plain.run()

@@ -32,7 +32,7 @@ for (let version = oldest; version <= newest; version++) {
 }
 
 for (let version = 1; version <= newest; version++) {
-  test(`The stored backup of cluster version ${version} is restored (slow)`, async () => {
+  test(`The stored backup of cluster version ${version} is restored (nightly)`, async () => {
     const directory = temporaryPath()
     await using server = await ServerProcess.start(directory)
     // Users are restored only into a store that has some.

@@ -9,7 +9,7 @@ import { createRing } from '../../src/base/ring-buffer.ts'
 import { RingConsumer } from '../../src/base/ring-consumer.ts'
 import { RingProducer } from '../../src/base/ring-producer.ts'
 import { reserveInRing, sendCopy } from '../support/ring-send.ts'
-import { scale } from '../tier.ts'
+import { cases, scale } from '../tier.ts'
 import type { Role, Traffic } from './ring-peer.ts'
 import { CheckingConsumer, consume, Draw, defaultTraffic, messageBytesMax, Peer, pause, produce } from './ring-peer.ts'
 
@@ -59,7 +59,7 @@ for (const { name, capacityBytes, traffic: part } of runs) {
   for (const role of ['produce', 'consume'] as const) {
     test(`Another thread ${role}s: ${name} (slow)`, deadline, async () => {
       const traffic: Traffic = { ...defaultTraffic, ...part, seed: role === 'produce' ? 11 : 12 }
-      const scaled = { ...traffic, messages: Math.ceil(traffic.messages * scale) }
+      const scaled = { ...traffic, messages: cases(traffic.messages) }
       const region = createRing(capacityBytes)
       await using peer = new Peer(role, region, scaled)
       const ours = await (role === 'produce' ? consume : produce)(region, peer.bell, scaled)
@@ -122,7 +122,7 @@ test('No wake-up is lost in 100,000 rounds of ping-pong where both sides sleep (
   console.log(`both asleep: ${(((performance.now() - startMs) * 1000) / rounds).toFixed(1)} us a round, ${wakes} wakes`)
 })
 
-test('No wake-up is lost when messages arrive while the consumer falls asleep (slow)', deadline, async () => {
+test('No wake-up is lost when messages arrive while the consumer falls asleep (nightly)', deadline, async () => {
   const rounds = Math.ceil(100_000 * scale)
   const wakes = await alternate('response polled', rounds, { producerPauseMax: 4_000, consumerPauseMax: 6_000 })
   console.log(`falling asleep: ${wakes} wakes in ${rounds} rounds`)
@@ -130,7 +130,7 @@ test('No wake-up is lost when messages arrive while the consumer falls asleep (s
 })
 
 test(
-  'No wake-up is lost when atomic accesses are delayed while the consumer falls asleep (slow)',
+  'No wake-up is lost when atomic accesses are delayed while the consumer falls asleep (nightly)',
   deadline,
   async () => {
     const rounds = Math.ceil(50_000 * scale)

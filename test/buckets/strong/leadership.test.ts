@@ -35,7 +35,7 @@ function secondsUntilReturn({ sim }: SimClient, other: SimNode, share: number): 
   return Math.round((sim.events.nowMs - beganMs) / 1000)
 }
 
-test('Leadership: a node leads its share again 30 s after its return, and no request fails meanwhile (slow)', () => {
+test('Leadership: a node leads its share again 30 s after its return, and no request fails meanwhile (nightly)', () => {
   const { sim, client, leader } = simCluster('returns', { nodes: 4 })
   const shares = sim.nodes.map(ledBy)
   assert.equal(

@@ -146,7 +146,7 @@ test('import reads all primaries of a Redis Cluster (slow)', needsRedis, async (
   assert.deepEqual(await clientOf(t, server.redisPort).mget('b', 'a'), ['first', 'second'])
 })
 
-test('import checks the certificate of rediss://, and takes REDISCLI_AUTH (slow)', needsRedis, async (t) => {
+test('import checks the certificate of rediss://, and takes REDISCLI_AUTH (nightly)', needsRedis, async (t) => {
   const { certificate, key, authority } = await createCertificate(temporaryDirectory(t), 'localhost')
   const port = await unusedPort()
   const tls = [

@@ -85,7 +85,7 @@ test('Membership: no member is marked dead when 10 % of the packets are lost (sl
   assert.deepEqual(dead, [])
 })
 
-test('Membership: no member is marked dead under loss and stalls when probes need new connections (slow)', () => {
+test('Membership: no member is marked dead under loss and stalls when probes need new connections (nightly)', () => {
   const sim = cluster('connections', 100)
   sim.network.roundTripMs = 40
   sim.network.lossOneIn = 20
@@ -187,7 +187,7 @@ test('Membership: a broken link between two members causes no suspicion', () => 
   assert.deepEqual(sim.observations, [])
 })
 
-test('Membership: a member with a bad connection suspects others less often (slow)', (t) => {
+test('Membership: a member with a bad connection suspects others less often (nightly)', (t) => {
   const accusations = [membershipDefaults.awarenessMax, 1].map((awarenessMax) => {
     const sim = new MembershipSim('deaf', { awarenessMax })
     sim.start(30)

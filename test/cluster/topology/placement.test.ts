@@ -157,7 +157,7 @@ test('placeReplicas(): the load of each node is within one replica of its fair s
   }
 })
 
-test('placeReplicas(): placements are valid for any number of partitions, also after a join (slow)', () => {
+test('placeReplicas(): placements are valid for any number of partitions, also after a join (nightly)', () => {
   for (const partitions of [1, 16, 64, 4096, 16384]) {
     for (const nodes of [1, 2, 3, 7]) {
       const before = membersOf(nodes, false, 2)
@@ -170,7 +170,7 @@ test('placeReplicas(): placements are valid for any number of partitions, also a
   }
 })
 
-test('placeReplicas(): joins, leaves and weight changes move little more than the fair share (slow)', () => {
+test('placeReplicas(): joins, leaves and weight changes move little more than the fair share (nightly)', () => {
   for (const isMixed of [false, true]) {
     for (const nodes of nodeCounts) {
       for (const { name, before, after, fair } of changes(nodes, isMixed)) {

@@ -181,7 +181,7 @@ function settledAtOnce(nodes: number, partitions: number): Topology {
   return given(finish({ ...planned, partitions: moved }))
 }
 
-test('Topology codec: large partition tables survive encoding and decoding (slow)', (t) => {
+test('Topology codec: large partition tables survive encoding and decoding (nightly)', (t) => {
   for (const [nodes, partitions] of [
     [1, 1024],
     [3, 1024],
@@ -204,7 +204,7 @@ test('Topology codec: large partition tables survive encoding and decoding (slow
   }
 })
 
-test('Topology codec: more than 256 members are encoded with two-byte indexes (slow)', () => {
+test('Topology codec: more than 256 members are encoded with two-byte indexes (nightly)', () => {
   const topology = settledAtOnce(300, 1024)
   assert.equal(topology.members.length, 300)
   assert.deepEqual(decodeTopology(encodeTopology(topology)), topology)

@@ -64,7 +64,7 @@ function seriesOf(text: string): Map<string, number> {
   return new Map(lines.map((line) => [line.split(' ')[0]!, Number(line.split(' ')[1])]))
 }
 
-test('Metrics: a node counts the requests of its application and its clients, and its keys (slow)', async () => {
+test('Metrics: a node counts the requests of its application and its clients, and its keys (nightly)', async () => {
   await using store = await open({ dir: `${root}/alone`, shards: 2, http: '127.0.0.1:0' })
   await using client = connect({ endpoints: [store.url!] })
   for (const each of [store, client]) {

@@ -8,7 +8,7 @@ import { MemberFixture } from './member-fixture.ts'
 
 const names = ['a', 'b', 'c']
 
-test('Every member acts on a change of buckets once it has returned (slow)', async (context) => {
+test('Every member acts on a change of buckets once it has returned (nightly)', async (context) => {
   await using fixture = new MemberFixture()
   // With two shards, the workers serve HTTP.
   const twoShards = { shards: 2, memoryBytes: 192 * 2 ** 20 }

@@ -7,7 +7,7 @@ import { succeed, sunwise } from '../../cli/run-command.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
 
-test('Commands operate a cluster of applications through --data-dir, and show no node id (slow)', async () => {
+test('Commands operate a cluster of applications through --data-dir, and show no node id (nightly)', async () => {
   const root = temporaryDirectory()
   const options = { shards: 1, memoryBytes: 128 * 2 ** 20, durability: 'os' } as const
   const local = `--data-dir ${join(root, 'one')} --timeout 30s`

@@ -318,7 +318,7 @@ test('A member cut off from the others stays ready and warns that some keys are 
   await until('all is well again', async () => (await warnings()) === undefined)
 })
 
-test('Workers serve r=1 reads while node threads are stuck, with contexts valid on all nodes (slow)', async () => {
+test('Workers serve r=1 reads while node threads are stuck, with contexts valid on all nodes (nightly)', async () => {
   const peers = new PeersDouble()
   await using started = new Started()
   const first = await begin({ started, peers, shards: 2 }, 'stuck a', [])
@@ -348,7 +348,7 @@ test('Workers serve r=1 reads while node threads are stuck, with contexts valid 
   }
 })
 
-test('Each batch result reports its acks and whether fallbacks were used (slow)', async () => {
+test('Each batch result reports its acks and whether fallbacks were used (nightly)', async () => {
   const peers = new PeersDouble()
   await using started = new Started()
   // With two shards the workers serve HTTP, so results cross threads.
@@ -399,7 +399,7 @@ test('Each batch result reports its acks and whether fallbacks were used (slow)'
   }
 })
 
-test('A member refuses to start with a corrupt catalog row and names the row (slow)', async () => {
+test('A member refuses to start with a corrupt catalog row and names the row (nightly)', async () => {
   const peers = new PeersDouble()
   {
     await using started = new Started()
@@ -455,7 +455,7 @@ test('A member told to join another cluster stops and says why (slow)', async ()
   await until('it ends', async () => log.some((line) => line.startsWith('fatal: Cannot join')))
 })
 
-test('Members that all restart under new addresses find each other and agree on the addresses (slow)', async () => {
+test('Members that all restart under new addresses find each other and agree on the addresses (nightly)', async () => {
   const overTcp = (): OpenPeers => tcpPeers({ listen: { host: '127.0.0.1', port: 0 } })
   const peers = { at: overTcp }
   const names = ['moves a', 'moves b', 'moves c']
@@ -497,7 +497,7 @@ test('Members that all restart under new addresses find each other and agree on 
   }
 })
 
-test('Members with certificates admit only nodes certified by the same authority (slow)', async () => {
+test('Members with certificates admit only nodes certified by the same authority (nightly)', async () => {
   const authority = new Authority('cluster')
   const log: string[] = []
   const certified = (by: Authority) => ({
@@ -554,7 +554,7 @@ test('A node that is closed during its admission to a cluster starts no more wor
   )
 })
 
-test('Nodes join by themselves, serve every key and share all buckets (slow)', async () => {
+test('Nodes join by themselves, serve every key and share all buckets (nightly)', async () => {
   const peers = new PeersDouble()
   const log: string[] = []
   await using started = new Started()

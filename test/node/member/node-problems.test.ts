@@ -10,7 +10,7 @@ const MiB = 1024 * 1024
 
 const statusAt = (fixture: MemberFixture, name: string): Promise<ClusterStatus> => fixture.read(name, '/v1/status')
 
-test('A node whose --value-max stops its join is named everywhere, and a restart ends the join (slow)', async () => {
+test('A node whose --value-max stops its join is named everywhere, and a restart ends the join (nightly)', async () => {
   await using fixture = new MemberFixture()
   const large = { valueBytesMax: 8 * MiB, memoryBytes: 512 * MiB }
   const path = '/v1/kv/default/large?timeout=60s'

@@ -162,7 +162,7 @@ test('Every member applies a change of users, at once or when it returns (slow)'
   })
 })
 
-test('Changes that are requested at a member without a majority (slow)', async (context) => {
+test('Changes that are requested at a member without a majority (nightly)', async (context) => {
   await using fixture = new UsersFixture()
   await fixture.foundWithRoot()
   await fixture.call('a', root, 'PUT /v1/buckets/kept {}')
@@ -236,7 +236,7 @@ test('Changes that are requested at a member without a majority (slow)', async (
   })
 })
 
-test('A node with an admin file gives its admin to an open cluster, and is never open (slow)', async () => {
+test('A node with an admin file gives its admin to an open cluster, and is never open (nightly)', async () => {
   await using fixture = new UsersFixture()
   await (await fixture.start('a', [])).joined
   assert.equal(await fixture.status('a'), 200)

@@ -62,7 +62,7 @@ test('the lock of a thread that crashed expires', async () => {
   assert.ok((await withHashLock(async () => process.hrtime.bigint())) > expiry)
 })
 
-test('new passwords are limited, and a login does not wait for all of them (slow)', async () => {
+test('new passwords are limited, and a login does not wait for all of them (nightly)', async () => {
   let hashed = 0
   const hash = (): Promise<number> => hashPassword('correct horse').then(() => hashed++)
   const waiting = Array.from({ length: passwordHashesWaitingMax }, hash)

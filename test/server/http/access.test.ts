@@ -146,7 +146,7 @@ test('The limit to buckets holds however the name is encoded', async () => {
   )
 })
 
-test('No odd target, and no earlier request of an admin, leads into another bucket (slow)', async (t) => {
+test('No odd target, and no earlier request of an admin, leads into another bucket (nightly)', async (t) => {
   await using harness = await start()
   const head = (line: string, secret?: string): string =>
     `${line} HTTP/1.1\r\nHost: localhost\r\n${secret === undefined ? '' : `Authorization: Bearer ${secret}\r\n`}`

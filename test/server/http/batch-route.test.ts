@@ -279,7 +279,7 @@ test('A batch that fails as a whole returns a single problem document', async ()
   assert.equal((await harness.json('POST', `${path}?w=4`, { body, headers: json }))['code'], 'BAD_QUORUM')
 })
 
-test('Batch parsing does not depend on how the body is split into chunks (slow)', async () => {
+test('Batch parsing does not depend on how the body is split into chunks (nightly)', async () => {
   const key = fc.uint8Array({ minLength: 1, maxLength: 6 }).map((bytes) => Buffer.from(bytes).toString('base64url'))
   const value = fc.uint8Array({ maxLength: 30 })
   const operation = fc.oneof(

@@ -175,7 +175,7 @@ test('an authenticator with a sole token accepts nothing else, even if the store
   }
 })
 
-test('a password that is no longer in use is not in a heap snapshot (slow)', async (t) => {
+test('a password that is no longer in use is not in a heap snapshot (nightly)', async (t) => {
   const { users, credentials, counts } = setUp(t)
   const bytes = randomBytes(12)
   const header = (): string => basic('ann', bytes.toString('hex'))

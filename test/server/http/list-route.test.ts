@@ -127,7 +127,7 @@ test('An NDJSON list streams every key as one line across pages (slow)', async (
   assert.equal(page.headers['content-type'], 'application/json')
 })
 
-test('An NDJSON list waits for a slow reader and stops when the client disconnects (slow)', async () => {
+test('An NDJSON list waits for a slow reader and stops when the client disconnects (nightly)', async () => {
   await using harness = await Harness.start()
   fill(harness, 4000, 10_000)
   const socket = connect(harness.port, '127.0.0.1')

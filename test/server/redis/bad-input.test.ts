@@ -6,7 +6,7 @@ import { Limits } from '../../../src/config.ts'
 import { testLog } from '../../support/event-log.ts'
 import { commandText, type Resp, RespClient, startRedisServer } from '../../support/redis.ts'
 import { within } from '../../support/wait.ts'
-import { scale, seed } from '../../tier.ts'
+import { cases, scale, seed } from '../../tier.ts'
 
 const writes = ['SET k changed', 'DEL k', 'INCRBY n 5', 'MSET k 1 n 2', 'FLUSHDB SYNC', 'EXPIRE k 0'].map((line) =>
   line.split(' '),
@@ -43,7 +43,7 @@ test('Redis port: damaged frames get errors, and change nothing (slow)', { timeo
   using witness = await RespClient.connect(server.port)
   await witness.call('MSET', 'k', 'kept', 'n', '1')
   const logged = log.length
-  let left = 10_000 * scale
+  let left = cases(10_000)
   const attack = async (random: SeededRandom): Promise<void> => {
     while (left > 0) {
       const frames = [damagedFrame(random)]

@@ -12,7 +12,7 @@ import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { TestProcess } from '../../support/test-process.ts'
 import { unusedPort } from '../../support/unused-port.ts'
 import { until } from '../../support/wait.ts'
-import { scale, seed } from '../../tier.ts'
+import { cases, seed } from '../../tier.ts'
 
 type Args = readonly string[]
 
@@ -117,7 +117,7 @@ describe('Sunwise replies like redis-server (slow)', { skip }, () => {
       }
 
       for (const reply of await both(['hello', `${version}`])) assert.equal(reply instanceof Map, version === 3)
-      for (let round = 0; round < 4000 * scale; round++) {
+      for (let round = 0; round < cases(4000); round++) {
         if (random.chance(1, 10)) await transact()
         const args = draw(random)
         const [ours, theirs] = await both(args)

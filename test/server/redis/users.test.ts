@@ -58,7 +58,7 @@ describe('Users of the Redis port are separate (slow)', () => {
     assert.equal(await ada.call('EVALSHA', sha, 0), 'of ada')
   })
 
-  test('Scripts that wait in a pipeline fail once their user is demoted', async (t) => {
+  test('Scripts that wait in a pipeline fail once their user is demoted (nightly)', async (t) => {
     const client = await connectAs(t, 'demoted', 3)
     const endless = Array.from({ length: 4 }, () => client.call('EVAL', 'while true do end', 1, 'key'))
     const write = client.call('EVAL', "return redis.call('set', KEYS[1], 1)", 1, 'key')

@@ -33,7 +33,7 @@ test('Blind writes: overlapping writes show one value, through faults and wrong 
   checkRun({ seed: `blind ${firstSeed}` })
 })
 
-test('Blind writes: no read shows siblings, at any level and while partitions move (slow)', () => {
+test('Blind writes: no read shows siblings, at any level and while partitions move (nightly)', () => {
   for (let index = 0; index < cases(4); index++) {
     const seed = `blind ${firstSeed} ${index}`
     checkRun({ seed, w: 'one', degrades: true })

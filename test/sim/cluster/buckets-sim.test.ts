@@ -138,7 +138,7 @@ test('Buckets: deleting a bucket removes all its data, and a new one of the same
   }
 })
 
-test('Buckets: a cluster with one or two replicas loses no keys when a node leaves (slow)', () => {
+test('Buckets: a cluster with one or two replicas loses no keys when a node leaves (nightly)', () => {
   const scattered = Array.from({ length: 200 }, (_, index) => `{${index}}key`)
   for (const replicationFactor of [1, 2]) {
     // No exchanges during this test.

@@ -13,7 +13,7 @@ function recordsAt({ shard: { store } }: SimNode): number {
 }
 
 for (const consistency of ['available', 'strong'] as const) {
-  test(`Churn: ${consistency} buckets hold fewer keys than two minutes write, and none at rest (slow)`, () => {
+  test(`Churn: ${consistency} buckets hold fewer keys than two minutes write, and none at rest (nightly)`, () => {
     const perSecond = 10
     const keys = Array.from({ length: 300 * perSecond }, (_, index) => `{tag${index % 8}}${index}`)
     const sim = new ClusterSim({ seed: 'churn', nodes: 3, operations: 0, faults: [], keys, consistency })
@@ -68,7 +68,7 @@ test('Churn: purging waits for a replica that is up but lacks the delete (slow)'
   sim.dispose()
 })
 
-test('Churn: equal roots close the gap of a lost write, so that later deletes are purged (slow)', () => {
+test('Churn: equal roots close the gap of a lost write, so that later deletes are purged (nightly)', () => {
   const sim = new ClusterSim({ seed: 'gap', nodes: 3, operations: 0, faults: [], keys: ['key'], hintBytesMax: 1 })
   const client = new SimClient(sim).start()
   const [first, , last] = sim.nodes as [SimNode, SimNode, SimNode]

@@ -182,7 +182,7 @@ function receiptOf(sim: ClusterSim, { receipt }: { readonly receipt: Receipt }):
   return { ...receipt, nodes: nodes.sort((a, b) => (a.node < b.node ? -1 : 1)) }
 }
 
-test('Coordinator: siblings too large for one record can still be read and replaced (slow)', () => {
+test('Coordinator: siblings too large for one record can still be read and replaced (nightly)', () => {
   const sim = new ClusterSim({
     seed: 'too large',
     nodes: 3,

@@ -46,7 +46,7 @@ test('Lists: under all faults, acknowledged keys are listed once and deleted key
   run('lists', 3, 4, { faults: faultKinds })
 })
 
-test('Lists: with data in tables, acknowledged keys are listed once and deleted keys never (slow)', () => {
+test('Lists: with data in tables, acknowledged keys are listed once and deleted keys never (nightly)', () => {
   run('lists over tables', 2, 3, { faults: ['loss', 'kill', 'pause'], hasManyKeys: true, operations: 1200 })
 })
 

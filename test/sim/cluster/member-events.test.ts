@@ -76,7 +76,7 @@ test('The log advises the removal of a site, not of one node, if no node of that
   assert.match(siteIsCut, /no node of its site "west" responds.* sunwise cluster remove --site west$/)
 })
 
-test('Nodes log the writes that they keep for a member, and its resync on a copied directory (slow)', (t) => {
+test('Nodes log the writes that they keep for a member, and its resync on a copied directory (nightly)', (t) => {
   const sim = started(t)
   const [first, , third] = sim.nodes as [SimNode, SimNode, SimNode]
   third.stop()
@@ -99,7 +99,7 @@ test('Nodes log a repair that an operator requests (slow)', (t) => {
   assert.deepEqual(named(first, 'repair.'), ['repair.started', 'repair.finished'])
 })
 
-test('Members log a node that joins and leaves (slow)', (t) => {
+test('Members log a node that joins and leaves (nightly)', (t) => {
   const sim = started(t, 4)
   const [first] = sim.nodes as [SimNode]
   const joiner = { nodeId: idOf('n3') }

@@ -76,7 +76,7 @@ function untilDeleted(client: SimClient): void {
   }
 }
 
-test('Moves: after a join and a leave all data is intact, and former replicas have deleted theirs (slow)', (t) => {
+test('Moves: after a join and a leave all data is intact, and former replicas have deleted theirs (nightly)', (t) => {
   const client = simCluster('moved', { sliceBytesMin: 16_384 })
   const { sim } = client
   const keys = keyOfEach()

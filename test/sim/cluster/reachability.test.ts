@@ -122,7 +122,7 @@ for (const [name, strike] of Object.entries(faults)) {
   })
 }
 
-test('Reachability: reads, writes and lists succeed within 500 ms while a node fails and returns (slow)', () => {
+test('Reachability: reads, writes and lists succeed within 500 ms while a node fails and returns (nightly)', () => {
   // The faults of a single link alternate between the sizes.
   const runs = Object.entries(faults).flatMap(([name, strike], index) =>
     (index < 3 ? [3, 5] : [index % 2 === 0 ? 3 : 5]).map((nodes) => ({ name, strike, nodes })),

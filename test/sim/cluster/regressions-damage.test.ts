@@ -607,7 +607,7 @@ test('Regression: an unreadable block stays while a replica is down, and may com
   assertAllHeld(client)
 })
 
-test('Regression: nothing is discarded while the disks of all replicas fail every read (slow)', () => {
+test('Regression: nothing is discarded while the disks of all replicas fail every read (nightly)', () => {
   const { client, sim } = filled('disks away')
   for (const node of sim.nodes) {
     node.disk.fail({ kind: 'read', error: 'EIO', times: Number.POSITIVE_INFINITY })

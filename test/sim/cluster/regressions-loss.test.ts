@@ -264,7 +264,7 @@ test('Regression: a restored node does not reuse dots while the node that knows 
     for (const node of [first!, second!, third!]) assert.equal(client.held(node, name), name, node.name)
 })
 
-test('A node that restarts a thousand times keeps its actor: dot sets and contexts do not grow (slow)', () => {
+test('A node that restarts a thousand times keeps its actor: dot sets and contexts do not grow (nightly)', () => {
   const client = simCluster('many starts')
   const { sim } = client
   const [first, , third] = sim.replicasOf(key)

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { RepairCostFixture } from './repair-cost.ts'
 
-test('AntiEntropy: repair traffic grows with the number of differing keys, not with the data size (slow)', (t) => {
+test('AntiEntropy: repair traffic grows with the number of differing keys, not with the data size (nightly)', (t) => {
   const fixture = new RepairCostFixture()
   for (const [differing, perKeyMax] of [
     [1, 2550],

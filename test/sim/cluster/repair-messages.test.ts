@@ -60,7 +60,7 @@ const bounds = [
 
 for (const { nodes, ...most } of bounds) {
   for (const change of ['join', 'leave'] as const) {
-    test(`Repair messages: few are needed when one of ${nodes} nodes with little data ${change}s (slow)`, (t) => {
+    test(`Repair messages: few are needed when one of ${nodes} nodes with little data ${change}s (nightly)`, (t) => {
       const sim = filledCluster(nodes, change === 'join' ? nodes - 1 : nodes)
       const [before, beganMs] = [sim.topology, sim.events.nowMs]
       const counts = messagesOf(sim, () => {
@@ -79,7 +79,7 @@ for (const { nodes, ...most } of bounds) {
   }
 }
 
-test('Repair messages: an idle cluster compares all its partitions with one request per peer (slow)', (t) => {
+test('Repair messages: an idle cluster compares all its partitions with one request per peer (nightly)', (t) => {
   const sim = filledCluster(3, 3)
   const beganMs = sim.nodes[0]!.clock.epochMs()
   const isCompared = (): boolean =>

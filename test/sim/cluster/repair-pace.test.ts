@@ -7,7 +7,7 @@ import { ClusterSim } from './cluster-sim.ts'
 import { tapData } from './message-tap.ts'
 import { SimClient } from './sim-client.ts'
 
-test('Moves: lost messages delay only their own partitions (slow)', (t) => {
+test('Moves: lost messages delay only their own partitions (nightly)', (t) => {
   const sim = new ClusterSim({ seed: 'pace', nodes: 4, members: 3, operations: 0, faults: [], exchangePauseMs: 500 })
   const client = new SimClient(sim).start()
   for (let index = 0; index < 300; index++) client.put(sim.nodes[0]!, `key${index}`, 'value')

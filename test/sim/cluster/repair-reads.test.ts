@@ -25,7 +25,7 @@ function listLeaf({ sim, partition }: LargePartition, at: SimNode, leaf: number)
 }
 
 for (const data of [largeValues, smallValues]) {
-  test(`Repair reads: listing a leaf takes a few reads per table, with values of ${data.valueBytes} bytes (slow)`, (t) => {
+  test(`Repair reads: listing a leaf takes a few reads per table, with values of ${data.valueBytes} bytes (nightly)`, (t) => {
     using large = new LargePartition({ ...data, nodes: 2 }).fill()
     const at = large.replicas[0]!
     const tables = at.shard.store.tables.snapshot.stats.length
@@ -41,7 +41,7 @@ for (const data of [largeValues, smallValues]) {
   })
 }
 
-test('Repair reads: building a hash tree reads no values (slow)', (t) => {
+test('Repair reads: building a hash tree reads no values (nightly)', (t) => {
   using large = new LargePartition({ ...largeValues, nodes: 2 }).fill()
   const shares = large.sharesRead(() => {
     large.restart(large.sim.nodes[0]!)
@@ -52,7 +52,7 @@ test('Repair reads: building a hash tree reads no values (slow)', (t) => {
   assert.equal(shares[1], 0)
 })
 
-test('Repair reads: repairing a few keys reads a small share of their partition (slow)', (t) => {
+test('Repair reads: repairing a few keys reads a small share of their partition (nightly)', (t) => {
   using large = new LargePartition(largeValues).fill()
   const missed = large.keys.slice(0, 3)
   large.writeWithout(large.replicas[2]!, missed)
@@ -61,7 +61,7 @@ test('Repair reads: repairing a few keys reads a small share of their partition 
   large.assertEqual(missed)
 })
 
-test('Repair reads: the nodes that ask and the node that responds all keep the repair rate (slow)', (t) => {
+test('Repair reads: the nodes that ask and the node that responds all keep the repair rate (nightly)', (t) => {
   const [bytesPerSecond, windowSeconds] = [10_000, 10]
   using _ = lowerLimits({ repairStepBytes: 8192 })
   using large = new LargePartition({ ...smallValues, repairBytesPerSecond: bytesPerSecond }).fill()

@@ -37,7 +37,7 @@ for (const shardBlocks of [true, false]) {
     return large
   }
 
-  describe(`Repair on slow disks, with ${shardBlocks ? 'blocking' : 'asynchronous'} reads (slow)`, () => {
+  describe(`Repair on slow disks, with ${shardBlocks ? 'blocking' : 'asynchronous'} reads (nightly)`, () => {
     test('rests after a fill under load', (t) => {
       using large = onSlowDisks(new LargePartition(data))
       const shares = large.sharesRead(() => {

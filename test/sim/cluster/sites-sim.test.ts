@@ -168,7 +168,7 @@ test('Writes that a crash of a whole site kept from crossing count as lag, and a
   assert.deepEqual(client.values(west[0]!, 'key'), ['value'])
 })
 
-test('A link that is too slow for the writes turns them into hints, and fails none (slow)', () => {
+test('A link that is too slow for the writes turns them into hints, and fails none (nightly)', () => {
   const { sim, client, east, west } = inSites('slow link', [3, 3], { linkMs: 600 })
   const count = 6000
   for (let first = 0; first < count; first += 500) {
@@ -247,7 +247,7 @@ test('The home moves without a failed request, also with writes that have not cr
   for (const key of keys) assert.deepEqual(client.values(west[0]!, key), ['old home'])
 })
 
-test('A site is added and removed under writes, and takes none with it (slow)', () => {
+test('A site is added and removed under writes, and takes none with it (nightly)', () => {
   const { sim, client, east, west } = inSites('add and remove', [3, 3], { members: 3 })
   for (const key of keys) client.put(east[0]!, key, 'early')
   sim.changeMembers(west.map(({ name }) => ({ type: 'join', ...sim.joiner(name) })))
@@ -299,10 +299,9 @@ function checkSeeds(first: number, count: number): void {
 
 test('Random runs with sites break no guarantee', () => checkSeeds(firstSeed, cases(4)))
 
-test('Further random runs with sites break no guarantee (slow)', () =>
-  checkSeeds(firstSeed + cases(4), cases(24)))
+test('Further random runs with sites break no guarantee (slow)', () => checkSeeds(firstSeed + cases(4), cases(24)))
 
-test('A home that lost all its disks does not end its resync while the other site is cut off (slow)', () => {
+test('A home that lost all its disks does not end its resync while the other site is cut off (nightly)', () => {
   const { sim, client, east } = inSites('empty home', [3, 3], { consistency: 'strong', exchangePauseMs: 100 })
   client.put(east[0]!, 'key', 'old')
   sim.pass(2000)
@@ -367,7 +366,7 @@ for (const [when, lose] of Object.entries(losses)) {
   })
 }
 
-test('A write counts as lag, and reaches the other site, if the node that took it leaves (slow)', () => {
+test('A write counts as lag, and reaches the other site, if the node that took it leaves (nightly)', () => {
   const { sim, client, east, west } = inSites('leaver', [4, 3])
   const [first, leaver] = [east[0]!, east[3]!]
   sim.sites.cutOff('west')
@@ -382,7 +381,7 @@ test('A write counts as lag, and reaches the other site, if the node that took i
   for (const key of keys) assert.deepEqual(client.values(west[0]!, key, 'quorum'), ['value'])
 })
 
-test('Writes that wait for a cut link leave room for local ones (slow)', () => {
+test('Writes that wait for a cut link leave room for local ones (nightly)', () => {
   const { sim, client, east } = inSites('room')
   sim.sites.cutOff('west')
   for (let index = 0; index < ThreadLimits.pendingRequestsMax + 500; index++) {

@@ -39,7 +39,7 @@ for (const shardBlocks of [true, false]) {
 }
 
 for (const prefix of ['', strongPrefix, sitesPrefix, mergingPrefix, watchPrefix]) {
-  test(`Slow disks: seeds like ${prefix}7 keep all guarantees, and come to rest (slow)`, () => {
+  test(`Slow disks: seeds like ${prefix}7 keep all guarantees, and come to rest (nightly)`, () => {
     const count = cases(2)
     const all = Array.from({ length: 10 * count }, (_, index) =>
       profileOf(prefix + slowDiskNumberOf(seed + index), 200),

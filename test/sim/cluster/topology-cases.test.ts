@@ -297,7 +297,7 @@ test('Topology cases: concurrent changes at different nodes apply once each, wit
 })
 
 for (const consistency of ['available', 'strong'] as const) {
-  test(`Topology cases: a lower replication factor keeps ${consistency} writes that a replica missed (slow)`, () => {
+  test(`Topology cases: a lower replication factor keeps ${consistency} writes that a replica missed (nightly)`, () => {
     const client = simCluster('lower', { nodes: 3, consistency, exchangePauseMs: 1e9 })
     const { sim } = client
     const [first, , behind] = sim.nodes as [SimNode, SimNode, SimNode]

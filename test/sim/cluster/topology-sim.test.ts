@@ -33,7 +33,7 @@ test('ClusterSim: membership changes under all faults lose no writes and undo no
 })
 
 for (const consistency of ['available', 'strong'] as const) {
-  test(`ClusterSim: ${consistency} buckets keep their guarantees while the replication factor changes (slow)`, () => {
+  test(`ClusterSim: ${consistency} buckets keep their guarantees while the replication factor changes (nightly)`, () => {
     let changed = 0
     for (const seed of seeds(2)) {
       const sim = start(`replicas ${seed}`, {
@@ -54,7 +54,7 @@ for (const consistency of ['available', 'strong'] as const) {
   })
 }
 
-test('ClusterSim: sweep seeds with one membership change break no guarantee (slow)', () => {
+test('ClusterSim: sweep seeds with one membership change break no guarantee (nightly)', () => {
   let changed = 0
   for (const seed of seeds(3)) {
     const profile = profileOf(String(seed), 400)
@@ -72,7 +72,7 @@ test('ClusterSim: sweep seeds with one membership change break no guarantee (slo
   assert.ok(changed > 0, `of the seeds from ${firstSeed} on`)
 })
 
-test('ClusterSim: a cluster grows from 1 to 3 members and shrinks to 1 while nodes crash (slow)', () => {
+test('ClusterSim: a cluster grows from 1 to 3 members and shrinks to 1 while nodes crash (nightly)', () => {
   for (const seed of seeds(1)) {
     const sim = start(`grow ${seed}`, { members: 1 })
     sim.start()

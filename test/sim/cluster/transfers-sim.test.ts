@@ -217,7 +217,7 @@ function transferMs(lagMs: readonly [number, number], hasClients = true): number
   return chunks.at(-1)!.atMs - chunks[0]!.atMs
 }
 
-test('Transfers: slow down only if requests have become slower since they began (slow)', () => {
+test('Transfers: slow down only if requests have become slower since they began (nightly)', () => {
   const fullSpeedMs = transferMs([0, 0])
   const ratios = [transferMs([0, 40]), transferMs([40, 40]), transferMs([0, 40], false)].map((ms) => ms / fullSpeedMs)
   assert.deepEqual(

@@ -137,7 +137,7 @@ test('Coordinator: a blind delete removes a value that the first replica missed 
     assert.ok(['†', undefined].includes(client.held(node, 'key')), node.name)
 })
 
-test('Coordinator: a sequential blind writer creates no siblings while nodes crash and restart (slow)', () => {
+test('Coordinator: a sequential blind writer creates no siblings while nodes crash and restart (nightly)', () => {
   for (let round = 0; round < 12; round++) {
     const keys = Array.from({ length: 12 }, (_, index) => `{tag${index}}key`)
     const sim = new ClusterSim({ seed: `blind ${round}`, nodes: 3 + (round % 3), operations: 0, faults: [], keys })

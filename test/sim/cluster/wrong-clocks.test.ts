@@ -54,7 +54,7 @@ test('Wrong clocks: a strong put that a jump expires on arrival is not acknowled
   sim.dispose()
 })
 
-test('Wrong clocks: after all were wrong, values expire on time, none returns, and tombstones go (slow)', () => {
+test('Wrong clocks: after all were wrong, values expire on time, none returns, and tombstones go (nightly)', () => {
   for (const consistency of ['strong', 'available'] as const) {
     for (const [offsetMs, restarts] of [
       [hourMs, false],

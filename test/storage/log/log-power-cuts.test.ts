@@ -10,7 +10,7 @@ import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
 import { logDirectory } from '../../support/sim-store.ts'
 import { decodeLogged, readLog, StoreFixture } from '../../support/store-fixture.ts'
-import { seed as firstSeed, scale } from '../../tier.ts'
+import { cases, seed as firstSeed } from '../../tier.ts'
 
 type Write = { readonly number: number; readonly sequence: number }
 
@@ -160,4 +160,4 @@ function cutRepeatedly(from: number, seeds: number): void {
 test('Log recovery: repeated power cuts leave a prefix with every synced write (slow)', () => cutRepeatedly(0, 25))
 
 test('Log recovery: many repeated power cuts leave a prefix with every synced write (slow)', () =>
-  cutRepeatedly(25 + firstSeed, 150 * scale))
+  cutRepeatedly(25 + firstSeed, cases(150)))

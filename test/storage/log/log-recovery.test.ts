@@ -177,7 +177,7 @@ test('Log recovery: truncating the last file at any byte keeps all complete grou
   }
 })
 
-test('Log recovery: a flipped bit is corruption in a synced group, otherwise the log ends there (slow)', () => {
+test('Log recovery: a flipped bit is corruption in a synced group, otherwise the log ends there (nightly)', () => {
   // All reads share an arena, so that a read past the end of a file finds old data.
   const arena = new Arena(createArenaMemory(8192, 24))
   for (const sync of ['sometimes', 'each', 'never'] as const) {

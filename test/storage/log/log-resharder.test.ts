@@ -18,7 +18,7 @@ import { bytesOf, textOf, toHex } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 import { bucketOf, directoryOf, ShardFixture } from '../../support/shard-fixture.ts'
 import { seal } from '../../support/sim-store.ts'
-import { scale } from '../../tier.ts'
+import { cases } from '../../tier.ts'
 
 type Shape = { readonly shards: number; readonly segmentBytes: number }
 
@@ -198,7 +198,7 @@ test('reshardLogs() preserves all records and counters for any number of shards 
       fixture.close()
       assert.deepEqual(stateOf(openFixture(disk, first, 5, clock)), last)
     }),
-    { numRuns: 25 * scale },
+    { numRuns: cases(25) },
   )
 })
 
@@ -262,7 +262,7 @@ test('reshardLogs() preserves the counters of the current actor when others exce
   assert.deepEqual(countersOf(openFixture(disk, shape, 7, clock)), counters)
 })
 
-test('reshardLogs(): after a power cut or disk error, the old logs are intact and a retry succeeds (slow)', () => {
+test('reshardLogs(): after a power cut or disk error, the old logs are intact and a retry succeeds (nightly)', () => {
   const from = { shards: 2, segmentBytes: 16384 }
   const to = { shards: 3, segmentBytes: 32768 }
   const { disk, clock } = sample(from, 5, 60)

@@ -307,7 +307,7 @@ test('HashIndex: removing frees the place for another key', () => {
   fixture.check()
 })
 
-test('HashIndex.hasCapacity(): guarantees space for a key in each partition; a full index stays intact (slow)', () => {
+test('HashIndex.hasCapacity(): guarantees space for a key in each partition; a full index stays intact (nightly)', () => {
   // The index reserves two chunks for every partition.
   const fixture = new Fixture(2 * Limits.partitions + 40, 1024)
   const random = new SeededRandom('room')

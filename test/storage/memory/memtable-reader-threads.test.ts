@@ -48,7 +48,7 @@ for (const faults of Object.values(brokenReaders)) {
   })
 }
 
-test('MemtableReader finds exactly the existing keys while partitions are rebuilt (slow)', async (t) => {
+test('MemtableReader finds exactly the existing keys while partitions are rebuilt (nightly)', async (t) => {
   const result = await huntShrinks(750 * scale, {})
   t.diagnostic(JSON.stringify(result))
   assert.deepEqual(result.wrong, [])

@@ -32,7 +32,7 @@ const disks = [
 ] as const
 for (const [shards, capacityKiB, reserveKiB] of disks) {
   const disk = `${capacityKiB} KiB with a reserve of ${reserveKiB}`
-  test(`${shards} shards fill a disk of ${disk}: growth is refused, deletes succeed, compactions free space, writes are accepted again (slow)`, () => {
+  test(`${shards} shards fill a disk of ${disk}: growth is refused, deletes succeed, compactions free space, writes are accepted again (nightly)`, () => {
     const node = new SmallDiskNode({
       seed: 1,
       shards,
@@ -127,7 +127,7 @@ test('A compaction that drops keys deleted in memory commits only once those del
   }
 })
 
-test('Compactions on a full disk stop even if other programs use the space that they free (slow)', () => {
+test('Compactions on a full disk stop even if other programs use the space that they free (nightly)', () => {
   const node = new SmallDiskNode({
     seed: 4,
     capacityBytes: 6144 * KiB,
@@ -167,7 +167,7 @@ test('Compactions on a full disk stop even if other programs use the space that 
   assert.equal(passTicks(500), 0, 'Nothing is left to compact')
 })
 
-test('A disk too full for deletes refuses them, loses nothing, and recovers within 2 s (slow)', () => {
+test('A disk too full for deletes refuses them, loses nothing, and recovers within 2 s (nightly)', () => {
   const node = new SmallDiskNode({ seed: 2, capacityBytes: 2048 * KiB, reserveBytes: 64 * KiB })
   node.pass(1000)
   const keys = fill(node)
@@ -193,7 +193,7 @@ test('A disk too full for deletes refuses them, loses nothing, and recovers with
   node.readAll()
 })
 
-test('A node with a full disk starts, serves reads, accepts deletes and recovers (slow)', () => {
+test('A node with a full disk starts, serves reads, accepts deletes and recovers (nightly)', () => {
   const node = new SmallDiskNode({ seed: 3, shards: 2, capacityBytes: 4096 * KiB, reserveBytes: 128 * KiB })
   node.pass(1000)
   fill(node)
@@ -212,7 +212,7 @@ test('A node with a full disk starts, serves reads, accepts deletes and recovers
   node.readAll()
 })
 
-test('Power cuts on a full disk lose no acknowledged writes and leave no orphaned files (slow)', () => {
+test('Power cuts on a full disk lose no acknowledged writes and leave no orphaned files (nightly)', () => {
   let crashes = 0
   for (let seed = 1; seed <= 2 * scale; seed++) {
     const node = new SmallDiskNode({ seed, shards: 2, capacityBytes: 4096 * KiB, reserveBytes: 128 * KiB })

@@ -417,7 +417,7 @@ function measure(shard: SimulatedShard, name: string, load: () => void, report: 
   return phase
 }
 
-test('CompactionPolicy: loading, overwriting and deleting uniform keys meets the cost targets (slow)', (t) => {
+test('CompactionPolicy: loading, overwriting and deleting uniform keys meets the cost targets (nightly)', (t) => {
   const options = loadOptions()
   const shard = new SimulatedShard(options)
   const report = (line: string): void => t.diagnostic(line)
@@ -436,7 +436,7 @@ test('CompactionPolicy: loading, overwriting and deleting uniform keys meets the
   }
 })
 
-test('CompactionPolicy: without counts of dead bytes, space is reclaimed when the shard is idle (slow)', (t) => {
+test('CompactionPolicy: without counts of dead bytes, space is reclaimed when the shard is idle (nightly)', (t) => {
   const options = loadOptions({ knowsDead: false })
   const shard = new SimulatedShard(options)
   const report = (line: string): void => t.diagnostic(line)
@@ -453,7 +453,7 @@ test('CompactionPolicy: without counts of dead bytes, space is reclaimed when th
   assert.equal(deletion.fileBytes, 0)
 })
 
-test('CompactionPolicy: costs stay bounded if all data is in one partition and cannot be sliced (slow)', (t) => {
+test('CompactionPolicy: costs stay bounded if all data is in one partition and cannot be sliced (nightly)', (t) => {
   const options = loadOptions({ partitions: 8, partitionOf: () => 5, jobs: 2 })
   const shard = new SimulatedShard(options)
   const report = (line: string): void => t.diagnostic(line)
@@ -529,7 +529,7 @@ for (const writes of ['new keys', 'overwrites']) {
   })
 }
 
-test('CompactionPolicy: one partition of 1 GB among small ones has bounded costs (slow)', (t) => {
+test('CompactionPolicy: one partition of 1 GB among small ones has bounded costs (nightly)', (t) => {
   const [recordsPerMb, large, perFlush] = [50, 50_000, 800]
   const shard = scaledShard(recordsPerMb, {
     keys: large + large / 10,

@@ -146,7 +146,7 @@ function spaceTest(name: string, body: (run: SpaceRun, t: TestContext) => void):
   })
 }
 
-spaceTest('after overwrites, tables take at most 1.3 times the live data (slow)', (run, t) => {
+spaceTest('after overwrites, tables take at most 1.3 times the live data (nightly)', (run, t) => {
   for (let index = 0; index < keyCount; index++) run.put(keyOf(index))
   run.settle()
   t.diagnostic(`loaded: ${run.figures}`)
@@ -155,7 +155,7 @@ spaceTest('after overwrites, tables take at most 1.3 times the live data (slow)'
   assert.ok(run.tableBytes <= spaceMax * run.liveBytes, run.figures)
 })
 
-spaceTest('after deletions of nine keys in ten, tables take at most 1.3 times the live data (slow)', (run) => {
+spaceTest('after deletions of nine keys in ten, tables take at most 1.3 times the live data (nightly)', (run) => {
   for (let index = 0; index < keyCount; index++) run.put(keyOf(index))
   for (let index = 0; index < keyCount; index++) if (index % 10 !== 0) run.delete(keyOf(index))
   // Deletions stay in memory until enough other data is written.
@@ -187,7 +187,7 @@ spaceTest('what was of a deleted bucket leaves the disk, without a write (slow)'
   assert.ok(run.tableBytes <= spaceMax * run.liveBytes, run.figures)
 })
 
-spaceTest('filled and emptied ten times, a shard takes no more disk and memory than before (slow)', (run, t) => {
+spaceTest('filled and emptied ten times, a shard takes no more disk and memory than before (nightly)', (run, t) => {
   const rounds: { disk: number; memory: number }[] = []
   for (let round = 0; round < 10; round++) {
     run.diskBytesMost = 0

@@ -31,7 +31,7 @@ test('checkTable() reports no findings for an intact table, compressed or not', 
   }
 })
 
-test('checkTable() finds every flipped bit, names its partition and checks the other partitions (slow)', () => {
+test('checkTable() finds every flipped bit, names its partition and checks the other partitions (nightly)', () => {
   const table = writeTable(entries)
   const file = table.disk.openNow(table.path)
   const meta = readTableMeta(file, tableId, crc32)

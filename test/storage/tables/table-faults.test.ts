@@ -104,7 +104,7 @@ for (const kind of ['open', 'create', 'size', 'read', 'write', 'sync', 'remove',
 }
 
 for (const kind of ['write', 'create'] as const) {
-  test(`Tables: want of space at any ${kind} loses nothing (slow)`, () => {
+  test(`Tables: want of space at any ${kind} loses nothing (nightly)`, () => {
     for (const nth of pointsOf(counted().disk.calls[kind], 4)) {
       for (const times of [1, 6]) {
         explain(`ENOSPC at ${kind} ${nth}, ${times} times`, () => {

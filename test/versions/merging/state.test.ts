@@ -662,3 +662,13 @@ test('Merging: damaged states and edits are refused or harmless, and never throw
   )
   for (let end = 0; end < stored.length; end++) assert.equal(decodeState(stored.subarray(0, end)), undefined)
 })
+
+test('Merging: a duplicate counts once if only one of two replicas has forgotten its write', () => {
+  const write = { writer: 7, sequence: 1, openFrom: 1 }
+  const twice = [1, 2].flatMap((actor) => edited([], actor, plus(5n), write))
+  const remembering = edited(twice, 1, plus(10n))
+  horizonMs = lastMs
+  const forgetting = edited(twice, 2, plus(100n))
+  assert.deepEqual(stateOf(siblingsOf(forgetting), lastMs)!.recentWrites, [])
+  assert.equal(shown(remembering, forgetting), 'string =115')
+})

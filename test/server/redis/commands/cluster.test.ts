@@ -78,7 +78,7 @@ test('All nodes name the same one master, leave out a node that is down, and fol
   await untilSlotsUse(names)
 })
 
-test('Scripts, counts and an import cover all nodes, and a node that restarts finds the scripts (slow)', async () => {
+test('Scripts, counts and an import cover all nodes, and a node that restarts finds the scripts (nightly)', async () => {
   await using fixture = new MemberFixture()
   const clients = await foundCluster(fixture)
   const loaded = String(await clients[2]!.call('SCRIPT', 'LOAD', 'return 1'))
@@ -110,7 +110,7 @@ test('Scripts, counts and an import cover all nodes, and a node that restarts fi
   assert.equal(JSON.parse(terminal.output).stored, 104, terminal.errorText)
 })
 
-test('SCAN returns every key that exists throughout, while others are deleted and nodes alternate (slow)', async () => {
+test('SCAN returns every key that exists throughout, while others are deleted and nodes alternate (nightly)', async () => {
   await using fixture = new MemberFixture()
   const clients = await foundCluster(fixture)
   const kept = [...numbered('kept', 300), ...numbered('{a}kept', 300), ...numbered('{b}kept', 50)]

@@ -82,7 +82,7 @@ test('RANDOMKEY finds the only key from any partition, and chooses among several
   assert.deepEqual(await draw(), new Set(['{t}a', '{t}b']))
 })
 
-test('KEYS refuses a reply that is too large, and SCAN goes on in parts (slow)', async (t) => {
+test('KEYS refuses a reply that is too large, and SCAN goes on in parts (nightly)', async (t) => {
   const client = await connect(t)
   await client.call('SELECT', 3)
   const keys = numbered(`{t}${'k'.repeat(2000)}`, Math.ceil(RedisLimits.replyBytesMax / 2000))
