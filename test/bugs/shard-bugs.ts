@@ -329,7 +329,7 @@ export const bugs: readonly Bug[] = [
       find: 'if (existed) record',
       replace: 'if (false) record',
     },
-    test: bothWays,
+    test: { ...bothWays, name: 'KeyWriter: a counter that is incremented in place keeps its expiry' },
   },
   {
     name: 'replaces the versions of a hint instead of merging them',

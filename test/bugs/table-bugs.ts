@@ -27,6 +27,11 @@ const finderTest = (name: string) => ({
   name: `TableFinder: ${name}`,
 })
 
+const flushedSegments = {
+  file: 'test/storage/tables/flush-order.test.ts',
+  name: 'Store: flushed segments leave the log and the index, but only after their table is committed',
+}
+
 export const bugs: readonly Bug[] = [
   {
     name: 'never releases the disk reserve',
@@ -149,7 +154,7 @@ export const bugs: readonly Bug[] = [
       wrap(HashIndex, 'removeSegments', (original, partition, position, isGone) =>
         original(partition, position, new Uint8Array(isGone.length)),
       ),
-    test: beyondMemory,
+    test: flushedSegments,
   },
   {
     name: 'closes tables that other threads still read',
@@ -214,7 +219,7 @@ export const bugs: readonly Bug[] = [
       find: 'this.#tables.commitFlush(',
       replace: 'log.retireOldest(() => {}); $&',
     },
-    test: tableFaults('the end of the process at any commit of the catalog loses nothing'),
+    test: flushedSegments,
   },
   {
     name: 'uses tables before they are committed',

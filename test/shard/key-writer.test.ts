@@ -293,6 +293,17 @@ test('KeyWriter: common entries are applied in place', () => {
   }
 })
 
+test('KeyWriter: a counter that is incremented in place keeps its expiry', () => {
+  const node = new Node(0)
+  const expiresAtMs = node.clock.epochMs() + 1000
+  const operand = bytesOf('1')
+  node.run(applyEntry(requestOf(operationOf('put', '{alone}', { operand, expiresAtMs })), strong))
+  node.run(applyEntry(requestOf(operationOf('increment', '{alone}', { operand })), strong))
+  assert.ok(node.wasInPlace)
+  const [counter] = node.fixture.get(bytesOf('{alone}'), strongBucket).values
+  assert.deepEqual([textOf(counter?.value), counter?.expiresAtMs], ['2', expiresAtMs])
+})
+
 /** Sends entries that share one iteration, and returns their error codes. */
 function codesOf({ fixture }: Node, entries: readonly RequestFrame[]): (string | undefined)[] {
   const results = entries.map((entry) => send((done) => fixture.submit(entry, done)))

@@ -171,17 +171,40 @@ test('Store: a flush that starts during a retirement leaves the retiring segment
   assert.deepEqual(run.lost(), [], 'Acknowledged writes are missing')
 })
 
-test('Store: a flush is committed only after the writes that replaced its records are synced', () => {
+/** Returns a store whose first flush waits for its job. */
+function flushingStore(): SlowStore {
   const run = new SlowStore()
   for (let index = 0; run.jobs.waitingCount === 0; index++) {
     assert.ok(index < 1000, 'A flush begins')
     run.put(`a${index}`)
     run.step()
   }
+  return run
+}
+
+test('Store: a flush is committed only after the writes that replaced its records are synced', () => {
+  const run = flushingStore()
   // The table will lack this key. If a power cut lost the new value, the old one would be gone too.
   run.put('a0')
   assert.ok(run.store.log.hasUnsynced)
   run.runJob()
   run.settle()
   assert.deepEqual(run.syncedAtCommit, [true])
+})
+
+test('Store: flushed segments leave the log and the index, but only after their table is committed', () => {
+  const run = flushingStore()
+  const { log, index } = run.store
+  const [sequence, entries] = [log.oldest!.sequence, index.entries]
+  run.runJob()
+  for (let steps = 0; steps < 20; steps++) {
+    run.step()
+    run.settleDisk()
+  }
+  assert.equal(run.syncedAtCommit.length, 1, 'The commit waits for the catalog')
+  assert.deepEqual([log.oldest!.sequence, index.entries], [sequence, entries])
+  run.settle()
+  assert.notEqual(log.oldest?.sequence, sequence, 'The segments are retired')
+  assert.ok(index.entries < entries, 'The index must not point into retired segments')
+  assert.deepEqual(run.lost(), [])
 })
