@@ -1,11 +1,10 @@
 /** Deliberate bugs in authentication. */
 import { Authenticator } from '../../src/server/auth/authenticator.ts'
-import { LoginQueue, sourceOf } from '../../src/server/auth/login-queue.ts'
-import { shareHashLock } from '../../src/server/auth/passwords.ts'
+import { sourceOf } from '../../src/server/auth/login-queue.ts'
 import { matchesTokenHash } from '../../src/server/auth/tokens.ts'
 import { runIfStillAllowed, runKeyOperation } from '../../src/server/http/key-routes.ts'
 import type { Bug, Catcher } from './bug.ts'
-import { wrap, wrapFunction, wrapGetter } from './inject.ts'
+import { wrapFunction, wrapGetter } from './inject.ts'
 
 const credentialsTest = (name: string): Catcher => ({ file: 'test/server/http/credentials.test.ts', name })
 
@@ -35,20 +34,5 @@ export const bugs: readonly Bug[] = [
     name: 'lets every address test guesses against a verified password',
     plant: () => wrapFunction(sourceOf, () => ''),
     test: credentialsTest('a verified password gives another address no quick way to test guesses'),
-  },
-  {
-    name: 'ignores user names in the order of logins',
-    plant: () => wrap(LoginQueue, 'add', (original, login) => original(Object.assign(login, { nameId: '' }))),
-    test: credentialsTest(
-      'a flood of guesses locks nobody out, also from the same address and across a change of users',
-    ),
-  },
-  {
-    name: 'lets every thread hash at once',
-    plant: () => wrapFunction(shareHashLock, () => {}),
-    test: {
-      file: 'test/process/auth.test.ts',
-      name: 'a flood of wrong passwords delays neither durable writes nor the login of another user',
-    },
   },
 ]

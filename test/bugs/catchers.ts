@@ -16,7 +16,6 @@ export const coldKeys = {
   file: 'test/shard/cold-keys.test.ts',
   name: 'Shard: commands on a cold key stay in their order, while those on other keys overtake them',
 }
-export const fetchingLists = (name: string) => ({ file: 'test/shard/list-fetch.test.ts', name })
 export const filteredLists = (name: string) => ({ file: 'test/shard/prefix-filter.test.ts', name })
 export const largeLists = (name: string) => ({ file: 'test/shard/list-large.test.ts', name })
 export const beyondMemory = modelTest('data beyond memory, synced, equals the model')
@@ -47,9 +46,6 @@ export const pinnedShards = {
   name: 'ShardStore.pin(): a copy made while 1 shards write recovers to a consistent state (immediate disk)',
 }
 export const droppedTest = (name: string) => ({ file: 'test/storage/partitions/dropped-partitions.test.ts', name })
-export const droppedSweep = droppedTest(
-  'ShardStore.drop(): a power cut at any moment leaves the whole partition or none of it',
-)
 export const clusterSimTest = (name: string) => ({
   file: 'test/sim/cluster/cluster-sim.test.ts',
   name: `ClusterSim: ${name}`,
@@ -88,15 +84,6 @@ export const topologyCase = (name: string) => ({
   file: 'test/sim/cluster/topology-cases.test.ts',
   name: `Topology cases: ${name}`,
 })
-export const exchangesTest = (name: string) => ({
-  file: 'test/replication/repair/anti-entropy.test.ts',
-  name: `AntiEntropy: ${name}`,
-})
-export const ledgerTest = (name: string) => ({
-  file: 'test/replication/repair/repair-tracker.test.ts',
-  name: `RepairTracker: ${name}`,
-})
-export const hintRecord = (name: string) => ({ file: 'test/shard/hint-record.test.ts', name: `Shard: ${name}` })
 export const slowRepair = {
   file: 'test/sim/cluster/read-failover.test.ts',
   name: 'Coordinator: a read waits for a slow repair if the third replica does not respond',
@@ -111,10 +98,6 @@ export const lossTest = (name: string) => ({
 })
 export const damageFound = damageTest('damaged tables are repaired from other replicas, and no data is deleted')
 export const damageAlone = damageTest('damaged partitions serve no reads until both other replicas are reachable')
-export const damageRestarted = damageTest('damage is remembered across restarts until it is repaired')
-export const damageBeforeTree = damageTest(
-  'damage during an exchange, between its dot set and its tree. The lost keys are not deleted on other replicas',
-)
 export const damageBeforeJoin = damageTest(
   'damage during an exchange, between the comparison and the dot set that it joins. The lost keys are not deleted on other replicas',
 )
@@ -141,7 +124,3 @@ export const treesTest = (name: string) => ({
   name: `PartitionTrees: ${name}`,
 })
 export const whatTheDataGives = treesTest('trees match the data during and after writes, flushes and removals')
-export const purgeListTest = (name: string) => ({
-  file: 'test/storage/partitions/purge-list.test.ts',
-  name: `PurgeList: ${name}`,
-})

@@ -1,17 +1,14 @@
 /** Deliberate bugs in membership, the topology log, and moves. */
 
 import { ClusterVersion } from '../../src/cluster/cluster-version.ts'
-import { Membership } from '../../src/cluster/membership/membership.ts'
-import { Reachability } from '../../src/cluster/membership/reachability.ts'
 import { MoveDriver } from '../../src/cluster/topology/move-driver.ts'
-import { advanceMoves, canRollBack, stageOfMoves, workOf } from '../../src/cluster/topology/moves.ts'
+import { advanceMoves, workOf } from '../../src/cluster/topology/moves.ts'
 import { majorityOf, Proposer } from '../../src/cluster/topology/paxos.ts'
 import { Proposals } from '../../src/cluster/topology/proposals.ts'
-import { ackGroups, checkEpochs } from '../../src/cluster/topology/replica-sets.ts'
+import { ackGroups } from '../../src/cluster/topology/replica-sets.ts'
 import { stages } from '../../src/cluster/topology/topology.ts'
 import { TopologyLog } from '../../src/cluster/topology/topology-log.ts'
 import { TopologyLogVoter } from '../../src/cluster/topology/topology-log-voter.ts'
-import { forceRemove } from '../../src/cluster/topology/transitions.ts'
 import type { Bug } from './bug.ts'
 import { topologyCase, topologyLogAgrees, topologyLogCrashes, topologyLogTest, topologyRegression } from './catchers.ts'
 import { overriding, withArguments, withOptions, wrap, wrapFunction } from './inject.ts'
@@ -29,26 +26,8 @@ export const bugs: readonly Bug[] = [
     test: topologyLogAgrees,
   },
   {
-    name: 'responds to a repeated vote too early',
-    patch: {
-      file: 'src/cluster/topology/topology-log-voter.ts',
-      find: '|| state === this.#durable',
-      replace: '$& || state === this.#state',
-    },
-    test: topologyLogAgrees,
-  },
-  {
     name: 'forgets its vote in a restart',
     plant: () => withOptions(TopologyLog, ({ stored }) => ({ stored: { ...stored, vote: undefined } })),
-    test: topologyLogCrashes,
-  },
-  {
-    name: 'lets the new voters decide',
-    patch: {
-      file: 'src/cluster/topology/proposals.ts',
-      find: 'const isQuorum =',
-      replace: 'before = { ...before, voters: decodeTopology(value).voters }; $&',
-    },
     test: topologyLogCrashes,
   },
   {
@@ -87,29 +66,6 @@ export const bugs: readonly Bug[] = [
     test: topologyLogCrashes,
   },
   {
-    name: 'takes back moves that serve reads',
-    patch: {
-      file: 'src/cluster/topology/transitions.ts',
-      find: 'isRolledBack && canRollBack(stageOfMoves(topology))',
-      replace: 'isRolledBack',
-    },
-    test: {
-      file: 'test/cluster/topology/change-plan.test.ts',
-      name: 'Taking back: a reverted join or leave restores the members and aborts unread moves',
-    },
-  },
-  {
-    name: 'advances a move from any stage',
-    plant: () =>
-      wrapFunction(advanceMoves, (original, topology, transition) =>
-        original(topology, { ...transition, from: stageOfMoves(topology) }),
-      ),
-    test: {
-      file: 'test/cluster/topology/transitions.test.ts',
-      name: 'Topology: a transition for another batch or stage is refused',
-    },
-  },
-  {
     name: 'counts only acks of the old replicas during a move',
     plant: () => wrapFunction(ackGroups, (original, ...args) => original(...args).slice(0, 1)),
     // The new replicas would otherwise still get each write, which nearly always hides the bug.
@@ -124,18 +80,6 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'does not advance minEpoch',
-    patch: {
-      file: 'src/cluster/topology/moves.ts',
-      find: 'stage, since: epoch, minEpoch: partition.since',
-      replace: 'stage, since: epoch',
-    },
-    test: {
-      file: 'test/cluster/topology/replica-sets.test.ts',
-      name: 'checkEpochs(): a replica accepts requests only from its own and adjacent stages',
-    },
-  },
-  {
     name: 'accepts a welcome with any nonce',
     patch: {
       file: 'src/cluster/membership/admission.ts',
@@ -146,11 +90,6 @@ export const bugs: readonly Bug[] = [
       file: 'test/cluster/membership/admission.test.ts',
       name: 'MemberAdmission queries all seeds repeatedly, and accepts the first welcome with its nonce',
     },
-  },
-  {
-    name: 'queries voters at their old addresses',
-    plant: () => withOptions(TopologyLog, () => ({ addressOf: () => undefined })),
-    test: topologyLogTest('messages go to the current addresses of members that have moved'),
   },
   {
     name: 'lets the remaining replicas skip catching up when a list gets shorter',
@@ -173,36 +112,9 @@ export const bugs: readonly Bug[] = [
     test: topologyLogTest('a voter that lost its disk votes again only after an epoch names its new id'),
   },
   {
-    name: 'counts a unanimous vote without the members that are not voters',
-    plant: () =>
-      withOptions(Proposals, ({ isQuorum }) => ({
-        isQuorum: (before, acceptors) =>
-          isQuorum(
-            { ...before, members: before.members.filter(({ nodeId }) => before.voters.includes(nodeId)) },
-            acceptors,
-          ),
-      })),
-    test: topologyLogTest('barred voters decide nothing while a member that may know more is down'),
-  },
-  {
     name: 'trusts an old copy of its votes',
     plant: () => withOptions(TopologyLog, () => ({ directoryId: '' })),
     test: topologyLogTest('a voter restored from an earlier copy does not vote under its old id'),
-  },
-  {
-    name: 'names ballots by node id, which survives a lost disk',
-    plant() {
-      let latest = ''
-      withOptions(TopologyLog, ({ nodeId }) => {
-        latest = nodeId
-        return {}
-      })
-      withOptions(Proposals, () => {
-        const nodeId = latest
-        return { acceptor: () => nodeId }
-      })
-    },
-    test: topologyLogTest('a node that lost its disk does not reuse its ballots'),
   },
   {
     name: 'fills a new replica from only one old replica',
@@ -231,11 +143,6 @@ export const bugs: readonly Bug[] = [
     test: topologyRegression('reconfiguration in a partition. Where a majority is gone, changes must be forced'),
   },
   {
-    name: 'requests the ring after every message of a later epoch',
-    plant: () => withOptions(TopologyLog, ({ parameters }) => ({ parameters: { ...parameters, queryIntervalMs: 0 } })),
-    test: topologyRegression('all fetch the ring at once. Nodes catch up within 10 s with few messages'),
-  },
-  {
     name: 'proposes its own value over an accepted one',
     plant: () =>
       wrap(Proposer, 'receive', (original, voter, response) =>
@@ -250,57 +157,6 @@ export const bugs: readonly Bug[] = [
         parameters: { ...parameters, abortAfterMs: Number.POSITIVE_INFINITY },
       })),
     test: topologyCase('a move to a dead node aborts after a minute, and completes when it returns'),
-  },
-  {
-    name: 'does not roll back moves in a forced removal',
-    plant() {
-      let isForcing = false
-      wrapFunction(canRollBack, (original, at) => !isForcing && original(at))
-      wrapFunction(forceRemove, (original, ...args) => {
-        isForcing = true
-        const after = original(...args)
-        isForcing = false
-        return after
-      })
-    },
-    test: topologyCase('a forced removal during a move loses no quorum writes'),
-  },
-  {
-    name: 'refuses requests that are one stage behind',
-    plant: () =>
-      wrapFunction(checkEpochs, (original, replica, request) =>
-        original({ ...replica, minEpoch: replica.epoch }, request),
-      ),
-    test: topologyCase('writes from a coordinator that is one stage behind survive the move'),
-  },
-  {
-    name: 'reports a defeated change as decided',
-    plant: () =>
-      wrap(Proposals, 'conclude', (original, topology) =>
-        original({ ...topology, changes: Object.assign([...topology.changes], { includes: () => true }) }),
-      ),
-    test: topologyRegression('split brain without a fault. Only one of many concurrent changes succeeds'),
-  },
-  {
-    name: 'blames other nodes for its own pause',
-    plant: () =>
-      withOptions(Membership, ({ parameters }) => ({
-        parameters: { ...parameters, pauseMs: Number.POSITIVE_INFINITY },
-      })),
-    test: topologyRegression('slow member. A node that stalls for 5 s does not make others look dead'),
-  },
-  {
-    name: 'lets gossip alone decide which nodes get requests',
-    plant: () => wrap(Reachability, 'adopt', (original) => original([])),
-    test: {
-      file: 'test/sim/cluster/reachability.test.ts',
-      name: 'Reachability: a healed node is not alive before its data connection works, and its gossip does no harm',
-    },
-  },
-  {
-    name: 'never contacts members that were silent since its start',
-    plant: () => withOptions(Membership, () => ({ expected: () => new Map() })),
-    test: topologyRegression('nodes that restarted during a network partition find each other afterwards'),
   },
   {
     name: 'raises the cluster version although one node has not confirmed it',

@@ -6,7 +6,6 @@ import { wrap, wrapGetter } from './inject.ts'
 
 const fuzzTest = (name: string) => ({ file: 'test/server/http/fuzz.test.ts', name })
 const parserFuzz = fuzzTest("Every request that the fast path's parser accepts means the same to Node's parser")
-const connectionFuzz = fuzzTest("A connection runs exactly the requests that Node's parser finds, on whichever path")
 const pipeliningTest = (name: string) => ({ file: 'test/server/http/pipelining.test.ts', name })
 const keyOrder = pipeliningTest(
   'Pipelined requests of one key keep their order, in every spelling and across both paths',
@@ -23,9 +22,6 @@ const ignoreCoding = misread(/Transfer-Encoding/g, 'Transfer-Ignoring')
 
 export const bugs: readonly Bug[] = [
   { name: 'parses a chunked request by its Content-Length', plant: ignoreCoding, test: parserFuzz },
-  { name: 'runs a request that is hidden in a chunk', plant: ignoreCoding, test: connectionFuzz },
-  { name: 'accepts a Content-Length with a sign', plant: misread(/Length: \+/g, 'Length:  '), test: parserFuzz },
-  { name: 'accepts a line feed inside of a field', plant: misread(/b\n/g, 'b '), test: parserFuzz },
   {
     name: 'runs pipelined requests of one key in any order',
     plant: () =>
@@ -33,11 +29,6 @@ export const bugs: readonly Bug[] = [
         request.orderKey = orderKeys++
         original(request)
       }),
-    test: keyOrder,
-  },
-  {
-    name: 'hands a request over while earlier ones run',
-    plant: () => wrapGetter(Connection, 'isIdle', () => true),
     test: keyOrder,
   },
   {

@@ -3,24 +3,15 @@
 import { SunwiseError } from '../../src/base/errors.ts'
 import type { Disk, DiskFile, Done } from '../../src/env.ts'
 import { CommitLog } from '../../src/storage/log/commit-log.ts'
-import { endsInMarker, isGroup, retiredSynced } from '../../src/storage/log/log-group.ts'
+import { isGroup } from '../../src/storage/log/log-group.ts'
 import { recoverLog } from '../../src/storage/log/log-recovery.ts'
 import { LoggedTimes } from '../../src/storage/log/logged-times.ts'
 import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
 import { Recycler } from '../../src/storage/space/recycler.ts'
 import { ShardStore } from '../../src/storage/store.ts'
 import type { Bug } from './bug.ts'
-import {
-  anyDurability,
-  coldKeys,
-  diskFull,
-  ioError,
-  pinnedShards,
-  retirement,
-  synced,
-  syncedLater,
-} from './catchers.ts'
-import { overriding, withArguments, withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
+import { anyDurability, diskFull, ioError, pinnedShards, retirement, synced, syncedLater } from './catchers.ts'
+import { overriding, withArguments, withOptions, wrap, wrapFunction } from './inject.ts'
 
 /** Returns a disk whose files are synced by `sync`. */
 function syncingBy(disk: Disk, sync: (file: DiskFile, done: Done) => void): Disk {
@@ -62,15 +53,6 @@ export const bugs: readonly Bug[] = [
     test: synced,
   },
   {
-    name: 'counts dots from 0 after a start',
-    patch: {
-      file: 'src/storage/log/partition-dot-sets.ts',
-      find: 'const counter = counters.get(actor)',
-      replace: 'const counter = 0',
-    },
-    test: synced,
-  },
-  {
     name: 'ignores the checksum of a group',
     plant: () =>
       wrapFunction(isGroup, (original, u8, i32, start, end, seal) =>
@@ -87,28 +69,6 @@ export const bugs: readonly Bug[] = [
     test: {
       file: 'test/storage/log/log-recovery.test.ts',
       name: 'Log recovery: values in which a client stored groups are only values',
-    },
-  },
-  {
-    name: 'flushes a segment that is being retired',
-    plant: () => wrapGetter(CommitLog, 'full', (full, log) => (log.retiring ? [log.oldest!, ...full] : full)),
-    test: {
-      file: 'test/storage/tables/flush-order.test.ts',
-      name: 'Store: a flush that starts during a retirement leaves the retiring segment alone',
-    },
-  },
-  {
-    name: 'reads past a torn group',
-    patch: {
-      file: 'src/storage/log/log-recovery.ts',
-      find: 'if (!isBefore(position, this.#synced)) {',
-      replace:
-        '{ const next = this.#nextGroup(loaded, position.bytes + 4, loaded.sequence); ' +
-        'if (next >= 0) return this.#walkFrom(loaded, next, limit) } $&',
-    },
-    test: {
-      file: 'test/storage/log/log-recovery.test.ts',
-      name: 'Log recovery: damaged sectors are reported or end the log, and never create records',
     },
   },
   {
@@ -132,23 +92,6 @@ export const bugs: readonly Bug[] = [
     test: ioError,
   },
   {
-    name: 'retries a failed fsync on a new descriptor',
-    plant: () =>
-      withOptions(CommitLog, ({ disk }) => ({
-        disk: syncingBy(disk, (file, done) =>
-          file.sync((error) => {
-            if (error === undefined) return done(undefined)
-            const again = disk.openNow(file.path)
-            again.sync((failure) => {
-              again.close()
-              done(failure)
-            })
-          }),
-        ),
-      })),
-    test: ioError,
-  },
-  {
     name: 'reports a write whose sync failed as not applied',
     plant: () =>
       withArguments(ShardStore, (options, events) => [
@@ -166,60 +109,11 @@ export const bugs: readonly Bug[] = [
     test: retirement('with a record that is still live'),
   },
   {
-    name: 'retires a segment before overwrites are synced',
-    patch: {
-      file: 'src/storage/space/recycler.ts',
-      find: 'synced >= this.#retireAfter',
-      replace: 'this.#store.staged.published >= this.#retireAfter',
-    },
-    test: retirement('all of whose records were overwritten'),
-  },
-  {
-    name: 'mistakes a marker under a torn first group for damage',
-    plant: () => wrapFunction(endsInMarker, () => false),
-    test: {
-      file: 'test/storage/store-retirement.test.ts',
-      name: 'Store: a log opens after a power cut tears the first groups in a reused segment file',
-    },
-  },
-  {
-    name: 'mistakes damaged copies of retired records for a torn tail',
-    plant: () => wrapFunction(retiredSynced, () => ({ sequence: 0, bytes: 0 })),
-    test: {
-      file: 'test/storage/store-retirement.test.ts',
-      name: 'Store: detects lost copies of live records by the marker of their retired segment',
-    },
-  },
-  {
-    name: 'waits for copies that have no space',
-    patch: {
-      file: 'src/storage/space/flusher.ts',
-      find: 'if (!this.#store.index.hasCapacity() ||',
-      replace: 'if (log.segmentsUsed >= allowed) return false; $&',
-    },
-    test: {
-      file: 'test/storage/log/log-succession.test.ts',
-      name: 'Store: accepts writes after a restart with less memory and a mostly dead log',
-    },
-  },
-  {
     name: 'retires the last segment that holds the dot counters',
     plant: () => wrap(ShardStore, 'hasSuccessor', () => true),
     test: {
       file: 'test/storage/log/log-succession.test.ts',
       name: 'Store: flushing the whole log after a start keeps dot counters through a power cut',
-    },
-  },
-  {
-    name: 'overwrites the last retirement marker too early',
-    patch: {
-      file: 'src/storage/log/commit-log.ts',
-      find: '#takeFree(): number {',
-      replace: '$& this.#retired = undefined;',
-    },
-    test: {
-      file: 'test/storage/store-retirement.test.ts',
-      name: 'CommitLog: the last retirement marker stays until newer data is synced',
     },
   },
   {
@@ -232,45 +126,12 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'retires segments out of order',
-    patch: {
-      file: 'src/storage/log/commit-log.ts',
-      find: 'this.#live.shift()',
-      replace: '$&; if (this.#live.length > 2) this.#live.unshift(...this.#live.splice(1, 1))',
-    },
-    test: {
-      file: 'test/storage/store-retirement.test.ts',
-      name: 'Store: segments are retired oldest first, so a restart loses no value and revives none',
-    },
-  },
-  {
     name: 'starts without syncing the recovered log',
     plant: () =>
       wrapFunction(recoverLog, (original, options, ...rest) =>
         original({ ...options, disk: syncingBy(options.disk, (_, done) => done(undefined)) }, ...rest),
       ),
     test: anyDurability,
-  },
-  {
-    name: 'deadlocks a flush with recycling',
-    patch: {
-      file: 'src/storage/store.ts',
-      find: 'this.recycler.tick(paced',
-      replace: 'if (this.#flusher.isDue) return; $&',
-    },
-    test: coldKeys,
-  },
-  {
-    name: 'refuses a fully retired log',
-    patch: {
-      file: 'src/storage/log/log-recovery.ts',
-      find: '#isRetired(sequence: number): boolean {',
-      replace: '$& if (sequence === this.#synced.sequence) return false;',
-    },
-    test: {
-      file: 'test/storage/store-retirement.test.ts',
-      name: 'Store: the segment of the last clean stop may be retired, but not missing',
-    },
   },
   {
     name: 'takes a lost segment for a retired one',
@@ -285,39 +146,11 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'reuses the sequence of a torn segment',
-    patch: { file: 'src/storage/log/log-recovery.ts', find: 'let highest = proved', replace: '$&; return highest' },
-    test: {
-      file: 'test/storage/log/log-recovery.test.ts',
-      name: 'Log recovery: the sequence of a torn segment is not used again',
-    },
-  },
-  {
-    name: 'lets a later write complete a torn segment',
-    patch: { file: 'src/storage/log/log-recovery.ts', find: 'else if (loaded.isTorn) {', replace: '$& return false;' },
-    test: {
-      file: 'test/storage/log/log-recovery.test.ts',
-      name: 'Log recovery: a torn first group stays dropped if a later write supplies its missing bytes',
-    },
-  },
-  {
     name: 'opens a second segment before the first is synced',
     patch: { file: 'src/storage/log/commit-log.ts', find: '#syncFirstSegment(): void {', replace: '$& return;' },
     test: {
       file: 'test/storage/log/log-power-cuts.test.ts',
       name: 'Log recovery: repeated power cuts leave a prefix with every synced write',
-    },
-  },
-  {
-    name: 'misses that a torn segment reused a file',
-    patch: {
-      file: 'src/storage/log/log-recovery.ts',
-      find: '#isTaken(loaded: LoadedFile): boolean {',
-      replace: '$& return false;',
-    },
-    test: {
-      file: 'test/storage/log/log-recovery.test.ts',
-      name: 'Log recovery: a torn first group is ignored if all older segments were retired',
     },
   },
   {

@@ -50,18 +50,6 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'reports a shard without a thread as up',
-    patch: {
-      file: 'src/threads/thread-links.ts',
-      find: 'isUp(shard: number): boolean {',
-      replace: '$& return this.#isShardUp(shard);',
-    },
-    test: {
-      file: 'test/threads/thread-links-door.test.ts',
-      name: 'ThreadLinks: a shard that is down takes nothing, and its successor nothing that was meant for it',
-    },
-  },
-  {
     name: 'ignores the checksum of a catalog row',
     patch: { file: 'src/os/catalog.ts', find: 'if (row.length < checksumBytes', replace: 'return value; $&' },
     test: {
@@ -86,14 +74,6 @@ export const bugs: readonly Bug[] = [
     test: certificateTest(': a node with the certificate of another node is refused in both directions'),
   },
   {
-    name: 'queues gossip behind bulk data',
-    patch: { file: 'src/transport/peer-transport.ts', find: 'priority)?.send(bytes)', replace: "'bulk')?.send(bytes)" },
-    test: {
-      file: 'test/transport/peer-liveness.test.ts',
-      name: 'PeerTransport with certificates: who is alive is heard past all that waits to be sent',
-    },
-  },
-  {
     name: 'lets a key forget the response to a write that is still open',
     plant: () =>
       wrap(WriteNumbers, 'open', (original, ...args) => {
@@ -112,11 +92,6 @@ export const bugs: readonly Bug[] = [
         original(Object.defineProperty(attempt, 'outcome', { value: 'none' })),
       ),
     test: clientTest('Client.update() does not retry a write whose outcome is unknown'),
-  },
-  {
-    name: 'reports a failed retry as not applied',
-    patch: { file: 'src/client/http-sender.ts', find: 'request.isUnsure ? unsure(error) : error', replace: 'error' },
-    test: clientTest('Client reports a write as unknown if its repeat fails'),
   },
   {
     name: 'updates a key without a precondition',

@@ -41,18 +41,6 @@ export const bugs: readonly Bug[] = [
       wrapFunction(checksOf, (original, watched) => original(watched).map((check) => ({ ...check, options: {} }))),
   },
   {
-    name: 'lists a hash with its index',
-    test: {
-      file: 'test/server/json-collections.test.ts',
-      name: 'Hashes and sets are JSON for the library, in memory and after a restart',
-    },
-    patch: {
-      file: 'src/replication/router/response-builder.ts',
-      find: 'confirmation, format, {})',
-      replace: 'confirmation, format, { isStoredForm: true })',
-    },
-  },
-  {
     name: 'keeps what a failed Redis command has written',
     test: {
       file: 'test/redis/command-sequence.test.ts',

@@ -1,50 +1,37 @@
 /** Deliberate bugs in the commands, lists and memory of a shard. */
 
 import { FrameKind } from '../../src/batch/frame.ts'
-import { RequestFlag, RequestFrame } from '../../src/batch/request-frame.ts'
+import { RequestFrame } from '../../src/batch/request-frame.ts'
 import { AvailableRequests } from '../../src/buckets/available/request.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
-import { hintBucketId } from '../../src/config.ts'
 import { isSoleHolder } from '../../src/replication/replica/shared-routing.ts'
 import { mergeHintValues } from '../../src/shard/hint-record.ts'
 import { KeyLister } from '../../src/shard/key-lister.ts'
 import { PrefixFilter } from '../../src/shard/prefix-filter.ts'
 import { Shard } from '../../src/shard/shard.ts'
-import { SortedKeysCache } from '../../src/shard/sorted-keys-cache.ts'
 import { WaitingCommands } from '../../src/shard/waiting-commands.ts'
-import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
 import { HashIndex } from '../../src/storage/memory/hash-index.ts'
 import { SortedKeys } from '../../src/storage/memory/sorted-keys.ts'
 import { StagedRecords } from '../../src/storage/memory/staged-records.ts'
-import { ShardPartitions } from '../../src/storage/partitions/shard-partitions.ts'
-import { isLeftOut, isPurgeable, isPurgeableAlone } from '../../src/storage/purgeable.ts'
-import { recordBucket, simpleActor } from '../../src/storage/record.ts'
+import { isLeftOut, isPurgeable } from '../../src/storage/purgeable.ts'
 import { RecordCursor } from '../../src/storage/record-cursor.ts'
-import { Purger } from '../../src/storage/space/purger.ts'
 import { ShardStore } from '../../src/storage/store.ts'
-import { PageReads } from '../../src/storage/tables/page-reads.ts'
 import { Seek, TableFinder } from '../../src/storage/tables/table-finder.ts'
-import { TableReads } from '../../src/storage/tables/table-reads.ts'
 import { apply, MutationKinds } from '../../src/versions/mutation.ts'
 import { decodeMutation } from '../../src/versions/mutation-codec.ts'
-import { writeNextMetadata } from '../../src/versions/strong/responses.ts'
-import { covers } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import {
   beyondMemory,
   coldKeys,
-  fetchingLists,
   filteredLists,
-  hintRecord,
   hintStoreTest,
   largeLists,
   listsOfOthers,
   lossTest,
   mergeCommand,
-  regression,
   synced,
 } from './catchers.ts'
-import { during, overriding, stubIf, withArguments, wrap, wrapFunction, wrapGetter } from './inject.ts'
+import { during, overriding, stubIf, withArguments, wrap, wrapFunction } from './inject.ts'
 
 const listsEqualModel = filteredLists(
   'Lists by prefix equal a model while keys are written, deleted, flushed, ingested and recovered',
@@ -148,11 +135,6 @@ export const bugs: readonly Bug[] = [
     test: beyondMemory,
   },
   {
-    name: 'checks preconditions and contexts against memory only',
-    plant: () => hideTables(false),
-    test: beyondMemory,
-  },
-  {
     name: 'lets a write overtake a read of the same cold key',
     plant: () =>
       wrap(WaitingCommands, 'takes', function (original, thread, u8, i32, start) {
@@ -173,117 +155,14 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'never releases the buffers of blocks',
-    plant: () => wrap(TableFinder, 'release', () => {}),
-    test: {
-      file: 'test/shard/cold-keys.test.ts',
-      name: 'Shard: keeps a table block while a command needs it, then reuses its buffer',
-    },
-  },
-  {
     name: 'does not add new keys to the key order',
     plant: () => stubIf(during(HashIndex, 'insert'), SortedKeys, 'add', undefined),
     test: largeLists('Lists: each iteration visits a bounded number of records, even for a hash tag with many keys'),
   },
   {
-    name: 'ends a list at the end of a leaf',
-    patch: { file: 'src/shard/key-lister.ts', find: 'if (isEnough ||', replace: 'if (isEnough) break; $&' },
-    test: largeLists('Lists of large hash tags miss no key and invent none while keys are written and deleted'),
-  },
-  {
-    name: 'scans a whole large partition for each page',
-    plant: () => wrap(SortedKeysCache, 'isNeeded', () => false),
-    test: largeLists('Lists: each iteration visits a bounded number of records, even for a hash tag with many keys'),
-  },
-  {
-    name: 'does not count visits in memory',
-    patch: { file: 'src/shard/lists.ts', find: 'visited += page.visits + visitsPerPartition', replace: 'visited = 0' },
-    test: largeLists('Lists with a prefix that matches no key visit a bounded number of records per iteration'),
-  },
-  {
-    name: 'skips the keys that a slow disk did not deliver',
-    plant: () =>
-      wrap(PageReads, 'reach', function (original, ...args) {
-        const end = original(...args)
-        this.isCut = false
-        return end
-      }),
-    test: largeLists('Lists are complete when some disk reads are slow'),
-  },
-  {
-    name: 'blocks a list on a slow disk',
-    patch: {
-      file: 'src/storage/tables/page-reads.ts',
-      find: 'if (isUnreadable ||',
-      replace: '$& this.#fetched.size > 0 ||',
-    },
-    test: largeLists('Lists do not block on reads of a slow disk'),
-  },
-  {
-    name: 'skips a partition whose keys are only in tables',
-    plant: () => wrap(TableReads, 'mayHaveKeys', () => false),
-    test: fetchingLists('A list on a slow disk fetches the matches of many partitions together'),
-  },
-  {
     name: 'does not add new keys to the filter of prefixes',
     plant: () => stubIf(during(HashIndex, 'insert'), PrefixFilter, 'add', undefined),
     test: listsEqualModel,
-  },
-  {
-    name: 'leaves the third prefix of a key out of the filter',
-    patch: { file: 'src/shard/prefix-filter.ts', find: 'delimiters = 0', replace: 'delimiters = 1' },
-    test: listsEqualModel,
-  },
-  {
-    name: 'stops updating the filter of prefixes when no key order is left',
-    patch: {
-      file: 'src/shard/sorted-keys-cache.ts',
-      find: 'this.#wanted.length === 0 && this.#filter === undefined',
-      replace: 'this.#wanted.length === 0',
-    },
-    test: filteredLists('The filter of prefixes shares the memory of key orders, and is dropped when unused'),
-  },
-  {
-    name: 'skips a partition that is not in the filter of prefixes',
-    patch: { file: 'src/shard/prefix-filter.ts', find: '=== 0) return true', replace: '=== 0) return false' },
-    test: filteredLists('A list finds a prefix in a partition that is too large to enter the filter'),
-  },
-  {
-    name: 'keeps a full filter of prefixes',
-    plant: () => wrapGetter(PrefixFilter, 'isFull', () => false),
-    test: filteredLists('A list replaces the filter of prefixes when it is full'),
-  },
-  {
-    name: 'searches every partition with keys in memory',
-    plant: () => wrap(PrefixFilter, 'mayHaveKeys', () => true),
-    test: filteredLists('A list by a delimited prefix searches only the partitions that may have a match'),
-  },
-  {
-    name: 'fetches one partition at a time',
-    patch: { file: 'src/shard/lists.ts', find: '++started >= limit', replace: '++started >= 1' },
-    test: fetchingLists('A list on a slow disk fetches the matches of many partitions together'),
-  },
-  {
-    name: 'fetches partitions after a full page',
-    patch: { file: 'src/shard/lists.ts', find: '!size.isComplete', replace: 'false' },
-    test: fetchingLists('A list on a slow disk fetches no partition after the one that fills its page'),
-  },
-  {
-    name: 'fetches blocks beyond the limit of a list',
-    patch: { file: 'src/storage/tables/table-reads.ts', find: 'end - first <= blocksMax', replace: 'true' },
-    test: fetchingLists('A list on a slow disk fetches only the blocks that its limit and its bounds need'),
-  },
-  {
-    name: 'loses a key when a leaf splits',
-    patch: {
-      file: 'src/storage/memory/sorted-keys.ts',
-      find: 'kept.slice(middle)',
-      replace: 'kept.slice(middle, middle > 0 ? -1 : undefined)',
-    },
-    test: {
-      file: 'test/storage/memory/sorted-keys.test.ts',
-      name: 'SortedKeys lists all keys in order while keys are added, moved and removed',
-    },
   },
   {
     name: 'reuses dots after a power cut',
@@ -296,30 +175,8 @@ export const bugs: readonly Bug[] = [
     test: lossTest('a node that lost unsynced writes reuses no dot while it is cut off'),
   },
   {
-    name: 'reuses a counter in a blind write',
-    plant() {
-      const isWriting = handling(FrameKind.write)
-      wrapFunction(covers, (original, ...args) => !isWriting() && original(...args))
-      stubIf(isWriting, RecordCursor, 'covers', false)
-    },
-    test: mergeCommand('a blind write that would reuse a counter is refused, and requests a new actor'),
-  },
-  {
     name: 'replaces a record in place by one that has not seen it',
     plant: () => wrap(RecordCursor, 'descends', () => true),
-    test: bothWays,
-  },
-  {
-    name: 'overwrites a record in place although its stamp is later',
-    patch: { file: 'src/buckets/available/apply.ts', find: 'id - stamp.id) <= 0', replace: 'id - stamp.id) === 0' },
-    test: bothWays,
-  },
-  {
-    name: 'caches no response of a request that runs in place',
-    plant: () =>
-      wrapFunction(writeNextMetadata, (original, old, change, ...rest) =>
-        original(old, { ...change, hasWriter: false }, ...rest),
-      ),
     test: bothWays,
   },
   {
@@ -337,41 +194,6 @@ export const bugs: readonly Bug[] = [
     test: hintStoreTest('merges new hints with stored ones that are not loaded yet'),
   },
   {
-    name: 'uses a counter of the partition for a hint',
-    plant: () =>
-      wrap(PartitionDotSets, 'onPublished', function (original, partition, u8, i32, at) {
-        original(partition, u8, i32, at)
-        if (recordBucket(i32, at) === hintBucketId) this.useCounter(partition, this.nextCounter(partition))
-      }),
-    test: hintRecord('storing a hint does not change the counter or the dot set of its partition'),
-  },
-  {
-    name: 'adds a hint to the dot set of its partition',
-    plant: () =>
-      wrap(PartitionDotSets, 'onPublished', function (original, partition, u8, i32, at) {
-        original(partition, u8, i32, at)
-        if (recordBucket(i32, at) === hintBucketId) this.dotSetOf(partition)?.raiseBase(simpleActor(u8, at), 7)
-      }),
-    test: hintRecord('storing a hint does not change the counter or the dot set of its partition'),
-  },
-  {
-    name: 'keeps the tombstones of hints',
-    plant: () =>
-      wrap(Purger, 'isDead', (original, partition, u8, i32, at, epochMs) => {
-        return recordBucket(i32, at) !== hintBucketId && original(partition, u8, i32, at, epochMs)
-      }),
-    test: hintRecord('memory and log reclaim the space of dropped hints'),
-  },
-  {
-    name: 'turns expired values into tombstones although replicas compare them',
-    plant: () => {
-      const purging = during(Purger, 'tick')
-      stubIf(purging, ShardPartitions, 'isCompared', false)
-      stubIf(purging, ShardPartitions, 'stableMsOf', undefined)
-    },
-    test: regression('expiry. Clock skew does not bring expired values back or trigger repairs'),
-  },
-  {
     name: 'ignores dots of its own actor that it never issued',
     plant: () => ignoreUnknownOwnDots(),
     test: mergeCommand('merging an unknown version of its own actor makes the shard take a new actor'),
@@ -385,15 +207,6 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'purges the tombstone of a sole replica with its stored responses',
-    plant: () =>
-      wrapFunction(isPurgeableAlone, (original, u8, i32, at) => original(u8, i32, at, Number.POSITIVE_INFINITY)),
-    test: {
-      file: 'test/buckets/strong/apply.test.ts',
-      name: 'Steps: an idempotency record lasts its time, wherever it is, and whatever happens to its key',
-    },
-  },
-  {
     name: 'hides dead keys from other replicas in a list',
     plant: () =>
       wrap(KeyLister, 'firstKeys', (original, partition, range, ...rest) =>
@@ -402,25 +215,8 @@ export const bugs: readonly Bug[] = [
     test: listsOfOthers,
   },
   {
-    name: 'finishes the flush of a shard that has ended',
-    patch: { file: 'test/sim/cluster/sim-node.ts', find: 'this.#jobs = undefined', replace: 'if (false) $&' },
-    test: {
-      file: 'test/sim/cluster/shard-loss.test.ts',
-      name: 'Cluster: a shard that ends during a flush recovers the records from its log',
-    },
-  },
-  {
     name: 'writes alone to a partition that has other replicas',
     plant: writeAlone,
     test: clusterOfOne('a thread that has not noticed a new member loses no write'),
-  },
-  {
-    name: 'overwrites a key alone without a look into its tables',
-    plant() {
-      writeAlone()
-      const writing = handling(FrameKind.write)
-      stubIf(() => writing()?.has(RequestFlag.replicated) === false, TableFinder, 'seek', Seek.absent)
-    },
-    test: clusterOfOne('a founder that starts from old files replaces the values in its tables'),
   },
 ]

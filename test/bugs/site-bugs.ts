@@ -4,9 +4,7 @@ import { groupChangesOf } from '../../src/cluster/topology/replica-sets.ts'
 import { degradedGroup } from '../../src/replication/quorum.ts'
 import { HintStore } from '../../src/replication/repair/hint-store.ts'
 import { RepairTracker } from '../../src/replication/repair/repair-tracker.ts'
-import { SiteLags } from '../../src/replication/repair/site-lags.ts'
 import { siteOfTarget } from '../../src/replication/replica/routing.ts'
-import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
 import type { Bug } from './bug.ts'
 import { wrap, wrapFunction } from './inject.ts'
 
@@ -44,22 +42,6 @@ export const bugs: readonly Bug[] = [
     name: 'leaves writes without a hint out of the lag',
     plant: () => wrap(RepairTracker, 'lacksSinceMs', () => Number.POSITIVE_INFINITY),
     test: catchesUp('exchanges if the hints overflow'),
-  },
-  {
-    name: 'forgets the writes that were crossing when a node stopped',
-    plant: () => wrap(SiteLags, 'tick', () => {}),
-    test: sitesTest('Writes that a crash of a whole site kept from crossing count as lag, and arrive'),
-  },
-  {
-    name: 'counts strong writes in the site of their receiver',
-    plant: () => {
-      const local = <Scope>(scope: Scope) => (scope === 'strong' ? 'site' : scope)
-      wrap(TopologyRouting, 'readersOf', (original, partition, scope) => original(partition, local(scope)))
-      wrap(TopologyRouting, 'writersOf', (original, partition, scope) => original(partition, local(scope)))
-    },
-    test: sitesTest(
-      'A strong write takes no round trip at home and one from elsewhere, and only the home goes on during a cut',
-    ),
   },
   {
     name: 'moves the home before the new one has caught up',

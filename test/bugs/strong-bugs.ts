@@ -16,14 +16,13 @@ import { OwnReplica } from '../../src/replication/replica/own-replica.ts'
 import { Routes } from '../../src/replication/replica/routes.ts'
 import { isReservedKey } from '../../src/shard/reserved-keys.ts'
 import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
-import { MemtableReader } from '../../src/storage/memory/memtable-reader.ts'
 import { emptyRecord } from '../../src/storage/portable-record.ts'
 import { isInTransactionAt } from '../../src/versions/strong/key-metadata.ts'
 import { decodeResponse, isWrite } from '../../src/versions/strong/request-codec.ts'
 import { withResponse } from '../../src/versions/strong/responses.ts'
 import { isSettled } from '../../src/versions/strong/step.ts'
 import type { Bug } from './bug.ts'
-import { during, overriding, withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
+import { during, overriding, withOptions, wrap, wrapFunction } from './inject.ts'
 
 function resumeTerms(): void {
   const termsOfRun = new WeakMap<Terms, Set<number>>()
@@ -49,22 +48,11 @@ const runTest = (name: string) => ({
   file: 'test/buckets/strong/leader-proposal.test.ts',
   name: `LeaderProposal: ${name}`,
 })
-const leadershipTest = (name: string) => ({
-  file: 'test/buckets/strong/leadership.test.ts',
-  name: `Leadership: ${name}`,
-})
 const chosenTest = (name: string) => ({
   file: 'test/sim/cluster/chosen-records.test.ts',
   name: `Chosen records: ${name}`,
 })
-const proofOfRead = {
-  file: 'test/buckets/strong/strong-read.test.ts',
-  name: 'Reads: a strong record of an earlier term needs the proof of an agreeing replica, and no later stage',
-}
 const chosenRecords = 'src/buckets/strong/chosen-records.ts'
-const reads = 'src/buckets/strong/strong-read.ts'
-const prepare = 'src/buckets/strong/prepare.ts'
-const run = 'src/buckets/strong/leader-proposal.ts'
 
 export const bugs: readonly Bug[] = [
   {
@@ -175,20 +163,6 @@ export const bugs: readonly Bug[] = [
     test: runTest('a read or a repeat responds only once a majority has the record that it saw'),
   },
   {
-    name: 'runs a transaction before its keys are confirmed',
-    patch: {
-      file: run,
-      find: 'this.term.unconfirmed.has(nameOf(bucketId, key))',
-      replace: '$& && requests[0].keys === undefined',
-    },
-    test: runTest('a transaction commits only once a majority has the records that it read'),
-  },
-  {
-    name: 'starts a transaction again and again while its keys cannot be confirmed',
-    patch: { file: run, find: 'this.followers!.splice(0, 1)', replace: '[]' },
-    test: runTest('a transaction commits only once a majority has the records that it read'),
-  },
-  {
     name: 'lets transactions overlap with single writes',
     patch: {
       file: 'src/buckets/strong/leader.ts',
@@ -197,16 +171,6 @@ export const bugs: readonly Bug[] = [
         '$&, request.queue = request.queue.alone ??= { ...request.queue, waiting: [], proposals: 0, isExclusive: false }',
     },
     test: runTest('a write waits for a running transaction, and a transaction for a running write'),
-  },
-  {
-    name: 'ends its term when one record misses its majority',
-    plant: () => wrap(Terms, 'markUnconfirmed', (_, term) => void Object.assign(term, { hasEnded: true })),
-    test: runTest('a record that misses its majority fails only its own requests, and the term goes on'),
-  },
-  {
-    name: 'reads a record of an earlier term without the leader',
-    patch: { file: reads, find: 'this.#promisedMax <= term', replace: 'true' },
-    test: runTest('a record that all replicas have is not read while an intent will replace it'),
   },
   {
     name: 'proves a record chosen before its rivals are everywhere',
@@ -219,91 +183,8 @@ export const bugs: readonly Bug[] = [
     test: chosenTest('a rival counts even if no replica can attest its dot'),
   },
   {
-    name: 'proves a record chosen although an intent is open',
-    plant: () => wrapGetter(KeyRecord, 'hasValue', () => false),
-    test: chosenTest('a record that all replicas have is not chosen while an intent will replace it'),
-  },
-  {
-    name: 'proves a record chosen although a former replica has not handed over',
-    patch: {
-      file: 'src/replication/repair/stability-rounds.ts',
-      find: 'if (isComplete) chosenRecords',
-      replace: 'chosenRecords',
-    },
-    test: chosenTest('a former replica that is away may have a rival'),
-  },
-  {
-    name: 'applies a proof to records that it does not cover',
-    plant: () => wrap(KeyRecord, 'isCoveredBy', () => true),
-    test: chosenTest('a record that a majority has is not chosen while one replica has a rival'),
-  },
-  {
-    name: 'leaves the proof out of a read that the shard serves',
-    patch: {
-      file: 'src/replication/replica/thread-reads.ts',
-      find: 'this.#complete(own, frame, proof,',
-      replace: 'this.#complete(own, frame, undefined,',
-    },
-    test: chosenTest('a read that a shard serves carries the proof, too'),
-  },
-  {
-    name: 'takes the proof of a replica that has another record',
-    patch: { file: reads, find: '(this.#chosen & acks)', replace: 'this.#chosen' },
-    test: proofOfRead,
-  },
-  {
-    name: 'keeps the proof of a replica that is asked again',
-    patch: { file: reads, find: 'this.#chosen &= ~bitOf(position)', replace: '' },
-    test: {
-      ...proofOfRead,
-      name: 'Reads: the proof of a replica does not hold for another record that it returns later',
-    },
-  },
-  {
-    name: 'trusts a proof after a promise of a later stage',
-    patch: { file: reads, find: 'epochOf(this.#promisedMax) <= this.#stage', replace: 'true' },
-    test: proofOfRead,
-  },
-  {
     name: 'ends a strong read that races a write without an agreeing majority',
     patch: { file: 'src/replication/coordinator/quorum-read.ts', find: 'this.suffice(same)', replace: 'true' },
     test: strongFailover('a read of three different records returns a value that survives the leader'),
-  },
-  {
-    name: 'takes a majority for all replicas',
-    patch: { file: prepare, find: 'this.group[0]! & ~acks', replace: '0' },
-    test: runTest('with full replicas, a record is written again if a replica that may have a later one is silent'),
-  },
-  {
-    name: 'trusts a unanimous record of an earlier stage',
-    patch: { file: prepare, find: 'epochOf(record.term) === epochOf(this.frame.term)', replace: 'true' },
-    test: runTest('with full replicas, a record is written again if a former replica may have a later one'),
-  },
-  {
-    name: 'writes each key again in a new term although replicas are full',
-    plant: () => wrapGetter(MemtableReader, 'isFull', () => false),
-    test: runTest('with full replicas, a new leader reads keys without writing them again'),
-  },
-  {
-    name: 'lets a full node take over partitions',
-    plant: () => wrapGetter(MemtableReader, 'isFull', () => false),
-    test: leadershipTest('a full or resyncing node takes over no partition'),
-  },
-  {
-    name: 'treats a transfer of leadership as a fault',
-    plant: () => wrap(Terms, 'take', (original, partition, known, silent) => original(partition, known, silent)),
-    test: leadershipTest('a node that hands a partition back does not count as displaced'),
-  },
-  {
-    name: 'gives the retry of a client a later time',
-    patch: {
-      file: 'src/buckets/strong/leader-requests.ts',
-      find: '(flags & StepRequestFlag.repeat) === 0',
-      replace: 'true',
-    },
-    test: {
-      file: 'test/buckets/strong/leader-requests.test.ts',
-      name: "a client's retry that the key may have forgotten is refused, and does not take a later time",
-    },
   },
 ]

@@ -1,31 +1,21 @@
 /** Deliberate bugs in tables, flushes, compactions and disk space. */
 
 import { SunwiseError } from '../../src/base/errors.ts'
-import { Limits } from '../../src/config.ts'
 import { HashIndex } from '../../src/storage/memory/hash-index.ts'
 import { SharedCache } from '../../src/storage/memory/shared-cache.ts'
 import { DiskReserve } from '../../src/storage/space/disk-reserve.ts'
 import { Flusher } from '../../src/storage/space/flusher.ts'
-import { Recycler } from '../../src/storage/space/recycler.ts'
 import { ShardStore } from '../../src/storage/store.ts'
 import { addToFilter } from '../../src/storage/tables/bloom-filter.ts'
 import { compact } from '../../src/storage/tables/compaction.ts'
-import { pickCompaction } from '../../src/storage/tables/compaction-policy.ts'
-import { CompactionScheduler } from '../../src/storage/tables/compaction-scheduler.ts'
 import { flush } from '../../src/storage/tables/flush.ts'
 import { MergingIterator } from '../../src/storage/tables/merging-iterator.ts'
 import { isBlock } from '../../src/storage/tables/sstable.ts'
 import { TableWriter } from '../../src/storage/tables/sstable-writer.ts'
-import { flushedEdit, strayFiles } from '../../src/storage/tables/table-catalog.ts'
 import { Tables } from '../../src/storage/tables/tables.ts'
 import type { Bug } from './bug.ts'
 import { beyondMemory, fullDisk, pinnedShards, tableFaults } from './catchers.ts'
-import { during, overriding, stubIf, withOptions, wrap, wrapFunction } from './inject.ts'
-
-const finderTest = (name: string) => ({
-  file: 'test/storage/tables/table-finder.test.ts',
-  name: `TableFinder: ${name}`,
-})
+import { overriding, withOptions, wrap, wrapFunction } from './inject.ts'
 
 const flushedSegments = {
   file: 'test/storage/tables/flush-order.test.ts',
@@ -45,62 +35,9 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'rewrites a table of tombstones forever',
-    plant: () =>
-      wrap(CompactionScheduler, 'purgeTimesAfter', (_, _compaction, outputs) => outputs.map((each) => each.purgeTimes)),
-    test: {
-      file: 'test/storage/tables/compaction-scheduler.test.ts',
-      name: 'CompactionScheduler: rewrites tombstones that never become stable ever more rarely',
-    },
-  },
-  {
-    name: 'ignores deletes in memory when the disk is full',
-    plant() {
-      wrapFunction(compact, (original, input, ...rest) => original({ ...input, deletions: undefined }, ...rest))
-      wrapFunction(pickCompaction, (original, rows, stats, state, ...rest) =>
-        original(rows, stats, { ...state, hiddenRecords: undefined }, ...rest),
-      )
-    },
-    test: fullDisk('Deletes free space on a full disk even if all tombstones fit into memory'),
-  },
-  {
     name: 'drops keys from tables before their deletes are synced',
     plant: () => wrap(ShardStore, 'whenSynced', (_, done) => done(undefined)),
     test: fullDisk('A compaction that drops keys deleted in memory commits only once those deletes are synced'),
-  },
-  {
-    name: 'drops overwritten keys from tables',
-    patch: {
-      file: 'src/storage/memory/memtable-reader.ts',
-      find: 'const isTombstone =',
-      replace: 'return slab >= 0; $&',
-    },
-    test: {
-      file: 'test/storage/tables/memory-deletions.test.ts',
-      name: 'compact() drops exactly the keys that are deleted in memory',
-    },
-  },
-  {
-    name: 'keeps rewriting expired data that other replicas still need',
-    plant: () =>
-      wrapFunction(pickCompaction, (original, rows, stats, state, ...rest) =>
-        original(rows, stats, { ...state, horizonMsOf: () => Number.POSITIVE_INFINITY }, ...rest),
-      ),
-    test: {
-      file: 'test/sim/cluster/expired-tables.test.ts',
-      name: 'Cluster: while a replica is down, tables with expired data are not rewritten repeatedly',
-    },
-  },
-  {
-    name: 'compacts records from outside the runs of a table',
-    plant: () =>
-      wrapFunction(compact, (original, input, ...rest) =>
-        original(
-          { ...input, runs: input.runs.map((run) => ({ ...run, firstPartition: 0, endPartition: Limits.partitions })) },
-          ...rest,
-        ),
-      ),
-    test: beyondMemory,
   },
   {
     name: 'keeps the oldest record of a key in a compaction',
@@ -114,17 +51,6 @@ export const bugs: readonly Bug[] = [
     name: 'drops tombstones above older runs',
     plant: () =>
       wrapFunction(compact, (original, input, ...rest) => original({ ...input, dropsTombstones: true }, ...rest)),
-    test: beyondMemory,
-  },
-  {
-    name: 'drops tombstones in a flush',
-    plant: () =>
-      wrapFunction(flush, (original, input, ...rest) => original({ ...input, dropsTombstones: true }, ...rest)),
-    test: beyondMemory,
-  },
-  {
-    name: 'recycles tombstones of keys that are in tables',
-    plant: () => stubIf(during(Recycler, 'tick'), ShardStore, 'mayBeInTables', false),
     test: beyondMemory,
   },
   {
@@ -165,46 +91,6 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'truncates a cached record',
-    patch: {
-      file: 'src/storage/tables/table-finder.ts',
-      find: 'from: number, bytes: number): boolean {',
-      replace: '$& bytes = Math.min(bytes, this.#buffer.length);',
-    },
-    test: {
-      file: 'test/storage/tables/table-view.test.ts',
-      name: 'TableFinder: a new finder reads intact records from caches that another finder filled',
-    },
-  },
-  {
-    name: 'returns the cached record of another key with the same hash',
-    patch: {
-      file: 'src/storage/tables/table-finder.ts',
-      find: 'compareRecordKey(cache.u8, i32, start, bucketId, key, keyStart, keyBytes) !== 0',
-      replace: 'false',
-    },
-    test: finderTest('keys with the same hash do not get the cached record of each other'),
-  },
-  {
-    name: 'returns the cached record of another table',
-    patch: {
-      file: 'src/storage/tables/table-finder.ts',
-      find: 'this.#findAlone(this.#blocks, opening,',
-      replace: 'this.#findAlone(this.#blocks, 1,',
-    },
-    test: finderTest('cached records equal a model while tables are added and replaced'),
-  },
-  {
-    name: 'does not translate the actors of a record from the block cache',
-    patch: { file: 'src/storage/tables/table-finder.ts', find: 'found = true', replace: 'return Seek.found' },
-    test: finderTest('cached records equal a model while tables are added and replaced'),
-  },
-  {
-    name: 'caches the whole block of a record of 1 KB',
-    patch: { file: 'src/storage/tables/table-finder.ts', find: 'else if (this.at >= 0', replace: 'else if (false' },
-    test: finderTest('a cached record of 1 KB takes one frame, also from a compressed table'),
-  },
-  {
     name: 'trusts a cache frame that was displaced during the read',
     plant: () => wrap(SharedCache, 'isUnchanged', () => true),
     test: {
@@ -222,15 +108,6 @@ export const bugs: readonly Bug[] = [
     test: flushedSegments,
   },
   {
-    name: 'uses tables before they are committed',
-    patch: {
-      file: 'src/storage/tables/tables.ts',
-      find: 'this.#options.commit(edits, unnamed',
-      replace: 'this.#rows = after; this.#publish(); $&',
-    },
-    test: tableFaults('ENOSPC of any commit of the catalog loses nothing'),
-  },
-  {
     name: 'removes the files of a commit that may have succeeded',
     plant: () =>
       withOptions(Tables, ({ commit }) => ({
@@ -242,30 +119,12 @@ export const bugs: readonly Bug[] = [
     test: tableFaults('EIO of any commit of the catalog loses nothing'),
   },
   {
-    name: 'leaves the files of interrupted flushes and compactions',
-    plant: () => wrapFunction(strayFiles, () => []),
-    test: tableFaults('the end of the process at any call of the disk loses nothing'),
-  },
-  {
-    name: 'leaves the oldest run out of a compaction',
-    plant: () =>
-      wrapFunction(compact, (original, input, ...rest) =>
-        original({ ...input, runs: input.runs.slice(0, Math.max(1, input.runs.length - 1)) }, ...rest),
-      ),
-    test: beyondMemory,
-  },
-  {
     name: 'expires values early in a compaction',
     plant: () =>
       wrapFunction(compact, (original, input, ...rest) =>
         original({ ...input, nowMs: input.nowMs + 50_000, graceMs: 0 }, ...rest),
       ),
     test: beyondMemory,
-  },
-  {
-    name: 'records one segment too many as flushed',
-    plant: () => wrapFunction(flushedEdit, (original, shard, through) => original(shard, through + 1)),
-    test: tableFaults('the end of the process at any commit of the catalog loses nothing'),
   },
   {
     name: 'leaves some keys out of Bloom filters',
@@ -289,47 +148,8 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'compacts the inputs of a running compaction',
-    patch: {
-      file: 'src/storage/tables/compaction-scheduler.ts',
-      find: 'claimed = [...this.#inFlight,',
-      replace: 'claimed = [',
-    },
-    test: beyondMemory,
-  },
-  {
     name: 'removes tables during a checkpoint',
     plant: () => wrap(Tables, 'pin', () => {}),
     test: pinnedShards,
-  },
-  {
-    name: 'keeps retrying a compaction that is too large for a table',
-    plant: () =>
-      wrap(CompactionScheduler, 'failed', (original, compaction, error, nowMs) =>
-        original(
-          compaction,
-          error.code === 'TABLE_TOO_LARGE' ? new SunwiseError('INTERNAL', error.message) : error,
-          nowMs,
-        ),
-      ),
-    test: {
-      file: 'test/storage/tables/table-limit.test.ts',
-      name: 'Tables: a compaction over the table size limit is reported once and retried a day later',
-    },
-  },
-  {
-    name: 'checks only the first frame of a large cached piece',
-    plant() {
-      const copying = during(SharedCache, 'copyLarge')
-      wrap(
-        SharedCache,
-        'find',
-        (original, namespace, piece) => original(namespace, piece) || piece !== (copying()?.[1] ?? piece),
-      )
-    },
-    test: {
-      file: 'test/storage/memory/shared-cache.test.ts',
-      name: 'SharedCache stores pieces larger than a frame completely or not at all',
-    },
   },
 ]

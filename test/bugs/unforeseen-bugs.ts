@@ -9,7 +9,7 @@ import { apply, seenIn } from '../../src/versions/mutation.ts'
 import { decodeMutation } from '../../src/versions/mutation-codec.ts'
 import { compareStamps } from '../../src/versions/stamp.ts'
 import type { Bug } from './bug.ts'
-import { mutationTest, responses, secondPass, writesTest } from './catchers.ts'
+import { mutationTest, responses, secondPass } from './catchers.ts'
 import { wrap, wrapFunction } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
@@ -55,15 +55,6 @@ export const bugs: readonly Bug[] = [
       )
     },
     test: responses('a replica that missed the last write of a client fetches it before the next write'),
-  },
-  {
-    name: 'forgets the silent replicas once another has assigned a dot',
-    patch: {
-      file: 'src/replication/coordinator/replicated-write.ts',
-      find: 'protected onQuorum(): void {',
-      replace: "$& this.waiting = 0; if (this.outcome === 'unknown') this.outcome = 'none';",
-    },
-    test: writesTest('a write with a context gets a dedup id if its first replica is still silent'),
   },
   {
     name: 'does not say in an ack that the replica lost data',

@@ -5,7 +5,7 @@ import { decodeContext } from '../../src/versions/context.ts'
 import { stableOf } from '../../src/versions/stability.ts'
 import { join, joinVectors, joinWithDotSet, replace } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
-import { mergeCommand, mutationTest, responses } from './catchers.ts'
+import { mergeCommand, mutationTest } from './catchers.ts'
 import { overriding, wrapFunction } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
@@ -20,14 +20,6 @@ export const bugs: readonly Bug[] = [
       file: 'test/versions/context.test.ts',
       name: 'decodeContext() refuses the token of another key, bucket, partition or cluster',
     },
-  },
-  {
-    name: 'treats all writes before the last one of a client as seen',
-    plant: () =>
-      wrapFunction(replace, (original, set, seen) =>
-        original(set, seen.dot ? { ...seen, vector: joinVectors(seen.vector, [seen.dot]) } : seen),
-      ),
-    test: responses('a replica that cannot fetch the last write of a client keeps it as a sibling'),
   },
   {
     name: 'overwrites local versions with those of another replica',

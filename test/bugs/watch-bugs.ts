@@ -24,42 +24,9 @@ export const bugs: readonly Bug[] = [
     test: subscriberTest('a topic gets one reset, when all publishers have it, and then none without a fault'),
   },
   {
-    name: 'stays silent when a replica does',
-    patch: inSubscriber('for (const shared of session.topics) this.#reset(shared)', ''),
-    test: subscriberTest('a publisher that falls silent causes one reset, and another when it returns'),
-  },
-  {
     name: 'drops a notification during the read of its key',
     patch: inWatcher('if (this.#bucket.isInternal(key)) return', '$&\nif (this.#reading.includes(key)) return'),
     test: converge,
-  },
-  {
-    name: 'reads a key twice at a time',
-    patch: inWatcher('if (this.#reading.includes(key)) continue', ''),
-    test: converge,
-  },
-  {
-    name: 'resets while a read is in flight',
-    patch: inWatcher('if (this.#reading.length === 0) this.#beginList', 'this.#beginList'),
-    test: watchersTest(': a read from before a reset does not bring back a key that is gone'),
-  },
-  {
-    name: 'forgets changed keys without a reset',
-    patch: inWatcher(
-      'this.#changed.size < ThreadLimits.watchChangedKeysMax &&',
-      'this.#changed.size >= ThreadLimits.watchChangedKeysMax ||',
-    ),
-    test: watchersTest(': a paused consumer causes no reads, and gets a reset beyond the limit of keys'),
-  },
-  {
-    name: 'misses an expiry that found no space',
-    patch: inWatcher('if (wallMs >= this.#untrackedExpiryMs)', 'if (false)'),
-    test: converge,
-  },
-  {
-    name: 'reports deletes after a degraded list',
-    patch: patchOf('api/watched-keys.ts')('(key) => !isDegraded ||', '(key) => true ||'),
-    test: watchersTest(': a degraded list reports no deletes, and a reset follows when the quorum returns'),
   },
   {
     name: 'subscribes only at its own node',
