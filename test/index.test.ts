@@ -443,7 +443,7 @@ test('An invalid timeout is BAD_TIMEOUT in every call', async () => {
   }
 })
 
-test('A timeout during an event-loop stall does not hide a response that came in time', async () => {
+test('A timeout during an event-loop stall does not hide a response that came in time (slow)', async () => {
   await store.put('stalled', 'before')
   const writing = store.put('stalled', 'during', { timeoutMs: 100 })
   setImmediate(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 300))

@@ -142,7 +142,7 @@ test('Adapters with long keys, braces and unpaired surrogates (nightly)', (t) =>
     },
   }))
 
-test('Every call of an adapter ends by its time limit if the store hangs', async (t) => {
+test('Every call of an adapter ends by its time limit if the store hangs (slow)', async (t) => {
   await using server = await ScriptedServer.start()
   await using store = connect({ endpoints: [server.origin], timeoutMs: Limits.timeoutMsMax })
   server.onRequest = () => {}

@@ -47,7 +47,7 @@ test('ResponseCounter counts every response and failure, however the bytes are s
   )
 })
 
-test('sendLoad() counts all HTTP responses, and open-loop latency starts when a request is due', async () => {
+test('sendLoad() counts all HTTP responses, and open-loop latency starts when a request is due (slow)', async () => {
   let requests = 0
   let stallMs = 0
   await using server = createServer((_request, response) => {

@@ -44,7 +44,7 @@ test('SustainedLoad counts failures by their code, and goes on (slow)', async ()
   ])
 })
 
-test('SustainedLoad counts a stall also for the requests that waited for a connection', async () => {
+test('SustainedLoad counts a stall also for the requests that waited for a connection (slow)', async () => {
   let stall: Promise<void> | undefined
   const { successes, latency } = await send(['/right'], async ({ url }, response) => {
     stall ??= new Promise((resolve) => setTimeout(resolve, 400))

@@ -1,3 +1,4 @@
+/** Deliberate bugs in transfers, and in the tables that they bring. */
 import { MemtableReader, ReadResult } from '../../src/storage/memory/memtable-reader.ts'
 import { Ingests } from '../../src/storage/partitions/ingests.ts'
 import { ingest } from '../../src/storage/tables/ingest.ts'

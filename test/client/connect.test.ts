@@ -121,7 +121,7 @@ test('Client returns the receipt of each response, or an empty one if a proxy re
   assert.deepEqual([acks, durable], [0, false])
 })
 
-test('Client calls settle by their deadline with the correct outcome', async () => {
+test('Client calls settle by their deadline with the correct outcome (slow)', async () => {
   await using fixture = await Fixture.start(2, { timeoutMs: 150 })
   const { client } = fixture
   await client.put('k', 'v', { timeoutMs: 20_000 })
@@ -172,7 +172,7 @@ test('An aborted client call rejects at once', async () => {
   assert.equal(fixture.servers[0]!.values.size, 0)
 })
 
-test('Client retries a request that surely had no effect on another server', async () => {
+test('Client retries a request that surely had no effect on another server (slow)', async () => {
   await using fixture = await Fixture.start(3)
   const { client } = fixture
   for (const code of ['OVERLOADED', 'NOT_READY', 'WRONG_EPOCH', 'SHARD_UNAVAILABLE', 'DISK_FULL'] as const) {
@@ -397,7 +397,7 @@ test('Operations of batches and waiting updates count towards the limit of a cli
   assert.equal((await client.batch([...reads, ...reads.slice(1)])).length, 5, 'failed operations no longer count')
 })
 
-test('Client stays in the site of its first endpoint while one of its nodes responds', async () => {
+test('Client stays in the site of its first endpoint while one of its nodes responds (slow)', async () => {
   await using fixture = await Fixture.start(4)
   const { client, servers } = fixture
   const members = ['west', 'east', 'west', 'east'].map((site, index) => ({ nodeId: `n${index}`, site }))
@@ -539,7 +539,7 @@ test('Hundreds of concurrent merges of one key all succeed with few retries (slo
   assert.ok(merges < 2 * count, `${merges} merges`)
 })
 
-test('Waiting updates of one key share their requests, and all start again after a conflict', async () => {
+test('Waiting updates of one key share their requests, and all start again after a conflict (slow)', async () => {
   await using fixture = await Fixture.startStrong(1)
   let hasConflicted = false
   fixture.intercept(async ({ path }) => {
@@ -618,7 +618,7 @@ test('In a strong bucket, an update merges only what a majority has', async () =
   assert.equal(requests.at(-1)!.headers['if-none-match'], '*')
 })
 
-test('An update whose merge never ends times out and does not block later updates', async () => {
+test('An update whose merge never ends times out and does not block later updates (slow)', async () => {
   await using fixture = await Fixture.start(1)
   const { client } = fixture
   const signal = AbortSignal.timeout(50)
@@ -692,7 +692,7 @@ test('The client imports only Node modules and no server code', () => {
   assert.ok([...seen].every((file) => !ofServer.test(file.slice(root.length))))
 })
 
-test('An invalid request rejects only its own call', async () => {
+test('An invalid request rejects only its own call (slow)', async () => {
   await using fixture = await Fixture.start(1, { timeoutMs: 200 })
   const { client } = fixture
   const good = client.put('good', 'value')

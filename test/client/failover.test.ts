@@ -144,7 +144,7 @@ test('Client waits for a slow server if no other server is left (slow)', async (
   assert.equal(plain.seen.length, 3, 'The client has learned that writes are slow')
 })
 
-test('Client moves no write if all servers have stalled together', async () => {
+test('Client moves no write if all servers have stalled together (slow)', async () => {
   await using pair = await Pair.start()
   // Requests go to the first endpoint until the client knows its site.
   await until('the client uses both servers', async () => {
@@ -159,7 +159,7 @@ test('Client moves no write if all servers have stalled together', async () => {
   assert.equal(pair.seen.length, 4)
 })
 
-test('Client moves a stuck write away from a server that finishes other writes', async () => {
+test('Client moves a stuck write away from a server that finishes other writes (slow)', async () => {
   await using pair = await Pair.start()
   pair.script = (count) => count === 1
   let isWritten = false
@@ -256,7 +256,7 @@ test('An aborted write resets its late connection at once, and the other writes 
   )
 })
 
-test('Writes that time out one after another make the client repeat the others only once', async () => {
+test('Writes that time out one after another make the client repeat the others only once (slow)', async () => {
   await using server = await ScriptedServer.start()
   await using client = await pipeliningClient([server])
   server.onRequest = () => {}

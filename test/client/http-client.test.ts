@@ -175,7 +175,7 @@ test('HttpClient.list() requests smaller pages when a response was too large', a
   assert.equal(count, 20)
 })
 
-test('HttpClient retries only requests that are safe to repeat', async () => {
+test('HttpClient retries only requests that are safe to repeat (slow)', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin, timeoutMs: 10_000 })
   const failFirst = (times: number, code: ErrorCode, extra: Record<string, unknown> = {}): void => {
@@ -274,7 +274,7 @@ test('HttpClient reports that nothing was written when no server listens', async
   await rejectsWith(client.bucket().put('k', bytesOf('v')), 'NOT_READY', 'none')
 })
 
-test('HttpClient reports a write as unknown if each attempt loses its connection, and retries a read', async () => {
+test('HttpClient reports a write as unknown if each attempt loses its connection, and retries a read (slow)', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin })
   server.intercept = (_, response) => {
@@ -370,7 +370,7 @@ test('HttpClient manages buckets', async () => {
   assert.deepEqual(await client.version(), { version: 'fake' })
 })
 
-test('HttpClient resets the connection of a timed-out write, so that it cannot arrive later', async () => {
+test('HttpClient resets the connection of a timed-out write, so that it cannot arrive later (slow)', async () => {
   const ended: (string | undefined)[] = []
   const server = createServer((socket) => {
     socket.on('error', ({ code }: NodeJS.ErrnoException) => ended.push(code))

@@ -95,7 +95,7 @@ test('Reads that wait behind a late read keep their place if no connection is fr
   assert.equal(server.requests.length, 5)
 })
 
-test('Waiting writes never hold all connections, and those that were not sent have no effect', async () => {
+test('Waiting writes never hold all connections, and those that were not sent have no effect (slow)', async () => {
   for (const isProxy of [false, true]) {
     await using server = await ScriptedServer.start()
     if (isProxy) server.readyLines = ''

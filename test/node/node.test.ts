@@ -86,7 +86,7 @@ test('Node takes a new actor if unsynced writes may have been lost (slow)', asyn
   assert.deepEqual([now.device, now.inode], [before.device, before.inode])
 })
 
-test('A failed Node.start() releases the directory lock', async () => {
+test('A failed Node.start() releases the directory lock (slow)', async () => {
   const directory = temporaryPath()
   const error = await rejectsWith(start(directory, { memoryBytes: 20 * MiB }), 'BAD_CONFIG')
   assert.match(error.message, /--memory \d+mb/)

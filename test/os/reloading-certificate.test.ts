@@ -43,7 +43,7 @@ test('ReloadingCertificate keeps the old pair until both new files are there, an
   assert.deepEqual([await loaded.reload(), loaded.own.subject, await loaded.reload()], [true, 'CN=new', false])
 })
 
-test('ReloadingCertificate warns every hour from 14 days before the expiry', async (t) => {
+test('ReloadingCertificate warns every hour from 14 days before the expiry (slow)', async (t) => {
   const { clock, warnings, loaded } = await open(temporaryDirectory(t))
   const countAfter = async (ms: number): Promise<number> => {
     clock.advance(ms)

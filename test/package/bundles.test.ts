@@ -70,7 +70,7 @@ test('An application that only connects bundles to at most 105 KB', async (t) =>
 })
 
 for (const format of ['esm', 'cjs'] as const) {
-  test(`A bundle of the client and all adapters runs without any package: ${format}`, async () => {
+  test(`A bundle of the client and all adapters runs without any package: ${format} (slow)`, async () => {
     const names = Object.keys(libraryEntries).filter((name) => name !== 'sunwise')
     const program = `${names.map((name) => `export * from '${name}'`).join('\n')}
       import { connect } from 'sunwise/client'
@@ -79,13 +79,13 @@ for (const format of ['esm', 'cjs'] as const) {
     assert.equal(await outputOf(await bundleOf(program, format), format), 'CLOSED\n')
   })
 
-  test(`In a bundle of esbuild, open() says what to mark as external: ${format}`, async () => {
+  test(`In a bundle of esbuild, open() says what to mark as external: ${format} (slow)`, async () => {
     assert.match(await outputOf(await bundleOf(opens, format), format), advice)
   })
 }
 
 // webpack and Turbopack keep the path of the installed package, so their bundles get past that check.
-test('Bundlers see neither the packages that need their own files, nor a `require` to rewrite', async () => {
+test('Bundlers see neither the packages that need their own files, nor a `require` to rewrite (slow)', async () => {
   const bundle = await bundleOf(opens)
   assert.deepEqual(bundle.match(/from"(node:)?module"|__dirname/g), null)
 })

@@ -28,11 +28,14 @@ function headOf(text: string, word: string): string {
     .slice(word.length + 2)
 }
 
-/** Scenarios that take over a second. */
+/** Scenarios that take about a second or more. */
 const slowFiles = [
   'abort.txt',
+  'batch.txt',
   'degraded.txt',
   'exchange.txt',
+  'hint-restart.txt',
+  'hint-restart-own.txt',
   'join.txt',
   'leave.txt',
   'replace.txt',

@@ -34,7 +34,7 @@ test('Connections without a login share one budget, and the oldest make way', ()
   assert.deepEqual([admission.unauthenticated.bytes, admission.unauthenticated.count], [0, 0])
 })
 
-test('A flood of large connections closes no small one, and a flood of small ones no new large one', () => {
+test('A flood of large connections closes no small one, and a flood of small ones no new large one (slow)', () => {
   for (const [ownBytes, floodBytes] of [
     [0, 65_536],
     [65_536, 0],

@@ -60,7 +60,7 @@ test('Redis port: a message of another protocol closes the connection, and its c
   }
 })
 
-test('Redis port: binary input closes the connection before its line ends', async () => {
+test('Redis port: binary input closes the connection before its line ends (slow)', async () => {
   using client = await RespClient.connect((await serverOnce()).port)
   client.write('\x16\x03\x01')
   assert.deepEqual(await within('a reply', client.next()), {

@@ -108,7 +108,7 @@ test('JobPool compresses compacted tables on request and compacts compressed tab
   await pool.close()
 })
 
-test('JobPool reports job errors by code and crashes as INTERNAL, and the next job runs', async () => {
+test('JobPool reports job errors by code and crashes as INTERNAL, and the next job runs (slow)', async () => {
   const pool = new JobPool(directory)
   const path = makeTable(4, 10)
   writeFileSync(join(directory, path), 'no table')

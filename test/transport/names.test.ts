@@ -32,7 +32,7 @@ after(() => {
   syncBuiltinESMExports()
 })
 
-test('PeerTransport resolves names for each connection and falls back to the last known address', {
+test('PeerTransport resolves names for each connection and falls back to the last known address (slow)', {
   skip,
 }, async (t) => {
   zone.set('node.test', ['127.0.0.2'])

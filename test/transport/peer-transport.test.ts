@@ -278,7 +278,7 @@ test('PeerTransport: slow and surplus handshakes are closed', async (t) => {
   await until('the oldest is closed', first.closed)
 })
 
-test('PeerTransport: a refused peer that keeps sending is closed by a timer or by newer peers', async (t) => {
+test('PeerTransport: a refused peer that keeps sending is closed by a timer or by newer peers (slow)', async (t) => {
   const [, b] = await pair(t)
   t.mock.timers.enable({ apis: ['setTimeout'] })
   const refusedOne = async () => {
@@ -335,7 +335,7 @@ test('PeerTransport.listen() refuses non-loopback addresses and ports in use', a
   await assert.rejects(openPeer({ advertised: 'here' }), { code: 'BAD_CONFIG' })
 })
 
-test('PeerTransport: messages queued for an unreachable peer are returned once, sent ones never', async (t) => {
+test('PeerTransport: messages queued for an unreachable peer are returned once, sent ones never (slow)', async (t) => {
   const back: [string, string][] = []
   const returned = (address: string, bytes: Uint8Array): void => {
     back.push([address, Buffer.from(bytes).toString('latin1')])

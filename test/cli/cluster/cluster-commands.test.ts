@@ -226,7 +226,7 @@ test('cluster adds and removes a site, and shows and moves the home', async () =
   ])
 })
 
-test('cluster removes a lost site only after the move of the home that saves strong buckets', async () => {
+test('cluster removes a lost site only after the move of the home that saves strong buckets (slow)', async () => {
   const preview = { isPossible: true, risks, afterHomeMove: { home: 'east', risks: [{ why: 'Unsent writes' }] } }
   const spanning = { epoch: 7, home: 'west', spans: true, isHomeMoving: false }
   const moving = { epoch: 8, home: 'east', spans: false, isHomeMoving: true }

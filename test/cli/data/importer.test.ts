@@ -143,7 +143,7 @@ test('Importer stops at the first batch that its user may not write', async () =
   assert.equal(batches, 1)
 })
 
-test('Importer counts a batch without a response as unknown when the client gives up', async () => {
+test('Importer counts a batch without a response as unknown when the client gives up (slow)', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin, ...patient })
   server.intercept = (_, response) => {

@@ -101,7 +101,7 @@ test('An import or a restore brings back counters, sets and maps, and a repeat d
   }
 })
 
-test('import names the records that a merging bucket cannot hold', async () => {
+test('import names the records that a merging bucket cannot hold (slow)', async () => {
   const bucket = await createBucket('refusing')
   const records = [
     { key: 'siblings', value: 'first', siblings: [{ value: 'second' }] },

@@ -28,7 +28,7 @@ test('cert creates an authority and a directory for each host, with private keys
   assert.doesNotMatch((await runCert(directory, 'proxy', '--clients-only')).output, /--peer-cert/)
 })
 
-test('A certificate of cert is valid for its names, its addresses and loopback, and for nothing else', async (t) => {
+test('A certificate of cert is valid for its names, its addresses and loopback, and for nothing else (slow)', async (t) => {
   const files = await createCertificate(
     temporaryDirectory(t),
     'db1,KV.example.org,10.0.0.11,2001:db8::1',

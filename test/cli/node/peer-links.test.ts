@@ -52,7 +52,7 @@ test('PeerLinks delays the traffic between sites, and only that', async (t) => {
   assert.ok(performance.now() - startMs >= roundTripMs)
 })
 
-test('PeerLinks holds back the traffic of a site that is cut off, and delivers it afterwards', async (t) => {
+test('PeerLinks holds back the traffic of a site that is cut off, and delivers it afterwards (slow)', async (t) => {
   const { links, dial } = await threeNodes(t)
   const [near, far] = [await dial('east1', 'east2'), await dial('west1', 'east1')]
   links.cutOff('east')

@@ -81,7 +81,7 @@ test('Every route admits exactly the roles and buckets that it should (slow)', a
   }
 })
 
-test('A user who is no admin may put a bucket only if that changes nothing', async () => {
+test('A user who is no admin may put a bucket only if that changes nothing (slow)', async () => {
   await using harness = await start()
   const properties = { consistency: 'strong', r: 'quorum', w: 'quorum', durability: 'sync', ttlMs: 60_000 } as const
   harness.buckets.put('exact', properties, undefined, (error) => assert.ifError(error))
@@ -232,7 +232,7 @@ test('A reader may run only transactions that write nothing', async () => {
   assert.equal(await statusOf('{"op":"get","key":"a"}'), 200)
 })
 
-test('A request whose body arrives after its token was revoked changes nothing', async () => {
+test('A request whose body arrives after its token was revoked changes nothing (slow)', async () => {
   await using harness = await start()
   const bodies = {
     'PUT /v1/kv/mine/a': 'v',
@@ -280,7 +280,7 @@ test('A pipelined request that waits for an earlier one does not outlast a chang
   assert.equal(harness.router.writes, 2)
 })
 
-test('A streamed list ends when its token is revoked', async () => {
+test('A streamed list ends when its token is revoked (slow)', async () => {
   await using harness = await start()
   const { router, users } = harness
   for (let index = 100; index < 200; index++)

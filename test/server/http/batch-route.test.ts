@@ -325,7 +325,7 @@ test('Batch parsing does not depend on how the body is split into chunks (nightl
   )
 })
 
-test('A client that disconnects before its response releases the memory of its body', async () => {
+test('A client that disconnects before its response releases the memory of its body (slow)', async () => {
   const body = JSON.stringify(Array.from({ length: 1000 }, (_, key) => ({ op: 'get', key: `k${key}` })))
   await using harness = await Harness.start({ limits: { ...limitsFor(1000), pendingBodyBytesMax: body.length } })
   harness.router.holding = true

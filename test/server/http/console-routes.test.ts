@@ -5,7 +5,7 @@ import { Harness } from './http-harness.ts'
 
 const paths = ['/', '/console/main.js', '/console/main.css', '/console/icon.svg']
 
-test('The console needs no login, cannot be framed, and has less than 80 KB', async () => {
+test('The console needs no login, cannot be framed, and has less than 80 KB (slow)', async () => {
   await using harness = await Harness.start()
   harness.users.add('root', 'admin')
   let bytes = 0

@@ -129,7 +129,7 @@ test('an unknown user costs the same hash, and gets the same error, as a wrong p
   assert.deepEqual(counts, { hashes: 2, failures: 2 })
 })
 
-test('wrong credentials are counted, and refused after a delay that grows', async (t) => {
+test('wrong credentials are counted, and refused after a delay that grows (slow)', async (t) => {
   const { credentials, counts } = setUp(t)
   for (const [failures, header] of [basic('ann', 'one'), 'Bearer two', basic('ann', 'three')].entries()) {
     const startedMs = performance.now()

@@ -49,7 +49,7 @@ test('JSON array elements match JSON.parse however the input is split (slow)', (
   )
 })
 
-test('NDJSON elements match JSON.parse however the input is split', () => {
+test('NDJSON elements match JSON.parse however the input is split (slow)', () => {
   fc.assert(
     fc.property(document, sizes, fc.constantFrom('\n', '\r\n', '\n\n \n'), (values, cuts, end) => {
       const text = values.map((value) => JSON.stringify(value)).join(end)

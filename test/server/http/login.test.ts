@@ -38,7 +38,7 @@ test('The body behind credentials stays in the socket until they are checked', a
   assert.deepEqual(statusesOf(await response), [204])
 })
 
-test('A connection without a login is closed in time, and a health check does not wait for that', async () => {
+test('A connection without a login is closed in time, and a health check does not wait for that (slow)', async () => {
   await using harness = await Harness.start({
     limits: { ...limitsFor(1000), loginMs: 1000 },
     timeouts: { checkMs: 20 },

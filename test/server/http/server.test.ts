@@ -143,7 +143,7 @@ test('The first bind is exclusive: a second process finds the port in use', asyn
   assert.equal(await probeBind('127.0.0.1', port), port)
 })
 
-test('Draining finishes what is in flight, closes idle connections and takes no new ones', async () => {
+test('Draining finishes what is in flight, closes idle connections and takes no new ones (slow)', async () => {
   const harness = await Harness.start()
   const idle = connect(harness.port, '127.0.0.1')
   const idleClosed = new Promise<void>((resolve) => idle.on('close', () => resolve()))
@@ -164,7 +164,7 @@ test('Draining finishes what is in flight, closes idle connections and takes no 
   assert.equal(harness.router.writes, 1)
 })
 
-test('A write that arrives while the server closes the connection gets 503 with outcome none', async () => {
+test('A write that arrives while the server closes the connection gets 503 with outcome none (slow)', async () => {
   const harness = await Harness.start()
   const socket = connect({ port: harness.port, host: '127.0.0.1', allowHalfOpen: true })
   let text = ''
@@ -365,7 +365,7 @@ test('A long pipeline of requests for fastify lets the event loop run between th
   assert.equal(servedIn.size, 50)
 })
 
-test('A client that sends single bytes but never reads is disconnected', async () => {
+test('A client that sends single bytes but never reads is disconnected (slow)', async () => {
   await using harness = await Harness.start({ timeouts: { idleMs: 200, checkMs: 50 } })
   await harness.call('PUT', '/v1/kv/default/big', { body: Buffer.alloc(1024 * 1024) })
   const socket = connect(harness.port, '127.0.0.1').pause()

@@ -39,7 +39,7 @@ test('Percent-decoding returns the same bytes for every spelling', () => {
   )
 })
 
-test('Percent-decoding accepts or refuses any text without reading past its end', () => {
+test('Percent-decoding accepts or refuses any text without reading past its end (slow)', () => {
   const into = new Uint8Array(8)
   fc.assert(
     fc.property(fc.string({ unit: 'binary', maxLength: 20 }), (text) => {

@@ -271,7 +271,7 @@ test('Redis connection: a client without a login is closed after a few commands'
   await within('the connection closes', client.closed)
 })
 
-test('Redis connection: a stop ends a busy connection, and every applied write has its reply', async () => {
+test('Redis connection: a stop ends a busy connection, and every applied write has its reply (slow)', async () => {
   await using harness = await RedisHarness.start()
   using client = await harness.connect()
   let acknowledged = 0
@@ -316,7 +316,7 @@ test('Redis connection: a few empty lines are skipped, and more close the connec
   }
 })
 
-test('Redis connection: commands do not extend the time for a login', async () => {
+test('Redis connection: commands do not extend the time for a login (slow)', async () => {
   await using harness = await RedisHarness.start()
   harness.authenticator.anonymous = undefined
   using client = await harness.connect()
@@ -327,7 +327,7 @@ test('Redis connection: commands do not extend the time for a login', async () =
   await within('the connection closes', client.closed, { limitMs: stalledMs / 2 })
 })
 
-test('Redis connection: idle transactions of one user leave memory for those of another', async () => {
+test('Redis connection: idle transactions of one user leave memory for those of another (slow)', async () => {
   await using harness = await RedisHarness.start()
   await using held = new AsyncDisposableStack()
   const queue = async (name: string): Promise<Resp> => {

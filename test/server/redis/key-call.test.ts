@@ -49,7 +49,7 @@ test('KeyCall: a command alone does what it does in a transaction, where it is a
   }
 })
 
-test('KeyCall: each reply of a pipeline has the value of its own key', async (t) => {
+test('KeyCall: each reply of a pipeline has the value of its own key (slow)', async (t) => {
   const client = await connect(t)
   const keys = Array.from({ length: 200 }, (_, index) => `own:${index}`)
   await Promise.all(keys.map((key) => client.call('SET', key, key.padEnd(20))))

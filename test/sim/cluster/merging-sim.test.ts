@@ -327,7 +327,7 @@ function profilesOf(count: number, hasTinyLimits: boolean): ClusterSimOptions[] 
 }
 
 test('Merging: a random run keeps all guarantees', () =>
-  assertNoViolations(profileOf(`${mergingPrefix}${seed + 200}`, 200)))
+  assertNoViolations({ ...profilesOf(1, false)[0]!, operations: 100 }))
 
 test('Merging: random runs keep all guarantees (slow)', () => {
   for (const profile of profilesOf(cases(8), false)) assertNoViolations(profile)

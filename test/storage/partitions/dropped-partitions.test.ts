@@ -222,7 +222,7 @@ test('ShardStore.track(): a hash tree requested before drop() has no data of the
   assert.ok(trees.treeOf(moved)!.equals(treeFromScratch(run.store, hashSeed, moved)))
 })
 
-test('Store: a dropped partition accepts writes again once its old data is gone', () => {
+test('Store: a dropped partition accepts writes again once its old data is gone (slow)', () => {
   const run = new DropRun('alone')
   run.fill(400)
   run.until('dropped', () => run.store.partitions.drop([moved]))

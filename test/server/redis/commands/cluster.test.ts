@@ -31,7 +31,7 @@ async function foundCluster(fixture: MemberFixture): Promise<RespClient[]> {
   return Promise.all(names.map((name) => RespClient.connect(fixture.server(name).redisAddress!.port)))
 }
 
-test('A single node has all slots, at the address that the client used', async (t) => {
+test('A single node has all slots, at the address that the client used (slow)', async (t) => {
   const client = await connect(t)
   const port = client.socket.remotePort!
   const id = String(await client.call('CLUSTER', 'MYID'))

@@ -12,7 +12,7 @@ import { errorOf, fieldsOf, useServer } from './fixture.ts'
 
 const connect = useServer()
 
-test('HELLO chooses the version and the name, and changes nothing if it fails', async (t) => {
+test('HELLO chooses the version and the name, and changes nothing if it fails (slow)', async (t) => {
   const client = await connect(t)
   assert.match(errorOf(await client.call('HELLO', 4)), /^NOPROTO/)
   assert.match(errorOf(await client.call('HELLO', 'x')), /^ERR Protocol version/)

@@ -34,7 +34,7 @@ async function putUser(name: string, rights: object): Promise<void> {
 const errorOf = (reply: Resp): string => (reply as { error?: string }).error ?? `no error: ${reply}`
 const upTo = (count: number): number[] => Array.from({ length: count }, (_, index) => index)
 
-test('confirms each subscription with a count, and delivers to channels, patterns and shard channels', async () => {
+test('confirms each subscription with a count, and delivers to channels, patterns and shard channels (slow)', async () => {
   using client = await logIn()
   using publisher = await logIn()
   assert.deepEqual(await client.call('UNSUBSCRIBE'), ['unsubscribe', null, 0])

@@ -11,7 +11,7 @@ import { errorOf, numbered, scanAll, setAll, useServer } from './fixture.ts'
 
 const connect = useServer()
 
-test('A database that was never written has no keys', async (t) => {
+test('A database that was never written has no keys (slow)', async (t) => {
   const client = await connect(t)
   await client.call('SELECT', 9)
   assert.deepEqual(await client.call('SCAN', 0), ['0', []])
@@ -51,7 +51,7 @@ test('An unknown cursor starts its partition again, and finishes it (slow)', asy
   assert.equal(((await client.call('KEYS', '*')) as string[]).length, keys.length)
 })
 
-test('A call of SCAN that fails can be repeated with its cursor', async (t) => {
+test('A call of SCAN that fails can be repeated with its cursor (slow)', async (t) => {
   const starts: unknown[] = []
   const list = async (_user: string, _bucket: unknown, { start }: ListRequestOptions): Promise<ListPage> => {
     starts.push(start)

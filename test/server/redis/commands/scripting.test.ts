@@ -32,7 +32,7 @@ test('EVAL stores values, expiries and deletes (slow)', async () => {
   assert.equal(await client.call('hget', '{a}hash', 'field'), '1700000000000123')
 })
 
-test('Writes before an error stay', async () => {
+test('Writes before an error stay (slow)', async () => {
   const reply = await client.call('eval', "redis.call('set', KEYS[1], 'x')\nredis.call('incr', KEYS[1])", 1, 'partly')
   assert.match(errorIn(reply), /^ERR value is not an integer .* on @user_script:2\. The command was 'incr partly'\.$/)
   assert.equal(await client.call('get', 'partly'), 'x')

@@ -8,7 +8,7 @@ import { errorOf, fieldsOf, numbered, setAll, useServer } from './fixture.ts'
 
 const connect = useServer()
 
-test('INFO has what clients read, in the sections that they ask for', async (t) => {
+test('INFO has what clients read, in the sections that they ask for (slow)', async (t) => {
   const client = await connect(t)
   const first = fieldsOf(await client.call('INFO'))
   assert.match(first['redis_version']!, /^7\.2\./)

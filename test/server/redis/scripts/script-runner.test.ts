@@ -73,7 +73,7 @@ test('ScriptRunner: a script runs again if a key has changed since it was read (
   assert.equal(read('{c}sum'), '15')
 })
 
-test('ScriptRunner: a script whose keys keep changing fails at its deadline, without effect', async () => {
+test('ScriptRunner: a script whose keys keep changing fails at its deadline, without effect (slow)', async () => {
   beforeCommits = Array.from(
     { length: (2 * Limits.timeoutMsDefault) / BucketLimits.slotLockMs },
     () => () => write('busy', '0'),
