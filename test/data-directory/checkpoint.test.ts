@@ -27,6 +27,7 @@ import { tableFileName } from '../../src/storage/tables/table-catalog.ts'
 import { succeed } from '../cli/run-command.ts'
 import { rejectsWith } from '../support/errors.ts'
 import { applicationLogger } from '../support/event-log.ts'
+import { lazy } from '../support/lazy.ts'
 import { temporaryDirectory, temporaryPath } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
 
@@ -85,24 +86,24 @@ async function wholeTableOf(directory: string): Promise<string> {
   return tableFileName(whole!.tableId)
 }
 
-/** A data directory with tables and a log, and its checkpoint. Tests must not change them. */
-const present = { data: temporaryPath(), checkpoint: temporaryPath() }
 const keys = 5000
 
-// Not in a `before` hook, whose requests would time out while other test files load.
-{
-  await using store = await openStore(present.data)
+/** A data directory with tables and a log, and its checkpoint. Tests must not change them. */
+const sharedDirectories = lazy(async () => {
+  const paths = { data: temporaryPath(), checkpoint: temporaryPath() }
+  await using store = await openStore(paths.data)
   await fill(store, 0, keys, 1)
   await store.putBucket('other', { ttlMs: 3_600_000 })
   await store.bucket('other').put('a', 'b')
-  await store.checkpoint(present.checkpoint)
-}
+  await store.checkpoint(paths.checkpoint)
+  return paths
+})
 
 test('Store.checkpoint() contains every write acknowledged before it, despite concurrent writes (slow)', async () => {
   const [data, restored] = [temporaryPath(), temporaryPath()]
   const deleted = 200
   const rewritten = 1500
-  cpSync(present.data, data, { recursive: true })
+  cpSync((await sharedDirectories()).data, data, { recursive: true })
   {
     await using store = await openStore(data)
     for (let key = 0; key < deleted; key++) await store.delete(`key ${key}`)
@@ -145,7 +146,7 @@ test('Store.checkpoint() contains every write acknowledged before it, despite co
 
 test('sunwise checkpoint copies a stopped store (slow)', async () => {
   const restored = temporaryPath()
-  const { errors } = await succeed(`checkpoint ${restored} --data-dir ${present.data}`)
+  const { errors } = await succeed(`checkpoint ${restored} --data-dir ${(await sharedDirectories()).data}`)
   assert.match(errors, /checkpoint ".*": \d+ files/)
   await using store = await openStore(restored)
   for (let key = 0; key < keys; key += 7) assert.equal(await textOf(store, key), contentOf(key, 1))
@@ -357,7 +358,7 @@ test('the control socket rejects invalid requests, and is replaced after a crash
 
 test('Store.checkpoint() refuses a damaged table (slow)', async () => {
   const [data, target] = [temporaryPath(), temporaryPath()]
-  cpSync(present.data, data, { recursive: true })
+  cpSync((await sharedDirectories()).data, data, { recursive: true })
   const table = await wholeTableOf(data)
   const path = join(data, 'tables', table)
   const whole = readFileSync(path)
@@ -370,7 +371,7 @@ test('Store.checkpoint() refuses a damaged table (slow)', async () => {
 
 test('damage in a table of a checkpoint is reported, and fails only the keys of its block (slow)', async () => {
   const restored = temporaryPath()
-  cpSync(present.checkpoint, restored, { recursive: true })
+  cpSync((await sharedDirectories()).checkpoint, restored, { recursive: true })
   for (const table of readdirSync(join(restored, 'tables'))) {
     const bytes = readFileSync(join(restored, 'tables', table))
     bytes[100_000] = bytes[100_000]! ^ 4
@@ -392,7 +393,10 @@ test('damage in a table of a checkpoint is reported, and fails only the keys of 
 
 test('a checkpoint fails if a table is missing or truncated, and reports the table (slow)', async () => {
   const data = temporaryPath()
-  cpSync(present.data, data, { recursive: true, filter: (path) => !/\/(lock\.|control)/.test(path) })
+  cpSync((await sharedDirectories()).data, data, {
+    recursive: true,
+    filter: (path) => !/\/(lock\.|control)/.test(path),
+  })
   const table = await wholeTableOf(data)
   renameSync(join(data, 'tables', table), join(data, 'gone'))
   const target = temporaryPath()

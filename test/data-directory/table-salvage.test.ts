@@ -14,29 +14,30 @@ import { open } from '../../src/index.ts'
 import { Node } from '../../src/node/node.ts'
 import { HostCatalog } from '../../src/os/catalog.ts'
 import { applicationLogger, testLog } from '../support/event-log.ts'
+import { lazy } from '../support/lazy.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const MiB = 1024 * 1024
 const root = temporaryDirectory()
-const whole = join(root, 'whole')
 const keys = 16_000
 const options = { shards: 1, memoryBytes: 72 * MiB, durability: 'os' } as const
 const contentOf = (key: number): string => `${key}/${'x'.repeat(4000 + (key % 5) * 400)}`
 
-// Not in a `before` hook, whose requests would time out while other test files load.
-{
-  await using store = await open({ ...options, dir: whole })
+const intactDirectory = lazy(async () => {
+  const dir = join(root, 'intact')
+  await using store = await open({ ...options, dir })
   for (let first = 0; first < keys; first += 250) {
     const portion = Array.from({ length: 250 }, (_, index) => first + index)
     await Promise.all(portion.map((key) => store.put(`key ${key}`, contentOf(key))))
   }
-}
+  return dir
+})
 
 let copies = 0
 
-function copy(): { readonly directory: string; readonly tables: string[] } {
+async function copy(): Promise<{ readonly directory: string; readonly tables: string[] }> {
   const directory = join(root, `copy-${copies++}`)
-  cpSync(whole, directory, {
+  cpSync(await intactDirectory(), directory, {
     recursive: true,
     filter: (path) => !lstatSync(path).isSocket() && !path.endsWith('lock.mdb'),
   })
@@ -101,7 +102,7 @@ async function actorOf(directory: string): Promise<string> {
 }
 
 test('a damaged block affects only its own keys, and salvage drops its partition (nightly)', async () => {
-  const { directory, tables } = copy()
+  const { directory, tables } = await copy()
   flip(join(directory, 'tables', tables[0]!), 100_000)
   const first = await readAll(directory)
   assert.ok(first.damaged > 0 && first.damaged < 100, `${first.damaged} keys`)
@@ -122,7 +123,7 @@ test('a damaged block affects only its own keys, and salvage drops its partition
 })
 
 test('a missing table file is reported at startup, and salvage continues without it (nightly)', async () => {
-  const { directory, tables } = copy()
+  const { directory, tables } = await copy()
   unlinkSync(join(directory, 'tables', tables[0]!))
   const first = await readAll(directory)
   assert.ok(first.damaged > 0)
@@ -139,7 +140,7 @@ test('a missing table file is reported at startup, and salvage continues without
 })
 
 test('salvage sets aside a table whose start is damaged (slow)', async () => {
-  const { directory, tables } = copy()
+  const { directory, tables } = await copy()
   const path = join(directory, 'tables', tables[0]!)
   flip(path, 3)
   assert.ok((await readAll(directory)).damaged > 0)

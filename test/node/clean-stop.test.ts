@@ -10,10 +10,10 @@ import { checkLogs } from '../../src/data-directory/log-check.ts'
 import { open } from '../../src/index.ts'
 import { startServer } from '../../src/node/server.ts'
 import { testLog } from '../support/event-log.ts'
+import { lazy } from '../support/lazy.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const root = temporaryDirectory()
-const stopped = join(root, 'stopped')
 const options = { shards: 1, memoryBytes: 160 * 1024 * 1024 }
 const serverOptions = {
   ...options,
@@ -28,21 +28,22 @@ const serverOptions = {
 const keys = Array.from({ length: 50 }, (_, index) => `key ${index}`)
 const recordsMagic = Buffer.from('SWG1')
 
-// Not in a `before` hook, whose requests would time out while other test files load.
-{
-  const store = await open({ ...options, dir: stopped })
+const stoppedDirectory = lazy(async () => {
+  const dir = join(root, 'stopped')
+  const store = await open({ ...options, dir })
   for (const key of keys) await store.put(key, key)
   await store.close()
-}
+  return dir
+})
 
 /** Excludes the socket of the lock and the lock file of the catalog. */
 const isData = (path: string): boolean => !lstatSync(path).isSocket() && !path.endsWith('lock.mdb')
 
 let copies = 0
 
-function copyOf(): string {
+async function copyOf(): Promise<string> {
   const copy = join(root, `copy-${copies++}`)
-  cpSync(stopped, copy, { recursive: true })
+  cpSync(await stoppedDirectory(), copy, { recursive: true })
   return copy
 }
 
@@ -71,7 +72,7 @@ const damages: readonly (readonly [string, number, (path: string) => void])[] = 
 
 for (const [what, left, damage] of damages) {
   test(`A log whose newest segment ${what} is refused after a clean stop; salvage keeps the rest (slow)`, async () => {
-    const dir = copyOf()
+    const dir = await copyOf()
     damage(logOf(dir))
     const [finding] = await checkLogs(dir)
     assert.equal(finding!.error?.code, 'LOG_CORRUPT')
@@ -95,7 +96,7 @@ for (const [what, left, damage] of damages) {
 }
 
 test('An intact log opens after repeated clean stops, and with another number of shards (nightly)', async () => {
-  const dir = copyOf()
+  const dir = await copyOf()
   for (let start = 0; start < 3; start++) {
     const store = await open({ ...options, dir })
     for (const key of keys) assert.equal(Buffer.from(store.getSync(key)!).toString(), key)
@@ -107,7 +108,7 @@ test('An intact log opens after repeated clean stops, and with another number of
 })
 
 test('A copy of a running node opens although the end of its log is missing (slow)', async () => {
-  const dir = copyOf()
+  const dir = await copyOf()
   const store = await open({ ...options, dir })
   const running = join(root, 'running')
   await store.put('late', 'x')

@@ -18,7 +18,7 @@ let hijack: ((engine: Engine, result: number) => void) | undefined
 
 const wasm = Reflect.get(globalThis, 'WebAssembly')
 const { Instance } = wasm
-wasm.Instance = class {
+class SpiedInstance {
   readonly exports: object
 
   constructor(module: object, { env }: { env: Imports }) {
@@ -34,6 +34,10 @@ wasm.Instance = class {
     this.exports = { ...exports, eval_with_args: evaluate }
   }
 }
+// Node's own modules in this process, such as the one that strips types, must stay as they are.
+wasm.Instance = new Proxy(Instance, {
+  construct: (_, [module, imports]) => new (imports?.env?.host_redis_pcall ? SpiedInstance : Instance)(module, imports),
+})
 
 function run(owner: string, source: string, value = '', access: ScriptCall['access'] = 'write') {
   const content = { value: Buffer.from(value), contentType: 'text/plain', expiresAtMs: 0 }
