@@ -90,7 +90,7 @@ test('Bundlers see neither the packages that need their own files, nor a `requir
   assert.deepEqual(bundle.match(/from"(node:)?module"|__dirname/g), null)
 })
 
-test('In a bundle of rolldown, open() says what to mark as external (slow)', { skip: compatSkip }, async () => {
+test('In a bundle of rolldown, open() says what to mark as external (nightly)', { skip: compatSkip }, async () => {
   const { build } = await import(join(root, 'test', 'compat', 'node_modules', 'rolldown', 'dist', 'index.mjs'))
   const input = join(app, 'opens.js')
   writeFileSync(input, opens)

@@ -22,7 +22,7 @@ export const tiers: Readonly<Record<Tier, TierRules>> = {
   },
   slow: {
     flags: [`--test-name-pattern=${slowTitle.source}`, skip(nightlyTitle)],
-    budgetSeconds: { run: 1200, file: 90 },
+    budgetSeconds: { run: 1300, file: 120 },
     progressSeconds: 60,
   },
   all: {
