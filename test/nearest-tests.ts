@@ -62,7 +62,8 @@ function main(args: readonly string[]): number {
   }
   console.log(`The ${chosen.length} nearest of ${tests.length} test files:\n  ${chosen.join('\n  ')}`)
   const { status } = spawnSync(process.execPath, ['test/suite.ts', 'fast', ...chosen], { cwd: root, stdio: 'inherit' })
-  console.log(`To run their slow tests: npm run test:slow -- ${chosen.join(' ')}`)
+  const slow = chosen.filter((file) => readFileSync(join(root, file), 'utf8').includes('(slow)'))
+  if (slow.length > 0) console.log(`The slow tests did not run. To run them: npm run test:slow -- ${slow.join(' ')}`)
   return status ?? 1
 }
 

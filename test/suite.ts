@@ -1,6 +1,5 @@
 /** Runs a tier of the tests, and ends with their totals. CONTRIBUTING.md describes the tiers. */
 import { randomInt } from 'node:crypto'
-import { existsSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { join, relative } from 'node:path'
 import { parseArgs } from 'node:util'
@@ -24,8 +23,11 @@ const usage = `Usage: node test/suite.ts [fast|slow|all] [FILE or FOLDER ...] [-
 const root = join(import.meta.dirname, '..')
 
 function testFilesAt(path: string): string[] {
-  if (!existsSync(path)) throw new Error(`There is no ${path}`)
-  return path.endsWith('.ts') ? [relative(root, path)] : projectFiles(join(relative(root, path), '**/*.test.ts'))
+  const files = projectFiles(
+    path.endsWith('.test.ts') ? relative(root, path) : join(relative(root, path), '**/*.test.ts'),
+  )
+  if (files.length === 0) throw new Error(`There is no test file at ${path}. For a source file, use: npm run t -- FILE`)
+  return files
 }
 
 function readArguments() {
@@ -52,8 +54,10 @@ env['SUNWISE_TEST_SEED'] ??= String(tier === 'all' ? randomInt(1000, 1_000_000) 
 env['SUNWISE_TEST_SCALE'] ??= String(tier === 'all' ? 1 : defaults.scale)
 const settings = `SUNWISE_TEST_SEED=${env['SUNWISE_TEST_SEED']} SUNWISE_TEST_SCALE=${env['SUNWISE_TEST_SCALE']}`
 const lanes = availableParallelism()
-console.log(`Running ${tier} tests, ${lanes} at a time, with ${settings}`)
+console.log(`Building, then running ${tier} tests, ${lanes} at a time, with ${settings}`)
 
+// Unlike the default for Ctrl-C, this removes the build.
+process.on('SIGINT', () => process.exit(130))
 // Coverage counts only code that runs from the sources.
 if (env['NODE_V8_COVERAGE'] === undefined) env['SUNWISE_TEST_BUILD'] = buildOnce()
 const result = await runTier({
@@ -66,7 +70,8 @@ const result = await runTier({
 })
 if (savesTimes) saveTimes(tier, result.fileSeconds)
 console.log(['', ...closingLines(result)].join('\n'))
-if (!isPassed(result)) {
-  console.log(`To repeat a file: ${settings} npm run ${tier === 'fast' ? 'test' : `test:${tier}`} -- FILE`)
-  process.exitCode = 1
+if (result.failedBatches.length > 0) {
+  const command = tier === 'fast' ? 'npm test' : `npm run test:${tier}`
+  console.log(`To repeat: ${settings} ${command} -- ${result.failedBatches.flatMap(({ paths }) => paths).join(' ')}`)
 }
+process.exitCode = isPassed(result) ? 0 : 1

@@ -26,14 +26,14 @@ function errorLinesOf({ name, error }: TestResult): string[] {
 }
 
 export function closingLines(result: TierResult): readonly string[] {
-  const { tests, seconds, failureLogs } = result
+  const { tests, seconds, failedBatches } = result
   const { pass = [], fail = [], skipped = [] } = Object.groupBy(tests, ({ outcome }) => outcome)
   const reasons = [...Map.groupBy(skipped, ({ reason }) => reason)]
   const titleOf = ({ file, name }: TestResult): string => `${file}: ${name}`
   return [
     ...budgetLinesOf(result),
     ...fail.flatMap(errorLinesOf),
-    ...failureLogs.map((path) => `Details: ${path}`),
+    ...failedBatches.flatMap(({ logs }) => logs).map((path) => `Details: ${path}`),
     ...reasons.map(([reason, { length }]) => `Skipped ${length}: ${reason}`),
     `ℹ tests ${tests.length}`,
     `ℹ pass ${pass.length}`,
@@ -41,6 +41,8 @@ export function closingLines(result: TierResult): readonly string[] {
     `ℹ skipped ${skipped.length}`,
     `ℹ time ${seconds} s`,
     ...fail.map((test) => `FAILED: ${titleOf(test)}`),
-    ...(hasRunNothing(result) ? ['FAILED: no test ran'] : []),
+    ...(hasRunNothing(result)
+      ? ['FAILED: no test ran. For the tests of all tiers, use: npm run test:all -- FILE']
+      : []),
   ]
 }

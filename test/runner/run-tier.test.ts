@@ -72,7 +72,7 @@ test('Runner: a test that fails once fails the run, and only its nodes keep thei
 
 test('Runner: a run names the files that exceed their budget, and still passes', () => {
   const tests = [{ file: 'long', name: 'a', outcome: 'pass', durationMs: 499_000 }] as const
-  const result = { tier: 'fast', seconds: 500, fileSeconds: { short: 1, long: 499 }, tests, failureLogs: [] } as const
+  const result = { tier: 'fast', seconds: 500, fileSeconds: { short: 1, long: 499 }, tests, failedBatches: [] } as const
   const named = closingLines(result).flatMap((line) => /^Over budget: (.+) took/.exec(line)?.[1] ?? [])
   assert.deepEqual([named, isPassed(result)], [['this run', 'long'], true])
 })

@@ -19,14 +19,20 @@ export type TierOptions = BatchOptions & {
   readonly print: (line: string) => void
 }
 
+type FailedBatch = {
+  /** The files or the folder that repeat the failed tests. */
+  readonly paths: readonly string[]
+  /** The files with the output, and with the logs of the nodes. */
+  readonly logs: readonly string[]
+}
+
 /** A run also writes this to `results.json` in its folder. */
 export type TierResult = {
   readonly tier: Tier
   readonly seconds: number
   readonly fileSeconds: FileSeconds
   readonly tests: readonly TestResult[]
-  /** The files with the output and the nodes' logs of failed batches. */
-  readonly failureLogs: readonly string[]
+  readonly failedBatches: readonly FailedBatch[]
 }
 
 /** Gives each file the time of its own tests, and an equal share of the rest, such as loading and hooks. */
@@ -36,8 +42,14 @@ function fileSecondsOf({ files }: Batch, { tests, durationMs }: BatchResult): [s
   return files.map((file, index) => [file, Math.round(ownMs[index]! + shareMs) / 1000])
 }
 
-/** Returns the output of a process without the lines of tests that passed. */
-const failuresIn = (path: string): string => readFileSync(path, 'utf8').replaceAll(/^ *[✔▶] .*\n/gm, '')
+function failedBatchOf({ name, files }: Batch, { tests, output, nodeLog }: BatchResult): FailedBatch {
+  // The tests of a shared suite report the file of that suite, which cannot run alone.
+  const paths = new Set(tests.filter(isFailed).map(({ file }) => (files.includes(file) ? file : name)))
+  return { paths: [...paths], logs: nodeLog === undefined ? [output] : [output, nodeLog] }
+}
+
+/** Returns the output of a process without its totals, and without the tests that passed. */
+const failuresIn = (path: string): string => readFileSync(path, 'utf8').replaceAll(/^ *[✔▶ℹ] .*\n/gm, '')
 
 export async function runTier(options: TierOptions): Promise<TierResult> {
   const { root, tier, batches, lanes, print } = options
@@ -48,7 +60,7 @@ export async function runTier(options: TierOptions): Promise<TierResult> {
   const seconds = (): number => Math.round((performance.now() - startMs) / 1000)
   const ended = new Map<Batch, BatchResult>()
   const tests: TestResult[] = []
-  const failureLogs: string[] = []
+  const failedBatches: FailedBatch[] = []
   /** The second at which each running batch started. */
   const running = new Map<Batch, number>()
 
@@ -66,7 +78,7 @@ export async function runTier(options: TierOptions): Promise<TierResult> {
     ended.set(batch, result)
     tests.push(...result.tests)
     if (result.tests.some(isFailed)) {
-      failureLogs.push(...[result.output, result.nodeLog].filter((path) => path !== undefined))
+      failedBatches.push(failedBatchOf(batch, result))
       print(`\n▶ ${batch.name}\n${failuresIn(join(root, result.output))}`)
     }
   }
@@ -80,7 +92,7 @@ export async function runTier(options: TierOptions): Promise<TierResult> {
   await Promise.all(Array.from({ length: lanes }, (_, lane) => runLane(lane)))
 
   const fileSeconds = Object.fromEntries([...ended].flatMap(([batch, result]) => fileSecondsOf(batch, result)))
-  const result = { tier, seconds: seconds(), fileSeconds, tests, failureLogs }
+  const result = { tier, seconds: seconds(), fileSeconds, tests, failedBatches }
   writeFileSync(join(folder, 'results.json'), JSON.stringify(result, undefined, 2))
   return result
 }
