@@ -76,7 +76,7 @@ export function strongKeysOf(options: ClusterSimOptions): readonly string[] {
 }
 
 export class StrongWorkload {
-  readonly history = new StrongHistory({ stepsMax: 300_000 })
+  readonly history = new StrongHistory({ stepsMax: 6_000_000 })
   readonly #sim: ClusterSim
   readonly #features: ReadonlySet<Feature>
   readonly #libraries: Library[] = []
