@@ -72,6 +72,10 @@ export const Limits = {
   listsPendingMax: 32,
   timeoutMsDefault: 5_000,
   timeoutMsMax: 600_000,
+  /** How long a call of the library or the client may wait for its turn, if it has no explicit time limit. */
+  callWaitMsMax: 120_000,
+  /** Memory of the calls that wait in one store or client. Further ones get OVERLOADED. */
+  waitingCallsBytesMax: 1024 * MiB,
   /** Maximum size of the records in one list frame. The next frame continues the page. */
   listResponseBytesMax: 4 * MiB,
 } as const

@@ -11,13 +11,14 @@
 
 import { settled } from './os/settled.ts'
 import './os/require-node.ts'
+import { StoreQueues } from './api/back-pressure/store-queues.ts'
 import type { StoreState } from './api/bucket.ts'
 import { propertiesOfBucket } from './api/option-checks.ts'
 import type { Bucket, BucketInfo, BucketOptions, BucketProperties, InputOf, Store } from './api/store.ts'
 import { Updates } from './api/updates.ts'
 import { roundMs } from './base/duration.ts'
 import { SunwiseError } from './base/errors.ts'
-import { ConfigDefaults, Limits } from './config.ts'
+import { ConfigDefaults } from './config.ts'
 import type { CheckpointOptions, CheckpointSummary } from './data-directory/checkpoint.ts'
 import { checkDirectoryName } from './data-directory/directory-name.ts'
 import { createTemporaryDirectory, removeTemporaryDirectory } from './data-directory/temporary-directory.ts'
@@ -130,7 +131,7 @@ class InProcessStore extends LocalBucket implements Store<SyncReads> {
 
   constructor(embedded: EmbeddedStore) {
     const transportOf = (name: string) => new LocalTransport(embedded, name)
-    const state = { transportOf, timeoutMs: Limits.timeoutMsDefault, updates: new Updates(), limit: undefined }
+    const state = { transportOf, timeoutMs: undefined, updates: new Updates(), queues: new StoreQueues() }
     super(state, 'default')
     this.#embedded = embedded
     this.#state = state
@@ -239,9 +240,12 @@ class InProcessStore extends LocalBucket implements Store<SyncReads> {
     })
   }
 
-  /** Closes the store. Everything acknowledged is then on stable storage, or removed if it is temporary. */
+  /**
+   * Closes the store, after it has served the requests that wait. Everything acknowledged is then on
+   * stable storage, or removed if the store is temporary.
+   */
   close(): Promise<void> {
-    return this.#embedded.close()
+    return this.#state.queues.close(() => this.#embedded.close())
   }
 
   [Symbol.asyncDispose](): Promise<void> {

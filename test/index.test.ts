@@ -583,24 +583,6 @@ test('Concurrent writes all apply, and the last write of a key wins (slow)', asy
   for (let key = 0; key < 50; key++) assert.equal(textOf(store.getSync(`many ${key}`)), '19')
 })
 
-test('Calls beyond the limit of pending requests get OVERLOADED with outcome none (slow)', async () => {
-  const outcomes = await Promise.allSettled(
-    Array.from({ length: 9000 }, (_, index) => store.put(`flood ${index}`, 'value', { durability: 'os' })),
-  )
-  let refused = 0
-  for (const [index, outcome] of outcomes.entries()) {
-    if (outcome.status === 'fulfilled') {
-      assert.equal(textOf(store.getSync(`flood ${index}`)), 'value')
-      continue
-    }
-    refused++
-    assert.equal(outcome.reason.code, 'OVERLOADED')
-    assert.equal(outcome.reason.outcome, 'none')
-    assert.equal(store.getSync(`flood ${index}`), undefined)
-  }
-  assert.equal(refused, 9000 - 8192)
-})
-
 test('Store.batch() checks a precondition against earlier writes of the same batch', async () => {
   const create = { op: 'put', key: 'created twice', value: 'value', ifNoneMatch: '*' } as const
   const results = await strong.batch([create, create])

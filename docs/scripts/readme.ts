@@ -264,6 +264,9 @@ const limitTexts: { readonly [Name in LimitName]?: string } = {
   listsPendingMax: 'Pages of lists that a member of a cluster prepares at a time. Above it: `OVERLOADED`',
   timeoutMsDefault: 'Time limit of a request that sets none. After it: `TIMEOUT`',
   timeoutMsMax: 'Highest time limit. Above it: `BAD_TIMEOUT`',
+  callWaitMsMax:
+    'Wait of a call without `timeoutMs` [for its turn](library.md#many-calls-at-once). After it: `TIMEOUT`',
+  waitingCallsBytesMax: 'Calls that wait in one store or client, at 1 KiB each plus their data. Above it: `OVERLOADED`',
   arenaBytesMax: 'Memory for the records of one shard',
   shardsMax: 'Shards of a node. Above it: `BAD_CONFIG`',
   pendingRequestsMax:

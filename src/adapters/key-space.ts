@@ -11,6 +11,7 @@
  * its keys also keeps a hashed key in the value (items.ts, session.ts).
  */
 import { createHash } from 'node:crypto'
+import { type InternalBucketOptions, ownQueues } from '../api/back-pressure/own-queues.ts'
 import type { Bucket, CallOptions, Store } from '../api/store.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { OptionValidator } from '../base/option-validator.ts'
@@ -93,14 +94,15 @@ export class KeySpace {
 }
 
 /**
- * Returns the key space of an adapter. `others` lists the adapter's own additional options.
+ * Returns the key space of an adapter. `others` lists the adapter's own additional options. An adapter
+ * whose calls are urgent names its own `queues` (api/back-pressure/own-queues.ts).
  *
  * @throws BAD_CONFIG if `store` is no store, or an option is unknown or invalid
  */
 export function keySpaceOf(
   store: Store,
   options: AdapterOptions,
-  defaults: { readonly bucket: string; readonly prefix: string },
+  defaults: { readonly bucket: string; readonly prefix: string; readonly queues?: string },
   others: Readonly<Record<string, true>> = {},
 ): KeySpace {
   if (typeof (store as Partial<Store> | undefined)?.bucket !== 'function') {
@@ -117,7 +119,13 @@ export function keySpaceOf(
     const expected = `expected a positive number up to ${Limits.timeoutMsMax}`
     throw new SunwiseError('BAD_CONFIG', `The option 'timeoutMs' is ${timeoutMs}; ${expected}`)
   }
-  return new KeySpace(store.bucket(bucket), prefix, timeoutMs === undefined ? {} : { timeoutMs })
+  return new KeySpace(bucketOf(store, bucket, defaults.queues), prefix, timeoutMs === undefined ? {} : { timeoutMs })
+}
+
+/** Returns a bucket whose calls wait in `queues`, or else with those of the application. */
+export function bucketOf(store: Store, name: string, queues: string | undefined): Bucket {
+  const options: InternalBucketOptions = { [ownQueues]: queues }
+  return store.bucket(name, options)
 }
 
 /** Limits a time to live to the range that a store accepts. Other packages may pass any number. */

@@ -17,7 +17,7 @@ import type { Bucket, CallOptions, Store } from '../api/store.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import { clearTimeout, performance, setTimeout, sleep, type Timer } from '../os/real-time.ts'
-import { type AdapterOptions, ifConditionHolds, keySpaceOf } from './key-space.ts'
+import { type AdapterOptions, bucketOf, ifConditionHolds, keySpaceOf } from './key-space.ts'
 import { Turn } from './lock-turn.ts'
 
 export type LockOptions = Omit<AdapterOptions, 'timeoutMs'> & {
@@ -29,6 +29,7 @@ export type LockOptions = Omit<AdapterOptions, 'timeoutMs'> & {
   readonly signal?: AbortSignal | undefined
 }
 
+const defaults = { bucket: 'strong', prefix: 'lock:', queues: 'lock waiters' }
 const ttlMsMin = 100
 const ttlMsMax = 86_400_000
 /** The share of a lease that the holder relies on. The rest is a margin for clocks that differ. */
@@ -51,7 +52,7 @@ export function tryLock(store: Store, name: string, options: LockOptions = {}): 
 
 async function acquire(store: Store, name: string, options: LockOptions, waits: boolean): Promise<Lock | undefined> {
   const { timeoutMs = 30_000, ...others } = options
-  const keys = keySpaceOf(store, others, { bucket: 'strong', prefix: 'lock:' }, { ttlMs: true, signal: true })
+  const keys = keySpaceOf(store, others, defaults, { ttlMs: true, signal: true })
   const { ttlMs = 10_000, signal } = options
   if (!(ttlMs >= ttlMsMin && ttlMs <= ttlMsMax)) {
     throw new SunwiseError('BAD_TTL', `The lease of a lock is ${ttlMs} ms; expected ${ttlMsMin} to ${ttlMsMax}`)
@@ -59,7 +60,8 @@ async function acquire(store: Store, name: string, options: LockOptions, waits: 
   if (!(typeof timeoutMs === 'number' && timeoutMs > 0)) {
     throw new SunwiseError('BAD_TIMEOUT', `The timeout is ${timeoutMs}; expected a positive number`)
   }
-  const lease = new Lease(keys.bucket, keys.storedKey(name), ttlMs)
+  // The polls of many waiters must not delay a renewal.
+  const lease = new Lease(bucketOf(store, keys.bucket.name, 'lock holders'), keys.storedKey(name), ttlMs)
   const turn = new Turn(keys.bucket, keys.companion('next').storedKey(name), ttlMs)
   const deadlineMs = performance.now() + timeoutMs
   const limits = (): CallOptions => ({
@@ -77,7 +79,7 @@ async function acquire(store: Store, name: string, options: LockOptions, waits: 
       let failure: unknown
       let isFirst = false
       try {
-        const token = await lease.take(limits, async () => {
+        const token = await lease.take(keys.bucket, limits, async () => {
           isFirst = await turn.isFirst(limits())
           return isFirst
         })
@@ -139,16 +141,16 @@ class Lease {
 
   /**
    * Returns the ETag of the write that took the key. Returns undefined if the key has another owner,
-   * or if it is free and `isFirst` returns false.
+   * or if it is free and `isFirst` returns false. `bucket` has the queues of the waiters.
    */
-  async take(limits: () => CallOptions, isFirst: () => Promise<boolean>): Promise<string | undefined> {
+  async take(bucket: Bucket, limits: () => CallOptions, isFirst: () => Promise<boolean>): Promise<string | undefined> {
     for (;;) {
-      const [entry, mayCreate] = await Promise.all([this.#bucket.get(this.#key, limits()), isFirst()])
+      const [entry, mayCreate] = await Promise.all([bucket.get(this.#key, limits()), isFirst()])
       if (entry === undefined ? !mayCreate : entry.text() !== this.#owner) return undefined
       // An earlier attempt may have applied at an unknown time, so write again for a whole lease.
       const condition = entry === undefined ? ({ ifNoneMatch: '*' } as const) : { ifMatch: entry.etag }
       this.mayBeStored = true
-      const put = () => this.#bucket.put(this.#key, this.#owner, { ...limits(), ...condition, ttlMs: this.ttlMs })
+      const put = () => bucket.put(this.#key, this.#owner, { ...limits(), ...condition, ttlMs: this.ttlMs })
       if (await this.#extend(put)) return this.#etag
     }
   }

@@ -14,7 +14,7 @@ import type { Store } from '../api/store.ts'
 import { Limits } from '../config.ts'
 import { type AdapterOptions, clampTtl, type KeySpace, keySpaceOf, serverErrorOf } from './key-space.ts'
 
-const defaults = { bucket: 'strong', prefix: 'rate-limit:' }
+const defaults = { bucket: 'strong', prefix: 'rate-limit:', queues: 'rate limits' }
 
 type Count = { readonly total: number; readonly expiresAtMs: number | undefined }
 

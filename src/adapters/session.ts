@@ -107,7 +107,12 @@ class Sessions {
   #knownKind: Promise<BucketKind> | undefined
 
   constructor(store: Store, options: SessionOptions) {
-    this.#keys = keySpaceOf(store, options, { bucket: 'strong', prefix: 'session:' }, { ttlMs: true })
+    this.#keys = keySpaceOf(
+      store,
+      options,
+      { bucket: 'strong', prefix: 'session:', queues: 'sessions' },
+      { ttlMs: true },
+    )
     this.#store = store
     this.#bucket = this.#keys.bucket
     this.#ttlMs = options.ttlMs ?? dayMs

@@ -19,9 +19,16 @@ export type BatchSource = {
    * @throws SunwiseError
    */
   operationAt(index: number, isDelayed: boolean): StoreOperation
-  send(operations: readonly StoreOperation[], timeoutMs: number): Promise<readonly OperationResult[]>
+  send(operations: readonly StoreOperation[], timeoutMs: number | undefined): Promise<readonly OperationResult[]>
   /** Sends a write that is too large for a batch. */
-  sendAlone(operation: StoreOperation, timeoutMs: number): Promise<OperationResult>
+  sendAlone(operation: StoreOperation, timeoutMs: number | undefined): Promise<OperationResult>
+}
+
+type BatchLimits = {
+  /** The time limit of the whole batch, if its caller has set one. */
+  readonly timeoutMs: number | undefined
+  /** Otherwise the batch ends when no operation has succeeded for this long. */
+  readonly idleMsMax: number
 }
 
 /**
@@ -40,11 +47,14 @@ const isCutOff = (result: OperationResult): boolean => 'error' in result && resu
 
 export class LongBatch<Result> {
   readonly #source: BatchSource
-  readonly #timeoutMs: number
+  readonly #limits: BatchLimits
   readonly #resultOf: (result: OperationResult, key: StoreOperation['key']) => Result
   readonly #results: Result[]
+  readonly #beganMs = performance.now()
   /** When the batch began, or an operation last ended without a failure of the store. */
-  #progressMs = performance.now()
+  #progressMs = this.#beganMs
+  /** Whether the store has failed all operations of the latest request. */
+  #isFailing = false
   #requests = 0
   #mayHaveWritten = false
   /** The result of all operations that were not sent. Set when the batch has ended early. */
@@ -52,11 +62,11 @@ export class LongBatch<Result> {
 
   constructor(
     source: BatchSource,
-    timeoutMs: number,
+    limits: BatchLimits,
     resultOf: (result: OperationResult, key: StoreOperation['key']) => Result,
   ) {
     this.#source = source
-    this.#timeoutMs = timeoutMs
+    this.#limits = limits
     this.#resultOf = resultOf
     this.#results = new Array(source.length)
   }
@@ -118,8 +128,8 @@ export class LongBatch<Result> {
 
   async #send(operations: readonly StoreOperation[]): Promise<readonly OperationResult[]> {
     const isFirst = this.#requests++ === 0
-    const leftMs = isFirst ? this.#timeoutMs : Math.floor(this.#progressMs + this.#timeoutMs - performance.now())
-    if (leftMs <= 0) this.#stop('TIMEOUT', 'No operation succeeded within the time limit')
+    const leftMs = isFirst ? this.#limits.timeoutMs : this.#leftMs()
+    if (leftMs !== undefined && leftMs <= 0) this.#stop('TIMEOUT', 'Its time limit has passed')
     const unsent = this.#unsent
     if (unsent !== undefined) return operations.map(() => unsent)
     try {
@@ -128,9 +138,8 @@ export class LongBatch<Result> {
       const results = isAlone
         ? [await this.#source.sendAlone(first, leftMs).catch(failedAlone)]
         : await this.#source.send(operations, leftMs)
-      if (results.some((result) => !('error' in result) || result.error.status < 500)) {
-        this.#progressMs = performance.now()
-      }
+      this.#isFailing = results.every((result) => 'error' in result && result.error.status >= 500)
+      if (!this.#isFailing) this.#progressMs = performance.now()
       this.#mayHaveWritten ||= operations.some(({ op }) => op !== 'get')
       return results
     } catch (error) {
@@ -140,6 +149,13 @@ export class LongBatch<Result> {
       this.#stop(error.code, error.message)
       return operations.map(() => ({ error }))
     }
+  }
+
+  /** Returns the time limit of a further request, or undefined if it has that of any call. */
+  #leftMs(): number | undefined {
+    const { timeoutMs, idleMsMax } = this.#limits
+    if (timeoutMs !== undefined) return Math.floor(this.#beganMs + timeoutMs - performance.now())
+    return this.#isFailing ? Math.floor(this.#progressMs + idleMsMax - performance.now()) : undefined
   }
 
   #stop(code: SunwiseError['code'], reason: string): void {

@@ -4,6 +4,8 @@
  */
 import { type ErrorCode, SunwiseError } from '../base/errors.ts'
 import { clearTimeout, performance, setTimeout, type Timer } from '../os/real-time.ts'
+import { addAbortListener, removeAbortListener } from './abort-listeners.ts'
+import { deadlineOf } from './back-pressure/time-limit.ts'
 import { quotedKey } from './key-bytes.ts'
 import type { FoundValues } from './results.ts'
 import type { CallOptions, Entry, GetOptions, MergeOptions, NextValue, StoredValue, Written } from './store.ts'
@@ -26,13 +28,20 @@ export type UpdateRequest = {
   readonly next: (values: readonly StoredValue[]) => NextValue
   readonly needsStrongBucket: boolean
   readonly options: MergeOptions
-  readonly timeoutMs: number
+  readonly calledAtMs: number
+  /** Undefined for the default limit, which does not count the wait in a queue that advances. */
+  readonly timeoutMs: number | undefined
+}
+
+/** The queue of a key, as its calls see it. */
+export type KeyQueue = {
+  /** When an attempt last settled its calls. */
+  readonly advancedAtMs: number
+  remove(call: PendingUpdate): void
 }
 
 export class PendingUpdate {
   readonly request: UpdateRequest
-  /** When the call times out, on the clock of `performance.now()`. */
-  readonly deadlineMs: number
   /** The result for the caller. */
   readonly result: Promise<Entry | undefined>
   isSettled = false
@@ -43,20 +52,26 @@ export class PendingUpdate {
   /** Number of attempts that failed because another writer changed the key first. */
   conflicts = 0
   readonly #resolvers = Promise.withResolvers<Entry | undefined>()
-  readonly #timer: Timer
-  readonly #onSettled: () => void
+  readonly #queue: KeyQueue
+  readonly #addedAtMs = performance.now()
+  #timer: Timer
 
-  constructor(request: UpdateRequest, onSettled: () => void) {
+  constructor(request: UpdateRequest, queue: KeyQueue) {
     const { signal, r, w, durability, expiresAtMs } = request.options
     this.request = request
-    this.deadlineMs = performance.now() + request.timeoutMs
     this.result = this.#resolvers.promise
     // A transaction cannot carry these replication options. And an `expiresAtMs` in the past would
     // remove the value that the next call builds on.
     this.mayShareWrite = (r ?? w ?? durability ?? expiresAtMs) === undefined
-    this.#onSettled = onSettled
-    this.#timer = setTimeout(() => this.timeOut(), request.timeoutMs)
-    signal?.addEventListener('abort', this.#abort)
+    this.#queue = queue
+    this.#timer = this.#startTimer()
+    if (signal !== undefined) addAbortListener(signal, this.#abort)
+  }
+
+  /** When the call times out, on the clock of `performance.now()`. */
+  get deadlineMs(): number {
+    const { calledAtMs, timeoutMs } = this.request
+    return deadlineOf(calledAtMs, timeoutMs, Math.max(this.#addedAtMs, this.#queue.advancedAtMs))
   }
 
   /** Returns the time limit and the signal for a request of this call. */
@@ -83,6 +98,15 @@ export class PendingUpdate {
     else this.#fail('PRECONDITION_FAILED', 'other writers came first until the time ran out. Try again')
   }
 
+  #startTimer(): Timer {
+    const { deadlineMs } = this
+    const onDeadline = (): void => {
+      if (this.deadlineMs > deadlineMs) this.#timer = this.#startTimer()
+      else this.timeOut()
+    }
+    return setTimeout(onDeadline, Math.max(1, Math.ceil(deadlineMs - performance.now())))
+  }
+
   readonly #abort = (): void => this.#fail('ABORTED', 'the caller aborted it', this.request.options.signal!.reason)
 
   #fail(code: ErrorCode, reason: string, cause?: unknown): void {
@@ -93,7 +117,8 @@ export class PendingUpdate {
   #settle(): void {
     this.isSettled = true
     clearTimeout(this.#timer)
-    this.request.options.signal?.removeEventListener('abort', this.#abort)
-    this.#onSettled()
+    const { signal } = this.request.options
+    if (signal !== undefined) removeAbortListener(signal, this.#abort)
+    this.#queue.remove(this)
   }
 }

@@ -81,7 +81,10 @@ export type BucketOptions<Content = unknown, Input = unknown> = {
 }
 
 export type CallOptions = {
-  /** Time limit of the call in milliseconds. Default 5,000. */
+  /**
+   * Time limit of the call in milliseconds, including its wait behind other calls. Without it, a call may
+   * wait up to two minutes in a queue that advances, and then has 5,000.
+   */
   readonly timeoutMs?: number | undefined
   /**
    * Aborts the call, which then rejects with ABORTED. A write that has been sent may still
@@ -617,8 +620,8 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * order. Results are in the order of `operations`.
    *
    * A long or large batch is sent in parts, so its operations and their bytes must not change until
-   * the promise settles. It ends early if no operation succeeds for `timeoutMs`. The operations that
-   * were not sent then have an error with the outcome `none`.
+   * the promise settles. It ends early after `timeoutMs`, or without that option if no operation succeeds
+   * for the store's time limit. The operations that were not sent then have an error with the outcome `none`.
    */
   batch<const Kinds extends OperationKinds>(
     operations: OperationsOf<Kinds, BatchOperation<Input>>,

@@ -31,6 +31,10 @@ export function ownBytesOfKey(key: string | BytesLike): Uint8Array {
   return typeof key === 'string' ? bytes : copyOf(bytes)
 }
 
+/** Returns a key that stays the same when the application reuses its buffer. */
+export const ownKeyOf = (key: string | BytesLike): string | Uint8Array =>
+  typeof key === 'string' ? key : ownBytesOfKey(key)
+
 /**
  * Returns the bytes of a value. They are a view of the caller's memory, or for a string possibly of
  * pooled memory (base/byte-pool.ts). So copy them before the application gets them.

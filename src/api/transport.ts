@@ -1,10 +1,11 @@
 /**
  * The interface through which a bucket (bucket.ts) reaches its data. It has two implementations:
  * the coordinator of this thread (embedded/local-transport.ts) and HTTP (client/http-transport.ts).
+ * back-pressure/queued-transport.ts wraps both.
  *
- * A method may throw instead of returning a rejected promise. It needs the bytes of a key only until
- * it returns. The methods for one key resolve with `resultOf(response)`, which saves the caller a
- * second promise.
+ * A method may throw instead of returning a rejected promise. `write` needs the bytes of its key and
+ * value only until it returns. The methods for one key resolve with `resultOf(response)`, which saves
+ * the caller a second promise.
  */
 import type { SunwiseError } from '../base/errors.ts'
 import type { Receipt, WriteOperation } from '../replication/requests.ts'

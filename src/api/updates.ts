@@ -16,7 +16,7 @@ import { clearTimeout, performance, setTimeout, sleep } from '../os/real-time.ts
 import { quotedKey } from './key-bytes.ts'
 import { isPromise } from './maybe-async.ts'
 import { checkTimeout } from './option-checks.ts'
-import { PendingUpdate, type UpdateRequest } from './pending-update.ts'
+import { type KeyQueue, PendingUpdate, type UpdateRequest } from './pending-update.ts'
 import { entryOf, type FoundValues, ValueResult } from './results.ts'
 import type { Entry, Written } from './store.ts'
 import { type Replacement, replace, stateOf } from './update-write.ts'
@@ -50,7 +50,7 @@ export class Updates {
   /** Runs one call. See `Bucket.update` and `Bucket.merge`. @throws BAD_TIMEOUT, ABORTED */
   run(request: UpdateRequest): Promise<Entry | undefined> {
     const { bucket, key, options, timeoutMs } = request
-    checkTimeout(timeoutMs)
+    if (timeoutMs !== undefined) checkTimeout(timeoutMs)
     if (options.signal?.aborted === true) {
       throw new SunwiseError('ABORTED', 'The caller aborted the call', {
         outcome: 'none',
@@ -70,16 +70,21 @@ export class Updates {
 }
 
 /** The calls for one key. */
-class UpdateQueue {
+class UpdateQueue implements KeyQueue {
+  advancedAtMs = 0
   /** The calls that have not settled, oldest first. */
   readonly #calls = new Set<PendingUpdate>()
   /** Duration of the last write. */
   #writeMs = 0
 
   add(request: UpdateRequest): Promise<Entry | undefined> {
-    const call: PendingUpdate = new PendingUpdate(request, () => this.#calls.delete(call))
+    const call = new PendingUpdate(request, this)
     this.#calls.add(call)
     return call.result
+  }
+
+  remove(call: PendingUpdate): void {
+    this.#calls.delete(call)
   }
 
   /** Makes attempts until no call is left, and then calls `onEmpty` at once. Never rejects. */
@@ -129,6 +134,7 @@ class UpdateQueue {
     const beganMs = performance.now()
     try {
       settle(decisions, found, writers.length === 0 ? [] : await send(writers, writes))
+      if (decisions.length > 0) this.advancedAtMs = performance.now()
     } catch (error) {
       const isUnwritten = error instanceof SunwiseError && error.outcome === 'none'
       if (isUnwritten && error.code === 'PRECONDITION_FAILED') {

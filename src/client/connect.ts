@@ -15,8 +15,7 @@
  * The client does not cache, merges siblings only in `merge`, and contacts only its endpoints.
  */
 import '../os/require-node.ts'
-import { StoreBucket, type StoreState } from '../api/bucket.ts'
-import { OperationLimit } from '../api/operation-limit.ts'
+import { StoreBucket } from '../api/bucket.ts'
 import { isTimeout, propertiesOfBucket } from '../api/option-checks.ts'
 import type { Bucket, BucketInfo, BucketOptions, BucketProperties, InputOf, Store } from '../api/store.ts'
 import { parseDurationMs, roundMs } from '../base/duration.ts'
@@ -31,8 +30,6 @@ export type * from '../api/store.ts'
 export type { Durability, Outcome, QuorumLevel, Receipt }
 export { SunwiseError }
 
-/** Default maximum of operations in progress. Further ones fail with `OVERLOADED`. */
-const OPERATIONS_MAX = 16_384
 /** Default maximum of connections per server. */
 const CONNECTIONS_MAX = 32
 /** Default maximum of attempts per request. With backoff, the deadline usually comes first. */
@@ -44,15 +41,13 @@ export type ConnectOptions = Credentials & {
    * client survives more failures.
    */
   readonly endpoints: readonly (string | URL)[]
-  /** Time limit of each call in milliseconds. Default 5,000. */
+  /**
+   * Time limit of each call in milliseconds, including its wait behind other calls. Without it, a call may
+   * wait for its turn, and then has 5,000.
+   */
   readonly timeoutMs?: number | undefined
   /** Maximum connections per server. Default 32. */
   readonly connectionsMax?: number | undefined
-  /**
-   * Maximum operations in progress. Default 16,384. Further ones fail with `OVERLOADED` and outcome
-   * none.
-   */
-  readonly operationsMax?: number | undefined
   /** Maximum attempts per request within its deadline. Default 16. */
   readonly attemptsMax?: number | undefined
 }
@@ -68,7 +63,6 @@ const optionsOfConnect = new OptionValidator<ConnectOptions>(
     ca: true,
     timeoutMs: true,
     connectionsMax: true,
-    operationsMax: true,
     attemptsMax: true,
   },
   { endpoint: 'endpoints', username: 'user', deadline: 'timeoutMs', timeout: 'timeoutMs' },
@@ -82,28 +76,19 @@ const optionsOfConnect = new OptionValidator<ConnectOptions>(
  */
 export function connect(options: ConnectOptions): Client {
   optionsOfConnect.check(options)
-  for (const name of ['connectionsMax', 'operationsMax', 'attemptsMax'] as const) {
+  for (const name of ['connectionsMax', 'attemptsMax'] as const) {
     const value = options[name]
     if (value !== undefined && !(Number.isSafeInteger(value) && value >= 1)) {
       throw new SunwiseError('BAD_CONFIG', `${name} is ${value}; expected a positive integer`)
     }
   }
-  const { timeoutMs = Limits.timeoutMsDefault } = options
-  if (!isTimeout(timeoutMs)) {
+  const { timeoutMs } = options
+  if (timeoutMs !== undefined && !isTimeout(timeoutMs)) {
     throw new SunwiseError('BAD_CONFIG', `timeoutMs is ${timeoutMs}; expected a number up to ${Limits.timeoutMsMax}`)
   }
   const { endpoints, connectionsMax = CONNECTIONS_MAX, attemptsMax = ATTEMPTS_MAX } = options
-  const operationsMax = options.operationsMax ?? OPERATIONS_MAX
-  const http = new HttpClient({
-    endpoint: endpoints,
-    timeoutMs,
-    connectionsMax,
-    attemptsMax,
-    credentials: options,
-    // `OperationLimit` counts operations, and there are never more requests than operations.
-    pendingMax: operationsMax,
-  })
-  return new HttpStore(http, operationsMax)
+  const limits = { connectionsMax, attemptsMax, ...(timeoutMs && { timeoutMs }) }
+  return new HttpStore(new HttpClient({ endpoint: endpoints, credentials: options, ...limits }))
 }
 
 /** A bucket as the server describes it. */
@@ -121,13 +106,10 @@ export interface Client extends Store {
 
 class HttpStore extends StoreBucket implements Client {
   readonly #http: HttpClient
-  readonly #state: StoreState
 
-  constructor(http: HttpClient, operationsMax: number) {
-    const state = { ...http.state, limit: new OperationLimit(operationsMax) }
-    super(state, 'default')
+  constructor(http: HttpClient) {
+    super(http.state, 'default')
     this.#http = http
-    this.#state = state
   }
 
   get ringEpoch(): number | undefined {
@@ -138,7 +120,7 @@ class HttpStore extends StoreBucket implements Client {
     name: string,
     options?: BucketOptions<Content, Input>,
   ): Bucket<Content, Input> {
-    return new StoreBucket<Content, Input>(this.#state, name, options)
+    return new StoreBucket<Content, Input>(this.#http.state, name, options)
   }
 
   async buckets(): Promise<readonly BucketInfo[]> {

@@ -17,6 +17,7 @@ import type {
   WriteRequest,
 } from '../api/transport.ts'
 import { writeKinds } from '../api/write-kinds.ts'
+import { pooledCopyOf } from '../base/byte-pool.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
 import { decodeIncrement } from '../versions/counter.ts'
@@ -97,7 +98,8 @@ export class HttpTransport implements Transport {
     const bytes = bytesOfKey(key)
     const { contentType } = request
     const { method, needsValue } = writeKinds[op]
-    const body = op === 'increment' ? undefined : value
+    // The body is sent later, and perhaps several times. By then the application may have reused its buffer.
+    const body = op === 'increment' ? undefined : value && pooledCopyOf(value)
     const bodyHeaders =
       op === 'edit' ? jsonHeaders : contentType === undefined ? bytesHeaders : { 'content-type': contentType }
     const query = queryOf(op, request)

@@ -1,4 +1,5 @@
 /** Passes the requests of a bucket to the router of this thread. */
+import { addAbortListener, removeAbortListener } from '../api/abort-listeners.ts'
 import type { FoundValues, TransportWriteResponse } from '../api/results.ts'
 import type { BatchOptions, GetOptions, Key, TransactionOptions } from '../api/store.ts'
 import { bytesOfKey, ownBytesOfKey } from '../api/to-bytes.ts'
@@ -233,9 +234,9 @@ function abortable<Response>(signal: AbortSignal, done: Callback<Response>): Cal
     new SunwiseError('ABORTED', 'The caller aborted the request', { outcome, cause: signal.reason })
   if (signal.aborted) throw aborted('none')
   const onAbort = (): void => done(aborted('unknown'), undefined)
-  signal.addEventListener('abort', onAbort, { once: true })
+  addAbortListener(signal, onAbort)
   return (error, response) => {
-    signal.removeEventListener('abort', onAbort)
+    removeAbortListener(signal, onAbort)
     done(error, response)
   }
 }

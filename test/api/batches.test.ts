@@ -24,7 +24,7 @@ async function run(all: readonly StoreOperation[], respond?: Respond, timeoutMs 
     operationAt: (index) => all[index]!,
     send: async (operations, leftMs) => {
       requests.push(operations.map(({ op, key }) => `${op} ${key}`))
-      return (await respond?.(operations, requests.length, leftMs)) ?? operations.map(() => succeeded)
+      return (await respond?.(operations, requests.length, leftMs ?? timeoutMs)) ?? operations.map(() => succeeded)
     },
     sendAlone: async ({ key }) => {
       requests.push([`(${key})`])
@@ -33,7 +33,10 @@ async function run(all: readonly StoreOperation[], respond?: Respond, timeoutMs 
   }
   const textOf = (result: OperationResult) =>
     'error' in result ? `${result.error.code} ${result.error.outcome}` : 'ok'
-  return { results: await new LongBatch(source, timeoutMs, textOf).run(), requests }
+  return {
+    results: await new LongBatch(source, { timeoutMs: undefined, idleMsMax: timeoutMs }, textOf).run(),
+    requests,
+  }
 }
 
 test('LongBatch splits by count and by size, and sends a value alone that fits into no batch', async () => {
@@ -87,4 +90,22 @@ test('LongBatch ends when no operation has succeeded for its time limit', async 
   const { results } = await run(puts(5 * batchOperationsMax), respond, 100)
   assert.deepEqual(limits, [100, 100, 100, 40])
   assert.deepEqual([...new Set(results)], ['ok', 'QUORUM_NOT_MET none', 'TIMEOUT none'])
+})
+
+test('An explicit time limit covers all parts of a LongBatch', async (t) => {
+  let nowMs = 0
+  t.mock.method(performance, 'now', () => nowMs)
+  const limits: (number | undefined)[] = []
+  const source: BatchSource = {
+    length: 3 * batchOperationsMax,
+    operationAt: (index) => put(`${index}`),
+    send: async (operations, leftMs) => {
+      nowMs += 60
+      limits.push(leftMs)
+      return operations.map(() => succeeded)
+    },
+    sendAlone: () => assert.fail(),
+  }
+  const results = await new LongBatch(source, { timeoutMs: 100, idleMsMax: 5000 }, (result) => 'error' in result).run()
+  assert.deepEqual([limits, results.indexOf(true)], [[100, 40], 2 * batchOperationsMax])
 })

@@ -374,27 +374,10 @@ test('put() and get() return the same result alone and in a batch', async () => 
   assert.deepEqual([gotInBatch!.entry!.receipt, gotInBatch!.entry!.text()], [got.receipt, 'v'])
 })
 
-test('Client limits its pending operations and connections', async () => {
-  await using fixture = await Fixture.start(1, { operationsMax: 20, connectionsMax: 3 })
-  const { client } = fixture
-  const results = await Promise.allSettled(Array.from({ length: 30 }, (_, index) => client.put(`k${index}`, 'v')))
-  const refused = results.filter(({ status }) => status === 'rejected') as PromiseRejectedResult[]
-  assert.equal(refused.length, 10)
-  for (const { reason } of refused) assert.deepEqual([reason.code, reason.outcome], ['OVERLOADED', 'none'])
+test('Client limits its connections', async () => {
+  await using fixture = await Fixture.start(1, { connectionsMax: 3 })
+  await Promise.all(Array.from({ length: 30 }, (_, index) => fixture.client.put(`k${index}`, 'v')))
   assert.ok(fixture.servers[0]!.concurrencyMax <= 3)
-  await client.put('again', 'v')
-})
-
-test('Operations of batches and waiting updates count towards the limit of a client', async () => {
-  await using fixture = await Fixture.start(1, { operationsMax: 5 })
-  const { client } = fixture
-  const reads = ['a', 'b', 'c'].map((key) => ({ op: 'get', key }) as const)
-  const accepted = [client.batch(reads), client.merge('k', () => 'v'), client.get('s')]
-  await rejectsWith(client.bucket('default').get('k'), 'OVERLOADED', 'none')
-  await Promise.all(accepted)
-  fixture.failNext(5, 'STORE_FULL')
-  await Promise.all(Array.from({ length: 5 }, () => rejectsWith(client.put('k', 'v'), 'STORE_FULL', 'none')))
-  assert.equal((await client.batch([...reads, ...reads.slice(1)])).length, 5, 'failed operations no longer count')
 })
 
 test('Client stays in the site of its first endpoint while one of its nodes responds (slow)', async () => {
