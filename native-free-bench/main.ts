@@ -105,7 +105,7 @@ await new Command('npm run bench --')
   .option('--keys <count>', 'another number of keys for soak, large-cluster and large-node', positiveInteger)
   .option('--smoke', 'use tiny sizes, only to check that the cases work')
   .addOption(
-    new Option('--publish', 'update the tables and the chart of the documentation').conflicts([
+    new Option('--publish', 'update the tables and the charts of the documentation').conflicts([
       'smoke',
       'seconds',
       'keys',

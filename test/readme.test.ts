@@ -25,11 +25,7 @@ import {
 } from '../docs/scripts/readme.ts'
 import { readScale, scaleChart } from '../docs/scripts/scale.ts'
 import { numberText } from '../native-free-bench/format/text.ts'
-import {
-  drawPartitionChart,
-  partitionChartPath,
-  partitionTimeline,
-} from '../native-free-bench/report/partition-chart.ts'
+import { charts, drawChart } from '../native-free-bench/report/charts.ts'
 import { readPublished } from '../native-free-bench/report/published.ts'
 import { StoreBucket } from '../src/api/bucket.ts'
 import { ErrorTable } from '../src/base/errors.ts'
@@ -393,9 +389,11 @@ test('The README opens with lines of examples/shop', () => {
     )
 })
 
-test('The chart of a network partition matches the data that it is drawn from, and exists only with it', () => {
-  const [path, timeline] = [join(root, partitionChartPath), partitionTimeline(readPublished())]
-  assert.equal(existsSync(path) ? readFileSync(path, 'utf8') : undefined, timeline && drawPartitionChart(timeline))
+test('Each chart of the benchmarks matches the data that it is drawn from, and exists only with it', () => {
+  for (const chart of charts) {
+    const path = join(root, chart.path)
+    assert.equal(existsSync(path) ? readFileSync(path, 'utf8') : undefined, drawChart(chart, readPublished()))
+  }
 })
 
 test('Every ratio of the benchmarks is the quotient of the two figures beside it', () => {

@@ -17,12 +17,8 @@ import { delimiter, dirname, join } from 'node:path'
 import { PassThrough } from 'node:stream'
 import { parse } from 'yaml'
 import { type LimitName, limitGroups } from '../../deploy/limit-groups.ts'
+import { charts, drawChart } from '../../native-free-bench/report/charts.ts'
 import { questionSections, readmeSummary, setupTable } from '../../native-free-bench/report/pages.ts'
-import {
-  drawPartitionChart,
-  partitionChartPath,
-  partitionTimeline,
-} from '../../native-free-bench/report/partition-chart.ts'
 import { readPublished } from '../../native-free-bench/report/published.ts'
 import { costTable, machinesTable, sizingTable } from '../../native-free-bench/report/sizing.ts'
 import { drawRunChart } from '../../native-free-bench/soak/chart.ts'
@@ -766,10 +762,12 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
   }
 }
 
-/** Updates the chart and the tables. Also records the sessions, unless `tablesOnly` is set. */
+/** Updates the charts and the tables. Also records the sessions, unless `tablesOnly` is set. */
 async function rewrite(tablesOnly: boolean): Promise<void> {
-  const timeline = partitionTimeline(readPublished())
-  if (timeline !== undefined) writeFileSync(join(root, partitionChartPath), drawPartitionChart(timeline))
+  for (const chart of charts) {
+    const svg = drawChart(chart, readPublished())
+    if (svg !== undefined) writeFileSync(join(root, chart.path), svg)
+  }
   for (const name of runNames) {
     const recording = readPublishedRun(name)
     if (recording !== undefined) writeFileSync(evidencePath(name, 'svg'), drawRunChart(recording))

@@ -5,6 +5,7 @@ import { clusterKill, clusterSlowNode } from './cluster-faults.ts'
 import { clusterFirstSecond } from './cluster-first-second.ts'
 import { clusterGet, clusterPut } from './cluster-get-put.ts'
 import { clusterIdle } from './cluster-idle.ts'
+import { clusterOverload } from './cluster-overload.ts'
 import { coldGetConcurrent } from './cold-get.ts'
 import { httpGet, httpPut } from './http-get-put.ts'
 import { largeCluster, largeNode, soak } from './long-runs.ts'
@@ -26,7 +27,16 @@ export const allCases: readonly Case[] = [
   ...[memoryGet, tableGet, coldGetConcurrent, syncedPut, unsyncedPut, tableFill1kb],
   ...ycsb,
   ...[httpGet, httpPut, clientGet, clientPut],
-  ...[clusterGet, clusterPut, clusterKill, clusterSlowNode, steadyJoin, clusterFirstSecond, clusterIdle],
+  ...[
+    clusterGet,
+    clusterPut,
+    clusterOverload,
+    clusterKill,
+    clusterSlowNode,
+    steadyJoin,
+    clusterFirstSecond,
+    clusterIdle,
+  ],
   ...[strongGet, strongPut],
   ...mergingCases,
   ...sitesCases,

@@ -25,3 +25,8 @@ export function text(x: number, y: number, content: string, attributes = ''): st
   const escaped = content.replaceAll('&', '&amp;').replaceAll('<', '&lt;')
   return `<text x="${x}" y="${y}"${attributes && ` ${attributes}`}>${escaped}</text>`
 }
+
+export const rounded = (pixels: number): number => Math.round(10 * pixels) / 10
+
+export const box = (x: number, y: number, width: number, height: number, attributes: string): string =>
+  `<rect x="${rounded(x)}" y="${rounded(y)}" width="${rounded(width)}" height="${rounded(height)}" ${attributes}/>`

@@ -9,6 +9,7 @@ export type Unit =
   | '% of a core'
   | '% below 1 ms'
   | 'x the rate before'
+  | 'x the peak'
   | 'failed requests'
   | 'round trips'
 

@@ -30,7 +30,7 @@ const idleSampleMs = 250
 /** More background load than this gives the result a warning. */
 export const busyCoresMax = 0.5
 /** In any other unit, 0 means that the measurement has failed. */
-const unitsWithZero: readonly Unit[] = ['% below 1 ms', 'failed requests', 'round trips']
+const unitsWithZero: readonly Unit[] = ['% below 1 ms', 'x the peak', 'failed requests', 'round trips']
 
 export function isInstalled({ program }: Baseline | Case): boolean {
   return program === undefined || isOnPath(program)

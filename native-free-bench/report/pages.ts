@@ -1,7 +1,7 @@
 /** Formats the stored results for docs/benchmarks.md and the README. A row without a result is left out. */
 import { markdownTable, numberText, wrapped } from '../format/text.ts'
 import type { CaseResult } from '../harness/run-case.ts'
-import { partitionChartPath, partitionTimeline } from './partition-chart.ts'
+import { charts } from './charts.ts'
 import type { PublishedResult } from './published.ts'
 import { type Figures, questions, type Row } from './questions.ts'
 import { type Comparison, comparisonsOf, isNoisy, labelOf, spreadText, valueText } from './terminal.ts'
@@ -54,11 +54,11 @@ function cellsOf(measured: MeasuredRow): [string, string, string] {
   return [own, `${labelOf(baseline)}: ${valueText(value, result.unit)}`, `${numberText(ratio)}x`]
 }
 
-/** Returns the chart as a paragraph, or no paragraph. `root` leads from the page to the project's root. */
+/** Returns a paragraph for each chart of the results. `root` leads from the page to the project's root. */
 function chartParagraphs(results: readonly CaseResult[], root: string): string[] {
-  if (partitionTimeline(results) === undefined) return []
-  const description = 'Latency and failed writes in two regions, before, during and after a network partition'
-  return [`![${description}](${root}${partitionChartPath})`]
+  return charts
+    .filter(({ caseName }) => results.some(({ name }) => name === caseName))
+    .map(({ description, path }) => `![${description}](${root}${path})`)
 }
 
 /** Returns each question as a heading, with its answer and its table. */
@@ -105,10 +105,13 @@ export function readmeSummary(results: readonly PublishedResult[]): string {
     const noise = each.comparison !== undefined && isNoisy(each.comparison.baseline) ? ', noisy' : ''
     return [`${each.place}: ${each.row.work}`, own, other, `${ratio}${noise}`]
   })
-  const shown = [...measured.map(({ result }) => result), ...results.filter(({ timeline }) => timeline !== undefined)]
+  const charted = results.filter(({ name }) =>
+    charts.some(({ caseName, isInReadme }) => isInReadme && caseName === name),
+  )
+  const shown = [...measured.map(({ result }) => result), ...charted]
   const machines = new Set(shown.map((result) => runOf(result).machine))
   return [
-    ...chartParagraphs(results, ''),
+    ...chartParagraphs(charted, ''),
     markdownTable(['Work', 'Sunwise', 'Compared with', 'Ratio'], cells),
     wrapped(`The load and all nodes shared one machine: ${[...machines].join(', or ')}.`),
   ].join('\n\n')

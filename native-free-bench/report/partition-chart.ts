@@ -2,13 +2,9 @@
  * Draws the case `sites-partition` as SVG, with a panel for each kind of bucket in each site. All
  * panels have the same axes.
  */
-import { margin, svgDocument, text } from '../format/svg.ts'
+import { box, margin, rounded, svgDocument, text } from '../format/svg.ts'
 import { numberText } from '../format/text.ts'
 import type { Step, Timeline } from '../harness/case.ts'
-import type { CaseResult } from '../harness/run-case.ts'
-
-/** From the project's root. */
-export const partitionChartPath = 'docs/evidence/partition.svg'
 
 const width = 720
 const headerHeight = 116
@@ -25,15 +21,6 @@ const paint = {
   failed: `fill="${failureColor}" fill-opacity="0.8"`,
   partition: `fill="${gray}" fill-opacity="0.2"`,
 }
-
-export function partitionTimeline(results: readonly CaseResult[]): Timeline | undefined {
-  return results.find(({ name }) => name === 'sites-partition')?.timeline
-}
-
-const rounded = (pixels: number): number => Math.round(10 * pixels) / 10
-
-const box = (x: number, y: number, boxWidth: number, boxHeight: number, attributes: string): string =>
-  `<rect x="${rounded(x)}" y="${rounded(y)}" width="${rounded(boxWidth)}" height="${rounded(boxHeight)}" ${attributes}/>`
 
 export function drawPartitionChart(timeline: Timeline): string {
   const { series, stepMs, callsPerStep } = timeline

@@ -1,4 +1,4 @@
-/** The results in docs/evidence/bench.json. All tables and the chart are generated from them. */
+/** The results in docs/evidence/bench.json. All tables and charts are generated from them. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { allCases } from '../cases/index.ts'

@@ -4,6 +4,7 @@
  * A sentence takes every figure and every verdict from `Figures`, so that it stays true after a new run.
  */
 import { numberText } from '../format/text.ts'
+import { overloadFactor, peakMetric, rateMetric } from '../systems/sunwise-overload.ts'
 import { roundTripMs } from '../systems/sunwise-sites.ts'
 
 /** The stored result of a row's case. */
@@ -129,6 +130,27 @@ export const questions: readonly Question[] = [
         work: 'synced increment in a merging bucket, pipelined',
         against: /Sunwise/,
         answer: ({ verdict }) => `Increments of merging counters are ${verdict('plain puts')}.`,
+        isInReadme: true,
+      },
+    ],
+  },
+  {
+    question: 'What happens under overload?',
+    place: 'Three nodes',
+    rows: [
+      {
+        caseName: 'cluster-overload',
+        work: 'successful writes under overload',
+        cells: ({ metric }) => [
+          `${numberText(metric(rateMetric('successes', overloadFactor)))} op/s of ` +
+            `${numberText(metric(rateMetric('offered', overloadFactor)))} offered`,
+          `peak: ${numberText(metric(peakMetric))} op/s`,
+        ],
+        answer: ({ value, metric }) =>
+          `Three nodes serve one client up to ${numberText(metric(peakMetric))} writes per second. When it offers ` +
+          `${perSecond(metric(rateMetric('offered', overloadFactor)))}, writes succeed at ${Math.round(100 * value)} % of ` +
+          `that peak. Of the others, ${perSecond(metric(rateMetric('none', overloadFactor)))} fail without writing, ` +
+          `and ${perSecond(metric(rateMetric('unknown', overloadFactor)))} have an unknown outcome.`,
         isInReadme: true,
       },
     ],

@@ -14,6 +14,7 @@ type Modules = {
   redis: typeof import('./redis.ts')
   'sunwise-client': typeof import('./sunwise-client.ts')
   'sunwise-library': typeof import('./sunwise-library.ts')
+  'sunwise-overload': typeof import('./sunwise-overload.ts')
   'sunwise-sites': typeof import('./sunwise-sites.ts')
 }
 

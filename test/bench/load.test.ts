@@ -10,6 +10,7 @@ import { openLoop } from '../../native-free-bench/load/calls.ts'
 import { grpcMessage } from '../../native-free-bench/load/grpc-connection.ts'
 import { httpRequest } from '../../native-free-bench/load/http-requests.ts'
 import { percentBelowMs, recordMs } from '../../native-free-bench/load/latency.ts'
+import { offerLoad } from '../../native-free-bench/load/offered-load.ts'
 import { LineCounter } from '../../native-free-bench/load/redis-requests.ts'
 import { ResponseCounter } from '../../native-free-bench/load/response-counter.ts'
 import { sendLoad } from '../../native-free-bench/load/socket-load.ts'
@@ -110,4 +111,29 @@ test('sendLoad() multiplexes gRPC calls on one connection, and counts errors (sl
   assert.deepEqual(seen, { connections: 1, calls: 600, errors: 150 })
   assert.deepEqual([responses, failures], [600, 150])
   assert.deepEqual([...headersSeen], ['POST /test.Service/Call application/grpc trailers'])
+})
+
+test('offerLoad() waits for no call, and counts only the outcomes of the measured time', async (t) => {
+  let nowMs = 0
+  t.mock.method(performance, 'now', () => (nowMs += 10))
+  const lastCall = Promise.withResolvers<void>()
+  // Each tick starts 10 calls. Those of the first tick end too early to count, and those of the last too late.
+  const rates = await offerLoad({ perSecond: 1000, settleMs: 20, measureMs: 20 }, async (call) => {
+    if (call === 39) lastCall.resolve()
+    if (call === 0) await lastCall.promise
+    const outcome = ['none', 'none', 'none', 'unknown', 'partial', 'none'][call - 20]
+    if (outcome !== undefined) throw Object.assign(new Error('It failed'), { outcome })
+  })
+  assert.deepEqual(rates, { offered: 1000, successes: 700, none: 200, unknown: 100 })
+})
+
+test('offerLoad() reports the lower rate of a process that falls behind, and fails at a bug', async (t) => {
+  let nowMs = 0
+  t.mock.method(performance, 'now', () => (nowMs += 200))
+  const offer = { perSecond: 100, settleMs: 0, measureMs: 400 }
+  assert.equal((await offerLoad(offer, async () => {})).offered, 50)
+  await assert.rejects(
+    offerLoad(offer, () => Promise.reject(new TypeError('A bug'))),
+    /A bug/,
+  )
 })

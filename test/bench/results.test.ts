@@ -6,6 +6,7 @@ import { mixSettings } from '../../native-free-bench/cases/mix-five-nodes.ts'
 import type { Baseline, Case, Start, Unit } from '../../native-free-bench/harness/case.ts'
 import { type CaseResult, runCase } from '../../native-free-bench/harness/run-case.ts'
 import { recordSteps } from '../../native-free-bench/load/time-series.ts'
+import { drawOverloadChart } from '../../native-free-bench/report/overload-chart.ts'
 import { questionSections, readmeSummary } from '../../native-free-bench/report/pages.ts'
 import { drawPartitionChart } from '../../native-free-bench/report/partition-chart.ts'
 import {
@@ -126,6 +127,25 @@ test('Failed calls count in the step in which they were due, and the chart shows
   assert.match(chart, />3 of 6 failed</)
   const barHeights = [...chart.matchAll(/width="100" height="(\d+)" fill="#e5484d"/g)].map(([, height]) => height)
   assert.deepEqual(barHeights, ['84', '42'])
+})
+
+test('A collapse under overload is a result that misses its goal, and the pages and the chart show it', async () => {
+  const metrics = {
+    'peak op/s': 100,
+    ...{ 'offered/s at 0.5x': 50, 'successes/s at 0.5x': 50, 'none/s at 0.5x': 0, 'unknown/s at 0.5x': 0 },
+    ...{ 'offered/s at 1x': 100, 'successes/s at 1x': 90, 'none/s at 1x': 10, 'unknown/s at 1x': 0 },
+    ...{ 'offered/s at 3x': 280, 'successes/s at 3x': 0, 'none/s at 3x': 200, 'unknown/s at 3x': 80 },
+  }
+  const measured = await run('x the peak', 1, async () => ({ run: () => ({ value: 0, metrics }), close() {} }))
+  const results = [{ ...measured, name: 'cluster-overload', limit: 0.8, environment }]
+  assert.match(terminalTable(results), /at least 0\.8x, missed/)
+  assert.match(readmeSummary(results), /\| 0 op\/s of 280 offered \| peak: 100 op\/s \|/)
+  assert.match(
+    questionSections(results).replaceAll('\n', ' '),
+    /at 0 % .* 200 per second fail .* 80 per .*overload\.svg/,
+  )
+  const bars = [...drawOverloadChart(metrics).matchAll(/height="(\d+)" fill="#3b82f6"/g)].map(([, height]) => height)
+  assert.deepEqual(bars, ['80', '144', '0'])
 })
 
 test('Publishing keeps the results of other published cases, and of cases with a missing baseline', () => {

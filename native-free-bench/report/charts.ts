@@ -1,0 +1,35 @@
+/** The charts of the published cases. A chart exists once its case has a stored result. */
+import type { CaseResult } from '../harness/run-case.ts'
+import { drawOverloadChart } from './overload-chart.ts'
+import { drawPartitionChart } from './partition-chart.ts'
+
+export type Chart = {
+  readonly caseName: string
+  /** From the project's root. */
+  readonly path: string
+  readonly description: string
+  readonly isInReadme?: boolean
+  draw(result: CaseResult): string
+}
+
+export const charts: readonly Chart[] = [
+  {
+    caseName: 'sites-partition',
+    path: 'docs/evidence/partition.svg',
+    description: 'Latency and failed writes in two regions, before, during and after a network partition',
+    isInReadme: true,
+    draw: ({ timeline }) => drawPartitionChart(timeline!),
+  },
+  {
+    caseName: 'cluster-overload',
+    path: 'docs/evidence/overload.svg',
+    description: 'Successful writes per second when three nodes are offered half, once and three times their peak',
+    draw: ({ sunwise }) => drawOverloadChart(sunwise.metrics),
+  },
+]
+
+/** Returns the SVG, or undefined if the chart's case has no result. */
+export function drawChart(chart: Chart, results: readonly CaseResult[]): string | undefined {
+  const result = results.find(({ name }) => name === chart.caseName)
+  return result && chart.draw(result)
+}
