@@ -132,6 +132,13 @@ export const questions: readonly Question[] = [
         answer: ({ verdict }) => `Increments of merging counters are ${verdict('plain puts')}.`,
         isInReadme: true,
       },
+      {
+        caseName: 'merging-hot-key',
+        work: 'synced increments of one key in a merging bucket',
+        against: /Sunwise/,
+        answer: ({ value, verdict }) =>
+          `Increments of a single merging counter reach ${perSecond(value)}, ${verdict('in a strong bucket')}.`,
+      },
     ],
   },
   {
