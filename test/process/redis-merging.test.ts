@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
+import { inspect } from 'node:util'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { type Resp, RespClient } from '../support/redis.ts'
 import { seed } from '../tier.ts'
@@ -73,20 +74,23 @@ describe('Redis with --redis-bucket (slow)', () => {
       const readsLast = commands.toSorted((a, b) => Number(isRead(a)) - Number(isRead(b)))
       const all = random.chance(1, 2) ? commands : [['MULTI'], ...readsLast, ['EXEC']]
       sent.push(all)
-      const [actual, expected] = await Promise.all(
-        [merging, strong].map(async (client) => {
-          const replies = await Promise.all(all.map((command) => client.call(...command)))
-          const [type, ttl, ...values] = await Promise.all(
-            ['TYPE', 'TTL', 'GET', 'HVALS', 'SMEMBERS'].map((name) => client.call(name, key)),
-          )
-          return [
-            replies,
-            type,
-            Math.min(Number(ttl), 1),
-            values.map((each) => (Array.isArray(each) ? each.toSorted() : each)),
-          ]
-        }),
-      )
+      const observe = async (client: RespClient) => {
+        const replies = await Promise.all(all.map((command) => client.call(...command)))
+        const [type, ttl, ...values] = await Promise.all(
+          ['TYPE', 'TTL', 'GET', 'HVALS', 'SMEMBERS'].map((name) => client.call(name, key)),
+        )
+        return [
+          replies,
+          type,
+          Math.min(Number(ttl), 1),
+          values.map((each) => (Array.isArray(each) ? each.toSorted() : each)),
+        ]
+      }
+      const actual = await observe(merging)
+      // Nor may it remove a counter that it has incremented. Later rounds show that it changed nothing.
+      const mayDropTotal = /^MULTI.*(INCR|DECR).*(DEL|UNLINK|SET|EXPIRE,\w+,-1)/.test(all.join(' '))
+      if (mayDropTotal && inspect(actual).includes('To drain a counter')) continue
+      const expected = await observe(strong)
       assert.deepEqual(actual, expected, `With the seed ${seed}: ${JSON.stringify(sent.slice(round & ~7))}`)
     }
   })
@@ -181,6 +185,29 @@ describe('Redis with --redis-bucket (slow)', () => {
     await merging.call('INCR', 'drained')
     assert.match(JSON.stringify(await multi(['GET', 'drained'], ['DEL', 'drained'])), /reads a key and then removes/)
     assert.equal(String(await multi(['GET', 'drained'], ['INCR', 'drained'])), '1,2')
+  })
+
+  test('a MULTI that increments a counter and then removes or replaces it is refused', async () => {
+    const multi = async (lines: string) =>
+      (await Promise.all(`MULTI; ${lines}; EXEC`.split('; ').map((line) => merging.call(...line.split(' '))))).at(-1)
+    await merging.call('INCRBY', 'n', 5)
+    await merging.call('HINCRBY', 'h', 'a', 5)
+    const ofKey = [
+      'DEL n',
+      'UNLINK n',
+      'SET n 0',
+      'SETEX n 9 0',
+      'MSET n 0',
+      'EXPIRE n 0',
+      'PEXPIREAT n 1',
+      'DEL n; INCR n',
+    ]
+    const ofField = ['DEL h', 'HDEL h b a', 'HSET h a 0', 'HMSET h a 0', 'HSET h b 1; HDEL h a', 'SET h 0']
+    for (const lines of [...ofKey.map((end) => `INCRBY n 0; ${end}`), ...ofField.map((end) => `HINCRBY h a 1; ${end}`)])
+      assert.match(inspect(await multi(lines)), /GET it and then DECRBY/, lines)
+    assert.equal(String(await multi('HINCRBY h a 1; HSET h b 1; HDEL h b')), '6,1,1')
+    assert.equal(String(await multi('INCR n; EXPIRE n 1000')), '6,1')
+    assert.equal(String(await multi('DEL n; INCR n')), '1,1')
   })
 
   test('a command of a pipeline that exceeds a limit fails alone', async () => {

@@ -335,15 +335,24 @@ async function writeMerging(
   keyspace.bucketName = bucket.name
   const replies = runCommands(keyspace, { calls, mayStop: run.mayStop })
   if (replies.length === 0) return replies
-  const { edits } = keyspace
+  const { edits, dropsTotalAt } = keyspace
+  // In a pipeline of INCR and DEL, the DEL waits for the next request, so that INCR gets a true total.
+  if (run.mayStop && dropsTotalAt !== undefined)
+    return writeMerging(client, bucket, { ...run, calls: calls.slice(0, dropsTotalAt) }, isHeavy)
   // Suppose a MULTI reads a key and then deletes it, and another client writes the key between this
   // node's read and its edit. The edit would remove that write too, although no client has ever
-  // read it. So such a transaction is refused.
+  // read it. So such a transaction is refused. An increment reads too, as it returns the total.
   const readFirst = distinctKeysOf(
     calls.slice(0, calls.findLastIndex(isWriteCall)).filter((call) => !isWriteCall(call)),
   )
-  if (!run.mayStop && edits.some(([key, edit]) => removesValues(edit) && readFirst.includes(key)))
-    throw needsOneOrder('A MULTI that reads a key and then removes or replaces a value of it', bucket.name)
+  const removesRead = !run.mayStop && edits.some(([key, edit]) => removesValues(edit) && readFirst.includes(key))
+  if (removesRead || dropsTotalAt !== undefined) {
+    throw needsOneOrder(
+      'A MULTI that reads a key and then removes or replaces a value of it',
+      bucket.name,
+      'To drain a counter here, GET it and then DECRBY that amount, or use HGET and HINCRBY for a field',
+    )
+  }
   try {
     await writeInParts(client, edits, async ([key, edit]) => {
       // 0 means never. Infinity keeps the router from applying the bucket's default time to live.

@@ -27,16 +27,21 @@ type Reduced = Pick<CommandEdit, 'type' | 'clears'> & {
  * Returns the error for a feature that needs a total order of writes. A merging bucket has none,
  * because its sites accept writes during a network partition.
  */
-export function needsOneOrder(what: string, bucket: string): Refusal {
+export function needsOneOrder(what: string, bucket: string, alternative = ''): Refusal {
   return new Refusal(
     `ERR ${what} needs one order of all writes, but the bucket "${bucket}" merges concurrent ones. ` +
-      'SELECT a database with a strong bucket, such as an unused one from 1 to 15',
+      `SELECT a database with a strong bucket, such as an unused one from 1 to 15${alternative && `. ${alternative}`}`,
   )
 }
 
 export class MergingKeyspace extends Keyspace {
   /** The bucket's name, for error messages. */
   bucketName = ''
+  /**
+   * The index of the first command that removes or replaces a counter which an earlier one has
+   * incremented. The edit lacks that increment, so the replica returns no total to correct its reply.
+   */
+  dropsTotalAt: number | undefined
   readonly #reduced = new Map<string, Reduced>()
   /**
    * The keys whose expiry a command such as EXPIRE NX has left unchanged. Their edits carry the old
@@ -76,6 +81,13 @@ export class MergingKeyspace extends Keyspace {
     // have failed with WRONGTYPE. So those edits are dropped.
     const startsOver = clears || isDeleted || (type !== undefined && (before?.type ?? type) !== type)
     const earlier = startsOver ? undefined : before
+    if (before !== undefined) {
+      const isCounted = (name: string): boolean => Boolean(before.increments.get(name)?.length)
+      const dropsTotal = startsOver
+        ? before.increments.keys().some(isCounted)
+        : fields.some(([name, { removes }]) => removes && isCounted(name))
+      if (dropsTotal) this.dropsTotalAt ??= index
+    }
     // Suppose HDEL removes the last field, and HSET then adds one. In Redis that is a new key
     // without the old expiry. The replica gets both as one edit and never sees the key empty, so
     // the edit must set the expiry.
