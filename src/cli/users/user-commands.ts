@@ -15,7 +15,7 @@ export async function userAddCommand(context: CommandContext, name: string): Pro
   if (role === undefined) throw new SunwiseError('BAD_CONFIG', `The user needs a --role: ${expected}`)
   const given = textOption(context, 'buckets')
   const expectedBuckets = `'*' or comma-separated names of ${bucketNameRule}`
-  const buckets = given === '*' ? undefined : parsedOption(context, 'buckets', parseBuckets, expectedBuckets)
+  const buckets = given === '*' ? null : parsedOption(context, 'buckets', parseBuckets, expectedBuckets)
   const client = clientOf(context)
   const users = given === undefined ? rowsOf((await client.admin('GET', 'users')).document, 'users') : []
   const limit = users.find((user) => user['name'] === name)?.['buckets']

@@ -149,6 +149,11 @@ const putUser: Route<{ readonly role: Role; readonly buckets?: string[] | null; 
   responses: { 200: jsonResponse('Changed', changedUser), 201: jsonResponse('Created', changedUser) },
   errors,
   handle(request, { params: { name }, body }) {
+    const limit = usersOf(request).find(name)?.buckets
+    if (limit !== undefined && body.buckets === undefined) {
+      const advice = `Send "buckets":${JSON.stringify(limit)} to keep that, or "buckets":null to allow all buckets`
+      throw new SunwiseError('BAD_USER', `The user ${name} is limited to some buckets. ${advice}`)
+    }
     const user = { name, role: body.role, buckets: body.buckets ? [...new Set(body.buckets)].sort() : undefined }
     // Check access again, because the caller may have lost its role while the password was hashed.
     const put = (passwordHash?: string): void =>

@@ -26,6 +26,7 @@ test('An admin creates, lists, changes and removes users and tokens, and sees no
   const created = await root('PUT', path, { role: 'read', buckets: ['b', 'a'], password })
   assert.deepEqual(created, { ...ada, unconfirmed, httpStatus: 201 })
   assert.deepEqual((await root('GET', '/v1/users'))['users'], [ada, { name: 'root', role: 'admin', buckets: null }])
+  assert.match(String((await root('PUT', path, { role: 'write' }))['detail']), /limited to some buckets/)
   const changed = await root('PUT', path, { role: 'write', buckets: null })
   assert.deepEqual(changed, { ...ada, role: 'write', buckets: null, unconfirmed, httpStatus: 200 })
   assert.equal((await clientOf(harness, basic(ada.name, password))('GET', '/version'))['httpStatus'], 200)
