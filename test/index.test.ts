@@ -998,7 +998,7 @@ class Modelled {
     const model = this.#keys[index]!
     const context = which === undefined ? undefined : model.contexts[which % Math.max(1, model.contexts.length)]
     const value = `v${++this.#writes}`
-    const options = { context: context?.token }
+    const options = context === undefined ? {} : { context: context.token }
     if (inBatch) {
       const operation: BatchOperation = op === 'put' ? { op, key, value, ...options } : { op, key, ...options }
       const [result, after] = await bucket.batch([operation, { op: 'get', key }])

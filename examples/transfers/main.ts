@@ -31,8 +31,8 @@ async function transfer(id: string, from: string, to: string, amount: number): P
       if (source!.json<number>() < amount) return false
       await bank.transaction(
         [
-          { key: from, ifMatch: source!.etag },
-          { key: to, ifMatch: target!.etag },
+          { key: from, ifUnchanged: source },
+          { key: to, ifUnchanged: target },
           { key: receipt, ifNoneMatch: '*' },
         ],
         [

@@ -19,18 +19,20 @@ import { Limits } from '../config.ts'
 
 export type AdapterOptions = {
   /** The name of the bucket. Default: `strong` for sessions, limits and locks, else `default`. */
-  readonly bucket?: string | undefined
+  readonly bucket?: string
   /**
-   * The start of every key, of at most 512 bytes. Default: the name of the adapter and a colon, such
+   * The start of every key, of 1 to 512 bytes. Default: the name of the adapter and a colon, such
    * as `session:`.
    */
-  readonly prefix?: string | undefined
+  readonly prefix?: string
   /** Time limit of each request to the store, in milliseconds. Default: that of the store. */
   readonly timeoutMs?: number | undefined
 }
 
 /** Leaves space for the head and the hash of a long key. */
 const prefixBytesMax = 512
+/** A tenant whose setting is missing must not share the default keys with others, and clear theirs. */
+const guards = { bucket: 'leave it out for the default', prefix: 'leave it out for the default' }
 const hashMark = '~#'
 const escapes: Readonly<Record<string, string>> = { '{': '(', '}': ')', '~': '-' }
 const unescapes: Readonly<Record<string, string>> = { '(': '{', ')': '}', '-': '~' }
@@ -110,10 +112,13 @@ export function keySpaceOf(
     throw new SunwiseError('BAD_CONFIG', `The first argument is not a store; ${advice}`)
   }
   const known = { bucket: true, prefix: true, timeoutMs: true, ...others } as const
-  new OptionValidator<AdapterOptions>(known, { ttl: 'ttlMs', timeout: 'timeoutMs' }, 'BAD_CONFIG').check(options)
+  new OptionValidator<AdapterOptions>(known, { ttl: 'ttlMs', timeout: 'timeoutMs' }, 'BAD_CONFIG', guards).check(
+    options,
+  )
   const { bucket = defaults.bucket, prefix = defaults.prefix, timeoutMs } = options
-  if (typeof prefix !== 'string' || Buffer.byteLength(prefix) > prefixBytesMax) {
-    throw new SunwiseError('BAD_CONFIG', `The option 'prefix' is not a string of at most ${prefixBytesMax} bytes`)
+  // With an empty prefix, the adapter would take all keys of the bucket for its own.
+  if (typeof prefix !== 'string' || prefix === '' || Buffer.byteLength(prefix) > prefixBytesMax) {
+    throw new SunwiseError('BAD_CONFIG', `The option 'prefix' is not a string of 1 to ${prefixBytesMax} bytes`)
   }
   if (timeoutMs !== undefined && !(timeoutMs > 0 && timeoutMs <= Limits.timeoutMsMax)) {
     const expected = `expected a positive number up to ${Limits.timeoutMsMax}`

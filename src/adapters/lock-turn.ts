@@ -54,8 +54,7 @@ export class Turn {
     this.#renewAtMs = performance.now() + this.#ttlMs / 3
     this.#mayBeStored = true
     const reservation: Reservation = { waiter: this.#waiter, rank: this.#rank }
-    const condition = entry === undefined ? ({ ifNoneMatch: '*' } as const) : { ifMatch: entry.etag }
-    const options = { ...limits, ...condition, ttlMs: this.#ttlMs }
+    const options = { ...limits, ifUnchanged: entry, ttlMs: this.#ttlMs }
     const written = await ifConditionHolds(this.#bucket.put(this.#key, reservation, options))
     this.#rank ??= written?.etag
   }

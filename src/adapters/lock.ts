@@ -148,9 +148,8 @@ class Lease {
       const [entry, mayCreate] = await Promise.all([bucket.get(this.#key, limits()), isFirst()])
       if (entry === undefined ? !mayCreate : entry.text() !== this.#owner) return undefined
       // An earlier attempt may have applied at an unknown time, so write again for a whole lease.
-      const condition = entry === undefined ? ({ ifNoneMatch: '*' } as const) : { ifMatch: entry.etag }
       this.mayBeStored = true
-      const put = () => bucket.put(this.#key, this.#owner, { ...limits(), ...condition, ttlMs: this.ttlMs })
+      const put = () => bucket.put(this.#key, this.#owner, { ...limits(), ifUnchanged: entry, ttlMs: this.ttlMs })
       if (await this.#extend(put)) return this.#etag
     }
   }

@@ -54,7 +54,7 @@ export function keyTarget(key: string | BytesLike, query = ''): string {
  * @throws SunwiseError `BAD_BUCKET`
  */
 export function bucketSegment(name: string): string {
-  if (typeof name === 'string' && isBucketName(name)) return name
+  if (isBucketName(name)) return name
   throw new SunwiseError('BAD_BUCKET', `The bucket name ${quote(String(name))} is not ${bucketNameRule}`)
 }
 

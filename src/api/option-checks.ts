@@ -9,6 +9,7 @@ import { OptionValidator } from '../base/option-validator.ts'
 import { quote } from '../base/suggestion.ts'
 import { Limits } from '../config.ts'
 import { type CallName, type OperationName, type OptionNameIn, optionsIn } from '../replication/request-options.ts'
+import { guardsOfClear, guardsOfWrite, requireCondition } from './conditions.ts'
 import type {
   BatchOperation,
   BatchOptions,
@@ -42,19 +43,22 @@ const setOf = (names: readonly string[]): Record<string, true> => Object.fromEnt
 const namesOf = <Call extends CallName>(call: Call) =>
   setOf(optionsIn('calls', call).map(({ name }) => name)) as Record<OptionNameIn<'calls', Call>, true>
 
+const writeValidatorOf = <Options>(known: Record<keyof Options, true>) =>
+  new OptionValidator<Options>(known, elsewhere, 'BAD_REQUEST', guardsOfWrite)
+
 /** The validator of the options of each call. */
 export const optionsOf = {
   get: new OptionValidator<GetOptions>(namesOf('get'), elsewhere),
-  put: new OptionValidator<PutOptions>(namesOf('put'), elsewhere),
-  delete: new OptionValidator<DeleteOptions>(namesOf('delete'), elsewhere),
+  put: writeValidatorOf<PutOptions>(namesOf('put')),
+  delete: writeValidatorOf<DeleteOptions>(namesOf('delete')),
   update: new OptionValidator<UpdateOptions>(namesOf('update'), elsewhere),
   merge: new OptionValidator<MergeOptions>(namesOf('merge'), elsewhere),
   batch: new OptionValidator<BatchOptions>(namesOf('batch'), elsewhere),
-  touch: new OptionValidator<TouchOptions>(namesOf('touch'), elsewhere),
-  increment: new OptionValidator<IncrementOptions>(namesOf('increment'), elsewhere),
+  touch: writeValidatorOf<TouchOptions>(namesOf('touch')),
+  increment: writeValidatorOf<IncrementOptions>(namesOf('increment')),
   edit: new OptionValidator<EditOptions>(namesOf('edit'), elsewhere),
-  transaction: new OptionValidator<TransactionOptions>(namesOf('transaction'), elsewhere),
-  clear: new OptionValidator<ClearOptions>(namesOf('clear'), elsewhere),
+  transaction: writeValidatorOf<TransactionOptions>(namesOf('transaction')),
+  clear: new OptionValidator<ClearOptions>(namesOf('clear'), elsewhere, 'BAD_REQUEST', guardsOfClear),
   watch: new OptionValidator<WatchOptions>(namesOf('watch'), elsewhere),
   list: new OptionValidator<ListOptions>(namesOf('list'), elsewhere),
   listPage: new OptionValidator<ListPageOptions>({ ...namesOf('list'), cursor: true }, elsewhere),
@@ -83,7 +87,9 @@ export const propertiesOfBucket = new OptionValidator<BucketInfo>(
 function validatorOf(op: OperationName, ownFields: readonly string[]): OptionValidator<object> {
   // The client gives each write its identity.
   const options = optionsIn('operations', op).filter(({ type }) => type !== 'identity')
-  return new OptionValidator<object>(setOf([...ownFields, ...options.map(({ name }) => name)]), elsewhere)
+  const names = [...ownFields, ...options.map(({ name }) => name)]
+  // Only the library has `ifUnchanged`. It travels as one of the other conditions.
+  return writeValidatorOf<object>(setOf(names.includes('ifMatch') ? [...names, 'ifUnchanged'] : names))
 }
 
 const checkValidator = validatorOf('check', ['key'])
@@ -143,9 +149,7 @@ export function checkTransaction(checks: readonly Check[], operations: readonly 
   }
   for (const [index, check] of checks.entries()) {
     checkValidator.check(check)
-    const hasBoth = check.ifMatch !== undefined && check.ifNoneMatch !== undefined
-    if (!hasBoth && ('ifMatch' in check || 'ifNoneMatch' in check)) continue
-    throw new SunwiseError('BAD_REQUEST', `Check ${index} needs either ifMatch with an etag, or ifNoneMatch: '*'`)
+    requireCondition(check, index)
   }
   if (operations.some((operation) => 'idempotencyKey' in operation && operation.idempotencyKey !== undefined)) {
     throw new SunwiseError('BAD_REQUEST', 'Pass idempotencyKey in the options of a transaction, not in an operation')

@@ -128,49 +128,56 @@ export type ValueOptions = {
   readonly contentType?: string | undefined
 }
 
-/** Controls what a write replaces, and when it applies. */
+/**
+ * Controls what a write replaces, and when it applies. Leave out the options that you do not need:
+ * except for `ifUnchanged`, one that is undefined or null fails with BAD_REQUEST.
+ */
 export type Preconditions = {
   /**
    * The context of an earlier result about the key. The write replaces exactly the values of that
    * result, and leaves concurrent ones as siblings. A write without a context replaces all earlier
    * values, and of concurrent ones only one stays. Buckets with `conflict: 'lww'` ignore contexts.
-   * Strong and merging buckets have none.
+   * Strong and merging buckets have none. Neither has an absent key, so use `merge` for it.
    */
   readonly context?: string | undefined
   /**
    * Applies the write only if the key has this etag, one of these, or (`*`) any value. Otherwise
    * the call fails with PRECONDITION_FAILED. It needs a strong bucket.
    */
-  readonly ifMatch?: string | readonly string[] | undefined
+  readonly ifMatch?: string | readonly string[]
+  /**
+   * With `*`, applies the write only if the key has no value. Otherwise the call fails with
+   * PRECONDITION_FAILED. It needs a strong bucket.
+   */
+  readonly ifNoneMatch?: '*'
+  /**
+   * The result of a `get` or a `put` of the key. Applies the write only if the key still has that etag
+   * or, for undefined and null, has no value. Otherwise the call fails with PRECONDITION_FAILED. It
+   * needs a strong bucket.
+   */
+  readonly ifUnchanged?: { readonly etag: string } | undefined | null
   /**
    * Makes a write count once if your own code repeats it. For 10 minutes, an equal call with this text
    * gets the first result, and any other throws `IDEMPOTENCY_KEY_REUSED`. The text belongs to the user,
    * the bucket and the key's `{tag}`, or the key if it has none. It has 1 to 255 visible ASCII
    * characters. Needs a strong bucket.
    */
-  readonly idempotencyKey?: string | undefined
+  readonly idempotencyKey?: string
 }
 
 export type DeleteOptions = WriteOptions & Preconditions
 
-export type PutOptions = DeleteOptions &
-  ValueOptions & {
-    /**
-     * With `*`, applies the write only if the key has no value. Otherwise the call fails with
-     * PRECONDITION_FAILED. It needs a strong bucket.
-     */
-    readonly ifNoneMatch?: '*' | undefined
-  }
+export type PutOptions = DeleteOptions & ValueOptions
 
-export type TouchOptions = WriteOptions & Pick<Preconditions, 'ifMatch' | 'idempotencyKey'>
+export type TouchOptions = WriteOptions & Omit<Preconditions, 'context'>
 
 /** The expiry applies only if the increment creates the key. Later increments keep it. */
 export type IncrementOptions = TouchOptions &
   Omit<ValueOptions, 'contentType'> & {
     /** A safe integer. An increment that would lower the total below it fails with OUT_OF_BOUNDS. */
-    readonly min?: number | undefined
+    readonly min?: number
     /** A safe integer. An increment that would raise the total above it fails with OUT_OF_BOUNDS. */
-    readonly max?: number | undefined
+    readonly max?: number
   }
 
 /**
@@ -246,8 +253,14 @@ export type EntryPage<Listed = ListedEntry> = {
   readonly cursor: string | undefined
 }
 
-/** `r` is for the list that finds the keys. */
-export type ClearOptions = BatchOptions & KeyRange
+/**
+ * Has either a prefix that is not empty, or `all`. A prefix or a bound that is undefined or null fails
+ * with BAD_REQUEST. `r` is for the list that finds the keys.
+ */
+export type ClearOptions = BatchOptions & { readonly [Name in keyof KeyRange]?: Key } & (
+    | { readonly prefix: Key; readonly all?: never }
+    | { readonly all: true; readonly prefix?: never }
+  )
 
 /** Strings and bytes are not stored as JSON, so their type says nothing about the result of `json()`. */
 type JsonOf<Content> = Content extends string | BytesLike ? unknown : Content
@@ -356,10 +369,8 @@ export type EditResult = Written & { readonly totals: Readonly<Record<string, nu
 
 export type BatchOperation<Input = Value> =
   | { readonly op: 'get'; readonly key: Key }
-  | ({ readonly op: 'put'; readonly key: Key; readonly value: Input | StoredValue<Input> } & Pick<
-      PutOptions,
-      'context' | 'ifMatch' | 'ifNoneMatch' | 'idempotencyKey' | 'ttlMs' | 'expiresAtMs' | 'contentType'
-    >)
+  | ({ readonly op: 'put'; readonly key: Key; readonly value: Input | StoredValue<Input> } & Preconditions &
+      ValueOptions)
   | ({ readonly op: 'delete'; readonly key: Key } & Preconditions)
   | ({ readonly op: 'touch'; readonly key: Key; readonly ttlMs: number } & Omit<TouchOptions, keyof WriteOptions>)
   | ({ readonly op: 'increment'; readonly key: Key; readonly by?: number | undefined } & Omit<
@@ -368,19 +379,17 @@ export type BatchOperation<Input = Value> =
     >)
   | ({ readonly op: 'edit'; readonly key: Key } & Changes<Input> & Omit<EditOptions, keyof WriteOptions>)
 
-/**
- * A condition of a transaction. With `ifMatch`, the key must have this etag, one of these, or (`*`)
- * any value. With `ifNoneMatch`, it must have no value. As in a put, an undefined condition is none.
- */
+/** A key of a transaction with exactly one condition, which means the same as in a write. */
 export type Check = { readonly key: Key } & (
-  | { readonly ifMatch: Preconditions['ifMatch']; readonly ifNoneMatch?: '*' | undefined }
-  | { readonly ifNoneMatch: '*' | undefined }
+  | { readonly ifUnchanged: Preconditions['ifUnchanged']; readonly ifMatch?: never; readonly ifNoneMatch?: never }
+  | { readonly ifMatch: string | readonly string[]; readonly ifNoneMatch?: never; readonly ifUnchanged?: never }
+  | { readonly ifNoneMatch: '*'; readonly ifMatch?: never; readonly ifUnchanged?: never }
 )
 
 /** An operation of a transaction. The idempotency key belongs to the whole transaction. */
 export type TransactionOperation<Input = Value> = Exclude<BatchOperation<Input>, { op: 'edit' }> & {
-  readonly context?: undefined
-  readonly idempotencyKey?: undefined
+  readonly context?: never
+  readonly idempotencyKey?: never
 }
 
 /** The fields that the result of each kind of operation has. */
@@ -521,10 +530,10 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
   delete(key: Key, options?: DeleteOptions): Promise<Deleted>
 
   /**
-   * Deletes all keys with a prefix, or all keys of the bucket, and returns their number. It is not
+   * Deletes all keys with a prefix, or with `all: true` every key, and returns their number. It is not
    * atomic: a key that is written meanwhile may stay. The time limit applies to each 1,000 keys.
    */
-  clear(options?: ClearOptions): Promise<number>
+  clear(options: ClearOptions): Promise<number>
 
   /**
    * Gives a key a new time to live and keeps its value. With Infinity it never expires. Returns
@@ -640,7 +649,7 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * const [a, b] = await bank.transaction([], [{ op: 'get', key: '{eur}a' }, { op: 'get', key: '{eur}b' }])
    * if (a.entry === undefined || b.entry === undefined) throw new Error('No such account')
    * await bank.transaction(
-   *   [{ key: '{eur}a', ifMatch: a.entry.etag }, { key: '{eur}b', ifMatch: b.entry.etag }],
+   *   [{ key: '{eur}a', ifUnchanged: a.entry }, { key: '{eur}b', ifUnchanged: b.entry }],
    *   [{ op: 'put', key: '{eur}a', value: 70 }, { op: 'put', key: '{eur}b', value: 30 }],
    * )
    * ```

@@ -17,7 +17,13 @@ export const noOptions = Object.freeze({})
 
 export type WriteKind = WriteOperation['op']
 
-export type WriteRequest = Omit<PutOptions, 'ifMatch'> & { readonly ifMatch?: readonly string[] | '*' | undefined }
+export type WriteRequest = Omit<PutOptions, 'ifMatch' | 'ifNoneMatch' | 'ifUnchanged' | 'idempotencyKey'> & {
+  readonly ifMatch?: readonly string[] | '*' | undefined
+  readonly ifNoneMatch?: '*' | undefined
+  readonly idempotencyKey?: string | undefined
+}
+
+export type TransactionRequest = Pick<WriteRequest, keyof TransactionOptions>
 
 /** One operation of a batch or a transaction. A class, for the reason in summary-response.ts. */
 export class StoreOperation<Op extends 'get' | 'check' | WriteKind = 'get' | WriteKind> {
@@ -116,7 +122,7 @@ export interface Transport {
   /** Returns one result per operation, in order. Rejects only if the whole batch failed. */
   batch(operations: readonly StoreOperation[], request: BatchOptions): Promise<readonly OperationResult[]>
   /** If an operation fails, the error has its index as `extra.operation`. */
-  transaction(operations: readonly OperationOrCheck[], request: TransactionOptions): Promise<Committed>
+  transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed>
   list(request: PageRequest): Promise<Page>
   /**
    * Yields the events of one stream. It ends if a new stream may do better. Otherwise it ends only with an

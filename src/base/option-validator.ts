@@ -26,21 +26,27 @@ export class OptionValidator<Options> {
   readonly #known: ReadonlySet<string>
   readonly #elsewhere: ReadonlyMap<string, string>
   readonly #code: 'BAD_REQUEST' | 'BAD_CONFIG'
+  readonly #guards: ReadonlyMap<string, string>
 
-  /** `elsewhere` maps option names of other Sunwise APIs to the names used here. */
+  /**
+   * `elsewhere` maps option names of other Sunwise APIs to the names used here. `guards` has the
+   * options that may be left out, but must not be undefined or null, each with advice for its error.
+   */
   constructor(
     known: Readonly<Record<keyof Options, true>>,
     elsewhere: Readonly<Record<string, string>> = {},
     code: 'BAD_REQUEST' | 'BAD_CONFIG' = 'BAD_REQUEST',
+    guards: Readonly<Record<string, string>> = {},
   ) {
     this.#known = new Set(Object.keys(known))
     this.#elsewhere = new Map(Object.entries(elsewhere))
     this.#code = code
+    this.#guards = new Map(Object.entries(guards))
   }
 
   /**
    * Refuses options that are not an object, unknown options, a `signal` that is not an AbortSignal,
-   * and durations that are not numbers. Ignores options that are undefined.
+   * durations that are not numbers, and guards without a value. Ignores other undefined options.
    *
    * @throws BAD_REQUEST or BAD_CONFIG, BAD_TIMEOUT, BAD_TTL
    */
@@ -50,12 +56,21 @@ export class OptionValidator<Options> {
     }
     for (const name in options) {
       const value: unknown = options[name]
+      if (value === undefined || value === null) this.#checkMissing(name, value)
       if (value === undefined) continue
       if (!this.#known.has(name)) this.#refuse(name)
       if (name === 'signal') checkSignal(value, this.#code)
       else if (name === 'timeoutMs') checkMs(name, value, this.#code === 'BAD_CONFIG' ? this.#code : 'BAD_TIMEOUT')
       else if ((name === 'ttlMs' && value !== null) || name === 'expiresAtMs') checkMs(name, value, 'BAD_TTL')
     }
+  }
+
+  #checkMissing(name: string, value: undefined | null): void {
+    // `ifUnchanged: undefined` is a condition, so it must not pass if it is misspelled or misplaced.
+    if (name.startsWith('if') && !this.#known.has(name)) this.#refuse(name)
+    const advice = this.#guards.get(name)
+    if (advice === undefined || !this.#known.has(name)) return
+    throw new SunwiseError(this.#code, `The option '${name}' is ${value}; ${advice}`)
   }
 
   #refuse(name: string): never {

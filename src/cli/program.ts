@@ -143,6 +143,20 @@ function refuseUrlsAsPaths(command: Command): void {
     refuseUrlAsPath(`--${option.name()}`, option.flags, command.getOptionValue(option.attributeName()))
 }
 
+/** The flags for which the empty text is a value, or does no harm. */
+const mayBeEmpty = ['prefix', 'description', 'content-type', 'zone', 'cluster-hosts', 'ca']
+
+/**
+ * Refuses the empty flags that a script passes when its variable is unset. With `--config ""` or
+ * `--user ""`, a command would otherwise reach the default store, or use another login.
+ */
+function refuseEmptyFlags(command: Command): void {
+  for (const option of command.options) {
+    if (command.getOptionValue(option.attributeName()) !== '' || mayBeEmpty.includes(option.name())) continue
+    throw new SunwiseError('BAD_CONFIG', `--${option.name()} is empty; give it a value, or leave it out`)
+  }
+}
+
 /** Builds the command tree. Calls `done` with the exit code of the command that ran. */
 function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: ExitCode) => void): Command {
   const program = new Command('sunwise')
@@ -178,6 +192,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
           const context = { ...contextOf(terminal, options, fallbacks), cleanup }
           output = context.output
           refuseUrlsAsPaths(command)
+          if (settings.includes('endpoint')) refuseEmptyFlags(command)
           done(await action(context, ...operands))
         } catch (error) {
           reportFailure(terminal, error, output)

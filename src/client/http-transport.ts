@@ -1,7 +1,7 @@
 /** Sends the requests of a bucket to the HTTP API, each as one call of the sender. */
 
 import { bucketSegment, bytesOfKey, keyTarget } from '../api/key-bytes.ts'
-import type { BatchOptions, GetOptions, Key, TransactionOptions } from '../api/store.ts'
+import type { BatchOptions, GetOptions, Key } from '../api/store.ts'
 import type {
   Committed,
   OperationOrCheck,
@@ -11,6 +11,7 @@ import type {
   Presence,
   StoreOperation,
   StreamEvent,
+  TransactionRequest,
   Transport,
   WatchRequest,
   WriteKind,
@@ -151,7 +152,7 @@ export class HttpTransport implements Transport {
     return results
   }
 
-  async transaction(operations: readonly OperationOrCheck[], request: TransactionOptions): Promise<Committed> {
+  async transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed> {
     const isRead = operations.every(({ op }) => op === 'get' || op === 'check')
     const path = `/v1/transaction/${bucketSegment(this.#name)}?${queryOf('transaction', request)}`
     const key = operations[0] && bytesOfKey(operations[0].key)

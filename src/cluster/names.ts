@@ -8,7 +8,11 @@ export const bucketNameRule = `1 to ${ClusterLimits.bucketNameBytesMax} of A-Z a
  * `..`, and some remove a last dot.
  */
 export function isBucketName(name: string): boolean {
-  return name.length <= ClusterLimits.bucketNameBytesMax && /^[A-Za-z0-9._-]*[A-Za-z0-9_-]$/.test(name)
+  return (
+    typeof name === 'string' &&
+    name.length <= ClusterLimits.bucketNameBytesMax &&
+    /^[A-Za-z0-9._-]*[A-Za-z0-9_-]$/.test(name)
+  )
 }
 
 /** Whether this text is a valid node id. */

@@ -1,7 +1,7 @@
 /** Passes the requests of a bucket to the router of this thread. */
 import { addAbortListener, removeAbortListener } from '../api/abort-listeners.ts'
 import type { FoundValues, TransportWriteResponse } from '../api/results.ts'
-import type { BatchOptions, GetOptions, Key, TransactionOptions } from '../api/store.ts'
+import type { BatchOptions, GetOptions, Key } from '../api/store.ts'
 import { bytesOfKey, ownBytesOfKey } from '../api/to-bytes.ts'
 import {
   type Committed,
@@ -13,6 +13,7 @@ import {
   type Presence,
   type StoreOperation,
   type StreamEvent,
+  type TransactionRequest,
   type Transport,
   unchanged,
   type WatchRequest,
@@ -113,7 +114,7 @@ export class LocalTransport implements Transport {
     })
   }
 
-  transaction(operations: readonly OperationOrCheck[], request: TransactionOptions): Promise<Committed> {
+  transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed> {
     return new Promise((resolve, reject) => {
       const { timeoutMs, signal, idempotencyKey } = request
       const bucket = this.bucket()

@@ -59,7 +59,8 @@ const table = {
   // Contexts and conditions.
   context: { type: 'context', calls: ['put', 'delete'], operations: ['put', 'delete'] },
   ifMatch: { type: 'etags', calls: strongWrites, operations: [...strongWrites, 'check'] },
-  ifNoneMatch: { type: 'star', calls: ['put'], operations: [...strongWrites, 'check'] },
+  ifNoneMatch: { type: 'star', calls: strongWrites, operations: [...strongWrites, 'check'] },
+  ifUnchanged: { type: 'entry', calls: strongWrites },
 
   // Values.
   ttlMs: { type: 'ttl', http: 'ttl', ...ofExpiry },
@@ -82,6 +83,7 @@ const table = {
   key: { type: 'escapedKey', ...callsAndRoutes('watch') },
   onReady: { type: 'callback', calls: ['watch'] },
   prefix: { type: 'key', ...callsAndRoutes('list', 'clear', 'watch') },
+  all: { type: 'flag', ...callsAndRoutes('clear') },
   gt: ofRange,
   gte: ofRange,
   lt: ofRange,

@@ -26,7 +26,7 @@ test('A stored key is valid, has no tag, belongs to one key, and is found by eac
   const piece = fc.constantFrom(...'{}~#()-d8€😀', '\udc00', '~d800', '~next:', 'k'.repeat(250), '{'.repeat(500))
   const pieces = fc.array(piece, { maxLength: 8 })
   fc.assert(
-    fc.property(pieces, pieces, fc.constantFrom('', 'a:', '{', 'p'.repeat(512)), (start, end, prefix) => {
+    fc.property(pieces, pieces, fc.constantFrom('a:', '{', 'p'.repeat(512)), (start, end, prefix) => {
       const space = keySpaceOf(noStore, { prefix }, { bucket: 'default', prefix: '' })
       const [head, key] = [start.join(''), [...start, ...end].join('')]
       const stored = space.storedKey(key)
@@ -45,6 +45,13 @@ test('A stored key is valid, has no tag, belongs to one key, and is found by eac
 test('Adapters refuse a time limit or a prefix that no request could use', () => {
   for (const options of [{ timeoutMs: 0 }, { timeoutMs: Number.POSITIVE_INFINITY }, { prefix: 'p'.repeat(513) }]) {
     assert.throws(() => keyvAdapter(noStore, options), { code: 'BAD_CONFIG' })
+  }
+})
+
+test('Adapters refuse a prefix or a bucket that a missing setting has left without a value', () => {
+  for (const options of [{ prefix: '' }, { prefix: undefined }, { bucket: undefined }, { bucket: null }]) {
+    for (const create of [keyvAdapter, unstorageDriver, expressRateLimitStore])
+      assert.throws(() => create(noStore, options as never), { code: 'BAD_CONFIG' })
   }
 })
 

@@ -29,7 +29,8 @@ export async function runChecks(t: TestContext, checks: Checks): Promise<void> {
   for (const kind of ['embedded', 'client'] as const) {
     for (const [title, check] of Object.entries(checks)) {
       await t.test(`${title}, ${kind}`, (t) => check(stores[kind], t))
-      for (const name of ['default', 'strong', 'available', 'merging']) await stores.embedded.bucket(name).clear()
+      for (const name of ['default', 'strong', 'available', 'merging'])
+        await stores.embedded.bucket(name).clear({ all: true })
     }
   }
 }

@@ -134,6 +134,22 @@ export async function kinds(): Promise<void> {
   await (await client.putBucket('b', { conflict: 'merge' }, { schema: v.object({ a: v.number() }) })).increment('a')
 }
 
+export async function guards(entry: Entry | undefined, prefix: string | undefined): Promise<void> {
+  const strong = store.bucket('strong')
+  // @ts-expect-error: the condition may be undefined
+  await strong.put('a', 1, { ifMatch: entry?.etag })
+  // @ts-expect-error: the condition may be undefined
+  await strong.transaction([{ key: 'a', ifMatch: entry?.etag }], [])
+  // @ts-expect-error: a check needs a condition
+  await strong.transaction([{ key: 'a' }], [])
+  // @ts-expect-error: the read is not awaited
+  await strong.delete('a', { ifUnchanged: strong.get('a') })
+  // @ts-expect-error: the prefix may be undefined
+  await strong.clear({ prefix })
+  // @ts-expect-error: it needs a prefix or `all`
+  await strong.clear()
+}
+
 export async function presentResults(): Promise<void> {
   const users = store.bucket<User>('users')
   typeOf((await users.put('a', ada)).etag).is<string>()
@@ -146,7 +162,7 @@ export async function presentResults(): Promise<void> {
   typeOf(await users.merge('a', () => null)).is<Entry<User> | undefined>()
 
   const [read, put, counted, deleted] = await users.transaction(
-    [{ key: 'a', ifMatch: (await users.get('a'))?.etag }],
+    [{ key: 'a', ifUnchanged: await users.get('a') }],
     [
       { op: 'get', key: 'a' },
       { op: 'put', key: 'a', value: { name: 'Ada', role: 'admin' } },

@@ -6,6 +6,7 @@ import type { Store } from '../../src/api/store.ts'
 import { connect } from '../../src/client/connect.ts'
 import { open } from '../../src/index.ts'
 import { succeed, sunwise } from '../cli/run-command.ts'
+import { conditionsSuite } from '../conformance/conditions-suite.ts'
 import { idempotencySuite } from '../conformance/idempotency-suite.ts'
 import { manyKeysSuite } from '../conformance/many-keys-suite.ts'
 import { mergingSuite } from '../conformance/merging-suite.ts'
@@ -41,6 +42,8 @@ storeSuite('open()', async () => embedded)
 storeSuite('connect()', async () => client)
 strongSuite('open()', async () => embedded)
 strongSuite('connect()', async () => client)
+conditionsSuite('open()', () => embedded)
+conditionsSuite('connect()', () => client)
 idempotencySuite('open()', async () => embedded)
 idempotencySuite('connect()', async () => client)
 mergingSuite('open()', async () => embedded)
@@ -179,6 +182,42 @@ test('DELETE of a bucket deletes the keys of a prefix page by page, and needs th
     (await Array.fromAsync(client.list({ prefix: 'pages' }))).map(({ key }) => key),
     ['pages'],
   )
+})
+
+test('HTTP refuses a guard that is empty or null, and clears a bucket only with all=1', async () => {
+  const bucket = await client.putBucket('http-guards', { consistency: 'strong' })
+  const { etag } = await bucket.put('{a}b', 1)
+  const path = '/v1/kv/http-guards'
+  for (const rest of ['/', '?prefix=', '?prefix', '?prefix64=', '?all=', '?all=1&prefix=', '?prefix=%7Ba%7D&lt='])
+    assert.equal((await server.request('DELETE', path + rest)).status, 400, rest)
+  for (const name of ['if-match', 'if-none-match', 'sunwise-context', 'idempotency-key']) {
+    // The second request does not take the fast path.
+    for (const fields of [{ [name]: '' }, { [name]: '', connection: 'close' }]) {
+      assert.equal((await server.request('PUT', `${path}/%7Ba%7Db`, '2', fields)).status, 400, name)
+      assert.equal((await server.request('DELETE', `${path}/%7Ba%7Db`, undefined, fields)).status, 400, name)
+    }
+  }
+  const operations = ['ifMatch', 'ifNoneMatch', 'context', 'idempotencyKey', 'min', 'max'].flatMap((name) =>
+    [null, '', []].map((value) => ({ op: name === 'context' ? 'delete' : 'increment', key: '{a}b', [name]: value })),
+  )
+  const json = { 'content-type': 'application/json' }
+  const { body } = await server.request('POST', '/v1/batch/http-guards', JSON.stringify(operations), json)
+  assert.equal(String(body).match(/"problem"/g)?.length, operations.length)
+  assert.equal((await bucket.get('{a}b'))?.etag, etag)
+  assert.equal(JSON.parse(String((await server.request('DELETE', `${path}?all=1`)).body)).deleted, 1)
+  await client.deleteBucket(bucket.name)
+})
+
+test('The command line refuses empty flags, and clears a bucket only with --all', async () => {
+  const bucket = await client.putBucket('cli-guards')
+  await bucket.put('k', 1)
+  const environment = { SUNWISE_ENDPOINT: server.ready.http, SUNWISE_BUCKET: bucket.name, SUNWISE_TIMEOUT: '60s' }
+  for (const flag of ['if-match', 'context', 'config', 'user', 'token-file', 'data-dir', 'bucket']) {
+    const { code, errors } = await sunwise(`delete k --${flag}=`, '', environment)
+    assert.deepEqual([code, errors.includes(`--${flag} is`)], [2, true], flag)
+  }
+  assert.equal((await succeed('delete  --prefix --all', '', environment)).output, '1\n')
+  await client.deleteBucket(bucket.name)
 })
 
 test('The command line sets a time of expiry, lists ranges, and deletes by prefix', async () => {

@@ -54,7 +54,7 @@ async function testWatch(t: TestContext, store: Store): Promise<void> {
     const last = events.next()
     controller.abort()
     assert.equal((await within('the end', last)).done, true)
-    await store.clear()
+    await store.clear({ all: true })
   })
 
   await t.test('hides the records of transactions, and shows their keys', async () => {

@@ -53,8 +53,8 @@ export function manyKeysSuite(name: string, storeOf: () => Store): void {
     assert.deepEqual([await existed(), await existed()], [true, false])
     await bucket.put('existed', 'v', { expiresAtMs: Date.now() - 1000 })
     assert.equal(await existed(), false)
-    const { context } = await bucket.put('existed', 'v')
-    assert.equal(await existed({ context }), true)
+    const { context, etag } = await bucket.put('existed', 'v')
+    assert.equal(await existed(context === undefined ? { ifMatch: etag } : { context }), true)
     const put = { op: 'put', key: 'existed', value: 'v' } as const
     const remove = { op: 'delete', key: 'existed' } as const
     const results = await bucket.batch([put, remove, remove])

@@ -176,13 +176,7 @@ export function strongSuite(name: string, open: () => Promise<Store>): void {
     await rejectsWith(strong.increment('bounded', 1, bounds), 'OUT_OF_BOUNDS', 'none')
     await rejectsWith(strong.increment('bounded', -11, bounds), 'OUT_OF_BOUNDS', 'none')
     await rejectsWith(strong.increment('bounded', Number.MAX_SAFE_INTEGER, bounds), 'OUT_OF_BOUNDS', 'none')
-    for (const bad of [
-      { min: 0.5 },
-      { max: Number.NaN },
-      { min: untyped('0') },
-      { min: untyped(null) },
-      { min: 1, max: 0 },
-    ]) {
+    for (const bad of [{ min: 0.5 }, { max: Number.NaN }, { min: untyped('0') }, { min: 1, max: 0 }]) {
       await rejectsWith(strong.increment('bounded', -1, bad), 'BAD_REQUEST', 'none', /The m(in|ax) of an increment/)
     }
     assert.equal((await strong.get('bounded'))!.etag, full.etag)

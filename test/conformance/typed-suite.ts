@@ -363,23 +363,16 @@ export function typedSuite(name: string, open: () => Store): void {
     assert.deepEqual([counted.total, counted.existed, typeof counted.etag], [3, false, 'string'])
   })
 
-  typedTest('an option that is undefined is the same as none', async (store) => {
+  typedTest('an option that is undefined is the same as none, unless it guards a write', async (store) => {
     const strong = store.bucket('strong', { schema: undefined })
     const key = '{undefined}a'
     const limits = { timeoutMs: undefined, signal: undefined }
-    const write = { ifMatch: undefined, ifNoneMatch: undefined, ttlMs: undefined, expiresAtMs: undefined }
-    const put = { op: 'put', key, value: 1, context: undefined, idempotencyKey: undefined, ...write } as const
+    const write = { ttlMs: undefined, expiresAtMs: undefined }
+    const put = { op: 'put', key, value: 1, ...write } as const
     await strong.put(key, 1, { ...limits, ...write, w: undefined, durability: undefined, contentType: undefined })
-    const unconditional = [
-      { key, ifMatch: undefined },
-      { key, ifNoneMatch: undefined },
-    ] as const
-    assert.deepEqual(await strong.transaction(unconditional, []), [])
-    const increment = { op: 'increment', key, by: undefined, min: undefined, ifMatch: undefined } as const
-    assert.equal((await strong.transaction(unconditional, [put, increment], limits))[1].total, 2)
-    const failed = strong.transaction([...unconditional, { key, ifMatch: undefined, ifNoneMatch: '*' }], [put])
-    assert.equal((await rejectsWith(failed, 'PRECONDITION_FAILED')).extra?.['check'], 2)
-    await rejectsWith(strong.batch([{ op: 'touch', key, ...write, ifNoneMatch: undefined } as never]), 'BAD_TTL')
+    const increment = { op: 'increment', key, by: undefined } as const
+    assert.equal((await strong.transaction([], [put, increment], limits))[1].total, 2)
+    await rejectsWith(strong.batch([{ op: 'touch', key, ...write } as never]), 'BAD_TTL')
     assert.equal(
       (await strong.update(key, () => 5, { ...limits, ttlMs: undefined, contentType: undefined })).content,
       5,

@@ -51,8 +51,8 @@ test('A write that was given up at its paused receiver replaces no later write o
     await Promise.all(
       cases.map(async ({ key, write, index }) => {
         await write(key)
-        const context = index % 4 < 2 ? undefined : (await careful.get(key))!.context
-        await (index % 2 === 0 ? careful.put(key, 'later', { context }) : careful.delete(key, { context }))
+        const options = index % 4 < 2 ? {} : { context: (await careful.get(key))!.context }
+        await (index % 2 === 0 ? careful.put(key, 'later', options) : careful.delete(key, options))
       }),
     )
     paused.signal('SIGCONT')

@@ -61,8 +61,7 @@ async function callLibrary(
   limits: { readonly timeoutMs: number },
 ): Promise<readonly Partial<TransactionResult>[]> {
   const bucket = client.bucket('strong')
-  // Outside a transaction, only a put takes `ifNoneMatch`.
-  if (operations.length > 1 || operations.some(({ op, ifNoneMatch }) => op !== 'put' && ifNoneMatch)) {
+  if (operations.length > 1 || isCheck(operations[0]!)) {
     const checks = operations.filter(isCheck).map(({ op: _, ...check }) => check as Check)
     const results = await bucket.transaction(checks, operations.slice(checks.length) as TransactionOperation[], limits)
     return [...checks.map(() => ({})), ...results]

@@ -7,7 +7,7 @@ import { pooledCopyOf } from '../../base/byte-pool.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { performance } from '../../os/real-time.ts'
 import type { FoundValues, TransportWriteResponse } from '../results.ts'
-import type { BatchOptions, CallOptions, GetOptions, Key, TransactionOptions } from '../store.ts'
+import type { BatchOptions, CallOptions, GetOptions, Key } from '../store.ts'
 import { ownKeyOf } from '../to-bytes.ts'
 import {
   type Committed,
@@ -18,6 +18,7 @@ import {
   type Presence,
   StoreOperation,
   type StreamEvent,
+  type TransactionRequest,
   type Transport,
   type WatchRequest,
   type WriteKind,
@@ -95,7 +96,7 @@ export class QueuedTransport implements Transport {
     return this.#sendMany(operations, request, (sent, own) => this.#transport.batch(sent, own), failureOfBatch)
   }
 
-  transaction(operations: readonly OperationOrCheck[], request: TransactionOptions): Promise<Committed> {
+  transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed> {
     return this.#sendMany(operations, request, (sent, own) => this.#transport.transaction(sent, own))
   }
 

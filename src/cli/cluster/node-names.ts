@@ -39,7 +39,7 @@ export class NodeNames {
     if (found.length === 0) found = this.#nodes.filter(({ address }) => address === word)
     const fitting = found.filter(({ state }) => state === preferred)
     if (fitting.length > 0) found = fitting
-    if (found.length === 0) found = this.#nodes.filter(({ nodeId }) => nodeId.startsWith(word))
+    if (found.length === 0 && word !== '') found = this.#nodes.filter(({ nodeId }) => nodeId.startsWith(word))
     if (found.length === 1) return found[0]!.nodeId
     const quoted = JSON.stringify(word)
     if (found.length === 0)

@@ -9,7 +9,7 @@ import type { Readable } from 'node:stream'
 import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
 import { keyMember, textOfBytes, valueMember } from '../../api/key-bytes.ts'
 import type { PlainValue, TransportWriteResponse } from '../../api/results.ts'
-import type { Changes, ClearOptions, Key, ListedEntry, ListedKey, WatchEvent } from '../../api/store.ts'
+import type { Changes, Key, ListedEntry, ListedKey, WatchEvent } from '../../api/store.ts'
 import { unchanged, type WriteKind, type WriteRequest } from '../../api/transport.ts'
 import { editParts, incrementOperand } from '../../api/write-kinds.ts'
 import { commanding } from '../../base/control-characters.ts'
@@ -191,11 +191,11 @@ async function deletePrefix(context: CommandContext, argument: string): Promise<
   }
   const client = clientOf(context)
   const deleted = await client.bucket().clear({
-    prefix: keyOf(context, argument),
+    ...(argument === '' ? { all: true } : { prefix: keyOf(context, argument) }),
     w,
     durability,
     onDegraded: degradedWarner(context, 'clear'),
-  } as ClearOptions)
+  })
   await print(context.terminal.stdout, `${context.output === 'json' ? jsonText({ deleted }) : deleted}\n`)
 }
 

@@ -1,5 +1,5 @@
 /**
- * `DELETE /v1/kv/{bucket}?prefix=`: deletes all keys with a prefix. It lists a page of keys,
+ * `DELETE /v1/kv/{bucket}?prefix=TEXT`: deletes all keys with a prefix. It lists a page of keys,
  * deletes them in a batch, and repeats, so it is not atomic. Once half of the timeout has passed,
  * it starts no further page and responds with a cursor. The client sends that cursor to continue.
  */
@@ -42,9 +42,10 @@ export const clearRoute: Route = {
     request.bucket = bucket
     checkQuorum('r', query.r, bucket)
     checkQuorum('w', query.w, bucket)
-    // Without this check, a client that omits the key from a DELETE would empty the whole bucket.
-    if (query.prefix === undefined) {
-      const message = 'The request names no key. Add /KEY for one key, ?prefix=TEXT for many, or ?prefix= for all'
+    // A script whose variable for the key or the prefix is empty must not empty the whole bucket.
+    if (query.all ? query.prefix !== undefined : !query.prefix?.length) {
+      const message =
+        'Cannot tell which keys to delete. Give either /KEY for one key, ?prefix=TEXT for many, or ?all=1 for all'
       throw new SunwiseError('BAD_REQUEST', message)
     }
     if (!request.failWithoutQuorum()) clear(request, bucket, query)

@@ -33,6 +33,7 @@ export const optionDescriptions: Readonly<
   isRepeat: 'An earlier attempt with the same writeId and sequence may have been applied',
   key: 'Only this percent-encoded key',
   prefix: 'Only keys that begin with these percent-encoded bytes',
+  all: 'Deletes all keys of the bucket, instead of those with a prefix',
   gt: `Only keys after ${boundRule}`,
   gte: `Only keys from ${boundRule}`,
   lt: `Only keys before ${boundRule}`,
