@@ -102,7 +102,6 @@ export function headerLinesOf({ method, path, headers, body }: HttpCall): string
     if (/[^\t\x20-\x7e\x80-\xff]/.test(value)) throw unsendable(`the header ${name} has an invalid character`)
     lines += `${name}: ${value}\r\n`
   }
-  if (body !== undefined && body.length !== body.byteLength) throw unsendable('its body is not bytes')
   return method === 'GET' || method === 'DELETE' ? lines : `${lines}content-length: ${body?.length ?? 0}\r\n`
 }
 

@@ -346,12 +346,7 @@ test('HttpClient checks keys, endpoint and its own state before it sends', async
 test('HttpClient rejects once and leaves no timer when Node refuses the request', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin })
-  const bodyOfWrongType = new Float32Array([0.25]) as never
-  await rejectsWith(
-    client.transport().write('put', 'k', bodyOfWrongType, { timeoutMs: 50 }, unchanged),
-    'BAD_REQUEST',
-    'none',
-  )
+  await rejectsWith(client.bucket().put('k', 'v', { timeoutMs: 50, contentType: 'a\r\nb' }), 'BAD_REQUEST', 'none')
   const signalOfWrongType = {} as never
   await rejectsWith(client.bucket().get('k', { timeoutMs: 50, signal: signalOfWrongType }), 'BAD_REQUEST', 'none')
   await sleep(100)
