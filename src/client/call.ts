@@ -27,10 +27,13 @@ export type HttpCall = {
   readonly sendsTimeout?: boolean
   /** The key of the request, used to find a server that holds it. */
   readonly key?: Uint8Array | undefined
-  /**
-   * Requests of one class take similar times. A request without a class is never moved away from a
-   * slow server.
-   */
+  /** The bucket of a write of one key. Writes are ordered only within a bucket. */
+  readonly bucket?: string
+  /** Whether a write needs no order among other such writes of its key, as an increment. */
+  readonly commutes?: boolean
+  /** Whether the request tests if a server responds. It gets a new connection. */
+  readonly isProbe?: boolean
+  /** Requests of one class take similar times. */
   readonly latencyClass?: LatencyClass
   /** Whether a response with status 200 has no end. The call then resolves with its `stream`. */
   readonly isStream?: boolean

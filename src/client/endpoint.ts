@@ -23,6 +23,7 @@ import type { HttpCall, LatencyClass } from './call.ts'
 import { Circuit } from './circuit.ts'
 import { authorityOf, authorizationOf, type Credentials, type Environment, withoutSecrets } from './credentials.ts'
 import { type Attempt, HttpConnection, PIPELINED_BODY_BYTES_MAX, type Target, type Tunnel } from './http-connection.ts'
+import { Liveness } from './liveness.ts'
 import type { HttpResponse } from './response-parser.ts'
 
 /** A request is late after `least` ms plus `factor` times the usual duration, or after `most` ms. */
@@ -56,6 +57,7 @@ export class Endpoint {
   /** Scheme, host, port and the path prefix of a proxy. */
   readonly origin: string
   readonly circuit = new Circuit(Math.random)
+  readonly liveness = new Liveness()
   /** When a request of each class last succeeded here. */
   readonly progressAtMs: Record<LatencyClass, number> = { get: 0, write: 0, batch: 0, list: 0 }
   /** Id of the node at this endpoint, once it is known. */
@@ -163,12 +165,22 @@ export class Endpoint {
    * repeated get has a connection to itself, so that it cannot be blocked again.
    */
   send(attempt: Attempt, isRepeat: boolean): void {
+    if (attempt.call.isProbe) return this.#sendProbe(attempt)
     const { isPipelined, isRead, body } = attempt.call
     let pool = isRepeat ? this.#repeatedGets : isRead ? this.#gets : this.#writes
     if (isPipelined !== true || (body !== undefined && body.length > PIPELINED_BODY_BYTES_MAX)) pool = this.#others
     attempt.queue = pool.queue
     pool.queue.push(attempt)
     this.#schedule()
+  }
+
+  /** Uses a connection outside the pools, because theirs may all be busy or dead. */
+  #sendProbe(attempt: Attempt): void {
+    const connection: HttpConnection = new HttpConnection(this.#target, performance.now(), () => {
+      if (connection.size === 0) connection.close()
+    })
+    connection.pool = { usualMs: 0 }
+    connection.add(attempt)
   }
 
   /**

@@ -116,6 +116,8 @@ export class HttpTransport implements Transport {
       isRepeatable: true,
       isPipelined: true,
       key: bytes,
+      bucket: this.#name,
+      commutes: op === 'increment',
       latencyClass: 'write',
       accepted: needsValue ? accepted.writeIfPresent : accepted.write,
       sendsTimeout: true,

@@ -2,10 +2,14 @@
  * Chooses the server for each attempt, and learns the ring and the sites in the background.
  *
  * Servers that hold the key come first, if the ring is known, then the others in rotation. Servers
- * with an open circuit come last.
+ * with an open circuit follow, and silent ones (liveness.ts) come last.
  *
  * The client's site is that of the first endpoint that has responded, in the order of the list.
  * Servers of other sites come after all its servers whose circuits are closed.
+ *
+ * A degraded response is the last resort. While another server can be tried, a request has the header
+ * `Sunwise-Quorum`, so a server without a quorum refuses it and changes nothing. For a second, that
+ * server then comes after those of all sites, and gets requests without the header.
  */
 
 import { textOfBytes } from '../api/key-bytes.ts'
@@ -14,6 +18,7 @@ import { ClusterLimits } from '../config.ts'
 import { performance } from '../os/real-time.ts'
 import type { HttpCall } from './call.ts'
 import type { Endpoint } from './endpoint.ts'
+import type { Request, RequestAttempt } from './request.ts'
 import type { HttpResponse } from './response-parser.ts'
 import { identityIn, type Ring, replicasOf, ringIn } from './ring-routes.ts'
 
@@ -21,8 +26,8 @@ import { identityIn, type Ring, replicasOf, ringIn } from './ring-routes.ts'
 const RING_AGE_MS = { usual: 10_000, least: 250 } as const
 const noReplicas: readonly string[] = []
 
-/** Sends one request. Returns undefined if it fails. */
-type Get = (endpoint: Endpoint, path: string) => Promise<HttpResponse | undefined>
+/** Sends one request. Returns undefined if it fails. With `probeMs` as its time limit, it gets a new connection. */
+type Get = (endpoint: Endpoint, path: string, probeMs?: number) => Promise<HttpResponse | undefined>
 
 export class LoadBalancer {
   readonly #endpoints: readonly Endpoint[]
@@ -54,8 +59,60 @@ export class LoadBalancer {
   }
 
   /**
+   * Returns the server for the next attempt, which is `target` if that is given, and decides whether the
+   * attempt requires a quorum. Returns undefined while the request must wait for probes.
+   */
+  route(request: Request, target: Endpoint | undefined, nowMs: number): Endpoint | undefined {
+    const { call, startedAtMs } = request
+    this.advance(nowMs)
+    // A change of buckets, users or the cluster cannot move once it is sent, so it finds its server first.
+    if (target === undefined && !call.isRead && !call.isRepeatable && call.key === undefined) {
+      this.probeAll(startedAtMs, request.timeoutMs, nowMs)
+      target = this.chooseWorking(request, startedAtMs, nowMs)
+      const isProbing = this.#endpoints.some(({ liveness }) => liveness.isProbing)
+      if (target === undefined && isProbing && !request.isLate(nowMs)) return undefined
+    }
+    const endpoint = target ?? this.#chooseNext(request, nowMs)
+    request.requiresQuorum =
+      !endpoint.lacksQuorum(nowMs) &&
+      !request.isLate(nowMs) &&
+      this.#endpoints.some((other) => other !== endpoint && !other.circuit.isOpen && !other.liveness.isSilent(nowMs))
+    return endpoint
+  }
+
+  #chooseNext(request: Request, nowMs: number): Endpoint {
+    const { call, tried } = request
+    const untried = tried && this.choose(call, tried, nowMs)
+    if (untried !== undefined) return untried
+    request.tried = undefined
+    const best = this.choose(call, undefined, nowMs)!
+    // A write follows the one before it, but a busy key must not stay at a worse server for ever.
+    const followed = request.place?.earlier?.request.attempt?.endpoint ?? best
+    return followed === best || this.#rankOf(followed, call, nowMs) > this.#rankOf(best, call, nowMs) ? best : followed
+  }
+
+  /** Returns the best server that has worked since `sinceMs`, if possible one that the request has not tried. */
+  chooseWorking({ call, tried = [] }: Request, sinceMs: number, nowMs: number): Endpoint | undefined {
+    const unproven = this.#endpoints.filter(({ liveness }) => liveness.workedAtMs < sinceMs)
+    return this.choose(call, [...unproven, ...tried], nowMs) ?? this.choose(call, unproven, nowMs)
+  }
+
+  /**
+   * Returns whether the retry of a failed attempt goes to a healthy server that it has not tried. A tier
+   * that is only busy keeps its requests, because the next one may lack recent writes.
+   */
+  planRetry({ request, endpoint }: RequestAttempt, isBusy: boolean, nowMs: number): boolean {
+    const { call } = request
+    const next = this.choose(call, request.tried, nowMs)
+    if (next === undefined) return false
+    if (!isBusy || this.#tierOf(next, call, nowMs) <= this.#tierOf(endpoint, call, nowMs)) return !next.circuit.isOpen
+    request.tried = undefined
+    return false
+  }
+
+  /**
    * Returns the best endpoint that a request has not tried. Within a tier, replicas of the key come
-   * first, and then the others in rotation. Open circuits come last.
+   * first, and then the others in rotation. A silent server is no alternative to one that was tried.
    */
   choose(call: HttpCall, tried: readonly Endpoint[] | undefined, nowMs: number): Endpoint | undefined {
     const { key } = call
@@ -66,10 +123,10 @@ export class LoadBalancer {
     const first = this.#isSiteKnown ? this.#rotation : 0
     for (let offset = 0; offset < all.length && bestRank > 0; offset++) {
       const endpoint = all[(first + offset) % all.length]!
-      if (tried?.includes(endpoint)) continue
+      if (tried !== undefined && (tried.includes(endpoint) || endpoint.liveness.isSilent(nowMs))) continue
       const index = endpoint.nodeId === undefined ? -1 : replicas.indexOf(endpoint.nodeId)
-      const tier = (endpoint.circuit.isOpen ? 4 : 0) + this.tierOf(endpoint, call, nowMs)
-      const rank = (index < 0 ? replicas.length : index) + tier * ClusterLimits.clusterMembersMax
+      const rank =
+        (index < 0 ? replicas.length : index) + this.#rankOf(endpoint, call, nowMs) * ClusterLimits.clusterMembersMax
       if (rank >= bestRank) continue
       best = endpoint
       bestRank = rank
@@ -77,8 +134,14 @@ export class LoadBalancer {
     return best
   }
 
+  /** Orders servers by their health, and then by their tier. Lower is better. */
+  #rankOf(endpoint: Endpoint, call: HttpCall, nowMs: number): number {
+    const health = endpoint.liveness.isSilent(nowMs) ? 8 : endpoint.circuit.isOpen ? 4 : 0
+    return health + this.#tierOf(endpoint, call, nowMs)
+  }
+
   /** Returns 0 in the client's site and 1 in another. Without a quorum, the tiers are 2 and 3. */
-  tierOf(endpoint: Endpoint, call: HttpCall, nowMs: number): number {
+  #tierOf(endpoint: Endpoint, call: HttpCall, nowMs: number): number {
     return (
       (endpoint.lacksQuorum(nowMs, call) ? 2 : 0) + Number(this.#site !== undefined && endpoint.site !== this.#site)
     )
@@ -94,7 +157,7 @@ export class LoadBalancer {
    */
   advance(nowMs: number): void {
     this.#rotation++
-    for (const endpoint of this.#endpoints) if (endpoint.circuit.claimProbe(nowMs)) void this.#probe(endpoint)
+    for (const endpoint of this.#endpoints) if (endpoint.circuit.claimProbe(nowMs)) void this.#probeCircuit(endpoint)
     if (this.#isFetchingRing || nowMs < this.#ringDueAtMs) return
     this.#isFetchingRing = true
     this.#ringDueAtMs = nowMs + RING_AGE_MS.usual
@@ -103,7 +166,38 @@ export class LoadBalancer {
     })
   }
 
-  async #probe(endpoint: Endpoint): Promise<void> {
+  /** Call this for every response, also that of a probe. */
+  recordResponse({ endpoint, startedAtMs }: RequestAttempt, response: HttpResponse, nowMs: number): void {
+    const { liveness } = endpoint
+    liveness.responded(nowMs)
+    if (response.status >= 500) return
+    liveness.workedAtMs = Math.max(liveness.workedAtMs, startedAtMs)
+    for (const other of this.#endpoints) other.liveness.otherWorked(startedAtMs, nowMs)
+  }
+
+  /**
+   * Probes the servers that were not probed since `sinceMs`, for a call with the time limit `timeoutMs`.
+   * All calls share one probe of each server.
+   */
+  probeAll(sinceMs: number, timeoutMs: number, nowMs: number): void {
+    for (const endpoint of this.#endpoints) {
+      const { isProbing, probedAtMs } = endpoint.liveness
+      if (!isProbing && probedAtMs < sinceMs) void this.#probeLiveness(endpoint, timeoutMs, nowMs)
+    }
+  }
+
+  async #probeLiveness(endpoint: Endpoint, limitMs: number, nowMs: number): Promise<void> {
+    const { liveness, circuit } = endpoint
+    liveness.probeBegan(nowMs)
+    const response = await this.#get(endpoint, '/readyz', limitMs)
+    const endedAtMs = performance.now()
+    liveness.probeEnded(response !== undefined, endedAtMs)
+    // The probes of the open circuit find out when the server is back.
+    if (liveness.isSilent(endedAtMs) || response?.status === 503) circuit.leaves(endedAtMs)
+    else if (response !== undefined) endpoint.learnDepth(response)
+  }
+
+  async #probeCircuit(endpoint: Endpoint): Promise<void> {
     const response = await this.#get(endpoint, '/readyz')
     // A proxy may not have this route, so any response below 500 counts as healthy.
     if (response !== undefined && response.status < 500) {

@@ -19,12 +19,12 @@ const USUAL_FACTOR = 3
 const BYTES_PER_MS = 1000
 /**
  * After this many moves of one request, all servers are probably slow, and the request stays where
- * it is.
+ * it is, unless its server is silent.
  */
 const MOVES_MAX = 2
 /**
  * Least limit for the last move of a write. In a strong bucket, all healthy servers are silent while
- * they replace a leader. An earlier move could leave the write at the failed leader for good.
+ * they replace a leader. An earlier move could leave the write at an isolated leader for good.
  */
 export const LAST_MOVE_MS = 1000
 
@@ -51,6 +51,14 @@ export class StallLimit {
   record(kind: LatencyClass, durationMs: number): void {
     const usualMs = this.#usualMs[kind]
     this.#usualMs[kind] = usualMs === 0 ? durationMs : usualMs + (durationMs - usualMs) / 8
+  }
+
+  /**
+   * Returns how long a server may send nothing before it is probed. However slow requests usually are,
+   * most of the call's `timeoutMs` must remain for the probes and another attempt.
+   */
+  quietMs(kind: LatencyClass, timeoutMs: number): number {
+    return Math.max(LEAST_STALL_MS, Math.min(USUAL_FACTOR * this.#usualMs[kind], timeoutMs / 10))
   }
 
   /** Returns the limit for a request that has left `moves` servers already. */

@@ -1,11 +1,11 @@
 import { mock } from 'node:test'
-import { StallLimit } from '../../src/client/stall-limit.ts'
+import { Failover } from '../../src/client/failover.ts'
 
 /**
  * Keeps each request of all clients at its server, until the result is disposed. On a busy machine
  * a healthy server can look stalled, and its request would then also arrive at another one.
  */
 export function withoutMoves(): Disposable {
-  const limitMs = mock.method(StallLimit.prototype, 'limitMs', () => Number.POSITIVE_INFINITY)
-  return { [Symbol.dispose]: () => limitMs.mock.restore() }
+  const targetOf = mock.method(Failover.prototype, 'targetOf', () => undefined)
+  return { [Symbol.dispose]: () => targetOf.mock.restore() }
 }

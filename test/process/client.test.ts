@@ -175,7 +175,7 @@ test('Client tells a node from nginx and haproxy (nightly)', {
   await using nginx = await startProxy('nginx', root, `server { listen 8080; keepalive_requests 5; ${location} }`)
   await using haproxy = await startProxy('haproxy', root, `listen a\n bind :8080\n mode http\n server a ${address}`)
   for (const origin of [server.ready.http, nginx.origin, haproxy.origin]) {
-    const limits = { timeoutMs: 60_000, connectionsMax: 8, attemptsMax: 1, pendingMax: 1000 }
+    const limits = { timeoutMs: 60_000, connectionsMax: 8, attemptsMax: 1 }
     const sender = new HttpSender({ endpoints: [origin], ...limits })
     const call = { method: 'PUT', isRead: false, isPipelined: true, accepted: [204], options: {} } as const
     await Promise.all(Array.from({ length: 300 }, (_, key) => sender.call({ ...call, path: `/v1/kv/default/${key}` })))

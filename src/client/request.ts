@@ -1,0 +1,164 @@
+/** The state of a call in progress, and of its current attempt. */
+import { type Outcome, SunwiseError } from '../base/errors.ts'
+import { Limits } from '../config.ts'
+import { performance } from '../os/real-time.ts'
+import { type HttpCall, headerLinesOf } from './call.ts'
+import type { Endpoint } from './endpoint.ts'
+import { Attempt, type HttpConnection } from './http-connection.ts'
+import type { HttpResponse } from './response-parser.ts'
+import type { Place } from './write-order.ts'
+
+const quorumLine = 'sunwise-quorum: required\r\n'
+
+/** A call in progress. Without an attempt, it waits for a retry, a probe or an earlier write. */
+export class Request {
+  previous: Request | undefined = undefined
+  next: Request | undefined = undefined
+  /** What is left to send. */
+  call: HttpCall
+  headerLines: string
+  readonly bytes: number
+  readonly startedAtMs: number
+  readonly deadlineMs: number
+  readonly attemptsMax: number
+  readonly resolve: (response: HttpResponse) => void
+  readonly reject: (error: unknown) => void
+  /** The server of a probe or a request for the ring. Such a request is not retried or counted. */
+  asideAt: Endpoint | undefined = undefined
+  isSettled = false
+  attempts = 0
+  /** Number of times that this request has moved away from a server or a connection without progress. */
+  moves = 0
+  attempt: RequestAttempt | undefined = undefined
+  /** When a request without an attempt is retried. */
+  retryAtMs = Number.POSITIVE_INFINITY
+  /**
+   * The servers at which this request has failed. The list starts over once all servers were tried.
+   */
+  tried: Endpoint[] | undefined = undefined
+  /** Whether an earlier attempt may have been applied. */
+  isUnsure = false
+  /** Whether the latest attempt tells its server to refuse it without a quorum. */
+  requiresQuorum = false
+  /** The last error that a server returned, preferably one that is not a timeout. */
+  refusal: SunwiseError | undefined = undefined
+  /** Defined for an unsettled write of one key. */
+  place: Place<Request> | undefined = undefined
+  onAbort: (() => void) | undefined = undefined
+
+  constructor(
+    call: HttpCall,
+    nowMs: number,
+    timeoutMs: number,
+    attemptsMax: number,
+    resolve: (response: HttpResponse) => void,
+    reject: (error: unknown) => void,
+  ) {
+    this.call = call
+    this.headerLines = headerLinesOf(call)
+    this.bytes = call.body?.length ?? 0
+    this.startedAtMs = nowMs
+    this.deadlineMs = nowMs + timeoutMs
+    this.attemptsMax = attemptsMax
+    this.resolve = resolve
+    this.reject = reject
+  }
+
+  get timeoutMs(): number {
+    return this.deadlineMs - this.startedAtMs
+  }
+
+  /** Whether it is too late at `atMs` to repeat an attempt that may have been applied. */
+  isPastRepeats(atMs: number): boolean {
+    return !this.call.isRead && atMs - this.startedAtMs >= Limits.repeatMsMax
+  }
+
+  /** Whether half of the time has passed. */
+  isLate(nowMs: number): boolean {
+    return nowMs > (this.startedAtMs + this.deadlineMs) / 2
+  }
+
+  markTried(endpoint: Endpoint): void {
+    this.tried ??= []
+    if (!this.tried.includes(endpoint)) this.tried.push(endpoint)
+  }
+
+  /** Reduces the request to the operations that failed in its response. Returns their error. */
+  keepRemainder(response: HttpResponse): SunwiseError | undefined {
+    try {
+      const remainder = this.call.remainder!(response, this.isUnsure)
+      if (remainder === undefined) return undefined
+      this.call = remainder.call
+      this.headerLines = headerLinesOf(remainder.call)
+      return remainder.error
+    } catch (thrown) {
+      if (thrown instanceof SunwiseError) return thrown
+      throw thrown
+    }
+  }
+}
+
+/** How attempts report to their sender. */
+export type AttemptEvents = {
+  ended(attempt: RequestAttempt, result: HttpResponse | SunwiseError, nowMs: number): void
+  displaced(attempt: RequestAttempt, outcome: Outcome): void
+  blocked(attempt: RequestAttempt, nowMs: number): void
+}
+
+export class RequestAttempt extends Attempt {
+  readonly request: Request
+  readonly endpoint: Endpoint
+  readonly startedAtMs: number
+  readonly #events: AttemptEvents
+
+  constructor(request: Request, endpoint: Endpoint, nowMs: number, events: AttemptEvents) {
+    super(
+      request.call,
+      request.headerLines + (request.requiresQuorum ? quorumLine : ''),
+      request.deadlineMs,
+      request.isUnsure,
+    )
+    this.request = request
+    this.endpoint = endpoint
+    this.startedAtMs = nowMs
+    this.#events = events
+  }
+
+  /** When the attempt last made progress. A large response makes progress while its bytes arrive. */
+  get progressAtMs(): number {
+    return Math.max(this.startedAtMs, this.sentAtMs, this.connection?.usedAtMs ?? 0)
+  }
+
+  /** Whether the request may give up this attempt for another one. */
+  mayMove(nowMs: number): boolean {
+    const { request } = this
+    if (this.outcome !== 'none' && (this.call.isRepeatable !== true || request.isPastRepeats(nowMs))) return false
+    return request.asideAt === undefined && request.attempts < request.attemptsMax
+  }
+
+  responded(response: HttpResponse, nowMs: number): void {
+    this.#events.ended(this, response, nowMs)
+  }
+
+  failed(error: SunwiseError): void {
+    this.#events.ended(this, error, performance.now())
+  }
+
+  displaced(outcome: Outcome): void {
+    this.#events.displaced(this, outcome)
+  }
+
+  blocked(nowMs: number): void {
+    this.#events.blocked(this, nowMs)
+  }
+
+  mayUse(connection: HttpConnection | undefined): boolean {
+    const { request } = this
+    if (request.place === undefined || request.place.mayUse(connection)) return true
+    this.cancel()
+    request.attempt = undefined
+    request.attempts--
+    request.place.isWaiting = true
+    return false
+  }
+}

@@ -1,0 +1,67 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { HttpSender } from '../../src/client/http-sender.ts'
+import { until } from '../support/wait.ts'
+import { withoutMoves } from './no-moves.ts'
+import { ScriptedServer } from './scripted-server.ts'
+
+/** Starts a server that does not pipeline. All writes have one key, and are increments if their name starts with `+`. */
+async function start(held: AsyncDisposableStack) {
+  held.use(withoutMoves())
+  const server = held.use(await ScriptedServer.start())
+  server.readyLines = ''
+  server.onRequest = (request) => request.key === 'other' && request.respond()
+  const sender = new HttpSender({ endpoints: [server.origin], timeoutMs: 60_000, connectionsMax: 16, attemptsMax: 5 })
+  held.defer(() => sender.close())
+  const common = { method: 'PUT', key: Uint8Array.of(1), isRead: false, isPipelined: true, accepted: [200] } as const
+  const arrived = () => server.requests.map(({ key }) => key).filter((key) => key !== 'other')
+  const results = new Map<string, Promise<unknown>>()
+  return {
+    write(name: string, signal?: AbortSignal): void {
+      const call = { ...common, path: `/${name}`, commutes: name.startsWith('+'), options: { signal } }
+      results.set(name, Promise.allSettled([sender.call(call)]))
+    },
+    async finish(name: string): Promise<void> {
+      server.requests.find(({ key }) => key === name)!.respond()
+      await results.get(name)
+    },
+    /** Checks which writes have arrived, after a write of the same key in another bucket has passed them. */
+    async expect(...names: string[]): Promise<void> {
+      await sender.call({ ...common, path: '/other', bucket: 'other', options: {} })
+      await until('the writes have arrived', () => arrived().length >= names.length)
+      assert.deepEqual(arrived().sort(), names.sort())
+    },
+  }
+}
+
+test('A write waits for one from an earlier iteration, also if a write between them is aborted', async () => {
+  await using held = new AsyncDisposableStack()
+  const { write, finish, expect } = await start(held)
+  const controller = new AbortController()
+  write('a')
+  await expect('a')
+  write('b', controller.signal)
+  write('c')
+  write('d', controller.signal)
+  await expect('a')
+  controller.abort()
+  write('e')
+  await expect('a')
+  await finish('a')
+  await expect('a', 'c')
+  await finish('c')
+  await expect('a', 'c', 'e')
+})
+
+test('Increments run together, but keep their place among other writes', async () => {
+  await using held = new AsyncDisposableStack()
+  const { write, finish, expect } = await start(held)
+  for (const name of ['+1', '+2', 'put', '+3', '+4']) write(name)
+  await expect('+1', '+2')
+  await finish('+2')
+  await expect('+1', '+2')
+  await finish('+1')
+  await expect('+1', '+2', 'put')
+  await finish('put')
+  await expect('+1', '+2', 'put', '+3', '+4')
+})
