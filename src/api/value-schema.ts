@@ -5,9 +5,11 @@
  *
  * Each check is synchronous if the schema is. It throws or rejects only with a SunwiseError.
  */
+
 import { reasonOf, SunwiseError } from '../base/errors.ts'
 import { clearTimeout, setTimeout } from '../os/real-time.ts'
 import { isCollectionType } from '../versions/collection-format.ts'
+import { addAbortListener, removeAbortListener } from './abort-listeners.ts'
 import { quotedKey } from './key-bytes.ts'
 import { andThen, isPromise, type MaybePromise, mapInOrder } from './maybe-async.ts'
 import { checkTimeout } from './option-checks.ts'
@@ -168,12 +170,12 @@ function limited(
     reject(new SunwiseError(code, `Cannot check the value of ${quotedKey(key)}: ${why}`, { outcome: 'none', cause }))
   const timer = setTimeout(() => fail('TIMEOUT', `the schema took more than ${timeoutMs} ms`), timeoutMs)
   const onAbort = (): void => fail('ABORTED', 'the caller aborted the call', signal?.reason)
-  signal?.addEventListener('abort', onAbort)
+  if (signal !== undefined) addAbortListener(signal, onAbort)
   if (signal?.aborted === true) onAbort()
   void work.then(resolve)
   return promise.finally(() => {
     clearTimeout(timer)
-    signal?.removeEventListener('abort', onAbort)
+    if (signal !== undefined) removeAbortListener(signal, onAbort)
   })
 }
 

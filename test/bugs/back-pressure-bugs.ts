@@ -1,0 +1,22 @@
+/** Deliberate bugs in the queues of the library and the client. */
+import type { Bug } from './bug.ts'
+
+const patchOf = (file: string, find: string, replace: string) => ({
+  file: `src/api/back-pressure/${file}`,
+  find,
+  replace,
+})
+const queueTest = (name: string) => ({ file: 'test/api/back-pressure/queued-transport.test.ts', name })
+
+export const bugs: readonly Bug[] = [
+  {
+    name: "queues a write with the caller's buffer",
+    patch: patchOf('queued-transport.ts', 'const ownValue = value && pooledCopyOf(value)', 'const ownValue = value'),
+    test: queueTest('Writes of all kinds wait in order, with copies of their buffers'),
+  },
+  {
+    name: 'queues a call without counting its wait',
+    patch: patchOf('queued-transport.ts', 'own.timeoutMs = leftMs', ''),
+    test: queueTest('An explicit time limit counts from the call, and no call is sent that could not finish'),
+  },
+]
