@@ -39,7 +39,10 @@ export type ShownKey = {
 export type NamedLoad = LoadRates & { readonly name: string }
 export type KeyLoad = LoadRates & ShownKey & { readonly bucket: string }
 
-/** The key is the first of the request. It is missing unless the caller may read the bucket. */
+/**
+ * The key is the first of the request, or the prefix of a list. It is missing unless the caller may
+ * read the bucket.
+ */
 export type SlowRequest = Partial<ShownKey> & {
   /** When the request ended, in milliseconds since 1970. */
   readonly atMs: number
@@ -51,6 +54,8 @@ export type SlowRequest = Partial<ShownKey> & {
   readonly bucket: string
   /** An operation as in the metrics, or a Redis command in upper case. */
   readonly operation: string
+  /** About how many deleted or expired keys a list has passed, if any. */
+  readonly skippedKeys?: number | undefined
   /** Size of the request and its response. */
   readonly bytes: number
   readonly durationMs: number
@@ -73,6 +78,10 @@ export type NodeLoad = Partial<LoadRates> & {
   /** The share of the time in which its disk was slow, from 0 to 1. */
   readonly slowDiskShare?: number | undefined
 }
+
+/** Returns the operation of a slow request as a table shows it. */
+export const operationTextOf = ({ operation, skippedKeys }: SlowRequest): string =>
+  skippedKeys === undefined ? operation : `${operation} (${skippedKeys} skipped)`
 
 export type ClusterLoad = {
   readonly atMs: number

@@ -15,7 +15,6 @@ import {
   type StreamEvent,
   type TransactionRequest,
   type Transport,
-  unchanged,
   type WatchRequest,
   type WriteKind,
   type WriteRequest,
@@ -27,6 +26,7 @@ import type {
   Callback,
   DataOperation,
   DataOperationResult,
+  ListPage,
   ResolvedBucket,
   TransactionResponse,
   TransactOperation,
@@ -138,14 +138,17 @@ export class LocalTransport implements Transport {
 
   list(request: PageRequest): Promise<Page> {
     return new Promise((resolve, reject) => {
-      const { cursor, signal: _signal, ...others } = request
+      const { cursor, signal, ...others } = request
       const options = { ...others, cursor: typeof cursor === 'string' ? Buffer.from(cursor, 'base64url') : cursor }
       const bucket = this.bucket()
-      this.embedded.parts.router.list(
-        bucket,
-        options,
-        this.#settling(Counted.list, bucket, [], request, unchanged<Page>, resolve, reject),
-      )
+      const { counters, recordedCall, parts } = this.embedded
+      const startedAtMs = counters.beginCall()
+      const done: Callback<ListPage> = (error, page) => {
+        recordedCall.ofList(bucket, { prefix: request.prefix, skippedKeys: page?.skippedKeys ?? 0 })
+        counters.call(Counted.list, error, startedAtMs, 0, recordedCall)
+        return page === undefined ? reject(error) : resolve(page)
+      }
+      parts.router.list(bucket, options, signal === undefined ? done : abortable(signal, done))
     })
   }
 

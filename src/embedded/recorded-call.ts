@@ -12,6 +12,7 @@ const noDetails = { queueMs: 0 }
 /** One object serves all calls of a store, because each is counted right after it is described. */
 export class RecordedCall implements RecordedRequest {
   bucket: RecordedRequest['bucket'] = undefined
+  list: RecordedRequest['list'] = undefined
   keyCount = 0
   readonly user = ''
   readonly extraMs = 0
@@ -27,16 +28,23 @@ export class RecordedCall implements RecordedRequest {
     this.#key = key
     this.#keyBytes = keyBytes
     this.#isRead = isRead
-    this.#operations = undefined
+    this.#operations = this.list = undefined
     return this
   }
 
-  /** Describes a batch or a transaction, or a list if there are no operations. */
+  /** Describes a batch or a transaction. */
   ofOperations(bucket: RecordedRequest['bucket'], operations: Operations): this {
     this.bucket = bucket
     this.keyCount = operations.length
     this.#isRead = true
     this.#operations = operations
+    this.list = undefined
+    return this
+  }
+
+  /** Describes a page of a list. */
+  ofList(bucket: RecordedRequest['bucket'], list: RecordedRequest['list']): this {
+    this.ofOperations(bucket, []).list = list
     return this
   }
 

@@ -13,12 +13,13 @@
  * keys. It is **truncated** if only a part of it fitted into its memory budget.
  */
 import { PoolingAllocator } from '../base/buffer-allocator.ts'
-import { compareBytes, copyWords } from '../base/bytes.ts'
+import { compareBytes, copyWords, pad4 } from '../base/bytes.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
 import { compareRecords, compareTo, type SortedKeys } from '../storage/memory/sorted-keys.ts'
 import {
   isLiveRecord,
+  keyEndPadded,
   recordBucket,
   recordBytesAt,
   recordHasMetadata,
@@ -29,8 +30,9 @@ import { type MergeInput, MergingIterator, type MergingIteratorOptions } from '.
 import type { PageReads } from '../storage/tables/page-reads.ts'
 import { compareRecordKey } from '../storage/tables/sstable.ts'
 import type { Tables } from '../storage/tables/tables.ts'
-import { type BucketRange, isInRange, startOf } from './key-range.ts'
+import { type BucketRange, compareKeys, isInRange, startOf } from './key-range.ts'
 import { endOfIdempotencyRecords, isIdempotencyRecordKey } from './reserved-keys.ts'
+import { isRevivableRecord } from './revivable-record.ts'
 import { passEntriesMax } from './sorted-keys-cache.ts'
 
 /** Selects the keys of a page. */
@@ -39,6 +41,8 @@ export type KeySearch = BucketRange & {
   readonly nowMs: number
   /** Includes deleted and expired records. Another replica may still have their old values. */
   readonly withDead: boolean
+  /** Whether the page will be merged with those of other replicas. */
+  readonly isMerged: boolean
   /** Maximum number of keys. */
   readonly limit: number
   /** Maximum number of records from memory and tables to check, dead ones included. */
@@ -53,6 +57,8 @@ export type KeyPage = {
   readonly records: readonly ListedRecord[]
   /** Number of records checked. */
   readonly visits: number
+  /** Number of dead records that were left out. */
+  readonly skipped: number
   /**
    * Set if the search stopped before it reached the end of the range or the limit. The page is
    * complete up to this key.
@@ -63,16 +69,20 @@ export type KeyPage = {
 /** A record of a page. Valid until the end of the iteration, or until `releasePages`. */
 export type ListedRecord = { readonly u8: Uint8Array; readonly i32: Int32Array; readonly at: number }
 
-/** The first records of a range that are in memory, including dead ones if wanted. */
+/** The first records of a range that are in memory. */
 type Resident = {
   readonly records: readonly ListedRecord[]
   readonly visits: number
+  /** Number of dead records that `records` lacks. */
+  readonly skipped: number
   /** The records are complete up to this key, or to the end of the range if undefined. */
   readonly through: Uint8Array | undefined
 }
 
 /** Maximum records from memory per page, which keeps the sorting short. */
 const residentMax = 1024
+/** The same, with the dead records. Without this bound, a long run of them would block the shard. */
+const residentVisitsMax = 2 * residentMax
 /** Size of the blocks into which records of tables are copied. One holds a chunk of a transfer. */
 const copiesBytes = 256 * 1024
 /** Memory for reading tables that is kept between pages. */
@@ -84,9 +94,6 @@ export class KeyLister {
   readonly #tables: Tables
   readonly #copies = new RecordCopies()
   readonly #buffers = new PoolingAllocator(buffersBytesKept)
-  #found: number[] = []
-  /** Address of the last key that can still be chosen, or 0 if there is no bound yet. */
-  #bound = 0
 
   constructor(arena: Arena, index: HashIndex, tables: Tables) {
     this.#arena = arena
@@ -121,77 +128,61 @@ export class KeyLister {
     const tables = inputs.length === 0 ? undefined : new MergingIterator(mergeOptions(inputs, isReverse))
     // `isCut`: a block was left out because the disk is slow. The caller must fetch it first.
     if (reads?.isCut === true) return undefined
-    // Keep the dead records from memory for the merge. Otherwise a deleted key would be listed with
-    // its old value from a table.
-    const withDead = range.withDead || tables !== undefined
     const limit = Math.min(range.limit, residentMax)
-    let resident: Resident | undefined
-    if (order !== undefined)
-      resident = isReverse
-        ? this.#inReverseOrder(order, range, limit, withDead)
-        : this.#inOrder(order, range, limit, withDead)
+    const collector = () => new ResidentCollector(this.#arena, range, limit, tables !== undefined)
+    let resident =
+      order && (isReverse ? this.#inReverseOrder(order, range, collector()) : this.#inOrder(order, range, collector()))
     // A search in the key order stops early at too many dead keys. For a small partition, fall back
     // to a full pass, so that the partition still fits into one page.
     const isCut = resident?.through !== undefined && resident.records.length < limit
     if (resident === undefined || (isCut && this.#index.entriesOf(partition) <= passEntriesMax))
-      resident = this.#inPartition(partition, range, limit, withDead)
+      resident = this.#inPartition(partition, range, collector())
     return mergePage(partition, resident, tables, range, reads, this.#copies)
   }
 
   /** Searches with a pass over the whole partition. */
-  #inPartition(partition: number, range: KeySearch, limit: number, withDead: boolean): Resident {
-    this.#found = []
-    this.#bound = 0
+  #inPartition(partition: number, range: KeySearch, found: ResidentCollector): Resident {
+    const arena = this.#arena
     const sign = signOf(range)
-    for (let position = 0; position < this.#index.directorySize(partition); ) {
-      position = this.#index.visitChunk(partition, position, (address) => {
-        if (!this.#belongs(address, range, withDead)) return
-        if (this.#bound !== 0 && sign * compareRecords(this.#arena, address, this.#bound) > 0) return
-        this.#found.push(address)
-        // Sorting at twice the limit bounds the memory, and needs only one sort per `limit` keys.
-        if (this.#found.length >= 2 * limit) this.#prune(limit, sign)
-      })
+    const compare = (a: number, b: number): number => sign * compareRecords(arena, a, b)
+    /** Address of the last key that can still be chosen, or 0 if there is no bound yet. */
+    let bound = 0
+    const visit = (address: number): void => {
+      const slab = address >>> wordsPerSlabBits
+      if (!isWithin(arena.u8[slab]!, arena.i32[slab]!, (address & slabWordMask) << 2, range)) return
+      if (bound !== 0 && compare(address, bound) > 0) return
+      found.add(address)
+      // Sorting at twice the limit bounds the memory, and needs only one sort per `limit` keys.
+      if (found.fullness >= 2) bound = found.keepFirst(compare)
     }
-    this.#prune(limit, sign)
-    const records = this.#found.map((address) => this.#recordAt(address))
-    const visits = this.#index.entriesOf(partition)
-    return { records, visits, through: records.length < limit ? undefined : keyOf(records.at(-1)!) }
+    for (let position = 0; position < this.#index.directorySize(partition); )
+      position = this.#index.visitChunk(partition, position, visit)
+    bound = found.keepFirst(compare)
+    return found.toResident(this.#index.entriesOf(partition), bound === 0 ? undefined : keyOf(recordAt(arena, bound)))
   }
 
-  #prune(limit: number, sign: number): void {
-    this.#found.sort((a, b) => sign * compareRecords(this.#arena, a, b))
-    if (this.#found.length < limit) return
-    this.#found.length = limit
-    this.#bound = this.#found[limit - 1]!
-  }
-
-  #inOrder(order: SortedKeys, range: KeySearch, limit: number, withDead: boolean): Resident {
-    const { bucketId, low, high } = range
-    const records: ListedRecord[] = []
+  #inOrder(order: SortedKeys, { bucketId, low, high }: KeySearch, found: ResidentCollector): Resident {
     const { lookups } = order
     for (let leaf = order.leafOf(bucketId, low, 0, low.length); leaf < order.leaves; leaf++) {
-      records.push(...this.#inLeaf(order, leaf, range, withDead))
+      for (const address of order.recordsOf(leaf, bucketId, low, high)) found.add(address)
       const visits = order.lookups - lookups
       const last = order.lastOf(leaf)
       if (last === undefined || last.bucketId > bucketId) break
       if (high !== undefined && compareTo(last, bucketId, high, 0, high.length) >= 0) break
-      // Dead keys add no records. Without the bound on visits, a long run of them would block the
-      // shard.
-      const isEnough = records.length >= limit || visits >= 2 * residentMax
+      const isEnough = found.fullness >= 1 || visits >= residentVisitsMax
       // A truncated key order may end before the partition does.
-      if (isEnough || leaf + 1 === order.leaves) return { records, visits, through: last.key }
+      if (isEnough || leaf + 1 === order.leaves) return found.toResident(visits, last.key)
     }
-    return { records, visits: order.lookups - lookups, through: undefined }
+    return found.toResident(order.lookups - lookups, undefined)
   }
 
   /**
    * Searches a key order backwards. A partial result ends with the greatest key of a leaf, because
    * a leaf does not store its least key.
    */
-  #inReverseOrder(order: SortedKeys, range: KeySearch, limit: number, withDead: boolean): Resident {
+  #inReverseOrder(order: SortedKeys, range: KeySearch, found: ResidentCollector): Resident {
     const { bucketId, low } = range
     const high = startOf(range)
-    const records: ListedRecord[] = []
     const first = order.leafOf(bucketId, high, 0, high.length)
     const { lookups } = order
     let visits = 0
@@ -199,45 +190,86 @@ export class KeyLister {
       const last = order.lastOf(leaf)
       if (last !== undefined && compareTo(last, bucketId, low, 0, low.length) < 0) break
       // A truncated key order may begin after the partition does.
-      const isEnd =
-        records.length >= limit || visits >= 2 * residentMax || (leaf === 0 && !order.includes(bucketId, low))
-      const found = this.#inLeaf(order, leaf, range, withDead)
+      const isEnd = found.fullness >= 1 || visits >= residentVisitsMax || (leaf === 0 && !order.includes(bucketId, low))
+      const addresses = order.recordsOf(leaf, bucketId, low, high).reverse()
       visits = order.lookups - lookups
       if (isEnd) {
         // The page must end at a known key, and the order knows only the greatest key of this leaf.
         // So take that key's record, and leave the rest of the leaf to the next page.
         const { key } = last!
-        const greatest = found.filter(
-          ({ u8, i32, at }) => compareRecordKey(u8, i32, at, bucketId, key, 0, key.length) === 0,
-        )
-        return { records: [...records, ...greatest], visits, through: key }
+        const [greatest] = addresses
+        if (greatest !== undefined && compareKeys(keyOf(recordAt(this.#arena, greatest)), key) === 0)
+          found.add(greatest)
+        return found.toResident(visits, key)
       }
-      records.push(...found.reverse())
+      for (const address of addresses) found.add(address)
     }
-    return { records, visits, through: undefined }
+    return found.toResident(visits, undefined)
+  }
+}
+
+/**
+ * Collects the records of a page that are in memory. If there are tables, it also keeps the dead
+ * records that the page will skip, or a deleted key would be listed with its old value from a table.
+ * They do not count for the limit, because a small limit would then end a search after a few of them.
+ */
+class ResidentCollector {
+  readonly #arena: Arena
+  readonly #search: KeySearch
+  readonly #limit: number
+  readonly #hasTables: boolean
+  #addresses: number[] = []
+  #listed = 0
+  #skipped = 0
+
+  constructor(arena: Arena, search: KeySearch, limit: number, hasTables: boolean) {
+    this.#arena = arena
+    this.#search = search
+    this.#limit = limit
+    this.#hasTables = hasTables
   }
 
-  #inLeaf(order: SortedKeys, leaf: number, range: KeySearch, withDead: boolean): ListedRecord[] {
-    const records: ListedRecord[] = []
-    for (const address of order.recordsOf(leaf, range.bucketId, range.low, range.high)) {
-      const record = this.#recordAt(address)
-      if (withDead || isLiveRecord(record.u8, record.i32, record.at, range.nowMs)) records.push(record)
-    }
-    return records
+  /** Reaches 1 when there are enough records for a page. */
+  get fullness(): number {
+    return Math.max(this.#listed / this.#limit, this.#addresses.length / residentVisitsMax)
   }
 
-  #recordAt(address: number): ListedRecord {
+  add(address: number): void {
+    const { u8, i32 } = this.#arena
     const slab = address >>> wordsPerSlabBits
-    return { u8: this.#arena.u8[slab]!, i32: this.#arena.i32[slab]!, at: (address & slabWordMask) << 2 }
+    const listed = isListed(u8[slab]!, i32[slab]!, (address & slabWordMask) << 2, this.#search)
+    if (listed) this.#listed++
+    if (listed || this.#hasTables) this.#addresses.push(address)
+    else this.#skipped++
   }
 
-  #belongs(address: number, range: KeySearch, withDead: boolean): boolean {
-    const slab = address >>> wordsPerSlabBits
-    const at = (address & slabWordMask) << 2
-    const u8 = this.#arena.u8[slab]!
-    const i32 = this.#arena.i32[slab]!
-    return isWithin(u8, i32, at, range) && (withDead || isLiveRecord(u8, i32, at, range.nowMs))
+  /** Sorts the records, and keeps enough for a page. Returns the last one, or 0 if there are too few. */
+  keepFirst(compare: (a: number, b: number) => number): number {
+    const sorted = this.#addresses.sort(compare)
+    if (this.fullness < 1) return 0
+    this.#addresses = []
+    this.#listed = 0
+    for (let index = 0; this.fullness < 1; index++) this.add(sorted[index]!)
+    return this.#addresses.at(-1)!
   }
+
+  toResident(visits: number, through: Uint8Array | undefined): Resident {
+    const records = this.#addresses.map((address) => recordAt(this.#arena, address))
+    return { records, visits, skipped: this.#skipped, through }
+  }
+}
+
+function recordAt(arena: Arena, address: number): ListedRecord {
+  const slab = address >>> wordsPerSlabBits
+  return { u8: arena.u8[slab]!, i32: arena.i32[slab]!, at: (address & slabWordMask) << 2 }
+}
+
+/** Whether a page includes a record of its range, instead of skipping it. */
+function isListed(u8: Uint8Array, i32: Int32Array, at: number, { withDead, isMerged, nowMs }: KeySearch): boolean {
+  if (withDead) return true
+  if (!isLiveRecord(u8, i32, at, nowMs)) return isMerged && isRevivableRecord(u8, i32, at)
+  // A merged page ends at an idempotency record, to jump past all of them (`mergePage`).
+  return isMerged || !isIdempotencyRecord(u8, at)
 }
 
 const never = (): boolean => false
@@ -271,7 +303,7 @@ function mergePage(
 ): KeyPage | undefined {
   const records: ListedRecord[] = []
   const { through } = resident
-  let { visits } = resident
+  let { visits, skipped } = resident
   let taken = 0
   let next = 0
   let copiedBytes = 0
@@ -282,7 +314,8 @@ function mergePage(
   while (records.length < range.limit) {
     // A table needs a block that was not fetched. Continuing could skip the keys in that block, so
     // the page ends at the last record consumed.
-    if (reads?.isCut === true) return last === undefined ? undefined : { records, visits, stoppedAt: keyOf(last) }
+    if (reads?.isCut === true)
+      return last === undefined ? undefined : { records, visits, skipped, stoppedAt: keyOf(last) }
     const own = resident.records[next]
     let order = own === undefined ? 1 : -1
     if (hasTable) {
@@ -298,22 +331,25 @@ function mergePage(
     const first = order <= 0 ? own! : tables!
     // Skip all idempotency records at once. These internal records keep the responses to writes
     // with an idempotency key. A partition may have many of them, which would fill the pages of a
-    // list that includes dead keys.
-    if (range.withDead && !range.isReverse && isIdempotencyRecord(first)) {
-      return { records, visits, stoppedAt: endOfIdempotencyRecords(partition) }
+    // list that merges replicas.
+    if (range.isMerged && !range.isReverse && isIdempotencyRecord(first.u8, first.at)) {
+      return { records, visits, skipped, stoppedAt: endOfIdempotencyRecords(partition) }
     }
-    if (range.withDead || isLiveRecord(first.u8, first.i32, first.at, range.nowMs)) {
+    if (isListed(first.u8, first.i32, first.at, range)) {
       if (order > 0) copiedBytes += recordBytesAt(tables!.i32, tables!.at)
       last = order <= 0 ? own! : copies.copyOf(tables!)
       records.push(last as ListedRecord)
-    } else last = order <= 0 ? own! : headOf(tables!)
+    } else {
+      last = order <= 0 ? own! : headOf(tables!)
+      skipped++
+    }
     visits++
     const isCut = ++taken >= range.visitsMax || copiedBytes >= range.bytesMax
-    if (isCut && records.length < range.limit) return { records, visits, stoppedAt: keyOf(last) }
+    if (isCut && records.length < range.limit) return { records, visits, skipped, stoppedAt: keyOf(last) }
     if (order <= 0) next++
     if (order >= 0) hasTable = nextWithin(tables!, range)
   }
-  return { records, visits, stoppedAt: records.length < range.limit ? through : undefined }
+  return { records, visits, skipped, stoppedAt: records.length < range.limit ? through : undefined }
 }
 
 /**
@@ -321,7 +357,7 @@ function mergePage(
  * not tell, because a client may use such a key in an available bucket, and a list must not skip
  * it. Only the records of strong buckets have key metadata.
  */
-function isIdempotencyRecord({ u8, at }: Pick<ListedRecord, 'u8' | 'at'>): boolean {
+function isIdempotencyRecord(u8: Uint8Array, at: number): boolean {
   const keyStart = at + recordHeaderBytes
   return isIdempotencyRecordKey(u8, keyStart, keyStart + recordKeyBytes(u8, at)) && recordHasMetadata(u8, at)
 }
@@ -336,12 +372,16 @@ function nextWithin(tables: MergingIterator, range: KeySearch): boolean {
   return tables.next() && isWithin(tables.u8, tables.i32, tables.at, range)
 }
 
+const headWords = new Int32Array(pad4(recordHeaderBytes + 0xffff) >>> 2)
+const head = { u8: new Uint8Array(headWords.buffer), at: 0 }
+
 /**
- * Returns a copy of the record's header and key. The page may end at a dead record, whose key must
- * then outlive the iterator's buffer.
+ * Returns a copy of the record's header and key, which is valid until the next call. The page may
+ * end at a dead record, whose key must then outlive the iterator's buffer.
  */
-function headOf({ u8, at }: MergingIterator): Pick<ListedRecord, 'u8' | 'at'> {
-  return { u8: u8.slice(at, at + recordHeaderBytes + recordKeyBytes(u8, at)), at: 0 }
+function headOf({ u8, i32, at }: MergingIterator): Pick<ListedRecord, 'u8' | 'at'> {
+  copyWords(i32, at >>> 2, headWords, 0, keyEndPadded(u8, at) >>> 2)
+  return head
 }
 
 /** Copies records into shared blocks. A block lives as long as a page that uses it. */

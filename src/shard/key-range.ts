@@ -1,5 +1,6 @@
 /** Converts the prefix, cursor and bounds of a list into one range of keys, in byte order. */
 import { compareBytes } from '../base/bytes.ts'
+import { Limits } from '../config.ts'
 
 /** Restricts a list under one tag to the keys in [from, to). */
 export type ListBounds = { readonly from: Uint8Array; readonly to: Uint8Array; readonly isReverse: boolean }
@@ -41,6 +42,16 @@ export function successorOf(key: Uint8Array): Uint8Array {
   const next = new Uint8Array(key.length + 1)
   next.set(key)
   return next
+}
+
+/** Returns the `after` with which a list begins exactly at `key`. */
+export function positionBefore(key: Uint8Array, isReverse = false): Uint8Array | undefined {
+  if (isReverse) return key.length < Limits.keyBytesMax ? successorOf(key) : endOfPrefix(key)
+  if (key.at(-1) === 0) return key.length === 1 ? undefined : key.slice(0, -1)
+  const previous = new Uint8Array(Limits.keyBytesMax).fill(0xff)
+  previous.set(key)
+  previous[key.length - 1]!--
+  return previous
 }
 
 /** Returns the least key that is greater than all keys with the prefix, if there is one. */

@@ -103,6 +103,10 @@ export const damageBeforeJoin = damageTest(
 )
 export const batchesTest = (name: string) => ({ file: 'test/sim/cluster/batches.test.ts', name: `Batches: ${name}` })
 export const listsTest = (name: string) => ({ file: 'test/sim/cluster/list-sim.test.ts', name: `Lists: ${name}` })
+export const deadListsTest = (name: string) => ({
+  file: 'test/sim/cluster/list-dead.test.ts',
+  name: `Dead keys: ${name}`,
+})
 export const lists = listsTest('under all faults, acknowledged keys are listed once and deleted keys never')
 export const listsOfOthers = listsTest('a quorum of incomplete replicas lists each live key once, in order')
 export const scenario = (file: string) => ({

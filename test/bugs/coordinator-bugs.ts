@@ -10,12 +10,14 @@ import { PeerBatches } from '../../src/replication/replica/peer-batches.ts'
 import { mergePages } from '../../src/replication/replica/replica-pages.ts'
 import { SharedRouting } from '../../src/replication/replica/shared-routing.ts'
 import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
+import { positionBefore } from '../../src/shard/key-range.ts'
 import { ShardReader } from '../../src/storage/shard-reader.ts'
 import { returnedToWriter } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import {
   batchesTest,
   clusterSimTest,
+  deadListsTest,
   failover,
   lists,
   listsOfOthers,
@@ -134,6 +136,22 @@ export const bugs: readonly Bug[] = [
         return original(pages.map((page) => ({ ...page, end })))
       }),
     test: listsOfOthers,
+  },
+  {
+    name: 'lists a key that another replica has skipped as deleted',
+    plant: () =>
+      wrapFunction(mergePages, (original, pages, isReverse) =>
+        original(
+          pages.map((page) => ({ ...page, hasSkipped: false })),
+          isReverse,
+        ),
+      ),
+    test: deadListsTest('available replicas skip them, and settle the keys on which they differ'),
+  },
+  {
+    name: 'takes a key for deleted because another replica has skipped some',
+    plant: () => wrapFunction(positionBefore, (_, key) => key),
+    test: deadListsTest('available replicas skip them, and settle the keys on which they differ'),
   },
   {
     name: 'lists from one replica whatever r is',

@@ -5,6 +5,7 @@ import { RequestFrame } from '../../src/batch/request-frame.ts'
 import { AvailableRequests } from '../../src/buckets/available/request.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { isSoleHolder } from '../../src/replication/replica/shared-routing.ts'
+import { DeadRanges } from '../../src/shard/dead-ranges.ts'
 import { mergeHintValues } from '../../src/shard/hint-record.ts'
 import { KeyLister } from '../../src/shard/key-lister.ts'
 import { PrefixFilter } from '../../src/shard/prefix-filter.ts'
@@ -17,12 +18,14 @@ import { isLeftOut, isPurgeable } from '../../src/storage/purgeable.ts'
 import { RecordCursor } from '../../src/storage/record-cursor.ts'
 import { ShardStore } from '../../src/storage/store.ts'
 import { Seek, TableFinder } from '../../src/storage/tables/table-finder.ts'
+import { isRevivable } from '../../src/versions/merging/state-codec.ts'
 import { apply, MutationKinds } from '../../src/versions/mutation.ts'
 import { decodeMutation } from '../../src/versions/mutation-codec.ts'
 import type { Bug } from './bug.ts'
 import {
   beyondMemory,
   coldKeys,
+  deadListsTest,
   filteredLists,
   hintStoreTest,
   largeLists,
@@ -209,10 +212,24 @@ export const bugs: readonly Bug[] = [
   {
     name: 'hides dead keys from other replicas in a list',
     plant: () =>
-      wrap(KeyLister, 'firstKeys', (original, partition, range, ...rest) =>
-        original(partition, { ...range, withDead: false }, ...rest),
-      ),
+      wrap(KeyLister, 'firstKeys', (original, partition, range, ...rest) => {
+        const page = original(partition, { ...range, withDead: false }, ...rest)
+        return page && { ...page, skipped: 0 }
+      }),
     test: listsOfOthers,
+  },
+  {
+    name: 'jumps over a range of deleted keys after one was written again',
+    plant: () => wrap(DeadRanges, 'shorten', () => {}),
+    test: {
+      file: 'test/shard/list-dead.test.ts',
+      name: 'Lists over deleted keys stay right while keys are written, deleted and flushed',
+    },
+  },
+  {
+    name: 'skips a merging state in a list although a join revives it',
+    plant: () => wrapFunction(isRevivable, () => false),
+    test: deadListsTest('a merging key is listed if it is dead on each replica, but their join is not'),
   },
   {
     name: 'writes alone to a partition that has other replicas',

@@ -184,3 +184,17 @@ test('Load: SLOWLOG and the metrics have all threads and protocols, no values, a
     'scripted',
   ])
 })
+
+test('Load: the slow log has the prefix of a list, and the number of keys that it has skipped (nightly)', async (t) => {
+  const flags = [...redisFlags, '--shards', '1', '--slow-request', '1ms']
+  await using server = await ServerProcess.start(temporaryDirectory(t), { flags })
+  await server.untilServing()
+  using redis = await RespClient.connect(server.redisPort)
+  const keys = Array.from({ length: 100 }, (_, index) => `out:${index}`)
+  await Promise.all(keys.map((key) => redis.call('SET', key, 'v', 'PX', 50)))
+  const wanted = { key: 'out:', skippedKeys: keys.length }
+  await untilSlow(server, { ...wanted, operation: 'KEYS' }, () => redis.call('KEYS', 'out:*'))
+  await untilSlow(server, { ...wanted, operation: 'list' }, () => server.request('GET', '/v1/kv/strong?prefix=out:'))
+  assert.match(JSON.stringify(await redis.call('SLOWLOG', 'GET')), /\["KEYS","out:"\].*skipped=100/)
+  assert.match((await succeed(`top --endpoint ${server.ready.http}`)).output, /list \(100 skipped\) .* out:/)
+})

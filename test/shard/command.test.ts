@@ -120,7 +120,7 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
       hashOf(bucket.id, bytesOf('ke')),
       `00004000 02000000 ${u32(1051)}`, // greatest response | bytes of the prefix
       `${u32(clock.monotonicMs() + 5000)} ${'00'.repeat(28)} 6b650000`, // deadline | prefix
-      '01 0002', // with values; for a prefix, all 512 partitions of the shard
+      '11 0002', // sole, with values; for a prefix, all 512 partitions of the shard
       ...Array.from({ length: 512 }, (_, partition) => u16(partition)),
       `4d000000 ${u64(clock.epochMs())}`, // limit | now
       '00000000 00000000 00000000 00', // no key before, and no bounds
@@ -201,7 +201,7 @@ test('Command: a list response contains version sets and the cursor to continue'
     ].join('')
   const bare = (text: string): string => `${u16(text.length)} ${u32(0)} ${toHex(bytesOf(text))}`
   const head = (bytes: number, covered: number, end = ''): string =>
-    `80 00 0000 00000000 ${u32(8 + end.length + bytes)} ${'00'.repeat(24)} ${u16(covered)} ${u16(end.length)} 00000000 ${toHex(bytesOf(end))}`
+    `80 00 0000 00000000 ${u32(12 + end.length + bytes)} ${'00'.repeat(24)} ${u16(covered)} ${u16(end.length)} ${u64(0)} ${toHex(bytesOf(end))}`
   assert.deepEqual(
     responses.slice(3),
     [
@@ -244,7 +244,7 @@ test('Command: commands on hints have a fixed encoding', () => {
       hashOf(0xffff_fffe, new Uint8Array(0)),
       `00100000 00000000 ${u32(33)}`, // bytes of a page | no prefix
       `${u32(clock.monotonicMs() + 1000)} ${'00'.repeat(28)}`,
-      '01 0100 0700', // with values | one partition
+      '11 0100 0700', // sole, with values | one partition
       `00010000 ${u64(clock.epochMs())}`, // hints of a page | now
       '04000000 01020304 00000000 00000000 000000', // behind a key | no bounds
     ),

@@ -1,9 +1,16 @@
 /** Lists over long runs of deleted keys. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { DataOperation, DataOperationResult, ListPage } from '../../src/replication/requests.ts'
+import { Limits } from '../../src/config.ts'
+import type {
+  DataOperation,
+  DataOperationResult,
+  ListPage,
+  ListRequestOptions,
+} from '../../src/replication/requests.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
 import { bucketOf, send } from '../support/shard-fixture.ts'
+import { seeds } from '../tier.ts'
 import { ListFixture } from './list-fixture.ts'
 
 const deadKeys = 110_000
@@ -61,4 +68,50 @@ test('A list over many deleted keys ends pages early, and its cursor leads to al
     wanted.map((index) => textOf(keyOf(index))),
   )
   assert.ok(shortPages > 0, 'A page ended early')
+})
+
+const namesOf = (count: number): string[] => Array.from({ length: count }, (_, index) => `{t}${10_000 + index}`)
+
+function firstOf(lists: ListFixture, options: Partial<ListRequestOptions> = {}) {
+  const request = { prefix: bytesOf('{t}'), limit: 1, values: false, timeoutMs: 600_000, ...options }
+  const { keys, skippedKeys } = lists.wait<ListPage>((done) => lists.fixture.router.list(bucketOf(), request, done))
+  return { key: keys[0] && textOf(keys[0].key), skippedKeys: skippedKeys! }
+}
+
+test('A list checks a run of deleted keys once, in memory and in tables, and then jumps over it (slow)', () => {
+  const names = namesOf(10_000)
+  for (const segments of [100, 8]) {
+    const lists = new ListFixture({ seed: 1, segments })
+    lists.put(names)
+    lists.delete(names.toSpliced(5000, 2))
+    for (let round = 0; round < 50; round++) lists.step()
+    assert.equal(lists.store.tables.flushes > 0, segments === 8)
+    for (const reverse of [false, true]) {
+      const [first, second] = [firstOf(lists, { reverse }), firstOf(lists, { reverse })]
+      assert.deepEqual([first.key, second.key], Array(2).fill(names[reverse ? 5001 : 5000]))
+      assert.ok(first.skippedKeys >= 4998 && second.skippedKeys < 800, `${first.skippedKeys}, ${second.skippedKeys}`)
+    }
+  }
+})
+
+test('Lists over deleted keys stay right while keys are written, deleted and flushed (slow)', () => {
+  for (const seed of seeds(10)) {
+    const lists = new ListFixture({ seed, segments: seed % 2 === 0 ? 100 : 8, mayCompact: true })
+    const pick = (count: number): number => lists.random.u32() % count
+    const names = namesOf(3000).map((name, index) => (index % 100 === 0 ? name.padEnd(Limits.keyBytesMax, '~') : name))
+    const anyName = (): string => names[50 * pick(60) + pick(2)]!
+    lists.put(names, 100)
+    lists.delete(names)
+    let live: string[] = []
+    for (let round = 0; round < 60; round++) {
+      const [name, from, reverse] = [anyName(), pick(2) === 0 ? '{t}' : anyName(), pick(2) === 0]
+      lists.delete(live.splice(pick(6), 2))
+      lists.put([name], 5000)
+      live = [...new Set([...live, name])].sort()
+      const wanted = live.filter((each) => each > from)
+      const listed = lists.list('{t}', 1 + pick(3), { gt: bytesOf(from), reverse })
+      assert.deepEqual(reverse ? listed.reverse() : listed, wanted, `seed ${seed}, round ${round}`)
+      if (round % 10 === 0) assert.deepEqual(lists.list('', 2), live)
+    }
+  }
 })

@@ -91,8 +91,16 @@ test('A small partition with a key order is listed in one piece, also after many
   lists.delete(names.slice(10, -10))
   const { fixture } = lists
   const range = { partitions: [partitionOfKey(bytesOf('{one}'))], prefix: bytesOf('{one}'), after: undefined }
-  const sole = { nowMs: 1, wholePartitions: true }
-  const request = { ...range, bucketId: bucketOf().id, limit: 5, bytesMax: 10_000, withValues: false, sole }
+  const sole = { wholePartitions: true }
+  const request = {
+    ...range,
+    bucketId: bucketOf().id,
+    limit: 5,
+    bytesMax: 10_000,
+    withValues: false,
+    liveAtMs: 1,
+    sole,
+  }
   const page = fixture.wait<StoredPage>((done) => fixture.replica.list(request, 1000, done)).response!
   assert.deepEqual([entriesOf(page).length, page.end], [20, undefined])
 })

@@ -5,7 +5,13 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
-import type { ClusterLoad, LoadRates, NodeLoad, SlowRequest } from '../../cluster/load.ts'
+import {
+  type ClusterLoad,
+  type LoadRates,
+  type NodeLoad,
+  operationTextOf,
+  type SlowRequest,
+} from '../../cluster/load.ts'
 import { type CommandContext, clientOf, onSignal } from '../command-context.ts'
 import { rowsOf } from '../document.ts'
 import { reportFailure } from '../failure.ts'
@@ -114,7 +120,8 @@ function cellsOfNode(node: NodeLoad): unknown[] {
 }
 
 function cellsOfSlowRequest(request: SlowRequest): unknown[] {
-  const { atMs, node, durationMs, waitedFor, user, operation, bytes, bucket, key } = request
+  const { atMs, node, durationMs, waitedFor, user, bytes, bucket, key } = request
+  const operation = operationTextOf(request)
   const time = new Date(atMs).toISOString().slice(11, 19)
   return [time, node, `${durationMs} ms`, waitedFor, user, operation, formatBytes(bytes), bucket, key && keyText(key)]
 }

@@ -69,7 +69,7 @@ const maySee = (caller: Caller, user: string): boolean => caller.may('admin') ||
  * bucket.
  */
 export function slowRequestOf(request: ReportedSlowRequest, node: LoadNode, view: LoadView): SlowRequest | undefined {
-  const { agoMs, user, client, operation, key, bytes, durationMs } = request
+  const { agoMs, user, client, operation, key, skippedKeys, bytes, durationMs } = request
   const bucket = view.buckets.get(request.bucketId)
   if (bucket === undefined) return undefined
   const waitsMs = knownWaitsOf(request.waitsMs)
@@ -92,6 +92,7 @@ export function slowRequestOf(request: ReportedSlowRequest, node: LoadNode, view
     bucket,
     operation,
     ...(key !== undefined && view.caller.may('read', bucket) && shownKeyOf(key)),
+    ...(skippedKeys !== undefined && { skippedKeys }),
     bytes,
     durationMs,
     waitsMs,

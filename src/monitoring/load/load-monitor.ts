@@ -189,7 +189,7 @@ export class LoadMonitor {
 }
 
 function reportedOf(entry: SlowEntry, nowMs: number): ReportedSlowRequest {
-  const { endedMs, bucketId, user, client, operation, key, bytes, durationMs, waitsMs, replica } = entry
+  const { endedMs, bucketId, user, client, operation, key, skippedKeys, bytes, durationMs, waitsMs, replica } = entry
   const agoMs = Math.max(0, nowMs - endedMs)
-  return { agoMs, bucketId, user, client, operation, key, bytes, durationMs, waitsMs, replica }
+  return { agoMs, bucketId, user, client, operation, key, skippedKeys, bytes, durationMs, waitsMs, replica }
 }

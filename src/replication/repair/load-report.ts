@@ -30,6 +30,7 @@ const slowRequestShape = v.object({
   client: maybe(v.string()),
   operation: v.string(),
   key: maybe(key),
+  skippedKeys: v.optional(uint),
   bytes: uint,
   durationMs: uint,
   /** By cause (cluster/load.ts). */

@@ -89,7 +89,8 @@ export class LocalHints {
       // `sole` marks a list that is not merged with those of other replicas, so the shard leaves
       // out the tombstones of removed hints. A page may end within a partition, because the cursor
       // can continue there. `wholePartitions` would let it exceed `limit` instead.
-      sole: { nowMs: Math.floor(this.#clock.epochMs()), wholePartitions: false },
+      sole: { wholePartitions: false },
+      liveAtMs: this.#clock.epochMs(),
     }
     this.#send(encodeList(request), timeoutMs, (response) => hintPageOf(partition, decodePage(response)), done)
   }

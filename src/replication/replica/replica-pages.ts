@@ -18,13 +18,21 @@ export type PageEntry = { readonly key: Uint8Array; readonly set: Uint8Array }
 export type ReplicaPage = Pick<StoredPage, 'entries' | 'end' | 'isDurable'> & {
   /** The list needs values, but another replica sends them. */
   readonly isValueless?: boolean | undefined
+  /** The replica has left out dead keys, so it may have a record of a key that the page lacks. */
+  readonly hasSkipped?: boolean | undefined
 }
 
 /**
  * A key and its version sets on all replicas that have it. `valueless` has the sets that were sent
  * without values.
  */
-export type MergedKey = { readonly key: Uint8Array; readonly sets: Uint8Array[]; readonly valueless: Uint8Array[] }
+export type MergedKey = {
+  readonly key: Uint8Array
+  readonly sets: Uint8Array[]
+  readonly valueless: Uint8Array[]
+  /** A replica that has skipped dead keys did not send this one, so it may have deleted it. */
+  mayBeDeleted: boolean
+}
 
 /**
  * Merges pages by key, in order, up to the first `end`. `reach` is that end, or undefined if no
@@ -51,10 +59,13 @@ export function mergePages(
       if (key !== undefined && (least === undefined || compare(key, least) < 0)) least = key
     }
     if (least === undefined || (reach !== undefined && compare(least, reach) > 0)) return { keys, reach }
-    const merged: MergedKey = { key: least, sets: [], valueless: [] }
+    const merged: MergedKey = { key: least, sets: [], valueless: [], mayBeDeleted: false }
     for (const [index, entries] of decoded.entries()) {
       const entry = entries[positions[index]!]
-      if (entry === undefined || compare(entry.key, least) !== 0) continue
+      if (entry === undefined || compare(entry.key, least) !== 0) {
+        merged.mayBeDeleted ||= pages[index]!.hasSkipped === true
+        continue
+      }
       merged[pages[index]!.isValueless ? 'valueless' : 'sets'].push(entry.set)
       positions[index]!++
     }
@@ -75,7 +86,7 @@ export type PageRange = KeySelection & {
  */
 export function readPages(
   { partitions, prefix, after, bounds, isValueless }: PageRange,
-  { entries: bytes, covered, end, isDurable }: StoredPage,
+  { entries: bytes, covered, end, skipped = 0, isDurable }: StoredPage,
 ): readonly ReplicaPage[] | undefined {
   if (covered < 1 || covered > partitions.length) return undefined
   const reader = new EntryReader(bytes)
@@ -111,14 +122,14 @@ export function readPages(
     if (pageStarts.length === covered && isBeforeLastKey) return undefined
     if (covered === 1 && after !== undefined && sign * compareKeys(end, after) <= 0) return undefined
   }
-  const empty = { entries: noBytes, end: undefined, isDurable, isValueless }
+  const empty = { entries: noBytes, end: undefined, isDurable, isValueless, hasSkipped: skipped > 0 }
   return partitions.slice(0, covered).map((_, index) => {
     const start = pageStarts[index] ?? bytes.length
     const stop = pageStarts[index + 1] ?? bytes.length
     const pageEnd = index === covered - 1 ? end : undefined
     if (start === stop && pageEnd === undefined) return empty
     // A copy, so that the keys of one partition do not keep those of all others in memory.
-    return { entries: covered === 1 ? bytes : copyOf(bytes, start, stop), end: pageEnd, isDurable, isValueless }
+    return { ...empty, entries: covered === 1 ? bytes : copyOf(bytes, start, stop), end: pageEnd }
   })
 }
 

@@ -185,7 +185,7 @@ const load = named(
         cause: { enum: waitCauses },
         waitedFor: text,
       },
-      { user: text, client: text, replica: text, ...shownKey },
+      { user: text, client: text, replica: text, skippedKeys: integer, ...shownKey },
     ),
   }),
 )

@@ -47,8 +47,8 @@ function pageBytesMax({ limit, values }: ListRequestOptions): number {
 }
 
 /**
- * Requests a page when there is memory to build it. `done` has to reserve memory for the finished
- * page.
+ * Requests a page when there is memory to build it. `respond` has to reserve memory for the
+ * finished page.
  *
  * The request waits in two queues: first for memory, and then for its user's share of the pages in
  * progress (`queuedList` in services.ts). With a single queue, a few slow lists would block the
@@ -58,8 +58,15 @@ export function requestPage(
   request: HttpRequest,
   bucket: ResolvedBucket,
   options: ListRequestOptions,
-  done: (error: unknown, page?: ListPage) => void,
+  respond: (error: unknown, page?: ListPage) => void,
 ): void {
+  request.list ??= { prefix: options.prefix, skippedKeys: 0 }
+  const recorded = request.list
+  const done: typeof respond = (error, page) => {
+    recorded.skippedKeys += page?.skippedKeys ?? 0
+    respond(error, page)
+  }
+
   const list = (): Promise<ListPage> => request.httpContext.services.list(request.user, bucket, options)
   request.whenCapacityIsFree(pageBytesMax(options), 1, options.timeoutMs, list, done)
 }

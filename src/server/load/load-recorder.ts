@@ -20,12 +20,16 @@ import { nativeCrc32 } from '../../os/native-codecs.ts'
 import { BucketCounters, bucketCountersBytes } from './bucket-counters.ts'
 import { RecordRing, recordRingBytes } from './record-ring.ts'
 
+/** What the slow log shows of a request that lists keys. */
+export type RecordedList = { readonly prefix: Uint8Array | undefined; skippedKeys: number }
+
 /** A request that has just ended. The recorder keeps no reference to it, and never sees a value. */
 export type RecordedRequest = {
   /** Undefined if the request is for no bucket, or was refused before its bucket was known. */
   readonly bucket: { readonly id: number } | undefined
   /** Empty in a store without users, and for an embedding application. */
   readonly user: string
+  readonly list?: RecordedList | undefined
   readonly keyCount: number
   /** Returns a key, which must stay valid until the next call. */
   keyAt(index: number): Uint8Array
@@ -65,9 +69,10 @@ export type SlowRecord = {
   readonly user: string
   readonly client?: string | undefined
   readonly operation: string
-  /** The first key, and its partition if the request has no other key. */
+  /** The first key or the prefix of a list, and its partition if the request has only one key. */
   readonly key?: RecordedKey | undefined
   readonly partition?: number | undefined
+  readonly skippedKeys?: number | undefined
   readonly bytes: number
   /** On the monotonic clock. */
   readonly endedMs: number
@@ -178,9 +183,10 @@ export class LoadRecorder {
   recordSlow(request: RecordedRequest, operation: string, bytes: number, durationMs: number): void {
     const start = this.#slowRequests.begin()
     if (start < 0) return
-    const { bucket, user, keyCount } = request
+    const { bucket, user, keyCount, list } = request
     const { queueMs, command = operation, client } = request.details()
-    const key = keyCount === 0 ? undefined : request.keyAt(0)
+    const prefix = list?.prefix?.length ? list.prefix : undefined
+    const key = keyCount === 0 ? prefix : request.keyAt(0)
     const record: SlowRecord = {
       bucketId: bucket!.id,
       user,
@@ -188,6 +194,7 @@ export class LoadRecorder {
       operation: command,
       key: key && recordedKeyOf(key),
       partition: keyCount === 1 ? partitionOfKey(key!) : undefined,
+      skippedKeys: list?.skippedKeys || undefined,
       bytes,
       endedMs: Math.round(clock.monotonicMs()),
       durationMs: Math.round(durationMs),

@@ -2,12 +2,14 @@
  * Defines the types that the handlers of Redis commands work with: the client's connection, the
  * state that the connections of a thread share, and the commands themselves.
  */
+
 import type { Args, DataCommand, Declaration } from '../../redis/command.ts'
 import type { Reply, RespVersion } from '../../redis/reply.ts'
 import type { ClientSignal } from '../../replication/requests.ts'
 import type { Secret } from '../auth/authenticator.ts'
 import type { Caller } from '../auth/caller.ts'
 import type { Listener } from '../listener.ts'
+import type { RecordedList } from '../load/load-recorder.ts'
 import type { ScheduledConnection } from '../scheduler.ts'
 import type { Services } from '../services.ts'
 import type { Reservation, SharedBudget } from '../shared-budget.ts'
@@ -48,6 +50,8 @@ export type RedisClient = ScheduledConnection & {
     'localAddress' | 'localPort' | 'remoteAddress' | 'remotePort' | 'destroy'
   >
   readonly signal: ClientSignal
+  /** Describes the running command for the slow log. */
+  readonly recorded: { list: RecordedList | undefined }
   /** When the client connected, on the monotonic clock. */
   readonly connectedAtMs: number
   readonly activeAtMs: number

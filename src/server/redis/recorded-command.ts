@@ -59,6 +59,8 @@ export function loadOf(client: RedisClient, call: CommandCall): CommandLoad | un
 export class RecordedCommand implements RecordedRequest {
   bucket: RecordedRequest['bucket'] = undefined
   user = ''
+  /** Set while a command lists keys. Such a command runs alone on its connection. */
+  list: RecordedRequest['list'] = undefined
   keyCount = 0
   /** How long the command waited in the input before it was parsed. */
   extraMs = 0
@@ -94,7 +96,7 @@ export class RecordedCommand implements RecordedRequest {
 
   /** Releases the keys of a command, which may be many. */
   clear(): void {
-    this.#load = undefined
+    this.#load = this.list = undefined
   }
 
   #bucketOf(database: number): RecordedRequest['bucket'] {

@@ -1,8 +1,9 @@
 /**
  * The stored form of a state (state.ts): the value of a version with `mergingContentType`. varint.ts has
- * the forms of numbers and texts. A `list` is a `uint` count and its items. Version 3:
+ * the forms of numbers and texts. A `list` is a `uint` count and its items. Version 4:
  *
- *     u8 version | u8 1: no field has a value, 2: the writes exceed `BucketLimits.hedgedWritesBytesMax`
+ *     u8 version | u8 1: no field has a value, 2: the writes exceed `BucketLimits.hedgedWritesBytesMax`,
+ *                     4: `isRevivable`
  *     uint stampUs, expiry.atMs, expiry.stampUs, expiry.onlyLengthens, createdAtMs, expiredAtMs
  *     list of actors   u64 id, uint counter
  *     list of dots     the writes that have set the expiry
@@ -37,8 +38,8 @@ import {
 } from './state.ts'
 import { VarintReader, VarintWriter } from './varint.ts'
 
-const version = 3
-const Flag = { isEmpty: 1, hasTooManyWrites: 2 } as const
+const version = 4
+const Flag = { isEmpty: 1, hasTooManyWrites: 2, isRevivable: 4 } as const
 const counterKey = fieldKeyOf('string', '')
 const writerBytesKept = 64 * 1024
 const writer = new VarintWriter()
@@ -58,6 +59,22 @@ function writeWatermark(watermark: Watermark, counter: number): void {
   writer.uint(watermark.atMs)
 }
 
+const isAllRemoved = ({ fields }: MergingState): boolean =>
+  fields
+    .values()
+    .every(
+      ({ items, subtotals }) =>
+        items.length === 0 && subtotals.every(({ added, removed }) => added.count === removed.count),
+    )
+
+/**
+ * Whether the state at `start` has no value, but hides some that a join can revive (expiry.ts). Only
+ * with such a state can siblings that are all deleted or expired join to a value.
+ */
+export function isRevivable(u8: Uint8Array, start: number): boolean {
+  return (u8[start + 1]! & Flag.isRevivable) !== 0
+}
+
 /** Returns pooled memory. */
 export function encodeState(state: MergingState, hasValue: boolean): Uint8Array {
   const { vector, fields, recentWrites, expiry, stampUs } = state
@@ -68,7 +85,7 @@ export function encodeState(state: MergingState, hasValue: boolean): Uint8Array 
   }
   writer.clear(writerBytesKept)
   writer.u8(version)
-  writer.u8(hasValue ? 0 : Flag.isEmpty)
+  writer.u8(hasValue ? 0 : Flag.isEmpty | (isAllRemoved(state) ? 0 : Flag.isRevivable))
   writer.uint(stampUs)
   writer.uint(expiry.atMs)
   writer.uint(expiry.stampUs)

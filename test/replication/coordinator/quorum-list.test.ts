@@ -175,7 +175,8 @@ function listDiffering(later: number, timeoutMs: number) {
     (node: string): Replica['page'] =>
     ({ withValues, after }, _, done) => {
       const writer = new ByteWriter()
-      for (let index = after === undefined ? 0 : after.at(-1)! - 47; index < 3; index++) {
+      for (let index = 0; index < 3; index++) {
+        if (after !== undefined && Buffer.compare(bytesOf(`{t}${index}`), after) <= 0) continue
         const counter = node === 'b' && index === later ? 2 : 1
         const version = versionOf(0, counter, { value: withValues ? bytesOf(`value ${counter}`) : bytesOf('') })
         writeEntry(writer, bytesOf(`{t}${index}`), 0, 4, encodeSet(setOf([version], [{ actor: 0, counter }]), actors))

@@ -83,7 +83,9 @@ test('readPages() decodes the fixed encoding of pages between replicas', () => {
     { key: bytesOf('{t}a'), set: Uint8Array.of(0xaa, 0xbb) },
     { key: bytesOf('{t}b'), set: none },
   ]
-  assert.deepEqual(pages, [{ entries, end: bytesOf('{t}c'), isDurable: false, isValueless: undefined }])
+  assert.deepEqual(pages, [
+    { entries, end: bytesOf('{t}c'), isDurable: false, isValueless: undefined, hasSkipped: false },
+  ])
   assert.deepEqual(entriesOf(pages![0]!), reported)
 })
 

@@ -1,5 +1,13 @@
 import { useEffect } from 'preact/hooks'
-import type { ClusterLoad, KeyLoad, LoadRates, NamedLoad, NodeLoad, SlowRequest } from '../../../cluster/load.ts'
+import {
+  type ClusterLoad,
+  type KeyLoad,
+  type LoadRates,
+  type NamedLoad,
+  type NodeLoad,
+  operationTextOf,
+  type SlowRequest,
+} from '../../../cluster/load.ts'
 import { getJson } from '../../api.ts'
 import { Meter } from '../../components/meter.tsx'
 import { Notice } from '../../components/notice.tsx'
@@ -61,7 +69,7 @@ const slowColumns: readonly Column<SlowRequest>[] = [
   { title: 'Took', isRight: true, cell: ({ durationMs }) => formatLatency(durationMs) },
   { title: 'Waited for', cell: ({ waitedFor }) => waitedFor },
   { title: 'User', cell: ({ user }) => user ?? unknown },
-  { title: 'Operation', cell: ({ operation }) => operation },
+  { title: 'Operation', cell: operationTextOf },
   { title: 'Size', isRight: true, cell: ({ bytes }) => formatBytes(bytes) },
   { title: 'Bucket', cell: ({ bucket }) => bucket },
   { title: 'Key', cell: keyCell },

@@ -49,9 +49,12 @@ export async function* pagesOf(
 ): AsyncGenerator<Page> {
   const bucket = findBucket(client, database)
   if (bucket === undefined) return
+  client.recorded.list ??= { prefix: first.prefix, skippedKeys: 0 }
+  const recorded = client.recorded.list
   for (let options = first; ; ) {
     const page = await client.server.services.list(client.user ?? '', bucket, options)
     checkStillAllowed(client, role, database)
+    recorded.skippedKeys += page.skippedKeys ?? 0
     const next = page.cursor && positionIn(page.cursor)
     yield { bucket, keys: page.keys, next }
     if (next === undefined) return

@@ -23,7 +23,9 @@ function replyOf(entry: SlowLogEntry): Reply {
   const { id, atMs, durationMs, operation, key64, keyBytes = 0, client, user, bucket, bytes, cause, replica } = entry
   const start = Buffer.from(key64 ?? '', 'base64url').toString('latin1')
   const key = keyBytes > start.length ? `${start}... (${keyBytes - start.length} more bytes)` : start
-  const facts = Object.entries({ user, bucket, bytes, cause, replica }).filter(([, value]) => value !== undefined)
+  const facts = Object.entries({ user, bucket, bytes, cause, replica, skipped: entry.skippedKeys }).filter(
+    ([, value]) => value !== undefined,
+  )
   return [
     id,
     Math.floor(atMs / 1000),
