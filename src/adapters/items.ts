@@ -100,7 +100,7 @@ export class Items {
 
   /** Deletes the keys that begin with `start`. */
   async clear(start: string): Promise<void> {
-    if (this.#keys.isExactPrefix(start)) await this.#bucket.clear(this.#rangeOf(start))
+    if (this.#keys.isExactPrefix(start)) await this.#keys.clear(this.#keys.storedPrefix(start))
     else await this.deleteMany(await this.keys(start))
   }
 

@@ -59,6 +59,19 @@ export class KeySpace {
     this.limits = limits
   }
 
+  /** Deletes the keys with a stored prefix. Unlike in `Bucket.clear`, each step has the whole time limit. */
+  async clear(prefix: string): Promise<void> {
+    const { bucket, limits } = this
+    let cursor: string | undefined
+    do {
+      const page = await bucket.listPage({ ...limits, prefix, cursor, values: false })
+      if (page.entries.length === 0) return
+      const deletes = page.entries.map(({ keyBytes }) => ({ op: 'delete', key: keyBytes }) as const)
+      for (const { error } of await bucket.batch(deletes, limits)) if (error !== undefined) throw error
+      cursor = page.cursor
+    } while (cursor !== undefined)
+  }
+
   /** Returns the key in the store for a key of the application. */
   storedKey(key: string): string {
     // The key generators of rate limiters also return numbers and undefined.

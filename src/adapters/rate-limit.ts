@@ -72,7 +72,7 @@ export function expressRateLimitStore(store: Store, options: AdapterOptions = {}
       await keys.bucket.delete(keys.storedKey(key), keys.limits)
     },
     async resetAll(): Promise<void> {
-      await keys.bucket.clear({ ...keys.limits, prefix: keys.prefix })
+      await keys.clear(keys.prefix)
     },
   }
 }

@@ -531,7 +531,8 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
 
   /**
    * Deletes all keys with a prefix, or with `all: true` every key, and returns their number. It is not
-   * atomic: a key that is written meanwhile may stay. The time limit applies to each 1,000 keys.
+   * atomic: a key that is written meanwhile may stay. `timeoutMs` limits the whole call. Without it,
+   * each request has the default limit, and the call runs as long as it advances.
    */
   clear(options: ClearOptions): Promise<number>
 
@@ -662,7 +663,8 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
 
   /**
    * Yields all keys with a prefix. If it has a whole tag, such as `{user:42}`, they are sorted by
-   * their bytes. Otherwise they are in no particular order. The time limit applies to each page.
+   * their bytes. Otherwise they are in no particular order. `timeoutMs` limits each wait for the next
+   * key. Without it, each request has the default limit.
    */
   list(options: ListOptions & { readonly values: false }): AsyncGenerator<ListedKey, void, undefined>
   list(options?: ListOptions): AsyncGenerator<ListedEntry<Content>, void, undefined>
@@ -670,7 +672,8 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
   /**
    * Returns one page of a list, with at most `limit` keys, and never more than 1,000. Only a missing
    * cursor marks the end: a page may be shorter. A cursor fails with BAD_CURSOR if it was changed, or
-   * belongs to another bucket, prefix, range or `values`.
+   * belongs to another bucket, prefix, range or `values`. When the time limit ends, it returns the
+   * keys that it has, or fails with TIMEOUT if it has none.
    */
   listPage(options: ListPageOptions & { readonly values: false }): Promise<EntryPage<ListedKey>>
   listPage(options?: ListPageOptions): Promise<EntryPage<ListedEntry<Content>>>
