@@ -68,7 +68,7 @@ export const Limits = {
    * piece. It then sees the partition as of one moment.
    */
   listWholeKeysMax: 1000,
-  /** List pages that a cluster member assembles at once. Further ones get 503 OVERLOADED. */
+  /** List pages that a cluster member assembles at once. Further ones wait. */
   listsPendingMax: 32,
   timeoutMsDefault: 5_000,
   timeoutMsMax: 600_000,
@@ -320,14 +320,11 @@ export const StorageLimits = {
 export const ThreadLimits = {
   /** Shards of one node. */
   shardsMax: 64,
-  /**
-   * Requests of one thread that can wait for shards. Further ones get 503 OVERLOADED with outcome
-   * none.
-   */
+  /** Requests that one thread runs for its clients, and that a member coordinates. Further ones wait. */
   pendingRequestsMax: 8192,
   /**
    * Maximum size of the keys, values and version sets in requests that a cluster member
-   * coordinates. Requests beyond it get 503 OVERLOADED with outcome none. It equals
+   * coordinates. As much again may wait, and further ones get 503 OVERLOADED. It equals
    * `queueBytesAllMax` in transport/peer-transport.ts, because most of this data waits for peers.
    */
   pendingBytesMax: 256 * MiB,
@@ -425,12 +422,12 @@ export const ConnectionLimits = {
   connectionBuffersBytesMin: 48 * MiB,
   /**
    * Share of the memory budget for request bodies. All threads divide it, and a body that does not
-   * fit in its thread's part gets 503 OVERLOADED. See `httpBytesMax`.
+   * fit in its thread's part waits in its socket. See `httpBytesMax`.
    */
   requestBodiesShare: 1 / 8,
   /**
    * Share of the memory budget for responses that wait for slow clients. A read that does not fit
-   * gets 503 OVERLOADED.
+   * waits.
    */
   responsesWaitingShare: 1 / 8,
   /**

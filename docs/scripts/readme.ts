@@ -257,7 +257,7 @@ const limitTexts: { readonly [Name in LimitName]?: string } = {
   listLimitDefault: 'Keys per page of a list, unless `limit` says otherwise',
   listLimitMax: 'Highest `limit` of a list. Above it: `BAD_REQUEST`',
   listWholeKeysMax: 'Keys per partition that a streamed list of a single node shows as of one moment',
-  listsPendingMax: 'Pages of lists that a member of a cluster prepares at a time. Above it: `OVERLOADED`',
+  listsPendingMax: 'Pages of lists that a member of a cluster prepares at a time. Further ones wait',
   timeoutMsDefault: 'Time limit of a request that sets none. After it: `TIMEOUT`',
   timeoutMsMax: 'Highest time limit. Above it: `BAD_TIMEOUT`',
   callWaitMsMax:
@@ -265,9 +265,8 @@ const limitTexts: { readonly [Name in LimitName]?: string } = {
   waitingCallsBytesMax: 'Calls that wait in one store or client, at 1 KiB each plus their data. Above it: `OVERLOADED`',
   arenaBytesMax: 'Memory for the records of one shard',
   shardsMax: 'Shards of a node. Above it: `BAD_CONFIG`',
-  pendingRequestsMax:
-    'Requests of one thread that wait for shards. Above it: `OVERLOADED`. Pipelined requests wait instead',
-  pendingBytesMax: 'Size of all unfinished requests that a member of a cluster coordinates. Above it: `OVERLOADED`',
+  pendingRequestsMax: 'Requests that a thread runs, and that a member coordinates. Further ones wait',
+  pendingBytesMax: 'Size of all unfinished requests that a member of a cluster coordinates. As much again may wait',
   jobMemoryShare:
     'Share of `--memory` that the compaction of one partition may need. Above it, the status reports `partitionLarge`',
   tableIndexShare:
@@ -307,8 +306,9 @@ const limitTexts: { readonly [Name in LimitName]?: string } = {
   connectionBuffersShare:
     'Share of `--memory` for unparsed input and small unsent responses. Above it, a connection is closed',
   connectionBuffersBytesMin: 'Lower bound of that memory for each thread',
-  requestBodiesShare: 'Share of `--memory` for request bodies, in addition to the data. Above it: `OVERLOADED`',
-  responsesWaitingShare: 'Share of `--memory` for responses that slow clients have not read. Above it: `OVERLOADED`',
+  requestBodiesShare:
+    'Share of `--memory` for request bodies, in addition to the data. Further ones wait in their sockets',
+  responsesWaitingShare: 'Share of `--memory` for responses that slow clients have not read. Further large reads wait',
   targetCharactersMax: 'Length of the path and query of a request. Above it: `URI_TOO_LONG`',
   headerBytesMax: 'Size of the request line and headers. Above it: `HEADERS_TOO_LARGE`',
   passwordCharactersMin: 'Shortest password, in characters. Below it: `BAD_USER`',

@@ -6,7 +6,7 @@
  *      0 u8 FrameKind   1 u8 level (bits 0-3) and durability (bits 4-5)   2 u16 slot   4 u32 id
  *      8 u32 bucketId   12 u32 keyHash   16 u32 bytesMax   20 u32 keyBytes (bits 0-11) and RequestFlag
  *     24 u32 bodyBytes   28 i32 deadline   32 u32 user   36 i32 began   40 u64 term
- *     48 u32 minEpoch   52 u32 settingsHash   56 u16 silent   58 u16 stepKind
+ *     48 u32 minEpoch   52 u32 settingsHash   56 u16 silent   58 u8 stepKind   59 u8 allowance
  *     60 key padded | body padded
  *
  * Each field has one meaning, which its accessor describes. A service ignores the fields that it
@@ -238,6 +238,18 @@ export class RequestFrame extends Frame {
     return timeNear(this.deadline, nowMs)
   }
 
+  /**
+   * Read: the size of the largest record that the response may have, or 0 for any size
+   * (replication/router/read-memory.ts). It is rounded up to a power of two, whose exponent is stored.
+   */
+  get allowance(): number {
+    return (1 << this.u8[this.start + 59]!) & ~1
+  }
+
+  set allowance(bytes: number) {
+    this.u8[this.start + 59] = bytes === 0 ? 0 : 32 - Math.clz32(bytes - 1)
+  }
+
   /** A hash of the user's name, or 0 (shard/backlog.ts). */
   get user(): number {
     return this.i32[(this.start >>> 2) + 8]!
@@ -265,16 +277,16 @@ export class RequestFrame extends Frame {
   }
 
   set silent(mask: number) {
-    this.i32[(this.start >>> 2) + 14] = (mask & 0xffff) | (this.stepKind << 16)
+    this.i32[(this.start >>> 2) + 14] = (mask & 0xffff) | (this.i32[(this.start >>> 2) + 14]! & ~0xffff)
   }
 
   /** Step: what it does (buckets/strong/apply.ts: StepKind). */
   get stepKind(): number {
-    return this.i32[(this.start >>> 2) + 14]! >>> 16
+    return this.u8[this.start + 58]!
   }
 
   set stepKind(kind: number) {
-    this.i32[(this.start >>> 2) + 14] = this.silent | (kind << 16)
+    this.u8[this.start + 58] = kind
   }
 
   /**
@@ -346,6 +358,7 @@ export class RequestFrame extends Frame {
     copyWords(from.i32, from.start >>> 2, this.i32, 0, headBytes >>> 2)
     this.kind = kind
     this.flags = flags
+    this.allowance = 0
     return this.#setBodyBytes(bodyBytes)
   }
 

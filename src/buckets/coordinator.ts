@@ -1,12 +1,12 @@
 /**
- * Admits the requests that this node received from its clients. It checks that the node has
- * capacity for a request, and passes it to the coordinator for its kind of bucket (kind.ts), which
+ * Admits the requests that this node received from its clients. A request waits until the node has
+ * capacity for it, and then goes to the coordinator for its kind of bucket (kind.ts), which
  * runs it on the replicas of its key. A cluster member has one `Coordinator`, on its node thread.
  *
  * The class has no thread: the caller submits requests, and drives them with `tick`.
  */
 import { ByteBudget } from '../base/byte-budget.ts'
-import { SunwiseError } from '../base/errors.ts'
+import type { SunwiseError } from '../base/errors.ts'
 import { FrameKind } from '../batch/frame.ts'
 import { KeyRecord } from '../batch/key-record.ts'
 import { OperationPool } from '../batch/operation.ts'
@@ -24,12 +24,22 @@ import { ResponseTimes } from '../replication/response-times.ts'
 import { SiteLinks } from '../replication/site-links.ts'
 import { ActorRegistry } from '../versions/actor-registry.ts'
 import { availableCoordinator } from './available/coordinator.ts'
+import { CoordinatorQueue, hasCapacity, smallFrameBytesMax, tooManyRequests } from './coordinator-queue.ts'
 import { type BucketCoordinator, type ByKind, forKind } from './kind.ts'
 import { mergingCoordinator } from './merging/coordinator.ts'
 import { type StrongCoordinator, type StrongOptions, strongCoordinator } from './strong/coordinator.ts'
 
-const overloaded = (what: string, why: string): SunwiseError =>
-  new SunwiseError('OVERLOADED', `Cannot accept ${what}: ${why}; try again`, { outcome: 'none' })
+/** Up to which multiple of the budget each kind of request may start. */
+const Share = {
+  /** Requests that need another site could pile up behind a slow link, and delay all others. */
+  far: 1 / 2,
+  near: 1,
+  /**
+   * Requests that a coordinator has admitted, and passed on. Without a reserve for them, nodes that
+   * are full of requests for each other would deadlock.
+   */
+  forwarded: 3 / 2,
+} as const
 
 export class Coordinator implements Service {
   readonly kinds: ByKind<BucketCoordinator> & { readonly strong: StrongCoordinator }
@@ -40,6 +50,8 @@ export class Coordinator implements Service {
   readonly relays: Relays
   readonly parts: CoordinatorParts
   readonly #pools: { tick(nowMs: number): void }[] = []
+  readonly #near: CoordinatorQueue
+  readonly #far: CoordinatorQueue
 
   constructor(options: CoordinatorOptions & StrongOptions) {
     const actors = new ActorRegistry()
@@ -54,7 +66,7 @@ export class Coordinator implements Service {
       replicaWaits: new ReplicaWaits(),
       settledReads: noSettlements(),
       siteLinks: this.siteLinks,
-      refusal: (bytes) => this.#refusal(bytes),
+      refusal: (bytes) => (hasCapacity(budget, bytes, Share.forwarded) ? undefined : tooManyRequests()),
       poolOf: (create, own = budget) => {
         const pool = new OperationPool(create, own)
         this.#pools.push(pool)
@@ -62,6 +74,8 @@ export class Coordinator implements Service {
       },
     }
     this.parts = parts
+    this.#near = new CoordinatorQueue(parts, Share.near)
+    this.#far = new CoordinatorQueue(parts, Share.far)
     this.relays = new Relays(parts)
     this.kinds = {
       available: availableCoordinator(parts),
@@ -72,7 +86,12 @@ export class Coordinator implements Service {
 
   /** Number of unfinished requests, including completed writes that still wait for replicas. */
   get pendingCount(): number {
-    return this.parts.budget.requests
+    return this.parts.budget.requests + this.waitingCount
+  }
+
+  /** Number of requests that wait for capacity. */
+  get waitingCount(): number {
+    return this.#near.size + this.#far.size
   }
 
   /**
@@ -92,11 +111,15 @@ export class Coordinator implements Service {
     if (bucket === undefined) return handler.onResult(bucketNotHere(frame.bucketId, true), token)
     const coordinator = forKind<BucketCoordinator>(bucket, this.kinds)
     const service = coordinator.serviceOf(frame)
-    const problem =
-      this.#checkLevel(frame, bucket) ?? this.#refusal(frame.bytes) ?? this.#farRefusal(frame, coordinator)
-    if (problem !== undefined) handler.onResult(problem, token)
-    else if (service === undefined) handler.onResult(bucketsChanged(), token)
-    else service.submit(frame, handler, token)
+    const problem = this.#checkLevel(frame, bucket)
+    if (problem !== undefined || service === undefined) return handler.onResult(problem ?? bucketsChanged(), token)
+    // Most requests would start at once in either queue, so their route need not be looked up.
+    const isPlain = frame.bytes <= smallFrameBytesMax && this.waitingCount === 0
+    if (isPlain && hasCapacity(this.parts.budget, frame.bytes, Share.far)) return service.submit(frame, handler, token)
+    // Both are bit masks of replicas: those that a write goes to, and those in this site.
+    const { writers, near } = this.parts.routes.of(frame.partition, coordinator.scopeOf(frame.level))
+    const queue = (writers & ~near) === 0 ? this.#near : this.#far
+    queue.submit(service, frame, handler, token)
   }
 
   /** Checks a level against the number of replicas that the key has now. */
@@ -115,36 +138,13 @@ export class Coordinator implements Service {
     return checkLevel(level, replicationFactor, replicas, isRead ? 'r' : 'w')
   }
 
-  /**
-   * Returns OVERLOADED if the node has no capacity for a new request of `bytes`. Requests in
-   * progress are never refused, although they may grow, for example by the records of replicas.
-   */
-  #refusal(bytes: number): SunwiseError | undefined {
-    const { budget } = this.parts
-    if (budget.requests >= ThreadLimits.pendingRequestsMax)
-      return overloaded('the request', `${ThreadLimits.pendingRequestsMax} requests are already in progress`)
-    if (budget.admits(bytes)) return undefined
-    return overloaded('the request', `pending requests already use ${budget.bytes} of ${budget.bytesMax} bytes`)
-  }
-
-  /**
-   * Refuses a request that needs another site once half of the budget is used. Otherwise such
-   * requests could pile up behind a slow link, and make requests within this site fail too.
-   */
-  #farRefusal(frame: RequestFrame, coordinator: BucketCoordinator): SunwiseError | undefined {
-    const { budget, routes } = this.parts
-    if (2 * budget.requests < ThreadLimits.pendingRequestsMax && 2 * budget.bytes < budget.bytesMax) return undefined
-    // Both are bit masks of replicas: those that a write goes to, and those in this site.
-    const { writers, near } = routes.of(frame.partition, coordinator.scopeOf(frame.level))
-    if ((writers & ~near) === 0) return undefined
-    return overloaded('a request that needs another site', `${budget.requests} requests are in progress`)
-  }
-
-  /** Handles deadlines, retries and hedges. */
+  /** Handles deadlines, retries and hedges, and starts waiting requests. */
   tick(): void {
     const nowMs = this.parts.pauses.poll()
     for (const pool of this.#pools) pool.tick(nowMs)
     for (const kind of Object.values(this.kinds)) kind.tick?.(nowMs)
     this.siteLinks.tick(nowMs)
+    this.#far.tick()
+    this.#near.tick()
   }
 }

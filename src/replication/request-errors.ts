@@ -151,3 +151,22 @@ const replicaErrors: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
 export function concernsOneReplica(failure: { readonly code: ErrorCode }): boolean {
   return replicaErrors.has(failure.code) || isTransient(failure)
 }
+
+/** Returns the error of a request whose time has ended while it waited for `what`. */
+export function waitedTooLong(what: string): SunwiseError {
+  const message = `The request waited for ${what} until its time ended; try again, or send fewer at once`
+  return new SunwiseError('OVERLOADED', message, { outcome: 'none' })
+}
+
+/** Tells a router that a record of `bytes` exceeds the allowance of its read (router/read-memory.ts). */
+export function exceedsAllowance(bytes: number): SunwiseError {
+  return new SunwiseError('RESPONSE_LIMIT', 'The record is larger than the read allows', {
+    extra: { recordBytes: bytes },
+  })
+}
+
+/** Returns the size in an error of `exceedsAllowance`, or 0 for any other error. */
+export function recordBytesIn({ extra }: SunwiseError): number {
+  const bytes = extra?.['recordBytes']
+  return typeof bytes === 'number' ? bytes >>> 0 : 0
+}

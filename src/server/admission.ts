@@ -9,12 +9,14 @@
  * client may send requests right behind its login, and one socket read can return 64 KiB.
  *
  * **After its login**, a connection counts towards its user's share of the thread's connections,
- * memory and running requests (shared-budget.ts).
+ * memory and running requests (shared-budget.ts). Beyond that share, its requests wait.
  */
 import type { Socket } from 'node:net'
 import { SunwiseError } from '../base/errors.ts'
 import { anonymous } from '../cluster/topology/requester.ts'
 import { ConnectionLimits, ThreadLimits } from '../config.ts'
+import { BodyBudget } from './body-memory.ts'
+import { FairQueue } from './fair-queue.ts'
 import { Reservation, SharedBudget } from './shared-budget.ts'
 
 /** Buffers up to this size are included in `connectionBytes`, and are not counted separately. */
@@ -29,14 +31,12 @@ export const tooManyConnections = new SunwiseError(
   'This user has too many connections to the node; close some, or use another node',
   { outcome: 'none' },
 )
-export const tooManyRequests = new SunwiseError('OVERLOADED', 'Too many requests are in progress; try again', {
-  outcome: 'none',
-})
 
 /**
  * Returns whether a connection that already has running requests may start `count` more. If not, it
  * waits for its own requests to finish. This keeps a quarter of `Admission.requests` free, so that
- * a few long pipelines cannot cause OVERLOADED for clients that send one request at a time.
+ * a few long pipelines cannot delay the clients that send one request at a time. A connection's only
+ * request for a key always starts, because the number of connections limits those.
  */
 export function mayPipeline(requests: SharedBudget, user: string | undefined, count = 1): boolean {
   return requests.fits(user ?? anonymous.name, count + requests.max / 4)
@@ -47,11 +47,11 @@ export type AdmissionLimits = {
   readonly connectionsMax: number
   /** Maximum bytes of unparsed input and unsent output of all connections that have logged in. */
   readonly bufferBytesMax: number
-  /** Maximum bytes of all request bodies in memory. A body that does not fit gets OVERLOADED. */
+  /** Maximum bytes of all request bodies in memory. A body that does not fit waits. */
   readonly pendingBodyBytesMax: number
   /**
    * Maximum bytes of responses that clients have not received yet, summed over all connections.
-   * Small responses do not count. A read that does not fit gets OVERLOADED. One response is always
+   * Small responses do not count. A read that does not fit waits. One response is always
    * allowed, whatever its size.
    */
   readonly pendingResponseBytesMax: number
@@ -71,19 +71,33 @@ export class Admission {
   readonly connections: SharedBudget
   readonly buffers: SharedBudget
   /** Request bodies, large commands and transactions in memory. */
-  readonly bodies: SharedBudget
+  readonly bodies: BodyBudget
   /** Finished responses that clients have not received yet. */
   readonly responses: SharedBudget
   /** Requests that have started and have no response yet. */
-  readonly requests = new SharedBudget(ThreadLimits.pendingRequestsMax)
+  readonly requests = new SharedBudget(ThreadLimits.pendingRequestsMax, () => this.requestQueue.retry())
+  /** The requests that wait for a part of `responses`, and of `requests`. */
+  readonly responseQueue = new FairQueue()
+  readonly requestQueue = new FairQueue()
   readonly unauthenticated = new UnauthenticatedConnections()
 
   constructor(options: AdmissionOptions) {
     this.options = options
     this.connections = new SharedBudget(Math.min(options.limits.connectionsMax, options.descriptorsMax))
-    this.bodies = new SharedBudget(options.limits.pendingBodyBytesMax)
-    this.responses = new SharedBudget(options.limits.pendingResponseBytesMax)
+    this.bodies = new BodyBudget(options.limits.pendingBodyBytesMax)
+    this.responses = new SharedBudget(options.limits.pendingResponseBytesMax, () => this.responseQueue.retry())
     this.buffers = new SharedBudget(options.limits.bufferBytesMax)
+  }
+
+  /**
+   * Returns whether there is memory for a large response. One that `isEarly` cannot be sent before an
+   * earlier response of its connection. If such responses could fill the budget, the earlier ones would
+   * wait for memory forever.
+   */
+  admitsResponse(user: string, bytes: number, isEarly: boolean): boolean {
+    const { responses } = this
+    const half = responses.max / 2
+    return isEarly ? responses.fits(user, bytes + half) : responses.admits(user, Math.min(bytes, half))
   }
 
   /**

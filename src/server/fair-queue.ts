@@ -5,10 +5,11 @@
  * Bob's first task starts at once. When one of Alice's ends while Carol also waits, Carol goes
  * next, because free capacity goes to the user with the fewest running tasks. Among equals it goes
  * to the user that has waited longest. The tasks of one user start in order.
+ *
+ * The queue needs no bound, because each connection has few tasks, and they leave when it closes.
  */
-import type { SunwiseError } from '../base/errors.ts'
 import { ConnectionLimits } from '../config.ts'
-import { tooManyRequests } from './admission.ts'
+import { waitedTooLong } from '../replication/request-errors.ts'
 import { SharedBudget } from './shared-budget.ts'
 
 export type FairQueueOptions = {
@@ -19,31 +20,35 @@ export type FairQueueOptions = {
    * of the capacity.
    */
   readonly userCapacity?: number
-  /** Maximum number of waiting tasks. Users share it like any `SharedBudget`. Default: infinite. */
-  readonly waitingMax?: number
-  /** The error of a task that cannot wait, or has waited too long. Default: `tooManyRequests`. */
-  readonly refusal?: SunwiseError
 }
 
 /**
- * Other resources that a task holds while it runs, such as memory. `tryReserve` may fail only while
- * other tasks of the queue are running. The queue retries when one of them ends, so a task that
- * fails to reserve in an idle queue would not be started.
+ * Other resources that a task holds while it runs, such as memory. The queue retries `tryReserve` when
+ * one of its tasks ends. If something else frees the resources, it must call `retry`.
  */
-export type Resources = { tryReserve(): boolean; release(): void }
+export type Resources = { tryReserve(): boolean; release?(): void }
+
+export type WaitOptions = {
+  /** Default: infinite. */
+  readonly waitMs?: number
+  readonly resources?: Resources
+  /** Ends the wait early. */
+  readonly signal?: AbortSignal
+}
+
+const refusal = waitedTooLong('other requests, or for slow clients,')
 
 type Waiting = { readonly resources: Resources | undefined; readonly start: () => void }
 
 export class FairQueue {
   readonly #options: FairQueueOptions
   readonly #running = new SharedBudget(Infinity)
-  readonly #waitingCounts: SharedBudget
+  #isRetryPending = false
   /** The waiting tasks of each user that has any. The user that has waited longest is first. */
   readonly #waiting = new Map<string, Waiting[]>()
 
-  constructor(options: FairQueueOptions) {
+  constructor(options: FairQueueOptions = {}) {
     this.#options = options
-    this.#waitingCounts = new SharedBudget(options.waitingMax ?? Infinity)
   }
 
   /** Returns whether one more task of this user may run. */
@@ -52,22 +57,35 @@ export class FairQueue {
     return this.#running.used < capacity && this.#running.heldBy(user) < userCapacity
   }
 
-  /**
-   * Calls `task`, at once or in its turn. Rejects with the refusal if it has not started after
-   * `waitMs`.
-   */
-  async run<Result>(
-    user: string,
-    task: () => Promise<Result>,
-    waitMs?: number,
-    resources?: Resources,
-  ): Promise<Result> {
-    if (this.#waiting.has(user) || !this.#tryStart(user, resources)) await this.#wait(user, waitMs, resources)
+  hasWaiting(user: string): boolean {
+    return this.#waiting.has(user)
+  }
+
+  /** Starts the tasks whose resources have become free, but only after the caller has returned. */
+  retry(): void {
+    if (this.#waiting.size === 0 || this.#isRetryPending) return
+    this.#isRetryPending = true
+    queueMicrotask(() => {
+      this.#isRetryPending = false
+      this.#startWaiting()
+    })
+  }
+
+  /** Like `run`, for a caller that releases the resources itself. */
+  reserve(user: string, tryReserve: () => boolean, waitMs: number, signal: AbortSignal): Promise<void> {
+    return this.run(user, async () => {}, { waitMs, signal, resources: { tryReserve } })
+  }
+
+  /** Calls `task`, at once or in its turn. Rejects with OVERLOADED if the wait ends before that. */
+  async run<Result>(user: string, task: () => Promise<Result>, options: WaitOptions = {}): Promise<Result> {
+    const { resources, signal } = options
+    if (signal?.aborted === true) throw refusal
+    if (this.#waiting.has(user) || !this.#tryStart(user, resources)) await this.#wait(user, options)
     try {
       return await task()
     } finally {
       this.#running.release(user, 1)
-      resources?.release()
+      resources?.release?.()
       this.#startWaiting()
     }
   }
@@ -78,23 +96,26 @@ export class FairQueue {
     return mayStart
   }
 
-  #wait(user: string, waitMs: number | undefined, resources: Resources | undefined): Promise<void> {
-    const { refusal = tooManyRequests } = this.#options
-    if (!this.#waitingCounts.fits(user, 1)) throw refusal
+  #wait(user: string, { waitMs, resources, signal }: WaitOptions): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
-    const waiting = { resources, start: resolve }
+    const end = (settle: () => void): void => {
+      clearTimeout(timer)
+      signal?.removeEventListener('abort', refuse)
+      this.#remove(user, waiting)
+      settle()
+    }
+    const refuse = (): void => {
+      end(() => reject(refusal))
+      // The removed task may have blocked a later one that needs fewer resources.
+      this.retry()
+    }
+    const waiting = { resources, start: () => end(resolve) }
+    const timer = waitMs === undefined ? undefined : setTimeout(refuse, Math.max(0, waitMs))
+    signal?.addEventListener('abort', refuse)
     const queue = this.#waiting.get(user) ?? []
     queue.push(waiting)
     this.#waiting.set(user, queue)
-    this.#waitingCounts.reserve(user, 1)
-    if (waitMs === undefined) return promise
-    const timer = setTimeout(() => {
-      this.#remove(user, waiting)
-      reject(refusal)
-      // The removed task may have blocked a later one that needs fewer resources.
-      this.#startWaiting()
-    }, waitMs)
-    return promise.then(() => clearTimeout(timer))
+    return promise
   }
 
   #startWaiting(): void {
@@ -102,8 +123,7 @@ export class FairQueue {
       const byRunning = [...this.#waiting].sort(([a], [b]) => this.#running.heldBy(a) - this.#running.heldBy(b))
       const next = byRunning.find(([user, [first]]) => this.#tryStart(user, first!.resources))
       if (next === undefined) return
-      const [user, [first]] = next
-      this.#remove(user, first!)
+      const [, [first]] = next
       first!.start()
     }
   }
@@ -112,7 +132,6 @@ export class FairQueue {
   #remove(user: string, waiting: Waiting): void {
     const queue = this.#waiting.get(user)!
     queue.splice(queue.indexOf(waiting), 1)
-    this.#waitingCounts.release(user, 1)
     this.#waiting.delete(user)
     if (queue.length > 0) this.#waiting.set(user, queue)
   }

@@ -53,6 +53,8 @@ export abstract class PipelinedRequest {
   later: this | undefined = undefined
   /** Holds the reply while earlier requests are unfinished. */
   reply: Output | undefined = undefined
+  /** Called once all earlier requests have their replies. */
+  onFirst: (() => void) | undefined = undefined
 
   /**
    * Starts the request. It must lead to one call of `finish`, possibly at once. It is also called

@@ -75,6 +75,19 @@ export class ReplyQueue<Request extends PipelinedRequest> {
     return request.reply
   }
 
+  /**
+   * Resolves once a request is the oldest. Call this after its reply of `bytes` was dropped for lack of
+   * memory. If it waited for memory any earlier, it could block the requests before it.
+   */
+  async untilFirst(request: Request, bytes: number): Promise<void> {
+    this.#expectedBytes = Math.max(bytes, this.#expectedBytes)
+    if (request === this.first) return
+    const { promise, resolve } = Promise.withResolvers<void>()
+    request.onFirst = resolve
+    await promise
+    request.onFirst = undefined
+  }
+
   /** Counts the reply that was just encoded. Returns whether it is large. */
   finish(request: Request): boolean {
     const bytes = request === this.first ? this.#output.length - this.#replyStart : (request.reply?.length ?? 0)
@@ -103,6 +116,7 @@ export class ReplyQueue<Request extends PipelinedRequest> {
     }
     this.first = request.next
     if (this.first === undefined) this.last = undefined
+    else this.first.onFirst?.()
     request.next = undefined
     this.#depth--
     return request

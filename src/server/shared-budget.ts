@@ -30,9 +30,11 @@ export class SharedBudget {
    */
   #latestUser: string | undefined
   #latest = { amount: 0 }
+  readonly #onRelease: (() => void) | undefined
 
-  constructor(max: number) {
+  constructor(max: number, onRelease?: () => void) {
     this.max = max
+    this.#onRelease = onRelease
   }
 
   /** The amount that all users hold together. */
@@ -71,6 +73,7 @@ export class SharedBudget {
     assert(amount <= held.amount, 'A user must not release more than it has reserved')
     held.amount -= amount
     this.#used -= amount
+    this.#onRelease?.()
   }
 
   #entryOf(user: string): { amount: number } {
@@ -87,7 +90,7 @@ export class SharedBudget {
 }
 
 /**
- * The part of a budget that one connection or transaction holds. If the connection's user changes,
+ * The part of a budget that one connection or request holds. If the connection's user changes,
  * the next `resize` moves the amount to the new user.
  */
 export class Reservation {
@@ -111,11 +114,16 @@ export class Reservation {
     const own = user === this.#user ? this.#amount : 0
     if (amount === own && user === this.#user) return true
     if (amount > own && !this.#budget.admits(user, amount - own, own)) return false
+    this.set(user, amount)
+    return true
+  }
+
+  /** Changes the amount, even beyond the user's share. */
+  set(user: string, amount: number): void {
     this.release()
     this.#budget.reserve(user, amount)
     this.#user = user
     this.#amount = amount
-    return true
   }
 
   release(): void {

@@ -20,9 +20,10 @@ import type { ShardClock, ShardResponses } from './shard-responses.ts'
 /**
  * Why a request was not applied. `block`: a table block must be read first. `space`: the store has
  * no space for the record (see `ShardStore.refusal`). `actor`: the node must take a new actor
- * first. An error: the request has failed. Undefined: it was applied.
+ * first. `sync`: too many records wait for the disk. An error: the request has failed.
+ * Undefined: it was applied.
  */
-export type BlockReason = 'block' | 'space' | 'actor' | SunwiseError | undefined
+export type BlockReason = 'block' | 'space' | 'sync' | 'actor' | SunwiseError | undefined
 
 /** Applies the requests that assign dots, for one kind of bucket. */
 export type Applier = {

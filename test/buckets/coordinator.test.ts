@@ -2,8 +2,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { FrameKind } from '../../src/batch/frame.ts'
+import { writeWindowBytes } from '../../src/buckets/coordinator-queue.ts'
 import { Limits, ThreadLimits } from '../../src/config.ts'
-import { suspectWaitMs } from '../../src/replication/quorum.ts'
+import { retryDelayMs, suspectWaitMs } from '../../src/replication/quorum.ts'
 import { decodeMutation } from '../../src/versions/mutation-codec.ts'
 import { usedArrayBufferBytes } from '../support/array-buffers.ts'
 import { bucketOf } from '../support/bucket.ts'
@@ -21,8 +22,11 @@ test('Coordinator limits the bytes of pending writes and releases them afterward
   assert.deepEqual(results.splice(0), ['TIMEOUT none'])
   fixture.assertReleased()
   fixture.put({}, 6000).put({}, 6000)
-  assert.deepEqual([results, writes.nodes], [['OVERLOADED none'], ['a']])
   fixture.put({}, 2900)
+  assert.deepEqual([results, writes.nodes], [[], ['a']], 'The later writes wait in order')
+  assert.deepEqual(fixture.put({}, 2900).results, ['OVERLOADED none'], 'The queue has a bound')
+  writes.respond('a', failure('TIMEOUT'))
+  fixture.tick()
   assert.deepEqual([writes.nodes.length, coordinator.parts.budget.bytes], [2, 6144 + 3072], 'Buffers count in full')
   for (const node of writes.nodes) writes.respond(node, failure('TIMEOUT'))
   fixture.assertReleased()
@@ -31,7 +35,55 @@ test('Coordinator limits the bytes of pending writes and releases them afterward
 test('Coordinator limits the number of pending requests (slow)', () => {
   const fixture = new CoordinatorFixture('a', ThreadLimits.pendingBytesMax)
   for (let count = 0; count <= ThreadLimits.pendingRequestsMax; count++) fixture.get({ r: 1 })
-  assert.deepEqual(fixture.results, ['OVERLOADED none'])
+  assert.deepEqual([fixture.results, fixture.reads.nodes.length], [[], ThreadLimits.pendingRequestsMax])
+})
+
+test('Coordinator: a waiting write never starts once its time is over or its client has gone', () => {
+  const fixture = new CoordinatorFixture()
+  const signal = { aborted: false }
+  fixture.groups = [['a']]
+  fixture.put({}, 20_000).put({ signal }).put({ timeoutMs: 50 }).pass(50)
+  assert.deepEqual(fixture.results.splice(0), ['OVERLOADED none'])
+  signal.aborted = true
+  fixture.writes.respond('a', failure('TIMEOUT'))
+  fixture.tick()
+  assert.deepEqual([fixture.results, fixture.writes.nodes], [['TIMEOUT none', 'ABORTED none'], []])
+  fixture.assertReleased()
+})
+
+test('Coordinator: large writes wait for earlier ones, and small writes of other keys pass them', () => {
+  const fixture = new CoordinatorFixture('a', ThreadLimits.pendingBytesMax)
+  const { writes, router, bucket } = fixture
+  fixture.groups = [['a']]
+  for (let count = 0; count < 20; count++) fixture.put({}, writeWindowBytes / 16)
+  assert.equal(fixture.put().writes.nodes.length, 16)
+  router.mutate(bucket, { op: 'put', key: Buffer.from('other'), value: Buffer.from('v') }, () => {})
+  assert.equal(writes.nodes.length, 17)
+  while (writes.nodes.length > 0) writes.respond('a', failure('TIMEOUT'))
+  assert.equal(fixture.results.length, 21)
+  fixture.assertReleased()
+})
+
+test('Coordinator: a full node still leads the requests of other nodes', () => {
+  const { coordinator } = new CoordinatorFixture().put({}, 9000)
+  assert.equal(coordinator.parts.refusal(4000), undefined)
+  assert.equal(coordinator.parts.refusal(9000)?.code, 'OVERLOADED')
+})
+
+test('Coordinator: a read waits for busy replicas', () => {
+  const fixture = new CoordinatorFixture().get()
+  while (fixture.reads.nodes.length > 0) fixture.reads.respond(fixture.reads.nodes[0]!, failure('OVERLOADED'))
+  fixture.pass(retryDelayMs)
+  assert.deepEqual([fixture.results, fixture.reads.nodes.length > 0], [[], true])
+})
+
+test('Coordinator: a request waits for a busy leader', () => {
+  const fixture = new CoordinatorFixture('elsewhere')
+  fixture.bucket = bucketOf({ consistency: 'strong' })
+  const [leader] = fixture.put().writes.nodes
+  fixture.writes.respond(leader!, failure('OVERLOADED'))
+  fixture.pass(retryDelayMs)
+  assert.deepEqual([fixture.results, fixture.writes.nodes], [[], [leader]])
 })
 
 test('Coordinator refuses a level above the number of replicas that the key has now', () => {
@@ -103,17 +155,16 @@ test('Coordinator: requests for a leader count as pending until they end', () =>
   const { writes, results, coordinator } = fixture
   fixture.bucket = bucketOf({ consistency: 'strong' })
   fixture.put({}, 6000).put({}, 6000)
-  assert.deepEqual(results.splice(0), ['OVERLOADED none'])
   assert.deepEqual(
     writes.waiting.map(({ entry }) => entry.kind),
     [FrameKind.apply],
   )
   fixture.get({ r: 1 })
-  assert.equal(coordinator.pendingCount, 2, 'A small read is still admitted')
+  assert.equal(coordinator.parts.budget.requests, 2, 'A small read is still admitted')
   fixture.clock.advance(Limits.timeoutMsDefault + 1)
   fixture.tick()
   for (const node of writes.nodes) writes.respond(node, failure('TIMEOUT', 'unknown'))
-  assert.deepEqual(results.sort(), ['TIMEOUT none', 'TIMEOUT unknown'])
+  assert.deepEqual(results.sort(), ['OVERLOADED none', 'TIMEOUT none', 'TIMEOUT unknown'])
   fixture.assertReleased()
 })
 

@@ -125,7 +125,7 @@ test('Router: close() fails all pending requests with CLOSED', () => {
   assert.equal(fixture.front.pendingCount, 0)
 })
 
-test('Router: refuses requests with OVERLOADED when its queue or request table is full', () => {
+test('Router: refuses requests with OVERLOADED when its queue is full, but not for their number', () => {
   const fixture = new RouterFixture()
   fixture.isQueueFull = true
   assert.equal(failureOf(put(fixture)), 'OVERLOADED none')
@@ -133,14 +133,7 @@ test('Router: refuses requests with OVERLOADED when its queue or request table i
   assert.equal(failureOf(contendedGet(fixture)), 'OVERLOADED none')
   assert.equal(fixture.front.pendingCount, 0)
   fixture.isQueueFull = false
-  const taken = Array.from({ length: ThreadLimits.pendingRequestsMax }, () => put(fixture))
-  assert.equal(failureOf(put(fixture)), 'OVERLOADED none')
-  assert.equal(failureOf(list(fixture)), 'OVERLOADED none')
-  assert.equal(failureOf(contendedGet(fixture)), 'OVERLOADED none')
-  assert.equal(fixture.sent.length, ThreadLimits.pendingRequestsMax)
-  fixture.respondToWrite(fixture.sent[5]!)
-  assert.equal(taken[5]!.calls, 1)
-  assert.equal(put(fixture).calls, 0, 'There is capacity again')
+  for (let count = 0; count <= ThreadLimits.pendingRequestsMax; count++) assert.equal(put(fixture).calls, 0)
 })
 
 test('Router.get() fails while the shard recovers, and queries the shard for contended keys', () => {

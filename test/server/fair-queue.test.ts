@@ -31,27 +31,38 @@ test('FairQueue: a task that fails frees its place', async () => {
   assert.equal(await queue.run('a', async () => 'next'), 'next')
 })
 
-test('FairQueue: a task is refused if too many wait or it waits too long, and a smaller one then starts', async () => {
-  const queue = new FairQueue({ waitingMax: 2 })
+test('FairQueue: a task is refused if it waits too long, and a smaller one then starts', async () => {
+  const queue = new FairQueue()
   let free = 3
   const run = (size: number, waitMs: number, ended = Promise.resolve()): Promise<void> =>
-    queue.run(anonymous.name, () => ended, waitMs, {
-      tryReserve() {
-        if (size > free) return false
-        free -= size
-        return true
-      },
-      release() {
-        free += size
+    queue.run(anonymous.name, () => ended, {
+      waitMs,
+      resources: {
+        tryReserve() {
+          if (size > free) return false
+          free -= size
+          return true
+        },
+        release() {
+          free += size
+        },
       },
     })
   const first = Promise.withResolvers<void>()
   const [running, large, small] = [run(2, 1, first.promise), run(2, 1), run(1, 60_000)]
-  await assert.rejects(run(1, 60_000), { code: 'OVERLOADED' })
   assert.equal(free, 1, 'The small task waits behind the large one')
   await assert.rejects(large, { code: 'OVERLOADED' })
   await small
   first.resolve()
   await running
   assert.equal(free, 3)
+})
+
+test('A waiting task leaves the queue when its signal aborts', async () => {
+  const queue = new FairQueue()
+  const closing = new AbortController()
+  const waiting = queue.reserve('alice', () => false, 60_000, closing.signal)
+  closing.abort()
+  await assert.rejects(waiting, { code: 'OVERLOADED', outcome: 'none' })
+  assert.equal(queue.hasWaiting('alice'), false)
 })

@@ -40,6 +40,17 @@ test('Shard: a write waits for a slot lock, and follows its commit', () => {
   assert.deepEqual([commit.calls, commit.error, waiting.calls, value()], [1, undefined, 1, 'waiting'])
 })
 
+test('Shard: a transaction waits while too many records wait for the disk', (t) => {
+  const { fixture, begin, value } = heldFixture()
+  t.mock.getter(fixture.shards[0]!.store, 'canAccept', () => true)
+  const full = t.mock.getter(fixture.shards[0]!.store.staged, 'isNearlyFull', () => true)
+  const waiting = begin(put('waiting'), { id: 1, ends: true })
+  assert.equal(waiting.calls, 0)
+  full.mock.restore()
+  fixture.settle()
+  assert.deepEqual([waiting.calls, value()], [1, 'waiting'])
+})
+
 test('Shard: writes that wait for a slot lock are limited, and run when it expires', () => {
   const { clock, fixture, begin, value } = heldFixture()
   const filler = 'x'.repeat(4096)

@@ -150,7 +150,7 @@ export class StrongApplier implements Applier {
     // Refuse a late step of an earlier term, which must not write after the steps of a later one.
     if (term > 0 && term < this.#terms[partition]!) return laterLeader(this.#terms[partition]!)
     this.#terms[partition] = term
-    if (this.#store.staged.isNearlyFull) return new SunwiseError('OVERLOADED', 'Too many writes wait for the disk')
+    if (this.#store.staged.isNearlyFull) return 'sync'
     const blockReason = frame.kind === FrameKind.apply ? this.#applyInPlace() : notInPlace
     if (blockReason !== notInPlace) return blockReason
     const beganMs = clock.monotonicMs()

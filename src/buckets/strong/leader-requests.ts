@@ -268,6 +268,8 @@ class LeaderRequest extends Operation {
     // earlier. The first time, that is no reason to depose the leader.
     const isFirstTimeout = result.code === 'TIMEOUT' && result.outcome === 'none' && this.#timeouts++ === 0
     if ((isClockRefusal || isFirstTimeout) && nowMs < this.#deadlineMs) return this.#send(nowMs)
+    // A busy leader is no reason to fail, or to choose another one.
+    if (result.code === 'OVERLOADED' && result.outcome === 'none') return this.#wait(result, nowMs)
     // If this node has learned a later term, it can ask that term's leader at once. Otherwise the
     // leader is just changing, so wait a moment. A replica that fails for a reason of its own, such
     // as its disk, is passed over, and the next one may depose it.

@@ -26,7 +26,7 @@ export function toStrongGet(frame: RequestFrame): RequestFrame {
   frame.resizeBody(requestBytes(request, noBytes))
   writeRequest(frame.u8, frame.bodyStart, request, noBytes)
   frame.kind = FrameKind.apply
-  frame.flags = frame.level = frame.term = 0
+  frame.flags = frame.level = frame.term = frame.allowance = 0
   return frame
 }
 

@@ -123,10 +123,10 @@ export class StrongRead extends QuorumRead {
 
   /**
    * The read goes to the leader instead of retrying. That path waits for replicas that are starting
-   * or not ready, and follows the topology meanwhile.
+   * or not ready, and follows the topology meanwhile. Only a busy replica is asked again.
    */
-  protected override mayRetry(): boolean {
-    return false
+  protected override mayRetry({ code }: SunwiseError): boolean {
+    return code === 'OVERLOADED'
   }
 
   protected override onTooFew(): void {

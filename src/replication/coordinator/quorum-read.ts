@@ -22,7 +22,7 @@ import { DigestSum, emptyVersionSet, isSameDigest, join, readDigest } from '../.
 import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { bitOf, firstPosition, hasPosition, maskOfPositions, positionsIn, positionsMax } from '../masks.ts'
 import type { PartitionRoute } from '../replica/routes.ts'
-import { isTransientForRead } from '../request-errors.ts'
+import { isTransientForRead, recordBytesIn } from '../request-errors.ts'
 import { QuorumCall } from './quorum-call.ts'
 
 /** The join of the records that a read has collected. */
@@ -145,11 +145,15 @@ export abstract class QuorumRead extends QuorumCall {
   }
 
   protected override mayRetry(failure: SunwiseError): boolean {
-    return isTransientForRead(failure) || super.mayRetry(failure)
+    return isTransientForRead(failure) || failure.code === 'OVERLOADED' || super.mayRetry(failure)
   }
 
   protected override interpret(response: ResponseFrame | SunwiseError, position: number): SunwiseError | undefined {
-    if (!(response instanceof ResponseFrame)) return response
+    if (!(response instanceof ResponseFrame)) {
+      // The router repeats the read once it has memory for the record.
+      if (recordBytesIn(response) > 0) this.finish(response)
+      return response
+    }
     if (hasPosition(this.#compared, position) && response.has(ResponseFlag.same)) return undefined
     if (hasPosition(this.#digestsOnly, position)) {
       if (response.bodyBytes !== 8) return new SunwiseError('INTERNAL', 'Cannot read the digest that a replica sent')
@@ -166,7 +170,7 @@ export abstract class QuorumRead extends QuorumCall {
     this.#digests[2 * position] = sum.low
     this.#digests[2 * position + 1] = sum.high
     this.#records[position] ??= new ResponseFrame()
-    // A record is kept even if it exceeds the memory limit, which only refuses new requests.
+    // A record is kept even if it exceeds the memory limit, which only delays new requests.
     const heldBytes = this.#records[position].capacity
     this.hold(this.#records[position].copy(response).capacity - heldBytes)
     this.#held |= bitOf(position)

@@ -156,12 +156,12 @@ export class PeerBatches {
   }
 
   /**
-   * Leaves out the message and most details, because they may name the files of this node. Three
+   * Leaves out the message and most details, because they may name the files of this node. Four
    * kinds of details stay, because the peer uses them: the higher term behind a refusal, the
-   * counts of a missed quorum, and how late a request is by this node's clock.
+   * counts of a missed quorum, how late a request is by this node's clock, and the size of a record.
    */
   #failureOf({ code, outcome, extra }: SunwiseError): ResponseFrame {
-    const isForPeers = extra !== undefined && ('term' in extra || 'needed' in extra || 'lateMs' in extra)
+    const isForPeers = extra !== undefined && ['term', 'needed', 'lateMs', 'recordBytes'].some((name) => name in extra)
     return this.#failure.createFailure({ code, outcome, extra: isForPeers ? extra : undefined })
   }
 

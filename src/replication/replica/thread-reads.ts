@@ -17,7 +17,7 @@ import type { Allocate } from '../../storage/record.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
 import { blockBufferBytes, type LoadedBlock, noBlocks } from '../../storage/tables/loaded-blocks.ts'
 import { DigestSum } from '../../versions/version-set.ts'
-import { recovering } from '../request-errors.ts'
+import { exceedsAllowance, recovering } from '../request-errors.ts'
 
 /**
  * Memory for the table blocks that one thread is reading for its own requests. At the limit,
@@ -38,7 +38,6 @@ export type ThreadReadsOptions = {
 /** What reads need of `LocalShards`, which describes each member. */
 type ShardAccess = {
   readonly drops: number
-  readonly isFull: boolean
   shardOf(partition: number): number
   readerOf(partition: number): KeyReader
   isResyncing(partition: number): boolean
@@ -146,8 +145,14 @@ export class ThreadReads {
   }
 
   /** Adds this replica's flags and promised term to the response for the record in `#record`. */
-  #complete(result: ResponseFrame, frame: RequestFrame, proof: Dots | undefined, isDurable: boolean): ResponseFrame {
-    const { partition } = frame
+  #complete(
+    result: ResponseFrame,
+    frame: RequestFrame,
+    proof: Dots | undefined,
+    isDurable: boolean,
+  ): ResponseFrame | SunwiseError {
+    const { partition, allowance } = frame
+    if (allowance > 0 && result.bodyBytes > allowance) return exceedsAllowance(result.bodyBytes)
     if (isDurable) result.flags |= ResponseFlag.durable
     if (!frame.has(RequestFlag.inTerm)) return result
     // Read the promise after the record, so that it is at least the one that held when the record
@@ -249,7 +254,7 @@ export class ThreadReads {
   }
 
   #mayLoad({ tables }: KeyReader): boolean {
-    if (tables === undefined || this.#shards.isFull) return false
+    if (tables === undefined) return false
     return this.#loadingBytes + blockBufferBytes(tables.wanted.bytes) <= threadLoadBytesMax
   }
 }

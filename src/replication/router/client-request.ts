@@ -3,7 +3,6 @@
  * Each kind of bucket extends `ClientRequest` to build a request frame, and to turn the response
  * frame into the client's response.
  */
-import type { ByteBudget } from '../../base/byte-budget.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { type Handler, RequestFlag, RequestFrame, type Service } from '../../batch/request-frame.ts'
 import type { ResponseFrame } from '../../batch/response-frame.ts'
@@ -15,6 +14,7 @@ import { checkLevel, levelCodeOf } from '../quorum.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import type { Callback, ClientSignal, ResolvedBucket, WriteRequestOptions } from '../requests.ts'
 import type { Mutations } from './mutations.ts'
+import type { ReadMemory } from './read-memory.ts'
 import type { ResponseBuilder, ResponseBuilderOptions } from './response-builder.ts'
 
 export type RouterServices = ResponseBuilderOptions & {
@@ -33,11 +33,7 @@ export type RouterServices = ResponseBuilderOptions & {
 export type RouterParts = RouterServices & {
   readonly mutations: Mutations
   readonly responses: ResponseBuilder
-  /**
-   * The memory of the records that waiting reads hold. At its limit, the router skips its own read,
-   * and the coordinator reads this node's replica instead.
-   */
-  readonly heldRecords: ByteBudget
+  readonly readMemory: ReadMemory
 }
 
 /**
@@ -140,6 +136,13 @@ export abstract class ClientRequest<Response> implements Handler {
 
   isAborted(): boolean {
     return this.#signal?.aborted === true
+  }
+
+  /** Ends the request without a response, and passes its callback to `next`. */
+  protected handOver(next: (done: Callback<Response>) => void): void {
+    const done = this.#done!
+    this.#done = () => next(done)
+    this.deliver(undefined, undefined)
   }
 
   /** Releases the buffers and references of the subclass. */

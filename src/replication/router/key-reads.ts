@@ -2,9 +2,10 @@
  * Reads a key for a client. If this node is a replica, the thread first reads the record from
  * shared memory. That record is the response if one replica is enough. Otherwise the request
  * carries the record's digest, and the other replicas need only confirm it
- * (../coordinator/quorum-read.ts).
+ * (../coordinator/quorum-read.ts). Reads of large records may wait for memory (read-memory.ts).
  */
 
+import { copyOf } from '../../base/bytes.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { KeyRecord } from '../../batch/key-record.ts'
@@ -15,8 +16,10 @@ import { DigestSum } from '../../versions/version-set.ts'
 import { checkLevel, levelCodeOf } from '../quorum.ts'
 import { epochInRoute, isOneEnough } from '../replica/shared-routing.ts'
 import type { Peeked } from '../replica/thread-reads.ts'
+import { recordBytesIn, waitedTooLong } from '../request-errors.ts'
 import type { Callback, QuorumLevel, ReadOptions, ReadResponse, ResolvedBucket } from '../requests.ts'
 import { ClientRequest, ClientRequestPool, type RouterParts } from './client-request.ts'
+import { smallRecordBytesMax } from './read-memory.ts'
 import type { RecordFormat } from './response-builder.ts'
 
 const digest = new DigestSum()
@@ -36,6 +39,9 @@ export class KeyRead extends ClientRequest<ReadResponse> {
   protected isLocal = false
   /** This node's record, if the request has its digest. */
   readonly #own = new ResponseFrame()
+  #reservedBytes = 0
+  /** The size of this node's record, if the read must first wait for that much memory. Otherwise 0. */
+  #lackingBytes = 0
 
   constructor(parts: RouterParts, reads: KeyReads) {
     super(parts)
@@ -49,6 +55,8 @@ export class KeyRead extends ClientRequest<ReadResponse> {
    *   ordered  the shard, in order with this thread's writes
    *   peeked   the coordinator, which gets the digest of this node's record in `reads.record`
    *   remote   the coordinator, or the shard of a single node
+   *
+   * `hasMemory` says that the read has already waited for the memory of its record.
    */
   read(
     bucket: ResolvedBucket,
@@ -56,6 +64,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     options: ReadOptions,
     routeWord: number,
     way: 'local' | 'ordered' | 'peeked' | 'remote',
+    hasMemory: boolean,
     done: Callback<ReadResponse>,
   ): void {
     const { record, requestFlags, bodyBytes } = this.reads
@@ -67,7 +76,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     if (way === 'peeked') {
       // The replicas compute their digests by the same flag. With another, equal records would differ.
       record.readDigest(digest, frame.has(RequestFlag.inTerm))
-      this.parts.heldRecords.reserve(record.toResult(this.#own, 0).capacity)
+      record.toResult(this.#own, 0)
       // The coordinator counts this record as a replica's response, so the receipt needs to know
       // whether it is on stable storage.
       frame.flags |=
@@ -81,17 +90,58 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     this.options = options
     this.routeWord = routeWord
     this.isLocal = way === 'local'
+    // A read that needs no coordinator holds no record while it waits.
+    if (!hasMemory && !this.isLocal && this.parts.member !== undefined) this.#reserveMemory()
     this.run(bucket, options, done)
   }
 
+  #reserveMemory(): void {
+    const { readMemory } = this.parts
+    const bytes = this.#own.capacity || readMemory.allowance
+    // A lone read needs no limit, and so never asks twice.
+    const isAlone = bytes > smallRecordBytesMax && readMemory.isUnused
+    if (!isAlone) this.frame.allowance = Math.max(bytes, smallRecordBytesMax)
+    if (bytes <= smallRecordBytesMax) return
+    if (isAlone || bytes <= readMemory.spareBytes) this.#reservedBytes = bytes
+    else this.#lackingBytes = bytes
+    readMemory.reserve(this.#reservedBytes)
+  }
+
+  /** Ends this attempt, and reads the key again once there is memory for a record of `bytes`. */
+  #repeatWithMemory(bytes: number): void {
+    const { bucket, reads } = this
+    const { clock, readMemory } = this.parts
+    const [key, options] = [copyOf(this.frame.key), { ...this.options }]
+    const deadlineMs = this.frame.deadlineMs(clock.monotonicMs())
+    const owner = `${bucket.id} ${this.frame.user}`
+    this.handOver((done) => {
+      const start = (release: () => void): void => {
+        options.timeoutMs = deadlineMs - clock.monotonicMs()
+        const respond: Callback<ReadResponse> = (error, response) => {
+          // Releasing starts other reads, which would overwrite a borrowed response.
+          try {
+            done(error, response)
+          } finally {
+            release()
+          }
+        }
+        reads.get(bucket, key, options, respond, undefined, true)
+      }
+      readMemory.wait(owner, bytes, deadlineMs, start, () => done(waitedTooLong('memory'), undefined))
+    })
+  }
+
   protected override begin(): void {
+    if (this.#lackingBytes > 0) return this.#repeatWithMemory(this.#lackingBytes)
     const service = this.isLocal ? this.parts.localShards : this.parts.service
     service.submit(this.frame, this, 0)
   }
 
   protected override clear(): void {
-    this.parts.heldRecords.release(this.#own.capacity)
+    const bytes = this.#reservedBytes
+    this.#reservedBytes = this.#lackingBytes = 0
     this.#own.release()
+    if (bytes > 0) this.parts.readMemory.release(bytes)
   }
 
   onResult(result: ResponseFrame | SunwiseError): void {
@@ -108,6 +158,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
       this.isLocal = false
       return this.parts.service.submit(this.frame, this, 0)
     }
+    if (!isResult && recordBytesIn(result) > 0) return this.#repeatWithMemory(recordBytesIn(result))
     // With `same`, the replicas have confirmed this node's record, and the response has none.
     const failure = isResult ? this.reads.record.loadBody(result.has(ResponseFlag.same) ? this.#own : result) : result
     if (failure === undefined) this.onRecord(result as ResponseFrame)
@@ -172,8 +223,9 @@ export class KeyReads {
     options: ReadOptions,
     done: Callback<ReadResponse>,
     order: ReadOrder,
+    hasMemory = false,
   ): void {
-    const { sharedRouting, localShards, responses, member, heldRecords } = this.parts
+    const { sharedRouting, localShards, responses, member } = this.parts
     const { record, format } = this
     const partition = partitionOfKey(key)
     const routeWord = sharedRouting.at(partition)
@@ -182,13 +234,8 @@ export class KeyReads {
     // A node outside a cluster is the only replica, so it can never meet a higher level.
     if (member === undefined && !isEnough) return done(checkLevel(level, bucket.replicationFactor, 1, 'r'), undefined)
     // This thread must not read by itself if the partition is not published to it (word 0), if the
-    // read must wait for earlier writes, or if lost data could make the key seem absent. A record
-    // that other replicas must confirm is held until they do, so it also needs memory.
-    const mayPeek =
-      routeWord !== 0 &&
-      order !== 'after' &&
-      (isEnough || heldRecords.bytes < heldRecords.bytesMax) &&
-      !localShards.isResyncing(partition)
+    // read must wait for earlier writes, or if lost data could make the key seem absent.
+    const mayPeek = routeWord !== 0 && order !== 'after' && !localShards.isResyncing(partition)
     let peeked: Peeked = mayPeek
       ? localShards.reads.peek(record, partition, bucket.id, key, 0, key.length, responses.allocate)
       : 'needsShard'
@@ -205,6 +252,8 @@ export class KeyReads {
     const unordered = peeked === 'found' ? 'peeked' : peeked === 'needsBlock' && isEnough ? 'local' : 'remote'
     // An ordered read that could not end at once goes to the shard. If this thread read the key
     // later, it might see a later write.
-    this.#reads.take().read(bucket, key, options, routeWord, order === undefined ? unordered : 'ordered', done)
+    this.#reads
+      .take()
+      .read(bucket, key, options, routeWord, order === undefined ? unordered : 'ordered', hasMemory, done)
   }
 }

@@ -18,6 +18,7 @@ import type { Caller } from '../auth/caller.ts'
 import { Operation } from '../client-counters.ts'
 import { authorize, forbidden, withCaller } from './access.ts'
 import { batchOperationOf, batchOperationSchema } from './batch-operation.ts'
+import { type BulkRequest, runBulk } from './bulk-request.ts'
 import { responseHeaders } from './header-names.ts'
 import type { HttpContext } from './http-context.ts'
 import { keysOfOperations, slowClientsDetail } from './http-request.ts'
@@ -37,7 +38,7 @@ import { readMembers, receiptMembers, valueBytesOf, writeMembers } from './store
 /** Limits of one operation. `membersMax` allows for its dozen fields and a list of etags. */
 const elementLimits = { bytesMax: Limits.batchBytesMax, depthMax: ConnectionLimits.jsonDepthMax, membersMax: 256 }
 
-type Result = DataOperationResult | { readonly op: 'check' }
+export type SentResult = DataOperationResult | { readonly op: 'check' }
 
 const lineType = 'application/x-ndjson'
 
@@ -56,7 +57,7 @@ class ResultWriter {
     this.#withReceipts = withReceipts
   }
 
-  text(result: Result): string {
+  text(result: SentResult): string {
     if (result.op === 'check') return '{"status":204}'
     if ('error' in result) {
       return `{"status":${result.error.status},"problem":${JSON.stringify(problemOfError(result.error))}}`
@@ -188,29 +189,24 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
    * Combines the results of the applied operations with the errors of the others, in request order.
    */
   const respond = responding(request, (results: readonly DataOperationResult[]) => {
-    recordReads(httpContext, results)
     httpContext.counters.batch(bucket.id, results)
     let next = 0
     // A refused operation may have no valid `op`. It gets `get`, which the response does not show.
-    const all = errors.map((error): Result => (error === undefined ? results[next++]! : { op: 'get', error }))
+    const all = errors.map((error): SentResult => (error === undefined ? results[next++]! : { op: 'get', error }))
     writeResults(request, outLines, query.receipt, all)
   })
 
   const run = (): void => {
     if (request.failWithoutQuorum()) return
     if (operations.length === 0) return respond(undefined, [])
-    const { timeoutMs, r, w, durability } = query
-    const options = {
-      timeoutMs,
-      r,
-      w,
-      durability,
-      user: caller.name || undefined,
-      signal: request.connection.signal,
-    }
-    const batch = (): Promise<readonly DataOperationResult[]> =>
-      settled((done) => httpContext.router.batch(bucket, operations, options, done))
-    request.whenCapacityIsFree(bytesExpected(httpContext, operations), operations.length, timeoutMs, batch, respond)
+    const { r, w, durability } = query
+    const { signal } = request.connection
+    const user = caller.name || undefined
+    const batch = (timeoutMs: number): Promise<readonly DataOperationResult[]> =>
+      settled((done) =>
+        httpContext.router.batch(bucket, operations, { timeoutMs, r, w, durability, user, signal }, done),
+      )
+    runOperations(request, operations, operations.length, batch, respond)
   }
 
   readOperations(request, inLines ? 'lines' : 'array', {
@@ -246,15 +242,36 @@ export function readOperations(request: NodeHttpRequest, form: 'array' | 'lines'
   })
 }
 
+/** Runs a batch or a transaction in its turn. `weight` is the number of its requests to the store. */
+export function runOperations<Own extends SentResult>(
+  request: NodeHttpRequest,
+  operations: readonly TransactOperation[],
+  weight: number,
+  run: (timeoutMs: number) => Promise<readonly Own[]>,
+  done: (error: unknown, results?: readonly (Own | DataOperationResult)[]) => void,
+): void {
+  const { httpContext } = request
+  const bulk: BulkRequest<readonly (Own | DataOperationResult)[]> = {
+    expectedBytes: bytesExpected(httpContext, operations),
+    operations: weight,
+    timeoutMs: request.leftMs,
+    run,
+    // Values beyond the limit are not sent (`ResultWriter`).
+    bytesOf: (results) => Math.min(recordReads(httpContext, results), Limits.responseBytesMax),
+    withoutValues: operations.some(({ op }) => op !== 'get' && op !== 'check') ? withoutValues : undefined,
+  }
+  runBulk(request, bulk, done)
+}
+
 /** Estimates the memory for the reads of a batch from the size of recent reads. */
-export function bytesExpected({ batchReadBytes }: HttpContext, operations: readonly TransactOperation[]): number {
+function bytesExpected({ batchReadBytes }: HttpContext, operations: readonly TransactOperation[]): number {
   let reads = 0
   for (const { op } of operations) if (op === 'get') reads++
   return Math.min(Limits.responseBytesMax, Math.ceil(reads * batchReadBytes)) + reads * readObjectBytes
 }
 
-/** Updates the moving average of the bytes per read, which `bytesExpected` uses. */
-function recordReads(httpContext: HttpContext, results: readonly DataOperationResult[]): void {
+/** Updates the moving average of the bytes per read, which `bytesExpected` uses. Returns the bytes read. */
+function recordReads(httpContext: HttpContext, results: readonly SentResult[]): number {
   let reads = 0
   let bytes = 0
   for (const result of results) {
@@ -264,39 +281,31 @@ function recordReads(httpContext: HttpContext, results: readonly DataOperationRe
   }
   // The latest batch has a weight of one quarter.
   if (reads > 0) httpContext.batchReadBytes += (bytes / reads - httpContext.batchReadBytes) / 4
+  return bytes
 }
 
-const bytesRead = (result: Result): number =>
+const bytesRead = (result: SentResult): number =>
   result.op === 'get' && 'response' in result ? valueBytesOf(result.response) : 0
 
-/**
- * Reserves memory for the response. If there is none, replaces the values that were read with
- * OVERLOADED. The writes keep their results, because they were applied already and the client must
- * learn that.
- */
-function withinBudget(request: NodeHttpRequest, results: readonly Result[]): readonly Result[] {
-  const bytes = results.reduce((sum, result) => sum + bytesRead(result), 0)
-  // Values beyond the limit are not sent (`ResultWriter`).
-  if (request.reserveResponse(Math.min(bytes, Limits.responseBytesMax))) return results
+function withoutValues<Own extends SentResult>(results: readonly Own[]): readonly (Own | DataOperationResult)[] {
   const error = new SunwiseError('OVERLOADED', slowClientsDetail)
   return results.map((result) => (bytesRead(result) > 0 ? { op: 'get', error } : result))
 }
 
-export const isDegraded = (result: Result): boolean => 'response' in result && result.response.receipt.degraded
+export const isDegraded = (result: SentResult): boolean => 'response' in result && result.response.receipt.degraded
 
 export function writeResults(
   request: NodeHttpRequest,
   lines: boolean,
   withReceipts: boolean,
-  all: readonly Result[],
+  results: readonly SentResult[],
 ): void {
-  const results = withinBudget(request, all)
   const headers = ['Content-Type', lines ? lineType : 'application/json']
   if (results.some(isDegraded)) headers.push('Sunwise-Degraded', '1')
   const stream = new ResponseStream(request, 200, headers)
   const writer = new ResultWriter(withReceipts)
   const separatorAfter = (index: number): string => (lines ? '\n' : index + 1 < results.length ? ',' : '')
-  const textOf = (result: Result, index: number): string => writer.text(result) + separatorAfter(index)
+  const textOf = (result: SentResult, index: number): string => writer.text(result) + separatorAfter(index)
   if (!lines) stream.write('[')
   stream.writeEach(results, textOf, () => {
     if (!lines) stream.write(']')

@@ -12,6 +12,7 @@ import { Operation } from '../client-counters.ts'
 import { authorize, refuse } from './access.ts'
 import { encodeBase64Url } from './base64.ts'
 import { isDegraded } from './batch-route.ts'
+import { runBulk } from './bulk-request.ts'
 import { findBucket } from './key-routes.ts'
 import { listOptionsOf, requestPage } from './list-page.ts'
 import type { NodeHttpRequest } from './node-request.ts'
@@ -81,7 +82,8 @@ function clear(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly
       return settled((done) => router.batch(bucket, operations, options, done))
     }
     // Deletes return no values, so they need no memory for reads.
-    request.whenCapacityIsFree(0, operations.length, leftMs(), batch, (failure, results) => {
+    const bulk = { expectedBytes: 0, operations: operations.length, timeoutMs: leftMs(), run: batch, bytesOf: () => 0 }
+    runBulk(request, { ...bulk, withoutValues: (results) => results }, (failure, results) => {
       if (results === undefined) return fail(failure)
       counters.batch(bucket.id, results)
       const errors = results.flatMap((result) => ('error' in result ? result.error : []))

@@ -134,6 +134,7 @@ export class Handover extends Duplex {
         this.fail('BAD_REQUEST', 'The request begins with too many empty lines')
         return false
       }
+      if (this.request?.admitsBody?.(piece.length) === false) return false
       input.skip(piece.length)
       if (this.request === undefined) this.headBytes += piece.length
       if (this.#bodyBytesLeft > 0) this.#bodyBytesLeft -= piece.length
@@ -165,7 +166,7 @@ export class Handover extends Duplex {
    */
   get #takesInput(): boolean {
     const awaitsLogin = this.#connection.user === undefined && this.request?.begun === false
-    return this.needsInput && !awaitsLogin && !this.isPaused() && this.writable
+    return this.needsInput && !awaitsLogin && !this.#connection.awaitsMemory && !this.isPaused() && this.writable
   }
 
   /** Limits the empty lines before a request. Node's parser would skip any number of them. */

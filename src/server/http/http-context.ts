@@ -8,7 +8,6 @@
  * because a request that is larger than the share could otherwise never run.
  */
 
-import { SunwiseError } from '../../base/errors.ts'
 import type { Clock } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
 import { type Admission, mayPipeline } from '../admission.ts'
@@ -23,15 +22,10 @@ import { HttpCredentials } from './credentials.ts'
 import { HostList } from './host-list.ts'
 import { WatchEvents } from './watch-events.ts'
 
-/**
- * Maximum number of lists and batches that wait in one thread's `bulkQueue`. Further ones get 503
- * OVERLOADED.
- */
-const responseBudgetWaitingMax = 1024
-
 /** A body that has arrived only in part. */
 export type ArrivingBody = {
-  readonly sinceMs: number
+  /** For how long the server has been ready to read it. */
+  readonly readingMs: (nowMs: number) => number
   readonly bytesIn: () => number
   /** Refuses the request, which releases its memory. */
   readonly giveWay: () => void
@@ -46,10 +40,6 @@ const bodyGraceMs = 1000
 
 /** Memory of a list or a batch besides what it reads. */
 const bulkRequestBytes = 1024
-const bulkRefusal = new SunwiseError(
-  'OVERLOADED',
-  'Too many large responses are in progress; try again, or request less data',
-)
 
 export type HttpContextOptions = RequestServices & {
   /**
@@ -77,7 +67,7 @@ export class HttpContext {
   readonly limits: ServerLimits
   readonly counters: ClientCounters
   /** Lists and batches that run, or wait for their `bulkResources`. */
-  readonly bulkQueue = new FairQueue({ waitingMax: responseBudgetWaitingMax, refusal: bulkRefusal })
+  readonly bulkQueue = new FairQueue()
   readonly scheduler: Scheduler
   readonly admission: Admission
   /** Moving average of the bytes returned per read in a batch. */
@@ -94,9 +84,11 @@ export class HttpContext {
   readonly arriving = new Set<ArrivingBody>()
   /**
    * Memory of the running lists and batches. Finished responses that a client has not received yet
-   * count in `Admission.responses`, so a slow client blocks no request in `bulkQueue`.
+   * count in `Admission.responses`, so a slow client blocks no request in `bulkQueue`. Only the results
+   * of a request that also writes wait here for that budget, because they cannot be read again.
    */
-  readonly #bulkMemory: SharedBudget
+  readonly bulkMemory: SharedBudget
+  #bodiesCheckedAtMs = Number.NEGATIVE_INFINITY
 
   constructor(options: HttpContextOptions, listener: Listener) {
     this.services = options
@@ -110,23 +102,11 @@ export class HttpContext {
     this.clock = options.clock
     this.limits = options.limits
     this.counters = options.counters
-    this.#bulkMemory = new SharedBudget(options.limits.pendingResponseBytesMax)
+    this.bulkMemory = new SharedBudget(options.limits.pendingResponseBytesMax)
     this.scheduler = options.scheduler
     this.admission = options.admission
     this.requestIdPrefix = options.requestIdPrefix
     this.requestIdLineStart = Buffer.from(`Sunwise-Request-Id: ${options.requestIdPrefix}`)
-  }
-
-  /**
-   * Returns whether a user may reserve `bytes` more for a body that has already reserved
-   * `ownBytes`. If memory is short, first refuses the bodies that arrive too slowly.
-   */
-  hasBodyCapacity(user: string, bytes: number, ownBytes: number): boolean {
-    const { bodies } = this.admission
-    if (bodies.fits(user, bytes)) return true
-    this.#refuseSlowBodies()
-    // `admits` accepts a user's only body at any size, so also check it against the whole budget.
-    return ownBytes + bytes <= bodies.max && bodies.admits(user, bytes, ownBytes)
   }
 
   /**
@@ -135,7 +115,7 @@ export class HttpContext {
    * size.
    */
   bulkResources(user: string, readBytes: number, operations: number): Resources {
-    const memory = this.#bulkMemory
+    const memory = this.bulkMemory
     const { requests } = this.admission
     const bytes = readBytes + bulkRequestBytes
     return {
@@ -156,10 +136,14 @@ export class HttpContext {
     }
   }
 
-  #refuseSlowBodies(): void {
+  /** Call this while a body waits for memory. */
+  refuseSlowBodies(): void {
     const nowMs = this.clock.monotonicMs()
+    // Thousands of waiting connections may call this at once.
+    if (nowMs - this.#bodiesCheckedAtMs < bodyGraceMs / 10) return
+    this.#bodiesCheckedAtMs = nowMs
     for (const body of this.arriving) {
-      if (body.bytesIn() < (nowMs - body.sinceMs - bodyGraceMs) * bodyBytesPerMsMin) body.giveWay()
+      if (body.bytesIn() < (body.readingMs(nowMs) - bodyGraceMs) * bodyBytesPerMsMin) body.giveWay()
     }
   }
 }

@@ -5,6 +5,7 @@
 import { Limits } from '../../config.ts'
 import type { ListPage, ListRequestOptions, ListResponseKey, ResolvedBucket } from '../../replication/requests.ts'
 import { encodeBase64Url } from './base64.ts'
+import { runBulk } from './bulk-request.ts'
 import type { HttpRequest } from './http-request.ts'
 import { NodeHttpRequest } from './node-request.ts'
 import type { Query } from './query.ts'
@@ -26,7 +27,7 @@ export function listedText(listed: ListResponseKey): string {
 const listedItem = (listed: ListResponseKey, index: number): string => (index === 0 ? '' : ',') + listedText(listed)
 
 /** Returns the memory that a page uses while it is written. */
-export function bytesOf(page: ListPage): number {
+function bytesOf(page: ListPage): number {
   return page.keys.reduce(
     (sum, { key, response }) =>
       sum + key.length + (response ? valueBytesOf(response) + readObjectBytes : keyObjectBytes),
@@ -47,8 +48,8 @@ function pageBytesMax({ limit, values }: ListRequestOptions): number {
 }
 
 /**
- * Requests a page when there is memory to build it. `respond` has to reserve memory for the
- * finished page.
+ * Requests a page when there is memory to build it. The memory of the finished page stays
+ * reserved until the next page, or the end of the response.
  *
  * The request waits in two queues: first for memory, and then for its user's share of the pages in
  * progress (`queuedList` in services.ts). With a single queue, a few slow lists would block the
@@ -67,8 +68,10 @@ export function requestPage(
     respond(error, page)
   }
 
-  const list = (): Promise<ListPage> => request.httpContext.services.list(request.user, bucket, options)
-  request.whenCapacityIsFree(pageBytesMax(options), 1, options.timeoutMs, list, done)
+  const run = (timeoutMs: number): Promise<ListPage> =>
+    request.httpContext.services.list(request.user, bucket, { ...options, timeoutMs })
+  const { timeoutMs = Limits.timeoutMsDefault } = options
+  runBulk(request, { expectedBytes: pageBytesMax(options), operations: 1, timeoutMs, run, bytesOf }, done)
 }
 
 export function listOptionsOf(
@@ -97,7 +100,6 @@ export function listOptionsOf(
 /** Responds with one page. Never throws after it has requested the page. */
 export function respondWithPage(request: HttpRequest, bucket: ResolvedBucket, options: ListRequestOptions): void {
   const respond = (page: ListPage): void => {
-    if (!request.reserveResponse(bytesOf(page))) return request.failOverloaded()
     const headers = ['Content-Type', 'application/json']
     if (page.receipt !== undefined) pushReceipt(headers, page.receipt)
     const cursor = page.cursor === undefined ? '' : `,"cursor":"${encodeBase64Url(page.cursor)}"`

@@ -8,15 +8,13 @@
  * not look complete. If it degrades, it sends one line `{"degraded":true}` before the keys of its
  * first degraded page.
  */
-import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
 import type { ListResponseKey, ResolvedBucket } from '../../replication/requests.ts'
 import { Operation } from '../client-counters.ts'
 import { authorize, refuse } from './access.ts'
-import { slowClientsDetail } from './http-request.ts'
 import { findBucket } from './key-routes.ts'
-import { bytesOf, listedText, listOptionsOf, requestPage, respondWithPage } from './list-page.ts'
+import { listedText, listOptionsOf, requestPage, respondWithPage } from './list-page.ts'
 import type { NodeHttpRequest } from './node-request.ts'
 import { errorOf, problemOfError } from './problem.ts'
 import { parametersOf, type Query } from './query.ts'
@@ -92,11 +90,7 @@ function streamKeys(request: NodeHttpRequest, bucket: ResolvedBucket, query: Rea
     const options = { ...listOptionsOf(query, Math.min(pageKeys, left), cursor), wholePartitions }
     requestPage(request, bucket, options, (error, page) => {
       try {
-        // Release the memory of the previous page. At most one part of it is still unsent.
-        request.releaseResponse()
-        if (page === undefined || !request.reserveResponse(bytesOf(page))) {
-          return fail(page === undefined ? error : new SunwiseError('OVERLOADED', slowClientsDetail))
-        }
+        if (page === undefined) return fail(error)
         if (page.receipt?.degraded === true && !isDegraded) {
           isDegraded = true
           stream.addHeaderIfUnsent('Sunwise-Degraded', '1')

@@ -27,6 +27,8 @@ export class NodeHttpRequest extends HttpRequest {
   readonly hasBody: boolean
   /** Whether the whole body was passed on. The request may be applied from then on. */
   bodyTaken = false
+  /** Set while the body is read. Returns whether there is memory for `bytes` more of it. */
+  admitsBody: ((bytes: number) => boolean) | undefined
   #onDisconnect: (() => void) | undefined
 
   constructor(

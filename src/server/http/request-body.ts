@@ -5,10 +5,11 @@
  *
  * Memory is reserved as a body arrives: a multiple of the received bytes, at most its announced
  * length. A client that only announces a large body thus blocks no others, while a body that has
- * largely arrived has memory reserved for the rest. If memory is short, very slow bodies are
- * refused (http-context.ts).
+ * largely arrived has memory reserved for the rest. If memory is short, the body waits in its socket
+ * (../body-memory.ts), and very slow bodies are refused (http-context.ts).
  */
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
+import { waitMsOf } from '../../base/wait-queue.ts'
 import { ByteAccumulator, capacityFor } from './byte-accumulator.ts'
 import type { ArrivingBody } from './http-context.ts'
 import type { HttpRequest } from './http-request.ts'
@@ -24,6 +25,8 @@ export type BodySink = {
   /** The body was refused. The sink has to send the error to the client. */
   fault(error: SunwiseError): void
 }
+
+const tooSlow = new SunwiseError('OVERLOADED', 'The body arrives too slowly while others wait for memory; try again')
 
 /** Returns the length announced by Content-Length, or -1 if the length is unknown. */
 function announcedBytesOf(request: NodeHttpRequest): number {
@@ -47,15 +50,13 @@ export function checkBodyEncoding(request: HttpRequest): void {
 
 /**
  * Reads the body of a request into `sink`. Refuses it with `tooLarge` above `bytesMax`, and with
- * OVERLOADED if the server holds too many bodies.
+ * OVERLOADED if it gets no memory in time.
  */
 export function readBody(request: NodeHttpRequest, bytesMax: number, tooLarge: ErrorCode, sink: BodySink): void {
-  const { incoming, httpContext } = request
+  const { incoming, httpContext, connection } = request
   const announced = announcedBytesOf(request)
   const refuseSize = (): SunwiseError =>
     new SunwiseError(tooLarge, `The body is larger than ${bytesMax} bytes`, { extra: { bytesMax } })
-  const refuseLoad = (): SunwiseError =>
-    new SunwiseError('OVERLOADED', 'The node is buffering too many request bodies; try again', { outcome: 'none' })
   if (!request.hasBody) {
     sink.end()
     return
@@ -64,16 +65,19 @@ export function readBody(request: NodeHttpRequest, bytesMax: number, tooLarge: E
     sink.fault(refuseSize())
     return
   }
-  // This reserves nothing. It only refuses a body that cannot fit before the client sends it.
-  if (announced > 0 && !httpContext.hasBodyCapacity(request.user, announced, 0)) {
-    sink.fault(refuseLoad())
-    return
-  }
   let isEnded = false
-  let arriving: ArrivingBody | undefined
+  const sinceMs = httpContext.clock.monotonicMs()
+  const arriving: ArrivingBody = {
+    // A body is not slow while its bytes wait for this thread.
+    readingMs: (nowMs) =>
+      connection.awaitsMemory || connection.schedule.isQueued ? 0 : nowMs - sinceMs - request.waitedMs,
+    bytesIn: () => request.bytesIn,
+    giveWay: () => stop(tooSlow),
+  }
   const arrived = (): void => {
     isEnded = true
-    if (arriving !== undefined) httpContext.arriving.delete(arriving)
+    request.admitsBody = undefined
+    httpContext.arriving.delete(arriving)
   }
   /** Removes the listeners. Needed only if the body is not read to the end. */
   const detach = (): void => {
@@ -88,6 +92,18 @@ export function readBody(request: NodeHttpRequest, bytesMax: number, tooLarge: E
     detach()
     sink.fault(error)
   }
+  const memoryFor = (bytes: number): number => (announced < 0 ? bytes : capacityFor(bytes, announced))
+  request.admitsBody = (more) => {
+    const bytes = memoryFor(request.bytesIn + incoming.readableLength + more)
+    if (request.over || connection.bodyMemory.tryReserve(request.user, bytes)) return true
+    connection.awaitMemory(bytes, waitMsOf(request.leftMs), (error, waitedMs) => {
+      request.waitedMs += waitedMs
+      if (request.over) connection.bodyMemory.endArrival()
+      else if (error !== undefined) stop(error)
+    })
+    httpContext.refuseSlowBodies()
+    return false
+  }
   const onData = (chunk: Buffer): void => {
     if (request.over) {
       detach()
@@ -98,18 +114,10 @@ export function readBody(request: NodeHttpRequest, bytesMax: number, tooLarge: E
       stop(refuseSize())
       return
     }
-    if (!request.reserveBody(announced < 0 ? request.bytesIn : capacityFor(request.bytesIn, announced))) {
-      // `reserveBody` refuses slow bodies to free memory. If this was one, it has its error
-      // already.
-      if (!isEnded) stop(refuseLoad())
-      return
-    }
+    // Node may have received the first chunks before `admitsBody` was set.
+    connection.bodyMemory.reserve(request.user, memoryFor(request.bytesIn))
     // Register an incomplete body, so that it can be refused if it is slow and memory gets short.
-    if (arriving === undefined && request.bytesIn !== announced) {
-      const sinceMs = httpContext.clock.monotonicMs()
-      arriving = { sinceMs, bytesIn: () => request.bytesIn, giveWay: () => stop(refuseLoad()) }
-      httpContext.arriving.add(arriving)
-    }
+    if (request.bytesIn !== announced) httpContext.arriving.add(arriving)
     try {
       sink.chunk(chunk)
     } catch (thrown) {
@@ -125,7 +133,8 @@ export function readBody(request: NodeHttpRequest, bytesMax: number, tooLarge: E
     if (request.over) return
     // The client may have timed out while the body waited to be read, and written the key through
     // another node. This old write must not replace that one.
-    request.unlessAbandoned(take)
+    if (request.waitedMs > 0) connection.readAhead(() => request.unlessAbandoned(take))
+    else request.unlessAbandoned(take)
   }
   const take = (): void => {
     // The request may be applied from here on. So a later error of the parser must not tell the

@@ -12,7 +12,7 @@ import type { TransactionResponse, TransactOperation } from '../../replication/r
 import { Operation } from '../client-counters.ts'
 import { authorize } from './access.ts'
 import { transactionOperationOf, transactionOperationSchema } from './batch-operation.ts'
-import { bytesExpected, readOperations, resultSchema, writeResults } from './batch-route.ts'
+import { readOperations, resultSchema, runOperations, type SentResult, writeResults } from './batch-route.ts'
 import { keysOfOperations } from './http-request.ts'
 import { findBucket } from './key-routes.ts'
 import type { NodeHttpRequest } from './node-request.ts'
@@ -64,7 +64,6 @@ function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInp
   if (mediaTypeOf(fields.contentType) !== 'application/json') {
     throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'A transaction must be application/json: an array of operations')
   }
-  const { timeoutMs } = query
   const idempotencyKey = checkIdempotencyKey(fields.idempotencyKey)
   const valueBytesMax = Math.min(httpContext.limits.valueBytesMax, bucket.valueBytesMax)
   const operations: TransactOperation[] = []
@@ -77,7 +76,7 @@ function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInp
     operations.push(transactionOperationOf(element, valueBytesMax))
   }
 
-  const respond = responding<TransactionResponse>(request, ({ results }) =>
+  const respond = responding(request, (results: readonly SentResult[]) =>
     writeResults(request, false, query.receipt, results),
   )
 
@@ -87,13 +86,16 @@ function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInp
       identity,
       idempotencyKey,
       user: request.requester.name,
-      timeoutMs,
       signal: request.connection.signal,
     }
-    const transact = () =>
-      settled<TransactionResponse>((done) => httpContext.router.transact(bucket, operations, options, done))
+    const transact = async (timeoutMs: number) => {
+      const { results } = await settled<TransactionResponse>((done) =>
+        httpContext.router.transact(bucket, operations, { timeoutMs, ...options }, done),
+      )
+      return results
+    }
     // Unlike a batch, a transaction is one request to one partition, so it counts as one operation.
-    request.whenCapacityIsFree(bytesExpected(httpContext, operations), 1, timeoutMs, transact, respond)
+    runOperations<SentResult>(request, operations, 1, transact, respond)
   }
   readOperations(request, 'array', {
     add,

@@ -8,11 +8,12 @@ import type { Reply, RespVersion } from '../../redis/reply.ts'
 import type { ClientSignal } from '../../replication/requests.ts'
 import type { Secret } from '../auth/authenticator.ts'
 import type { Caller } from '../auth/caller.ts'
+import type { BodyMemory } from '../body-memory.ts'
 import type { Listener } from '../listener.ts'
 import type { RecordedList } from '../load/load-recorder.ts'
 import type { ScheduledConnection } from '../scheduler.ts'
 import type { Services } from '../services.ts'
-import type { Reservation, SharedBudget } from '../shared-budget.ts'
+import type { SharedBudget } from '../shared-budget.ts'
 import type { HeavyWork } from './heavy-work.ts'
 import type { KeyEstimates } from './key-estimates.ts'
 import type { ScanCursors } from './scan-cursors.ts'
@@ -52,6 +53,9 @@ export type RedisClient = ScheduledConnection & {
   readonly signal: ClientSignal
   /** Describes the running command for the slow log. */
   readonly recorded: { list: RecordedList | undefined }
+  /** Aborts when the socket has closed. */
+  readonly closed: AbortSignal
+  readonly bodyMemory: BodyMemory
   /** When the client connected, on the monotonic clock. */
   readonly connectedAtMs: number
   readonly activeAtMs: number
@@ -99,8 +103,8 @@ export type Transaction = {
   /** A command was refused, so EXEC must fail. */
   isSpoiled: boolean
   readonly watched: Watched[]
-  /** The memory of the transaction, reserved in `Admission.bodies`. */
-  readonly memory: Reservation
+  /** The memory of the transaction, which its client's `bodyMemory` keeps. */
+  bytes: number
   /** Discards the transaction. This function is registered in the client's `resets`. */
   readonly reset: () => void
 }

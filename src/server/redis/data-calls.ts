@@ -63,7 +63,7 @@ export type Replied = (replies: readonly Reply[] | Refusal) => void
 
 const noOptions = {}
 /** Reads hashes and sets in the form that commands need, and not as the JSON that HTTP returns. */
-const storedForm = { isStoredForm: true }
+const readOptionsOf = ({ caller }: RedisClient) => ({ isStoredForm: true, user: caller?.name })
 /** Supplies the role for an EXEC that has watched keys but no data commands. */
 const watchCommand = { name: 'watch', role: 'read' } as const
 export const nothingWatched: readonly Watched[] = []
@@ -147,7 +147,7 @@ function read(client: RedisClient, bucket: ResolvedBucket, run: DataRun, isHeavy
   const { calls, watched } = run
   const keys = distinctKeysOf(calls)
   if (keys.length === 1 && watched.length === 0) {
-    return client.server.services.router.get(bucket, bytesOf(keys[0]!), storedForm, (error, response) =>
+    return client.server.services.router.get(bucket, bytesOf(keys[0]!), readOptionsOf(client), (error, response) =>
       done(response === undefined ? refusalOf(error) : runReads(client, run, isHeavy, () => contentIn(response))),
     )
   }
@@ -199,7 +199,7 @@ async function fetch(
     const checks = checksOf(watched.filter(({ key }) => !keys.includes(key)))
     const operations = [...keys.map((key) => ({ op: 'get', key: bytesOf(key) }) as const), ...checks]
     const { results } = await settled<TransactionResponse>((done) =>
-      router.transact(bucket, operations, { ...storedForm, user: client.caller?.name }, done),
+      router.transact(bucket, operations, readOptionsOf(client), done),
     )
     for (const [index, key] of keys.entries()) {
       const { response } = results[index] as { readonly response: ReadResponse }
@@ -212,7 +212,9 @@ async function fetch(
   }
   let bytes = 0
   await inParts(client, 'read', keys, async (key) => {
-    const response = await settled<ReadResponse>((done) => router.get(bucket, bytesOf(key), storedForm, done))
+    const response = await settled<ReadResponse>((done) =>
+      router.get(bucket, bytesOf(key), readOptionsOf(client), done),
+    )
     contents.set(key, contentIn(response))
     bytes += response.values[0]?.value.length ?? 0
     if (bytes > RedisLimits.replyBytesMax) throw replyTooLarge

@@ -215,8 +215,8 @@ test('Reads: a read that is repeated counts the memory of a record once', () => 
 
 test('Reads: a failed read has the outcome none, whatever a replica reports', () => {
   const { reads, results } = new CoordinatorFixture('elsewhere').get()
-  for (const node of ['a', 'b']) reads.respond(node, failure('OVERLOADED', 'unknown'))
-  assert.deepEqual(results, ['OVERLOADED none'])
+  for (const node of ['a', 'b']) reads.respond(node, failure('DISK_FAILED', 'unknown'))
+  assert.deepEqual(results, ['DISK_FAILED none'])
 })
 
 /** Returns the result of a replica that has one write, which is `ageMs` old. */

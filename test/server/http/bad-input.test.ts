@@ -279,7 +279,7 @@ test('Announced but missing bodies and slow bodies do not block other writes', a
   assert.equal(await write(bytes - 1000), 204)
   const [slow, ...others] = sockets
   slow!.write(Buffer.alloc(bytes / 10))
-  await until('the slow body uses up the budget', async () => (await write(bytes / 2)) !== 204)
+  await until('the slow body uses up the budget', () => harness.options.admission.bodies.used > bytes / 2)
   const refused = once(slow!, 'data')
   nowMs = 60_000
   assert.equal(await write(bytes), 204)

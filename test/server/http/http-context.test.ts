@@ -15,7 +15,7 @@ for (const [what, size] of [
     const running: { user: string; end: () => void }[] = []
     for (const user of [...Array(50).fill('mallory'), 'alice']) {
       const task = () => new Promise<void>((end) => running.push({ user, end }))
-      void context.bulkQueue.run(user, task, 60_000, context.bulkResources(user, size.bytes, size.operations))
+      void context.bulkQueue.run(user, task, { resources: context.bulkResources(user, size.bytes, size.operations) })
     }
     assert.ok(running.length < 10 && running.at(-1)!.user === 'alice')
     for (const { end } of running) await setImmediate(end())

@@ -361,28 +361,6 @@ testEveryPath('A bucket may have a smaller limit than the server (slow)', async 
   assert.equal((await harness.call('PUT', '/v1/kv/small/k', { body: 'x'.repeat(10) })).status, 204)
 })
 
-testEveryPath('Bodies that exceed the memory for pending bodies get OVERLOADED with Retry-After', async (start) => {
-  await using harness = await start({
-    limits: {
-      ...limitsFor(0),
-      valueBytesMax: 100_000,
-      connectionsMax: 100,
-      pendingBodyBytesMax: 50_000,
-      pendingResponseBytesMax: 10_000_000,
-    },
-  })
-  for (const headers of [{}, { 'Transfer-Encoding': 'chunked' }]) {
-    const response = await harness.call('PUT', '/v1/kv/default/k', { body: Buffer.alloc(60_000), headers })
-    assert.equal(response.status, 503)
-    assert.equal(response.headers['retry-after'], '1')
-    assert.equal(JSON.parse(response.body.toString()).code, 'OVERLOADED')
-  }
-  // Each request releases its memory, so a body of this size fits again and again.
-  for (let round = 0; round < 5; round++) {
-    assert.equal((await harness.call('PUT', '/v1/kv/default/k', { body: Buffer.alloc(40_000) })).status, 204)
-  }
-})
-
 testEveryPath('An empty value is a value', async (start) => {
   await using harness = await start()
   assert.equal((await harness.call('PUT', '/v1/kv/default/k', { body: '' })).status, 204)

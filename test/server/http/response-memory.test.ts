@@ -94,7 +94,7 @@ testEveryPath('Small reads pipelined behind large ones succeed (slow)', async (s
 })
 
 testEveryPath(
-  'While response memory is full, small responses and writes succeed and large reads get 503 (slow)',
+  'While response memory is full, small responses and writes succeed and large reads wait (slow)',
   async (start) => {
     const large = 24 * 1024 * 1024
     const smallLimits = { ...limits, valueBytesMax: large, pendingResponseBytesMax: large + valueBytes / 2 }
@@ -107,7 +107,8 @@ testEveryPath(
     // A small read that overtook the large one would make the large one fail.
     await within('the first bytes of the large response', once(socket, 'readable'))
     assert.equal(String(socket.read(12)), 'HTTP/1.1 200')
-    const isFull = async (): Promise<boolean> => (await harness.call('GET', '/v1/kv/default/key')).status === 503
+    const isFull = async (): Promise<boolean> =>
+      (await harness.call('GET', '/v1/kv/default/key?timeout=200ms')).status === 503
     await until('the budget is full', isFull)
     const operations = [
       { op: 'put', key: 'written', value: 'v' },
@@ -116,22 +117,29 @@ testEveryPath(
     ]
     const headers = { 'Content-Type': 'application/json' }
     const body = JSON.stringify(operations)
-    const batch = await harness.call('POST', '/v1/batch/default', { headers, body })
+    const batch = await harness.call('POST', '/v1/batch/default?timeout=200ms', { headers, body })
     const statuses = (JSON.parse(batch.body.toString()) as { status: number }[]).map(({ status }) => status)
     assert.deepEqual(statuses, [204, 503, 404])
+    const waiting = Promise.all([
+      harness.call('GET', '/v1/kv/default/key?timeout=1m'),
+      harness.call('GET', '/v1/kv/default?values=1&timeout=1m'),
+      harness.call('POST', '/v1/batch/default?timeout=1m', { headers, body: JSON.stringify(operations.slice(1)) }),
+    ])
     const prefer = { Prefer: 'return=representation' }
     const put = await harness.call('PUT', '/v1/kv/default/put', { headers: prefer, body: Buffer.alloc(valueBytes) })
     assert.equal(put.status, 204, 'The write succeeds without returning its siblings')
     for (const accept of ['application/json', 'application/x-ndjson']) {
-      const listed = await harness.call('GET', '/v1/kv/default?values=1', { headers: { Accept: accept } })
+      const listed = await harness.call('GET', '/v1/kv/default?values=1&timeout=200ms', { headers: { Accept: accept } })
       assert.equal(listed.status, 503, accept)
       assert.equal(listed.headers['retry-after'], '1')
     }
-    assert.equal((await harness.call('GET', '/v1/kv/default/key?siblings=all')).status, 503)
+    assert.equal((await harness.call('GET', '/v1/kv/default/key?siblings=all&timeout=200ms')).status, 503)
     assert.equal((await harness.call('GET', '/v1/kv/default')).status, 200)
     assert.equal((await harness.call('HEAD', '/v1/kv/default/key')).status, 200)
+    const writing = harness.call('POST', '/v1/batch/default?timeout=1m', { headers, body })
+    assert.ok(await isFull())
     socket.destroy()
-    await until('there is capacity again', async () => !(await isFull()))
+    for (const response of [...(await waiting), await writing]) assert.ok(response.body.length >= valueBytes)
   },
 )
 
@@ -220,4 +228,15 @@ test('Fewer pipelined reads run at once when their values are large (slow)', asy
   assert.deepEqual(await statuses, Array<number>(count).fill(200))
   assert.equal(running[0], 32)
   assert.ok(Math.max(...running.slice(32)) <= 8, running.join(' '))
+})
+
+test('Responses that wait for an earlier one leave memory for it', async () => {
+  await using harness = await startWithValue((options) => Harness.start(options))
+  const { router } = harness
+  router.holding = true
+  const statuses = statusesOf(await pipeline(harness, Array<string>(20).fill('GET /v1/kv/default/large')), 20)
+  await until('all reads run', () => router.held.length === 20)
+  router.holding = false
+  for (const finish of router.held.splice(0).reverse()) finish()
+  assert.deepEqual(await statuses, Array<number>(20).fill(200))
 })

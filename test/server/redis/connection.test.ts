@@ -163,9 +163,14 @@ test('Redis connection: large commands that never end stay within the budget (sl
   first.write(begun)
   await until('the first has arrived', () => bodies.used > 6_000_000)
   second.write(begun)
-  assert.match(errorIn(await second.next()), /^TRYAGAIN Too many large commands/)
+  await until('the second is exempt', () => bodies.exemptUsers.size === 1)
+  using third = await harness.connect()
+  third.write(begun)
+  await until('the third waits', () => bodies.begun.hasWaiting(''))
   assert.ok(bodies.used <= budgetBytes)
+  assert.match(errorIn(await third.next()), /^TRYAGAIN The request waited/)
   first.close()
+  second.close()
   await until('the memory is free', () => bodies.used === 0)
 })
 
@@ -335,7 +340,7 @@ test('Redis connection: idle transactions of one user leave memory for those of 
     const client = held.use(await harness.connect())
     return (await pipeline(client, 'MULTI', `SET k ${'x'.repeat(100_000)}`))[1]!
   }
-  while ((await queue('mallory')) === 'QUEUED');
+  while (harness.admission.bodies.exemptUsers.size === 0) await queue('mallory')
   assert.ok(harness.admission.bodies.used > 0.7 * budgetBytes)
   for (let count = 0; count < 10; count++) assert.equal(await queue('alice'), 'QUEUED')
 })

@@ -792,7 +792,7 @@ export class ClusterSim {
       const { localShards } = node
       const { hints } = node.repair
       const isWithin =
-        node.pendingCount <= ThreadLimits.pendingRequestsMax &&
+        node.pendingCount - node.coordinator.waitingCount <= ThreadLimits.pendingRequestsMax &&
         localShards.pendingCount <= ThreadLimits.pendingRequestsMax &&
         hints.bytes <= RepairLimits.hintBytesMax
       assert.ok(isWithin, `A queue of ${name} exceeds its limit`)

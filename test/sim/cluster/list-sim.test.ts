@@ -246,7 +246,7 @@ test('Lists: a page fails with the partition that lacks replicas, unless r reque
   sim.dispose()
 })
 
-test('Lists: requests beyond the limit of concurrent lists are refused', () => {
+test('Lists: requests beyond the limit of concurrent lists wait', () => {
   const client = new SimClient(new ClusterSim({ seed: 'many', nodes: 3, operations: 0, faults: [], keys })).start()
   const { sim } = client
   const said: (string | undefined)[] = []
@@ -256,8 +256,7 @@ test('Lists: requests beyond the limit of concurrent lists are refused', () => {
     )
   }
   assert.ok(sim.passUntil(() => said.length === Limits.listsPendingMax + 3, 20_000))
-  assert.deepEqual(said.slice(0, 4), ['OVERLOADED', 'OVERLOADED', 'OVERLOADED', undefined])
-  assert.equal(said.filter((code) => code !== undefined).length, 3)
+  assert.deepEqual(new Set(said), new Set([undefined]))
   sim.dispose()
 })
 

@@ -12,7 +12,6 @@
  */
 
 import { randomInt } from 'node:crypto'
-import { SunwiseError } from '../../../base/errors.ts'
 import type { Role } from '../../../cluster/names.ts'
 import { partitionOfKey } from '../../../cluster/slots.ts'
 import { Limits, RedisLimits } from '../../../config.ts'
@@ -26,6 +25,7 @@ import { typeOf } from '../../../redis/values.ts'
 import type { WorkMeter } from '../../../redis/work.ts'
 import { type CursorPosition, positionIn } from '../../../replication/cursor.ts'
 import type { ListRequestOptions, ListResponseKey, ResolvedBucket } from '../../../replication/requests.ts'
+import { smallBufferBytes } from '../../admission.ts'
 import { Reservation } from '../../shared-budget.ts'
 import { checkStillAllowed } from '../calls.ts'
 import type { RedisClient, ServerCommand } from '../client.ts'
@@ -99,32 +99,59 @@ function matching(keys: readonly ListResponseKey[], { pattern, type }: Search, w
 
 type Search = Pick<ScanOptions, 'pattern' | 'type' | 'count'> & { readonly start?: CursorPosition }
 
+type Matches = { readonly keys: string[]; readonly next: CursorPosition | undefined }
+
 /** Collects matches, page by page, until `isEnough` or until they would not fit in a reply. */
 async function search(
   client: RedisClient,
   wanted: Search,
   isEnough: (next: CursorPosition) => boolean,
-): Promise<{ readonly keys: string[]; readonly next: CursorPosition | undefined }> {
+): Promise<Matches> {
+  const { responses, responseQueue } = client.server.services.admission
+  const { user = '' } = client
+  const memory = new Reservation(responses)
+  let wantedBytes = 0
+  const reserve = (bytes: number): boolean => {
+    wantedBytes = bytes
+    return bytes <= Math.max(smallBufferBytes, memory.amount) || memory.resize(user, bytes)
+  }
+  try {
+    for (;;) {
+      const matches = await collect(client, wanted, isEnough, reserve)
+      if (matches !== undefined) return matches
+      // Searches that kept their matches could wait for each other forever. So this one starts over,
+      // with much more memory.
+      memory.release()
+      const bytes = Math.min(8 * wantedBytes, RedisLimits.replyBytesMax)
+      await responseQueue.reserve(user, () => reserve(bytes), Limits.timeoutMsDefault, client.closed)
+    }
+  } finally {
+    memory.release()
+  }
+}
+
+/** One attempt of `search`. Returns undefined if `reserve` finds no memory for the matches. */
+async function collect(
+  client: RedisClient,
+  wanted: Search,
+  isEnough: (next: CursorPosition) => boolean,
+  reserve: (bytes: number) => boolean,
+): Promise<Matches | undefined> {
   const { pattern, type, count, start } = wanted
-  const memory = new Reservation(client.server.services.admission.responses)
   const limit = Math.min(count, Limits.listLimitMax)
   // The type of a key is known only from its stored value, so TYPE needs the values.
   const options = { prefix: prefixOf(pattern), start, limit, values: type !== undefined }
   const keys: string[] = []
+  let bytes = 0
   let next: CursorPosition | undefined
-  try {
-    for await (const page of pagesOf(client, client.database, 'read', options)) {
-      const found = await client.server.heavyWork.compute(client, (work) => matching(page.keys, wanted, work))
-      const bytes = memory.amount + replyBytes(found)
-      if (bytes > RedisLimits.replyBytesMax) break
-      if (client.user === undefined || !memory.resize(client.user, bytes))
-        throw new SunwiseError('OVERLOADED', 'Cannot list keys now: other replies use the memory; try again')
-      keys.push(...found)
-      next = page.next
-      if (next === undefined || isEnough(next)) break
-    }
-  } finally {
-    memory.release()
+  for await (const page of pagesOf(client, client.database, 'read', options)) {
+    const found = await client.server.heavyWork.compute(client, (work) => matching(page.keys, wanted, work))
+    bytes += replyBytes(found)
+    if (bytes > RedisLimits.replyBytesMax) break
+    if (!reserve(bytes)) return undefined
+    keys.push(...found)
+    next = page.next
+    if (next === undefined || isEnough(next)) break
   }
   return { keys, next }
 }

@@ -19,7 +19,6 @@ import { allKeys } from '../../../redis/command.ts'
 import { replyTooLarge } from '../../../redis/keyspace.ts'
 import { nullArray, ok, Refusal, type Reply, replyBytes, status } from '../../../redis/reply.ts'
 import type { ReadResponse } from '../../../replication/requests.ts'
-import { Reservation } from '../../shared-budget.ts'
 import type { CommandCall, RedisClient, ServerCommand, Transaction, Watched } from '../client.ts'
 import { inTurn, isDataCall, runInSlot } from '../data-calls.ts'
 import { bucketNameOf, databaseOf, findBucket } from '../databases.ts'
@@ -42,8 +41,7 @@ const tooLate = refusalOf(
 function transactionOf(client: RedisClient): Transaction {
   if (client.transaction === undefined) {
     const reset = (): void => endTransaction(client)
-    const memory = new Reservation(client.server.services.admission.bodies)
-    client.transaction = { queued: undefined, isSpoiled: false, watched: [], memory, reset }
+    client.transaction = { queued: undefined, isSpoiled: false, watched: [], bytes: 0, reset }
     client.resets.add(reset)
   }
   return client.transaction
@@ -53,19 +51,21 @@ function transactionOf(client: RedisClient): Transaction {
 export function endTransaction(client: RedisClient): void {
   const { transaction } = client
   if (transaction === undefined) return
-  transaction.memory.release()
+  client.bodyMemory.release(transaction.bytes)
   client.resets.delete(transaction.reset)
   client.transaction = undefined
 }
 
-/** Reserves more memory for a transaction. Returns a refusal if that would exceed a limit. */
-function reserve({ user }: RedisClient, { memory }: Transaction, bytes: number): Refusal | undefined {
-  if (memory.amount + bytes > RedisLimits.requestBytesMax) {
+/**
+ * Keeps the memory for which the connection has waited before it took the command. Returns a refusal if
+ * the transaction would be too large.
+ */
+function reserve({ user = '', bodyMemory }: RedisClient, transaction: Transaction, bytes: number): Refusal | undefined {
+  if (transaction.bytes + bytes > RedisLimits.requestBytesMax) {
     return new Refusal(`ERR a transaction may have at most ${RedisLimits.requestBytesMax} bytes; split it`)
   }
-  if (user === undefined || !memory.resize(user, memory.amount + bytes)) {
-    return refusalOf(new SunwiseError('OVERLOADED', 'Too many large commands are waiting; try again'))
-  }
+  transaction.bytes += bytes
+  bodyMemory.keep(user, bytes)
   return undefined
 }
 

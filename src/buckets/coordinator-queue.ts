@@ -1,0 +1,125 @@
+/**
+ * Starts the requests of a coordinator's clients as far as the node has capacity. The others wait in
+ * order, until shortly before their deadlines. A request that fits may pass those that wait, except that
+ * the writes of a key keep their order.
+ */
+import { ByteBudget } from '../base/byte-budget.ts'
+import { SunwiseError } from '../base/errors.ts'
+import { WaitQueue } from '../base/wait-queue.ts'
+import { type Handler, RequestFrame, type Service } from '../batch/request-frame.ts'
+import { ThreadLimits } from '../config.ts'
+import type { CoordinatorParts } from '../replication/coordinator-parts.ts'
+import { bucketsChanged, waitedTooLong } from '../replication/request-errors.ts'
+
+/**
+ * No further large write starts while those without a response have this size. It is a quarter of the
+ * queue to a peer, which also carries their hedges and the responses to that peer. With more, messages
+ * would be dropped, and the writes would miss their quorums.
+ */
+export const writeWindowBytes = 4 * 2 ** 20
+/** Smaller requests are limited by their number. */
+export const smallFrameBytesMax = 2048
+
+export const tooManyRequests = (): SunwiseError =>
+  new SunwiseError('OVERLOADED', 'Cannot accept the request: too many others wait at this node; try again')
+
+/**
+ * Returns whether a new request of `bytes` fits into a share of the budget. Requests in progress never
+ * wait, although they may grow, for example by the records of replicas.
+ */
+export function hasCapacity(budget: ByteBudget, bytes: number, share: number): boolean {
+  if (budget.requests >= share * ThreadLimits.pendingRequestsMax) return false
+  return budget.bytes === 0 || budget.bytes + bytes <= share * budget.bytesMax
+}
+
+export class CoordinatorQueue {
+  readonly #parts: CoordinatorParts
+  readonly #share: number
+  readonly #waiting: WaitQueue
+  readonly #waitingMemory: ByteBudget
+  /** Number of waiting requests in each slot that has any. */
+  readonly #waitingInSlot = new Map<number, number>()
+  #windowBytes = 0
+
+  /** Requests start while less than `share` of the coordinator's budget is used. As much again may wait. */
+  constructor(parts: CoordinatorParts, share: number) {
+    this.#parts = parts
+    this.#share = share
+    this.#waiting = new WaitQueue(parts.clock)
+    this.#waitingMemory = new ByteBudget(share * parts.budget.bytesMax)
+  }
+
+  get size(): number {
+    return this.#waiting.size
+  }
+
+  /** Passes a request to its service, which checks that the client of a write still waits. */
+  submit(service: Service, frame: RequestFrame, handler: Handler, token: number): void {
+    this.#waiting.advance()
+    const isBehind = frame.mayWrite && this.#waitingInSlot.has(frame.slot)
+    if (!isBehind && this.#mayStart(frame)) this.#start(service, frame, handler, token)
+    else if (this.#waitingMemory.admits(frame.bytes))
+      this.#wait(service, new RequestFrame().copy(frame), handler, token)
+    else handler.onResult(tooManyRequests(), token)
+  }
+
+  tick(): void {
+    this.#waiting.tick()
+  }
+
+  #mayStart({ bytes }: RequestFrame): boolean {
+    if (bytes > smallFrameBytesMax && this.#windowBytes >= writeWindowBytes) return false
+    return hasCapacity(this.#parts.budget, bytes, this.#share)
+  }
+
+  #start(service: Service, frame: RequestFrame, handler: Handler, token: number): void {
+    let { bytes } = frame
+    if (bytes <= smallFrameBytesMax) return service.submit(frame, handler, token)
+    const leaveWindow = (): void => {
+      this.#windowBytes -= bytes
+      bytes = 0
+    }
+    const counted: Handler = {
+      isAborted: () => handler.isAborted?.(token) === true,
+      onResult: (result) => {
+        leaveWindow()
+        handler.onResult(result, token)
+        this.#waiting.advance()
+      },
+    }
+    this.#windowBytes += bytes
+    try {
+      service.submit(frame, counted, token)
+    } catch (thrown) {
+      leaveWindow()
+      throw thrown
+    }
+  }
+
+  /** Takes ownership of `frame`. */
+  #wait(service: Service, frame: RequestFrame, handler: Handler, token: number): void {
+    const { bucketOf, clock } = this.#parts
+    const bucket = bucketOf(frame.bucketId)
+    const endWait = (error: SunwiseError | undefined): void => {
+      this.#waitingMemory.release(frame.capacity)
+      this.#countInSlot(frame.slot, -1)
+      if (error === undefined) this.#start(service, frame, handler, token)
+      else handler.onResult(error, token)
+      frame.release()
+    }
+    this.#waitingMemory.reserve(frame.capacity)
+    this.#countInSlot(frame.slot, 1)
+    this.#waiting.add(frame.deadlineMs(clock.monotonicMs()), {
+      mayStart: () => this.#mayStart(frame),
+      // The router has built the request from the bucket's settings, such as its time to live.
+      start: () => endWait(bucketOf(frame.bucketId) === bucket ? undefined : bucketsChanged()),
+      expire: () => endWait(waitedTooLong('other requests')),
+    })
+  }
+
+  #countInSlot(slot: number, change: number): void {
+    const count = (this.#waitingInSlot.get(slot) ?? 0) + change
+    if (count > 0) this.#waitingInSlot.set(slot, count)
+    else this.#waitingInSlot.delete(slot)
+  }
+}
