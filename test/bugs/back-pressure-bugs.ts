@@ -10,7 +10,7 @@ const queueTest = (name: string) => ({ file: 'test/api/back-pressure/queued-tran
 
 export const bugs: readonly Bug[] = [
   {
-    name: "queues a write with the caller's buffer",
+    name: 'queues a write without a copy of its value',
     patch: patchOf('queued-transport.ts', 'const ownValue = value && pooledCopyOf(value)', 'const ownValue = value'),
     test: queueTest('Writes of all kinds wait in order, with copies of their buffers'),
   },
