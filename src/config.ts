@@ -150,11 +150,13 @@ export const BucketLimits = {
    * Size of the unconfirmed writes that a key of a merging bucket remembers, to count their repeats once.
    * An increment takes 32 bytes. Above it, the key refuses writes that a client has numbered.
    */
-  recentWritesBytesMax: 32 * KiB,
+  recentWritesBytesMax: 256 * KiB,
+  /** Writers of those writes. At this number, the key refuses the numbered writes of further clients. */
+  mergingWritersMax: 1024,
   /** Above this size of those writes, nodes stop hedging the writes of the key, which then add nothing to it. */
-  hedgedWritesBytesMax: 128 * KiB,
-  /** Waiting writes to one key of a merging bucket that a node sends together. */
-  editsPerBatchMax: 255,
+  hedgedWritesBytesMax: 320 * KiB,
+  /** Waiting writes to one key that a node sends together. */
+  combinedWritesMax: 255,
 } as const
 
 /** The limits of the topology: members, buckets and users. */

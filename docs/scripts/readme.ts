@@ -239,6 +239,7 @@ const limitTexts: { readonly [Name in LimitName]?: string } = {
   mergingPutBytesMax: 'The same for a put, so that values which merges have made larger can be restored',
   recentWritesBytesMax:
     'Unconfirmed writes that a key of a merging bucket remembers, at 32 bytes for an increment. Above it, a write with a `writeId`: `TOO_MANY_WRITERS`',
+  mergingWritersMax: 'Writers of those writes. At it, a write with a further `writeId`: `TOO_MANY_WRITERS`',
   hedgedWritesBytesMax:
     'Above this size of those writes, a node no longer asks a second replica if the first is silent',
   expiryGraceMs: 'Time after which an expired value becomes a deletion. It is invisible at once',

@@ -6,7 +6,7 @@
  *      0 u8 FrameKind   1 u8 level (bits 0-3) and durability (bits 4-5)   2 u16 slot   4 u32 id
  *      8 u32 bucketId   12 u32 keyHash   16 u32 bytesMax   20 u32 keyBytes (bits 0-11) and RequestFlag
  *     24 u32 bodyBytes   28 i32 deadline   32 u32 user   36 i32 began   40 u64 term
- *     48 u32 minEpoch   52 u32 settingsHash   56 u16 silent   58 u8 stepKind   59 u8 allowance
+ *     48 u32 minEpoch   52 u32 settingsHash   56 u16 silent   58 u8 stepKind, or editCount - 1   59 u8 allowance
  *     60 key padded | body padded
  *
  * Each field has one meaning, which its accessor describes. A service ignores the fields that it
@@ -287,6 +287,15 @@ export class RequestFrame extends Frame {
 
   set stepKind(kind: number) {
     this.u8[this.start + 58] = kind
+  }
+
+  /** Edit, for the coordinator: how many edits the router has combined. */
+  get editCount(): number {
+    return this.u8[this.start + 58]! + 1
+  }
+
+  set editCount(count: number) {
+    this.u8[this.start + 58] = count - 1
   }
 
   /**

@@ -158,6 +158,15 @@ export class ResponseFrame extends Frame {
     return this
   }
 
+  /** Like `createWith`, with the flags and the receipt of another response. */
+  createLike(other: ResponseFrame, body: Uint8Array): this {
+    const end = this.createWith(other.flags, body).receiptStart
+    const bytes = pad4(other.receiptBytes)
+    copyWords(other.i32, other.receiptStart >>> 2, this.allocate(end + bytes, end).i32, end >>> 2, bytes >>> 2)
+    this.i32[3] = other.receiptBytes
+    return this
+  }
+
   /** Sets the receipt of a response that owns its buffer. */
   setReceipt(receipt: Span): this {
     const end = this.receiptStart

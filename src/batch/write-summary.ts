@@ -12,7 +12,9 @@
 import { copyBytes } from '../base/bytes.ts'
 import { putTwoWords } from '../storage/record.ts'
 import type { RecordCursor } from '../storage/record-cursor.ts'
+import { ActorRegistry } from '../versions/actor-registry.ts'
 import { contextVectorOf, encodeSeen, seenBytes } from '../versions/context.ts'
+import type { Stamp } from '../versions/stamp.ts'
 import {
   type ActorTable,
   type Digest,
@@ -28,6 +30,7 @@ import type { ResponseFrame } from './response-frame.ts'
 
 export const SummaryAt = { siblings: 0, digest: 4, expiresAtMs: 12, modifiedAtMs: 20, context: 28 } as const
 const sum = new DigestSum()
+const noActors = new ActorRegistry()
 
 function write(
   result: ResponseFrame,
@@ -59,6 +62,19 @@ export function summarizeRecord(
   const word = write(result, frame, record.seen, record, isLive ? 1 : 0, sum)
   const modifiedAtMs = record.isTombstone || !record.hasStamp ? 0 : Math.floor(record.stamp.timeUs / 1000)
   putTwoWords(result.i32, putTwoWords(result.i32, word, isLive ? record.expiresAtMs : 0), modifiedAtMs)
+  return result
+}
+
+/** Writes the summary of a blind put that a later one has replaced before any replica stored it. */
+export function summarizeReplaced(
+  result: ResponseFrame,
+  frame: RequestFrame,
+  stamp: Stamp,
+  expiresAtMs: number,
+): ResponseFrame {
+  const etag = { low: stamp.timeUs >>> 0, high: stamp.id >>> 0 }
+  const word = write(result, frame, { vector: [], lastBlindStamp: stamp }, noActors, 1, etag)
+  putTwoWords(result.i32, putTwoWords(result.i32, word, expiresAtMs), Math.floor(stamp.timeUs / 1000))
   return result
 }
 

@@ -11,6 +11,8 @@
  *     coordinator.ts   on the node thread of a member         `BucketCoordinator`   chosen in coordinator.ts
  *     apply.ts         in a shard                             `Applier`             listed in appliers.ts
  *
+ * Each also has a combiner.ts, which makes one request of the waiting writes of a hot key.
+ *
  * These files use replication/ and shard/, which import none of them.
  */
 import type { RequestFrame, Service } from '../batch/request-frame.ts'
@@ -24,6 +26,7 @@ import type {
   ReadResponse,
   ResolvedBucket,
   WriteOperation,
+  WriteRequestOptions,
   WriteResponse,
 } from '../replication/requests.ts'
 import type { ReadOrder } from '../replication/router/key-reads.ts'
@@ -47,6 +50,8 @@ export type BucketRequests = {
     done: Callback<ReadResponse>,
     order: ReadOrder,
   ): void
+  /** In a cluster: names the queue in which such a write waits for its key, or returns undefined if it takes none. */
+  queueOf(op: WriteOperation['op'], options: WriteRequestOptions): string | undefined
   mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void
   list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>, lists: QuorumList): void
 }

@@ -11,6 +11,7 @@ import { isCollectionType } from '../versions/collection-format.ts'
 
 export function withJsonCollections(store: DataRequests): DataRequests {
   return {
+    sharedKindOf: (bucket, op, options) => store.sharedKindOf(bucket, op, options),
     get: (bucket, key, options, done) => store.get(bucket, key, options, done),
     mutate: (bucket, write, done) =>
       store.mutate(bucket, putsCollection(write) ? indexed(bucket, [write])[0]! : write, done),

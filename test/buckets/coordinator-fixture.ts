@@ -125,7 +125,8 @@ export class CoordinatorFixture {
     const { clock, random, routing } = this
     const entriesOf = ({ kind }: RequestFrame): AskedEntries =>
       kind === FrameKind.read ? this.reads : kind === FrameKind.replicate ? this.merges : this.writes
-    const common = { clock, random, localShards: {} as LocalShards, durability: 'sync' } as const
+    const localShards = { hashOf: ({ slot }) => slot } as LocalShards
+    const common = { clock, random, localShards, durability: 'sync' } as const
     this.options = {
       ...common,
       self,
@@ -162,10 +163,16 @@ export class CoordinatorFixture {
     return this
   }
 
+  /** Each put comes from its own connection, so that the router does not combine them. */
   put(options: WriteRequestOptions = {}, valueBytes = 1): this {
     this.router.mutate(
       this.bucket,
-      { op: 'put', key: this.key, value: new Uint8Array(valueBytes), options },
+      {
+        op: 'put',
+        key: this.key,
+        value: new Uint8Array(valueBytes),
+        options: { signal: { aborted: false }, ...options },
+      },
       this.#record,
     )
     return this
@@ -193,6 +200,7 @@ export class CoordinatorFixture {
 
   tick(): void {
     this.options.pauses.tick()
+    this.router.tick()
     this.coordinator.tick()
   }
 

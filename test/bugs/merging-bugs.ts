@@ -37,7 +37,10 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'forgets the oldest write at the limit',
-    patch: inEditor("return ['TOO_MANY_WRITERS']", 'state.recentWrites = state.recentWrites.slice(1)'),
+    patch: patchOf('versions/merging/write-index.ts')(
+      '< BucketLimits.recentWritesBytesMax',
+      '< BucketLimits.recentWritesBytesMax || (this.#state.recentWrites = this.#state.recentWrites.filter((each) => each !== this.#state.recentWrites[0])).length >= 0',
+    ),
     test: model,
   },
   {

@@ -26,6 +26,7 @@ export class SingleNode extends LocalShards {
   }
 
   override tick(): void {
+    this.router.tick()
     super.tick()
     this.#standalone.lists.tick()
   }

@@ -32,6 +32,7 @@ import { decodeContext } from '../../versions/context.ts'
 import { bareMutation, type Mutation } from '../../versions/mutation.ts'
 import type { BucketRequests } from '../kind.ts'
 import { checkPutOrDelete, checkUnordered } from '../wrong-kind.ts'
+import { blindPutCombiner } from './combiner.ts'
 import { SummaryResponse } from './summary-response.ts'
 
 export const availableFormat: RecordFormat = {
@@ -47,6 +48,7 @@ class KeyWrite extends ClientRequest<WriteResponse> {
   #isDelete = false
   #needsResponse = true
   #borrows = false
+  #isBlindPut = false
 
   write(
     bucket: ResolvedBucket,
@@ -62,13 +64,16 @@ class KeyWrite extends ClientRequest<WriteResponse> {
     this.#partition = frame.partition
     this.#keyBytes = key.length
     this.#isDelete = mutation.kind === 'delete'
+    this.#isBlindPut = mutation.isBlind && !this.#isDelete
     this.#needsResponse = options.needsResponse !== false
     this.#borrows = options.borrows === true
     this.run(bucket, options, done)
   }
 
   protected override begin(): void {
-    super.begin()
+    // Only a cluster has blind puts. The shard of a single node keeps their order, and stores each cheaply.
+    if (this.#isBlindPut) this.parts.writeQueues.submit(this.frame, this, blindPutCombiner)
+    else super.begin()
     // The service has copied the frame. Release its buffer now, so that the next request reuses it
     // while it is still in the processor's cache.
     this.frame.release()
@@ -105,6 +110,10 @@ export class AvailableRequests extends KeyReads implements BucketRequests {
   constructor(parts: RouterParts) {
     super(parts, availableFormat)
     this.#writes = new ClientRequestPool(() => new KeyWrite(parts))
+  }
+
+  queueOf(op: WriteOperation['op'], { context }: WriteRequestOptions): string | undefined {
+    return op === 'put' && context === undefined ? op : undefined
   }
 
   mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void {

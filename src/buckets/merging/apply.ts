@@ -26,7 +26,7 @@ import { add, covers, digest, joinWithDotSet, type VersionSet } from '../../vers
  * The edits of a request share the dot of their version. Within the state, each has a counter of
  * its own.
  */
-const countersPerDot = BucketLimits.editsPerBatchMax + 1
+const countersPerDot = BucketLimits.combinedWritesMax + 1
 const noDigest = { low: 0, high: 0 }
 
 export class MergingApplier implements Applier {

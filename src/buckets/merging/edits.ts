@@ -36,21 +36,23 @@ import { WriteNumber, WriteNumbers } from '../../replication/write-numbers.ts'
 import { decodeSet } from '../../storage/portable-record.ts'
 import { Span } from '../../storage/record-cursor.ts'
 import { type EditIdentity, noIdentity } from '../../versions/merging/edit.ts'
-import { editsStart, joinEdits, outcomeEnd } from '../../versions/merging/edit-codec.ts'
+import { joinEdits, outcomeEnd } from '../../versions/merging/edit-codec.ts'
 import { hasTooManyWrites } from '../../versions/merging/state-codec.ts'
 import { bareMutation } from '../../versions/mutation.ts'
-import { MutationAt, mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
+import { mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
 import { idOfHash } from '../../versions/stamp.ts'
+import { editsIn } from './combiner.ts'
 
 /** A batch takes further writes while it is smaller than this. */
 const editBatchBytesMax = BucketLimits.mergingValueBytesMax
 
-/** A client's write. It has no handler once it has a response. */
+/** A client's write, or several that its router has combined. It has no handler once it has a response. */
 class Request {
   readonly frame = new RequestFrame()
   handler: Handler | undefined
   readonly token: number
   readonly deadlineMs: number
+  readonly editCount: number
   /** Whether a replica may have received the write. If so, a timeout has an unknown outcome. */
   isSent = false
 
@@ -59,13 +61,14 @@ class Request {
     this.handler = handler
     this.token = token
     this.deadlineMs = frame.deadlineMs(nowMs)
+    this.editCount = frame.editCount
   }
 
-  /** A view of the encoded write. */
-  get write(): Uint8Array {
-    const { u8, i32, bodyStart } = this.frame
-    const operandStart = bodyStart + MutationAt.type
-    return u8.subarray(operandStart + editsStart, operandStart + i32[(bodyStart + MutationAt.operandBytes) >>> 2]!)
+  /** Returns where its outcomes end, if they begin at `start` of a replica's response. */
+  outcomesEnd(response: Uint8Array, start: number): number {
+    let end = start
+    for (let left = this.editCount; left > 0; left--) end = outcomeEnd(response, end)
+    return end
   }
 }
 
@@ -131,11 +134,12 @@ class EditBatch extends ReplicatedWrite {
     if (queue.sent.length === 0) return this.finish(clientGone())
     const writes = queue.sent.map((request) => {
       request.isSent = true
-      return request.write
+      return editsIn(request.frame)
     })
     const record = this.#assigned.body
     this.mayDuplicate = !isFull(record)
-    const coordinator = this.mayDuplicate ? this.#assignNumber(writes.length) : noIdentity
+    const editCount = queue.sent.reduce((sum, request) => sum + request.editCount, 0)
+    const coordinator = this.mayDuplicate ? this.#assignNumber(editCount) : noIdentity
     const mutation = bareMutation('edit', joinEdits(this.bucket.valueBytesMax, coordinator, record, writes))
     writeMutation(frame.resizeBody(mutationBytes(mutation)).u8, frame.bodyStart, mutation)
     this.hold(frame.capacity)
@@ -178,7 +182,7 @@ class EditBatch extends ReplicatedWrite {
     }
     const { u8, i32, bodyStart, bodyBytes } = this.#assigned.copy(result)
     // The response has one outcome for each write, and then the new record in whole 4-byte words.
-    const recordStart = this.queue.sent.reduce((start) => outcomeEnd(u8, start), bodyStart)
+    const recordStart = this.queue.sent.reduce((start, request) => request.outcomesEnd(u8, start), bodyStart)
     const recordBytes = bodyStart + bodyBytes - recordStart
     if (recordBytes < 0 || recordBytes & 3)
       return this.finish(new SunwiseError('INTERNAL', 'Cannot read the result of a replica', { outcome: 'unknown' }))
@@ -195,7 +199,7 @@ class EditBatch extends ReplicatedWrite {
     const { result, span } = this.#edits
     let start = bodyStart
     for (const request of this.queue.sent) {
-      const end = outcomeEnd(u8, start)
+      const end = request.outcomesEnd(u8, start)
       result.createWith(this.#flags, u8.subarray(start, end))
       this.#edits.respond(request, replicated === undefined ? result : result.setReceipt(replicated.receiptIn(span)))
       start = end
@@ -252,7 +256,7 @@ export class Edits implements Service, WriteServices {
   }
 
   /**
-   * Runs an `edit` request with one edit, in a bucket that exists. The response has its outcome.
+   * Runs an `edit` request of a router, in a bucket that exists. The response has its outcomes.
    */
   submit(frame: RequestFrame, handler: Handler, token: number): void {
     const request = new Request(frame, handler, token, this.#parts.clock.monotonicMs())
@@ -271,10 +275,11 @@ export class Edits implements Service, WriteServices {
     const waiting = queue.waiting.filter(({ handler }) => handler !== undefined)
     if (waiting.length === 0) return void this.#queues.delete(queue.name)
     let count = 1
-    let { bytes } = waiting[0]!.frame
-    for (; count < Math.min(waiting.length, BucketLimits.editsPerBatchMax); count++) {
+    let { bytes, editCount } = waiting[0]!.frame
+    for (; count < waiting.length; count++) {
       bytes += waiting[count]!.frame.bytes
-      if (bytes > editBatchBytesMax) break
+      editCount += waiting[count]!.editCount
+      if (bytes > editBatchBytesMax || editCount > BucketLimits.combinedWritesMax) break
     }
     queue.waiting = waiting.splice(count)
     queue.sent = waiting

@@ -35,6 +35,7 @@ import { bareMutation } from '../../versions/mutation.ts'
 import { digestText, modifiedAtMsOf } from '../../versions/version-set.ts'
 import type { BucketRequests } from '../kind.ts'
 import { checkUnordered } from '../wrong-kind.ts'
+import { editCombiner } from './combiner.ts'
 import { editOf, mergedVersions, totalsJsonOf } from './values.ts'
 
 const refusalTexts: Readonly<Partial<Record<EditRefusal, string>>> = {
@@ -92,6 +93,10 @@ class KeyEdit extends ClientRequest<WriteResponse> {
         ? [...edit.fields].flatMap(([name, { amount }]) => (amount === undefined ? [] : name))
         : undefined
     this.run(bucket, options, done)
+  }
+
+  protected override begin(): void {
+    this.parts.writeQueues.submit(this.frame, this, editCombiner)
   }
 
   onResult(result: ResponseFrame | SunwiseError): void {
@@ -193,6 +198,10 @@ export class MergingRequests extends KeyReads implements BucketRequests {
   constructor(parts: RouterParts) {
     super(parts, formatOf(parts.clock))
     this.#edits = new ClientRequestPool(() => new KeyEdit(parts))
+  }
+
+  queueOf(): string {
+    return 'edit'
   }
 
   mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void {

@@ -18,10 +18,12 @@
 
 import { assert } from '../../base/assert.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
+import { LinkedList } from '../../base/linked-list.ts'
 import { Operation, type OperationPool } from '../../batch/operation.ts'
 import { type Handler, RequestFlag, type RequestFrame, type Service } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import type { Reachability } from '../../cluster/membership/reachability.ts'
+import { Limits } from '../../config.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, hasPosition, maskOf, nodesIn } from '../../replication/masks.ts'
 import { holdsBack } from '../../replication/pause-guard.ts'
@@ -32,7 +34,7 @@ import { concernsOneReplica, isTransient, lacksCapacity, tooLate } from '../../r
 import { WriteNumber, WriteNumbers } from '../../replication/write-numbers.ts'
 import { putTwoWords, twoWordsAt } from '../../storage/record.ts'
 import { idOfHash } from '../../versions/stamp.ts'
-import { decodeResponse, RequestAt, StepRequestFlag } from '../../versions/strong/request-codec.ts'
+import { decodeResponse, nextPartAt, RequestAt, StepRequestFlag } from '../../versions/strong/request-codec.ts'
 import { Backoff } from './backoff.ts'
 import { leaderOf } from './term.ts'
 
@@ -51,12 +53,36 @@ const transientsMax = 8
 /** An attempt's number is the index of its call, which must be below 1024 (batch/operation.ts). */
 const attemptsMask = 1023
 
+/**
+ * A key stores the responses to all open writes of a writer, and refuses further ones when they fill
+ * its reply cache. So a write waits for its number while this many of its partition are open.
+ */
+const openNumbersMax = 512
+
+/** The writes of a partition that this node numbers. The list has those that wait. */
+class NumberQueue extends LinkedList<LeaderRequest> {
+  open = 0
+  /** Prevents recursion when a write ends synchronously. */
+  #isStarting = false
+
+  startWaiting(nowMs: number): void {
+    if (this.#isStarting) return
+    this.#isStarting = true
+    while (this.size > 0 && this.open < openNumbersMax) this.shift()!.resume(nowMs)
+    this.#isStarting = false
+  }
+}
+
 class LeaderRequest extends Operation {
+  previous: LeaderRequest | undefined = undefined
+  next: LeaderRequest | undefined = undefined
   readonly #requests: LeaderRequests
   readonly #parts: Parts
   readonly #number = new WriteNumber()
   /** Whether this node is the writer of the request, so that `#number` is open. */
   #isWriter = false
+  /** How many parts of the request came without a number. */
+  #unnumbered = 0
   #startedMs = 0
   #deadlineMs = 0
   /**
@@ -104,19 +130,60 @@ class LeaderRequest extends Operation {
     this.#route = this.#parts.routes.of(frame.partition, 'strong')
     this.#silent = this.#failing = this.#transients = this.#timeouts = this.#unknown = 0
     this.#failure = undefined
-    this.#isWriter = isWrite && (frame.u8[frame.bodyStart]! & StepRequestFlag.writer) === 0
-    if (this.#isWriter) this.#assignNumber()
+    this.#isWriter = false
+    this.#unnumbered = isWrite ? this.#countUnnumbered() : 0
+    if (this.#unnumbered > 0) {
+      const queue = this.#numberQueue
+      if (queue.size > 0 || queue.open >= openNumbersMax) {
+        queue.push(this)
+        return this.#wait(undefined, Number.POSITIVE_INFINITY)
+      }
+      this.#assignNumbers()
+    }
     this.#send(nowMs)
   }
 
-  #assignNumber(): void {
+  /** For `NumberQueue` only. Sends a write that has waited for its number, unless its time is over. */
+  resume(nowMs: number): void {
+    this.#assignNumbers()
+    this.#retryAtMs = nowMs
+    this.onTick(nowMs)
+  }
+
+  get #numberQueue(): NumberQueue {
+    return this.#requests.numberQueues[this.frame.partition]!
+  }
+
+  #countUnnumbered(): number {
+    const { u8, bodyStart } = this.frame
+    let count = 0
+    for (let at = bodyStart; at >= 0; at = this.#partAfter(at)) if ((u8[at]! & StepRequestFlag.writer) === 0) count++
+    return count
+  }
+
+  /** Returns where the part after the one at `at` begins, or -1. Only a combined write has several. */
+  #partAfter(at: number): number {
+    const { u8, bodyStart, bodyBytes } = this.frame
+    if ((u8[bodyStart]! & StepRequestFlag.combined) === 0) return -1
+    const next = nextPartAt(u8, at)
+    return next < bodyStart + bodyBytes ? next : -1
+  }
+
+  /** Numbers the parts that their clients have not numbered. */
+  #assignNumbers(): void {
     const { u8, i32, bodyStart, partition } = this.frame
-    const { writeId, sequence, openFrom } = this.#requests.numbers.open(this.#number, partition)
-    u8[bodyStart]! |= StepRequestFlag.writer
-    putTwoWords(i32, (bodyStart + RequestAt.id) >>> 2, writeId)
-    putTwoWords(i32, (bodyStart + RequestAt.sequence) >>> 2, sequence)
-    putTwoWords(i32, (bodyStart + RequestAt.openFrom) >>> 2, openFrom)
-    putTwoWords(i32, (bodyStart + RequestAt.timeMs) >>> 2, Math.floor(this.#parts.clock.epochMs()))
+    this.#numberQueue.open += this.#unnumbered
+    this.#isWriter = true
+    const { writeId, sequence, openFrom } = this.#requests.numbers.open(this.#number, partition, this.#unnumbered)
+    const timeMs = Math.floor(this.#parts.clock.epochMs())
+    for (let at = bodyStart, next = sequence; at >= 0; at = this.#partAfter(at)) {
+      if (u8[at]! & StepRequestFlag.writer) continue
+      u8[at]! |= StepRequestFlag.writer
+      putTwoWords(i32, (at + RequestAt.id) >>> 2, writeId)
+      putTwoWords(i32, (at + RequestAt.sequence) >>> 2, next++)
+      putTwoWords(i32, (at + RequestAt.openFrom) >>> 2, openFrom)
+      putTwoWords(i32, (at + RequestAt.timeMs) >>> 2, timeMs)
+    }
   }
 
   /**
@@ -283,35 +350,39 @@ class LeaderRequest extends Operation {
   }
 
   #onResponse(result: ResponseFrame): void {
-    const { u8, i32, bodyStart } = this.frame
     const mayHaveApplied = this.frame.has(RequestFlag.changes) && this.#unknown > 0
     // A response that starts with 0 is a success, and need not be decoded.
     const failure = result.u8[result.bodyStart] === 0 || mayHaveApplied ? undefined : decodeResponse(result.body)
-    const flags = u8[bodyStart]!
-    // A client's retry must keep its time, because its first attempt may have applied through
-    // another node. A request with an idempotency key (`recordKey`) is exempt: its record remembers
-    // the first attempt, and its time is only this node's.
-    const mayTakeTime =
-      flags & StepRequestFlag.writer && (flags & StepRequestFlag.recordKey || (flags & StepRequestFlag.repeat) === 0)
-    const timeWord = (bodyStart + RequestAt.timeMs) >>> 2
-    if (
-      failure !== undefined &&
-      'code' in failure &&
-      failure.closedMs > 0 &&
-      mayTakeTime &&
-      twoWordsAt(i32, timeWord) <= failure.closedMs
-    ) {
+    if (failure !== undefined && 'code' in failure && failure.closedMs > 0 && this.#takeTimeAfter(failure.closedMs)) {
       // The leader has refused the write, because the key may have evicted the cached replies from
       // its time, and so cannot tell whether it has run. That happens if this node's clock is
       // behind, or if the key has many writers. This node knows that no attempt has applied, so it
       // retries with a later time.
-      putTwoWords(i32, timeWord, failure.closedMs + 1)
       // With a new time, the key no longer refuses the write as old. So check for a pause again.
       this.#askedMs = this.#startedMs
       return this.#send(this.#parts.pauses.poll())
     }
     result.flags = ResponseFlag.response | (mayHaveApplied ? ResponseFlag.mayHaveApplied : 0)
     this.#finish(result)
+  }
+
+  /** Gives a later time to the parts that need one and may take it. Returns whether there were any. */
+  #takeTimeAfter(closedMs: number): boolean {
+    const { u8, i32, bodyStart } = this.frame
+    let hasChanged = false
+    for (let at = bodyStart; at >= 0; at = this.#partAfter(at)) {
+      const flags = u8[at]!
+      // A client's retry must keep its time, because its first attempt may have applied through
+      // another node. A request with an idempotency key (`recordKey`) is exempt: its record remembers
+      // the first attempt, and its time is only this node's.
+      const mayTakeTime =
+        flags & StepRequestFlag.writer && (flags & StepRequestFlag.recordKey || (flags & StepRequestFlag.repeat) === 0)
+      const timeWord = (at + RequestAt.timeMs) >>> 2
+      if (!mayTakeTime || twoWordsAt(i32, timeWord) > closedMs) continue
+      putTwoWords(i32, timeWord, closedMs + 1)
+      hasChanged = true
+    }
+    return hasChanged
   }
 
   /** Whether the replicas lack capacity, so that trying another leader would not help. */
@@ -361,8 +432,13 @@ class LeaderRequest extends Operation {
   }
 
   #finish(result: ResponseFrame | SunwiseError): void {
-    if (this.#isWriter) this.#number.close()
+    const queue = this.#numberQueue
+    if (this.#isWriter) {
+      this.#number.close()
+      queue.open -= this.#unnumbered
+    } else if (this.#unnumbered > 0) queue.remove(this)
     this.finish(result)
+    if (queue.size > 0) queue.startWaiting(this.#parts.pauses.poll())
   }
 }
 
@@ -375,6 +451,7 @@ export class LeaderRequests implements Service {
    * keep the same id, because a write in a strong bucket has no duplicates.
    */
   readonly numbers: WriteNumbers
+  readonly numberQueues = Array.from({ length: Limits.partitions }, () => new NumberQueue())
   readonly #requests: OperationPool<LeaderRequest>
 
   constructor(parts: Parts, leader: Service) {

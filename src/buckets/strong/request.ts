@@ -27,6 +27,7 @@ import type {
   TransactOperationResult,
   TransactRequestOptions,
   WriteOperation,
+  WriteRequestOptions,
   WriteResponse,
 } from '../../replication/requests.ts'
 import { ClientRequest, ClientRequestPool, type RouterParts } from '../../replication/router/client-request.ts'
@@ -44,6 +45,7 @@ import {
 import { encodeUndoRequest, type UndoRequest } from '../../versions/strong/undo-codec.ts'
 import type { BucketRequests } from '../kind.ts'
 import { checkCommandSequence, checkMajority, checkReserved, checkStrongWrite, checkTransaction } from './checks.ts'
+import { strongCombiner } from './combiner.ts'
 import { writerOf } from './idempotency.ts'
 import { staleFormat, strongPage, strongReadResponse, strongWriteResponse } from './responses.ts'
 import { resultsIn } from './results.ts'
@@ -78,6 +80,7 @@ class StrongRequest extends ClientRequest<unknown> {
   /** The conditions of the operations, to explain a failure. Undefined if none has one. */
   #conditions: (Condition | undefined)[] | undefined = undefined
   #isRepeat = false
+  #hasWriter = false
 
   send(bucket: ResolvedBucket, request: StepRequest, options: TransactRequestOptions, done: Callback<never>): void {
     const { clock } = this.parts
@@ -104,13 +107,23 @@ class StrongRequest extends ClientRequest<unknown> {
     }
     this.#expiries = expiries ?? none
     this.#partition = frame.partition
+    this.#hasWriter = request.writer !== undefined
     this.#count = operations.length
     this.#isRepeat = options.identity?.isRepeat === true
     this.run(bucket, options, done as Callback<unknown>)
   }
 
+  get #takesQueue(): boolean {
+    const { frame, parts } = this
+    if (!this.isSingle) return false
+    if (parts.member !== undefined) return strongCombiner.takes(frame)
+    // A write without a writer adds nothing to the reply cache, and is cheapest on the shard's fast path.
+    return this.#hasWriter || parts.writeQueues.has(frame)
+  }
+
   protected override begin(): void {
-    super.begin()
+    if (this.#takesQueue) this.parts.writeQueues.submit(this.frame, this, strongCombiner)
+    else super.begin()
     // The service has copied the frame. Release its buffer now, so that the next request reuses it
     // while it is still in the processor's cache.
     this.frame.release()
@@ -210,6 +223,11 @@ export class StrongRequests implements BucketRequests {
 
   readonly #written: Build<WriteResponse> = (results, confirmation) =>
     strongWriteResponse(this.#parts.responses, results[0]!, confirmation)
+
+  queueOf(op: WriteOperation['op'], { idempotencyKey }: WriteRequestOptions): string | undefined {
+    if (idempotencyKey !== undefined) return undefined
+    return MutationKinds[op].mayGrow === true ? 'mayGrow' : 'neverGrows'
+  }
 
   mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void {
     const { options = noWriteOptions } = write

@@ -16,6 +16,7 @@ import type { Callback, ClientSignal, ResolvedBucket, WriteRequestOptions } from
 import type { Mutations } from './mutations.ts'
 import type { ReadMemory } from './read-memory.ts'
 import type { ResponseBuilder, ResponseBuilderOptions } from './response-builder.ts'
+import type { WriteQueues } from './write-queues.ts'
 
 export type RouterServices = ResponseBuilderOptions & {
   readonly random: Random
@@ -33,6 +34,7 @@ export type RouterServices = ResponseBuilderOptions & {
 export type RouterParts = RouterServices & {
   readonly mutations: Mutations
   readonly responses: ResponseBuilder
+  readonly writeQueues: WriteQueues
   readonly readMemory: ReadMemory
 }
 
@@ -132,6 +134,10 @@ export abstract class ClientRequest<Response> implements Handler {
 
   protected begin(): void {
     this.parts.service.submit(this.frame, this, 0)
+  }
+
+  get signal(): ClientSignal | undefined {
+    return this.#signal
   }
 
   isAborted(): boolean {

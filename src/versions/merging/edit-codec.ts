@@ -108,7 +108,7 @@ export function decodeEdits(operand: Uint8Array): EditOperand | undefined {
   const recordBytes = reader.u32()
   const record = recordBytes === 0 ? noBytes : reader.view(recordBytes)
   const writes: EditWrite[] = []
-  while (reader.remaining > 0 && !reader.failed && writes.length < BucketLimits.editsPerBatchMax)
+  while (reader.remaining > 0 && !reader.failed && writes.length < BucketLimits.combinedWritesMax)
     writes.push(readWrite(reader))
   return reader.failed || reader.remaining > 0 || writes.length === 0
     ? undefined

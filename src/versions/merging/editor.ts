@@ -18,7 +18,7 @@ import {
 } from './edit.ts'
 import { expireAll, isExpired, lastExpiryOf, removeExpiredBefore } from './expiry.ts'
 import { assertState } from './invariants.ts'
-import { forgetWritesBefore, recentWriteBytes } from './recent-writes.ts'
+import { forgetWritesBefore } from './recent-writes.ts'
 import {
   addTallies,
   type EditDot,
@@ -28,7 +28,6 @@ import {
   type MergingState,
   type MergingType,
   noIncrements,
-  type RecentWrite,
   removeField,
   type Subtotal,
   setField,
@@ -37,6 +36,7 @@ import {
 } from './state.ts'
 import { UnreadIncrements } from './unread-increments.ts'
 import { StateView, totalOf } from './view.ts'
+import { WriteIndex } from './write-index.ts'
 
 export type EditorOptions = {
   /** The edits get the dots after this one. */
@@ -77,7 +77,7 @@ export class StateEditor {
   #type: MergingType | undefined
   #bytes = 0
   #lastExpiredAtMs = 0
-  #recentWritesBytes = 0
+  readonly #recentWrites: WriteIndex
 
   constructor(state: MergingState, options: EditorOptions) {
     this.#state = state
@@ -87,7 +87,7 @@ export class StateEditor {
     removeExpiredBefore(state, options.horizonMs)
     forgetWritesBefore(state, options.horizonMs)
     forgetSubtotalsBefore(state, options.horizonMs)
-    for (const write of state.recentWrites) this.#recentWritesBytes += recentWriteBytes(write)
+    this.#recentWrites = new WriteIndex(state)
     this.#measure()
     this.#unread = options.readState && new UnreadIncrements(state, options.readState, options.dot, options.horizonMs)
   }
@@ -128,19 +128,15 @@ export class StateEditor {
 
   #applyGroup({ identity, writes }: EditGroup): (Edited | EditRefusal)[] {
     const state = this.#state
-    const { writer, sequence, openFrom } = identity
-    const known = state.recentWrites.find((each) => each.writer === writer && each.sequence === sequence)
+    const { writer, sequence } = identity
+    const known = this.#recentWrites.find(identity)
     if (known !== undefined) {
       const isPartial = known.duplicates[0]!.edits < writes.length
       return writes.map(({ edit }) => ({ ...this.#resultOf(edit, this.#typeFor(edit), this.hasValue), isPartial }))
     }
-    const isConfirmed = (each: RecentWrite): boolean =>
-      each.writer === writer && each.sequence < openFrom && each.duplicates.length === 1
-    let keptBytes = this.#recentWritesBytes
-    for (const each of state.recentWrites) if (isConfirmed(each)) keptBytes -= recentWriteBytes(each)
     // The limit is for clients. At a higher limit, a coordinator stops numbering its batches by
     // itself.
-    if (writes[0]!.writer !== 0 && keptBytes >= BucketLimits.recentWritesBytesMax) return ['TOO_MANY_WRITERS']
+    if (writes[0]!.writer !== 0 && !this.#recentWrites.hasSpaceFor(identity)) return ['TOO_MANY_WRITERS']
 
     const dot = { actor: this.#options.dot.actor, counter: ++this.#counter }
     if (expensiveChecks.areEnabled) assert(!hasSeen(state, dot), 'An edit must get a new dot')
@@ -154,9 +150,7 @@ export class StateEditor {
       let timeMs = 0
       for (const { firstMs, timeUs } of writes) timeMs = Math.max(timeMs, firstMs, Math.floor(timeUs / 1000))
       const duplicates = [{ actor: dot.actor, counter: dot.counter, edits, amounts: [...amounts], expiredAtMs }]
-      const recent = { writer, sequence, timeMs, duplicates }
-      state.recentWrites = [...state.recentWrites.filter((each) => !isConfirmed(each)), recent]
-      this.#recentWritesBytes = keptBytes + recentWriteBytes(recent)
+      this.#recentWrites.add(identity, { writer, sequence, timeMs, duplicates })
     }
     if (!isExpired(state, this.#options.nowMs)) return outcomes
     this.#measure()

@@ -7,6 +7,8 @@
  *              8 u64 id  16 u64 sequence  24 u64 openFrom  32 u64 timeMs: the writer, or zeros
  *              40 mutation (../mutation-codec.ts) of the first operation, whose key is the frame's
  *              | (slot lock) u64 id | (record key) bytes | operations, each { bytes key, bytes mutation }
+ *   combined   requests that end after their mutations, each padded to 4. The first has the flag
+ *              `combined`. Its response is a failure of all, or u8 0 | for each { bytes response }
  *   response   u8 0 | results, each { u8 flags: 1 existed, 2 ETag, 4 live, 8 expiry, 16 value,
  *                (2) ballot, (4) u64 modifiedAtMs, (8) u64 expiresAtMs, (16) bytes type, bytes value }
  *   failure    u8 codeBytes, code | u8 flags: 1 final, 2 ETag | u16 operation | u64 closedMs
@@ -18,9 +20,9 @@
  */
 import { AsciiStringCache } from '../../base/ascii-string-cache.ts'
 import { pooledCopyOf } from '../../base/byte-pool.ts'
-import { ByteReader, ByteWriter, noBytes, putU32, putU64, u32At, u64At } from '../../base/bytes.ts'
+import { ByteReader, ByteWriter, noBytes, pad4, putU32, putU64, u32At, u64At } from '../../base/bytes.ts'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { BucketLimits, Limits } from '../../config.ts'
 import { type Ballot, ballotBytes, readBallot, writeBallot } from '../ballot.ts'
 import { type Content, type Mutation, MutationKinds } from '../mutation.ts'
 import { decodeMutation, encodeMutation, mutationBytes, writeMutation } from '../mutation-codec.ts'
@@ -51,6 +53,8 @@ export type StepRequest = {
   readonly writer: Writer | undefined
   readonly slotLock?: SlotLock | undefined
   readonly operations: readonly StrongOperation[]
+  /** If the request is a combined write: all its parts, which succeed or fail one by one. The fields above are those of the first. */
+  readonly parts?: readonly StepRequest[]
 }
 
 /** The state of a key after an operation. */
@@ -86,7 +90,7 @@ export type KeyState = {
   readonly metadata: KeyMetadata
 }
 
-export const StepRequestFlag = { writer: 1, recordKey: 2, repeat: 4, slotLock: 8, endsLock: 16 } as const
+export const StepRequestFlag = { writer: 1, recordKey: 2, repeat: 4, slotLock: 8, endsLock: 16, combined: 32 } as const
 export const RequestAt = { mutationBytes: 4, id: 8, sequence: 16, openFrom: 24, timeMs: 32, mutation: 40 } as const
 /** The flags of a result in a response. */
 export const ResultBit = { existed: 1, etag: 2, live: 4, expiry: 8, value: 16 } as const
@@ -148,10 +152,30 @@ export function writeRequest(into: Uint8Array, at: number, request: StepRequest,
   if (tail.length > 0) into.set(tail, at + RequestAt.mutation + bytes)
 }
 
+/** Returns where the next part of a combined write begins, after the one at `at`. */
+export const nextPartAt = (u8: Uint8Array, at: number): number =>
+  at + RequestAt.mutation + pad4(u32At(u8, at + RequestAt.mutationBytes) & 0xfffffff)
+
 /** Decodes the body of a request frame whose key is `key`. */
 export function decodeRequest(key: Uint8Array, bytes: Uint8Array): StepRequest | undefined {
-  const reader = new ByteReader(bytes)
-  const flags = reader.u32()
+  if ((bytes[0]! & StepRequestFlag.combined) === 0) return decodePart(key, new ByteReader(bytes))
+  const parts: StepRequest[] = []
+  for (let at = 0; at < bytes.length; at = nextPartAt(bytes, at)) {
+    const end = at + RequestAt.mutation + u32At(bytes, at + RequestAt.mutationBytes)
+    const part = end <= bytes.length ? decodePart(key, new ByteReader(bytes, at, end)) : undefined
+    if (part === undefined || !isPlainWrite(part.operations[0]!) || parts.length === BucketLimits.combinedWritesMax)
+      return undefined
+    parts.push(part)
+  }
+  return { ...parts[0]!, parts }
+}
+
+/** Only such operations may be combined, because their work and their responses are small. */
+const isPlainWrite = (operation: StrongOperation): boolean =>
+  isWrite(operation) && operation.mutation.kind !== 'commandSequence'
+
+function decodePart(key: Uint8Array, reader: ByteReader): StepRequest | undefined {
+  const flags = reader.u32() & ~StepRequestFlag.combined
   const firstBytes = reader.u32()
   const [id, sequence, openFrom, timeMs] = [reader.u64(), reader.u64(), reader.u64(), reader.u64()]
   const first = decodeMutation(reader.view(firstBytes))
@@ -226,6 +250,19 @@ export function encodeResponse(response: StepResponse): Uint8Array {
     writer.bytes(returned.value)
   }
   return finish()
+}
+
+/** Returns the response to a combined write whose parts have these responses. */
+export function joinResponses(responses: readonly Uint8Array[]): Uint8Array {
+  writer.u8(0)
+  for (const response of responses) writer.bytes(response)
+  return finish()
+}
+
+/** Returns the response to each of the `count` parts of a combined write. */
+export function splitResponses(bytes: Uint8Array, count: number): Uint8Array[] {
+  const reader = new ByteReader(bytes, 1)
+  return Array.from({ length: count }, () => (bytes[0] === 0 ? reader.view() : bytes))
 }
 
 /** Reads one result of a response in place. */

@@ -26,13 +26,19 @@ import {
   type WriterResponses,
   writerBytes,
 } from './key-metadata.ts'
-import { encodeResponse, type Writer } from './request-codec.ts'
+import { decodeResponse, encodeResponse, type Writer } from './request-codec.ts'
 
 /**
  * Returns the response to a request that was not run. Another attempt of the request may have run.
  */
 export function refusal(code: ErrorCode, closedMs = 0): Uint8Array {
   return encodeResponse({ code, isFinal: false, operation: 0, etag: undefined, closedMs })
+}
+
+/** Whether a response of `earlierResponse` says that the key may have forgotten the request. */
+export function saysForgotten(response: Uint8Array): boolean {
+  const failure = response[0] === 0 ? undefined : decodeResponse(response)
+  return failure !== undefined && 'code' in failure && failure.closedMs > 0
 }
 
 const notStored = refusal('RESPONSE_LIMIT').slice()

@@ -24,12 +24,20 @@ import {
   encodeResponse,
   type Failure,
   isWrite,
+  joinResponses,
   type KeyState,
   keysOfRequest,
   type StepRequest,
   type StrongOperationResult,
 } from './request-codec.ts'
-import { earlierResponse, refusal, withoutExcessResponses, withoutOldResponses, withResponse } from './responses.ts'
+import {
+  earlierResponse,
+  refusal,
+  saysForgotten,
+  withoutExcessResponses,
+  withoutOldResponses,
+  withResponse,
+} from './responses.ts'
 
 export type StepInput = {
   /** The leader's term. Undefined on a single node, which needs none. */
@@ -166,6 +174,7 @@ class Step {
 
   /** Returns the response to a request, or undefined if it must wait for the next step. */
   run(request: StepRequest, isFirst: boolean): Uint8Array | undefined {
+    if (request.parts !== undefined) return this.#runCombined(request.parts, isFirst)
     const { writer, operations } = request
     const { kind, operand } = operations[0]!.mutation
     if (kind === 'undo') return encodeResponse([resultWith(this.#input.undo?.(operand))])
@@ -189,6 +198,30 @@ class Step {
     if (hasSeveralKeys && home !== undefined && changes.size > 0) this.isAtomic = true
     if (writer !== undefined) this.#writers.add(writer.id)
     return response
+  }
+
+  /** Like `run`, for the parts of a combined write. They all have the same key. */
+  #runCombined(parts: readonly StepRequest[], isFirst: boolean): Uint8Array | undefined {
+    const entries = [this.#entryOf(parts[0]!.operations[0]!.key)] as const
+    const [entry] = entries
+    const before = entry.state
+    const changes: Changes = new Map()
+    const responses: Uint8Array[] = []
+    let refused: Uint8Array | undefined
+    for (const part of parts) {
+      const { writer } = part
+      const earlier = writer && earlierResponse(entry.state.metadata, writer, this.#input.closedMs)
+      // The coordinator sends such a part again with a later time. No other part may apply before it.
+      if (earlier !== undefined && !writer!.isRepeat && saysForgotten(earlier)) refused = earlier
+      responses.push(earlier ?? this.#apply(part, entries, entry, changes))
+      entry.state = changes.get(entry) ?? before
+    }
+    entry.state = before
+    if (refused !== undefined) changes.clear()
+    if (entry.mustWrite && changes.size === 0) changes.set(entry, before)
+    if (!this.#commit(changes)) return isFirst ? refusal('REQUEST_TOO_LARGE') : undefined
+    for (const { writer } of parts) if (writer !== undefined) this.#writers.add(writer.id)
+    return refused ?? joinResponses(responses)
   }
 
   #entryOf(key: Uint8Array): Entry {

@@ -7,7 +7,8 @@ import { key, simCluster } from '../../sim/cluster/strong-cluster.ts'
 test('a strong request counts as one pending request, also at its own leader', () => {
   const { sim, client, leader, second } = simCluster('pending')
   for (const at of [leader, second]) {
-    const attempts = Array.from({ length: 10 }, () => client.begin(at, key, 'value'))
+    // Each comes from its own connection, so the router does not combine them.
+    const attempts = Array.from({ length: 10 }, () => client.begin(at, key, 'value', { signal: { aborted: false } }))
     assert.equal(at.node.coordinator.pendingCount, attempts.length)
     sim.pass(1000)
     assert.ok(attempts.every(({ response }) => response !== undefined))

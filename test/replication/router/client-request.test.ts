@@ -30,7 +30,7 @@ test('Router: a waiting write retains neither its large entry nor the memory of 
       member: 'a',
       clock: new SimClock(),
       random: new SeededRandom('router'),
-      localShards: {} as LocalShards,
+      localShards: { hashOf: ({ slot }) => slot } as LocalShards,
       sharedRouting: new SharedRouting(),
       durability: 'sync',
       service: { submit: (_entry, handler) => waiting.push(handler) },
@@ -38,7 +38,7 @@ test('Router: a waiting write retains neither its large entry nor the memory of 
     })
     const before = usedArrayBufferBytes()
     for (let count = 0; count < 100; count++) {
-      const received = new Uint8Array(100_000)
+      const received = new Uint8Array(100_000).fill(count)
       router.mutate(bucket, { op: 'put', key: received.subarray(0, 3), value: received }, assert.fail)
     }
     const held = usedArrayBufferBytes() - before

@@ -28,6 +28,8 @@ export class ControlledRouter implements DataRequests {
   nextError: SunwiseError | undefined
   /** While true, responses wait in `held`. */
   holding = false
+  /** While false, the connection must order all writes, as it does those with a context in a cluster. */
+  keepsWriteOrder = false
   readonly held: (() => void)[] = []
 
   /**
@@ -58,6 +60,10 @@ export class ControlledRouter implements DataRequests {
   mutate(...[bucket, write, done]: ArgumentsOf<'mutate'>): void {
     this.writes++
     this.#run(write.options, done, (node, respond) => node.mutate(bucket, write, this.#replacingReceipt(respond)))
+  }
+
+  sharedKindOf(...args: ArgumentsOf<'sharedKindOf'>): string | undefined {
+    return this.keepsWriteOrder ? this.fixture.router.sharedKindOf(...args) : undefined
   }
 
   batch(...[bucket, operations, options, done]: ArgumentsOf<'batch'>): void {

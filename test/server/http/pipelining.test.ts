@@ -127,6 +127,21 @@ test('Increments of one key run together, but not with its other requests or wit
   }
 })
 
+test('Writes and edits of one key start together if the router keeps their order', async () => {
+  await using harness = await Harness.start()
+  harness.addStrongBucket()
+  const { router } = harness
+  const path = '/v1/kv/strong/k'
+  const writes = [withBody(`PUT ${path}`, '1'), withBody(`PATCH ${path}`, '{}'), head(`DELETE ${path}`)]
+  router.holding = router.keepsWriteOrder = true
+  await using socket = connect(harness.port, '127.0.0.1').on('error', () => {})
+  socket.write(writes.join('') + head(`GET ${path}`))
+  await until('the writes run', () => router.held.length >= writes.length)
+  assert.deepEqual([router.held.length, harness.handedOver], [writes.length, 0])
+  router.holding = false
+  for (const respond of router.held.splice(0)) respond()
+})
+
 test('The responses of one loop iteration leave in one write', async (context) => {
   // On a slow machine, a turn would end before all requests have started.
   await using harness = await Harness.start({ scheduler: new Scheduler({ monotonicMs: () => 0 }) })

@@ -356,16 +356,27 @@ test('Merging: at its limit, a key refuses further numbered writes and forgets n
   assert.equal(shown(edited(key, 1, plus(1n), { writer: 101 })), 'string =103')
 })
 
+test('Merging: a key remembers thousands of writes of a few writers, but refuses one writer too many', () => {
+  using _ = lowerLimits({ mergingWritersMax: 8 })
+  let key: Key = []
+  for (let writer = 1; writer <= 8; writer++) {
+    const writes = Array.from({ length: 250 }, (_, sequence) => ({ ...writeOf(plus(1n)), writer, sequence }))
+    key = applied(key, 1, { receiver: { writer: 0, sequence: 0, openFrom: 0 }, writes }).key
+  }
+  assert.equal(attempt(key, 1, plus(1n), { writer: 9 }), 'TOO_MANY_WRITERS')
+  assert.equal(shown(edited(key, 1, plus(1n), { writer: 8, sequence: 250 })), 'string =2001')
+})
+
 const roundOf = (...edits: Partial<Edit>[]): BatchedEdits => ({
   receiver: { writer: 9, sequence: 1, openFrom: 1 },
   writes: edits.map((edit) => writeOf(edit)),
 })
 
 test('Merging: the increments of a batch are one recent write, and count once', () => {
-  const batch = roundOf(...Array.from({ length: BucketLimits.editsPerBatchMax }, () => plus(2n)))
+  const batch = roundOf(...Array.from({ length: BucketLimits.combinedWritesMax }, () => plus(2n)))
   const [first, second] = [applied([], 1, batch).key, applied([], 2, batch).key]
   assert.equal(decodeState(first[0]!)!.recentWrites.length, 1)
-  assert.equal(shown(first, second), `string =${2 * BucketLimits.editsPerBatchMax}`)
+  assert.equal(shown(first, second), `string =${2 * BucketLimits.combinedWritesMax}`)
   const reset = roundOf(plus(1n), plus(1n), deleting, plus(10n), plus(10n))
   assert.equal(shown(applied([], 1, reset).key, applied([], 2, reset).key), 'string =20')
 })
