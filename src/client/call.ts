@@ -41,8 +41,8 @@ export type HttpCall = {
   readonly accepted: readonly number[]
   /** The time limit covers all attempts together. */
   readonly options: CallOptions
-  /** The number of a write. The sender marks it if an attempt other than the last may have been applied. */
-  readonly number?: { mayHaveDuplicate: boolean; readonly parameters: string }
+  /** Whether the sender numbers this write of `key`, when its turn has come (write-order.ts). */
+  readonly isNumbered?: boolean
   /**
    * Reads an accepted response, and returns what has to be sent again. `isUnsure` says that an
    * earlier attempt may have been applied. @throws SunwiseError if the response is unreadable
@@ -69,11 +69,6 @@ export function unsure(error: SunwiseError): SunwiseError {
 /** Whether a key of a merging bucket has no space to remember a write, which is certain to have changed nothing. */
 export const needsNoNumber = ({ code, outcome }: SunwiseError): boolean =>
   code === 'TOO_MANY_WRITERS' && outcome === 'none'
-
-/** Returns a write of one key without its number. Nothing would recognize a repeat, so there must be none. */
-export function withoutNumber({ number, path, ...call }: HttpCall): HttpCall {
-  return { ...call, path: path.replace(number!.parameters, ''), isRepeatable: false }
-}
 
 /**
  * Maximum margin between the server's deadline and the client's, in milliseconds. It lets the

@@ -78,6 +78,11 @@ export abstract class Attempt {
     this.endsAtMs = endsAtMs
   }
 
+  /** The query parameters with the number of a write, or nothing. */
+  get numberParameters(): string {
+    return ''
+  }
+
   abstract responded(response: HttpResponse, nowMs: number): void
   abstract failed(error: SunwiseError): void
   /**
@@ -229,7 +234,7 @@ export class HttpConnection {
       attempt.sentAtMs = nowMs
       this.#sent.push(attempt)
       const { method, path, body, sendsTimeout } = attempt.call
-      text += `${method} ${pathPrefix}${path}${sendsTimeout ? parametersOf(attempt, nowMs) : ''}${commonLines}${attempt.headerLines}\r\n`
+      text += `${method} ${pathPrefix}${path}${attempt.numberParameters}${sendsTimeout ? parametersOf(attempt, nowMs) : ''}${commonLines}${attempt.headerLines}\r\n`
       if (body === undefined || body.length === 0) continue
       if (body.length <= PIPELINED_BODY_BYTES_MAX) {
         text += Buffer.from(body.buffer, body.byteOffset, body.length).toString('latin1')

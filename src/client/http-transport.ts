@@ -2,6 +2,7 @@
 
 import { bucketSegment, bytesOfKey, keyTarget } from '../api/key-bytes.ts'
 import type { BatchOptions, GetOptions, Key } from '../api/store.ts'
+import { ownBytesOfKey } from '../api/to-bytes.ts'
 import type {
   Committed,
   OperationOrCheck,
@@ -96,7 +97,7 @@ export class HttpTransport implements Transport {
     request: WriteRequest,
     resultOf: (response: KeyResponse) => Result,
   ): Promise<Result> {
-    const bytes = bytesOfKey(key)
+    const bytes = ownBytesOfKey(key)
     const { contentType } = request
     const { method, needsValue } = writeKinds[op]
     // The body is sent later, and perhaps several times. By then the application may have reused its buffer.
@@ -106,10 +107,9 @@ export class HttpTransport implements Transport {
     const query = queryOf(op, request)
     const path = this.#pathOf(key, op === 'increment' ? query + queryOfIncrement(value!) : query)
     const headers = headersOf(request, body === undefined ? noHeaders : bodyHeaders)
-    const number = new NumberedWrite(this.#sender.writeNumbers, bytes)
     const response = this.#sender.call({
       method,
-      path: path + number.parameters,
+      path,
       headers,
       body,
       isRead: false,
@@ -122,20 +122,9 @@ export class HttpTransport implements Transport {
       accepted: needsValue ? accepted.writeIfPresent : accepted.write,
       sendsTimeout: true,
       options: request,
-      number,
+      isNumbered: true,
     })
-    return response.then(
-      (response) => {
-        number.mayHaveDuplicate ||= response.header('sunwise-hedged') !== undefined
-        number.close()
-        return resultOf(writtenIn(this.#withEpochRecorded(response), op))
-      },
-      (error) => {
-        number.mayHaveDuplicate ||= error?.outcome !== 'none'
-        number.close()
-        throw error
-      },
-    )
+    return response.then((response) => resultOf(writtenIn(this.#withEpochRecorded(response), op)))
   }
 
   async batch(operations: readonly StoreOperation[], request: BatchOptions): Promise<readonly OperationResult[]> {

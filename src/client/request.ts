@@ -5,6 +5,8 @@ import { performance } from '../os/real-time.ts'
 import { type HttpCall, headerLinesOf } from './call.ts'
 import type { Endpoint } from './endpoint.ts'
 import { Attempt, type HttpConnection } from './http-connection.ts'
+import { receiptInField } from './http-response.ts'
+import type { NumberedWrite } from './numbered-write.ts'
 import type { HttpResponse } from './response-parser.ts'
 import type { Place } from './write-order.ts'
 
@@ -44,6 +46,8 @@ export class Request {
   refusal: SunwiseError | undefined = undefined
   /** Defined for an unsettled write of one key. */
   place: Place<Request> | undefined = undefined
+  /** Defined for a call that `isNumbered`, from its first attempt on. */
+  number: NumberedWrite | undefined = undefined
   onAbort: (() => void) | undefined = undefined
 
   constructor(
@@ -81,6 +85,23 @@ export class Request {
   markTried(endpoint: Endpoint): void {
     this.tried ??= []
     if (!this.tried.includes(endpoint)) this.tried.push(endpoint)
+  }
+
+  /** Continues without the number that the key has refused. Nothing would recognize a repeat, so there must be none. */
+  dropNumber(): void {
+    this.number!.close()
+    this.number = undefined
+    this.call = { ...this.call, isNumbered: false, isRepeatable: false }
+  }
+
+  /** Lets later writes confirm this one, unless it may have a duplicate. In a strong bucket it never has. */
+  closeNumber(result: HttpResponse | SunwiseError): void {
+    const { number, isUnsure } = this
+    if (number === undefined) return
+    if (result instanceof SunwiseError) number.mayHaveDuplicate = isUnsure || result.outcome !== 'none'
+    else if (isUnsure) number.mayHaveDuplicate = receiptInField(result.header('sunwise-receipt')).linearizable !== true
+    else number.mayHaveDuplicate = result.header('sunwise-hedged') !== undefined
+    number.close()
   }
 
   /** Reduces the request to the operations that failed in its response. Returns their error. */
@@ -122,6 +143,10 @@ export class RequestAttempt extends Attempt {
     this.endpoint = endpoint
     this.startedAtMs = nowMs
     this.#events = events
+  }
+
+  override get numberParameters(): string {
+    return this.request.number?.parameters ?? ''
   }
 
   /** When the attempt last made progress. A large response makes progress while its bytes arrive. */

@@ -7,6 +7,10 @@
  *
  * The unsettled writes of a key form a list. A write leaves it when it settles, so a key that is
  * written without a pause holds no old requests.
+ *
+ * A key stores each numbered write until a later one confirms it, and a write confirms only those that
+ * had settled when it got its number. So a burst on one key leaves in **rounds**. Each starts, and gets
+ * its numbers, when the round before it has settled.
  */
 import type { HttpCall } from './call.ts'
 import type { Endpoint } from './endpoint.ts'
@@ -14,6 +18,10 @@ import type { Attempt, HttpConnection } from './http-connection.ts'
 
 /** Size of the hash table. A power of two. */
 const SLOTS = 1024
+/** Maximum unsettled writes of a round. */
+const ROUND_SIZE_MAX = 128
+
+type Round = { size: number; hasStarted: boolean }
 
 /** What the order needs of a request. */
 type Ordered<Request extends Ordered<Request>> = {
@@ -26,6 +34,7 @@ type Ordered<Request extends Ordered<Request>> = {
 export class Place<Request extends Ordered<Request>> {
   readonly request: Request
   readonly hash: number
+  round!: Round
   earlier: Place<Request> | undefined = undefined
   later: Place<Request> | undefined = undefined
   /** For the latest write of a key: that of the next key in its slot of the hash table. */
@@ -73,22 +82,27 @@ export class WriteOrder<Request extends Ordered<Request>> {
     this.#start = start
   }
 
-  /** Gives a request the last place of its key, if it is a write of one key. */
-  add(request: Request): void {
+  /** Gives a request the last place of its key, if it is a write of one key. Returns whether it may start. */
+  add(request: Request): boolean {
     const { call } = request
-    if (call.isRead || !call.isPipelined || call.key === undefined) return
+    if (call.isRead || !call.isPipelined || call.key === undefined) return true
     const place = new Place(request, hashOf(call, call.key))
     request.place = place
     place.earlier = this.#takeLatest(place.hash)
     if (place.earlier !== undefined) place.earlier.later = place
     this.#setLatest(place)
     freeFrom(place)
+    const latest = place.earlier?.round
+    place.round = latest !== undefined && latest.size < ROUND_SIZE_MAX ? latest : { size: 0, hasStarted: !latest }
+    place.round.size++
+    return place.round.hasStarted
   }
 
   /** Removes a settled request, and starts the writes that waited for it. */
   remove(request: Request): void {
     if (request.place === undefined) return
-    const { earlier, later, hash } = request.place
+    const { earlier, later, hash, round } = request.place
+    round.size--
     // A connection may hold an abandoned request for long, which must not hold the others.
     request.place = request.place.earlier = request.place.later = undefined
     if (earlier !== undefined) earlier.later = later
@@ -99,7 +113,14 @@ export class WriteOrder<Request extends Ordered<Request>> {
     }
     later.earlier = earlier
     freeFrom(later)
-    if (!earlier?.isWaiting) this.#release(later)
+    if (earlier === undefined && !later.round.hasStarted) this.#startRound(later)
+    else if (!earlier?.isWaiting) this.#release(later)
+  }
+
+  #startRound(first: Place<Request>): void {
+    first.round.hasStarted = true
+    for (let place: Place<Request> | undefined = first; place?.round === first.round; place = place.later)
+      this.#start(place.request)
   }
 
   /** Starts waiting writes: those that are free, or as many as one connection can carry. */

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { HttpSender } from '../../src/client/http-sender.ts'
+import { HttpTransport } from '../../src/client/http-transport.ts'
 import { until } from '../support/wait.ts'
 import { withoutMoves } from './no-moves.ts'
 import { ScriptedServer } from './scripted-server.ts'
@@ -64,4 +65,17 @@ test('Increments run together, but keep their place among other writes', async (
   await expect('+1', '+2', 'put')
   await finish('put')
   await expect('+1', '+2', 'put', '+3', '+4')
+})
+
+test('A burst on one key leaves in rounds, and each confirms the one before it', async () => {
+  await using held = new AsyncDisposableStack()
+  held.use(withoutMoves())
+  const server = held.use(await ScriptedServer.start())
+  server.onRequest = (request) => request.respond()
+  const sender = new HttpSender({ endpoints: [server.origin], timeoutMs: 60_000, connectionsMax: 16, attemptsMax: 5 })
+  held.defer(() => sender.close())
+  const transport = new HttpTransport(sender, 'default')
+  await Promise.all(Array.from({ length: 300 }, () => transport.write('delete', 'key', undefined, {}, () => {})))
+  const confirmed = server.requests.map(({ head }) => /openFrom=(\d+)/.exec(head)![1])
+  assert.deepEqual([...new Set(confirmed)], ['1', '129', '257'])
 })
