@@ -107,11 +107,13 @@ export class StateEditor {
     this.#lastExpiredAtMs = lastExpiryOf(state, nowMs)
     const view = new StateView(state)
     const { type } = view
+    let hasRemoved = false
     for (const key of state.fields.keys()) {
       const isHidden = typeOfField(key) !== type && view.valueOf(key) !== undefined
       if (isHidden) removeField(state, key, Number.POSITIVE_INFINITY, nowMs)
+      hasRemoved ||= isHidden
     }
-    this.#view = new StateView(state)
+    this.#view = hasRemoved ? new StateView(state) : view
     this.#type = type
     this.#bytes = 0
     for (const key of state.fields.keys()) this.#bytes += sizeOf(key, this.#view.valueOf(key))

@@ -49,6 +49,7 @@ export function forEachSurplus(
   visit: (key: string, actor: string, amount: Tally) => void,
 ): void {
   if (duplicates.length === 1) return
+  if (!duplicates.some((duplicate) => duplicate.amounts.some(([key]) => isCounted(state, key, duplicate)))) return
   const amounts = duplicates.flatMap((duplicate) =>
     duplicate.amounts.map(([key, amount]) => ({ key, duplicate, amount })),
   )

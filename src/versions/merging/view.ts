@@ -52,7 +52,8 @@ export class StateView {
       surplus ??= new Map()
       surplus.set(key, addTallies(surplus.get(key) ?? noIncrements, amount))
     }
-    for (const write of state.recentWrites) forEachSurplus(state, write, add)
+    // Each delete or put makes a new view, and must not visit the thousands of writes of a hot key.
+    if (hasIncrements(state)) for (const write of state.recentWrites) forEachSurplus(state, write, add)
     this.#state = state
     this.#surplus = surplus ?? noSurplus
   }
@@ -94,6 +95,12 @@ export class StateView {
     }
     return fields.length === 1 ? fields : fields.sort((a, b) => (a[0] < b[0] ? -1 : 1))
   }
+}
+
+function hasIncrements({ fields }: MergingState): boolean {
+  for (const { subtotals } of fields.values())
+    for (const subtotal of subtotals) if (watermarkOf(subtotal).upTo < subtotal.counter) return true
+  return false
 }
 
 function laterItem(a: Item, b: Item): Item {
