@@ -39,7 +39,8 @@ test('DBSIZE stops listing at its limit, and returns the estimate unless it has 
     const list = async () => ({ keys: { length: pageKeys }, cursor: --pages > 0 ? cursor : undefined })
     const services = { list, buckets: { find: (name: string) => ({ name }) } }
     const server = { services, keyEstimates: { current: async () => statusWith(estimate).buckets } }
-    return countKeys({ server, database: 0, signal: {}, caller: Caller.anonymous } as unknown as RedisClient)
+    const client = { server, database: 0, signal: {}, caller: Caller.anonymous, recorded: {} }
+    return countKeys(client as unknown as RedisClient)
   }
   assert.equal(await countWith(4, 1e9), 4 * pageKeys)
   assert.equal(await countWith(1000, 1e9), 1e9)
