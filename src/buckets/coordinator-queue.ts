@@ -17,6 +17,11 @@ import { bucketsChanged, waitedTooLong } from '../replication/request-errors.ts'
  * would be dropped, and the writes would miss their quorums.
  */
 export const writeWindowBytes = 4 * 2 ** 20
+/**
+ * A write leaves the window after this time. It probably waits for a lock or a silent replica then, and
+ * a few such writes must not block all others until their deadlines.
+ */
+export const writeWindowMs = 1000
 /** Smaller requests are limited by their number. */
 export const smallFrameBytesMax = 2048
 
@@ -32,6 +37,8 @@ export function hasCapacity(budget: ByteBudget, bytes: number, share: number): b
   return budget.bytes === 0 || budget.bytes + bytes <= share * budget.bytesMax
 }
 
+type LargeWrite = { readonly bytes: number; readonly untilMs: number }
+
 export class CoordinatorQueue {
   readonly #parts: CoordinatorParts
   readonly #share: number
@@ -39,6 +46,8 @@ export class CoordinatorQueue {
   readonly #waitingMemory: ByteBudget
   /** Number of waiting requests in each slot that has any. */
   readonly #waitingInSlot = new Map<number, number>()
+  /** The writes in the window, oldest first. */
+  readonly #window = new Set<LargeWrite>()
   #windowBytes = 0
 
   /** Requests start while less than `share` of the coordinator's budget is used. As much again may wait. */
@@ -64,6 +73,10 @@ export class CoordinatorQueue {
   }
 
   tick(): void {
+    for (const write of this.#window) {
+      if (write.untilMs > this.#parts.clock.monotonicMs()) break
+      this.#leaveWindow(write)
+    }
     this.#waiting.tick()
   }
 
@@ -73,27 +86,24 @@ export class CoordinatorQueue {
   }
 
   #start(service: Service, frame: RequestFrame, handler: Handler, token: number): void {
-    let { bytes } = frame
+    const { bytes } = frame
     if (bytes <= smallFrameBytesMax) return service.submit(frame, handler, token)
-    const leaveWindow = (): void => {
-      this.#windowBytes -= bytes
-      bytes = 0
-    }
+    const write = { bytes, untilMs: this.#parts.clock.monotonicMs() + writeWindowMs }
     const counted: Handler = {
       isAborted: () => handler.isAborted?.(token) === true,
       onResult: (result) => {
-        leaveWindow()
+        this.#leaveWindow(write)
         handler.onResult(result, token)
         this.#waiting.advance()
       },
     }
     this.#windowBytes += bytes
-    try {
-      service.submit(frame, counted, token)
-    } catch (thrown) {
-      leaveWindow()
-      throw thrown
-    }
+    this.#window.add(write)
+    service.submit(frame, counted, token)
+  }
+
+  #leaveWindow(write: LargeWrite): void {
+    if (this.#window.delete(write)) this.#windowBytes -= write.bytes
   }
 
   /** Takes ownership of `frame`. */

@@ -20,7 +20,9 @@ import { SlotLocks, slotLockKeyOf } from '../versions/strong/slot-locks.ts'
 import type { ShardClock } from './shard-responses.ts'
 
 /**
- * Maximum size of the requests that wait for slot locks. Further ones get OVERLOADED.
+ * Requests beyond this size wait for slot locks only while their senders bound them: a server by its budget
+ * for bodies, the library by its window. A sender forgets a request at its deadline. So once one of them
+ * is late, further ones get OVERLOADED.
  */
 export const shardLockWaitBytesMax = 4 * 1024 * 1024
 /**
@@ -214,6 +216,8 @@ export class LockedRequests {
   readonly #slotLocks = new SlotLocks<WaitingCommand>()
   readonly #frame = new RequestFrame()
   #bytes = 0
+  /** The earliest deadline of the requests beyond `shardLockWaitBytesMax`. */
+  #excessDeadlineMs = Infinity
 
   constructor(clock: ShardClock) {
     this.#clock = clock
@@ -236,8 +240,11 @@ export class LockedRequests {
     const key = slotLockKeyOf(frame.bucketId, frame.slot)
     const nowMs = this.#clock.monotonicMs()
     if (this.#slotLocks.admits(key, slotLock, nowMs)) return 'runs'
-    if (this.#bytes >= shardLockWaitBytesMax) return 'full'
-    this.#slotLocks.wait(key, slotLock, frame.deadlineMs(nowMs), copyOfFrame(thread, u8, start, bytes))
+    const deadlineMs = frame.deadlineMs(nowMs)
+    if (this.#bytes < shardLockWaitBytesMax) this.#excessDeadlineMs = Infinity
+    else if (this.#excessDeadlineMs <= nowMs) return 'full'
+    else this.#excessDeadlineMs = Math.min(this.#excessDeadlineMs, deadlineMs)
+    this.#slotLocks.wait(key, slotLock, deadlineMs, copyOfFrame(thread, u8, start, bytes))
     this.#bytes += pad4(bytes)
     return 'waits'
   }

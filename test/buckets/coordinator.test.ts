@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { FrameKind } from '../../src/batch/frame.ts'
-import { writeWindowBytes } from '../../src/buckets/coordinator-queue.ts'
+import { writeWindowBytes, writeWindowMs } from '../../src/buckets/coordinator-queue.ts'
 import { Limits, ThreadLimits } from '../../src/config.ts'
 import { retryDelayMs, suspectWaitMs } from '../../src/replication/quorum.ts'
 import { decodeMutation } from '../../src/versions/mutation-codec.ts'
@@ -62,6 +62,21 @@ test('Coordinator: large writes wait for earlier ones, and small writes of other
   while (writes.nodes.length > 0) writes.respond('a', failure('TIMEOUT'))
   assert.equal(fixture.results.length, 21)
   fixture.assertReleased()
+})
+
+test('Coordinator: large writes that get no response do not block the others until their deadlines', () => {
+  const fixture = new CoordinatorFixture('a', ThreadLimits.pendingBytesMax)
+  fixture.groups = [['a']]
+  for (let count = 0; count < 20; count++) fixture.put({ timeoutMs: 60_000 }, writeWindowBytes / 16)
+  fixture.pass(writeWindowMs)
+  assert.deepEqual([fixture.results, fixture.coordinator.waitingCount], [[], 0])
+})
+
+test('Coordinator: a write waits for busy replicas', () => {
+  const fixture = new CoordinatorFixture().put()
+  while (fixture.writes.nodes.length > 0) fixture.writes.respond(fixture.writes.nodes[0]!, failure('OVERLOADED'))
+  fixture.pass(retryDelayMs)
+  assert.deepEqual([fixture.results, fixture.writes.nodes], [[], ['a']])
 })
 
 test('Coordinator: a full node still leads the requests of other nodes', () => {

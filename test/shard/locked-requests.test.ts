@@ -51,13 +51,15 @@ test('Shard: a transaction waits while too many records wait for the disk', (t) 
   assert.deepEqual([waiting.calls, value()], [1, 'waiting'])
 })
 
-test('Shard: writes that wait for a slot lock are limited, and run when it expires', () => {
+test('Shard: writes that wait for a slot lock are limited once one is late, and run when it expires', () => {
   const { clock, fixture, begin, value } = heldFixture()
   const filler = 'x'.repeat(4096)
   let accepted = 0
-  let refused = begin(put(`0${filler}`))
-  while (refused.calls === 0 && accepted * filler.length <= shardLockWaitBytesMax)
-    refused = begin(put(`${++accepted}${filler}`))
+  while (accepted * filler.length <= shardLockWaitBytesMax) assert.equal(begin(put(`${accepted++}${filler}`)).calls, 0)
+  send((done) => fixture.router.transact(strongBucket, [put('late')], { timeoutMs: 1 }, done))
+  assert.equal(begin(put(`${accepted++}`)).calls, 0)
+  clock.advance(5)
+  const refused = begin(put('refused'))
   assert.deepEqual([refused.error?.code, refused.error?.outcome], ['OVERLOADED', 'none'])
   clock.advance(BucketLimits.slotLockMs)
   fixture.tick()

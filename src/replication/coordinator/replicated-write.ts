@@ -227,6 +227,10 @@ export abstract class ReplicatedWrite extends QuorumCall {
     this.assignDot(nowMs)
   }
 
+  protected override mayRetry(failure: SunwiseError): boolean {
+    return (failure.code === 'OVERLOADED' && failure.outcome === 'none') || super.mayRetry(failure)
+  }
+
   protected override interpret(response: ResponseFrame | SunwiseError, position: number): SunwiseError | undefined {
     if (response instanceof ResponseFrame) {
       this.#assigned = response
@@ -234,9 +238,8 @@ export abstract class ReplicatedWrite extends QuorumCall {
     }
     const { code, outcome } = response
     // A replica with a slow disk refuses what it cannot queue, and another replica can then assign
-    // the dot. But if this node's own shard is overloaded, the client gets the error, so that it
-    // backs off.
-    const isBusy = bitOf(position) !== this.route.self && (code === 'OVERLOADED' || code === 'CLOSED')
+    // the dot.
+    const isBusy = code === 'OVERLOADED' || (code === 'CLOSED' && bitOf(position) !== this.route.self)
     if (outcome !== 'none') this.#mayHaveDuplicates()
     // If the replica has certainly not applied the write, another one helps only if the error was
     // specific to this one. If it may have applied it, asking another may make a duplicate.

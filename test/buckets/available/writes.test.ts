@@ -256,7 +256,7 @@ for (const [scenario, [before, mayHaveDuplicate]] of Object.entries(firstReplica
 
 test('Writes asks the next replica at once after a failure that concerns only one', () => {
   for (const [self, codes] of [
-    ['a', ['DISK_FULL', 'WRONG_EPOCH', 'QUORUM_NOT_MET']],
+    ['a', ['DISK_FULL', 'WRONG_EPOCH', 'QUORUM_NOT_MET', 'OVERLOADED']],
     ['elsewhere', ['OVERLOADED', 'CLOSED']],
   ] as const) {
     for (const code of codes) {
@@ -267,8 +267,8 @@ test('Writes asks the next replica at once after a failure that concerns only on
   }
 })
 
-test('Writes stops at a refusal that every replica would give, and if its own node is busy', () => {
-  for (const code of ['TOO_MANY_SIBLINGS', 'OVERLOADED', 'CLOSED'] as const) {
+test('Writes stops at a refusal that every replica would give, and if its own node has closed', () => {
+  for (const code of ['TOO_MANY_SIBLINGS', 'CLOSED'] as const) {
     const fixture = new Fixture().put()
     fixture.writes.respond('a', failure(code))
     assert.deepEqual([fixture.results, fixture.writes.nodes], [[`${code} none`], []])
