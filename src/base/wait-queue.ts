@@ -8,7 +8,7 @@ import { type Linked, LinkedList } from './linked-list.ts'
  * Returns how long a request with this much time left may wait for capacity. If it started at the last
  * moment, it would use capacity in vain, and a write would end with an unknown outcome.
  */
-export const waitMsOf = (leftMs: number): number => 0.9 * leftMs
+export const waitMsOf = (leftMs: number): number => 0.75 * leftMs
 
 /** The queue calls either `start` or `expire`, once. */
 export type Waiter = {

@@ -24,7 +24,12 @@ export const smallBufferBytes = 4 * 1024
 /** Approximate memory of a connection that has only small buffers. */
 const connectionBytes = 12 * 1024
 /** A paused socket still reads once, up to this much. */
-const socketReadBytes = 64 * 1024
+export const socketReadBytes = 64 * 1024
+/**
+ * Maximum number of keys that a thread writes at a time for commands across slots, such as MSET. One late
+ * key makes the outcome of such a command unknown, so it must wait as a whole, and not in later queues.
+ */
+const splitWritesMax = 512
 
 export const tooManyConnections = new SunwiseError(
   'OVERLOADED',
@@ -76,7 +81,8 @@ export class Admission {
   readonly responses: SharedBudget
   /** Requests that have started and have no response yet. */
   readonly requests = new SharedBudget(ThreadLimits.pendingRequestsMax, () => this.requestQueue.retry())
-  /** The requests that wait for a part of `responses`, and of `requests`. */
+  readonly splitWrites = new SharedBudget(splitWritesMax, () => this.requestQueue.retry())
+  /** The requests that wait for a part of `responses`, and of `requests` or `splitWrites`. */
   readonly responseQueue = new FairQueue()
   readonly requestQueue = new FairQueue()
   readonly unauthenticated = new UnauthenticatedConnections()

@@ -25,6 +25,9 @@ export class InputQueue {
   /** The buffer that `join` has allocated, if any. `chunk` is then a view of its first bytes. */
   #joined: Buffer = empty
 
+  /** Set this if no request keeps a range of `chunk`. Its memory is then freed as soon as it is read. */
+  freesChunks = false
+
   get isEmpty(): boolean {
     return this.chunk.length === 0
   }
@@ -53,6 +56,7 @@ export class InputQueue {
   skip(bytes: number): void {
     this.start += bytes
     if (this.start < this.chunk.length) return
+    this.#freeChunk()
     this.chunk = this.#takeLater() ?? empty
     this.#joined = empty
     this.start = 0
@@ -65,8 +69,10 @@ export class InputQueue {
     let end = this.chunk.length
     if (end + next.length > this.#joined.length) {
       end -= this.start
-      this.#joined = Buffer.allocUnsafe((end > copiedBytesMax ? 2 * end : end) + next.length)
-      this.chunk.copy(this.#joined, 0, this.start)
+      const joined = Buffer.allocUnsafe((end > copiedBytesMax ? 2 * end : end) + next.length)
+      this.chunk.copy(joined, 0, this.start)
+      this.#freeChunk()
+      this.#joined = joined
       this.start = 0
     }
     this.chunk = this.#joined.subarray(0, end + next.copy(this.#joined, end))
@@ -75,10 +81,15 @@ export class InputQueue {
   }
 
   clear(): void {
+    this.#freeChunk()
     this.chunk = this.#joined = empty
     this.start = 0
     this.#later = []
     this.#laterBytes = 0
+  }
+
+  #freeChunk(): void {
+    if (this.freesChunks) freeBuffer(this.#joined === empty ? this.chunk : this.#joined)
   }
 
   #takeLater(): Buffer | undefined {

@@ -1,9 +1,12 @@
 /** Requests of both protocols wait while a budget of their thread is full. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { SunwiseError } from '../../src/base/errors.ts'
 import { pauseMsMin } from '../../src/base/pause-monitor.ts'
-import type { Admission } from '../../src/server/admission.ts'
+import { Limits } from '../../src/config.ts'
+import { type Admission, socketReadBytes } from '../../src/server/admission.ts'
 import type { SharedBudget } from '../../src/server/shared-budget.ts'
+import { commandText } from '../support/redis.ts'
 import { until } from '../support/wait.ts'
 import { testEveryPath } from './http/every-path.ts'
 import { Harness, limitsFor } from './http/http-harness.ts'
@@ -107,4 +110,87 @@ test('A command across slots waits for capacity', async () => {
   await until('the command waits', () => harness.admission.requestQueue.hasWaiting(''))
   release()
   assert.deepEqual([await reply, harness.admission.requests.used], ['OK', 0])
+})
+
+test('MSETs wait as a whole, long before the thread is full', async () => {
+  await using harness = await RedisHarness.start()
+  await using open = new AsyncDisposableStack()
+  const { splitWrites, requestQueue } = harness.admission
+  const held: (() => void)[] = []
+  harness.held = held
+  const args = Array.from({ length: 128 }, (_, at) => at)
+  const replies = Array.from({ length: 9 }, async () => open.use(await harness.connect()).call('MSET', ...args))
+  await until('one waits', () => requestQueue.hasWaiting('') && held.length === splitWrites.max)
+  harness.held = undefined
+  for (const run of held) run()
+  assert.deepEqual([new Set(await Promise.all(replies)), splitWrites.used], [new Set(['OK']), 0])
+})
+
+test('An MSET of which nothing was written may be sent again', async () => {
+  await using harness = await RedisHarness.start()
+  using client = await harness.connect()
+  harness.router.runCommandSequence = (_bucket, _request, done) => done(new SunwiseError('OVERLOADED', 'No'), undefined)
+  assert.match(JSON.stringify(await client.call('MSET', 'a', 1, 'b', 2)), /TRYAGAIN/)
+})
+
+for (const [method, ...args] of [
+  ['mutate', 'SET', 'k', value],
+  ['runCommandSequence', 'APPEND', 'k', value],
+  ['runCommandSequence', 'MSET', 'a', '1', 'b', '2'],
+  ['get', 'GET', 'k'],
+] as const) {
+  test(`The wait of ${args[0]} counts against its time limit, and not against the next command's`, async (t) => {
+    await using harness = await RedisHarness.start()
+    using client = await harness.connect()
+    const { admission } = harness
+    await client.call('SET', 'k', value)
+    const { mock } = t.mock.method(harness.router, method)
+    const latestLimit = (): number | undefined => {
+      const [, request, options] = mock.calls.at(-1)!.arguments as { options?: object }[]
+      return ((request!.options ?? options) as { timeoutMs?: number }).timeoutMs
+    }
+    const releases = [fillBodies(admission), fill(admission.requests), fill(admission.responses)]
+    const queues = [admission.bodies.fresh, admission.requestQueue, admission.responseQueue]
+    const reply = client.call(...args)
+    await until('the command waits', () => queues.some((queue) => queue.hasWaiting('')))
+    harness.offsetMs += 1000
+    for (const release of releases) release()
+    await reply
+    assert.ok(latestLimit()! <= Limits.timeoutMsDefault - 1000)
+    await client.call(...args)
+    assert.equal(latestLimit(), undefined)
+  })
+}
+
+for (const [name, lines] of [
+  ['MULTI', `MULTI\r\nSET {a}k v\r\nEXEC\r\n`],
+  ['WATCH', `WATCH {a}k\r\nMULTI\r\nEXEC\r\n`],
+] as const) {
+  test(`A transaction fails as a whole if memory runs out at its ${name}`, async (t) => {
+    await using harness = await RedisHarness.start()
+    using client = await harness.connect()
+    await client.call('WATCH', ...['x', 'y'].map((filler) => '{a}'.padEnd(600, filler)))
+    const release = fillBodies(harness.admission)
+    t.mock.method(harness.admission.bodies.begun, 'reserve', async () => {
+      release()
+      throw new SunwiseError('OVERLOADED', 'No')
+    })
+    client.write(lines)
+    const replies = [await client.next(), await client.next(), await client.next()]
+    assert.match(JSON.stringify(replies[2]), /EXECABORT/)
+    assert.equal(harness.writes, 0)
+  })
+}
+
+test('One of many connections that wait for memory has read its socket only once', async () => {
+  await using harness = await RedisHarness.start()
+  using client = await harness.connect()
+  const release = fillBodies(harness.admission)
+  const { buffers } = harness.admission
+  buffers.reserve('', buffers.max / 8)
+  client.write(commandText(['SET', 'k', value.repeat(3)]))
+  await untilBodyWaits(harness.admission)
+  assert.ok(buffers.used - buffers.max / 8 < 2 * socketReadBytes)
+  release()
+  assert.equal(await client.next(), 'OK')
 })

@@ -56,6 +56,11 @@ export type RedisClient = ScheduledConnection & {
   /** Aborts when the socket has closed. */
   readonly closed: AbortSignal
   readonly bodyMemory: BodyMemory
+  /**
+   * The time limit of requests to the store, while the oldest command is one that has waited for capacity.
+   * The commands behind it have waited too.
+   */
+  timeoutMs: number | undefined
   /** When the client connected, on the monotonic clock. */
   readonly connectedAtMs: number
   readonly activeAtMs: number

@@ -63,7 +63,8 @@ export type Replied = (replies: readonly Reply[] | Refusal) => void
 
 const noOptions = {}
 /** Reads hashes and sets in the form that commands need, and not as the JSON that HTTP returns. */
-const readOptionsOf = ({ caller }: RedisClient) => ({ isStoredForm: true, user: caller?.name })
+const readOptionsOf = ({ caller, timeoutMs }: RedisClient) => ({ isStoredForm: true, user: caller?.name, timeoutMs })
+const writeOptionsOf = ({ caller, signal, timeoutMs }: RedisClient) => ({ signal, user: caller?.name, timeoutMs })
 /** Supplies the role for an EXEC that has watched keys but no data commands. */
 const watchCommand = { name: 'watch', role: 'read' } as const
 export const nothingWatched: readonly Watched[] = []
@@ -251,7 +252,7 @@ function write(client: RedisClient, bucket: ResolvedBucket, run: DataRun, isHeav
     checks,
     value,
     neverGrows: calls.every(({ command }) => command.neverGrows),
-    options: { signal: client.signal, user: client.caller?.name },
+    options: writeOptionsOf(client),
   }
   client.server.services.router.runCommandSequence(bucket, request, (error, output) =>
     done(output === undefined ? refusalOf(error) : repliesIn(output)),
@@ -300,8 +301,7 @@ async function writeAvailable(
     // from applying it to a key that must not expire.
     const expiry = content?.expiresAtMs ? { expiresAtMs: content.expiresAtMs } : { ttlMs: Number.POSITIVE_INFINITY }
     const options = {
-      signal: client.signal,
-      user: client.caller?.name,
+      ...writeOptionsOf(client),
       ...(content && { contentType: content.contentType, ...expiry }),
     }
     const op = content === undefined ? 'delete' : 'put'
@@ -359,7 +359,7 @@ async function writeMerging(
     await writeInParts(client, edits, async ([key, edit]) => {
       // 0 means never. Infinity keeps the router from applying the bucket's default time to live.
       const expiry = edit.expiresAtMs === 0 ? { ttlMs: Number.POSITIVE_INFINITY } : { expiresAtMs: edit.expiresAtMs }
-      const options = { signal: client.signal, user: client.caller?.name, ...expiry }
+      const options = { ...writeOptionsOf(client), ...expiry }
       const write = { op: 'edit', key: bytesOf(key), edit, options } as const
       keyspace.correct(
         replies,
@@ -445,7 +445,7 @@ function splitBySlot({ command, args, keys }: DataCall, step: number): DataCall[
 }
 
 /**
- * Like `inParts`, for writes. If one of several items fails, others may have been written, so the
+ * Like `inParts`, for writes. If one of several items fails, and another may have been written, the
  * error reports an unknown outcome.
  */
 async function writeInParts<Item>(
@@ -453,10 +453,17 @@ async function writeInParts<Item>(
   items: readonly Item[],
   run: (item: Item) => Promise<unknown>,
 ): Promise<void> {
+  let possiblyWritten = 0
   try {
-    await inParts(client, 'write', items, run)
+    await inParts(client, 'write', items, (item) => {
+      possiblyWritten++
+      return run(item).catch((thrown) => {
+        if (refusalOf(thrown).text.startsWith('TRYAGAIN')) possiblyWritten--
+        throw thrown
+      })
+    })
   } catch (thrown) {
-    throw items.length === 1 ? thrown : partlyWritten(thrown)
+    throw items.length === 1 || possiblyWritten === 0 ? thrown : partlyWritten(thrown)
   }
 }
 

@@ -12,6 +12,7 @@
  */
 
 import { randomInt } from 'node:crypto'
+import { waitMsOf } from '../../../base/wait-queue.ts'
 import type { Role } from '../../../cluster/names.ts'
 import { partitionOfKey } from '../../../cluster/slots.ts'
 import { Limits, RedisLimits } from '../../../config.ts'
@@ -110,6 +111,8 @@ async function search(
   const { responses, responseQueue } = client.server.services.admission
   const { user = '' } = client
   const memory = new Reservation(responses)
+  const { clock } = client.server.services
+  const untilMs = clock.monotonicMs() + waitMsOf(Limits.timeoutMsDefault)
   let wantedBytes = 0
   const reserve = (bytes: number): boolean => {
     wantedBytes = bytes
@@ -123,7 +126,7 @@ async function search(
       // with much more memory.
       memory.release()
       const bytes = Math.min(8 * wantedBytes, RedisLimits.replyBytesMax)
-      await responseQueue.reserve(user, () => reserve(bytes), Limits.timeoutMsDefault, client.closed)
+      await responseQueue.reserve(user, () => reserve(bytes), untilMs - clock.monotonicMs(), client.closed)
     }
   } finally {
     memory.release()

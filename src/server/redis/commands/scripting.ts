@@ -109,7 +109,7 @@ async function runJob(
   const queue = hasKeys ? `slot ${slotOf(keys[0]!)}` : `client ${client.id}`
   const check = (): void => checkStillAllowed(client, mayWrite ? 'write' : 'read')
   const submission = { user, database, queue, bucketOf, job: { version, calls }, keys, mayWrite, watched, check }
-  const { replies, messages } = await server.scriptRunner.run(submission)
+  const { replies, messages } = await server.scriptRunner.run(submission, client.timeoutMs)
   // A string is the error of a job that was stopped, and has changed nothing.
   if (typeof replies === 'string') throw new Refusal(replies)
   if (messages.length > 0) await publishInOrder(client, messages)

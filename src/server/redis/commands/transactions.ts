@@ -38,7 +38,7 @@ const tooLate = refusalOf(
   }),
 )
 
-function transactionOf(client: RedisClient): Transaction {
+export function transactionOf(client: RedisClient): Transaction {
   if (client.transaction === undefined) {
     const reset = (): void => endTransaction(client)
     client.transaction = { queued: undefined, isSpoiled: false, watched: [], bytes: 0, reset }

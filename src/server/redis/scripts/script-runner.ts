@@ -117,9 +117,9 @@ export class ScriptRunner {
   }
 
   /** Resolves when the job's changes are stored. Rejects with a Refusal or a SunwiseError. */
-  run(submission: Submission): Promise<ScriptJobResult> {
+  run(submission: Submission, timeoutMs: number = Limits.timeoutMsDefault): Promise<ScriptJobResult> {
     const { promise, resolve, reject } = Promise.withResolvers<ScriptJobResult>()
-    const deadlineMs = this.#services.clock.monotonicMs() + Limits.timeoutMsDefault
+    const deadlineMs = this.#services.clock.monotonicMs() + timeoutMs
     const waiting = { ...submission, deadlineMs, runsAlone: false, undeclared: [], hasEnded: false, resolve, reject }
     const { user, database } = submission
     const name = `${user} ${database} ${submission.queue}`
