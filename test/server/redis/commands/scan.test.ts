@@ -61,9 +61,14 @@ test('A call of SCAN that fails can be repeated with its cursor (slow)', async (
     listen: () => {},
     send: (_kind, _message, _awaited, done) => done(undefined, []),
   })
-  const services = { list, buckets: { find: () => ({}) }, admission: {} }
+  const services = { list, buckets: { find: () => ({}) }, clock: { monotonicMs: () => 0 }, admission: {} }
   t.mock.method(Reservation.prototype, 'release', () => {})
-  const client = { server: { services, scanCursors }, database: 0, caller: { name: 'ada' } } as unknown as RedisClient
+  const client = {
+    server: { services, scanCursors },
+    recorded: {},
+    database: 0,
+    caller: { name: 'ada' },
+  } as unknown as RedisClient
   const position = { partition: 7, after: Uint8Array.of(1) }
   const args = ['SCAN', String(scanCursors.add('ada', 0, position))]
   for (let call = 0; call < 2; call++)
