@@ -106,12 +106,10 @@ export class Items {
 
   /**
    * Calls `onChange` for each later change by any process. Resolves when it is watching, to a function that
-   * stops it, as `disposed` does. After that it outlasts any outage, and reports other errors as warnings
+   * stops it, as `disposed` does. It outlasts any outage, and reports other later errors as warnings
    * of the process.
    */
   async watch(onChange: (key: string, hasValue: boolean) => void, disposed: AbortSignal): Promise<() => void> {
-    // The watch itself never gives up, so this read fails for it if the store cannot be reached.
-    await this.has('watch')
     const controller = new AbortController()
     const signal = AbortSignal.any([controller.signal, disposed])
     const ready = Promise.withResolvers<void>()

@@ -62,14 +62,14 @@ export class KeySpace {
   /** Deletes the keys with a stored prefix. Unlike in `Bucket.clear`, each step has the whole time limit. */
   async clear(prefix: string): Promise<void> {
     const { bucket, limits } = this
-    let cursor: string | undefined
-    do {
-      const page = await bucket.listPage({ ...limits, prefix, cursor, values: false })
-      if (page.entries.length === 0) return
-      const deletes = page.entries.map(({ keyBytes }) => ({ op: 'delete', key: keyBytes }) as const)
-      for (const { error } of await bucket.batch(deletes, limits)) if (error !== undefined) throw error
-      cursor = page.cursor
-    } while (cursor !== undefined)
+    const deletes: { op: 'delete'; key: Uint8Array }[] = []
+    const flush = async (): Promise<void> => {
+      for (const { error } of await bucket.batch(deletes.splice(0), limits)) if (error !== undefined) throw error
+    }
+    for await (const { keyBytes } of bucket.list({ ...limits, prefix, values: false })) {
+      if (deletes.push({ op: 'delete', key: keyBytes }) === Limits.batchOperationsMax) await flush()
+    }
+    if (deletes.length > 0) await flush()
   }
 
   /** Returns the key in the store for a key of the application. */

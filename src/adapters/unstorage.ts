@@ -7,7 +7,7 @@
  */
 import type { Store, Value } from '../api/store.ts'
 import { Items, type NewItem, type StoredItem } from './items.ts'
-import { type AdapterOptions, keySpaceOf } from './key-space.ts'
+import { type AdapterOptions, bucketOf, keySpaceOf } from './key-space.ts'
 
 /** `ttl` is in seconds. */
 type ItemOptions = { readonly ttl?: number | undefined }
@@ -58,8 +58,13 @@ export function unstorageDriver(store: Store, options: AdapterOptions = {}) {
 
     getKeys: (base = '') => items.keys(base),
     clear: (base = '') => items.clear(base),
-    watch: (callback: (event: 'update' | 'remove', key: string) => void) =>
-      items.watch((key, hasValue) => callback(hasValue ? 'update' : 'remove', key), disposal.signal),
+
+    async watch(callback: (event: 'update' | 'remove', key: string) => void) {
+      const { signal } = disposal
+      // The watch itself never gives up, so this read fails for it if the store cannot be reached.
+      await bucketOf(store, keys.bucket.name, 'watches').has(keys.storedKey('watch'), keys.limits)
+      return await items.watch((key, hasValue) => callback(hasValue ? 'update' : 'remove', key), signal)
+    },
 
     dispose() {
       disposal.abort()

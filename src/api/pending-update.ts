@@ -5,6 +5,7 @@
 import { type ErrorCode, SunwiseError } from '../base/errors.ts'
 import { clearTimeout, performance, setTimeout, type Timer } from '../os/real-time.ts'
 import { addAbortListener, removeAbortListener } from './abort-listeners.ts'
+import type { UpdateSteps } from './back-pressure/queued-transport.ts'
 import { deadlineOf } from './back-pressure/time-limit.ts'
 import { quotedKey } from './key-bytes.ts'
 import type { FoundValues } from './results.ts'
@@ -12,7 +13,7 @@ import type { CallOptions, Entry, GetOptions, MergeOptions, NextValue, StoredVal
 import type { Replacement } from './update-write.ts'
 
 /** The bucket operations that an update needs. */
-export type UpdatedBucket = {
+export type UpdatedBucket = Pick<UpdateSteps, 'deferWrite'> & {
   readonly name: string
   /** Reads a key. Also returns the context of a deleted key. */
   find(key: UpdateRequest['key'], options: GetOptions): Promise<FoundValues>
@@ -35,7 +36,7 @@ export type UpdateRequest = {
 
 /** The queue of a key, as its calls see it. */
 export type KeyQueue = {
-  /** When an attempt last settled its calls. */
+  /** When an attempt last settled its calls, or waited for the window. */
   readonly advancedAtMs: number
   remove(call: PendingUpdate): void
 }

@@ -71,11 +71,16 @@ export class Updates {
 
 /** The calls for one key. */
 class UpdateQueue implements KeyQueue {
-  advancedAtMs = 0
+  #advancedAtMs = 0
+  #isDeferred = false
   /** The calls that have not settled, oldest first. */
   readonly #calls = new Set<PendingUpdate>()
   /** Duration of the last write. */
   #writeMs = 0
+
+  get advancedAtMs(): number {
+    return this.#isDeferred ? performance.now() : this.#advancedAtMs
+  }
 
   add(request: UpdateRequest): Promise<Entry | undefined> {
     const call = new PendingUpdate(request, this)
@@ -117,14 +122,34 @@ class UpdateQueue implements KeyQueue {
     if (!isStrong && found.context === undefined) throw mergesByItself(first.request)
     if (!isStrong && first.request.needsStrongBucket) throw notStrong(first.request)
     const decisions = await decide(isStrong ? calls : [first], found, readMs)
-    // A write that cannot finish in time would turn a known failure into an unknown outcome.
-    const lateMs = performance.now() + 2 * Math.min(readMs, this.#writeMs)
-    for (const { call, write } of decisions) if (write !== undefined && call.deadlineMs <= lateMs) call.timeOut()
-    // If a call has ended, its write must not be sent. The later decisions build on that write, so
-    // they are dropped too.
-    const ended = decisions.findIndex(({ call, write }) => call.isSettled && write !== undefined)
-    const isWritten = await this.#commit(ended === -1 ? decisions : decisions.slice(0, ended), found)
+    const isWritten = await this.#inWindow(decisions, () => {
+      // A write that cannot finish in time would turn a known failure into an unknown outcome.
+      const lateMs = performance.now() + 2 * Math.min(readMs, this.#writeMs)
+      for (const { call, write } of decisions) if (write !== undefined && call.deadlineMs <= lateMs) call.timeOut()
+      // If a call has ended, its write must not be sent. The later decisions build on that write, so
+      // they are dropped too.
+      const ended = decisions.findIndex(({ call, write }) => call.isSettled && write !== undefined)
+      return this.#commit(ended === -1 ? decisions : decisions.slice(0, ended), found)
+    })
     if (!isWritten) await pause(first, performance.now() - beganMs)
+  }
+
+  /** Runs `commit` when the window of writes allows it. That wait does not count towards a default limit. */
+  #inWindow(decisions: readonly Decision[], commit: () => Promise<boolean>): Promise<boolean> {
+    const writer = decisions.find(({ write }) => write !== undefined)?.call
+    const bytes = decisions.reduce((sum, { write }) => sum + (write?.value?.length ?? 0), 0)
+    // The limit of one call must not end a write that it shares.
+    const limits = decisions.length === 1 && writer?.request.timeoutMs !== undefined ? writer.limits : {}
+    const deferred = writer?.request.bucket.deferWrite(limits, bytes, () => {
+      this.#isDeferred = false
+      this.#advancedAtMs = performance.now()
+      return commit()
+    })
+    if (deferred === undefined) return commit()
+    this.#isDeferred = true
+    return deferred.finally(() => {
+      this.#isDeferred = false
+    })
   }
 
   /** Sends the writes of an attempt, and settles its calls. Returns false if another writer came first. */
@@ -134,7 +159,7 @@ class UpdateQueue implements KeyQueue {
     const beganMs = performance.now()
     try {
       settle(decisions, found, writers.length === 0 ? [] : await send(writers, writes))
-      if (decisions.length > 0) this.advancedAtMs = performance.now()
+      if (decisions.length > 0) this.#advancedAtMs = performance.now()
     } catch (error) {
       const isUnwritten = error instanceof SunwiseError && error.outcome === 'none'
       if (isUnwritten && error.code === 'PRECONDITION_FAILED') {

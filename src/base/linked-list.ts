@@ -16,6 +16,14 @@ export class LinkedList<Item extends Linked<Item>> {
     this.size++
   }
 
+  unshift(item: Item): void {
+    item.next = this.first
+    if (this.first === undefined) this.#last = item
+    else this.first.previous = item
+    this.first = item
+    this.size++
+  }
+
   /** Removes an item, which must be in this list. */
   remove(item: Item): void {
     const { previous, next } = item

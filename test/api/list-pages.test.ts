@@ -1,6 +1,7 @@
 /** The time limits of calls that request several pages. */
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
+import { KeySpace } from '../../src/adapters/key-space.ts'
 import { StoreQueues } from '../../src/api/back-pressure/store-queues.ts'
 import { StoreBucket, type StoreState } from '../../src/api/bucket.ts'
 import type { PageRequest } from '../../src/api/transport.ts'
@@ -62,4 +63,11 @@ test('clear() ends within its time limit, and without one runs as long as it adv
   await assert.rejects(bucket.clear({ all: true, timeoutMs: 200 }), { code: 'TIMEOUT', outcome: 'partial' })
   assert.equal(seen.nowMs, 200)
   assert.equal(await bucket.clear({ all: true }), 3)
+})
+
+test('An adapter clears its keys behind any number of deleted ones', async (t) => {
+  const { bucket } = bucketWith(t, `${'-'.repeat(100)}ab`)
+  const batch = t.mock.method(bucket, 'batch', async () => [])
+  await new KeySpace(bucket, 'p', {}).clear('p')
+  assert.equal(batch.mock.calls.flatMap((call) => call.arguments[0]).length, 2)
 })

@@ -68,6 +68,11 @@ export class CallQueue {
     return this.hasWaitingCalls || this.#window.isFull
   }
 
+  /** Whether even a call that has had its turn must wait before its next request. */
+  get isOverfull(): boolean {
+    return this.#window.used >= 2 * this.#window.size
+  }
+
   get hasWaitingCalls(): boolean {
     return this.#waiting.size > 0
   }
@@ -78,17 +83,24 @@ export class CallQueue {
 
   /**
    * Calls `start` in its turn, with the time that the call has left. `start` must `track` its request
-   * before it returns. Rejects with TIMEOUT or ABORTED if the call ends before that.
+   * before it returns. Rejects with TIMEOUT or ABORTED if the call ends before that. A call that
+   * `hasBegun` goes to the front, so that no new call starts before it.
    *
    * @throws OVERLOADED, BAD_TIMEOUT, ABORTED
    */
-  wait<Result>(limits: CallOptions, bytes: number, start: (leftMs: number) => Promise<Result>): Promise<Result> {
+  wait<Result>(
+    limits: CallOptions,
+    bytes: number,
+    start: (leftMs: number) => Promise<Result>,
+    hasBegun = false,
+  ): Promise<Result> {
     const { timeoutMs, signal } = limits
     if (timeoutMs !== undefined) checkTimeout(timeoutMs)
     if (signal?.aborted) throw abortedBy(signal)
     this.#group.reserve(bytes)
     const call = new WaitingCall(limits, bytes, start)
-    this.#waiting.push(call)
+    if (hasBegun) this.#waiting.unshift(call)
+    else this.#waiting.push(call)
     if (signal !== undefined) {
       call.onAbort = () => this.#fail(call, abortedBy(signal))
       addAbortListener(signal, call.onAbort)
@@ -128,14 +140,15 @@ export class CallQueue {
   async trackUntimed<Result>(request: Promise<Result>): Promise<Result> {
     const flight = this.#occupy(1)
     try {
-      return await request
+      const result = await request
+      this.#recordProgress(performance.now())
+      return result
     } finally {
       this.#release(flight, performance.now())
     }
   }
 
-  /** Tells the queue that a call has succeeded, even if it sent no request for `track`. */
-  recordProgress(nowMs: number): void {
+  #recordProgress(nowMs: number): void {
     this.#advancedAtMs = nowMs
     this.#failure = undefined
   }
@@ -160,7 +173,7 @@ export class CallQueue {
     this.#release(flight, nowMs)
     if (error?.code === 'ABORTED' || error?.code === 'BAD_TIMEOUT') return
     if (error === undefined || error.status < 500) {
-      this.recordProgress(nowMs)
+      this.#recordProgress(nowMs)
       this.#window.recordResponse(flight, limitMs, nowMs)
     } else {
       this.#failure = error

@@ -5,7 +5,6 @@
  */
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import type { SunwiseError } from '../../base/errors.ts'
-import { performance } from '../../os/real-time.ts'
 import type { FoundValues, TransportWriteResponse } from '../results.ts'
 import type { BatchOptions, CallOptions, GetOptions, Key } from '../store.ts'
 import { ownKeyOf } from '../to-bytes.ts'
@@ -32,8 +31,13 @@ const bytesPerOperation = 4096
 /** A page of a list costs at least as much as this many operations. */
 const pageCost = 4
 
-/** The requests of an update that has had its turn. They use the window of writes, but never wait again. */
+/** The requests of an update that has had its turn. They use the window of writes. */
 export type UpdateSteps = {
+  /**
+   * If the functions of many updates return together, calls `commit` when the window has space for its
+   * write of `bytes`. Otherwise returns undefined, and the caller may write at once.
+   */
+  deferWrite<Result>(limits: CallOptions, bytes: number, commit: () => Promise<Result>): Promise<Result> | undefined
   read<Result>(send: (transport: Transport) => Promise<Result>): Promise<Result>
   write<Result>(operations: readonly StoreOperation[], send: (transport: Transport) => Promise<Result>): Promise<Result>
 }
@@ -106,6 +110,20 @@ export class QueuedTransport implements Transport {
     return this.#wait(scans, request, pageCost, request.prefix?.length ?? 0, (own) => this.#transport.list(own))
   }
 
+  /**
+   * Returns `list` for a call whose requests share a time limit. Only its first request waits. Each further
+   * one takes the place in the window that the one before it has left.
+   */
+  listInOneTurn(): Transport['list'] {
+    const { scans } = this.#queues
+    let first: PageRequest | undefined
+    return (request) => {
+      if (first !== undefined) return scans.track(this.#transport.list(request), pageCost, this.#limitOf(first))
+      first = request
+      return this.list(request)
+    }
+  }
+
   /** A watch never waits. */
   watch(request: WatchRequest): AsyncIterable<StreamEvent> {
     return this.#transport.watch(request)
@@ -122,12 +140,11 @@ export class QueuedTransport implements Transport {
       // It may now wait for the other updates of its key.
       this.#store.reserve(sizeOf(key))
       try {
-        const result = await run({
+        return await run({
+          deferWrite: (left, bytes, commit) => (writes.isOverfull ? writes.wait(left, bytes, commit, true) : undefined),
           read: (send) => writes.trackUntimed(send(this.#transport)),
           write: (sent, send) => writes.track(send(this.#transport), costOf(sent.length, bytesOf(sent)), timeoutMs),
         })
-        writes.recordProgress(performance.now())
-        return result
       } finally {
         this.#store.release(sizeOf(key))
       }

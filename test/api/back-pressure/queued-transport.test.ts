@@ -4,6 +4,7 @@ import { getEventListeners } from 'node:events'
 import { type TestContext, test } from 'node:test'
 import { setImmediate as nextIteration } from 'node:timers/promises'
 import { bucketOf } from '../../../src/adapters/key-space.ts'
+import { unstorageDriver } from '../../../src/adapters/unstorage.ts'
 import { StoreQueues } from '../../../src/api/back-pressure/store-queues.ts'
 import { StoreBucket } from '../../../src/api/bucket.ts'
 import type { BucketOptions, CallOptions, Key, Store } from '../../../src/api/store.ts'
@@ -41,6 +42,12 @@ class HeldStore {
       get: (key, request, resultOf) => this.#hold(`get ${textOf(key)}`, request).then(() => resultOf(response, key)),
       write: (op, key, value, request, resultOf) =>
         this.#hold(`${op} ${textOf(key)} ${textOf(value)}`.trim(), request).then(() => resultOf(response)),
+      has: (key, request) => this.#hold(`has ${textOf(key)}`, request).then(() => response),
+      // Each list has two pages of one key.
+      list: (request) =>
+        this.#hold('list', request).then(
+          () => ({ keys: [{ key: Buffer.from('k') }], cursor: request.cursor ? undefined : 'next' }) as never,
+        ),
       batch: ([first], request) =>
         this.#hold(`batch ${textOf(first!.key)} ${textOf(first!.value)}`, request).then(() => [
           { op: 'put', response },
@@ -185,4 +192,47 @@ test('The waiting calls of a store have one bound in bytes, whose error names ba
     await store.respondToAll()
     await Promise.all(accepted)
   }
+})
+
+test('A page of a list waits only once, so a burst of them returns full pages', async (t) => {
+  const store = new HeldStore(t)
+  const bucket = store.bucket()
+  const ends = burst(200, async () => assert.equal((await bucket.listPage({ values: false })).entries.length, 2))
+  await store.respondToAll(1000)
+  assert.deepEqual(await ends, { ok: 200 })
+})
+
+test('Merges whose functions throw advance their queue', async (t) => {
+  const store = new HeldStore(t)
+  const bucket = store.bucket()
+  const soldOut = { code: 'SOLD_OUT', outcome: 'none' }
+  const ends = burst(600, (key) => bucket.merge(key, () => Promise.reject(soldOut)))
+  await store.respondToAll(3000)
+  assert.deepEqual(await ends, { 'SOLD_OUT none': 600 })
+})
+
+test('Merges whose functions return together wait for the window, and keep their time limits', async (t) => {
+  const store = new HeldStore(t)
+  const bucket = store.bucket()
+  const value = Promise.withResolvers<Uint8Array>()
+  const ends = burst(100, (key) => bucket.merge(key, () => value.promise))
+  const hasty = burst(1, () => bucket.merge('hasty', () => value.promise, { timeoutMs: 1000 }))
+  await store.respondToAll()
+  const reads = store.sent.length
+  value.resolve(new Uint8Array(64 * 1024))
+  await store.respond(0)
+  assert.ok(store.sent.length - reads < 40, `${store.sent.length - reads} writes are in flight`)
+  await store.respondToAll(2000)
+  assert.deepEqual([await ends, await hasty], [{ ok: 100 }, { 'TIMEOUT none': 1 }])
+})
+
+test('The watch of unstorage does not wait behind a burst of reads', async (t) => {
+  const store = new HeldStore(t)
+  const driver = unstorageDriver(store as unknown as Store)
+  const calls = [burst(100, driver.getItem), driver.watch(() => {})]
+  const last = store.sent.at(-1)
+  driver.dispose()
+  await store.respondToAll()
+  await Promise.all(calls)
+  assert.equal(last, 'has unstorage:watch')
 })
