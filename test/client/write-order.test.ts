@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { WriteRequest } from '../../src/api/transport.ts'
 import { HttpSender } from '../../src/client/http-sender.ts'
 import { HttpTransport } from '../../src/client/http-transport.ts'
+import { performance } from '../../src/os/real-time.ts'
 import { until } from '../support/wait.ts'
 import { withoutMoves } from './no-moves.ts'
 import { ScriptedServer } from './scripted-server.ts'
@@ -78,4 +80,26 @@ test('A burst on one key leaves in rounds, and each confirms the one before it',
   await Promise.all(Array.from({ length: 300 }, () => transport.write('delete', 'key', undefined, {}, () => {})))
   const confirmed = server.requests.map(({ head }) => /openFrom=(\d+)/.exec(head)![1])
   assert.deepEqual([...new Set(confirmed)], ['1', '129', '257'])
+})
+
+test('A write whose time has ended while it waited for its round is not sent', async (t) => {
+  await using held = new AsyncDisposableStack()
+  held.use(withoutMoves())
+  const server = held.use(await ScriptedServer.start())
+  server.onRequest = (request) => request.respond()
+  const sender = new HttpSender({ endpoints: [server.origin], timeoutMs: 60_000, connectionsMax: 16, attemptsMax: 5 })
+  held.defer(() => sender.close())
+  const transport = new HttpTransport(sender, 'default')
+  const write = (options: WriteRequest) => transport.write('delete', 'key', undefined, options, () => {})
+  await write({})
+  const controller = new AbortController()
+  const round = Promise.allSettled(Array.from({ length: 128 }, () => write({ signal: controller.signal })))
+  const late = write({ timeoutMs: 1000 })
+  const patient = write({})
+  const now = performance.now.bind(performance)
+  t.mock.method(performance, 'now', () => now() + 1000)
+  controller.abort()
+  await assert.rejects(late, { code: 'TIMEOUT', outcome: 'none' })
+  await Promise.all([round, patient])
+  assert.equal(server.requests.length, 2)
 })
