@@ -65,7 +65,10 @@ export function summarizeRecord(
   return result
 }
 
-/** Writes the summary of a blind put that a later one has replaced before any replica stored it. */
+/**
+ * Writes the summary of a blind put that a later one has replaced before any replica stored it. Its
+ * context covers nothing, because that put may have the lower stamp, as a repeat does.
+ */
 export function summarizeReplaced(
   result: ResponseFrame,
   frame: RequestFrame,
@@ -73,7 +76,7 @@ export function summarizeReplaced(
   expiresAtMs: number,
 ): ResponseFrame {
   const etag = { low: stamp.timeUs >>> 0, high: stamp.id >>> 0 }
-  const word = write(result, frame, { vector: [], lastBlindStamp: stamp }, noActors, 1, etag)
+  const word = write(result, frame, { vector: [], lastBlindStamp: undefined }, noActors, 1, etag)
   putTwoWords(result.i32, putTwoWords(result.i32, word, expiresAtMs), Math.floor(stamp.timeUs / 1000))
   return result
 }

@@ -58,6 +58,8 @@ class Queue {
   readonly id: number
   waiting: Waiting[] = []
   inFlight = 0
+  /** The parts of the latest request, if it is a combined one. */
+  latest: readonly Waiting[] | undefined = undefined
   /** Prevents recursion when a request ends synchronously. */
   isSending = false
 
@@ -145,7 +147,11 @@ export class WriteQueues {
     const frame = new RequestFrame().create(FrameKind.read, bucketId, key, 0)
     const queue = this.#queues.get(this.#idOf(frame, undefined))
     frame.release()
-    while (queue !== undefined && queue.waiting.length > 0) this.#sendNext(queue)
+    while (queue !== undefined && queue.waiting.length > 0) {
+      // The parts of a combined write may be sent again, and would then follow the read.
+      queue.waiting[0]!.combiner = undefined
+      this.#sendNext(queue)
+    }
   }
 
   /** Fails the waiting writes whose clients have stopped waiting. */
@@ -229,6 +235,7 @@ export class WriteQueues {
 
   #sendAlone(queue: Queue, frame: RequestFrame, handler: Handler): void {
     queue.inFlight++
+    queue.latest = undefined
     this.#options.service.submit(frame, new SingleWrite(handler, queue, this.#ended), 0)
   }
 
@@ -245,6 +252,7 @@ export class WriteQueues {
       }
     }
     queue.inFlight++
+    queue.latest = writes
     this.#options.service.submit(frame, { onResult, isAborted: () => handler.signal?.aborted === true }, 0)
     frame.release()
   }
@@ -264,7 +272,7 @@ export class WriteQueues {
     const { code, outcome } = error
     const isTooLarge = lacksCapacity(code) || code === 'VERSION_SET_TOO_LARGE' || code === 'VALUE_TOO_LARGE'
     // Some parts may fit, such as deletes. So each tries alone, unless later writes have left already.
-    if (isTooLarge && outcome === 'none' && queue.inFlight === 1) {
+    if (isTooLarge && outcome === 'none' && queue.latest === writes) {
       for (const write of writes) write.combiner = undefined
       queue.waiting.unshift(...writes)
       return

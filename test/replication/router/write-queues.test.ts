@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type {
+  DataOperation,
   DataOperationResult,
   ResolvedBucket,
   WriteRequestOptions,
@@ -99,4 +100,30 @@ test("WriteQueues: a read in a client's batch sees the waiting writes before it"
   const read = response![3]!
   assert.ok(read.op === 'get' && 'response' in read)
   assert.equal(textOf(read.response.values[0]!.value), '3')
+})
+
+/** With 16 KiB, a record does not fit into a segment of this fixture. */
+function startSmall() {
+  const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock(), segmentBytes: 2 ** 14 }).open()
+  const put = (text: string, options: WriteRequestOptions = {}) =>
+    ({ op: 'put', key, value: bytesOf(text), options }) as const
+  const run = (...operations: DataOperation[]) =>
+    fixture
+      .wait<readonly DataOperationResult[]>((done) => fixture.router.batch(mergingBucket, operations, {}, done))
+      .response!.map((result) => {
+        if ('error' in result) return 'failed'
+        return result.op === 'get' ? textOf(result.response.values[0]!.value) : 'ok'
+      })
+  return { put, tooLarge: put('x'.repeat(2 ** 14)), run }
+}
+
+test('WriteQueues: a write that is too large neither fails its neighbours, nor hides them from a read', () => {
+  const { put, tooLarge, run } = startSmall()
+  assert.deepEqual(run(put('a'), put('b'), tooLarge, { op: 'get', key }), ['ok', 'ok', 'failed', 'b'])
+})
+
+test('WriteQueues: the parts of a refused write try alone, also while an earlier write is in flight', () => {
+  const { put, tooLarge, run } = startSmall()
+  assert.deepEqual(run(put('a'), put('b', { user: 'other' }), put('c'), tooLarge), ['ok', 'ok', 'ok', 'failed'])
+  assert.deepEqual(run({ op: 'get', key }), ['c'])
 })

@@ -158,3 +158,26 @@ test('Hot keys: if a combined write is too large, its parts succeed or fail alon
   )
   assert.deepEqual(client.values(node, key, 'quorum'), ['b'])
 })
+
+test('Hot keys: the context of a replaced put does not cover a repeat that has kept its older stamp (slow)', () => {
+  using cluster = start('available')
+  const { sim, client, node } = cluster
+  client.put(node, key, 'repeated', { identity: { id: 1 } })
+  sim.pass(100)
+  const repeat = () => client.begin(node, key, 'repeated', { identity: { id: 1, isRepeat: true } })
+  const attempts = [repeat(), client.begin(node, key, 'b'), repeat()]
+  cluster.finish(attempts)
+  client.put(node, key, 'after b', { context: attempts[1]!.response!.context })
+  assert.deepEqual(client.values(node, key, 'quorum').toSorted(), ['after b', 'repeated'])
+})
+
+test('Hot keys: pipelined writes do not start together if a new default gives them different queues (slow)', () => {
+  using cluster = start('merging')
+  const { bucket } = cluster.sim
+  const buckets = [bucket, { ...bucket, w: 'all' }, { ...bucket, durability: 'os' }] as const
+  const shared = new Set<string | undefined>()
+  cluster.node.act(({ router }) => {
+    for (const each of buckets) shared.add(router.sharedKindOf(each, 'put', {}))
+  })
+  assert.equal(shared.size, buckets.length)
+})
