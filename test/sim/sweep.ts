@@ -2,12 +2,13 @@
  * Runs many seeds of the simulated cluster on all cores:
  *
  *   node test/sim/sweep.ts [--seeds 10000] [--ops 2000] [--first 0] [--threads 2] [--minutes N]
- *                          [--only strong|available|sites|merging|upgrade|watch]
+ *                          [--only strong|available|sites|merging|upgrade|watch|crowd]
  *
  * Two seeds in nine have strong buckets, and are named like `strong-42`. Two have several sites or requests
  * that degrade, and are named like `sites-42`. One has a merging bucket, and is named like `merging-42`.
  * One adds a rolling upgrade to a run of any kind, and is named like `upgrade-42`.
  * `--only watch` adds watchers to runs of all these kinds, which are named like `watch-42`.
+ * `--only crowd` has so many clients that nodes combine their writes, in runs named like `crowd-42`.
  *
  * With `--minutes`, no seed starts after that time, and the summary says how many were run. Prints
  * each seed with a violation and the command to run it alone. The last line is JSON, which is also
@@ -24,7 +25,7 @@ import { isMainThread, parentPort, Worker, workerData } from 'node:worker_thread
 import { sourceUnderTest } from '../source-under-test.ts'
 import { type Counts, sumOfCounts } from '../support/counts.ts'
 import { ClusterSim, type ClusterSimResult } from './cluster/cluster-sim.ts'
-import { mergingPrefix, profileOf, upgradePrefix, watchPrefix } from './cluster/profile.ts'
+import { crowdPrefix, mergingPrefix, profileOf, upgradePrefix, watchPrefix } from './cluster/profile.ts'
 import { sitesPrefix } from './cluster/sites-profile.ts'
 import { strongPrefix } from './cluster/strong-profile.ts'
 
@@ -38,6 +39,7 @@ const prefixes: Readonly<Record<string, string>> = {
   merging: mergingPrefix,
   upgrade: upgradePrefix,
   watch: watchPrefix,
+  crowd: crowdPrefix,
   available: '',
 }
 

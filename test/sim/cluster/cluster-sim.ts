@@ -195,6 +195,8 @@ export type ClusterSimOptions = {
   /** Keys that clients use. Default: some dozens in four partitions. */
   readonly keys?: readonly string[]
   readonly clients?: number
+  /** All clients of a node use one connection, so that it combines their writes. Not with `impatience`. */
+  readonly sharesConnections?: boolean
   /** Size of each value in bytes. Default: 1000. */
   readonly valueBytes?: number
   /** Maximum milliseconds between a response and the client's next operation. Default: a few. */
@@ -582,6 +584,11 @@ export class ClusterSim {
   anyServing(): SimNode | undefined {
     const serving = this.nodes.filter((node) => node.isUp && node.node.topology !== undefined)
     return serving.length === 0 ? undefined : this.random.pick(serving)
+  }
+
+  /** Returns the signal that a node gets for a request whose client has the signal `own`. */
+  signalOf<Signal>(own: Signal): Signal | undefined {
+    return this.options.sharesConnections ? undefined : own
   }
 
   /** Returns the keys that clients use in a bucket. */

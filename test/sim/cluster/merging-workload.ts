@@ -192,7 +192,7 @@ export class MergingWorkload {
         this.#delayRemoval(write.key, at, w)
       at.request(timeoutMs, (node, leftMs) => {
         const identity = number && { ...identityOf(number), issuedAtMs, isRepeat }
-        const options = { ...operation.options, w, identity, signal, timeoutMs: leftMs }
+        const options = { ...operation.options, w, identity, signal: sim.signalOf(signal), timeoutMs: leftMs }
         const beganMs = events.nowMs
         node.router.mutate(node.bucket(sim.bucket.id)!, { ...operation, key, options }, (error, response) => {
           sim.note('w', write.label, error?.code ?? 'ok', 0)

@@ -204,6 +204,17 @@ function watchProfileOf(seed: string, operations: number): ClusterSimOptions {
   return { ...plainProfileOf(prefix + random.below(1e9), operations), seed, watchers: random.between(1, 3) }
 }
 
+export const crowdPrefix = 'crowd-'
+
+/** Puts many clients on few keys and connections in the run of another seed, so that nodes combine their writes. */
+function crowdProfileOf(seed: string, operations: number): ClusterSimOptions {
+  const random = new SeededRandom(`crowd ${seed}`)
+  const profile = plainProfileOf(random.pick(['', strongPrefix, mergingPrefix]) + random.below(1e9), operations)
+  const features = profile.features?.filter((feature) => feature !== 'impatience') ?? []
+  const keys = profile.consistency === 'strong' ? undefined : { keys: profile.keys?.slice(0, 2) ?? ['a', 'b'] }
+  return { ...profile, ...keys, seed, features, sharesConnections: true, clients: 40, thinkMsMax: 5 }
+}
+
 export const upgradePrefix = 'upgrade-'
 
 /** Adds a rolling upgrade to the run of another seed, in which nodes restart anyway. */
@@ -241,6 +252,7 @@ export function profileOf(seed: string, operations: number): ClusterSimOptions {
 /** Draws the run of a seed, with disks that read at no cost. */
 function plainProfileOf(seed: string, operations: number): ClusterSimOptions {
   if (seed.startsWith(watchPrefix)) return watchProfileOf(seed, operations)
+  if (seed.startsWith(crowdPrefix)) return crowdProfileOf(seed, operations)
   if (seed.startsWith(upgradePrefix)) return upgradeProfileOf(seed, operations)
   if (seed.startsWith(mergingPrefix)) return mergingProfileOf(seed, operations)
   if (seed.startsWith(sitesPrefix)) return sitesProfileOf(seed, operations)

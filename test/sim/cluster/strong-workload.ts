@@ -242,7 +242,7 @@ export class StrongWorkload {
         openFrom: Math.min(name.identity.sequence!, ...client.library.open),
         isRepeat,
       }
-      send(node, pending, { ...name, identity, signal, timeoutMs: leftMs }, (response) => {
+      send(node, pending, { ...name, identity, signal: sim.signalOf(signal), timeoutMs: leftMs }, (response) => {
         sim.note('s', request.label, response instanceof SunwiseError ? response.code : response.kind, 0)
         if (response instanceof SunwiseError) {
           if (response.outcome === 'none') request.unsettled--

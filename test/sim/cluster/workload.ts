@@ -324,7 +324,7 @@ export class Workload {
     const { at, signal } = attempt
     at.request(timeoutMs, (node, leftMs) => {
       // After a pause, the host drops the requests of connections that were closed meanwhile.
-      if (!attempt.isClosed) this.#call(node, attempt, { timeoutMs: leftMs, signal }, done)
+      if (!attempt.isClosed) this.#call(node, attempt, { timeoutMs: leftMs, signal: this.#sim.signalOf(signal) }, done)
     })
   }
 
