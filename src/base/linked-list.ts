@@ -6,19 +6,19 @@ export type Linked<Item> = { previous: Item | undefined; next: Item | undefined 
 export class LinkedList<Item extends Linked<Item>> {
   first: Item | undefined = undefined
   size = 0
-  #last: Item | undefined = undefined
+  last: Item | undefined = undefined
 
   push(item: Item): void {
-    item.previous = this.#last
-    if (this.#last === undefined) this.first = item
-    else this.#last.next = item
-    this.#last = item
+    item.previous = this.last
+    if (this.last === undefined) this.first = item
+    else this.last.next = item
+    this.last = item
     this.size++
   }
 
   unshift(item: Item): void {
     item.next = this.first
-    if (this.first === undefined) this.#last = item
+    if (this.first === undefined) this.last = item
     else this.first.previous = item
     this.first = item
     this.size++
@@ -29,7 +29,7 @@ export class LinkedList<Item extends Linked<Item>> {
     const { previous, next } = item
     if (previous === undefined) this.first = next
     else previous.next = next
-    if (next === undefined) this.#last = previous
+    if (next === undefined) this.last = previous
     else next.previous = previous
     item.previous = undefined
     item.next = undefined

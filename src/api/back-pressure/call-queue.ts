@@ -192,7 +192,8 @@ export class CallQueue {
     for (let call = this.#waiting.first; call !== undefined && !window.isFull; call = this.#waiting.first) {
       const nowMs = performance.now()
       const leftMs = this.#deadlineOf(call) - nowMs
-      if (leftMs >= window.neededMs(call.timeoutMs ?? Limits.timeoutMsDefault)) this.#start(call, leftMs)
+      const laterLeftMs = this.#deadlineOf(this.#waiting.last!) - nowMs
+      if (leftMs >= window.neededMs(call.timeoutMs ?? Limits.timeoutMsDefault, laterLeftMs)) this.#start(call, leftMs)
       else if (window.used > 0 && mayGainTime(call, nowMs)) return
       else {
         timeout ??= this.#timeoutError()

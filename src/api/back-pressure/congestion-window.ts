@@ -86,9 +86,14 @@ export class CongestionWindow {
     this.#resize(-weight / 2)
   }
 
-  /** Returns how much of its time limit a call must have left, so that it will probably get a response. */
-  neededMs(limitMs: number): number {
-    return Math.min(0.75 * limitMs, Math.max(3 * this.#latencyMs, Math.min(neededMsMin, limitMs / 2)))
+  /**
+   * Returns how much of its time limit a call must have left to be sent. A wide margin costs nothing if
+   * a later call, which has `laterLeftMs`, can take its place. Otherwise a fair chance is enough.
+   */
+  neededMs(limitMs: number, laterLeftMs: number): number {
+    const fairMs = Math.max(1.5 * this.#latencyMs, Math.min(neededMsMin, limitMs / 2))
+    const wideMs = Math.min(3 * this.#latencyMs, 0.75 * laterLeftMs)
+    return Math.min(0.75 * limitMs, Math.max(fairMs, wideMs))
   }
 
   /**

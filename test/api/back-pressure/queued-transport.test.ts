@@ -133,8 +133,23 @@ test('An explicit time limit counts from the call, and no call is sent that coul
   const store = new HeldStore(t)
   const ends = puts(store.bucket(), 2000, { timeoutMs: 1000 })
   await store.respondToAll(180)
-  assert.deepEqual([...new Set(store.limits)], [1000, 820, 640])
+  assert.deepEqual([...new Set(store.limits)], [1000, 820, 640, 460])
   assert.deepEqual(await ends, { ok: store.sent.length, 'TIMEOUT none': 2000 - store.sent.length })
+})
+
+test('One slow round does not end a burst, but a call with little time yields to later ones', async (t) => {
+  const store = new HeldStore(t)
+  const limits = { timeoutMs: 2000 }
+  const alone = puts(store.bucket(), 1000, limits)
+  await store.respond(600)
+  await store.respondToAll(50)
+  assert.deepEqual(await alone, { ok: 1000 })
+
+  const early = puts(store.bucket('other'), 1000, limits)
+  await store.respond(600, 0)
+  const later = puts(store.bucket('other'), 100, limits)
+  await store.respondToAll()
+  assert.deepEqual([await early, await later], [{ ok: firstWindow, 'TIMEOUT none': 1000 - firstWindow }, { ok: 100 }])
 })
 
 test('A waiting call ends at its own limit or signal, and calls share one listener of a signal', async () => {
