@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { ExportCounts, exportRecords, streamSink } from '../../../src/cli/data/exporter.ts'
+import { ExportCounts, exportRecords, lineSink, streamSink } from '../../../src/cli/data/exporter.ts'
 import type { ListPage, ListRequestOptions, TransactionResponse } from '../../../src/replication/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
@@ -102,7 +102,7 @@ test('An export lists a partition again after its undo log was lost, and gives u
       }
       return page
     }
-    await exportRecords(list, sink, new ExportCounts())
+    await exportRecords(list, lineSink(sink), new ExportCounts())
     return text
       .trim()
       .split('\n')

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import type { Page } from '../../../src/api/transport.ts'
 import { SunwiseError } from '../../../src/base/errors.ts'
-import { ExportCounts, exportRecords, openFileSink, streamSink } from '../../../src/cli/data/exporter.ts'
+import { ExportCounts, exportRecords, lineSink, openFileSink, streamSink } from '../../../src/cli/data/exporter.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
@@ -30,7 +30,7 @@ function interruptedList(pages: number): Parameters<typeof exportRecords>[0] {
 test('An export to a file lists a partition of any size again (slow)', async (t) => {
   const file = join(temporaryDirectory(t), 'export')
   const counts = new ExportCounts()
-  await exportRecords(interruptedList(70), await openFileSink(file), counts)
+  await exportRecords(interruptedList(70), lineSink(await openFileSink(file)), counts)
   const text = readFileSync(file, 'latin1')
   const keys = text
     .trimEnd()
@@ -42,7 +42,9 @@ test('An export to a file lists a partition of any size again (slow)', async (t)
 
 test('An export to a stream fails instead of repeating lines that it has released (slow)', async () => {
   const sink = streamSink(async () => {})
-  await assert.rejects(exportRecords(interruptedList(70), sink, new ExportCounts()), { code: 'LIST_INTERRUPTED' })
+  await assert.rejects(exportRecords(interruptedList(70), lineSink(sink), new ExportCounts()), {
+    code: 'LIST_INTERRUPTED',
+  })
 })
 
 test('An export whose next page fails ends its current write before it fails', async () => {
@@ -53,6 +55,6 @@ test('An export whose next page fails ends its current write before it fails', a
   })
   const list = interruptedList(2)
   const failing: typeof list = (request) => (request.cursor ? Promise.reject(new Error('lost')) : list(request))
-  await exportRecords(failing, sink, new ExportCounts()).catch(({ message }) => events.push(message))
+  await exportRecords(failing, lineSink(sink), new ExportCounts()).catch(({ message }) => events.push(message))
   assert.deepEqual(events, ['written', 'lost'])
 })
