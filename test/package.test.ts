@@ -300,8 +300,8 @@ test('Package: a cluster on the oldest Node restarts, exports, and is backed up 
   const succeeds = (method: string, path: string, body?: string) => async () =>
     (await members[0]!.request(method, `/v1/kv/${path}`, body)).status < 300
   for (const key of keys) await until(`${key} is written`, succeeds('PUT', key, key))
-  const list = '/v1/kv/strong?prefix=%7Bt%7D&wholeTransactions=1&limit=1&timeout=20s'
-  const { cursor } = JSON.parse(String((await members[0]!.request('GET', list)).body))
+  const list = '/v1/rows/strong?prefix=%7Bt%7D&limit=1&timeout=20s'
+  const cursor = (await members[0]!.request('GET', list)).headers['sunwise-cursor']
 
   // All of them restart, because only the leader of the partition knows the cursor.
   for (const member of members) await member.kill()
@@ -313,7 +313,7 @@ test('Package: a cluster on the oldest Node restarts, exports, and is backed up 
   await until('the partition has a leader', succeeds('PUT', keys[0]!, keys[0]))
   const interrupted = await members[0]!.request('GET', `${list}&cursor=${cursor}`)
   assert.equal(problemOf(interrupted).code, 'LIST_INTERRUPTED')
-  const again = await members[0]!.request('GET', `${list}&cursor=${JSON.parse(String(interrupted.body)).cursor}`)
+  const again = await members[0]!.request('GET', list)
   assert.equal(again.status, 200, String(again.body))
 
   const single = held.use(await ServerProcess.start(join(folder, 'restored'), options))

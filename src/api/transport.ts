@@ -62,9 +62,6 @@ export type PageRequest = Omit<ListOptions, keyof KeyRange> &
     readonly values: boolean
     /** Whether the caller accepts more than `limit` keys, so that a page can end with a partition. */
     readonly wholePartitions?: boolean
-    /** See `ListOptions` in replication/requests.ts. Only over HTTP. */
-    readonly wholeTransactions?: boolean
-    readonly localFallback?: boolean
     /** From the previous page of the same transport. */
     readonly cursor?: Page['cursor']
   }

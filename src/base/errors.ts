@@ -55,7 +55,7 @@ export const ErrorTable = {
   ROUTE_NOT_FOUND: row(404, 'There is no such route', 'none', false, 2),
   METHOD_NOT_ALLOWED: row(405, 'The route does not allow this method', 'none', false, 2),
   NOT_ACCEPTABLE: row(406, 'The response is not available in a type that the client accepts', 'none', false, 2),
-  LIST_INTERRUPTED: row(409, 'A list of whole transactions must read a partition again', 'none', false, 1),
+  LIST_INTERRUPTED: row(409, 'A scan of whole transactions must read a partition again', 'none', false, 1),
   CONFLICT: row(409, 'The request conflicts with the current state', 'none', false, 4),
   WRONG_TYPE: row(
     409,

@@ -15,6 +15,7 @@
  *
  * These files use replication/ and shard/, which import none of them.
  */
+
 import type { RequestFrame, Service } from '../batch/request-frame.ts'
 import type { QuorumList } from '../replication/coordinator/quorum-list.ts'
 import type { ScopeKind } from '../replication/replica/routing.ts'
@@ -30,6 +31,7 @@ import type {
   WriteResponse,
 } from '../replication/requests.ts'
 import type { ReadOrder } from '../replication/router/key-reads.ts'
+import type { ScanPage, ScanParts, ScanRequest } from '../replication/router/scan.ts'
 
 export type ByKind<Part> = { readonly available: Part; readonly merging: Part; readonly strong: Part }
 
@@ -53,6 +55,7 @@ export type BucketRequests = {
   /** In a cluster: names the queue in which such a write waits for its key, or returns undefined if it takes none. */
   queueOf(op: WriteOperation['op'], options: WriteRequestOptions): string | undefined
   mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void
+  scan(bucket: ResolvedBucket, request: ScanRequest, done: Callback<ScanPage>, parts: ScanParts): void
   list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>, lists: QuorumList): void
 }
 

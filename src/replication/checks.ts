@@ -72,9 +72,6 @@ export const isRangeList = (options: ListRequestOptions): boolean =>
 
 function checkRange(options: ListRequestOptions): SunwiseError | undefined {
   const { prefix } = options
-  if (options.wholeTransactions === true) {
-    return new SunwiseError('BAD_REQUEST', 'Cannot list whole transactions in a range or in reverse; use only a prefix')
-  }
   if (prefix === undefined || slotOfTag(prefix, 0, prefix.length) < 0) {
     const message =
       'Cannot list a range or in reverse: only keys with the same tag, a name in braces, are sorted. ' +

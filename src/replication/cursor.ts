@@ -6,8 +6,8 @@
  *     4 key bytes ...    last 8: mac
  *
  *     mac = SipHash under the cluster's key of
- *           { u32 'CUR3', u32 bucket id, u32 flags (1 values, 2 bounds, 4 reverse, 8 whole
- *             transactions), u32 length and bytes of the prefix and of any bounds, the
+ *           { u32 'CUR3', u32 bucket id, u32 flags (1 values, 2 bounds, 4 reverse),
+ *             u32 length and bytes of the prefix and of any bounds, the
  *             previous bytes }
  *
  * The mac ties a cursor to its list. Otherwise a client could continue a list with another prefix
@@ -30,7 +30,6 @@ export type CursorScope = {
   readonly prefix: Uint8Array
   readonly bounds?: ListBounds | undefined
   readonly values: boolean
-  readonly wholeTransactions?: boolean
 }
 
 export type CursorPosition = {
@@ -39,10 +38,7 @@ export type CursorPosition = {
   readonly after: Uint8Array | undefined
 }
 
-/**
- * Returns the position in the cursor of a page, without checking it. A list with
- * `wholeTransactions` keeps further state in `after`, so there it is no key.
- */
+/** Returns the position in the cursor of a page, without checking it. */
 export function positionIn(cursor: Uint8Array): CursorPosition {
   const after = cursor[1] === 1 ? copyOf(cursor, headBytes, cursor.length - macBytes) : undefined
   return { partition: u16At(cursor, 2), after }
@@ -78,9 +74,9 @@ export class CursorCodec {
     return bytes[0] === version ? positionIn(bytes) : undefined
   }
 
-  #sign({ bucketId, prefix, bounds, values, wholeTransactions }: CursorScope, bytes: Uint8Array, end: number): void {
+  #sign({ bucketId, prefix, bounds, values }: CursorScope, bytes: Uint8Array, end: number): void {
     this.#mac.start()
-    const flags = (values ? 1 : 0) | (wholeTransactions ? 8 : 0) | (bounds === undefined ? 0 : bounds.isReverse ? 6 : 2)
+    const flags = (values ? 1 : 0) | (bounds === undefined ? 0 : bounds.isReverse ? 6 : 2)
     for (const word of [macDomain, bucketId, flags]) this.#mac.updateU32(word)
     for (const key of bounds === undefined ? [prefix] : [prefix, bounds.from, bounds.to]) {
       this.#mac.updateU32(key.length)

@@ -2,7 +2,6 @@
  * Declares the page that a list has collected from the replicas (coordinator/quorum-list.ts).
  * router/response-builder.ts turns it into the response for the client.
  */
-import type { CursorPosition } from './cursor.ts'
 import type { ListPage, Receipt } from './requests.ts'
 
 /**
@@ -15,6 +14,4 @@ export type FoundPage = Omit<ListPage, 'keys'> & {
   readonly keys: readonly Uint8Array[]
   /** The record of each key. Empty in a list without values. */
   readonly found: readonly Found[]
-  /** Where the list continues. */
-  readonly end: CursorPosition
 }

@@ -7,7 +7,7 @@
 import type { WriteMutationKind } from '../versions/mutation.ts'
 
 /** A call of the library, or the HTTP route for it. */
-export type CallName = (typeof dataCalls)[number] | 'watch' | 'status' | 'inspect'
+export type CallName = (typeof dataCalls)[number] | 'watch' | 'status' | 'inspect' | 'scan'
 
 /** An operation of a batch or a transaction. */
 export type OperationName = 'get' | 'check' | WriteMutationKind
@@ -91,8 +91,7 @@ const table = {
   reverse: { type: 'flag', ...callsAndRoutes('list') },
   limit: { type: 'limit', ...callsAndRoutes('list') },
   values: { type: 'boolean', calls: ['list', 'watch'], routes: ['get', 'list', 'watch'] },
-  wholeTransactions: { type: 'boolean', routes: ['list'] },
-  localFallback: { type: 'flag', routes: ['list'] },
+  localFallback: { type: 'flag', routes: ['scan'] },
   cursor: { type: 'cursor', routes: ['list', 'clear'] },
 
   // The form of HTTP requests and responses.

@@ -109,6 +109,9 @@ export class RecordMerges {
     const local = store.setOf(store.found)
     const sent = writer.withoutOldIds(incoming)
     const merged = joinWithDotSet(local, sent, dotSet, theirs)
+    for (const version of sent.versions)
+      if (!merged.versions.includes(version))
+        store.partitions.dotSets.onDefeated(partition, version.actor, version.counter)
     const next = merged === local ? local : writer.withoutOldIds(merged)
     // With `checked`, the coordinator asks whether this replica has versions that its write has not
     // seen. It gets them without their values, and can repeat the write so that it replaces them.

@@ -9,6 +9,7 @@ import type { ExitCode } from '../../src/cli/failure.ts'
 import { writePeerPorts } from '../../src/cli/node/dev-ports.ts'
 import { type Machinery, runCommandLine } from '../../src/cli/program.ts'
 import type { RunningServer, ServerOptions } from '../../src/node/server.ts'
+import { isLaterPage } from '../client/fake-scan.ts'
 import { FakeServer } from '../client/fake-server.ts'
 import { listen } from '../support/listen.ts'
 import { fc } from '../support/property.ts'
@@ -358,7 +359,7 @@ test('export creates its file only when it is complete', async () => {
     server.values.set(`k${index}`, [{ value: Buffer.from('v'), contentType: 'a/b', etag: '1' }])
   const file = join(folder, 'export.ndjson')
   server.intercept = (request, response) => {
-    if (!request.query.has('cursor')) return false
+    if (!isLaterPage(request.query)) return false
     FakeServer.problem(response, 'LOG_CORRUPT')
     return true
   }

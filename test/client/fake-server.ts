@@ -2,10 +2,12 @@
  * A minimal HTTP server for client tests, which can misbehave on request. It keeps all data in a
  * map and is independent of the real server.
  */
+
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { type ErrorCode, ErrorTable } from '../../src/base/errors.ts'
 import { listen } from '../support/listen.ts'
+import { isOtherSegment, respondToScan, respondWithRows } from './fake-scan.ts'
 
 /** A stored value; several under one key are siblings. */
 export type FakeValue = { value: Buffer; contentType: string; expiresAtMs?: number | undefined; etag: string }
@@ -52,6 +54,8 @@ export class FakeServer {
   isReady = true
   /** Whether reads look like those of a strong bucket. */
   isStrong = false
+  /** The id that scans report for any bucket. */
+  bucketId = 1
   /** Whether the server says that it runs pipelined requests concurrently. */
   pipelines = false
   /** Highest number of concurrent requests. */
@@ -118,6 +122,10 @@ export class FakeServer {
         this.#handleAside(received.path, response)
         return
       }
+      if (received.method === 'GET' && received.path.startsWith('/v1/rows/')) {
+        response.setHeader('sunwise-bucket', `${this.isStrong ? 'strong' : 'available'} siblings ${this.bucketId}`)
+        if (isOtherSegment(received.query)) return void respondWithRows(response, new Uint8Array())
+      }
       this.requests.push(received)
       if (this.intercept !== undefined && (await this.intercept(received, response))) return
       this.#respond(received, response)
@@ -132,6 +140,7 @@ export class FakeServer {
     const bucket = this.buckets.get(decodeURIComponent(bucketName ?? ''))
     if (bucket === undefined) return FakeServer.problem(response, 'BUCKET_NOT_FOUND')
     if (route === 'batch' || route === 'transaction') return this.#handleBatch(request, response, bucket)
+    if (route === 'rows' && request.method === 'GET') return respondToScan(request.query, response, bucket)
     if (route === 'kv' && rest.length === 0) return this.#handleList(request, response, bucket)
     const segment = rest.join('/')
     const key = request.query.has('key64') ? Buffer.from(segment, 'base64url').toString('latin1') : binaryOf(segment)

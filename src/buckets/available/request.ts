@@ -2,6 +2,7 @@
  * Turns client requests to an available bucket into request frames, and response frames into
  * responses for the client.
  */
+
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { FrameKind } from '../../batch/frame.ts'
@@ -28,6 +29,7 @@ import {
 import { KeyReads } from '../../replication/router/key-reads.ts'
 import { noWriteOptions, type Writable } from '../../replication/router/mutations.ts'
 import { digestETagOf, type RecordFormat } from '../../replication/router/response-builder.ts'
+import { PageScan, type ScanPage, type ScanParts, type ScanRequest } from '../../replication/router/scan.ts'
 import { decodeContext } from '../../versions/context.ts'
 import { bareMutation, type Mutation } from '../../versions/mutation.ts'
 import type { BucketRequests } from '../kind.ts'
@@ -127,6 +129,10 @@ export class AvailableRequests extends KeyReads implements BucketRequests {
     if (mutation instanceof SunwiseError) done(mutation, undefined)
     else this.#writes.take().write(bucket, write.key, mutation, options, done)
     this.#mutation.operand = noBytes
+  }
+
+  scan(bucket: ResolvedBucket, request: ScanRequest, done: Callback<ScanPage>, parts: ScanParts): void {
+    new PageScan(parts, { format: this.format }, bucket, request, done).run()
   }
 
   list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>, lists: QuorumList): void {

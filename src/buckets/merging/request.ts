@@ -2,6 +2,7 @@
  * Turns client requests to a merging bucket into request frames, and response frames into responses
  * for the client.
  */
+
 import { messageOf, SunwiseError } from '../../base/errors.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
@@ -28,6 +29,7 @@ import {
 import { KeyReads } from '../../replication/router/key-reads.ts'
 import { noWriteOptions } from '../../replication/router/mutations.ts'
 import { digestETagOf, type RecordFormat } from '../../replication/router/response-builder.ts'
+import { PageScan, type ScanPage, type ScanParts, type ScanRequest } from '../../replication/router/scan.ts'
 import { encodeCounter } from '../../versions/counter.ts'
 import type { Edit, EditRefusal, EditWrite } from '../../versions/merging/edit.ts'
 import { decodeOutcome, encodeEdit } from '../../versions/merging/edit-codec.ts'
@@ -214,6 +216,10 @@ export class MergingRequests extends KeyReads implements BucketRequests {
       problem ?? (write.edit ? { ...write.edit, expiresAtMs: mutation.expiresAtMs } : editOf(mutation, hasExpiry))
     if (edit instanceof SunwiseError) done(edit, undefined)
     else this.#edits.take().edit(bucket, write.key, edit, options, done)
+  }
+
+  scan(bucket: ResolvedBucket, request: ScanRequest, done: Callback<ScanPage>, parts: ScanParts): void {
+    new PageScan(parts, { format: this.format }, bucket, request, done).run()
   }
 
   list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>, lists: QuorumList): void {

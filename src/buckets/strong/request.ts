@@ -3,6 +3,7 @@
  * for the client. Writes, transactions and command sequences become `apply` frames. A single node
  * sends these to its shard, and a cluster member to their leader (leader-requests.ts).
  */
+
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -33,6 +34,7 @@ import type {
 import { ClientRequest, ClientRequestPool, type RouterParts } from '../../replication/router/client-request.ts'
 import { KeyReads, type ReadOrder } from '../../replication/router/key-reads.ts'
 import { noWriteOptions, type Writable } from '../../replication/router/mutations.ts'
+import type { ScanPage, ScanParts, ScanRequest } from '../../replication/router/scan.ts'
 import { intentKeyOf } from '../../shard/reserved-keys.ts'
 import { bareMutation, type Condition, type Mutation, MutationKinds } from '../../versions/mutation.ts'
 import {
@@ -50,7 +52,7 @@ import { writerOf } from './idempotency.ts'
 import { staleFormat, strongPage, strongReadResponse, strongWriteResponse } from './responses.ts'
 import { resultsIn } from './results.ts'
 import { LinearizableGets, StrongGet } from './strong-get.ts'
-import { type Undone, WholeTransactionList } from './whole-transaction-list.ts'
+import { WholeTransactionScan } from './whole-transaction-scan.ts'
 
 /** Builds a response. The values of `results` are valid only during the call. */
 type Build<Response> = (results: readonly StrongOperationResult[], confirmation: Confirmation) => Response
@@ -203,11 +205,18 @@ export class StrongRequests implements BucketRequests {
     else this.#gets.get(bucket, key, options, done, order)
   }
 
+  scan(bucket: ResolvedBucket, request: ScanRequest, done: Callback<ScanPage>, parts: ScanParts): void {
+    new WholeTransactionScan({ ...parts, undo: this.#undo.bind(this, bucket) }, bucket, request, done).run()
+  }
+
   list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>, lists: QuorumList): void {
     const { responses } = this.#parts
-    if (options.wholeTransactions === true)
-      return new WholeTransactionList({ ...this.#parts, lists, strong: this }, bucket, options, done).run()
     const listed: Callback<FoundPage> = (error, page) => done(error, page && strongPage(responses, bucket, page))
+    if (options.localFallback === true && !lists.hasMajority(options.start?.partition ?? 0, 'strong')) {
+      const degraded: Callback<FoundPage> = (error, page) =>
+        listed(error, page && { ...page, receipt: page.receipt && { ...page.receipt, degraded: true } })
+      return lists.list(bucket, { ...options, r: 'quorum' }, degraded, { scope: 'site' })
+    }
     const { r = bucket.r } = options
     // A majority must be one of the replicas that may lead. The level never degrades, because the
     // list could then miss acknowledged writes.
@@ -285,20 +294,22 @@ export class StrongRequests implements BucketRequests {
   }
 
   /** Sends a request to an undo log of a partition, ordered with the partition's transactions. */
-  undo(
+  #undo(
     bucket: ResolvedBucket,
     partition: number,
     request: UndoRequest,
     deadlineMs: number,
-    done: Callback<Undone>,
+    done: Callback<Uint8Array>,
   ): void {
     // The intent's key is reserved, so the leader gives this request the partition to itself.
     const operations = [{ key: intentKeyOf(partition), mutation: bareMutation('undo', encodeUndoRequest(request)) }]
     const options = { timeoutMs: deadlineMs - this.#parts.clock.monotonicMs() }
-    this.#take<Undone>(([result], confirmation) => ({
-      value: result!.returned && pooledCopyOf(result!.returned.value),
-      receipt: confirmation.receiptFor(ReceiptUse.write, undefined),
-    })).send(bucket, { writer: undefined, operations }, options, done)
+    this.#take<Uint8Array | undefined>(([result]) => result!.returned && pooledCopyOf(result!.returned.value)).send(
+      bucket,
+      { writer: undefined, operations },
+      options,
+      done,
+    )
   }
 }
 

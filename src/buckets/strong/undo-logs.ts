@@ -1,6 +1,6 @@
 /**
  * Hides concurrent transactions from a list, so that it never sees part of one
- * (buckets/strong/whole-transaction-list.ts). While a list reads a partition, an **undo log**
+ * (buckets/strong/whole-transaction-scan.ts). While a list reads a partition, an **undo log**
  * keeps what each key held before the first transaction changed it. Nothing waits for a list.
  *
  * Steps open, fill and read the logs, which orders these operations with the transactions. A log is

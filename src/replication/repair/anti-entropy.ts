@@ -402,7 +402,7 @@ export class AntiEntropy {
     if (exchange.isDiffering) this.differing++
     if (!isPartial && !isPeerResyncing) {
       this.#due.delete(pairName(partition, peer))
-      return tracker.equal(begun)
+      return tracker.equal(begun, exchange.peerBootId)
     }
     this.partial++
     if (lacksHere !== lacksThere && !isPeerResyncing) {

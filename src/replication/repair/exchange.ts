@@ -146,6 +146,11 @@ export class ReplicaExchange {
     return this.begun.partition
   }
 
+  /** Known once the roots were compared. */
+  get peerBootId(): number | undefined {
+    return this.#theirs.bootId
+  }
+
   get peer(): string {
     return this.begun.peer
   }

@@ -39,6 +39,8 @@ type Entry = {
    */
   receivedIn: number
   sentIn: number
+  /** The peer's boot id for the partition in the last complete exchange, and that exchange's start epoch. */
+  equalWith: { readonly bootId: number; readonly epoch: number } | undefined
   /**
    * Sequence numbers of the last missed write and of the last `markDirty`. 0: none since the last
    * complete exchange.
@@ -66,7 +68,7 @@ export type DirtyPair = { readonly partition: number; readonly peer: string }
 
 const unknown: RepairStatus = { state: 'unknown', equalAsOfMs: undefined }
 /** The part of an entry that exchanges have proved, before the first one. */
-const nothingProved = { equalAsOfMs: undefined, receivedMs: -1, receivedIn: 0, sentIn: 0 }
+const nothingProved = { equalAsOfMs: undefined, receivedMs: -1, receivedIn: 0, sentIn: 0, equalWith: undefined }
 
 export class RepairTracker {
   readonly #clock: Clock
@@ -156,11 +158,18 @@ export class RepairTracker {
     return (isSent ? entry?.sentIn : entry?.receivedIn) ?? 0
   }
 
+  /** Returns whether an exchange from `sinceEpoch` on brought all data that the peer had under this boot id. */
+  hasReceived(partition: number, peer: string, bootId: number, sinceEpoch: number): boolean {
+    const last = this.#entries.get(pairName(partition, peer))?.equalWith
+    return last !== undefined && last.bootId === bootId && last.epoch >= sinceEpoch
+  }
+
   /** Records a complete exchange. */
-  equal({ partition, peer, epoch, number, asOfMs, monotonicMs }: Begun): void {
+  equal({ partition, peer, epoch, number, asOfMs, monotonicMs }: Begun, bootId?: number): void {
     const name = pairName(partition, peer)
     const entry = this.#entryOf(name)
     entry.equalAsOfMs = asOfMs
+    entry.equalWith = bootId === undefined ? undefined : { bootId, epoch }
     entry.receivedMs = monotonicMs
     entry.receivedIn = epoch
     entry.sentIn = epoch

@@ -41,16 +41,16 @@ export class OwnTrees {
     // The extra 1 is for the last `settle`, which ends the call even if it has no requests.
     let left = requests.length + 1
     const settle = (): void => {
-      if (--left === 0) this.#buildSmallTrees(summaries, untilMs, timeoutMs, () => done([...summaries.values()]))
+      if (--left === 0)
+        this.#buildSmallTrees(requests, summaries, untilMs, timeoutMs, () => done([...summaries.values()]))
     }
-    for (const { partition, stable } of requests) this.#summarize(partition, stable, summaries, timeoutMs, settle)
+    for (const request of requests) this.#summarize(request, summaries, timeoutMs, settle)
     settle()
   }
 
   /** Puts the summary of a partition into `summaries`, or removes it if the shard has none now. */
   #summarize(
-    partition: number,
-    stable: Uint8Array,
+    { partition, stable, scan }: SummaryRequest,
     summaries: Map<number, Summary>,
     timeoutMs: number,
     done: () => void,
@@ -58,7 +58,8 @@ export class OwnTrees {
     // This thread may know of a loss of data before the shard does, so the summary must report
     // both. The shard reports a loss with a `generation` above 0.
     const wasResyncing = this.#shards.isResyncing(partition)
-    this.#shards.compare(CompareVerb.summary, partition, stable, timeoutMs, (_error, bytes) => {
+    const verb = scan === undefined ? CompareVerb.summary : CompareVerb.scanSummary
+    this.#shards.compare(verb, partition, stable, timeoutMs, (_error, bytes) => {
       const summary = bytes && decodeSummary(bytes)
       if (summary === undefined) summaries.delete(partition)
       else summaries.set(partition, { ...summary, partition, isResyncing: wasResyncing || summary.generation > 0 })
@@ -71,15 +72,23 @@ export class OwnTrees {
    * root can then be compared without a search. It stops when the budget is spent, because waiting
    * would delay the other summaries.
    */
-  #buildSmallTrees(summaries: Map<number, Summary>, untilMs: number, timeoutMs: number, done: () => void): void {
+  #buildSmallTrees(
+    requests: readonly SummaryRequest[],
+    summaries: Map<number, Summary>,
+    untilMs: number,
+    timeoutMs: number,
+    done: () => void,
+  ): void {
     // An empty root means that the tree is not built yet.
-    const missing = [...summaries.values().filter(({ root }) => root.length === 0)]
+    const missing = requests.filter(
+      ({ partition, scan }) => scan !== 'dots' && summaries.get(partition)?.root.length === 0,
+    )
     const next = (): void => {
-      const partition = missing.pop()?.partition
-      if (partition === undefined || this.#budget.isSpent || this.#clock.monotonicMs() >= untilMs) return done()
-      this.#read(CompareVerb.buildTree, partition, noBytes, timeoutMs, (error) => {
+      const request = missing.pop()
+      if (request === undefined || this.#budget.isSpent || this.#clock.monotonicMs() >= untilMs) return done()
+      this.#read(CompareVerb.buildTree, request.partition, noBytes, timeoutMs, (error) => {
         if (error !== undefined) done()
-        else this.#summarize(partition, noBytes, summaries, timeoutMs, next)
+        else this.#summarize({ ...request, stable: noBytes }, summaries, timeoutMs, next)
       })
     }
     next()

@@ -20,7 +20,7 @@ import { Limits } from '../../config.ts'
  * The first byte. The other messages of the data channel are batches, whose first byte is below
  * 128.
  */
-const version = 132
+const version = 133
 /** Maximum number of tree nodes or leaves in one request. Its response is many times larger. */
 export const comparedNodesMax = 1024
 /** Maximum number of partitions in one attest request. */
@@ -52,6 +52,8 @@ const summaryRequestShape = v.object({
    * fills the replica, because that transfer may be waiting for the caller's resync.
    */
   isResyncing: flag,
+  /** Set by a scan (bulk/confirm.ts), which needs `seen`. With `dots`, no hash tree is built for it. */
+  scan: v.optional(oneOf(['dots', 'root'])),
 })
 
 const summaryShape = v.object({
@@ -61,6 +63,7 @@ const summaryShape = v.object({
   root: bytes(0, 8),
   stable: encoded,
   dotSet: encoded,
+  seen: v.optional(v.object({ highest: encoded, isComplete: flag })),
   /** The replica lost data, so it may lack keys that it acknowledged. */
   isResyncing: flag,
 })

@@ -1,8 +1,10 @@
 /**
  * A node that is in no cluster: a topology with one member, which holds every partition forever.
  */
+
 import { defaultSiteName } from '../../cluster/names.ts'
 import { ThreadLimits } from '../../config.ts'
+import type { Confirm } from '../bulk/confirm.ts'
 import { QuorumList } from '../coordinator/quorum-list.ts'
 import { OwnReplica } from '../replica/own-replica.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -36,7 +38,10 @@ const routing: Routing = {
 export function standalone(
   { clock, localShards }: Pick<RouterServices, 'clock' | 'localShards'>,
   clusterKey: Uint8Array,
-): Pick<RouterServices, 'member' | 'sharedRouting' | 'service'> & { readonly lists: QuorumList } {
+): Pick<RouterServices, 'member' | 'sharedRouting' | 'service'> & {
+  readonly lists: QuorumList
+  readonly confirm: Confirm
+} {
   const own = new OwnReplica({ clock, localShards })
   // Lists never buffer responses for other replicas here, so the usual lower limit is not needed.
   const listsMax = ThreadLimits.pendingRequestsMax
@@ -48,5 +53,12 @@ export function standalone(
     replicas: { of: () => own },
     listsMax,
   })
-  return { member: undefined, sharedRouting: SharedRouting.ofOne(clusterKey, epoch), service: localShards, lists }
+  const confirm: Confirm = ({ partitions }, done) => done(undefined, partitions)
+  return {
+    member: undefined,
+    sharedRouting: SharedRouting.ofOne(clusterKey, epoch),
+    service: localShards,
+    lists,
+    confirm,
+  }
 }

@@ -36,6 +36,9 @@ export const responseHeaders = {
   'Sunwise-Receipt':
     'With receipt=1: JSON with acks, replicas, degraded, durable, epoch, siblings and linearizable. ' +
     'Also lists the nodes if there are several replicas',
+  'Sunwise-Cursor': 'Where the scan continues. Missing on its last page',
+  'Sunwise-Bucket': 'The consistency, conflict and id of the bucket. A bucket that is created again has another id',
+  'Sunwise-Listed': 'Number of rows that had to be read from several replicas',
   'Preference-Applied': 'The preference that was honoured',
   Location: 'The new bucket, relative to the URL of the request',
   'Sunwise-Request-Id': 'Id of the request in logs and problems',

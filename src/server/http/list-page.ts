@@ -89,8 +89,6 @@ export function listOptionsOf(
     reverse,
     cursor,
     limit,
-    wholeTransactions: query.wholeTransactions === true,
-    localFallback: query.localFallback === true,
     values: query.values === true,
     r,
     timeoutMs,

@@ -57,7 +57,7 @@ export const listRoute: Route = {
       },
     },
   },
-  errors: [...readErrors, 'BAD_CURSOR', 'LIST_INTERRUPTED'],
+  errors: [...readErrors, 'BAD_CURSOR'],
   handle(request, { params, query }) {
     request.operation = Operation.list
     const bucket = findBucket(request.httpContext, params.bucket)

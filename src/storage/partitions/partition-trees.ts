@@ -36,6 +36,7 @@ export class PartitionTrees {
   readonly #stable = new Map<number, Stable>()
   /** When each unfinished build was last continued. */
   readonly #continuedMs = new Map<number, number>()
+  readonly #watchedFromEmpty = new Set<number>()
   readonly checker: TreeChecker
   #nowMs = 0
   /** Records of the shard in memory and tables. They are counted at most once per tick. */
@@ -120,8 +121,19 @@ export class PartitionTrees {
     return this.#stable.get(partition) ?? nothingStable
   }
 
+  /** Call when a partition without data gets its dot set. */
+  beginEmpty(partition: number): void {
+    this.#watchedFromEmpty.add(partition)
+  }
+
+  /** Whether all data of a partition has come with a notification in this run, so that the shard has seen its dots. */
+  isWatchedFromEmpty(partition: number): boolean {
+    return this.#watchedFromEmpty.has(partition)
+  }
+
   /** Drops the tree of a partition, because its data has changed without notification. */
   drop(partition: number): void {
+    this.#watchedFromEmpty.delete(partition)
     this.#store.passes.restart(partition)
   }
 

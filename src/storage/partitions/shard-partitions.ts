@@ -106,6 +106,7 @@ export class ShardPartitions {
     for (const { partition, dotSet } of dotSets) {
       const isBack = this.dropped.has(partition)
       this.dotSets.take(partition, dotSet)
+      if (!this.hasWrites(partition)) this.trees.beginEmpty(partition)
       if (isBack) {
         this.dropped.takeBack(partition)
         this.#store.purger.forget(partition)

@@ -1,4 +1,5 @@
 /** `sunwise backup` with `-`. backup-format.test.ts has all kinds of damage. */
+
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
@@ -7,7 +8,9 @@ import { PassThrough, Readable } from 'node:stream'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { FrameKind } from '../../../src/cli/backup/backup-format.ts'
+import { isLaterPage, respondWithRows } from '../../client/fake-scan.ts'
 import { FakeServer } from '../../client/fake-server.ts'
+import { rowsOfKeys } from '../../support/rows.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { program, runProcess, TestProcess } from '../../support/test-process.ts'
 import { until } from '../../support/wait.ts'
@@ -42,9 +45,8 @@ const sizesOf = ({ buckets }: Member): string => [...buckets].map(([name, { size
 function servePages(member: Member, total: number, valueBytes: number): { served: number } {
   const pages = { served: 0 }
   member.onData = (_, response) => {
-    const keys = [{ key: `k${pages.served++}`, etag: '1', value64: randomBytes(valueBytes).toString('base64') }]
-    const complete = pages.served === total
-    response.end(JSON.stringify({ keys, complete, cursor: complete ? undefined : 'AA' }))
+    const rows = rowsOfKeys([`k${pages.served++}`], randomBytes(valueBytes))
+    respondWithRows(response, rows, pages.served === total ? undefined : { partitions: [0] })
     return true
   }
   return pages
@@ -95,7 +97,7 @@ test('A backup create - that fails or is interrupted leaves a stream that verify
   for (const code of ['TABLE_CORRUPT', 'ABORTED'] as const) {
     const terminal = new FakeTerminal()
     member.onData = ({ query }, response) => {
-      if (!query.has('cursor')) return false
+      if (!isLaterPage(query)) return false
       if (code === 'ABORTED') terminal.signal('SIGINT')
       else FakeServer.problem(response, code)
       return true
@@ -132,7 +134,7 @@ test('A restore from a damaged pipe says what it has written, and can be repeate
   assert.ok(written > 0 && written < 1001)
   assert.deepEqual(state.slice(0, 4), [
     '  buckets restored: default',
-    `  bucket restored in part: carts, with ${written} keys`,
+    `  bucket restored in part: carts, with ${written.toLocaleString('en-US')} keys`,
     '  buckets not restored: last',
     '  users and tokens: none restored',
   ])
@@ -174,7 +176,7 @@ test('A bucket that is deleted during a backup is not restored, and one that is 
   await using source = await startMember(1)
   addBucket(source, 'gone', 1001)
   source.onData = ({ path, query }) => {
-    if (path === '/v1/kv/gone' && query.has('cursor') && source.buckets.delete('gone')) addBucket(source, 'late', 1)
+    if (path === '/v1/rows/gone' && isLaterPage(query) && source.buckets.delete('gone')) addBucket(source, 'late', 1)
     return false
   }
   const stream = await streamOf(source)
@@ -196,8 +198,8 @@ test('A bucket that is deleted and created again during a backup is restored wit
   addBucket(source, 'again', 1001)
   addBucket(source, 'last', 1)
   source.onData = ({ path, query }) => {
-    if (path === '/v1/kv/again' && query.has('cursor')) source.buckets.delete('again')
-    if (path === '/v1/kv/last') addBucket(source, 'again', 2)
+    if (path === '/v1/rows/again' && isLaterPage(query)) source.buckets.delete('again')
+    if (path === '/v1/rows/last') addBucket(source, 'again', 2)
     return false
   }
   const stream = await streamOf(source)
@@ -209,6 +211,24 @@ test('A bucket that is deleted and created again during a backup is restored wit
     assert.equal(sizesOf(target), 'default 1, last 1, again 2', path)
   }
   assert.match((await succeed(`backup export ${file} again`, '', {})).errors, /again was deleted during the backup/)
+})
+
+test('A bucket that is replaced between two pages, or by another kind before the first, is read again (slow)', async () => {
+  for (const isOtherKind of [false, true]) {
+    await using source = await startMember(1001)
+    const { intercept } = source
+    source.intercept = (request, response) => {
+      const isHandled = intercept!(request, response)
+      if (source.bucketId === 1 && (isOtherKind ? request.path === '/v1/buckets' : isLaterPage(request.query))) {
+        Object.assign(source, { bucketId: 2, isStrong: isOtherKind })
+        if (!isOtherKind) response.setHeader('sunwise-bucket', 'available siblings 2')
+        addBucket(source, 'default', 2)
+      }
+      return isHandled
+    }
+    const { errors } = await succeed('backup create -', '', source.env)
+    assert.match(errors, /default was deleted meanwhile.*1 bucket, 2 keys/s)
+  }
 })
 
 test('backup create fails instead of writing what verify would refuse', async () => {

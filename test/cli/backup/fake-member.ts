@@ -27,7 +27,7 @@ export async function startMember(keys: number, clusterId = 'c1') {
     /** The site of each of `urls`. The first is this server. */
     sites: [] as string[],
     onData: undefined as FakeServer['intercept'],
-    lists: () => server.requests.filter(({ path }) => path === '/v1/kv/default').map(({ query }) => query),
+    lists: () => server.requests.filter(({ path }) => path === '/v1/rows/default').map(({ query }) => query),
   })
   server.clusterDocument = { clusterId, replicationFactor: 3, members: Array(3).fill({ isAlive: true }) }
   server.intercept = (request, response) => {
@@ -36,7 +36,13 @@ export async function startMember(keys: number, clusterId = 'c1') {
         node: 'n0',
         nodes: member.urls.map((url, at) => ({ name: `n${at}`, url, site: member.sites[at] })),
       },
-      '/v1/buckets': { buckets: [...server.buckets.keys()].map((name) => ({ ...settings, name })) },
+      '/v1/buckets': {
+        buckets: [...server.buckets.keys()].map((name) => ({
+          ...settings,
+          name,
+          consistency: server.isStrong ? 'strong' : 'available',
+        })),
+      },
       '/v1/limits': { valueBytesMax: member.valueBytesMax },
       '/v1/users': { users: [] },
       '/v1/backup/users': { users: member.users, tokens: [] },

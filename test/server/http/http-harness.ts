@@ -93,6 +93,8 @@ export class Harness {
     this.options = {
       admission: new Admission({ clock, limits, descriptorsMax: Number.POSITIVE_INFINITY }),
       list: queuedList(options.router ?? this.router, 1),
+      scan: (_bucket, { cursor }, done) =>
+        done(undefined, { rows: new Uint8Array(), next: { ...cursor, partitions: [] }, listed: 0, isDegraded: false }),
       watchers: {
         watch: (_bucket, _key, _isPrefix, consumer) => {
           setImmediate(() => consumer.fail(new SunwiseError('CLOSED', 'This server has no watchers')))

@@ -228,6 +228,8 @@ export type ClusterSimOptions = {
    * Number of clients that repeatedly list all keys, each page from another node. Default: none.
    */
   readonly listers?: number
+  /** The listers scan at this level, as backups do. */
+  readonly scans?: 'quorum' | 'all'
   /** Number of clients that watch a key or a prefix of the default bucket. Default: none. */
   readonly watchers?: number
   /** Pauses of nodes and links take between 1 s and this many milliseconds. Default: up to 4 s. */

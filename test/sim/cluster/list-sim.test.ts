@@ -36,6 +36,7 @@ function run(name: string, seedCount: number, listsMin: number, options: Partial
       ...options,
     })
     assert.deepEqual(sim.run().violations, [], `seed ${name} ${seed}`)
+    if (options.scans !== undefined) assert.ok(sim.listers.scannedRows > 0)
     listed += sim.listers.ended
     sim.dispose()
   }
@@ -44,6 +45,27 @@ function run(name: string, seedCount: number, listsMin: number, options: Partial
 
 test('Lists: under all faults, acknowledged keys are listed once and deleted keys never (slow)', () => {
   run('lists', 3, 4, { faults: faultKinds })
+})
+
+test('Scans: under all faults and moves, acknowledged keys are read once and deleted keys never (slow)', () => {
+  run('scans', 3, 4, { scans: 'quorum', nodes: 4, faults: [...faultKinds, 'lag', 'moves'] })
+})
+
+test('Scans: they miss no write with data in tables, lost disks, rare exchanges or weak writes (nightly)', () => {
+  const scans = { scans: 'quorum', nodes: 3 } as const
+  run('scans over tables', 2, 3, {
+    ...scans,
+    faults: ['loss', 'kill', 'lostDisk'],
+    hasManyKeys: true,
+    operations: 1200,
+  })
+  run('scans that lag', 6, 3, {
+    ...scans,
+    faults: ['loss', 'lag', 'shard', 'partition'],
+    exchangePauseMs: 1e9,
+    readsOneIn: 10,
+  })
+  run('scans of all', 4, 2, { ...scans, scans: 'all', w: 'one', faults: ['loss', 'lag', 'kill'] })
 })
 
 test('Lists: with data in tables, acknowledged keys are listed once and deleted keys never (nightly)', () => {

@@ -1,12 +1,17 @@
 /**
  * Clients that repeatedly list the keys of a bucket in pages, each page from another node. The
- * results go into the history.
+ * results go into the history. With the option `scans`, they scan instead.
  */
+
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { TopologyBucket } from '../../../src/cluster/topology/topology.ts'
+import type { ScanCursor } from '../../../src/replication/bulk/scan-cursor.ts'
 import type { ListPage } from '../../../src/replication/requests.ts'
+import type { ScanPage } from '../../../src/replication/router/scan.ts'
+import { scanRequestOf, textsOfRows } from '../../support/rows.ts'
 import { acksAt } from './acks.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 import { HistoryViolation, type Observation, roundingMs } from './history.ts'
@@ -41,6 +46,8 @@ export class Listers {
   underWay = 0
   /** Number of completed lists. */
   ended = 0
+  /** Number of rows that scans have read from one replica. */
+  scannedRows = 0
 
   constructor(sim: ClusterSim) {
     this.#sim = sim
@@ -60,15 +67,18 @@ export class Listers {
     const request = { bucket, prefix, values: random.chance(3, 4), limitMax: random.pick([1, 3, 10, 100]) }
     const beganMs = events.nowMs
     this.underWay++
-    this.#listAll(random, request, (shown, receipts) => {
+    const { scans } = this.#sim.options
+    const r = scans ?? bucket.r
+    const readAll = scans === undefined ? this.#listAll : this.#scanAll
+    readAll.call(this, random, request, (shown, receipts) => {
       this.underWay--
       if (shown !== undefined) {
         this.ended++
         const space = workload.spaceOf(bucket)
         // A list whose pages come from several sites must show only what every site has.
         const sites = new Set(receipts.map(({ site }) => site))
-        const site = bucket.r === 'all' ? undefined : sites.size === 1 ? receipts[0]!.site : 'several'
-        const acks = receipts.some(({ isDegraded }) => isDegraded) ? 1 : acksAt(bucket.r, space)
+        const site = r === 'all' ? undefined : sites.size === 1 ? receipts[0]!.site : 'several'
+        const acks = receipts.some(({ isDegraded }) => isDegraded) ? 1 : acksAt(r, space)
         const observation = { space, beganMs, endedMs: events.nowMs, acks, site, isRead: false }
         for (const key of this.#sim.keysOf(bucket)) {
           if (key.startsWith(prefix))
@@ -130,6 +140,50 @@ export class Listers {
       })
     }
     page(undefined)
+  }
+
+  /** Like `#listAll`, for the partitions that clients use. */
+  #scanAll(
+    random: SeededRandom,
+    { bucket, prefix, limitMax }: ListRequest,
+    done: (shown: Shown | undefined, receipts: readonly PageReceipt[]) => void,
+  ): void {
+    const { events, sites, keys, options } = this.#sim
+    const shown: Shown = new Map()
+    const receipts: PageReceipt[] = []
+    let triesLeft = triesMax
+    const page = (cursor: ScanCursor): void => {
+      if (cursor.partitions.length === 0) return done(shown, receipts)
+      const at = this.#sim.anyServing()
+      const site = at && sites.countedAt(at)
+      let hasResponse = false
+      const responded = (_error?: SunwiseError, response?: ScanPage): void => {
+        if (hasResponse) return
+        hasResponse = true
+        if (response === undefined)
+          return triesLeft-- === 0
+            ? done(undefined, [])
+            : void events.after(random.fraction() * 500, () => page(cursor))
+        const rows = textsOfRows(response.rows)
+        for (const [key, values] of rows) {
+          if (shown.has(key) || !key.startsWith(prefix)) throw new HistoryViolation(`scan: ${key} is not expected`)
+          shown.set(key, values.split(',').map(Number))
+        }
+        this.scannedRows += rows.length - response.listed
+        receipts.push({ site: sites.countedAt(at!, site), isDegraded: false })
+        page(response.next)
+      }
+      events.after(usualTimeoutMs + graceMs, () => responded())
+      const limit = Math.ceil(keys.length / pagesMax) + random.below(limitMax)
+      const request = scanRequestOf(prefix, { cursor, limit, r: options.scans!, timeoutMs: usualTimeoutMs })
+      at?.act((node) => {
+        const present = node.bucket(bucket.id)
+        if (present !== undefined) node.router.scan(present, request, responded)
+      })
+    }
+    const used = new Set(keys.map((key) => partitionOfKey(encoder.encode(key))))
+    const { cursor } = scanRequestOf(prefix)
+    page({ ...cursor, partitions: cursor.partitions.filter((partition) => used.has(partition)) })
   }
 
   /** Checks that a list shows what all replicas have, once all faults are healed. */

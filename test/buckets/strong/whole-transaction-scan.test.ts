@@ -1,11 +1,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { ExportCounts, exportRecords, lineSink, streamSink } from '../../../src/cli/data/exporter.ts'
-import type { ListPage, ListRequestOptions, TransactionResponse } from '../../../src/replication/requests.ts'
+import { ExportCounts, lineSink, streamSink } from '../../../src/cli/data/exporter.ts'
+import { exportRows, type ScanSegment } from '../../../src/cli/data/scanner.ts'
+import type { TransactionResponse } from '../../../src/replication/requests.ts'
+import type { ScanPage, ScanRequest } from '../../../src/replication/router/scan.ts'
+import { PageScan } from '../../../src/replication/router/scan.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
+import { scanRequestOf, textsOfRows } from '../../support/rows.ts'
 import { bucketOf, ShardFixture } from '../../support/shard-fixture.ts'
 
 const bucket = bucketOf({ consistency: 'strong' })
@@ -35,25 +39,25 @@ class Bank {
     for (const [key, value] of changes) value === undefined ? this.content.delete(key) : this.content.set(key, value)
   }
 
-  page(options: Partial<ListRequestOptions>): ListPage {
-    const all = { limit: 3, values: true, wholeTransactions: true, ...options }
-    const { error, response } = this.fixture.wait<ListPage>((done) => this.fixture.router.list(bucket, all, done))
+  page(prefix: string, options: Partial<ScanRequest> = {}): ScanPage {
+    const request = scanRequestOf(prefix, { limit: 3, ...options })
+    const { error, response } = this.fixture.wait<ScanPage>((done) => this.fixture.router.scan(bucket, request, done))
     if (error !== undefined) throw error
     return response!
   }
 
   /** Calls `between` after each page. */
-  list(options: Partial<ListRequestOptions>, between: () => void): [string, string][] {
+  list(prefix: string, between: () => void): [string, string][] {
     const listed: [string, string][] = []
-    for (let page = this.page(options); ; page = this.page({ ...options, cursor: page.cursor })) {
-      for (const { key, response } of page.keys) listed.push([textOf(key), textOf(response!.values[0]!.value)])
-      if (page.cursor === undefined) return listed
+    for (let page = this.page(prefix); ; page = this.page(prefix, { cursor: page.next })) {
+      listed.push(...textsOfRows(page.rows))
+      if (page.next.partitions.length === 0) return listed
       between()
     }
   }
 }
 
-test('A list of whole transactions shows none that runs between its pages (slow)', () => {
+test('A scan of whole transactions shows none that runs between its pages (slow)', () => {
   const random = new SeededRandom('whole transactions')
   const bank = new Bank()
   const keyOf = (): string => `{a}${random.below(3)}${random.below(10)}`
@@ -63,21 +67,19 @@ test('A list of whole transactions shows none that runs between its pages (slow)
     for (let count = 0; count < 10; count++) transact()
     const prefix = round % 2 === 0 ? '{a}' : '{a}1'
     const expected = [...bank.content].filter(([key]) => key.startsWith(prefix)).sort(([a], [b]) => (a < b ? -1 : 1))
-    assert.deepEqual(bank.list({ prefix: bytesOf(prefix) }, transact), expected)
+    assert.deepEqual(bank.list(prefix, transact), expected)
   }
 })
 
-test('A list of whole transactions covers all partitions, and large replaced values (slow)', () => {
+test('A scan of whole transactions covers all partitions, and large replaced values (slow)', () => {
   const bank = new Bank()
   for (let index = 0; index < 100; index++) bank.change([`key ${index}`, 'v'])
   const large = Array.from({ length: 12 }, (_, index) => `{a}z${index}`)
   for (const key of large) bank.change([key, 'x'.repeat(50_000)])
   for (let index = 0; index < 10; index++) bank.change([`{a}${index}`, 'v'])
-  assert.deepEqual(new Map(bank.list({}, () => {})), bank.content)
+  assert.deepEqual(new Map(bank.list('', () => {})), bank.content)
   const expected = [...bank.content.keys()].filter((key) => key.startsWith('{a}')).sort()
-  const listed = bank.list({ prefix: bytesOf('{a}') }, () =>
-    bank.change(...large.map((key) => [key, undefined] as const)),
-  )
+  const listed = bank.list('{a}', () => bank.change(...large.map((key) => [key, undefined] as const)))
   assert.deepEqual(
     listed.map(([key]) => key),
     expected,
@@ -92,17 +94,17 @@ test('An export lists a partition again after its undo log was lost, and gives u
     const sink = streamSink(async (bytes) => {
       text += textOf(bytes)
     })
-    const list: Parameters<typeof exportRecords>[0] = async ({ cursor, wholeTransactions }) => {
-      const bytes = typeof cursor === 'string' ? Buffer.from(cursor, 'base64url') : cursor
-      const page = bank.page({ prefix: bytesOf('{a}'), cursor: bytes, wholeTransactions })
+    const fetch: ScanSegment['fetch'] = async (cursor) => {
+      const page = bank.page('{a}', { cursor })
       if (losses-- > 0) {
         bank.change(['{a}0', '1'], ['{a}8', '1'])
         bank.clock.advance(61_000)
         bank.fixture.tick()
       }
-      return page
+      return { ...page, next: page.next.partitions.length > 0 ? page.next : undefined, isStrong: true }
     }
-    await exportRecords(list, lineSink(sink), new ExportCounts())
+    const { partitions } = scanRequestOf('{a}').cursor
+    await exportRows({ segments: [{ partitions, fetch }], concurrency: 1 }, lineSink(sink), new ExportCounts())
     return text
       .trim()
       .split('\n')
@@ -112,13 +114,13 @@ test('An export lists a partition again after its undo log was lost, and gives u
   await assert.rejects(exported(100), { code: 'LIST_INTERRUPTED', message: /Run the command again$/ })
 })
 
-test('A bug in a later part of a list of whole transactions fails only that list', (context) => {
+test('A bug in a later part of a scan of whole transactions fails only that scan', (context) => {
   const bank = new Bank()
   bank.change(['{a}1', 'v'])
-  const broken = context.mock.method(Map, 'groupBy', () => {
+  const broken = context.mock.method(PageScan.prototype, 'run', () => {
     throw new TypeError('a bug')
   })
-  assert.throws(() => bank.page({ prefix: bytesOf('{a}') }), { code: 'INTERNAL', outcome: 'none' })
+  assert.throws(() => bank.page('{a}'), { code: 'INTERNAL', outcome: 'none' })
   broken.mock.restore()
-  assert.equal(bank.page({ prefix: bytesOf('{a}') }).keys.length, 1)
+  assert.equal(textsOfRows(bank.page('{a}').rows).length, 1)
 })
