@@ -347,6 +347,8 @@ format(
   partitionCodec,
   [
     summarize,
+    { ...summarize, requests: [{ ...summarize.requests[0], scan: 'dots' }] },
+    { ...response, type: 'summarizeResponse', summaries: [{ ...summary, seen: { highest: value, isComplete: true } }] },
     { ...response, type: 'summarizeResponse', summaries: [summary] },
     compare,
     { ...response, ...tree, type: 'compareResponse', result: value },
