@@ -27,6 +27,7 @@ import { type PinnedShard, pinnedRows } from '../storage/file-pin.ts'
 import { segmentFileName } from '../storage/log/commit-log.ts'
 import { tableIdOf } from '../storage/tables/sstable.ts'
 import { checkWithin, type TableCheck, type TableCheckInput } from '../storage/tables/table-check.ts'
+import { filesOf, journalBytesOf } from '../storage/tables/table-journal.ts'
 import type { TableStats } from '../storage/tables/table-manifest.ts'
 import { JobPool } from '../threads/job-pool.ts'
 import { newClusterId } from './data-directory.ts'
@@ -128,7 +129,8 @@ class CheckpointWriter {
     const progress = this.#progress
     const tables = tablesOf(shards)
     for (const { segments } of shards) for (const { bytes } of segments) progress.bytesTotal += bytes
-    for (const { fileBytes } of tables) progress.bytesTotal += fileBytes
+    for (const stats of tables)
+      for (const { bytes } of filesOf(tablePathOf(stats.tableId), stats)) progress.bytesTotal += bytes
     const logs = shards.map((_, shard) => logDirectoryOf(log.generation, shard))
     const folders = ['log', dirname(logs[0]!), ...logs, tablesDirectory]
     for (const folder of folders) makeDirectories(join(this.#directory, folder), directoryMode)
@@ -159,10 +161,11 @@ class CheckpointWriter {
   }
 
   /** Copies a table, and checks every block of the copy on another thread. */
-  async #copyTable({ tableId, fileBytes }: TableStats, jobs: JobPool): Promise<void> {
+  async #copyTable(stats: TableStats, jobs: JobPool): Promise<void> {
+    const { tableId } = stats
     const path = tablePathOf(tableId)
-    await this.#writeFile(path, this.#read(path, fileBytes))
-    const input: TableCheckInput = { path, tableId: tableIdOf(tableId)! }
+    for (const file of filesOf(path, stats)) await this.#writeFile(file.path, this.#read(file.path, file.bytes))
+    const input: TableCheckInput = { path, tableId: tableIdOf(tableId)!, journalBytes: journalBytesOf(stats) }
     const check = (await settled<unknown>((done) => jobs.run('check', input, done))) as TableCheck
     // Damage outside these ranges does not matter: no shard reads the table there.
     const ranges = this.#source.shards.flatMap(({ rows }) => rows.filter((row) => row.tableId === tableId))

@@ -12,6 +12,7 @@ import { withFile } from '../storage/files.ts'
 import { tableIdOf } from '../storage/tables/sstable.ts'
 import { readTableMeta } from '../storage/tables/sstable-meta.ts'
 import { checkWithin } from '../storage/tables/table-check.ts'
+import { filesOf, journalBytesOf, readPieces } from '../storage/tables/table-journal.ts'
 import type { TableRow, TableStats } from '../storage/tables/table-manifest.ts'
 import { checkLogsOf, type LogFinding } from './log-check.ts'
 import { type FileProgress, type PinnedFiles, pinFiles, tablesOf } from './pinned-files.ts'
@@ -100,8 +101,12 @@ export async function checkTablesQuickly(directory: string): Promise<{ tables: n
     try {
       return withFile(disk, path, (file) => {
         const size = file.sizeNow()
-        if (size !== stats.fileBytes) return [`${path}: it has ${size} bytes instead of ${stats.fileBytes}`]
-        readTableMeta(file, tableIdOf(stats.tableId), nativeCrc32)
+        const { bytes } = filesOf(path, stats)[0]!
+        if (stats.isGrowing ? size < bytes : size !== bytes)
+          return [`${path}: it has ${size} bytes instead of ${bytes}`]
+        const tableId = tableIdOf(stats.tableId)!
+        if (stats.isGrowing) readPieces(disk, { path, tableId, journalBytes: journalBytesOf(stats) }, 0, nativeCrc32)
+        else readTableMeta(file, tableId, nativeCrc32)
         return []
       })
     } catch (error) {
@@ -119,7 +124,7 @@ function checkOne(
 ): { readonly records: number; readonly findings: readonly string[] } {
   const path = tablePathOf(stats.tableId)
   try {
-    const check = checkStoredTable(disk, stats.tableId, throttle)
+    const check = checkStoredTable(disk, stats, throttle)
     const { records, findings } = checkWithin(check, rows)
     const lines = findings.map(({ detail }) => `${path}: ${detail}`)
     if (check.findings.length === 0 && records !== stats.records) {

@@ -4,6 +4,7 @@
  * older tables may then reappear. That is why a salvage takes a new actor and logs what it removed.
  */
 
+import { plainAllocator } from '../base/buffer-allocator.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import type { CatalogEdit, Logger } from '../env.ts'
@@ -11,12 +12,12 @@ import type { HostCatalog } from '../os/catalog.ts'
 import type { HostDisk } from '../os/disk.ts'
 import { nativeCrc32, zstd } from '../os/native-codecs.ts'
 import { settled } from '../os/settled.ts'
-import { withFile } from '../storage/files.ts'
 import { tableIdOf } from '../storage/tables/sstable.ts'
 import { loadTables, tableFileName } from '../storage/tables/table-catalog.ts'
-import { checkTable, type TableCheck } from '../storage/tables/table-check.ts'
+import { checkTableFile, type TableCheck } from '../storage/tables/table-check.ts'
 import { damageEdit } from '../storage/tables/table-health.ts'
-import { clip, type RowPart, rowEdits, statsKey } from '../storage/tables/table-manifest.ts'
+import { journalBytesOf } from '../storage/tables/table-journal.ts'
+import { clip, type RowPart, rowEdits, statsKey, type TableStats } from '../storage/tables/table-manifest.ts'
 import { partitionsOf, tablePathOf, tablesDirectory } from './reshard.ts'
 
 /** Suffix of an abandoned table's file. The program ignores such files. */
@@ -39,7 +40,7 @@ export async function salvageTables(
     const { rows: before, stats } = loadTables(catalog, shard, partitionsOf(shard, shards))
     const remove: RowPart[] = []
     for (const row of before.rows) {
-      const check = checks.get(row.tableId) ?? checkFile(disk, row.tableId)
+      const check = checks.get(row.tableId) ?? checkFile(disk, stats.get(row.tableId)!)
       checks.set(row.tableId, check)
       for (const finding of check.findings) {
         const [part] = clip([row], finding)
@@ -72,9 +73,9 @@ export async function salvageTables(
   }
 }
 
-function checkFile(disk: HostDisk, tableId: string): TableCheck {
+function checkFile(disk: HostDisk, stats: TableStats): TableCheck {
   try {
-    return checkStoredTable(disk, tableId, () => {})
+    return checkStoredTable(disk, stats, () => {})
   } catch (error) {
     if (!(error instanceof SunwiseError)) throw error
     // Salvage removes unreadable tables too.
@@ -83,7 +84,9 @@ function checkFile(disk: HostDisk, tableId: string): TableCheck {
 }
 
 /** Reads and checks a whole table. @throws DISK_FAILED, and the errors of `throttle` */
-export function checkStoredTable(disk: HostDisk, tableId: string, throttle: (bytes: number) => void): TableCheck {
-  const options = { tableId: tableIdOf(tableId), crc32: nativeCrc32, codec: zstd, throttle }
-  return withFile(disk, tablePathOf(tableId), (file) => checkTable({ file, ...options }))
+export function checkStoredTable(disk: HostDisk, stats: TableStats, throttle: (bytes: number) => void): TableCheck {
+  const { tableId } = stats
+  const input = { path: tablePathOf(tableId), tableId: tableIdOf(tableId)!, journalBytes: journalBytesOf(stats) }
+  const world = { disk, throttle, isCancelled: false, memory: plainAllocator }
+  return checkTableFile(input, world, { crc32: nativeCrc32, codec: zstd })
 }

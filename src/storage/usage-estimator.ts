@@ -121,7 +121,10 @@ export class UsageEstimator {
     this.#indexHash.update(bucketId, key, 0, key.length)
     if (index.find(partition, this.#indexHash.low, bucketId, key, 0, key.length) !== 0) return false
     this.#filterHash.update(bucketId, key, 0, key.length)
-    return !partitions.dropped.has(partition) && tables.reads.newestWith(partition, this.#filterHash) === tableId
+    return (
+      !partitions.dropped.has(partition) &&
+      tables.reads.newestWith(partition, bucketId, key, this.#filterHash) === tableId
+    )
   }
 }
 

@@ -55,7 +55,7 @@ export const bugs: readonly Bug[] = [
     name: 'compacts through damaged blocks',
     plant: () =>
       wrap(CompactionScheduler, 'pick', (original, scene, ...rest) =>
-        original({ ...scene, damagedRanges: [] }, ...rest),
+        original({ ...scene, reservedRanges: [] }, ...rest),
       ),
     test: {
       file: 'test/storage/tables/table-damage.test.ts',

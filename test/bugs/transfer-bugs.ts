@@ -1,13 +1,19 @@
 /** Deliberate bugs in transfers, and in the tables that they bring. */
 import { MemtableReader, ReadResult } from '../../src/storage/memory/memtable-reader.ts'
 import { Ingests } from '../../src/storage/partitions/ingests.ts'
+import { GrowingTables } from '../../src/storage/tables/growing-tables.ts'
 import { ingest } from '../../src/storage/tables/ingest.ts'
+import { TableWriter } from '../../src/storage/tables/sstable-writer.ts'
 import { TableFinder } from '../../src/storage/tables/table-finder.ts'
 import { DotSet } from '../../src/versions/dot-set.ts'
 import type { Bug } from './bug.ts'
-import { wrap, wrapFunction, wrapGetter } from './inject.ts'
+import { overriding, wrap, wrapFunction, wrapGetter } from './inject.ts'
 
 const ingests = (name: string) => ({ file: 'test/storage/partitions/ingests.test.ts', name: `Ingests: ${name}` })
+const growing = (name: string) => ({
+  file: 'test/storage/tables/growing-tables.test.ts',
+  name: `Growing tables: ${name}`,
+})
 const transfers = (name: string) => ({ file: 'test/sim/cluster/transfers-sim.test.ts', name: `Transfers: ${name}` })
 
 export const bugs: readonly Bug[] = [
@@ -42,6 +48,28 @@ export const bugs: readonly Bug[] = [
     name: 'ingests versions that the replica has seen',
     plant: () => wrap(DotSet, 'covers', () => false),
     test: ingests('a version that the replica has seen and forgotten does not come back'),
+  },
+  {
+    name: 'acknowledges a page before its journal is synced',
+    plant: () =>
+      wrap(TableWriter, 'finishPiece', (original, journal, offset) =>
+        original(overriding(journal, { syncNow: () => {} }), offset),
+      ),
+    test: growing('acknowledged pages survive a power cut'),
+  },
+  {
+    name: 'appends to a table whose last commit is in doubt',
+    patch: {
+      file: 'src/storage/tables/growing-tables.ts',
+      find: 'error !== undefined || !stats.isGrowing',
+      replace: '!stats.isGrowing',
+    },
+    test: growing('a page whose commit is in doubt is not overwritten'),
+  },
+  {
+    name: 'compacts a table that is still growing',
+    plant: () => wrapGetter(GrowingTables, 'busyRanges', () => []),
+    test: growing('pages share one table, which has filters, order and counts before its seal'),
   },
   {
     name: 'flushes during an ingest',

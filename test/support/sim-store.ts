@@ -12,6 +12,7 @@ import type { ShardStore, ShardStoreOptions } from '../../src/storage/store.ts'
 import { type CompactionInput, compact } from '../../src/storage/tables/compaction.ts'
 import { flush } from '../../src/storage/tables/flush.ts'
 import { ingest } from '../../src/storage/tables/ingest.ts'
+import { sealTable } from '../../src/storage/tables/seal.ts'
 import { commitTables, loadTables } from '../../src/storage/tables/table-catalog.ts'
 import { checkTableFile } from '../../src/storage/tables/table-check.ts'
 import type { TablesOptions } from '../../src/storage/tables/tables.ts'
@@ -31,6 +32,7 @@ export const tableJobs = {
   flush: (input: never, world: JobWorld) => flush(input, world, tools),
   ingest: (input: never, world: JobWorld) => ingest(input, world, tools, slotInPartition),
   compact: (input: CompactionInput, world: JobWorld) => compact(input, world, tools),
+  seal: (input: never, world: JobWorld) => sealTable(input, world, tools),
   check: (input: never, world: JobWorld) => checkTableFile(input, world, tools),
 }
 

@@ -27,7 +27,8 @@
  *   settle     the newer runs together exceed `idleYoungShare` of the size of the run below them:
  *              compacts them with it. A smaller dead share compacts the whole stack.
  *   rewrite    rewrites one run that has many records of deleted buckets, or a table whose file is
- *              mostly waste. After partitions have moved away, it also runs under load.
+ *              mostly waste. After partitions have moved away, it also runs under load. So
+ *              does the rewrite of an abandoned growing table (growing-tables.ts).
  *
  * The most urgent partition goes first, together with neighbours that need the same compaction, up
  * to `sliceBytesMax` of input. A large compaction is therefore many small atomic ones. An urgent
@@ -144,6 +145,10 @@ const sliceShareMax = 1 / 8
  * save.
  */
 const smallSliceBytes = 16 * MiB
+/** Flushes count up from this sequence, and the tables that are put below them count down. */
+const flushSequenceMin = 2 ** 32
+/** What a typical flush adds to one partition. */
+const flushedRunBytes = 64 * 1024
 
 /** Partitions in which a compaction is in progress. */
 export type BusyRange = PartitionRange & {
@@ -270,6 +275,39 @@ export function fullCompaction(
   }
 }
 
+/** Returns the sequence of a table that is newer than all others. */
+export function sequenceOfFlush(rows: TableManifest): number {
+  return Math.max(flushSequenceMin, rows.newestSequence + 1)
+}
+
+/**
+ * Returns the sequence of a growing table (growing-tables.ts). It will probably become the largest run
+ * of its partition, so it goes to the bottom, where compactions of the other runs do not reach it. But
+ * it goes on top of much data, which would otherwise be rewritten for every few tables below it.
+ */
+export function sequenceOfIngested(rows: TableManifest, stats: StatsById, partition: number): number {
+  const { runsLate, sliceBytesMax } = compactionDefaults
+  const stack = rows.rowsOf(partition)
+  const flushed = stack.filter((row) => !isBelowFlushes(row))
+  const flushedBytes = sumOf(flushed.map((row) => partitionBytes(statsOf(stats, row), partition)))
+  if (stack.length - flushed.length >= runsLate || flushedBytes > sliceBytesMax) return sequenceOfFlush(rows)
+  // Below the rows of all partitions, because the output of a running compaction may span this one.
+  return Math.min(flushSequenceMin, rows.oldestSequence) - 1
+}
+
+/**
+ * Returns about the level that a run of this size would have if flushes had built it. At level 0, the
+ * schedule would rewrite it together with the next few flushes.
+ */
+export function levelOfIngested(bytes: number): number {
+  return Math.ceil(Math.log2(1 + bytes / flushedRunBytes))
+}
+
+/** Whether a run has only the records of growing tables. */
+function isBelowFlushes({ sequence }: TableRow): boolean {
+  return sequence < flushSequenceMin
+}
+
 /** The state of one call of `pickCompaction`. */
 class CompactionPicker {
   readonly #rows: TableManifest
@@ -325,8 +363,14 @@ class CompactionPicker {
     const usesEstimates = !this.#isPassive(partition)
     if (usesEstimates && this.#isDead(partition, this.#parameters.deadShareMax * ease)) {
       // The stack that has waited longest goes first, because it keeps the oldest files on disk.
-      const age = 1 / (2 + stack.at(-1)!.sequence)
+      const age = 1 / (2 + stack.at(-1)!.sequence - this.#rows.oldestSequence)
       return { ...whole(stack, 'dead'), weight: (scheduled?.weight ?? weights.dead) + age }
+    }
+    // A growing table that is not busy was abandoned. Repair waits for its leaf index.
+    const abandoned = stack.findIndex((row) => statsOf(this.#stats, row).isGrowing)
+    if (abandoned >= 0) {
+      const { level } = stack[abandoned]!
+      return { reason: 'rewrite', weight: weights.urgent, newest: abandoned, oldest: abandoned, level }
     }
     if (scheduled !== undefined) return scheduled
     if (!this.#state.isIdle) return this.#state.hasDropped ? this.#rewriting(stack) : undefined
@@ -410,13 +454,15 @@ class CompactionPicker {
   }
 
   #settling(stack: readonly TableRow[], partition: number, ease: number): Candidate | undefined {
-    const { idleDeadShareMax, idleYoungShare } = this.#parameters
+    const { idleDeadShareMax, idleYoungShare, sliceBytesMax } = this.#parameters
     if (this.#isDead(partition, idleDeadShareMax * ease)) return whole(stack, 'settle')
     let oldest = 0
     let newerBytes = 0
     for (const [index, bytes] of this.#estimateOf(partition).rowBytes.entries()) {
       if (index > 0 && newerBytes >= bytes * idleYoungShare * ease) oldest = index
       newerBytes += bytes
+      // Such runs share no keys. Rewriting a large one would only save reads the test of a filter.
+      if (isBelowFlushes(stack[index]!) && bytes > sliceBytesMax / 2) break
     }
     if (oldest === 0) return undefined
     const level = Math.max(1, levelOf(stack, oldest))

@@ -29,6 +29,7 @@ import type { TableId } from './sstable.ts'
 import { TableIterator, type TableIteratorOptions } from './sstable-iterator.ts'
 import { readTableIndex } from './sstable-meta.ts'
 import { TableWriter, type WrittenTable } from './sstable-writer.ts'
+import { readJoinedMeta } from './table-journal.ts'
 import { BucketSource } from './table-sources.ts'
 
 export type CompactionInput = {
@@ -39,6 +40,8 @@ export type CompactionInput = {
   readonly runs: readonly {
     readonly path: string
     readonly tableId: TableId
+    /** Committed length of the journal, if the table is growing (table-journal.ts). */
+    readonly journalBytes?: number
     readonly firstPartition: number
     readonly endPartition: number
     /** Maps the table's actor indices to `actors`. Undefined: they are the same. */
@@ -228,7 +231,7 @@ class InputTables {
   }
 
   /** @throws TABLE_CORRUPT, DISK_FAILED */
-  open({ path, tableId, opened }: InputRun): Pick<TableIteratorOptions, 'file' | 'meta'> {
+  open({ path, tableId, opened, journalBytes = 0 }: InputRun): Pick<TableIteratorOptions, 'file' | 'meta'> {
     const known = this.#open.get(path)
     if (known !== undefined) return known
     const { disk, memory } = this.#world
@@ -237,7 +240,11 @@ class InputTables {
     }
     const file = disk.openNow(path)
     try {
-      const table = { file, meta: readTableIndex(file, tableId, this.#crc32, memory) }
+      const meta =
+        journalBytes > 0
+          ? readJoinedMeta(disk, { path, tableId, journalBytes }, this.#crc32, memory)
+          : readTableIndex(file, tableId, this.#crc32, memory)
+      const table = { file, meta }
       this.#open.set(path, table)
       return table
     } catch (error) {

@@ -1,6 +1,7 @@
 /**
- * Writes the chunks that a transfer has received as one table, as a job on a thread of the pool.
- * The records pass neither the log nor memory. partitions/ingests.ts says why that is safe.
+ * Writes the chunks that a transfer has received as one table, or as a piece of a growing table
+ * (growing-tables.ts). It is a job on a thread of the pool. The records pass neither the log nor
+ * memory. partitions/ingests.ts says why that is safe.
  *
  * A chunk has keys of one bucket in one partition, in order. page-entries.ts has the format.
  *
@@ -24,6 +25,7 @@ import { RecordCursor } from '../record-cursor.ts'
 import type { FlushInput, StorageTools } from './flush.ts'
 import { TableWriter, type WrittenTable } from './sstable-writer.ts'
 import { TableFinder } from './table-finder.ts'
+import { journalPathOf } from './table-journal.ts'
 import { flushReader } from './table-view.ts'
 
 export type Chunk = {
@@ -56,11 +58,25 @@ export type Received = {
   /** Index of this run's actor. */
   readonly actor: number
   readonly recordBytesMax: number
+  /** Whether there is enough data to begin a growing table. */
+  readonly isLarge?: boolean
+}
+
+/** Where the next piece of a growing table begins in its files, and the actors that the table names. */
+export type PieceStart = {
+  readonly offset: number
+  readonly block: number
+  readonly journalBytes: number
+  readonly actors: readonly ActorId[]
 }
 
 export type IngestInput = Received &
   Pick<FlushInput, 'memory' | 'actors' | 'path' | 'directory' | 'tableId' | 'bitsPerKey'> & {
     readonly hashSeed: HashSeed
+    /** Undefined: the job writes an ordinary table. */
+    readonly piece?: PieceStart | undefined
+    /** Whether to compress blocks where that saves space. */
+    readonly compresses?: boolean
   }
 
 export type IngestOutput = {
@@ -74,7 +90,7 @@ export type IngestOutput = {
 export type SlotIn = (partition: number, key: Uint8Array, start: number, end: number) => number
 
 /**
- * Runs the job. On an error it removes its file, if the disk allows.
+ * Runs the job. On an error it removes the files that it has created, if the disk allows.
  * @throws UNPROCESSABLE if a chunk is damaged, DISK_FULL, DISK_FAILED, CLOSED
  */
 export function ingest(input: IngestInput, world: JobWorld, tools: StorageTools, slotIn: SlotIn): IngestOutput {
@@ -82,22 +98,31 @@ export function ingest(input: IngestInput, world: JobWorld, tools: StorageTools,
     if (tools.crc32(input.bytes, chunk.start, chunk.end) !== chunk.checksum)
       throw damaged(chunk, 'its checksum is wrong')
   }
-  const file = world.disk.createNow(input.path)
+  const { disk } = world
+  const { path, piece } = input
+  const isNew = piece === undefined || piece.offset === 0
+  const paths = piece === undefined ? [path] : [path, journalPathOf(path)]
+  const files: DiskFile[] = []
   let job: IngestJob | undefined
   try {
-    job = new IngestJob(input, world, tools, slotIn, file)
+    for (const each of paths) files.push(isNew ? disk.createNow(each) : disk.openNow(each))
+    job = new IngestJob(input, world, tools, slotIn, files[0]!)
     for (const chunk of input.chunks) {
       if (world.isCancelled) throw new SunwiseError('CLOSED', `Writing "${input.path}" was cancelled`)
       job.add(chunk)
     }
-    const output = job.finish()
-    file.close()
-    if (output.table === undefined) world.disk.removeNow(input.path)
-    else world.disk.syncDirectoryNow(input.directory)
+    const output = job.finish(files[1])
+    for (const file of files) file.close()
+    if (!isNew) return output
+    if (output.table === undefined) for (const each of paths) disk.removeNow(each)
+    else disk.syncDirectoryNow(input.directory)
     return output
   } catch (error) {
     job?.abandon()
-    abandon(world.disk, file, input.path)
+    for (const [index, file] of files.entries()) {
+      if (isNew) abandon(disk, file, paths[index]!)
+      else file.close()
+    }
     throw error
   }
 }
@@ -110,8 +135,13 @@ class IngestJob {
   readonly #memtable: MemtableReader
   readonly #finder: TableFinder
   readonly #writer: TableWriter
-  /** The shard's actors, then new ones. The shard adds them in this order when it opens the table. */
-  readonly #actors: ActorId[]
+  /**
+   * The actors of earlier pieces, then the shard's, then new ones. The shard adds them in this order
+   * when it opens the table.
+   */
+  readonly #actors: ActorId[] = []
+  /** Index of this run's actor in `#actors`. */
+  readonly #actor: number
   readonly #registry = new ActorRegistry()
   readonly #unmerged: number[] = []
   #u8 = new Uint8Array(4096)
@@ -127,22 +157,24 @@ class IngestJob {
   #lastEnd = 0
 
   constructor(input: IngestInput, world: JobWorld, { crc32, codec }: StorageTools, slotIn: SlotIn, file: DiskFile) {
-    const { memory, tableId, bitsPerKey } = input
+    const { memory, tableId, bitsPerKey, piece } = input
     this.#input = input
     this.#world = world
     this.#slotIn = slotIn
     this.#hash = new KeyHash(input.hashSeed)
     this.#memtable = new MemtableReader(memory, true)
     this.#finder = new TableFinder({ disk: world.disk, memory: memory.tables, crc32, codec, reader: flushReader })
-    this.#actors = [...input.actors]
-    for (const { low, high } of input.actors) this.#registry.indexOf(low, high)
+    for (const { low, high } of piece?.actors ?? []) this.#indexOf(low, high)
+    this.#actor = input.actors.map(({ low, high }) => this.#indexOf(low, high))[input.actor]!
     this.#writer = new TableWriter({
       file,
       tableId,
       crc32,
       bitsPerKey,
       actors: this.#actors,
-      leafIndex: { disk: world.disk },
+      start: piece,
+      codec: input.compresses ? codec : undefined,
+      leafIndex: piece === undefined ? { disk: world.disk } : undefined,
       // The job pauses only between chunks. On busy cores, each pause costs a wait for the CPU.
       throttle: () => {},
       memory: world.memory,
@@ -156,7 +188,8 @@ class IngestJob {
   }
 
   add(chunk: Chunk): void {
-    const { bytes, seen, actor, recordBytesMax } = this.#input
+    const { bytes, seen, recordBytesMax } = this.#input
+    const actor = this.#actor
     const { partition, bucketId } = chunk
     const { dotSet: encoded, nextCounter, needsLog } = seen.get(partition)!
     const dotSet = DotSet.decode(encoded, 0, encoded.length, this.#indexOf) as DotSet
@@ -211,9 +244,12 @@ class IngestJob {
     this.#writer.abandon()
   }
 
-  finish(): IngestOutput {
+  finish(journal: DiskFile | undefined): IngestOutput {
+    const writer = this.#writer
+    const write = (): WrittenTable =>
+      journal === undefined ? writer.finish() : writer.finishPiece(journal, this.#input.piece!.journalBytes)
     return {
-      table: this.#writer.records === 0 ? undefined : this.#writer.finish(),
+      table: writer.records === 0 ? undefined : write(),
       unmerged: Uint32Array.from(this.#unmerged),
     }
   }

@@ -10,7 +10,7 @@
  * Buckets are sorted by id. The samples of a bucket are the keys with the lowest hashes, lowest
  * first, so any prefix of them is a random sample too.
  */
-import { ByteReader, type ByteWriter, u32At } from '../../base/bytes.ts'
+import { ByteReader, ByteWriter, u32At } from '../../base/bytes.ts'
 import {
   isClientValue,
   recordBucket,
@@ -65,32 +65,61 @@ export class KeySampler {
   finish(writer: ByteWriter): void {
     const buckets = [...this.#buckets].sort(([a], [b]) => a - b)
     for (const [, { keys, samples }] of buckets) samples.sort((a, b) => a.rank - b.rank).splice(Math.ceil(keys ** 0.5))
-    const share = sampleBytesMax / buckets.reduce((sum, [, { samples }]) => sum + sizeOf(samples), 0)
-    let offset = 4 + entryBytes * buckets.length
-    writer.u32(buckets.length)
-    for (const [bucketId, { keys, bytes, samples }] of buckets) {
-      samples.splice(Math.max(1, Math.floor(samples.length * share)))
-      writer.u32(bucketId)
-      writer.u32(keys)
-      writer.u64(bytes)
-      writer.u16(samples.length)
-      writer.u32(offset)
-      offset += sizeOf(samples)
-    }
-    for (const { partition, bytes, expiresAtMs, key } of buckets.flatMap(([, { samples }]) => samples)) {
-      writer.u16(partition)
-      writer.u32(bytes)
-      writer.u64(Math.min(expiresAtMs, Number.MAX_SAFE_INTEGER))
-      writer.u16(key.length)
-      writer.raw(key)
+    writeSample(writer, buckets)
+  }
+}
+
+/** Encodes the samples of ascending buckets, and shortens them if they are too large. */
+function writeSample(writer: ByteWriter, buckets: readonly (readonly [number, BucketSample])[]): void {
+  const share = sampleBytesMax / buckets.reduce((sum, [, { samples }]) => sum + sizeOf(samples), 0)
+  let offset = 4 + entryBytes * buckets.length
+  writer.u32(buckets.length)
+  for (const [bucketId, { keys, bytes, samples }] of buckets) {
+    samples.splice(Math.max(1, Math.floor(samples.length * share)))
+    writer.u32(bucketId)
+    writer.u32(keys)
+    writer.u64(bytes)
+    writer.u16(samples.length)
+    writer.u32(offset)
+    offset += sizeOf(samples)
+  }
+  for (const { partition, bytes, expiresAtMs, key } of buckets.flatMap(([, { samples }]) => samples)) {
+    writer.u16(partition)
+    writer.u32(bytes)
+    writer.u64(Math.min(expiresAtMs, Number.MAX_SAFE_INTEGER))
+    writer.u16(key.length)
+    writer.raw(key)
+  }
+}
+
+/**
+ * Returns the encoded sample for the pieces of a growing table. The counts are exact, but the keys of
+ * a bucket all come from its first piece.
+ */
+export function joinKeySamples(metas: readonly Int32Array[]): Uint8Array {
+  const buckets = new Map<number, BucketSample>()
+  for (const meta of metas) {
+    const u8 = encodedSampleOf(meta)
+    for (let entry = 0; entry < u32At(u8, 0); entry++) {
+      const bucketId = u32At(u8, 4 + entry * entryBytes)
+      const own = readKeySample(meta, bucketId, Number.POSITIVE_INFINITY)!
+      const { keys = 0, bytes = 0, samples = own.samples } = buckets.get(bucketId) ?? {}
+      buckets.set(bucketId, { keys: keys + own.keys, bytes: bytes + own.bytes, samples })
     }
   }
+  const writer = new ByteWriter()
+  writeSample(writer, [...buckets])
+  return writer.written
+}
+
+function encodedSampleOf(meta: Int32Array): Uint8Array {
+  const heap = new Uint8Array(meta.buffer, meta.byteOffset + 4 * meta[MetaWord.heap]!, meta[MetaWord.heapBytes])
+  return heap.subarray(meta[MetaWord.keySample])
 }
 
 /** Returns the counts of a bucket with its first samples, or undefined if the table has no values of it. */
 export function readKeySample(meta: Int32Array, bucketId: number, samplesMax: number): BucketSample | undefined {
-  const heap = new Uint8Array(meta.buffer, meta.byteOffset + 4 * meta[MetaWord.heap]!, meta[MetaWord.heapBytes])
-  const u8 = heap.subarray(meta[MetaWord.keySample])
+  const u8 = encodedSampleOf(meta)
   for (let low = 0, high = u32At(u8, 0) - 1; low <= high; ) {
     const middle = (low + high) >>> 1
     const at = 4 + middle * entryBytes

@@ -4,6 +4,7 @@ import { newCounter } from '../../base/shared-counter.ts'
 import type { Jobs } from '../../env.ts'
 import { checkWithin, type TableCheck } from './table-check.ts'
 import type { Damage } from './table-health.ts'
+import { journalBytesOf } from './table-journal.ts'
 import type { StatsById, TableRow } from './table-manifest.ts'
 import type { ReadTables } from './table-reads.ts'
 
@@ -43,11 +44,12 @@ export class Scrubber {
     const table = open.get(text)
     if (table === undefined) return health.forget(text)
     this.#checking = text
-    const { fileBytes } = stats.get(text)!
-    jobs.run('check', { path: pathOf(text), tableId: table.tableId, bytesRead: this.bytesChecked }, (error, output) => {
+    const { fileBytes, isGrowing } = stats.get(text)!
+    const input = { path: pathOf(text), tableId: table.tableId, journalBytes: journalBytesOf(stats.get(text)!) }
+    jobs.run('check', { ...input, bytesRead: this.bytesChecked }, (error, output) => {
       this.#checking = undefined
-      // Ignore the result if the table was removed meanwhile: its missing file is not damage.
-      if (isClosed() || open.get(text) !== table) return
+      // Ignore the result if the table was removed or sealed meanwhile: a missing file is not damage.
+      if (isClosed() || !open.has(text) || stats.get(text)!.isGrowing !== isGrowing) return
       if (table.file === undefined) return health.stays(text)
       if (error !== undefined && error.code !== 'DISK_FAILED') return health.postpone(text, nowMs)
       const damage =

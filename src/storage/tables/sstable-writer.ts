@@ -30,12 +30,12 @@ import {
   fitsBlock,
   footMagic,
   indexEntryWords,
-  longSeparator,
   MetaWord,
   metaHeaderWords,
   metaMagic,
   sharedBlockBytesMax,
   sortByte,
+  storeSeparator,
   type TableId,
   tableBytesMax,
   tableFootBytes,
@@ -47,8 +47,15 @@ import { bandCountOf, bucketsCountedMax, emptyBitmapOf, type TableStats } from '
 import { WordBuffer } from './word-buffer.ts'
 
 export type TableWriterOptions = {
-  /** A new, empty file. */
+  /** A new, empty file, or that of a growing table (table-journal.ts). */
   readonly file: DiskFile
+  /** The file offset and the number of the first block. Default: the file begins here. */
+  readonly start?: { readonly offset: number; readonly block: number } | undefined
+  /**
+   * Returns the size of a block, if the file has all blocks already. The writer then writes only what
+   * follows them. Add their records, and call `closeBlock` at the end of each.
+   */
+  readonly storedBytesOf?: (block: number) => number
   readonly tableId: TableId
   readonly crc32: Crc32
   /** Size of the filter, in bits per key. */
@@ -138,7 +145,8 @@ export class TableWriter {
     this.#separators = this.#memory.allocate(1 << 16)
     this.#index = new WordBuffer(this.#memory, 1 << 14)
     this.#u8.set(tableHeadOf(options.tableId))
-    this.#portion = tableHeadBytes
+    this.#written = options.storedBytesOf === undefined ? (options.start?.offset ?? 0) : tableHeadBytes
+    if (this.#written === 0) this.#portion = tableHeadBytes
     this.#leafIndex =
       options.leafIndex && new LeafIndexWriter({ ...options, ...options.leafIndex, memory: this.#memory })
   }
@@ -165,7 +173,7 @@ export class TableWriter {
       this.#blockRecords > 0 &&
       !fitsBlock(this.#blockBytes(this.#payload + bytes, this.#blockRecords + 1), this.#blockRecords + 1)
     ) {
-      this.#closeBlock()
+      this.closeBlock()
     }
     const keyStart = at + recordHeaderBytes
     const keyBytes = recordKeyBytes(u8, at)
@@ -199,12 +207,8 @@ export class TableWriter {
    * @throws TABLE_TOO_LARGE, and the file's errors
    */
   finish(): WrittenTable {
-    assert(this.records > 0, 'A table must hold a record')
-    this.#endPartition()
-    this.#countBucket(-1)
     const { file } = this.#options
-    const blocksEnd = this.#written + this.#portion
-    this.#flushPortion()
+    const blocksEnd = this.#endBlocks()
     const leafIndex = this.#leafIndex?.finish(blocksEnd, this.#firstPartition, this.#partition + 1)
     let metaOffset = blocksEnd
     for (const [position, bytes] of leafIndex?.bytes.entries() ?? []) {
@@ -220,10 +224,37 @@ export class TableWriter {
     file.writeNow(foot, 0, foot.length, metaOffset + metaBytes)
     for (const buffer of [this.#u8, meta, ...this.#hashes]) this.#memory.release(buffer)
     file.syncNow()
+    return this.#describe(metaOffset + metaBytes + foot.length, bandBytes)
+  }
+
+  /**
+   * Like `finish`, for a piece of a growing table: writes the meta at `offset` of the journal. The
+   * result describes the piece as if it were a table.
+   */
+  finishPiece(journal: DiskFile, offset: number): WrittenTable {
+    const blocksEnd = this.#endBlocks()
+    const bandBytes = this.#bands()
+    const { meta, metaBytes } = this.#meta(blocksEnd, bandBytes, [])
+    journal.writeNow(meta, 0, metaBytes, offset)
+    for (const each of [this.#options.file, journal]) each.syncNow()
+    const fileBytes = tableHeadBytes + bandBytes[0]! + metaBytes + tableFootBytes
+    return { ...this.#describe(fileBytes, bandBytes), isGrowing: true }
+  }
+
+  /** Writes the last blocks, and returns the file offset of their end. */
+  #endBlocks(): number {
+    assert(this.records > 0, 'A table must hold a record')
+    this.#endPartition()
+    this.#countBucket(-1)
+    this.#flushPortion()
+    return this.#written
+  }
+
+  #describe(fileBytes: number, bandBytes: readonly number[]): WrittenTable {
     return {
       firstPartition: this.#firstPartition,
       endPartition: this.#partition + 1,
-      fileBytes: metaOffset + metaBytes + foot.length,
+      fileBytes,
       records: this.records,
       tombstones: this.#tombstones,
       buckets: [...this.#buckets].map(([bucketId, records]) => ({ bucketId, records })),
@@ -312,7 +343,30 @@ export class TableWriter {
     return end
   }
 
-  #closeBlock(): void {
+  /** Ends the open block, which must have a record. `add` does so when the block is full. */
+  closeBlock(): void {
+    const { storedBytesOf } = this.#options
+    const offset = this.#written + this.#portion
+    this.#rememberLastKey()
+    const bytes = storedBytesOf === undefined ? this.#encodeBlock() : storedBytesOf(this.#blocks)
+    this.#checkSize(offset + bytes + (this.#leafIndex?.bytes ?? 0))
+    const entry = this.#index.append(indexEntryWords)
+    this.#index.i32[entry] = offset / 4
+    this.#blocks++
+    this.#partitionBytes[this.#partition - this.#firstPartition]! += bytes
+    this.#blockRecords = 0
+    this.#payload = 0
+    if (storedBytesOf !== undefined) {
+      this.#written += bytes
+      return
+    }
+    this.#portion += bytes
+    if (this.#portion >= portionBytes) this.#flushPortion()
+    this.#options.throttle(bytes)
+  }
+
+  /** Completes the open block in the portion, and returns its size. */
+  #encodeBlock(): number {
     const start = this.#portion
     const partition = this.#partition
     const rawPayload = this.#payload + blockOffsetBytes(this.#blockRecords)
@@ -322,7 +376,6 @@ export class TableWriter {
       this.#u8[at++] = this.#offsets[index]!
       this.#u8[at++] = this.#offsets[index]! >>> 8
     }
-    this.#rememberLastKey()
     let rawBytes = 0
     let payload = rawPayload
     const packed = this.#options.codec?.compress(
@@ -340,18 +393,9 @@ export class TableWriter {
     this.#i32[word + 2] = rawBytes
     this.#i32[word + 3] = this.#blockRecords | (partition << 16)
     this.#i32[word + 4] = this.#options.tableId.low
-    this.#i32[word + 5] = this.#blocks
+    this.#i32[word + 5] = (this.#options.start?.block ?? 0) + this.#blocks
     this.#i32[word] = this.#options.crc32(this.#u8, start + 4, start + bytes)
-    this.#checkSize(this.#written + start + bytes + (this.#leafIndex?.bytes ?? 0))
-    const entry = this.#index.append(indexEntryWords)
-    this.#index.i32[entry] = (this.#written + start) / 4
-    this.#blocks++
-    this.#partitionBytes[partition - this.#firstPartition]! += bytes
-    this.#portion += bytes
-    this.#blockRecords = 0
-    this.#payload = 0
-    if (this.#portion >= portionBytes) this.#flushPortion()
-    this.#options.throttle(bytes)
+    return bytes
   }
 
   #rememberLastKey(): void {
@@ -388,7 +432,7 @@ export class TableWriter {
   }
 
   #endPartition(): void {
-    if (this.#blockRecords > 0) this.#closeBlock()
+    if (this.#blockRecords > 0) this.closeBlock()
     const separators = this.#separators
     const prefixBytes = this.#commonPrefix()
     const prefixAt = prefixBytes === 0 ? 0 : this.#heap.length
@@ -398,15 +442,7 @@ export class TableWriter {
     for (let position = 0; position < this.#separatorEnds.length; position++) {
       const end = this.#separatorEnds[position]!
       const start = position === 0 ? end : this.#separatorEnds[position - 1]! + prefixBytes
-      const bytes = end - start
-      const entry = (this.#partitionBlock + position) * indexEntryWords
-      index[entry + 1] = bigEndianWord(separators, start, end)
-      index[entry + 2] = bigEndianWord(separators, start + 4, end)
-      index[entry + 3] = bytes
-      if (bytes <= 8) continue
-      index[entry + 3] = longSeparator + this.#heap.length
-      this.#heap.u16(bytes)
-      this.#heap.raw(separators.subarray(start + 8, end))
+      storeSeparator(index, (this.#partitionBlock + position) * indexEntryWords, separators, start, end, this.#heap, 0)
     }
   }
 
@@ -522,11 +558,4 @@ export class TableWriter {
     words[1] = crc32(foot, 8, tableFootBytes)
     return foot
   }
-}
-
-/** Returns four bytes as a big-endian word, with zeros from `end` on. */
-function bigEndianWord(bytes: Uint8Array, at: number, end: number): number {
-  let word = 0
-  for (let index = at; index < at + 4; index++) word = (word << 8) | (index < end ? bytes[index]! : 0)
-  return word
 }

@@ -25,7 +25,7 @@
  *     20 records            21 tombstones                     22 leafDirectory 23 keySample
  *     24 leafDirectoryWords; 0: the table has no leaf index   25 zero
  *     26, 27 end of the blocks, file offset (low, high)
- *     28 leastKeyBytes      29 greatestKeyBytes               30, 31 zeros
+ *     28 leastKeyBytes      29 greatestKeyBytes               30, 31 zeros (table-journal.ts)
  *
  *     12-14, 16-18 and 22 are word offsets from the start of the meta:
  *     filter      at 32: filterLines x 64 bytes (bloom-filter.ts), of keys and of some of their
@@ -56,7 +56,7 @@
  *
  * Each record replaces all older records of its key.
  */
-import { pad4 } from '../../base/bytes.ts'
+import { type ByteWriter, pad4 } from '../../base/bytes.ts'
 import { idOf } from '../../base/ids.ts'
 import type { Crc32 } from '../../env.ts'
 import { recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
@@ -113,6 +113,8 @@ export const MetaWord = {
   blocksEndHigh: 27,
   leastKeyBytes: 28,
   greatestKeyBytes: 29,
+  pieces: 30,
+  pieceTable: 31,
 } as const
 export const metaHeaderWords = 32
 export const directoryEntryWords = 3
@@ -132,6 +134,35 @@ export function tableHeadOf({ low, high }: TableId): Uint8Array {
  */
 export function sortByte(bucketId: number, u8: Uint8Array, keyStart: number, index: number): number {
   return index < 4 ? (bucketId >>> (24 - 8 * index)) & 0xff : u8[keyStart + index - 4]!
+}
+
+/**
+ * Stores `bytes[start, end)`, a separator without its prefix, in the index entry at word `entry`. The
+ * rest of a long one is appended to `heap`, which begins at `heapOffset` of the meta's heap.
+ */
+export function storeSeparator(
+  index: Int32Array,
+  entry: number,
+  bytes: Uint8Array,
+  start: number,
+  end: number,
+  heap: ByteWriter,
+  heapOffset: number,
+): void {
+  index[entry + 1] = bigEndianWord(bytes, start, end)
+  index[entry + 2] = bigEndianWord(bytes, start + 4, end)
+  index[entry + 3] = end - start
+  if (end - start <= 8) return
+  index[entry + 3] = longSeparator + heapOffset + heap.length
+  heap.u16(end - start)
+  heap.raw(bytes, start + 8, end - start - 8)
+}
+
+/** Returns four bytes as a big-endian word, with zeros from `end` on. */
+function bigEndianWord(bytes: Uint8Array, at: number, end: number): number {
+  let word = 0
+  for (let index = at; index < at + 4; index++) word = (word << 8) | (index < end ? bytes[index]! : 0)
+  return word
 }
 
 /** Formats a table id as 16 lower-case hexadecimal characters. */

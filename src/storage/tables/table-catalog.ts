@@ -6,6 +6,7 @@ import { u32At, u32Bytes } from '../../base/bytes.ts'
 import { badRow, SunwiseError } from '../../base/errors.ts'
 import type { Catalog, CatalogEdit, Disk } from '../../env.ts'
 import { type Damage, type DamageById, damageEdit, damageKey, damageOf, damagePrefix } from './table-health.ts'
+import { journalPathOf } from './table-journal.ts'
 import {
   clip,
   decodeRow,
@@ -169,7 +170,10 @@ export function missingTables(catalog: Catalog, disk: Disk, directory: string): 
 }
 
 function namedFiles(catalog: Catalog): string[] {
-  return catalog.scan('table/').map(([key]) => tableFileName(key.slice('table/'.length)))
+  return catalog.scan('table/').flatMap(([key, value]) => {
+    const name = tableFileName(key.slice('table/'.length))
+    return decodeStats(key, value)?.isGrowing ? [name, journalPathOf(name)] : [name]
+  })
 }
 
 /** Returns the file name of a table. */

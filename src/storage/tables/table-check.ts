@@ -20,12 +20,15 @@ import { LeafIndexCheck } from './leaf-index-check.ts'
 import { MetaWord, type TableId, tableFootBytes, tableHeadBytes } from './sstable.ts'
 import { TableIterator } from './sstable-iterator.ts'
 import { metaMayContain, readTableMeta } from './sstable-meta.ts'
+import { readJoinedMeta } from './table-journal.ts'
 import { clip, type PartitionRange } from './table-manifest.ts'
 
 export type TableCheckOptions = StorageTools & {
   readonly file: DiskFile
   /** The id that the table must have. Undefined: accept any id. */
   readonly tableId: TableId | undefined
+  /** Reads the meta of a growing table. Default: the file has the meta. */
+  readonly readMeta?: (() => Int32Array) | undefined
   /**
    * Called with the number of bytes read. It may wait, to slow the check down, or throw, to end it.
    */
@@ -53,6 +56,8 @@ const findingsMax = 100
 export type TableCheckInput = {
   readonly path: string
   readonly tableId: TableId
+  /** Committed length of the journal, if the table is growing (table-journal.ts). */
+  readonly journalBytes?: number
   /** Increased while the job runs. */
   readonly bytesRead?: SharedCounter
 }
@@ -61,23 +66,26 @@ export type TableCheckInput = {
  * Runs the check as a job. The result lists the damage. @throws DISK_FAILED, or CLOSED if cancelled
  */
 export function checkTableFile(input: TableCheckInput, world: JobWorld, tools: StorageTools): TableCheck {
-  const { path, tableId, bytesRead } = input
+  const { path, tableId, bytesRead, journalBytes = 0 } = input
+  const { disk, memory } = world
   const throttle = (bytes: number): void => {
     addTo(bytesRead, bytes)
     world.throttle(bytes)
     if (world.isCancelled) throw new SunwiseError('CLOSED', `The check of "${path}" was cancelled`)
   }
-  return withFile(world.disk, path, (file) => checkTable({ file, tableId, ...tools, throttle, memory: world.memory }))
+  const readMeta =
+    journalBytes > 0 ? () => readJoinedMeta(disk, { path, tableId, journalBytes }, tools.crc32, memory) : undefined
+  return withFile(disk, path, (file) => checkTable({ file, tableId, readMeta, ...tools, throttle, memory }))
 }
 
 /**
  * Checks a table. The result lists the damage. @throws DISK_FAILED, and the errors of `throttle`
  */
-export function checkTable({ file, tableId, crc32, codec, throttle, memory }: TableCheckOptions): TableCheck {
+export function checkTable({ file, tableId, readMeta, crc32, codec, throttle, memory }: TableCheckOptions): TableCheck {
   const findings: { detail: string; firstPartition: number; endPartition: number }[] = []
   let meta: Int32Array
   try {
-    meta = readTableMeta(file, tableId, crc32, memory)
+    meta = readMeta?.() ?? readTableMeta(file, tableId, crc32, memory)
   } catch (error) {
     const whole = { firstPartition: 0, endPartition: Number.POSITIVE_INFINITY }
     return { records: 0, findings: [{ detail: corruptionOf(error), ...whole }] }

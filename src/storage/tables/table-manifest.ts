@@ -10,7 +10,8 @@
  * `TableManifest` checks and keeps these invariants:
  *   - The rows of a stack have distinct sequences, so their order is always clear. All rows of a
  *     table in a shard have the same sequence and level.
- *   - An edit that removes nothing (a flush) adds the newest row of each of its partitions.
+ *   - An edit that removes nothing (a flush) adds the newest row of each of its partitions. Only a
+ *     growing table may be added below others, because none of them has its keys.
  *   - An edit that removes rows (a compaction) replaces rows that are adjacent in age. No remaining
  *     row may lie between the old and the new ones. Otherwise an old value could hide a newer one.
  *
@@ -25,7 +26,7 @@
  *      0 u8 formatVersion (1)    1 u8 level    2 u16 endPartition    4 u48 sequence
  *
  *   table/TABLEID                    the stats of one table
- *      0 u8  formatVersion (5)       1 u8 zero
+ *      0 u8  formatVersion (6)       1 u8 isGrowing
  *      2 u16 firstPartition          4 u16 endPartition
  *      6 u16 bands                   8 u48 fileBytes         14 u48 deadBytes
  *     20 u32 records                24 u32 tombstones        28 u32 retainedTombstones
@@ -45,7 +46,7 @@ import type { CatalogEdit } from '../../env.ts'
 import { type PurgeTimes, purgeQuantilesMax, purgeShareUnit } from './purge-times.ts'
 
 export const rowFormatVersion = 1
-export const statsFormatVersion = 5
+export const statsFormatVersion = 6
 /** Maximum number of buckets whose records are counted in a table's stats. */
 export const bucketsCountedMax = 32
 /** Maximum number of bands. A table with fewer partitions has one band per partition. */
@@ -107,6 +108,8 @@ export type TableStats = PartitionRange & {
   readonly emptyBitmap: readonly number[]
   /** Records per bucket, for the first buckets in the table. The other buckets are not counted. */
   readonly buckets: readonly BucketCount[]
+  /** The table is not sealed (table-journal.ts). `fileBytes` counts its journal in place of the meta. */
+  readonly isGrowing?: true
 }
 
 export type BucketCount = { readonly bucketId: number; readonly records: number }
@@ -190,6 +193,7 @@ function statsProblem(stats: TableStats): string | undefined {
   const { firstPartition, endPartition, fileBytes, records, tombstones } = stats
   if (!isTableId(stats.tableId)) return 'its id is invalid'
   if (!isRange(stats)) return 'it covers no partitions'
+  if (stats.isGrowing && endPartition > firstPartition + 1) return 'it grows in several partitions'
   if (stats.bandBytes.length !== bandCountOf(endPartition - firstPartition)) return 'it has a wrong number of bands'
   if (!isCount(fileBytes, sequenceMax) || fileBytes === 0 || !isCount(stats.deadBytes, sequenceMax))
     return 'its bytes are invalid'
@@ -249,6 +253,8 @@ export class TableManifest {
   readonly rows: readonly TableRow[]
   /** Largest sequence of all rows. 0 without rows. The next flush takes a larger one. */
   readonly newestSequence: number
+  /** Smallest sequence of all rows. `sequenceMax` without rows. */
+  readonly oldestSequence: number
   /**
    * Stacks by partition, from the shard's first. Adjacent partitions with the same rows share an
    * array.
@@ -263,6 +269,7 @@ export class TableManifest {
     this.rows = sorted
     this.#stacks = stacks
     this.newestSequence = sorted.reduce((newest, row) => Math.max(newest, row.sequence), 0)
+    this.oldestSequence = sorted.reduce((oldest, row) => Math.min(oldest, row.sequence), sequenceMax)
   }
 
   /** Returns the rows of a shard without tables. */
@@ -349,6 +356,7 @@ export class TableManifest {
    */
   #orderProblem(edit: TableEdit, rest: readonly TableRow[], added: readonly TableRow[]): string | undefined {
     const isFlush = edit.remove.length === 0
+    if (isFlush && edit.add.every(({ stats }) => stats.isGrowing)) return undefined
     if (!isFlush) {
       const first = Math.min(...edit.remove.map((part) => part.firstPartition))
       const end = Math.max(...edit.remove.map((part) => part.endPartition))
@@ -535,7 +543,7 @@ export function encodeStats(stats: TableStats): Uint8Array {
   assert(statsProblem(stats) === undefined, 'Stats must be valid before they are written')
   const writer = new ByteWriter(32 + 6 * stats.bandBytes.length)
   writer.u8(statsFormatVersion)
-  writer.u8(0)
+  writer.u8(stats.isGrowing ? 1 : 0)
   writer.u16(stats.firstPartition)
   writer.u16(stats.endPartition)
   writer.u16(stats.bandBytes.length)
@@ -563,11 +571,11 @@ export function decodeStats(key: string, bytes: Uint8Array): TableStats | undefi
   const tableId = /^table\/([0-9a-f]{16})$/.exec(key)?.[1]
   const reader = new ByteReader(bytes)
   if (tableId === undefined || reader.u8() !== statsFormatVersion) return undefined
-  const padding = reader.u8()
+  const growing = reader.u8()
   const firstPartition = reader.u16()
   const endPartition = reader.u16()
   const bands = reader.u16()
-  if (padding !== 0 || bands > bandsMax) return undefined
+  if (growing > 1 || bands > bandsMax) return undefined
   const fileBytes = readU48(reader)
   const deadBytes = readU48(reader)
   const records = reader.u32()
@@ -592,6 +600,7 @@ export function decodeStats(key: string, bytes: Uint8Array): TableStats | undefi
     bandBytes,
     emptyBitmap,
     buckets,
+    ...(growing === 1 && { isGrowing: true }),
     purgeTimes: { share: reader.u16(), timesMs: Array.from({ length: reader.u8() }, () => readU48(reader)) },
   }
   return reader.failed || reader.remaining > 0 || statsProblem(stats) !== undefined ? undefined : stats

@@ -166,7 +166,9 @@ export class TableRewrites {
     const { open, stats, partitions } = this.#options
     const rows = this.#options.rows()
     if (!partitions.dotSets.isAnyTracked || rows === this.#indexedRows) return undefined
-    const lacking = rows.rows.filter(({ tableId }) => !hasLeafIndex(open.get(tableId)!.meta))
+    const lacking = rows.rows.filter(
+      ({ tableId }) => !hasLeafIndex(open.get(tableId)!.meta) && !stats.get(tableId)!.isGrowing,
+    )
     if (lacking.length === 0) this.#indexedRows = rows
     const wanted = new Set(lacking.flatMap(partitionsOf)).difference(
       this.#tooLarge.union(new Set(this.damagedPartitions())),

@@ -29,8 +29,9 @@ import type { Crc32, Disk, DiskFile } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
 import { createSlabs } from '../memory/arena.ts'
 import { createSharedCacheMemory, SharedCache, type SharedCacheMemory } from '../memory/shared-cache.ts'
-import { blockBytesWanted, type TableId } from './sstable.ts'
+import { blockBytesWanted, MetaWord, type TableId } from './sstable.ts'
 import { loadMeta, metaActors, readActorCount, readTableFoot, tableCorrupt } from './sstable-meta.ts'
+import { type JournaledTable, joinMetas, readPieces } from './table-journal.ts'
 
 /** Maximum number of tables per partition. Writers are stopped well before this limit. */
 export const runsMax = 32
@@ -199,21 +200,47 @@ export class TableView {
    * are in use
    */
   open(tableId: TableId, path: string): OpenTable {
-    const { disk, crc32 } = this.#options
-    const file = disk.openNow(path)
-    let memory: SlabArea | undefined
-    try {
+    const { crc32 } = this.#options
+    return this.#open(tableId, path, (file, allocate) => {
       const foot = readTableFoot(file, tableId, crc32)
       const actorCount = readActorCount(file, foot)
-      memory = this.#take(foot.metaBytes + 2 * actorCount)
-      const { slab, start } = memory
-      const u8 = this.#u8[slab]!
-      const i32 = this.#i32[slab]!
-      loadMeta(file, foot, u8, i32, start, crc32)
+      const meta = allocate(foot.metaBytes, actorCount)
+      loadMeta(file, foot, new Uint8Array(meta.buffer), new Int32Array(meta.buffer), meta.byteOffset, crc32)
+      if (meta[MetaWord.actors] !== actorCount) throw tableCorrupt(path, 'it changed between two reads')
+      return meta
+    })
+  }
+
+  /**
+   * Like `open`, for a growing table. If it is open at an earlier length, pass that as `before`, and
+   * only the rest of the journal is read.
+   */
+  openGrowing(table: JournaledTable, before?: { readonly meta: Int32Array; readonly journalBytes: number }): OpenTable {
+    const { disk, crc32 } = this.#options
+    const metas = readPieces(disk, table, before?.journalBytes ?? 0, crc32)
+    if (before !== undefined) metas.unshift(before.meta)
+    return this.#open(table.tableId, table.path, (_file, allocate) =>
+      joinMetas(metas, (bytes) => allocate(bytes, metas.at(-1)![MetaWord.actors]!)),
+    )
+  }
+
+  /** `load` calls `allocate` once, fills that memory with the meta, and returns it. */
+  #open(
+    tableId: TableId,
+    path: string,
+    load: (file: DiskFile, allocate: (metaBytes: number, actorCount: number) => Int32Array) => Int32Array,
+  ): OpenTable {
+    const file = this.#options.disk.openNow(path)
+    let memory: SlabArea | undefined
+    try {
+      const meta = load(file, (metaBytes, actorCount) => {
+        memory = this.#take(metaBytes + 2 * actorCount)
+        return this.#i32[memory.slab]!.subarray(memory.start / 4, (memory.start + metaBytes) / 4)
+      })
+      const { slab, start } = memory!
       const base = start >>> 2
-      const actors = metaActors(i32, base)
-      if (actors.length !== actorCount) throw tableCorrupt(path, 'it changed between two reads')
-      const indicesWord = this.#recordActors(actors, u8, start + foot.metaBytes)
+      const actors = metaActors(meta, 0)
+      const indicesWord = this.#recordActors(actors, this.#u8[slab]!, start + meta.byteLength)
       const slot = this.#takeSlot(path)
       const at = slot * slotWords
       this.#slots[at + SlotWord.handle] = file.handle
@@ -222,8 +249,7 @@ export class TableView {
       this.#slots[at + SlotWord.tableIdLow] = tableId.low
       this.#slots[at + SlotWord.actorIndices] = indicesWord
       this.#slots[at + SlotWord.opening] = ++this.#openings
-      const meta = i32.subarray(base, base + foot.metaBytes / 4)
-      return { tableId, file, slot, ...memory, meta, actors, reads: 0 }
+      return { tableId, file, slot, ...memory!, meta, actors, reads: 0 }
     } catch (error) {
       file.close()
       if (memory !== undefined) this.#give(memory)

@@ -122,6 +122,13 @@ class Run {
     this.command(CompareVerb.addChunk, [7, 0, 1, crc32(chunk.written, 0, chunk.length)], chunk.written)
     this.command(CompareVerb.ingest, [7])
     this.command(CompareVerb.discard, [7])
+    const { tables } = this.store
+    // Many keys begin a growing table, which gets its leaf index with the seal.
+    this.until(() => {
+      const growing = tables.snapshot.stats.find(({ isGrowing }) => isGrowing)
+      if (growing !== undefined) tables.growing.needsLeafIndex(growing.tableId)
+      return growing === undefined
+    })
   }
 
   makeStable(counter: number, horizonMs: number): void {

@@ -61,7 +61,7 @@ class Scene {
   pick(): ReturnType<CompactionScheduler['pick']> {
     this.nowMs += pickMs
     assert.ok(this.schedule.update(this.nowMs, diskState))
-    const scene = { rows: this.rows, stats: this.stats, damagedRanges: [], debt: 0 }
+    const scene = { rows: this.rows, stats: this.stats, reservedRanges: [], debt: 0 }
     return this.schedule.pick(scene, this.nowMs, this.nowMs, diskState)
   }
 

@@ -298,7 +298,7 @@ test('TableManifest: the key and bytes of table stats do not change', () => {
   assert.equal(
     toHex(bytes),
     hex(
-      '05 00 0100 0400 0300',
+      '06 00 0100 0400 0300',
       '010000000a00', // file bytes
       'ff0000000000', // dead bytes
       '00100000 20000000 10000000', // records, tombstones, retained
@@ -309,7 +309,7 @@ test('TableManifest: the key and bytes of table stats do not change', () => {
     ),
   )
   assert.deepEqual(decodeStats(statsKey(stats.tableId), bytes), stats)
-  for (const version of [4, 6]) {
+  for (const version of [5, 7]) {
     assert.equal(decodeStats(statsKey(stats.tableId), Uint8Array.of(version, ...bytes.subarray(1))), undefined)
   }
   assert.equal(isTableId(stats.tableId), true)
