@@ -160,7 +160,9 @@ export class GrowingFixture {
 
   read(key: string): Write[] {
     const read = entryOf(FrameKind.read, Buffer.from(key), noBytes, { flags: RequestFlag.repair })
-    const { body } = this.node.run(read).response!
+    const { error, response } = this.node.run(read)
+    assert.ifError(error)
+    const { body } = response!
     const actors = new ActorRegistry()
     const { versions } = decodeSet(body, 0, body.length, actors.indexOf) as VersionSet
     return versions.map(({ actor, counter, value }) => ({
