@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { copyWords, useNativeCopy } from '../../src/base/bytes.ts'
+import { copyBytes, copyWords, useNativeCopy } from '../../src/base/bytes.ts'
 import { nativeCopy } from '../../src/os/native-codecs.ts'
 import { fc } from '../support/property.ts'
 
@@ -18,6 +18,19 @@ test('copyWords() with the native copy does what `set` does, between any views',
       copyWords(source, from.at, target, to.at, words)
       expected.set(source.subarray(from.at, from.at + words), to.at)
       assert.deepEqual(target, expected)
+    }),
+  )
+})
+
+test('copyBytes() with the native copy does what `set` does, even if the ranges overlap', () => {
+  useNativeCopy(nativeCopy!)
+  fc.assert(
+    fc.property(fc.nat(200), fc.nat(200), fc.integer({ min: 65, max: 300 }), (from, to, bytes) => {
+      const expected = Uint8Array.from({ length: 500 }, (_, at) => at % 251)
+      const shared = new Uint8Array(new SharedArrayBuffer(503), 3)
+      shared.set(expected)
+      copyBytes(shared, from, shared, to, bytes)
+      assert.deepEqual(shared, expected.copyWithin(to, from, from + bytes))
     }),
   )
 })
