@@ -11,8 +11,10 @@ const releasedBytesMin = 16 * 1024
  * Frees the memory of a Buffer that is no longer used. Does nothing if the Buffer shares its memory
  * with others.
  */
-export function freeBuffer({ buffer, length }: Buffer): void {
-  if (buffer instanceof ArrayBuffer && buffer.byteLength === length && length >= releasedBytesMin) buffer.transfer(0)
+export function freeBuffer(bytes: Uint8Array): void {
+  if (bytes.length < releasedBytesMin) return
+  const { buffer, length } = bytes
+  if (buffer instanceof ArrayBuffer && buffer.byteLength === length) buffer.transfer(0)
 }
 
 /** Frees what a paused socket had read when it closed. A pending login may still refer to the socket. */

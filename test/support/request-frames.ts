@@ -9,12 +9,7 @@ import type { Clock } from '../../src/env.ts'
 import type { Callback } from '../../src/replication/requests.ts'
 import { bareMutation, type Mutation } from '../../src/versions/mutation.ts'
 import { encodeMutation } from '../../src/versions/mutation-codec.ts'
-import {
-  encodeRequestTail,
-  requestBytes,
-  type StepRequest,
-  writeRequest,
-} from '../../src/versions/strong/request-codec.ts'
+import { requestBytes, type StepRequest, writeRequest } from '../../src/versions/strong/request-codec.ts'
 
 type Numbers =
   | 'id'
@@ -59,9 +54,8 @@ export function mergeEntry(key: Uint8Array, record: Uint8Array, fields: EntryFie
 }
 
 export function encodeRequest(request: StepRequest): Uint8Array {
-  const tail = encodeRequestTail(request)
-  const bytes = new Uint8Array(requestBytes(request, tail))
-  writeRequest(bytes, 0, request, tail)
+  const bytes = new Uint8Array(requestBytes(request))
+  writeRequest(bytes, 0, request)
   return bytes
 }
 

@@ -38,7 +38,6 @@ import type { ScanPage, ScanParts, ScanRequest } from '../../replication/router/
 import { intentKeyOf } from '../../shard/reserved-keys.ts'
 import { bareMutation, type Condition, type Mutation, MutationKinds } from '../../versions/mutation.ts'
 import {
-  encodeRequestTail,
   requestBytes,
   type StepRequest,
   type StrongOperationResult,
@@ -87,9 +86,8 @@ class StrongRequest extends ClientRequest<unknown> {
   send(bucket: ResolvedBucket, request: StepRequest, options: TransactRequestOptions, done: Callback<never>): void {
     const { clock } = this.parts
     const { operations } = request
-    const tail = encodeRequestTail(request)
-    const frame = this.frame.create(FrameKind.apply, bucket.id, operations[0]!.key, requestBytes(request, tail))
-    writeRequest(frame.u8, frame.bodyStart, request, tail)
+    const frame = this.frame.create(FrameKind.apply, bucket.id, operations[0]!.key, requestBytes(request))
+    writeRequest(frame.u8, frame.bodyStart, request)
     let expiries: number[] | undefined
     this.#withValue = none
     this.#conditions = undefined

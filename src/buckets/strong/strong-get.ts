@@ -23,8 +23,8 @@ const request = { writer: undefined, operations: [{ key: noBytes, mutation: bare
 
 /** Changes a `read` request that owns its buffer into an `apply` request. */
 export function toStrongGet(frame: RequestFrame): RequestFrame {
-  frame.resizeBody(requestBytes(request, noBytes))
-  writeRequest(frame.u8, frame.bodyStart, request, noBytes)
+  frame.resizeBody(requestBytes(request))
+  writeRequest(frame.u8, frame.bodyStart, request)
   frame.kind = FrameKind.apply
   frame.flags = frame.level = frame.term = frame.allowance = 0
   return frame

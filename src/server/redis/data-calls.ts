@@ -18,6 +18,7 @@
 
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { Limits, RedisLimits } from '../../config.ts'
+import { freeBuffer } from '../../os/free-memory.ts'
 import { settled } from '../../os/settled.ts'
 import { bytesOf, textOf } from '../../redis/binary-text.ts'
 import type { DataCommand } from '../../redis/command.ts'
@@ -257,6 +258,8 @@ function write(client: RedisClient, bucket: ResolvedBucket, run: DataRun, isHeav
   client.server.services.router.runCommandSequence(bucket, request, (error, output) =>
     done(output === undefined ? refusalOf(error) : repliesIn(output)),
   )
+  // The router has copied it.
+  freeBuffer(value)
 }
 
 /**

@@ -20,12 +20,12 @@
  */
 import { AsciiStringCache } from '../../base/ascii-string-cache.ts'
 import { pooledCopyOf } from '../../base/byte-pool.ts'
-import { ByteReader, ByteWriter, noBytes, pad4, putU32, putU64, u32At, u64At } from '../../base/bytes.ts'
+import { ByteReader, ByteWriter, pad4, putU32, putU64, u32At, u64At } from '../../base/bytes.ts'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { BucketLimits, Limits } from '../../config.ts'
 import { type Ballot, ballotBytes, readBallot, writeBallot } from '../ballot.ts'
 import { type Content, type Mutation, MutationKinds } from '../mutation.ts'
-import { decodeMutation, encodeMutation, mutationBytes, writeMutation } from '../mutation-codec.ts'
+import { decodeMutation, mutationBytes, writeMutation } from '../mutation-codec.ts'
 import { metadataHeadBytes } from '../version-set.ts'
 import { decodeKeyMetadata, encodeKeyMetadata, type KeyMetadata, timeMsMax } from './key-metadata.ts'
 import type { SlotLock } from './slot-locks.ts'
@@ -117,24 +117,18 @@ export function keysOfRequest({ writer: by, operations }: StepRequest): Uint8Arr
   return keys
 }
 
-/** Returns the parts of a request after its first mutation. Empty for most requests. */
-export function encodeRequestTail({ writer: by, slotLock, operations }: StepRequest): Uint8Array {
-  if (slotLock !== undefined) writer.u64(slotLock.id)
-  if (by?.recordKey !== undefined) writer.bytes(by.recordKey)
-  for (let index = 1; index < operations.length; index++) {
-    writer.bytes(operations[index]!.key)
-    writer.bytes(encodeMutation(operations[index]!.mutation))
-  }
-  return writer.length === 0 ? noBytes : finish()
-}
-
-/** Returns the size of a request with this tail. */
-export function requestBytes({ operations }: StepRequest, tail: Uint8Array): number {
-  return RequestAt.mutation + mutationBytes(operations[0]!.mutation) + tail.length
+/** Returns the size of an encoded request. */
+export function requestBytes({ writer: by, slotLock, operations }: StepRequest): number {
+  let bytes = RequestAt.mutation + mutationBytes(operations[0]!.mutation)
+  if (slotLock !== undefined) bytes += 8
+  if (by?.recordKey !== undefined) bytes += 4 + by.recordKey.length
+  for (let index = 1; index < operations.length; index++)
+    bytes += 8 + operations[index]!.key.length + mutationBytes(operations[index]!.mutation)
+  return bytes
 }
 
 /** Writes the `requestBytes` of a request at `at`. */
-export function writeRequest(into: Uint8Array, at: number, request: StepRequest, tail: Uint8Array): void {
+export function writeRequest(into: Uint8Array, at: number, request: StepRequest): void {
   const { writer: by, slotLock, operations } = request
   const { mutation } = operations[0]!
   const writerFlags =
@@ -149,7 +143,27 @@ export function writeRequest(into: Uint8Array, at: number, request: StepRequest,
   putU64(into, at + RequestAt.openFrom, by?.openFrom ?? 0)
   putU64(into, at + RequestAt.timeMs, by?.timeMs ?? 0)
   writeMutation(into, at + RequestAt.mutation, mutation)
-  if (tail.length > 0) into.set(tail, at + RequestAt.mutation + bytes)
+  let next = at + RequestAt.mutation + bytes
+  if (slotLock !== undefined) {
+    putU64(into, next, slotLock.id)
+    next += 8
+  }
+  if (by?.recordKey !== undefined) next = writeKey(into, next, by.recordKey)
+  for (let index = 1; index < operations.length; index++) {
+    const operation = operations[index]!
+    const length = mutationBytes(operation.mutation)
+    next = writeKey(into, next, operation.key)
+    putU32(into, next, length)
+    writeMutation(into, next + 4, operation.mutation)
+    next += 4 + length
+  }
+}
+
+/** Writes the length and the bytes of a key, and returns their end. */
+function writeKey(into: Uint8Array, at: number, key: Uint8Array): number {
+  putU32(into, at, key.length)
+  into.set(key, at + 4)
+  return at + 4 + key.length
 }
 
 /** Returns where the next part of a combined write begins, after the one at `at`. */

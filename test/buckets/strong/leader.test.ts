@@ -16,7 +16,7 @@ import { Routes } from '../../../src/replication/replica/routes.ts'
 import type { Routing } from '../../../src/replication/replica/routing.ts'
 import type { ResolvedBucket } from '../../../src/replication/requests.ts'
 import { bareMutation } from '../../../src/versions/mutation.ts'
-import { encodeRequestTail, requestBytes, writeRequest } from '../../../src/versions/strong/request-codec.ts'
+import { requestBytes, writeRequest } from '../../../src/versions/strong/request-codec.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { usedArrayBufferBytes } from '../../support/array-buffers.ts'
 import { bucketOf } from '../../support/bucket.ts'
@@ -89,9 +89,8 @@ function leaderFixture() {
     const key = bytesOf(name)
     const checks = others.map((other) => ({ key: bytesOf(other), mutation: bareMutation('check') }))
     const request = { writer: undefined, operations: [{ key, mutation: bareMutation('put', value) }, ...checks] }
-    const tail = encodeRequestTail(request)
-    const entry = new RequestFrame().create(FrameKind.apply, bucket.id, key, requestBytes(request, tail))
-    writeRequest(entry.u8, entry.bodyStart, request, tail)
+    const entry = new RequestFrame().create(FrameKind.apply, bucket.id, key, requestBytes(request))
+    writeRequest(entry.u8, entry.bodyStart, request)
     entry.deadline = parts.clock!.monotonicMs() + 1000
     leader.submit(entry, handler, 0)
   }

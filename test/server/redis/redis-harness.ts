@@ -72,7 +72,10 @@ export class RedisHarness implements AsyncDisposable {
           return { value: content.value } as WriteResponse
         })
       },
-      runCommandSequence: (_bucket, { value }, done) => this.#write(done, () => this.#run(value)),
+      runCommandSequence: (_bucket, { value }, done) => {
+        const copy = value.slice()
+        this.#write(done, () => this.#run(copy))
+      },
     }
     const clock = {
       monotonicMs: () => (performance.now() + this.offsetMs) as MonotonicMs,
