@@ -4,6 +4,7 @@
  * assembled in a private buffer.
  */
 import { assert } from './assert.ts'
+import { type PooledBuffer, returnBuffer, takeBuffer } from './buffer-pool.ts'
 import { copyBytes } from './bytes.ts'
 import {
   FrameKind,
@@ -37,7 +38,7 @@ export type RingHandler = (u8: Uint8Array, i32: Int32Array, start: number, bytes
 /** A handler returns this to stop `drain`. The remaining messages wait for the next call. */
 export const stopDrain: unique symbol = Symbol('stopDrain')
 
-/** The reading side of a ring buffer. Allocates only for messages larger than a frame. */
+/** The reading side of a ring buffer. */
 export class RingConsumer {
   readonly #header: Int32Array
   readonly #u8: Uint8Array
@@ -50,9 +51,8 @@ export class RingConsumer {
   #released = 0
   #isDraining = false
   #isStopped = false
-  /** Buffer for large messages. It is reused unless it is larger than the ring buffer. */
-  #messageU8: Uint8Array | undefined = undefined
-  #messageI32: Int32Array | undefined = undefined
+  /** Holds the large message that is arriving. */
+  #message: PooledBuffer | undefined = undefined
   #messageBytes = 0
   /** Bytes received of the current large message, or -1 if there is none. */
   #messageReceived = -1
@@ -69,7 +69,7 @@ export class RingConsumer {
 
   /** Size of the buffer for large messages. */
   get messageBufferBytes(): number {
-    return this.#messageU8 === undefined ? 0 : this.#messageU8.length
+    return this.#message?.u8.length ?? 0
   }
 
   /**
@@ -190,14 +190,10 @@ export class RingConsumer {
     const total = this.#i32[start >> 2]!
     assert(total > 0 && total <= this.#messageBytesMax, 'A ring buffer is corrupt: a message is larger than the limit')
     assert(bytes - firstPrefixBytes <= total, 'A ring buffer is corrupt: a piece is longer than its message')
-    if (this.#messageU8 === undefined || this.#messageU8.length < total) {
-      const buffer = new ArrayBuffer(Math.max(pad8(total), this.#capacityBytes))
-      this.#messageU8 = new Uint8Array(buffer)
-      this.#messageI32 = new Int32Array(buffer)
-    }
+    this.#message = takeBuffer(total)
     this.#messageBytes = total
     this.#messageReceived = bytes - firstPrefixBytes
-    copyBytes(this.#u8, start + firstPrefixBytes, this.#messageU8, 0, bytes - firstPrefixBytes)
+    copyBytes(this.#u8, start + firstPrefixBytes, this.#message.u8, 0, bytes - firstPrefixBytes)
   }
 
   #continueMessage(kind: number, start: number, bytes: number): void {
@@ -207,18 +203,15 @@ export class RingConsumer {
       bytes > 0 && bytes <= this.#messageBytes - this.#messageReceived,
       'A ring buffer is corrupt: a piece is longer than its message',
     )
-    copyBytes(this.#u8, start, this.#messageU8!, this.#messageReceived, bytes)
+    copyBytes(this.#u8, start, this.#message!.u8, this.#messageReceived, bytes)
     this.#messageReceived += bytes
   }
 
   #finishMessage(handler: RingHandler): void {
-    const u8 = this.#messageU8!
-    const i32 = this.#messageI32!
+    const message = this.#message!
+    this.#message = undefined
     this.#messageReceived = -1
-    if (u8.length > this.#capacityBytes) {
-      this.#messageU8 = undefined
-      this.#messageI32 = undefined
-    }
-    this.#isStopped = handler(u8, i32, 0, this.#messageBytes) === stopDrain
+    this.#isStopped = handler(message.u8, message.i32, 0, this.#messageBytes) === stopDrain
+    returnBuffer(message)
   }
 }

@@ -14,13 +14,15 @@
  * that an empty queue accepts one chunk of any size.
  */
 import { assert } from './assert.ts'
+import { type PooledBuffer, returnBuffer, takeBuffer } from './buffer-pool.ts'
 import { pad8 } from './ring-buffer.ts'
 
 const headerBytes = 8
 
 type Chunk = {
-  readonly u8: Uint8Array
-  readonly i32: Int32Array
+  readonly buffer: PooledBuffer
+  /** The usable part of the buffer. */
+  readonly bytes: number
   /** End of the committed messages. */
   end: number
   /** Start of the oldest message. */
@@ -33,10 +35,6 @@ export class RingOutbox {
   readonly #bytesMax: number
   #chunks: Chunk[] = []
   #bytesQueued = 0
-  /**
-   * An empty chunk of the usual size, kept so that a queue that fills and drains allocates nothing.
-   */
-  #spare: Chunk | undefined = undefined
   #openChunk: Chunk | undefined = undefined
   #openBytes = 0
 
@@ -65,71 +63,67 @@ export class RingOutbox {
     if (this.#bytesMax === 0) return -1
     const need = headerBytes + pad8(bytes)
     const last = this.#chunks.at(-1)
-    if (last !== undefined && last.u8.length - last.end >= need) {
+    if (last !== undefined && last.bytes - last.end >= need) {
       this.#openChunk = last
       this.#openBytes = bytes
       return last.end + headerBytes
     }
     const chunkBytes = Math.max(this.#chunkBytes, need)
     if (this.#chunks.length > 0 && this.#bytesQueued + chunkBytes > this.#bytesMax) return -1
-    let chunk = chunkBytes === this.#chunkBytes ? this.#spare : undefined
-    if (chunk === undefined) {
-      const buffer = new ArrayBuffer(chunkBytes)
-      chunk = { u8: new Uint8Array(buffer), i32: new Int32Array(buffer), end: 0, at: 0 }
-    }
-    this.#openChunk = chunk
+    this.#openChunk = { buffer: takeBuffer(chunkBytes), bytes: chunkBytes, end: 0, at: 0 }
     this.#openBytes = bytes
     return headerBytes
   }
 
   /** The chunk of the open reservation. */
-  get open(): Chunk {
+  get open(): PooledBuffer {
     assert(this.#openChunk !== undefined, 'The outbox has no reservation')
-    return this.#openChunk
+    return this.#openChunk.buffer
   }
 
   /** Queues the first `bytes` of the reserved message. */
   commit(bytes: number): void {
-    const chunk = this.open
+    const chunk = this.#openChunk
+    assert(chunk !== undefined, 'The outbox has no reservation')
     assert(bytes >= 0 && bytes <= this.#openBytes, 'RingOutbox.commit() must not exceed the reservation')
     if (this.#chunks.at(-1) !== chunk) {
       this.#chunks.push(chunk)
-      this.#bytesQueued += chunk.u8.length
-      if (chunk === this.#spare) this.#spare = undefined
+      this.#bytesQueued += chunk.bytes
     }
-    chunk.i32[chunk.end >> 2] = bytes
-    chunk.i32[(chunk.end >> 2) + 1] = 0
+    chunk.buffer.i32[chunk.end >> 2] = bytes
+    chunk.buffer.i32[(chunk.end >> 2) + 1] = 0
     chunk.end += headerBytes + pad8(bytes)
     this.#openChunk = undefined
   }
 
   /** Length of the oldest message. All `head` members need a queue that is not empty. */
   get headBytes(): number {
-    const chunk = this.head
-    return chunk.i32[chunk.at >> 2]!
+    const chunk = this.#headChunk
+    return chunk.buffer.i32[chunk.at >> 2]!
   }
 
   /** Start of the oldest message in `head`, a multiple of 8. */
   get headStart(): number {
-    return this.head.at + headerBytes
+    return this.#headChunk.at + headerBytes
   }
 
   /** Removes the oldest message, whose memory may be reused at once. Drops an open reservation. */
   removeHead(): void {
-    const chunk = this.head
+    const chunk = this.#headChunk
     this.#openChunk = undefined
-    chunk.at += headerBytes + pad8(chunk.i32[chunk.at >> 2]!)
+    chunk.at += headerBytes + pad8(chunk.buffer.i32[chunk.at >> 2]!)
     if (chunk.at < chunk.end) return
     this.#chunks.shift()
-    this.#bytesQueued -= chunk.u8.length
-    if (chunk.u8.length !== this.#chunkBytes) return
-    chunk.at = 0
-    chunk.end = 0
-    this.#spare = chunk
+    this.#bytesQueued -= chunk.bytes
+    returnBuffer(chunk.buffer)
   }
 
   /** The chunk of the oldest message. */
-  get head(): Chunk {
+  get head(): PooledBuffer {
+    return this.#headChunk.buffer
+  }
+
+  get #headChunk(): Chunk {
     const chunk = this.#chunks[0]
     assert(chunk !== undefined, 'The outbox is empty')
     return chunk

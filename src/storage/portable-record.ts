@@ -10,6 +10,7 @@
  * The functions here convert any version set. record-cursor.ts converts the single-version record without
  * allocating. The decoders never throw, because a peer's bytes are not trusted.
  */
+import { returnBuffer, takeBuffer } from '../base/buffer-pool.ts'
 import { pooledBytes, pooledCopyOf } from '../base/byte-pool.ts'
 import { noBytes, pad4, u16At, u32At } from '../base/bytes.ts'
 import { Limits } from '../config.ts'
@@ -48,9 +49,6 @@ export type RecordFault = 'version' | 'length' | 'order' | 'form' | 'actor'
 const printable = /^[ -~]+$/
 
 const wordsOf = (bytes: Uint8Array): Int32Array => new Int32Array(bytes.buffer, bytes.byteOffset, bytes.length >>> 2)
-
-const scratch = new Uint8Array(16 * 1024)
-const scratchWords = wordsOf(scratch)
 
 /** Returns the portable record of a version set, in pooled memory. */
 export function encodeSet(set: VersionSet, actors: ActorTable): Uint8Array {
@@ -126,11 +124,13 @@ function hasLength(u8: Uint8Array, recordBytes: number): boolean {
 /** Whether a record is the one that `encodeSet` writes for a set. Unused bits could differ. */
 function isEncodingOf(set: VersionSet, record: Int32Array, recordBytes: number): boolean {
   if (recordBytesOf(set, 0) !== recordBytes) return false
-  const u8 = recordBytes <= scratch.length ? scratch : new Uint8Array(recordBytes)
-  const i32 = u8 === scratch ? scratchWords : wordsOf(u8)
-  encodeRecord(u8, i32, 0, portableRecordVersion, 0, noBytes, 0, 0, set)
-  for (let word = 0; word < recordBytes >>> 2; word++) if (i32[word] !== record[word]) return false
-  return true
+  const encoded = takeBuffer(recordBytes)
+  encodeRecord(encoded.u8, encoded.i32, 0, portableRecordVersion, 0, noBytes, 0, 0, set)
+  const words = recordBytes >>> 2
+  let word = 0
+  while (word < words && encoded.i32[word] === record[word]) word++
+  returnBuffer(encoded)
+  return word === words
 }
 
 /** Returns which invariant of versions/version-set.ts a decoded set breaks, if any. */

@@ -20,6 +20,7 @@
  */
 
 import { assert } from '../base/assert.ts'
+import { type PooledBuffer, returnBuffer, takeBuffer } from '../base/buffer-pool.ts'
 import type { ByteBudget } from '../base/byte-budget.ts'
 import { putU32, u32At } from '../base/bytes.ts'
 import { crc32 } from '../os/native-codecs.ts'
@@ -79,8 +80,11 @@ export class FrameDecoder {
   /** Maximum payload length. */
   payloadBytesMax: number
   readonly #budget: ByteBudget
-  /** A partly received frame, and the number of bytes received. */
-  #buffered: Uint8Array = new Uint8Array(frameHeaderBytes)
+  readonly #header = new Uint8Array(frameHeaderBytes)
+  /** Holds a partly received frame once its length is known. */
+  #frame: PooledBuffer | undefined = undefined
+  /** The header or the frame that is arriving, and the number of bytes received. */
+  #buffered: Uint8Array = this.#header
   #heldBytes = 0
   #reservedBytes = 0
   #isEnded = false
@@ -137,7 +141,8 @@ export class FrameDecoder {
   #hold(bytes: number): FrameFault | undefined {
     if (!this.#budget.tryReserve(bytes, 0)) return 'memory'
     this.#reservedBytes += bytes
-    const buffered = new Uint8Array(bytes)
+    this.#frame = takeBuffer(bytes)
+    const buffered = this.#frame.u8.subarray(0, bytes)
     buffered.set(this.#buffered.subarray(0, this.#heldBytes))
     this.#buffered = buffered
     return undefined
@@ -159,14 +164,18 @@ export class FrameDecoder {
       if (bytes > frameHeaderBytes) return this.#hold(bytes)
     }
     const buffered = this.#buffered
+    const frame = this.#frame
     this.#forget()
-    return frameFault(buffered, 0, buffered.length, take)
+    const fault = frameFault(buffered, 0, buffered.length, take)
+    if (frame !== undefined) returnBuffer(frame)
+    return fault
   }
 
   #forget(): void {
     this.#budget.release(this.#reservedBytes)
     this.#reservedBytes = 0
-    this.#buffered = new Uint8Array(frameHeaderBytes)
+    this.#frame = undefined
+    this.#buffered = this.#header
     this.#heldBytes = 0
   }
 }

@@ -4,8 +4,9 @@
  * more memory than the bytes that it sends.
  */
 
+import { type PooledBuffer, returnBuffer, takeBuffer } from '../base/buffer-pool.ts'
 import type { ByteBudget } from '../base/byte-budget.ts'
-import { copyOf, u32At } from '../base/bytes.ts'
+import { copyBytes, u32At } from '../base/bytes.ts'
 import type { FrameFault } from './frame.ts'
 
 export const pieceBytesMin = 4096
@@ -16,7 +17,7 @@ export const continuationBit = 0x8000_0000
 export class MessageReader {
   readonly #messageBytesMax: number
   readonly #budget: ByteBudget
-  #pieces: Uint8Array[] = []
+  #pieces: { readonly buffer: PooledBuffer; readonly bytes: number }[] = []
   #piecesBytes = 0
   #isEnded = false
 
@@ -31,7 +32,7 @@ export class MessageReader {
     this.#forget()
   }
 
-  /** Delivers the messages that end within a payload, in order. They may be views of `bytes`. */
+  /** Delivers the messages that end within a payload, in order. Each is valid only during its call. */
   read(bytes: Uint8Array, start: number, end: number, deliver: (message: Uint8Array) => void): FrameFault | undefined {
     let at = start
     while (at < end && !this.#isEnded) {
@@ -48,7 +49,7 @@ export class MessageReader {
         if (continues && length < pieceBytesMin) return 'content'
         const fault = this.#keep(entry)
         if (fault !== undefined) return fault
-        if (!continues) deliver(this.#joined())
+        if (!continues) this.#deliverPieces(deliver)
       }
     }
     return undefined
@@ -57,24 +58,28 @@ export class MessageReader {
   #keep(piece: Uint8Array): FrameFault | undefined {
     if (this.#piecesBytes + piece.length > this.#messageBytesMax) return 'length'
     if (!this.#budget.tryReserve(piece.length, this.#piecesBytes)) return 'memory'
-    this.#pieces.push(copyOf(piece))
+    const buffer = takeBuffer(piece.length)
+    buffer.u8.set(piece)
+    this.#pieces.push({ buffer, bytes: piece.length })
     this.#piecesBytes += piece.length
     return undefined
   }
 
-  #joined(): Uint8Array {
-    const message = new Uint8Array(this.#piecesBytes)
-    let at = 0
-    for (const piece of this.#pieces) {
-      message.set(piece, at)
-      at += piece.length
+  #deliverPieces(deliver: (message: Uint8Array) => void): void {
+    const message = takeBuffer(this.#piecesBytes)
+    let end = 0
+    for (const { buffer, bytes } of this.#pieces) {
+      copyBytes(buffer.u8, 0, message.u8, end, bytes)
+      end += bytes
     }
     this.#forget()
-    return message
+    deliver(message.u8.subarray(0, end))
+    returnBuffer(message)
   }
 
   #forget(): void {
     this.#budget.release(this.#piecesBytes)
+    for (const { buffer } of this.#pieces) returnBuffer(buffer)
     this.#pieces = []
     this.#piecesBytes = 0
   }

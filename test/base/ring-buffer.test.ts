@@ -256,6 +256,19 @@ test('RingConsumer neither loses nor repeats a message when the handler throws',
   assert.equal(consumer.drain(handler, 100), 0)
 })
 
+test('large messages reuse the buffers of the outbox and of the consumer', () => {
+  const { producer, consumer } = pairOf(4096)
+  const message = new Uint8Array(100_000)
+  const buffers = new Set<ArrayBufferLike>()
+  for (let count = 0; count < 20; count++) {
+    assert.ok(sendCopy(producer, message, 0, message.length))
+    buffers.add(producer.u8.buffer)
+    do producer.publish()
+    while (consumer.drain((u8) => buffers.add(u8.buffer), 100) === 0)
+  }
+  assert.ok(buffers.size <= 4, `${buffers.size} buffers`)
+})
+
 test('RingConsumer releases the buffer of a large message after delivery', () => {
   const { producer, consumer } = pairOf(1024)
   const sizes: number[] = []

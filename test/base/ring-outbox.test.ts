@@ -8,6 +8,8 @@ import { fc } from '../support/property.ts'
 function put(outbox: RingOutbox, bytes: Uint8Array): boolean {
   const start = outbox.reserve(bytes.length)
   if (start < 0) return false
+  // The padding of a message is whatever the pooled buffer held.
+  outbox.open.u8.fill(0, start)
   outbox.open.u8.set(bytes, start)
   outbox.commit(bytes.length)
   return true

@@ -22,6 +22,7 @@
  *
  *   0 u8 channel   1 u32 run   5 u64 position   13 body
  */
+import { returnBuffer, takeBuffer } from '../../base/buffer-pool.ts'
 import { pooledBytes } from '../../base/byte-pool.ts'
 import { putU32, putU64 } from '../../base/bytes.ts'
 import type { Network, Priority } from '../../env.ts'
@@ -61,8 +62,6 @@ export const Channel = {
 } as const
 /** Offset of the body in a data message. */
 export const dataBodyStart = 13
-/** Holds a data message until the network has copied it. A full batch fits. */
-const scratch = new Uint8Array(320 * 1024)
 /** Maximum number of non-members whose addresses are remembered for responses. */
 const nonMembersMax = 64
 
@@ -114,8 +113,10 @@ export class PeerNetwork {
     if (channel !== Channel.data) return network.send(address, framed(channel, bytes), priority)
     const { run, position } = progress()
     const length = dataBodyStart + bytes.length
-    const into = length <= scratch.length ? scratch.subarray(0, length) : undefined
-    return network.send(address, dataMessage(run, position, bytes, into), priority)
+    const buffer = takeBuffer(length)
+    const isSent = network.send(address, dataMessage(run, position, bytes, buffer.u8.subarray(0, length)), priority)
+    returnBuffer(buffer)
+    return isSent
   }
 
   addressOf(nodeId: string): string | undefined {
