@@ -25,6 +25,7 @@
  *     keepHint   store a hint                 its value (hint-record.ts)    empty
  *     dropHint   remove a hint                empty                         empty
  *     list       list keys with this prefix   shard/list-codec.ts           page
+ *     load       store new keys as tables     bulk/load-codec.ts            outcome, or empty
  *
  * A record is a portable record (storage/portable-record.ts). A digest is u32 low, u32 high, and
  * the u32 epoch in which it was read. If a router sends a read with `inTerm`, the u64 term of its
@@ -95,7 +96,7 @@ export const RequestFlag = {
   durable: 1 << 14,
   /** Apply, step: the leader has read the keys from a majority. */
   prepared: 1 << 15,
-  /** Apply: the request may change a key. */
+  /** Apply, load: the request may change a key. */
   changes: 1 << 16,
 } as const
 /** The flags that a peer may set. */
@@ -380,6 +381,13 @@ export class RequestFrame extends Frame {
   /** Changes the size of the body of a request that owns its buffer. The caller fills it. */
   resizeBody(bodyBytes: number): this {
     return this.allocate(this.bodyStart + pad4(bodyBytes), this.bodyStart).#setBodyBytes(bodyBytes)
+  }
+
+  /** Keeps only the beginning of the body of a request that owns its buffer. */
+  truncateBody(bodyBytes: number): this {
+    this.i32[6] = bodyBytes
+    this.u8.fill(0, this.bodyStart + bodyBytes, this.bytes)
+    return this
   }
 
   #setBodyBytes(bodyBytes: number): this {

@@ -116,6 +116,8 @@ export class Coordinator implements Service {
     // Most requests would start at once in either queue, so their route need not be looked up.
     const isPlain = frame.bytes <= smallFrameBytesMax && this.waitingCount === 0
     if (isPlain && hasCapacity(this.parts.budget, frame.bytes, Share.far)) return service.submit(frame, handler, token)
+    // Loads have their own limits. In a queue, they would fill the window for the writes of other clients.
+    if (frame.kind === FrameKind.load) return service.submit(frame, handler, token)
     // Both are bit masks of replicas: those that a write goes to, and those in this site.
     const { writers, near } = this.parts.routes.of(frame.partition, coordinator.scopeOf(frame.level))
     const queue = (writers & ~near) === 0 ? this.#near : this.#far

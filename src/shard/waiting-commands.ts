@@ -5,7 +5,8 @@
  * later commands wait behind it, so that none overtakes it.
  *
  * A command on a **cold** key needs a table block that is slow to read. Only later commands on keys
- * with the same hash wait behind it. This keeps commands on one key in order.
+ * with the same hash wait behind it. This keeps commands on one key in order. A key is also cold
+ * while a load writes it into a table (storage/partitions/shard-load.ts).
  *
  * On a single node, a strong request also waits while a script has locked its **slot**, the group
  * of keys that hash to the same number.
@@ -48,11 +49,12 @@ type ColdKey = {
   readonly blockBytes: number
   readonly commands: WaitingCommand[]
   readonly loaded: LoadedBlock[]
+  awaited: 'block' | 'load'
 }
 
 /** How the shard continues with commands that have waited. */
 export type Continuation = {
-  /** Applies a command. It can call `park` or `waitForBlock` again. */
+  /** Applies a command. It can call `park` or `waitFor` again. */
   readonly apply: (command: WaitingCommand) => void
   /** Called after commands on a cold key were applied, outside an iteration. */
   readonly resumed: () => void
@@ -75,6 +77,7 @@ export class WaitingCommands {
    * same key are newer than these.
    */
   readonly #cold = new Map<number, ColdKey>()
+  readonly #behindLoad: ColdKey[] = []
   #coldCommands = 0
   #coldBytes = 0
   /** The key whose commands are being resumed, and whether the current one needs another block. */
@@ -155,18 +158,25 @@ export class WaitingCommands {
     return true
   }
 
-  /** Keeps a command until the table block that its search has just requested is read. */
-  waitForBlock(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
+  /** Keeps a command until the table block that its search has just requested is read, or a load has ended. */
+  waitFor(awaited: ColdKey['awaited'], thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     // A resumed command is still first in the queue of its key. `#resume` loads the block.
     if (this.#resuming !== undefined) {
+      this.#resuming.awaited = awaited
       this.#mustLoadMore = true
       return
     }
     const hash = i32[(start >>> 2) + hashWord]!
-    const cold: ColdKey = { hash, blockBytes: this.#store.tables.finder.wanted.bytes, commands: [], loaded: [] }
+    const blockBytes = awaited === 'block' ? this.#store.tables.finder.wanted.bytes : 0
+    const cold: ColdKey = { hash, blockBytes, commands: [], loaded: [], awaited }
     this.#cold.set(hash, cold)
     this.#join(cold, copyOfFrame(thread, u8, start, this.frameBytes))
     this.#load(cold)
+  }
+
+  /** Tries the commands again that wait for a load. */
+  tick(): void {
+    for (const cold of this.#behindLoad.splice(0)) this.#resume(cold)
   }
 
   #join(cold: ColdKey, command: WaitingCommand): void {
@@ -178,14 +188,15 @@ export class WaitingCommands {
   }
 
   #load(cold: ColdKey): void {
-    this.#store.tables.finder.load((loaded) => this.#resume(cold, loaded))
+    if (cold.awaited === 'load') this.#behindLoad.push(cold)
+    else this.#store.tables.finder.load((loaded) => this.#resume(cold, loaded))
   }
 
   /**
    * Resumes the commands of a key after a block was read, until one of them needs another block.
    */
-  #resume(cold: ColdKey, loaded: LoadedBlock): void {
-    cold.loaded.push(loaded)
+  #resume(cold: ColdKey, loaded?: LoadedBlock): void {
+    if (loaded !== undefined) cold.loaded.push(loaded)
     this.#resuming = cold
     this.#mustLoadMore = false
     const parkedBefore = this.#parked.length

@@ -129,7 +129,7 @@ const whole = batchOf(...golden.map(([frame]) => frame))
 
 test('Batch: every kind of frame between nodes has a fixed encoding', () => {
   for (const [frame, bytes] of golden) assert.equal(toHex(bytesOfFrame(frame)), hex(bytes))
-  assert.equal(toHex(whole), hex('08000000 08000000 0000000000010000 11000000', ...golden.map(([, bytes]) => bytes)))
+  assert.equal(toHex(whole), hex('09000000 08000000 0000000000010000 11000000', ...golden.map(([, bytes]) => bytes)))
   const flags = (names: string) => Object.fromEntries(names.split(' ').map((name, bit) => [name, 1 << bit]))
   assert.partialDeepStrictEqual(ResponseFlag, flags('durable hadValue resyncing same conflict response mayHaveApplied'))
 })

@@ -17,7 +17,10 @@ export function availableCoordinator(parts: CoordinatorParts): BucketCoordinator
   const reads = new AvailableReads(parts, 'forClients')
   const writes = new Writes(parts, new AvailableReads(parts, 'beforeWrites'), new Replications(parts))
   return {
-    serviceOf: (frame) => (frame.isPlainRead ? reads : frame.kind === FrameKind.write ? writes : undefined),
+    serviceOf(frame) {
+      if (frame.isPlainRead) return reads
+      return frame.kind === FrameKind.write ? writes : frame.kind === FrameKind.load ? parts.loads : undefined
+    },
     scopeOf: scopeOfLevelCode,
   }
 }

@@ -102,6 +102,8 @@ export function withoutBucket({ buckets, nextBucketId }: BucketSet, name: string
 export type BucketInForce = TopologyBucket & {
   readonly id: BucketId
   readonly valueBytesMax: number
+  /** The bucket's own setting, if it has one. */
+  readonly ownValueBytesMax?: number
   /** The cluster's setting, which limits `r` and `w`. Only the routing knows a key's replicas. */
   readonly replicationFactor: number
 }
@@ -117,14 +119,16 @@ export function bucketInForce(
     replicationFactor,
     id: bucketIdOf(bucket.id),
     valueBytesMax: Math.min(bucket.valueBytesMax ?? serverBytesMax, serverBytesMax),
+    ...(bucket.valueBytesMax === undefined ? {} : { ownValueBytesMax: bucket.valueBytesMax }),
   }
 }
 
 /** Returns whether a request for these properties would leave a bucket as it is. */
 export function hasProperties(
-  { replicationFactor, ...bucket }: BucketInForce,
+  { replicationFactor, ownValueBytesMax, ...inForce }: BucketInForce,
   properties: RequestedBucketProperties,
 ): boolean {
+  const bucket = properties.valueBytesMax === null ? { ...inForce, valueBytesMax: ownValueBytesMax } : inForce
   const after = withBucket(
     { buckets: [bucket], nextBucketId: bucket.id + 1, replicationFactor },
     bucket.name,

@@ -1,11 +1,10 @@
 /** Splits a page that a transfer has received (transfers.ts) into one chunk for each partition. */
+
 import { partitionOfKey } from '../../cluster/slots.ts'
 import type { Crc32 } from '../../env.ts'
 import { EntryReader } from '../../storage/page-entries.ts'
 import type { StoredPage } from '../replica/local-shards.ts'
-
-/** Entries of one partition (storage/page-entries.ts), with their CRC-32. */
-export type PageChunk = { readonly partition: number; readonly entries: Uint8Array; readonly checksum: number }
+import type { PageChunk } from '../replica/shard-ingest.ts'
 
 /**
  * Returns the chunks of the partitions that have keys in a page, or undefined if the page is

@@ -25,6 +25,8 @@ export type RouterServices = ResponseBuilderOptions & {
    * Runs requests on the local shards (single node), or sends them to the coordinator (cluster).
    */
   readonly service: Service
+  /** Runs loads on a single node, which has no coordinator. */
+  readonly loads?: Service
   /** Durability for buckets that set none. */
   readonly durability: Durability
   /** Called for each degraded response. A page of a list is one read. */

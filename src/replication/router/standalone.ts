@@ -4,7 +4,9 @@
 
 import { defaultSiteName } from '../../cluster/names.ts'
 import { ThreadLimits } from '../../config.ts'
+import type { Crc32 } from '../../env.ts'
 import type { Confirm } from '../bulk/confirm.ts'
+import { Loads } from '../bulk/loads.ts'
 import { QuorumList } from '../coordinator/quorum-list.ts'
 import { OwnReplica } from '../replica/own-replica.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -61,4 +63,10 @@ export function standalone(
     lists,
     confirm,
   }
+}
+
+/** Returns the `loads` of its router. They need no ticks, because none of their frames can be lost. */
+export function standaloneLoads(parts: Pick<RouterServices, 'clock' | 'random' | 'localShards'>, crc32: Crc32): Loads {
+  const own = new OwnReplica(parts)
+  return new Loads({ ...parts, self, crc32, routing: () => routing, replicas: { own, of: () => own } })
 }

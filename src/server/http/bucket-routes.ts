@@ -14,7 +14,7 @@ import { flag, listOf, named, object, positiveInteger, quorum, text, whole } fro
 
 const path = '/v1/buckets/{bucket}'
 
-/** `null` resets `durability` and `ttl` to the server's setting. */
+/** `null` resets `durability`, `ttl` and `valueBytesMax` to the server's setting. */
 const properties = {
   consistency: { enum: ['available', 'strong'], description: 'available or strong' },
   r: quorum,
@@ -26,7 +26,7 @@ const properties = {
     description: "a duration with its unit, such as '30s', or null",
     'x-error': 'BAD_TTL',
   },
-  valueBytesMax: positiveInteger,
+  valueBytesMax: { ...positiveInteger, type: ['integer', 'null'], description: 'a positive integer, or null' },
   nonAtomicMulti: flag,
 }
 const bucketSchema = named('Bucket', object({ name: text, ...properties }, ['name', ...Object.keys(properties)]))
@@ -55,11 +55,23 @@ const listBuckets: Route = {
   responses: {
     200: jsonResponse('The buckets that the user has a role in', whole({ buckets: listOf(bucketSchema) })),
   },
-  handle: (request) =>
+  handle: listing(bucketJson),
+}
+
+const backUpBuckets: Route = {
+  ...listBuckets,
+  operationId: 'backUpBuckets',
+  path: '/v1/backup/buckets',
+  summary: 'Lists buckets for a backup: valueBytesMax is null unless a bucket sets it',
+  handle: listing((bucket) => ({ ...bucketJson(bucket), valueBytesMax: bucket.ownValueBytesMax ?? null })),
+}
+
+function listing(jsonOf: typeof bucketJson): Route['handle'] {
+  return (request) =>
     withCaller(request, (caller) => {
       const buckets = request.httpContext.buckets.all().filter(({ name }) => caller.may('monitor', name))
-      respondWith(request, { buckets: buckets.map(bucketJson) })
-    }),
+      respondWith(request, { buckets: buckets.map(jsonOf) })
+    })
 }
 
 const getBucket: Route = {
@@ -124,4 +136,4 @@ const deleteBucket: Route = {
   },
 }
 
-export const bucketRoutes: readonly Route[] = [listBuckets, getBucket, putBucket, deleteBucket]
+export const bucketRoutes: readonly Route[] = [listBuckets, getBucket, putBucket, deleteBucket, backUpBuckets]

@@ -8,6 +8,7 @@
  * The table gets only the keys that are new to the shard. The job reports the others, and the shard
  * merges them like any versions from another replica. The bytes of a peer are not trusted.
  */
+
 import { compareBytes, copyBytes, noWords } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
@@ -16,6 +17,7 @@ import { ActorRegistry } from '../../versions/actor-registry.ts'
 import { DotSet } from '../../versions/dot-set.ts'
 import { counterOf, type VersionSet } from '../../versions/version-set.ts'
 import { abandon } from '../files.ts'
+import { assignDots, type DotRange } from '../loaded-entries.ts'
 import type { ActorId } from '../log/log-control.ts'
 import { MemtableReader, ReadResult } from '../memory/memtable-reader.ts'
 import { EntryReader } from '../page-entries.ts'
@@ -55,6 +57,8 @@ export type Received = {
   /** Ordered by partition, bucket and key. */
   readonly chunks: readonly Chunk[]
   readonly seen: ReadonlyMap<number, SeenWrites>
+  /** The dots for entries that have none yet, on the first replica of a load. */
+  readonly newDots?: readonly DotRange[] | undefined
   /** Index of this run's actor. */
   readonly actor: number
   readonly recordBytesMax: number
@@ -98,6 +102,7 @@ export function ingest(input: IngestInput, world: JobWorld, tools: StorageTools,
     if (tools.crc32(input.bytes, chunk.start, chunk.end) !== chunk.checksum)
       throw damaged(chunk, 'its checksum is wrong')
   }
+  if (input.newDots !== undefined) assignDots(input.bytes, input.chunks, input.newDots)
   const { disk } = world
   const { path, piece } = input
   const isNew = piece === undefined || piece.offset === 0

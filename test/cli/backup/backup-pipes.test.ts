@@ -219,7 +219,7 @@ test('A bucket that is replaced between two pages, or by another kind before the
     const { intercept } = source
     source.intercept = (request, response) => {
       const isHandled = intercept!(request, response)
-      if (source.bucketId === 1 && (isOtherKind ? request.path === '/v1/buckets' : isLaterPage(request.query))) {
+      if (source.bucketId === 1 && (isOtherKind ? request.path === '/v1/backup/buckets' : isLaterPage(request.query))) {
         Object.assign(source, { bucketId: 2, isStrong: isOtherKind })
         if (!isOtherKind) response.setHeader('sunwise-bucket', 'available siblings 2')
         addBucket(source, 'default', 2)

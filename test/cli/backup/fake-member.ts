@@ -1,5 +1,7 @@
 /** A server with enough of a cluster member's API for a backup and a restore. */
-import { FakeServer } from '../../client/fake-server.ts'
+import type { ServerResponse } from 'node:http'
+import { visitRows } from '../../../src/replication/bulk/rows.ts'
+import { type FakeRequest, FakeServer } from '../../client/fake-server.ts'
 
 export const settings = {
   name: 'default',
@@ -30,7 +32,7 @@ export async function startMember(keys: number, clusterId = 'c1') {
     lists: () => server.requests.filter(({ path }) => path === '/v1/rows/default').map(({ query }) => query),
   })
   server.clusterDocument = { clusterId, replicationFactor: 3, members: Array(3).fill({ isAlive: true }) }
-  server.intercept = (request, response) => {
+  server.intercept = async (request, response) => {
     const documents: Record<string, object> = {
       '/v1/status': {
         node: 'n0',
@@ -47,6 +49,7 @@ export async function startMember(keys: number, clusterId = 'c1') {
       '/v1/users': { users: [] },
       '/v1/backup/users': { users: member.users, tokens: [] },
     }
+    documents['/v1/backup/buckets'] = documents['/v1/buckets']!
     const bucket = /^\/v1\/buckets\/(.+)/.exec(request.path)?.[1]
     if (bucket !== undefined) {
       if (request.method === 'DELETE') server.buckets.delete(bucket)
@@ -54,9 +57,25 @@ export async function startMember(keys: number, clusterId = 'c1') {
       documents[request.path] = { ...settings, name: bucket }
     }
     const document = documents[request.path]
-    if (document === undefined) return member.onData?.(request, response) ?? false
+    if (document === undefined)
+      return (await member.onData?.(request, response)) || writeRows(server, request, response)
     response.end(JSON.stringify(document))
     return true
   }
   return member
+}
+
+/** Serves `POST /v1/rows`, and refuses each key that has siblings. */
+function writeRows({ buckets }: FakeServer, { method, path, body }: FakeRequest, response: ServerResponse): boolean {
+  if (method !== 'POST' || !path.startsWith('/v1/rows/')) return false
+  const refused = { problem: { code: 'TOO_MANY_SIBLINGS', status: 409 }, rows: [] as number[] }
+  let count = 0
+  visitRows(body, ({ key }, values) => {
+    const stored = values.map((each) => ({ ...each, value: Buffer.from(each.value), etag: '1' }))
+    if (values.length > 1) refused.rows.push(count)
+    else buckets.get(path.split('/')[3]!)!.set(Buffer.from(key).toString('latin1'), stored)
+    count++
+  })
+  response.end(JSON.stringify({ loaded: 0, put: count - refused.rows.length, expired: 0, failures: [refused] }))
+  return true
 }

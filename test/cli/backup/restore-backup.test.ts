@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
-import { writeFileSync } from 'node:fs'
+import { readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { type Client, connect } from '../../../src/client/connect.ts'
@@ -14,9 +14,9 @@ import { FakeTerminal } from '../fake-terminal.ts'
 import { succeed, sunwise } from '../run-command.ts'
 
 /** Starts a server with the user `admin`. */
-async function start(held: AsyncDisposableStack, directory: string, password: string) {
+async function start(held: AsyncDisposableStack, directory: string, password: string, valueMax = '4mb') {
   writeFileSync(`${directory}.admin`, `admin:${password}`)
-  const flags = ['--shards', '1', '--memory', '512mb', '--value-max', '4mb', '--admin-file', `${directory}.admin`]
+  const flags = ['--shards', '1', '--memory', '512mb', '--value-max', valueMax, '--admin-file', `${directory}.admin`]
   const server = held.use(await ServerProcess.start(directory, { flags }))
   const endpoint = `http://127.0.0.1:${server.ready.port}`
   const credentials = { user: 'admin', password }
@@ -30,7 +30,7 @@ async function start(held: AsyncDisposableStack, directory: string, password: st
 }
 
 /** Returns the settings of all buckets, and all values of their keys in order, without their times of writing. */
-async function contentOf(store: Client) {
+async function contentOf(store: Pick<Client, 'buckets' | 'bucket'>) {
   const buckets = (await store.buckets()).toSorted((a, b) => a.name.localeCompare(b.name))
   const keys = new Map<string, unknown>()
   for (const { name } of buckets)
@@ -129,4 +129,29 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
 
   const costly = { role: 'read', passwordHash: `$scrypt$ln=30,r=8,p=1$${'A'.repeat(22)}$${'A'.repeat(43)}` }
   await assert.rejects(fresh.http.admin('PUT', 'backup/users/slow', costly), { code: 'BAD_USER' })
+})
+
+test('A restore into one node writes tables, and gives no bucket a limit that it lacked (slow)', async (t) => {
+  const root = temporaryDirectory(t)
+  await using held = new AsyncDisposableStack()
+  const old = held.use(await open({ dir: join(root, 'old'), shards: 1 }))
+  const fresh = await start(held, join(root, 'new'), 'the new password', '8mb')
+  await old.putBucket('limited', { valueBytesMax: 2 ** 20 })
+  await fresh.store.putBucket('default', { valueBytesMax: 10 })
+  const optionsOf = (index: number) => [{}, { contentType: 'a/b' }, { ttlMs: 3_600_000 }][index % 3]!
+  await Promise.all(
+    Array.from({ length: 300 }, (_, at) => old.put(`k${at}`, randomBytes(at === 7 ? 100_000 : 7 * at), optionsOf(at))),
+  )
+  await succeed(`backup create ${join(root, 'backups')} --data-dir ${join(root, 'old')} --timeout 30s`)
+  await succeed(`backup restore ${join(root, 'backups')}`, '', fresh.env)
+  assert.notDeepEqual(readdirSync(join(root, 'new', 'tables')), [])
+  const { keys, buckets } = await contentOf(fresh.store)
+  assert.deepEqual(keys, (await contentOf(old)).keys)
+  assert.deepEqual(
+    buckets.map(({ valueBytesMax }) => valueBytesMax / 2 ** 20),
+    [8, 1, 8],
+  )
+  const { context } = (await fresh.store.get('k1'))!
+  await fresh.store.put('k1', randomBytes(2_000_000), { context })
+  assert.equal((await fresh.store.get('k1'))?.values.length, 1)
 })

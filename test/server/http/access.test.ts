@@ -35,7 +35,7 @@ function createBuckets({ buckets }: Harness): void {
 const lowestRoles: Readonly<Record<Exclude<Role, 'admin'> | 'public', string>> = {
   public: 'getLiveness getReadiness getQuorumReadiness getConsole getConsoleScript getConsoleStyles getConsoleIcon',
   monitor: `getMetrics getVersion getLimits getOpenApi listBuckets getBucket putBucket listTokens getMe
-    createSession getCluster getRing getStatus getLoad`,
+    backUpBuckets createSession getCluster getRing getStatus getLoad`,
   read: 'getKey headKey listKeys scanRows watchKeys batch transaction explainKey',
   write: 'putKey changeKey editKey deleteKey clearKeys',
 }

@@ -87,6 +87,10 @@ export class ControlledRouter implements DataRequests {
     this.#run(options, done, (node, respond) => node.list(bucket, options, this.#replacingReceipt(respond)))
   }
 
+  load(): void {
+    throw new Error('Only real nodes and the cluster simulator load tables')
+  }
+
   runCommandSequence(): void {
     throw new Error('HTTP runs no command sequences')
   }

@@ -1,0 +1,42 @@
+/** Turns rows into the request frame of a load (replication/bulk/loads.ts), with one stamp for all. */
+import { handlerOf } from '../../batch/operation.ts'
+import { ResponseFrame } from '../../batch/response-frame.ts'
+import { storeTimeOffsetMsOf } from '../../cluster/time/store-clock.ts'
+import {
+  emptyOutcome,
+  encodeLoad,
+  type LoadOutcome,
+  type ParsedRow,
+  readOutcome,
+} from '../../replication/bulk/load-codec.ts'
+import type { Callback, ResolvedBucket } from '../../replication/requests.ts'
+import { type RouterParts, settingsHashOf } from '../../replication/router/client-request.ts'
+import { noWriteOptions } from '../../replication/router/mutations.ts'
+import { noId } from '../../versions/stamp.ts'
+
+export function requestLoad(
+  { clock, member, mutations, service, loads = service }: RouterParts,
+  bucket: ResolvedBucket,
+  rows: readonly ParsedRow[],
+  timeoutMs: number,
+  done: Callback<LoadOutcome>,
+): void {
+  // A single node orders writes itself, so its stamps only tell the time.
+  const stamp =
+    member === undefined
+      ? { timeUs: 1000 * Math.floor(clock.epochMs()), id: noId }
+      : mutations.stampOf(noWriteOptions, undefined)
+  const frame = encodeLoad(bucket.id, rows, stamp, storeTimeOffsetMsOf(clock))
+  const nowMs = clock.monotonicMs()
+  frame.began = nowMs
+  frame.deadline = Math.ceil(nowMs + timeoutMs)
+  frame.settingsHash = settingsHashOf(bucket)
+  const handler = handlerOf((result) => {
+    if (!(result instanceof ResponseFrame)) return done(result, undefined)
+    const outcome = emptyOutcome()
+    readOutcome(result, outcome)
+    done(undefined, outcome)
+  })
+  loads.submit(frame, handler, 0)
+  frame.release()
+}
