@@ -60,6 +60,11 @@ export class LeafIndex {
     return this.firstBlock + Math.floor((leaf * (this.endBlock - this.firstBlock)) / treeLeaves)
   }
 
+  /** Returns the first leaf behind the block of `leaf`. */
+  endLeafOf(leaf: number): number {
+    return Math.ceil(((this.blockOf(leaf) + 1 - this.firstBlock) * treeLeaves) / (this.endBlock - this.firstBlock))
+  }
+
   offsetOf(block: number): number {
     return (this.#meta[this.#offsets + block]! >>> 0) * 4
   }

@@ -1,14 +1,18 @@
 /**
  * Selects compactions that rewrite all tables of some partitions. A `drop` compaction removes
- * partitions that have moved to other nodes. A `salvage` compaction removes damaged blocks and keeps
- * everything that is readable. An `index` compaction adds the leaf index (leaf-index.ts) to tables
- * from before the store became a cluster member. No other compaction runs meanwhile.
+ * partitions that have moved to other nodes, but keeps their hints. A `salvage` compaction removes
+ * damaged blocks and keeps everything that is readable. An `index` compaction adds the leaf index
+ * (leaf-index.ts) to tables from before the store became a cluster member. No other compaction runs
+ * meanwhile.
  */
 
+import { noBytes } from '../../base/bytes.ts'
 import type { SunwiseError } from '../../base/errors.ts'
+import { hintBucketId } from '../../config.ts'
 import { type Compaction, compactionDefaults, fullCompaction } from './compaction-policy.ts'
 import { compactionSpaceBytes } from './compaction-space.ts'
 import { hasLeafIndex } from './leaf-index.ts'
+import { RangeProbe } from './range-filter.ts'
 import type { Damage } from './table-health.ts'
 import {
   clip,
@@ -41,8 +45,8 @@ export type RewrittenPartitions = {
 export type TableRewritesOptions = Pick<ReadTables, 'rows' | 'open' | 'health'> & {
   readonly stats: StatsById
   readonly partitions: RewrittenPartitions
-  /** Whether a table may have records of a partition. */
-  readonly hasAnyOf: (partition: number) => boolean
+  /** Whether a table may have records of a partition, or only those of `probe`. */
+  readonly hasAnyOf: (partition: number, probe?: RangeProbe) => boolean
 }
 
 /** Time that a salvage waits for more damaged partitions to become salvageable. */
@@ -85,6 +89,18 @@ export class TableRewrites {
     if (code === 'TABLE_TOO_LARGE') this.#tooLarge.add(endPartition - 1)
     this.#firstChoice = endPartition
     this.#notBeforeMs = monotonicMs + retryMs
+  }
+
+  /**
+   * Returns the dropped partitions that need no `drop` compaction, only the removal of their rows.
+   * Their tables have no hints to keep and no recorded damage to narrow, and are not growing.
+   */
+  removablePartitions(): number[] {
+    const { rows, stats, partitions, hasAnyOf } = this.#options
+    const growing = rows().rows.filter(({ tableId }) => stats.get(tableId)!.isGrowing)
+    const excluded = new Set([...this.damagedPartitions(), ...growing.flatMap(partitionsOf)])
+    const hints = new RangeProbe(hintBucketId, { low: noBytes, high: undefined })
+    return partitions.dropped.inTables.filter((each) => hasAnyOf(each) && !hasAnyOf(each, hints) && !excluded.has(each))
   }
 
   /** Returns the partitions with known damage in one of their tables. */

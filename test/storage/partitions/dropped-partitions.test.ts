@@ -11,6 +11,8 @@ import type { StoredHint } from '../../../src/replication/repair/local-hints.ts'
 import type { WriteResponse } from '../../../src/replication/requests.ts'
 import { recordBucket } from '../../../src/storage/record.ts'
 import type { ShardStore } from '../../../src/storage/store.ts'
+import { LeafIndex } from '../../../src/storage/tables/leaf-index.ts'
+import { LeafBatch } from '../../../src/storage/tables/leaf-reads.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
@@ -188,6 +190,33 @@ for (const hasTables of [true, false]) {
     }
   })
 }
+
+test('ShardStore.drop(): partitions without hints leave the tables in one commit, without a job (slow)', () => {
+  const run = new DropRun('one commit')
+  run.fill(400)
+  run.rest(20)
+  const { tables, partitions } = run.store
+  const dropped = [moved, ...['{0}', '{1}'].map((tag) => partitionOfKey(bytesOf(tag)))]
+  const { version, compactions } = tables
+  run.until('dropped', () => partitions.drop(dropped))
+  run.until('gone', () => dropped.every((each) => partitions.dropped.isGone(each)))
+  assert.deepEqual([tables.version - version, tables.compactions - compactions], [1, 0])
+  run.crash()
+  assert.equal(run.recordsLeft(), 0)
+  run.check(new Map([...run.kept].filter(([name]) => !dropped.includes(partitionOfKey(bytesOf(name))))))
+})
+
+test('PartitionTrees: the build of a small partition skips its empty leaves (slow)', (t) => {
+  const run = new DropRun('empty leaves')
+  run.fill(400)
+  const { trees } = run.store.partitions
+  const [visit, blockOf] = [t.mock.method(LeafBatch.prototype, 'visit'), t.mock.method(LeafIndex.prototype, 'blockOf')]
+  trees.build(moved, assert.ifError)
+  run.until('The tree is there', () => trees.treeOf(moved) !== undefined)
+  const calls = visit.mock.callCount() + blockOf.mock.callCount()
+  assert.ok(calls > 0 && calls < 2 * run.gone.size, `${calls} calls`)
+  assert.ok(trees.treeOf(moved)!.equals(treeFromScratch(run.store, hashSeed, moved)))
+})
 
 test('ShardStore.track(): a dropped partition restarts empty with a new actor, once its data is gone (slow)', () => {
   const run = new DropRun('comes back')

@@ -58,11 +58,11 @@ class Scene {
   }
 
   /** Returns the compaction that is picked some time later. */
-  pick(): ReturnType<CompactionScheduler['pick']> {
+  pick(freeBytes = diskState.freeBytes): ReturnType<CompactionScheduler['pick']> {
     this.nowMs += pickMs
     assert.ok(this.schedule.update(this.nowMs, diskState))
     const scene = { rows: this.rows, stats: this.stats, reservedRanges: [], debt: 0 }
-    return this.schedule.pick(scene, this.nowMs, this.nowMs, diskState)
+    return this.schedule.pick(scene, this.nowMs, this.nowMs, { ...diskState, freeBytes })
   }
 
   /**
@@ -140,4 +140,14 @@ test('CompactionScheduler: frees the space of dropped partitions while flushes g
   scene.schedule.begin(drop, scene.nowMs, scene.nowMs)
   scene.schedule.ended(drop)
   assert.equal(pickUnderLoad()?.reason, 'rewrite')
+})
+
+test('CompactionScheduler: with ample space, a rewrite writes at most two bytes for each that it frees', () => {
+  const reasonFor = (quartersDropped: number, freeBytes: number) => {
+    const scene = new Scene()
+    const remove = scene.rows.rows.map((row) => ({ ...row, endPartition: quartersDropped }))
+    scene.rows = scene.rows.apply({ remove, add: [] })
+    return scene.pick(freeBytes)?.reason
+  }
+  assert.deepEqual([reasonFor(1, 1e6), reasonFor(2, 1e6), reasonFor(1, 15_000)], [undefined, 'rewrite', 'rewrite'])
 })
