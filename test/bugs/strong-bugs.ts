@@ -178,6 +178,11 @@ export const bugs: readonly Bug[] = [
     test: chosenTest('a record that a majority has is not chosen while one replica has a rival'),
   },
   {
+    name: 'reads a record of only one group during a move',
+    patch: { file: 'src/buckets/strong/strong-read.ts', find: '!this.#isMoving && ', replace: '' },
+    test: chosenTest('during a move, a record that only the old replicas have is left to the leader'),
+  },
+  {
     name: 'proves a record chosen although a replica has a gap',
     plant: () => wrap(PartitionDotSets, 'hasGap', () => false),
     test: chosenTest('a rival counts even if no replica can attest its dot'),

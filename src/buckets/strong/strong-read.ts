@@ -7,6 +7,10 @@
  * term also needs a replica's proof that it is chosen (chosen-records.ts). Otherwise the read goes
  * to the leader. Agreement alone is not enough: even a record that all replicas have may still lose
  * against the intent of a transaction that found the key absent.
+ *
+ * During a move, a write needs a majority of both the old and the new replicas, so the group that
+ * serves reads has every acknowledged write. But the next leader may read only the other group. So
+ * the read then always needs the proof, which holds for both.
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import { digestBytes, type Service } from '../../batch/request-frame.ts'
@@ -14,7 +18,7 @@ import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf } from '../../replication/masks.ts'
-import type { PartitionRoute, RouteScope } from '../../replication/replica/routes.ts'
+import type { RouteScope } from '../../replication/replica/routes.ts'
 import { isTransientForRead } from '../../replication/request-errors.ts'
 import { twoWordsAt } from '../../storage/record.ts'
 import { toStrongGet } from './strong-get.ts'
@@ -28,6 +32,8 @@ export class StrongRead extends QuorumRead {
    * of a move, or the time between moves, began.
    */
   #stage = 0
+  /** Whether a write of that stage needs two groups of replicas. */
+  #isMoving = false
   /** The term of the record that the router has read. */
   #preReadTerm = 0
   /** The highest term that a responding replica has promised, and below which it refuses writes. */
@@ -53,17 +59,10 @@ export class StrongRead extends QuorumRead {
     return 'strong'
   }
 
-  protected override groupsOf({ groups, readGroups }: PartitionRoute): readonly number[] {
-    // Return both groups of a move, the old and the new replicas, so that `onReachable` sees it.
-    return groups.length > 1 ? groups : readGroups
-  }
-
   protected override onReachable(nowMs: number): void {
     const { frame } = this
     const { routing, promises } = this.parts
-    // During a move there are two groups of replicas, and the next leader may read only the group
-    // that this read would skip.
-    if (this.groups.length > 1) return this.#askLeader()
+    this.#isMoving = this.route.groups.length > 1
     this.#stage = routing().changedAt(frame.partition)
     this.#promisedMax = this.#chosen = 0
     frame.term = promises.highestOf(frame.partition)
@@ -95,17 +94,17 @@ export class StrongRead extends QuorumRead {
     const agreed = this.agreedBy(acks)
     if (agreed !== undefined) record.loadBody(agreed)
     const term = agreed === undefined ? this.#preReadTerm : record.term
-    const isOfLatestTerm = this.#promisedMax <= term
+    const isChosenByTerm = !this.#isMoving && this.#promisedMax <= term
     // A proof is not enough once a replica has promised a term of a later stage. The partition is
     // then moving, and its new replicas may have accepted later records.
     const isProved = (this.#chosen & acks) !== 0 && epochOf(this.#promisedMax) <= this.#stage
     // If the stage has changed during the read, other replicas may have accepted later records.
-    const isChosen = (isOfLatestTerm || isProved) && routing().changedAt(this.frame.partition) === this.#stage
+    const isChosen = (isChosenByTerm || isProved) && routing().changedAt(this.frame.partition) === this.#stage
     // The router has read this node's replica without looking for a proof, and this node may have
     // the only one. So ask that replica again before turning to the leader.
     if (!isChosen && this.isPreRead) return this.askAgain(this.route.self)
     if (!isChosen || (agreed !== undefined && !record.isSettled(clock))) return this.#askLeader()
-    if (!isOfLatestTerm) settledReads.proof++
+    if (!isChosenByTerm) settledReads.proof++
     this.respondWith(agreed, acks)
   }
 
