@@ -81,7 +81,9 @@ export class Leadership {
   }
 
   #leads(partition: number): boolean {
-    const { routes, promises } = this.#parts
+    const { routes, routing, promises } = this.#parts
+    // Otherwise each epoch would compute the routes of all partitions, even on an idle node.
+    if (!routing().holds(partition)) return false
     const leader = leaderOf(routes, partition, promises.of(partition))
     return leader >= 0 && bitOf(leader) === routes.of(partition, 'strong').self
   }

@@ -4,7 +4,7 @@ import { ClusterLimits, Limits } from '../../config.ts'
 import { defaultBucketName } from '../names.ts'
 import { combinationProblem } from './buckets.ts'
 import { replicaCountsOf, siteLookupOf } from './sites.ts'
-import { compareMembers, isChanging, placedMembers, type Topology } from './topology.ts'
+import { compareMembers, isChanging, type PartitionState, placedMembers, type Topology } from './topology.ts'
 import { topologyShape } from './topology-shapes.ts'
 import { userProblems } from './users.ts'
 
@@ -61,41 +61,42 @@ function checkBuckets({ buckets, nextBucketId, replicationFactor }: Topology, pr
   }
 }
 
+/** The members with which the lists of a partition were found valid. Most stay the same for many epochs. */
+const validWith = new WeakMap<PartitionState, Topology['members']>()
+
 function checkPartitions(topology: Topology, problems: string[]): void {
   const { partitions, members, epoch, batch, isPlanDue } = topology
   const ids = new Set(members.map(({ nodeId }) => nodeId))
   const placed = new Set(placedMembers(topology).map(({ nodeId }) => nodeId))
   const replicaCount = replicaCountsOf(placedMembers(topology), topology.replicationFactor).reduce((a, b) => a + b, 0)
   const siteOf = siteLookupOf(topology)
-  let moving = 0
-  for (const [index, partition] of partitions.entries()) {
+  for (const partition of new Set(partitions)) {
     const { old, new: planned, stage, since, minEpoch } = partition
-    const name = `Partition ${index}`
-    for (const list of old === planned ? [old] : [old, planned]) {
+    const report = (problem: string): number => problems.push(`Partition ${partitions.indexOf(partition)} ${problem}`)
+    for (const list of validWith.get(partition) === members ? [] : new Set([old, planned])) {
       const sites = list.map(siteOf)
       const hasTooMany = sites.some((site, at) => sites[at + Limits.replicasMax] === site)
       if (list.length < 1 || list.length > ClusterLimits.replicasInAllSitesMax || hasTooMany)
-        problems.push(`${name} has ${list.length} replicas`)
+        report(`has ${list.length} replicas`)
       if (sites.some((site, at) => site !== sites[at - 1] && sites.indexOf(site) < at))
-        problems.push(`${name} does not list the replicas of a site in a row`)
-      if (new Set(list).size !== list.length) problems.push(`${name} has a replica twice`)
-      if (!list.every((nodeId) => ids.has(nodeId))) problems.push(`${name} has a replica that is not a member`)
+        report('does not list the replicas of a site in a row')
+      if (new Set(list).size !== list.length) report('has a replica twice')
+      if (!list.every((nodeId) => ids.has(nodeId))) report('has a replica that is not a member')
     }
-    if (!(isEpoch(minEpoch) && minEpoch <= since && since <= epoch))
-      problems.push(`${name} has epochs ${minEpoch} and ${since}`)
+    if (problems.length === 0) validWith.set(partition, members)
+    if (!(isEpoch(minEpoch) && minEpoch <= since && since <= epoch)) report(`has epochs ${minEpoch} and ${since}`)
     if (!isPlanDue && planned.length !== replicaCount)
-      problems.push(`${name} has or gets ${planned.length} replicas instead of ${replicaCount}`)
-    if (!isPlanDue && !planned.every((nodeId) => placed.has(nodeId)))
-      problems.push(`${name} is placed on a leaving member`)
+      report(`has or gets ${planned.length} replicas instead of ${replicaCount}`)
+    if (!isPlanDue && !planned.every((nodeId) => placed.has(nodeId))) report('is placed on a leaving member')
     if (stage === 'stable') continue
-    moving++
-    if (!isChanging(partition)) problems.push(`${name} moves to its current replicas`)
-    if (since < batch) problems.push(`${name} has been moving since epoch ${since}, before batch ${batch}`)
+    if (!isChanging(partition)) report('moves to its current replicas')
+    if (since < batch) report(`has been moving since epoch ${since}, before batch ${batch}`)
   }
+  const moved = partitions.filter(({ stage }) => stage !== 'stable')
+  const moving = moved.length
   if (moving > ClusterLimits.movingPartitionsMax) problems.push(`${moving} partitions move at once`)
   if (moving > 0 !== batch > 0 || batch > epoch) problems.push(`${moving} partitions move in batch ${batch}`)
   if (isPlanDue && moving === 0) problems.push('A plan is overdue although no partition is moving')
-  const moved = partitions.filter(({ stage }) => stage !== 'stable')
   if (new Set(moved.map(({ stage }) => stage)).size > 1) problems.push('Partitions of a batch are at different stages')
 }
 

@@ -169,9 +169,10 @@ export class MoveDriver {
     if (batch === 0) return this.#begin(topology, moving, nowMs)
     const from = stageOfMoves(topology)
     // Only some of the planned partitions are moving now.
-    const concerned = moving.filter(({ stage }) => stage !== 'stable')
+    const inBatch = moving.filter(({ stage }) => stage !== 'stable')
+    const concerned = [...new Set(inBatch)]
     const hasCopiedMuch = this.#reported.values().some((each) => each.epoch === topology.epoch && each.hasCopiedMuch)
-    this.#batchSize.trackMoves(topology, concerned.length, hasCopiedMuch, nowMs)
+    this.#batchSize.trackMoves(topology, inBatch.length, hasCopiedMuch, nowMs)
     const isResponsive = this.#responsiveNodes(topology)
     const siteOf = siteLookupOf(topology)
     if (canRollBack(from) && concerned.some((partition) => missingOf(partition, isResponsive, siteOf).length > 0)) {
@@ -197,7 +198,7 @@ export class MoveDriver {
     const canMove = (partition: PartitionState): boolean => missingOf(partition, isResponsive, siteOf).length === 0
     const silent = topology.members.flatMap(({ nodeId }) => (isResponsive(nodeId) ? [] : [nodeId])).join()
     if (this.#stuck?.topology === topology && this.#stuck.silent === silent) return
-    const able = planned.filter(canMove)
+    const able = [...new Set(planned)].filter(canMove)
     this.#stuck = able.length === 0 ? { topology, silent } : undefined
     if (able.length === 0 || !able.every((partition) => this.#isPassed(partition, isResponsive, siteOf))) return
     this.#change((each) => beginMoves(each, size, canMove))

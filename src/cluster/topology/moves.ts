@@ -227,6 +227,7 @@ export function blockedMovesOf(
   topology: Topology,
   isResponsive: (nodeId: string) => boolean,
 ): BlockedMoves | undefined {
+  if (topology.members.every(({ nodeId }) => isResponsive(nodeId))) return undefined
   const missing = unsettledOf(topology)
     .map((partition) => missingOf(partition, isResponsive, siteLookupOf(topology)))
     .filter((nodes) => nodes.length > 0)
@@ -269,8 +270,8 @@ export function waitsOf(
     return !isDone && workOf(partition, nodeId, siteOf).length > 0
   }
   const waits = new Set<string>()
-  for (const partition of topology.partitions) {
-    if (topology.batch === 0 ? isSettled(partition) : partition.stage === 'stable') continue
+  for (const partition of new Set(unsettledOf(topology))) {
+    if (topology.batch !== 0 && partition.stage === 'stable') continue
     for (const nodeId of new Set([...partition.old, ...partition.new])) {
       if (!waits.has(nodeId) && isAwaited(partition, nodeId)) waits.add(nodeId)
     }

@@ -71,18 +71,27 @@ export function ackGroups(partition: PartitionState, scope: Scope, siteOf: SiteO
 export function replicasOf(partition: PartitionState, purpose: ReplicaUse): readonly string[] {
   const readers = readSet(partition)
   if (purpose === 'read' || partition.stage === 'stable') return readers
-  const lists = purpose === 'write' ? writtenLists(partition) : (['old', 'new'] as const)
-  return [...new Set([...readers, ...lists.flatMap((list) => partition[list])])]
+  if (purpose === 'write' && partition.stage === 'cleanUp') return readers
+  const others = readsNew(partition) ? partition.old : partition.new
+  return readers.concat(others.filter((nodeId) => !readers.includes(nodeId)))
 }
 
 /** A move replaces the group `from` with the group `to`, which has other nodes. */
 export type GroupChange = { readonly from: Group; readonly to: Group }
+
+/** Caches `groupChangesOf`, which the driver of the moves needs for each partition at each step. */
+const groupChanges = new WeakMap<
+  PartitionState,
+  { readonly siteOf: SiteOf; readonly changes: readonly GroupChange[] }
+>()
 
 /**
  * Returns the groups that a partition's move changes: those of single sites, and that of strong buckets.
  * A site that comes starts from the home's group, and one that goes ends there.
  */
 export function groupChangesOf(partition: PartitionState, siteOf: SiteOf): readonly GroupChange[] {
+  const known = groupChanges.get(partition)
+  if (known?.siteOf === siteOf) return known.changes
   const sites = new Set([...partition.old, ...partition.new].map(siteOf))
   const changes: GroupChange[] = []
   for (const scope of [strongScope, ...sites.values().map((site): Scope => ({ kind: 'site', site }))]) {
@@ -90,6 +99,7 @@ export function groupChangesOf(partition: PartitionState, siteOf: SiteOf): reado
     const isKnown = changes.some((change) => isSameSet(change.from, from) && isSameSet(change.to, to))
     if (!isKnown && !isSameSet(from, to)) changes.push({ from, to })
   }
+  groupChanges.set(partition, { siteOf, changes })
   return changes
 }
 
@@ -101,6 +111,7 @@ export function hasMajority(group: Group, isCounted: (nodeId: string) => boolean
 
 /** Returns the partitions without a majority of a site's replicas that respond. */
 export function quorumsMissing(topology: Topology, isResponsive: (nodeId: string) => boolean, site: string): number[] {
+  if (topology.members.every(({ nodeId }) => isResponsive(nodeId))) return []
   const siteOf = siteLookupOf(topology)
   const hasQuorum = (partition: PartitionState): boolean =>
     ackGroups(partition, { kind: 'site', site }, siteOf).every((group) => hasMajority(group, isResponsive))

@@ -15,6 +15,9 @@
  * 1024 partitions of three replicas take 7 KiB. Each topology has exactly one encoding: the decoder
  * encodes its result again and compares. So equal digests mean equal bytes. The decoder takes any
  * bytes and never throws. It returns only topologies that satisfy `invariantsOf`.
+ *
+ * A decoded topology shares its unchanged parts with the one before, and partitions that changed
+ * alike share one object. Callers cache by identity, so an epoch costs them only what it changes.
  */
 
 import * as v from 'valibot'
@@ -31,6 +34,7 @@ import { topologyShape } from './topology-shapes.ts'
 
 const version = 12
 const tableShape = binary(0, ClusterLimits.topologyBytesMax)
+const fieldNames = Object.keys(topologyShape.entries) as (keyof typeof topologyShape.entries)[]
 const fieldsShape = v.partial(topologyShape)
 
 const deltaShape = v.object({
@@ -90,13 +94,19 @@ export function decodeTopology(bytes: Uint8Array): Topology | undefined {
   const whole = wholeCodec.decode(bytes)
   if (whole === undefined) return undefined
   const reader = new VarintReader(whole.partitions)
+  const latest = decodedLately.at(-1)
   const partitions: PartitionState[] = []
+  const distinct = new Map<string, PartitionState>()
   while (reader.remaining > 0) {
     const partition = readPartition(reader, whole.members)
     if (partition === undefined || partitions.length === ClusterLimits.partitionsMax) return undefined
-    partitions.push(partition)
+    const before = latest?.partitions[partitions.length]
+    partitions.push(before !== undefined && isSamePartition(before, partition) ? before : interned(partition, distinct))
   }
-  const topology = { ...whole, partitions }
+  const unchanged = fieldNames.filter(
+    (name) => latest && isEqual(topologyShape.entries[name], latest[name], whole[name]),
+  )
+  const topology = { ...whole, ...Object.fromEntries(unchanged.map((name) => [name, latest![name]])), partitions }
   if (invariantsOf(topology).length > 0) return undefined
   return isSameBytes(formOf(topology).bytes, bytes) ? remembered(topology) : undefined
 }
@@ -124,8 +134,7 @@ export function digestOfBytes(bytes: Uint8Array): string {
 
 /** Encodes the difference between a topology and a later one of the same cluster. */
 export function encodeDelta(before: Topology, beforeDigest: string, after: Topology, afterDigest: string): Uint8Array {
-  const names = Object.keys(topologyShape.entries) as (keyof typeof topologyShape.entries)[]
-  const changed = names.filter((name) => !isEqual(topologyShape.entries[name], before[name], after[name]))
+  const changed = fieldNames.filter((name) => !isEqual(topologyShape.entries[name], before[name], after[name]))
   const writer = new VarintWriter()
   const memberIndexes = memberIndexesOf(after.members)
   for (const [index, partition] of after.partitions.entries()) {
@@ -158,11 +167,12 @@ export function applyDelta(before: Topology, beforeDigest: string, bytes: Uint8A
   // The decoder returns no field with the value undefined.
   const after = { ...before, ...(delta.fields as Partial<Infer<typeof topologyShape>>), partitions }
   const reader = new VarintReader(delta.partitions)
+  const distinct = new Map<string, PartitionState>()
   while (reader.remaining > 0) {
     const index = reader.u16()
     const partition = readPartition(reader, after.members)
     if (partition === undefined || index >= partitions.length) return undefined
-    partitions[index] = partition
+    partitions[index] = interned(partition, distinct)
   }
   if (after.epoch <= before.epoch || invariantsOf(after).length > 0 || digestOf(after) !== delta.digest)
     return undefined
@@ -240,6 +250,13 @@ function readReplicas(
     list.push(member.nodeId)
   }
   return list
+}
+
+/** Returns the equal partition in `distinct`, after adding this one if there is none. */
+function interned(partition: PartitionState, distinct: Map<string, PartitionState>): PartitionState {
+  const key = JSON.stringify(partition)
+  if (!distinct.has(key)) distinct.set(key, partition)
+  return distinct.get(key)!
 }
 
 function isSamePartition(a: PartitionState, b: PartitionState): boolean {

@@ -218,10 +218,11 @@ export class AntiEntropy {
     for (const [name, atMs] of this.#retryAtMs) if (atMs <= nowMs) this.#retryAtMs.delete(name)
     const { tracker, partitions } = this.#options
     const dirty = [...tracker.dirtyPairs].filter(({ partition, peer }) => this.#mayTry(partition, peer))
-    for (const { partition } of [...dirty, ...partitions.wanted]) this.#makeUrgent(partition)
+    const { wanted } = partitions
+    for (const { partition } of [...dirty, ...wanted]) this.#makeUrgent(partition)
     const exchanges = this.#isDirtyFirst
-      ? [...this.#createDirty(), ...this.#createWanted()]
-      : [...this.#createWanted(), ...this.#createDirty()]
+      ? [...this.#createDirty(), ...this.#createWanted(wanted)]
+      : [...this.#createWanted(wanted), ...this.#createDirty()]
     if (exchanges.length > 0) this.#isDirtyFirst = !this.#isDirtyFirst
     this.#compareRoots(exchanges, 'moves')
     this.#beginSearches()
@@ -246,9 +247,9 @@ export class AntiEntropy {
   }
 
   /** Returns exchanges that moves and hand-overs wait for. */
-  #createWanted(): ReplicaExchange[] {
+  #createWanted(all: readonly WantedPartition[]): ReplicaExchange[] {
     const { partitions } = this.#options
-    const due = partitions.wanted
+    const due = all
       // Only an exchange that begins once this node has settled in epoch `since` counts for the
       // move (replica-manager.ts). An earlier one could miss writes that are still in flight here.
       .filter(({ partition, since }) => !this.#running.has(partition) && partitions.epoch >= since)

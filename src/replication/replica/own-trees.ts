@@ -19,6 +19,8 @@ import type { ReadBudget } from './replica.ts'
  * the response, because a caller that times out gets no summary at all.
  */
 const buildingShare = 1 / 3
+/** Trees that one request builds at a time. For a small tree, waking the shard costs more than the build. */
+const buildsMax = 16
 
 export class OwnTrees {
   readonly #clock: Clock
@@ -83,15 +85,19 @@ export class OwnTrees {
     const missing = requests.filter(
       ({ partition, scan }) => scan !== 'dots' && summaries.get(partition)?.root.length === 0,
     )
+    let running = buildsMax
+    const end = (): void => {
+      if (--running === 0) done()
+    }
     const next = (): void => {
       const request = missing.pop()
-      if (request === undefined || this.#budget.isSpent || this.#clock.monotonicMs() >= untilMs) return done()
+      if (request === undefined || this.#budget.isSpent || this.#clock.monotonicMs() >= untilMs) return end()
       this.#read(CompareVerb.buildTree, request.partition, noBytes, timeoutMs, (error) => {
-        if (error !== undefined) done()
+        if (error !== undefined) end()
         else this.#summarize({ ...request, stable: noBytes }, summaries, timeoutMs, next)
       })
     }
-    next()
+    for (let count = 0; count < buildsMax; count++) next()
   }
 
   /** See `Replica.compare`. */

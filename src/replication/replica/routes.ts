@@ -160,6 +160,8 @@ export class Routes {
   /** By scope and partition. */
   #known: (PartitionRoute | undefined)[] = []
   readonly #byNodes = new Map<string, PartitionRoute>()
+  /** By `Routing.placementOf`. Unlike routes, these outlast an epoch. */
+  readonly #placed = new WeakMap<object, Partial<Record<RouteScope, { placed: Placed; name: string }>>>()
   readonly #minEpochs = new Uint32Array(Limits.partitions)
   readonly #isHeld = new Uint8Array(Limits.partitions)
   readonly #refusingRelays = new Set<string>()
@@ -185,8 +187,14 @@ export class Routes {
   }
 
   #add(routing: Routing, partition: number, scope: RouteScope): PartitionRoute {
-    const placed = placedIn(routing, this.#self, partition, scope)
-    const name = scope + JSON.stringify(placed)
+    const key = routing.placementOf?.(partition) ?? {}
+    const byScope = this.#placed.get(key) ?? {}
+    if (byScope[scope] === undefined) {
+      const placed = placedIn(routing, this.#self, partition, scope)
+      byScope[scope] = { placed, name: scope + JSON.stringify(placed) }
+      this.#placed.set(key, byScope)
+    }
+    const { placed, name } = byScope[scope]
     const route = this.#byNodes.get(name) ?? new PartitionRoute(routing, this.#self, scope, placed)
     this.#byNodes.set(name, route)
     this.#minEpochs[partition] = routing.epochsAt(partition).minEpoch

@@ -30,6 +30,11 @@ export type Routing = {
   readonly epoch: number
   siteOf(node: string): string
   /**
+   * Returns a key for caches. Partitions with the same key have the same readers and writers, also
+   * in different epochs. Without this method, nothing is cached.
+   */
+  placementOf?(partition: number): object
+  /**
    * Returns the replicas that serve reads of a partition. Those in this node's site and zone come
    * first. Equal results are the same array, so that a list can group partitions by it.
    */

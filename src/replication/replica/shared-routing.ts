@@ -80,8 +80,11 @@ export class SharedRouting {
    */
   publish({ epoch, partitions, members }: Topology, self: string, isComplete: (partition: number) => boolean): boolean {
     const siteOf = siteLookupOf({ members })
+    const site = siteOf(self)
+    const hasOneSite = members.every((member) => member.site === site)
     let isAll = true
-    for (const [partition, state] of partitions.entries()) {
+    for (let partition = 0; partition < partitions.length; partition++) {
+      const state = partitions[partition]!
       const readers = readSet(state)
       const isReader = readers.includes(self)
       // An epoch that does not fit into the word cannot be published. Reads then take the slow
@@ -91,7 +94,7 @@ export class SharedRouting {
       // A partition that is unchanged since the first epoch has never moved. Only then does a
       // strong read use this replica without asking a leader (buckets/strong/strong-get.ts).
       const isSole = members.length === 1 && readers.length === 1 && state.since === firstEpoch
-      const near = readers.filter((node) => siteOf(node) === siteOf(self)).length
+      const near = hasOneSite ? readers.length : readers.filter((node) => siteOf(node) === site).length
       const flags = (isSole ? soleBit : 0) | (near < readers.length ? otherSitesBit : 0)
       Atomics.store(this.#words, partition, isPublished ? wordOf(epoch, flags, near) : 0)
     }
