@@ -132,7 +132,8 @@ export class AvailableRequests extends KeyReads implements BucketRequests {
   }
 
   scan(bucket: ResolvedBucket, request: ScanRequest, done: Callback<ScanPage>, parts: ScanParts): void {
-    new PageScan(parts, { format: this.format }, bucket, request, done).run()
+    const rules = { format: this.format, checksSiblings: parts.member !== undefined }
+    new PageScan(parts, rules, bucket, request, done).run()
   }
 
   list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>, lists: QuorumList): void {

@@ -4,12 +4,15 @@
  * so each value is read once. All others come from a quorum list, also after any error. So any node can
  * serve any cursor, and a scan has the levels and the errors of a list.
  */
-import type { ByteWriter } from '../../base/bytes.ts'
+import { type ByteWriter, copyOf } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { forAll } from '../../base/for-all.ts'
 import { Limits, RepairLimits } from '../../config.ts'
+import type { Done } from '../../env.ts'
 import { EntryReader } from '../../storage/page-entries.ts'
+import { recordVersionCount } from '../../storage/record.ts'
 import type { Confirm } from '../bulk/confirm.ts'
-import { rowsPageBytes, writeRow } from '../bulk/rows.ts'
+import { type RowValue, rowsPageBytes, writeRow } from '../bulk/rows.ts'
 import { type ScanCursor, type ScanPosition, scanWindowMax } from '../bulk/scan-cursor.ts'
 import { positionIn } from '../cursor.ts'
 import { ListedRecords } from '../listed-records.ts'
@@ -40,7 +43,7 @@ export type ScanPage = {
   readonly rows: Uint8Array
   /** Has no partitions after the last page. */
   readonly next: ScanCursor
-  /** How many rows came from lists. */
+  /** How many rows came from several replicas. */
   readonly listed: number
   /** Whether `localFallback` was used. */
   readonly isDegraded: boolean
@@ -48,7 +51,7 @@ export type ScanPage = {
 
 export type Scan = (bucket: ResolvedBucket, request: ScanRequest, done: Callback<ScanPage>) => void
 
-export type ScanParts = RouterParts & Pick<DataRequests, 'list'> & { readonly confirm: Confirm }
+export type ScanParts = RouterParts & Pick<DataRequests, 'get' | 'list'> & { readonly confirm: Confirm }
 
 /** Options with which a kind of bucket adapts the scan. */
 export type ScanRules = {
@@ -56,6 +59,11 @@ export type ScanRules = {
   /** The replicas that count. Default: those of the level. */
   readonly scope?: ScopeKind
   readonly isInternalKey?: (key: Uint8Array) => boolean
+  /**
+   * Keys with several versions are read from the replicas of the level. A sibling can be removed without a
+   * new dot (buckets/available/writes.ts), so a replica that has all dots may still hold it.
+   */
+  readonly checksSiblings?: boolean
 }
 
 const recordsDefault = 32_768
@@ -150,13 +158,38 @@ export class PageScan {
     const request = { ...range, ...size, withValues: true, borrows: true, liveAtMs: clock.epochMs() }
     // If this node's disk hangs, the other half of the time is left for a list.
     localShards.list(request, Math.ceil(this.#leftMs / 2), (_error, page) => {
-      if (page !== undefined && partitions.every(this.#isConfirmed)) return this.#take(page)
-      this.#words.clear()
-      this.#read()
+      if (page === undefined || !partitions.every(this.#isConfirmed)) this.#listRest()
+      else if (this.#rules.checksSiblings === true) this.#checkSiblings(page)
+      else this.#take(page)
     })
   }
 
-  #take({ entries, covered, end }: StoredPage): void {
+  #listRest(): void {
+    this.#words.clear()
+    this.#read()
+  }
+
+  #checkSiblings(page: StoredPage): void {
+    const keys = new Map<number, Uint8Array>()
+    for (const entry = new EntryReader(page.entries); entry.next(); )
+      if (recordVersionCount(page.entries, entry.keyEnd) > 1) keys.set(entry.start, copyOf(entry.key))
+    if (keys.size === 0) return this.#take(page)
+    const kept = { ...page, entries: copyOf(page.entries) }
+    const options = { r: this.#request.r, timeoutMs: Math.ceil(this.#leftMs / 2) }
+    const checked = new Map<number, readonly RowValue[]>()
+    // The other replicas may have much larger values.
+    let bytesLeft = page.entries.length + shardPageBytes
+    const check = ([start, key]: [number, Uint8Array], done: Done): void =>
+      this.#parts.get(this.#bucket, key, options, (error, response) => {
+        for (const { value } of response?.values ?? []) bytesLeft -= value.length
+        if (response !== undefined && bytesLeft >= 0) checked.set(start, response.values)
+        done(error)
+      })
+    forAll(keys, check, () => (checked.size === keys.size ? this.#take(kept, checked) : this.#listRest()))
+  }
+
+  /** `checked` has values that replace those of the entries at these positions. */
+  #take({ entries, covered, end }: StoredPage, checked?: ReadonlyMap<number, readonly RowValue[]>): void {
     const { format, isInternalKey } = this.#rules
     let count = 0
     for (const entry = new EntryReader(entries); entry.next(); count++) {
@@ -165,8 +198,9 @@ export class PageScan {
       const isLoaded = records.load(entry.set) === undefined
       const values = isLoaded && format.valuesOf(this.#parts.responses, records.record, borrowed, this.#bucket)
       if (!values) return this.#done(unreadable(this.#bucket), undefined)
-      writeRow(this.#request.into, key, values)
+      writeRow(this.#request.into, key, checked?.get(entry.start) ?? values)
     }
+    this.#listed += checked?.size ?? 0
     const fitting = Math.ceil((count * shardPageBytes) / entries.length)
     if (count > 0) this.#shardLimit = Math.min(Limits.listLimitDefault, fitting)
     this.#advance(count, end === undefined ? covered : covered - 1, end)

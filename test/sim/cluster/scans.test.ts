@@ -84,6 +84,24 @@ test('Scans: a write beyond a gap in the dots of a replica counts (slow)', () =>
   for (const at of [second, third]) assert.deepEqual(scan(sim, at).values, [a, b])
 })
 
+test('Scans: a deleted sibling is not shown by a replica that has all dots, but still holds it (slow)', () => {
+  const { sim, client, leader, second, third } = simCluster('sibling', available)
+  const base = { context: client.put(leader, a, 'base', { w: 'all' }).context }
+  client.put(leader, a, 'kept', { ...base, w: 'all' })
+  client.put(leader, b, 'next', { w: 'all' })
+  tapData(sim, ({ to, type }) => type !== 'compare' && (to !== third.name || type !== 'replicate'))
+  const { context } = client.put(leader, a, 'deleted', base)
+  const late = { bucketId: sim.bucket.id, key: bytesOf(a), set: sim.held(leader, a), durability: 'sync' } as const
+  // The third replica writes the tombstone before it has the sibling, and misses the record that removes that.
+  const accept = refuseRecords(a, third)
+  client.delete(third, a, { context })
+  accept()
+  third.act(({ replicas }) => replicas.own.merge(late, { purpose: 'repair', timeoutMs: 1000 }, assert.ifError))
+  sim.pass(5)
+  assert.deepEqual([client.held(second, a), client.held(third, a)], ['kept †', 'deleted kept †'])
+  assert.deepEqual(scan(sim, third, { r: 'all' }), { values: ['kept', 'next'], listed: 1 })
+})
+
 test('Scans: a replica whose dot set lags after a restart is not taken to lack its writes (slow)', (t) => {
   const { sim, client, leader, second, third } = simCluster('lag', { ...available, exchangePauseMs: 100 })
   // The exchanges before the restart must not count after it.
