@@ -253,6 +253,6 @@ class InProcessStore extends LocalBucket implements Store<SyncReads> {
   }
 }
 
-function infoOf({ id, replicationFactor, durability, ttlMs, ...others }: ResolvedBucket): BucketInfo {
+function infoOf({ id, replicationFactor, ownValueBytesMax, durability, ttlMs, ...others }: ResolvedBucket): BucketInfo {
   return { ...others, durability: durability ?? null, ttlMs: ttlMs ?? null }
 }
