@@ -77,7 +77,7 @@ test('Command: frame kinds and header sizes have fixed values', () => {
       keepHint: 9,
       dropHint: 10,
     },
-    ...{ list: 16, track: 17, compare: 18, drop: 19, subscribe: 20, request: 29, cancel: 30, broadcast: 31 },
+    ...{ list: 16, track: 17, compare: 18, drop: 19, subscribe: 20, load: 21, request: 29, cancel: 30, broadcast: 31 },
     ...{ response: 128, failure: 129, notification: 131 },
   })
 })
