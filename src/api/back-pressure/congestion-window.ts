@@ -91,7 +91,9 @@ export class CongestionWindow {
    * a later call, which has `laterLeftMs`, can take its place. Otherwise a fair chance is enough.
    */
   neededMs(limitMs: number, laterLeftMs: number): number {
-    const fairMs = Math.max(1.5 * this.#latencyMs, Math.min(neededMsMin, limitMs / 2))
+    // After a stall, the smaller window brings the latency back to its target.
+    const expectedMs = Math.min(this.#latencyMs, this.#targetMs(limitMs))
+    const fairMs = Math.max(1.5 * expectedMs, Math.min(neededMsMin, limitMs / 2))
     const wideMs = Math.min(3 * this.#latencyMs, 0.75 * laterLeftMs)
     return Math.min(0.75 * limitMs, Math.max(fairMs, wideMs))
   }

@@ -141,7 +141,8 @@ test('One slow round does not end a burst, but a call with little time yields to
   const store = new HeldStore(t)
   const limits = { timeoutMs: 2000 }
   const alone = puts(store.bucket(), 1000, limits)
-  await store.respond(600)
+  await store.respond(50)
+  await store.respond(900)
   await store.respondToAll(50)
   assert.deepEqual(await alone, { ok: 1000 })
 
