@@ -7,8 +7,8 @@
  *              8 u64 id  16 u64 sequence  24 u64 openFrom  32 u64 timeMs: the writer, or zeros
  *              40 mutation (../mutation-codec.ts) of the first operation, whose key is the frame's
  *              | (slot lock) u64 id | (record key) bytes | operations, each { bytes key, bytes mutation }
- *   combined   requests that end after their mutations, each padded to 4. The first has the flag
- *              `combined`. Its response is a failure of all, or u8 0 | for each { bytes response }
+ *   combined   two or more requests that end after their mutations, each padded to 4. The first has the
+ *              flag `combined`. Its response is a failure of all, or u8 0 | for each { bytes response }
  *   response   u8 0 | results, each { u8 flags: 1 existed, 2 ETag, 4 live, 8 expiry, 16 value,
  *                (2) ballot, (4) u64 modifiedAtMs, (8) u64 expiresAtMs, (16) bytes type, bytes value }
  *   failure    u8 codeBytes, code | u8 flags: 1 final, 2 ETag | u16 operation | u64 closedMs
@@ -181,7 +181,7 @@ export function decodeRequest(key: Uint8Array, bytes: Uint8Array): StepRequest |
       return undefined
     parts.push(part)
   }
-  return { ...parts[0]!, parts }
+  return parts.length < 2 ? undefined : { ...parts[0]!, parts }
 }
 
 /** Only such operations may be combined, because their work and their responses are small. */
