@@ -3,11 +3,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
-import { RequestFlag, RequestFrame } from '../../../src/batch/request-frame.ts'
+import { RequestFrame } from '../../../src/batch/request-frame.ts'
 import { ResponseFlag, type ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { nextTerm } from '../../../src/buckets/strong/term.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { ReadOptions, ReadResponse, WriteRequestOptions } from '../../../src/replication/requests.ts'
+import { readBytesMax } from '../../../src/replication/router/read-memory.ts'
 import { framesIn } from './batches.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { Channel, type DataItem, tap, tapData } from './message-tap.ts'
@@ -196,23 +197,30 @@ test('Batches: a silent replica delays reads only until the next one is asked (s
 })
 
 test('Batches: a batch has a largest size, and the records that reads hold have a limit (slow)', () => {
-  const fixture = new Fixture('limits', { valueBytes: 4000 })
+  const valueBytes = 4090
+  const fixture = new Fixture('limits', { valueBytes })
   const [at] = fixture.nodes
   fixture.read(at, new Array(600).fill('k'.repeat(1000)))
   assert.equal(fixture.receiversOf(FrameKind.read).length, 3)
   assert.ok(fixture.batches.every(({ bytes }) => bytes < 258 * 1024))
-  fixture.client.put(at, 'key0', 'x'.repeat(4000), { w: 'all' })
+  fixture.client.put(at, 'key0', 'x'.repeat(valueBytes), { w: 'all' })
   const { coordinator } = at.node
   const submit = coordinator.submit.bind(coordinator)
-  let unread = 0
+  let [running, runningMax] = [0, 0]
   coordinator.submit = (entry, handler, token) => {
-    if (!entry.has(RequestFlag.hasDigest)) unread++
-    submit(entry, handler, token)
+    runningMax = Math.max(runningMax, ++running)
+    const onResult: typeof handler.onResult = (result) => {
+      running--
+      handler.onResult(result, token)
+    }
+    submit(entry, { onResult }, token)
   }
   for (const _round of ['first', 'after the memory was released']) {
-    unread = 0
-    assert.ok(fixture.read(at, new Array(1200).fill('key0')).every(({ values }) => values[0]!.value.length === 4000))
-    assert.ok(unread > 0 && unread < 300, `${unread} reads left their own replica to the coordinator`)
+    runningMax = 0
+    const responses = fixture.read(at, new Array(5000).fill('key0'))
+    assert.ok(responses.every(({ values }) => values[0]!.value.length === valueBytes))
+    const share = (runningMax * valueBytes) / readBytesMax
+    assert.ok(share > 0.25 && share <= 1, `${runningMax} reads held their records at once`)
   }
 })
 
