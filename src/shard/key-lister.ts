@@ -272,6 +272,15 @@ function isListed(u8: Uint8Array, i32: Int32Array, at: number, { withDead, isMer
   return isMerged || !isIdempotencyRecord(u8, at)
 }
 
+/** Whether one seek in a key order proves that memory has no record of an ascending range. */
+export function isEmptyIn(order: SortedKeys, { bucketId, low, high, isReverse }: BucketRange): boolean {
+  if (isReverse || high === undefined) return false
+  const leaf = order.leafOf(bucketId, low, 0, low.length)
+  if (leaf >= order.leaves || order.recordsOf(leaf, bucketId, low, high).length > 0) return false
+  const last = order.lastOf(leaf)
+  return last === undefined || compareTo(last, bucketId, high, 0, high.length) >= 0
+}
+
 const never = (): boolean => false
 
 /** Returns the options of a merge that drops nothing. */
