@@ -18,6 +18,7 @@ import { PassThrough } from 'node:stream'
 import { parse } from 'yaml'
 import { type LimitName, limitGroups } from '../../deploy/limit-groups.ts'
 import { charts, drawChart } from '../../native-free-bench/report/charts.ts'
+import { movingDataTables } from '../../native-free-bench/report/moving-data.ts'
 import { questionSections, readmeSummary, setupTable } from '../../native-free-bench/report/pages.ts'
 import { readPublished } from '../../native-free-bench/report/published.ts'
 import { costTable, machinesTable, sizingTable } from '../../native-free-bench/report/sizing.ts'
@@ -744,6 +745,7 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
     cost: `${costTable(benchmarks)}\n\n${moderateNodeText(readLarge(root))}`,
     sizing: sizingTable(benchmarks),
     machines: machinesTable(benchmarks),
+    'moving-data': movingDataTables(benchmarks),
     large: largeTable(readLarge(root)),
     billion: billionTable(readLarge(root)),
     ...Object.fromEntries(runNames.map((name) => [name, runSection(name)])),

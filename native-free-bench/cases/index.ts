@@ -13,9 +13,9 @@ import { memoryGet } from './memory-get.ts'
 import { mergingCases } from './merging.ts'
 import { mixCpu, mixCpuUnpipelined, mixLatency } from './mix.ts'
 import { mixFiveNodes } from './mix-five-nodes.ts'
+import { movingData } from './moving-data.ts'
 import { redisCases } from './redis.ts'
 import { sitesCases } from './sites.ts'
-import { steadyJoin } from './steady-join.ts'
 import { strongGet, strongPut } from './strong.ts'
 import { syncedPut } from './synced-put.ts'
 import { tableFill1kb } from './table-fill.ts'
@@ -33,7 +33,7 @@ export const allCases: readonly Case[] = [
     clusterOverload,
     clusterKill,
     clusterSlowNode,
-    steadyJoin,
+    movingData,
     clusterFirstSecond,
     clusterIdle,
   ],

@@ -8,7 +8,6 @@ export type Unit =
   | 'x normal p99'
   | '% of a core'
   | '% below 1 ms'
-  | 'x the rate before'
   | 'x the peak'
   | 'failed requests'
   | 'round trips'

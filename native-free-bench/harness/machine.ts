@@ -69,14 +69,20 @@ export async function busyCores(sampleMs: number): Promise<number> {
   return (busyMs() - before) / sampleMs
 }
 
-/** Returns the CPU time that all threads of a process have used. */
-export function cpuMicrosOf(pid: number): number {
-  // The times are fields 14 and 15. The program's name before them may contain spaces.
+/** Adds the user and the system time that start at a field of /proc/PID/stat, counted from 1 as in proc(5). */
+function statMicros(pid: number, field: number): number {
+  // Field 2 is the program's name, which may contain spaces.
   const fields = readFileSync(`/proc/${pid}/stat`, 'latin1')
     .replace(/^.*\) /s, '')
     .split(' ')
-  return (Number(fields[11]) + Number(fields[12])) * tickMicros
+  return (Number(fields[field - 3]) + Number(fields[field - 2])) * tickMicros
 }
+
+/** Returns the CPU time that all threads of a process have used. */
+export const cpuMicrosOf = (pid: number): number => statMicros(pid, 14)
+
+/** Returns the CPU time of the child processes that have ended. */
+export const endedChildrenMicros = (): number => statMicros(process.pid, 16)
 
 /** Returns a number from a file of /proc/PID. It covers all threads of the process. */
 export function procField(pid: number, file: 'status' | 'io', name: string): number {

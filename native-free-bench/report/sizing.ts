@@ -16,7 +16,7 @@ import { defaultValueBytes, mixValueBytes } from '../load/dataset.ts'
 import { serverCpu } from '../systems/server-under-load.ts'
 import type { Row } from './questions.ts'
 
-/** The results that these tables need. */
+/** The results that these tables and those of moving-data.ts need. */
 export const sizingInputs: readonly Pick<Row, 'caseName' | 'against'>[] = [
   { caseName: 'cluster-get' },
   { caseName: 'cluster-put' },
@@ -24,6 +24,7 @@ export const sizingInputs: readonly Pick<Row, 'caseName' | 'against'>[] = [
   { caseName: 'strong-put' },
   { caseName: mixFiveNodes.name, against: /Sunwise/ },
   { caseName: mixLatency.name },
+  { caseName: 'moving-data' },
 ]
 
 /** Cores to plan for each busy one, so that requests do not queue and a node can fail. */

@@ -45,7 +45,7 @@ function targetText({ target }: BaselineResult, ratio: number): string {
 function limitText({ limit, unit, sunwise }: CaseResult): string {
   if (limit === undefined) return ''
   const text = `${numberText(limit)}${unit.startsWith('x') ? 'x' : unit.startsWith('%') ? ' %' : ''}`
-  return unit === '% below 1 ms' || unit === 'x the rate before' || unit === 'x the peak'
+  return unit === '% below 1 ms' || unit === 'x the peak'
     ? goalText(`at least ${text}`, sunwise.value < limit)
     : goalText(`at most ${text}`, sunwise.value > limit)
 }

@@ -2,11 +2,10 @@
 
 import { createHistogram } from 'node:perf_hooks'
 import { setTimeout as delay } from 'node:timers/promises'
-import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { connect } from '../harness/build.ts'
 import type { Measurement, System } from '../harness/case.ts'
 import { openLoop } from '../load/calls.ts'
-import { Dataset, keyBuffer, keyText } from '../load/dataset.ts'
+import { Dataset, keyText } from '../load/dataset.ts'
 import { httpGetsAndPuts } from '../load/http-requests.ts'
 import { sendLoad } from '../load/socket-load.ts'
 import { type ClientLoad, clientUnderLoad } from './client-under-load.ts'
@@ -116,15 +115,4 @@ export async function measureSlowdown(
       'failed requests': failures,
     },
   }
-}
-
-/** Returns the number of keys of which a node is a replica. */
-export async function countKeysOf({ origin }: SunwiseNode, data: Dataset): Promise<number> {
-  const { nodeId } = (await (await fetch(`${origin}/v1/cluster`)).json()) as { nodeId: string }
-  const { partitions } = (await (await fetch(`${origin}/v1/ring`)).json()) as { partitions: { replicas: string[] }[] }
-  let count = 0
-  for (let index = 0; index < data.count; index++) {
-    if (partitions[partitionOfKey(keyBuffer(index))]!.replicas.includes(nodeId)) count++
-  }
-  return count
 }

@@ -95,7 +95,7 @@ export class SunwiseNode {
 export type Security = 'token' | 'token and TLS'
 
 /** Runs a command of `sunwise`, and returns its output. */
-async function sunwise(args: readonly string[], input = ''): Promise<string> {
+export async function runCommand(args: readonly string[], input = ''): Promise<string> {
   const result = promisify(execFile)(process.execPath, [builtFile('main.js'), ...args])
   result.child.stdin!.end(input)
   return (await result).stdout
@@ -111,7 +111,7 @@ export async function startAlone(
   const flags: string[] = []
   if (security === 'token and TLS') {
     const certs = mkdtempSync(join(directory, 'certs-'))
-    await sunwise(['cert', 'localhost', `--dir=${certs}`])
+    await runCommand(['cert', 'localhost', `--dir=${certs}`])
     flags.push(`--tls-cert=${join(certs, 'localhost', 'cert.pem')}`, `--tls-key=${join(certs, 'localhost', 'key.pem')}`)
     ca = readFileSync(join(certs, 'ca.pem'), 'utf8')
   }
@@ -121,8 +121,8 @@ export async function startAlone(
     await using client = connect(open)
     return (await client.get('ready')) === undefined
   })
-  await sunwise(['user', 'add', 'bench', '--role=admin', `--data-dir=${own}`], 'only for the benchmark\n')
-  const { token } = JSON.parse(await sunwise(['token', 'create', 'bench', `--data-dir=${own}`, '--output=json']))
+  await runCommand(['user', 'add', 'bench', '--role=admin', `--data-dir=${own}`], 'only for the benchmark\n')
+  const { token } = JSON.parse(await runCommand(['token', 'create', 'bench', `--data-dir=${own}`, '--output=json']))
   return { port, clientOptions: { ...open, token } }
 }
 
