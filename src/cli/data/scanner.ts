@@ -6,6 +6,7 @@
  * A partition of a strong bucket may have to be read again (buckets/strong/whole-transaction-scan.ts).
  * So a segment that has written a part of one keeps the sink until its end, and can take that part back.
  */
+import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { visitRows } from '../../replication/bulk/rows.ts'
@@ -15,6 +16,7 @@ import type { ExportCounts, RowSink } from './exporter.ts'
 
 /** Maximum number of times that one partition is read again. */
 const RESTARTS = 5
+const PAUSE_MS_MAX = 2000
 
 export type FetchedRows = {
   readonly rows: Uint8Array
@@ -22,6 +24,7 @@ export type FetchedRows = {
   readonly next: ScanCursor | undefined
   readonly listed: number
   readonly isDegraded: boolean
+  readonly isCongested?: boolean
   readonly isStrong: boolean
 }
 
@@ -41,7 +44,7 @@ export async function exportRows(
   sink: RowSink,
   counts: ExportCounts,
 ): Promise<void> {
-  const shared: Shared = { sink, counts, errors: [], isFree: Promise.resolve() }
+  const shared: Shared = { sink, counts, concurrency, errors: [], isFree: Promise.resolve() }
   const waiting = segments.values()
   const work = async (): Promise<void> => {
     for (const segment of waiting) if (shared.errors.length === 0) await new SegmentExport(segment, shared).run()
@@ -60,6 +63,7 @@ export async function exportRows(
 type Shared = {
   readonly sink: RowSink
   readonly counts: ExportCounts
+  readonly concurrency: number
   readonly errors: unknown[]
   /** Resolves when all segments that wait for the sink have had their turn. */
   isFree: Promise<void>
@@ -82,7 +86,7 @@ class SegmentExport {
   /** Never rejects, but adds to the shared errors. */
   async run(): Promise<void> {
     const { errors } = this.#shared
-    const fetch = (at: ScanCursor) => this.#segment.fetch(at).catch((error: Error) => error)
+    const fetch = (at: ScanCursor) => this.#fetch(at).catch((error: Error) => error)
     let cursor: ScanCursor | undefined = { partitions: this.#segment.partitions, window: firstScanWindow }
     try {
       for (let fetching = fetch(cursor); cursor !== undefined && errors.length === 0; ) {
@@ -98,6 +102,17 @@ class SegmentExport {
     } finally {
       this.#releaseSink()
     }
+  }
+
+  /** If the store's other clients suffer, all segments together read for only about half of the time. */
+  async #fetch(cursor: ScanCursor): Promise<FetchedRows> {
+    const beganMs = performance.now()
+    const page = await this.#segment.fetch(cursor)
+    const pauseMs = (2 * this.#shared.concurrency - 1) * (performance.now() - beganMs)
+    // The undo log of an unfinished partition would fill up during a pause.
+    const isUrgent = page.isStrong && page.next?.after !== undefined
+    if (page.isCongested && !isUrgent) await delay(Math.min(pauseMs, PAUSE_MS_MAX))
+    return page
   }
 
   async #write(start: ScanCursor, { rows, next, listed, isDegraded, isStrong }: FetchedRows): Promise<void> {

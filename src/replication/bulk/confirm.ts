@@ -20,6 +20,7 @@ import { DotSet } from '../../versions/dot-set.ts'
 import { descends, type Vector } from '../../versions/version-set.ts'
 import { maskOf } from '../masks.ts'
 import { meetsLevel } from '../quorum.ts'
+import type { Congestion } from '../replica/congestion.ts'
 import type { Summary } from '../replica/partition-messages.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing, ScopeKind } from '../replica/routing.ts'
@@ -33,14 +34,20 @@ export type ConfirmRequest = {
   readonly timeoutMs: number
 }
 
-/** Responds with the confirmed partitions. */
-export type Confirm = (request: ConfirmRequest, done: Callback<readonly number[]>) => void
+export type Confirmed = {
+  readonly partitions: readonly number[]
+  /** Whether this node's other clients wait longer than before the scan. */
+  readonly isCongested: boolean
+}
+
+export type Confirm = (request: ConfirmRequest, done: Callback<Confirmed>) => void
 
 export type ConfirmCallParts = {
   readonly self: string
   readonly clock: Clock
   readonly routing: Routing
   readonly replicas: Pick<Replicas, 'of'>
+  readonly congestion: Pick<Congestion, 'recordChunk'>
   /** See repair/repair-tracker.ts. */
   readonly tracker: { hasReceived(partition: number, peer: string, bootId: number, sinceEpoch: number): boolean }
 }
@@ -53,7 +60,7 @@ const buildingRoundsMax = 16
 export class ConfirmCall {
   readonly #parts: ConfirmCallParts
   readonly #request: ConfirmRequest
-  readonly #done: Callback<readonly number[]>
+  readonly #done: Callback<Confirmed>
   readonly #deadlineMs: number
   readonly #actors = new ActorRegistry()
   /** The replicas that this node covers, for each partition that is not confirmed yet. */
@@ -61,7 +68,7 @@ export class ConfirmCall {
   #peersLeft = 0
   #isEnded = false
 
-  constructor(parts: ConfirmCallParts, request: ConfirmRequest, done: Callback<readonly number[]>) {
+  constructor(parts: ConfirmCallParts, request: ConfirmRequest, done: Callback<Confirmed>) {
     this.#parts = parts
     this.#request = request
     this.#done = done
@@ -154,7 +161,8 @@ export class ConfirmCall {
   #endIfDecided(): void {
     if (this.#isEnded || (this.#open.size > 0 && this.#peersLeft > 0)) return
     this.#isEnded = true
-    const confirmed = this.#request.partitions.filter((partition) => !this.#open.has(partition))
-    this.#done(undefined, confirmed)
+    const { congestion, clock } = this.#parts
+    const partitions = this.#request.partitions.filter((partition) => !this.#open.has(partition))
+    this.#done(undefined, { partitions, isCongested: congestion.recordChunk(clock.monotonicMs()) })
   }
 }

@@ -47,6 +47,8 @@ export type ScanPage = {
   readonly listed: number
   /** Whether `localFallback` was used. */
   readonly isDegraded: boolean
+  /** Asks the client to slow down (replica/congestion.ts). */
+  readonly isCongested?: boolean
 }
 
 export type Scan = (bucket: ResolvedBucket, request: ScanRequest, done: Callback<ScanPage>) => void
@@ -94,6 +96,7 @@ export class PageScan {
   #shardLimit = 256
   #listed = 0
   #isDegraded = false
+  #isCongested = false
 
   constructor(
     parts: ScanParts,
@@ -118,8 +121,9 @@ export class PageScan {
     const partitions = this.#unread.filter((partition) => words.get(partition) !== 0)
     const level = levelCodeOf(this.#request.r)
     const { scope = scopeOfLevelCode(level) } = this.#rules
-    confirm({ partitions, level, scope, timeoutMs: Math.ceil(this.#leftMs / 3) }, (_error, confirmed = []) => {
-      for (const partition of confirmed) this.#words.set(partition, words.get(partition)!)
+    confirm({ partitions, level, scope, timeoutMs: Math.ceil(this.#leftMs / 3) }, (_error, confirmed) => {
+      this.#isCongested = confirmed?.isCongested === true
+      for (const partition of confirmed?.partitions ?? []) this.#words.set(partition, words.get(partition)!)
       this.#read()
     })
   }
@@ -238,7 +242,8 @@ export class PageScan {
       partitions: cursor.partitions.slice(this.#ended),
       after: this.#after,
     })
-    this.#done(undefined, { rows: into.written, next, listed: this.#listed, isDegraded: this.#isDegraded })
+    const flags = { isDegraded: this.#isDegraded, isCongested: this.#isCongested }
+    this.#done(undefined, { rows: into.written, next, listed: this.#listed, ...flags })
   }
 }
 

@@ -55,7 +55,7 @@ export function standalone(
     replicas: { of: () => own },
     listsMax,
   })
-  const confirm: Confirm = ({ partitions }, done) => done(undefined, partitions)
+  const confirm: Confirm = ({ partitions }, done) => done(undefined, { partitions, isCongested: false })
   return {
     member: undefined,
     sharedRouting: SharedRouting.ofOne(clusterKey, epoch),

@@ -38,6 +38,7 @@ export const responseHeaders = {
     'Also lists the nodes if there are several replicas',
   'Sunwise-Cursor': 'Where the scan continues. Missing on its last page',
   'Sunwise-Bucket': 'The consistency, conflict and id of the bucket. A bucket that is created again has another id',
+  'Sunwise-Congested': '1 if other clients wait longer than usual, so that a scan should pause',
   'Sunwise-Listed': 'Number of rows that had to be read from several replicas',
   'Preference-Applied': 'The preference that was honoured',
   Location: 'The new bucket, relative to the URL of the request',

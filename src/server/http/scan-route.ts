@@ -43,7 +43,7 @@ export const scanRoute: Route = {
   responses: {
     200: {
       description: 'A page of rows, which may be empty',
-      headers: ['Sunwise-Cursor', 'Sunwise-Bucket', 'Sunwise-Listed', 'Sunwise-Degraded'],
+      headers: ['Sunwise-Cursor', 'Sunwise-Bucket', 'Sunwise-Listed', 'Sunwise-Degraded', 'Sunwise-Congested'],
       content: { [rowsContentType]: {} },
     },
   },
@@ -77,11 +77,12 @@ export const scanRoute: Route = {
       request.response.once('finish', () => idle.push(buffer))
       return page
     }
-    const respond = ({ rows, next, listed, isDegraded }: ScanPage): void => {
+    const respond = ({ rows, next, listed, isDegraded, isCongested }: ScanPage): void => {
       const headers = ['Content-Type', rowsContentType, 'Sunwise-Listed', String(listed)]
       headers.push('Sunwise-Bucket', `${bucket.consistency} ${bucket.conflict} ${bucket.id}`)
       if (next.partitions.length > 0) headers.push('Sunwise-Cursor', encodeBase64Url(encodeScanCursor(next)))
       if (isDegraded) headers.push('Sunwise-Degraded', '1')
+      if (isCongested) headers.push('Sunwise-Congested', '1')
       request.respond(200, headers, rows)
     }
     const bytesOf = ({ rows }: ScanPage): number => rows.buffer.byteLength

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { setImmediate } from 'node:timers/promises'
+import { setTimeout as delay, setImmediate } from 'node:timers/promises'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { ExportCounts, lineSink, openFileSink, streamSink } from '../../../src/cli/data/exporter.ts'
 import { exportRows, type ScanPlan, type ScanSegment } from '../../../src/cli/data/scanner.ts'
@@ -44,6 +44,18 @@ test('Segments that run at once take back only their own rows', async () => {
   const expected = tags.flatMap((tag) => ['small', `${tag}0`, `${tag}1`, `${tag}2`])
   assert.deepEqual(text.match(/(?<="key":")[^"]+/g), expected)
   assert.deepEqual([counts.records, counts.bytes, counts.partitions], [16, text.length, 4])
+})
+
+test('A segment pauses for longer than its page took if the store is congested', async () => {
+  const times: number[] = []
+  const fetch: ScanSegment['fetch'] = async (cursor) => {
+    await delay(times.length === 0 ? 10 : 0)
+    const isFirst = times.push(performance.now()) === 1
+    const page = { rows: rowsOfKeys(['key'], bytesOf('v')), listed: 0, isDegraded: false, isStrong: false }
+    return { ...page, next: isFirst ? cursor : undefined, isCongested: isFirst }
+  }
+  await exportRows(planOf({ partitions: [0], fetch }), lineSink(streamSink(async () => {})), new ExportCounts())
+  assert.ok(times[1]! - times[0]! >= 40, `${times}`)
 })
 
 test('An export to a file lists a partition of any size again (slow)', async (t) => {

@@ -8,6 +8,7 @@ import { noBytes } from '../../../src/base/bytes.ts'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { UndoLogs } from '../../../src/buckets/strong/undo-logs.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
+import { Congestion } from '../../../src/replication/replica/congestion.ts'
 import type { ScanPage, ScanRequest } from '../../../src/replication/router/scan.ts'
 import { PartitionDotSets } from '../../../src/storage/log/partition-dot-sets.ts'
 import { PartitionTrees } from '../../../src/storage/partitions/partition-trees.ts'
@@ -61,6 +62,15 @@ test('Scans: at rest one replica is read, also after a restart of all nodes (nig
       for (const node of sim.nodes) node.start()
     }
   }
+})
+
+test('Scans: a page says when the other clients of its node wait longer than usual (slow)', (t) => {
+  const { sim, client, leader } = simCluster('congested', {})
+  client.put(leader, a, a)
+  const isCongested = () => (pageAt(sim, leader, scanRequestOf(tag)) as ScanPage).isCongested
+  assert.equal(isCongested(), false)
+  t.mock.method(Congestion.prototype, 'recordChunk', () => true)
+  assert.equal(isCongested(), true)
 })
 
 test('Scans: each level shows the writes that a list would show, or fails like it (slow)', () => {
