@@ -21,7 +21,11 @@ import { errorOf } from './thread-errors.ts'
  */
 const jobsMax = 256
 
-const idleMs = 10_000
+/**
+ * Time after which a thread without jobs ends. A new thread must compile the code of its jobs again,
+ * so a thread should outlast the pause between two flushes under moderate writes.
+ */
+const idleMs = 60_000
 /** Time that cancelled jobs have to stop. */
 const closeMs = 2_000
 /** Pause before the next attempt after a thread could not start. */

@@ -80,16 +80,31 @@ test('JobPool runs a compaction on its own thread and reports the tables written
   await pool.close()
 })
 
-test('JobPool lowers the priority of compactions, but not of ingests (slow)', {
+const needsPriorities = {
   skip: lacksFile('/proc/thread-self') || (getPriority() >= 10 && 'the priority of this process is already low'),
-}, async (t) => {
+}
+
+/** Returns the ids of the threads that have run a compaction. */
+const lowered = (): string[] => readdirSync('/proc/self/task').filter((id) => getPriority(Number(id)) > getPriority())
+
+test('JobPool lowers the priority of compactions, but not of ingests (slow)', needsPriorities, async (t) => {
   const pool = new JobPool(directory)
   t.after(() => pool.close())
-  const lowered = (): string[] => readdirSync('/proc/self/task').filter((id) => getPriority(Number(id)) > getPriority())
   await assert.rejects(run(pool, 'ingest', {}))
   assert.equal(lowered().length, 0)
   await assert.rejects(run(pool, 'compact', {}))
   assert.equal(lowered().length, 1)
+})
+
+test('JobPool runs jobs that are half a minute apart on the same thread (slow)', needsPriorities, async (t) => {
+  const pool = new JobPool(directory)
+  t.after(() => pool.close())
+  t.mock.timers.enable({ apis: ['setTimeout'] })
+  await assert.rejects(run(pool, 'compact', {}))
+  const [thread] = lowered()
+  t.mock.timers.tick(30_000)
+  await assert.rejects(run(pool, 'compact', {}))
+  assert.deepEqual(lowered(), [thread])
 })
 
 test('JobPool compresses compacted tables on request and compacts compressed tables (slow)', async () => {
