@@ -89,6 +89,7 @@ export class CoordinatorFixture {
   /** The replicas of every key. Two groups mean that it moves. Raise `epoch` with a later change. */
   groups = [['a', 'b', 'c']]
   epoch = 1
+  minEpoch = 0
   fallbacks = ['f', 'g']
   readonly down = new Set<string>()
   readonly suspects = new Set<string>()
@@ -112,7 +113,7 @@ export class CoordinatorFixture {
     isGone: (node) => this.down.has(node),
     isAlive: (node) => !this.down.has(node) && !this.suspects.has(node) && !this.dead.has(node),
     changedAt: () => 1,
-    epochsAt: () => ({ epoch: this.epoch, minEpoch: 0 }),
+    epochsAt: () => ({ epoch: this.epoch, minEpoch: this.minEpoch }),
     accepts: () => true,
     holds: () => true,
   })

@@ -80,6 +80,30 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
+    name: 'reads the old replicas after a move has switched to the new ones',
+    patch: {
+      file: 'src/cluster/topology/moves.ts',
+      find: 'isFence ? epoch',
+      replace: "stage === 'writeBothReadOld' ? epoch",
+    },
+    test: {
+      file: 'test/sim/cluster/stage-fences.test.ts',
+      name: 'Fences: a read at streaming does not miss a write at cleanUp',
+    },
+  },
+  {
+    name: 'writes only to the old replicas after a move has begun',
+    patch: {
+      file: 'src/cluster/topology/moves.ts',
+      find: 'isFence ? epoch',
+      replace: "stage === 'writeBothReadNew' ? epoch",
+    },
+    test: {
+      file: 'test/sim/cluster/stage-fences.test.ts',
+      name: 'Fences: a write from before the move does not miss a new replica that has its copy',
+    },
+  },
+  {
     name: 'accepts a welcome with any nonce',
     patch: {
       file: 'src/cluster/membership/admission.ts',

@@ -7,7 +7,7 @@
  *
  *   barrier    every affected node that responds uses the epoch of the current stage, and so does a
  *              majority of each group of replicas. From then on no request can succeed two stages
- *              behind, because too few replicas would accept it
+ *              behind, or behind a fence (replica-sets.ts), because too few replicas accept it
  *   streaming  also, every new replica has exchanged its data with a majority of the old ones since
  *              this stage began. At least one of these has each write that a quorum accepted
  *              earlier

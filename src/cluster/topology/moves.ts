@@ -140,10 +140,14 @@ function moved(topology: Topology, change: (partition: PartitionState) => Partit
   return topology.partitions.map((partition) => (partition.stage === 'stable' ? partition : change(partition)))
 }
 
-/** Moves a partition to `stage`. Refuses requests from before the previous stage began. */
+/**
+ * Moves a partition to `stage`. Refuses requests from before the previous stage began, and at a
+ * fence also those of the previous stage (replica-sets.ts).
+ */
 function atStage(partition: PartitionState, stage: Stage, epoch: number): PartitionState {
   assert(epoch >= partition.since, 'A stage must not begin before the previous one')
-  return { ...partition, stage, since: epoch, minEpoch: partition.since }
+  const isFence = stage === 'writeBothReadOld' || stage === 'writeBothReadNew'
+  return { ...partition, stage, since: epoch, minEpoch: isFence ? epoch : partition.since }
 }
 
 /** The node must exchange data with `needed` of the `others`. */

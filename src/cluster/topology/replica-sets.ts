@@ -13,6 +13,12 @@
  * A coordinator and a replica may be one stage apart: each writes to the nodes that the other
  * reads. Two stages apart this fails: a coordinator at `stable` would not write to the new
  * replicas, which one at `writeBothReadNew` reads.
+ *
+ * Two coordinators can still be two stages apart, with replicas between them. Say a partition moves
+ * from A, B and C to A, B and D. A write at `cleanUp` reaches A and D. If B and C, which are at
+ * `writeBothReadNew`, served a read at `streaming`, it would miss that write. Likewise, B and C at
+ * `writeBothReadOld` must not take a write at `stable`, because D may have copied their data
+ * already. So these two stages are **fences**: they refuse the stage before them too.
  */
 import { everySite, groupsIn, type Scope, type SiteOf, siteLookupOf, strongScope } from './sites.ts'
 import type { PartitionState, Topology, TopologyBucket } from './topology.ts'
@@ -134,7 +140,7 @@ export function epochsAt({ epoch, partitions }: Topology, partition: number): Ep
 
 /**
  * Whether a replica accepts a request: neither side may be more than one stage of the partition
- * behind the other. Otherwise the result names the side that has to catch up.
+ * behind the other, or behind its fence. Otherwise the result names the side that has to catch up.
  */
 export function checkEpochs(replica: Epochs, request: Epochs): 'accepted' | 'requestBehind' | 'replicaBehind' {
   if (request.epoch < replica.minEpoch) return 'requestBehind'

@@ -49,7 +49,7 @@ export type PartitionState = {
   readonly newSpans?: true
   /**
    * `since` is the epoch in which the partition reached this stage, `minEpoch` that of the stage
-   * before. Requests from epochs before `minEpoch` are refused.
+   * before, or `since` at a fence (replica-sets.ts). Requests from before `minEpoch` are refused.
    */
   readonly since: number
   readonly minEpoch: number

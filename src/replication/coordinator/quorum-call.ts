@@ -37,7 +37,7 @@ import {
 } from '../quorum.ts'
 import { type PartitionRoute, type RouteScope, scopeOfLevelCode } from '../replica/routes.ts'
 import { healthOf } from '../replica/routing.ts'
-import { isStarting, isTransient, tooLate } from '../request-errors.ts'
+import { isStarting, isTransient, tooLate, wrongEpoch } from '../request-errors.ts'
 import type { ResponseTimes } from '../response-times.ts'
 
 export const noNodes: readonly string[] = []
@@ -277,7 +277,10 @@ export abstract class QuorumCall extends Operation {
   }
 
   protected send(position: number): void {
-    this.call(this.parts.replicas.of(this.nodes[position]!), this.frame, position)
+    // A request carries this node's current epoch, so the replica cannot tell that an outdated
+    // route has chosen it.
+    if (this.route.epoch < this.parts.routes.minEpochOf(this.frame.partition)) this.receive(wrongEpoch(), position)
+    else this.call(this.parts.replicas.of(this.nodes[position]!), this.frame, position)
   }
 
   /** Discards the acks of replicas, so that they can be asked again. */

@@ -23,7 +23,7 @@ import { ResponseFrame } from '../../batch/response-frame.ts'
 import { versionSetBytesMax } from '../../config.ts'
 import type { Span } from '../../storage/record-cursor.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
-import { bitOf, countOf, firstPosition, hasPosition } from '../masks.ts'
+import { bitOf, countOf, firstPosition, hasPosition, maskOf } from '../masks.ts'
 import { holdsBack } from '../pause-guard.ts'
 import { acksOfLevel, preferQuorumLevel, quorumLevel, suspectWaitMs } from '../quorum.ts'
 import type { PartitionRoute } from '../replica/routes.ts'
@@ -210,11 +210,19 @@ export abstract class ReplicatedWrite extends QuorumCall {
     const bit = bitOf(position)
     assert(this.mayDuplicate || (this.waiting === bit && this.outcome === 'none'), 'The write must have no duplicate')
     this.hedgeAtMs = this.parts.clock.monotonicMs() + (bit === this.route.self ? ownHedgeMs : this.hedgeDelayMs)
-    super.send(position)
+    // The route may be outdated, because the record is then replicated by the current one.
+    this.call(this.parts.replicas.of(this.nodes[position]!), this.frame, position)
   }
 
   protected override onSlow(nowMs: number): void {
-    if (this.mayDuplicate) super.onSlow(nowMs)
+    if (!this.mayDuplicate) return
+    // Say A is silent, and B and C were at another epoch. `retry` waits for A, so ask them again.
+    if ((this.groups[0]! & this.askable) === 0) {
+      const due = this.toRetry & maskOf(this.nodes, this.currentRoute.nodes)
+      this.toRetry &= ~due
+      this.asked &= ~due
+    }
+    super.onSlow(nowMs)
   }
 
   /**

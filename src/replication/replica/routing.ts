@@ -71,7 +71,7 @@ export type Routing = {
   epochsAt(partition: number): Epochs
   /**
    * Returns whether the sender of a request and this node are at most one stage apart in the
-   * partition's move.
+   * partition's move, with no fence between them.
    */
   accepts(request: Epochs, partition: number): boolean
   /**

@@ -168,6 +168,19 @@ test('Read repair: after a change of the topology, the new replicas are read', (
   fixture.assertReleased()
 })
 
+test('Reads: after a fence, no further replica of the earlier route is asked', () => {
+  const fixture = new CoordinatorFixture('elsewhere').get()
+  fixture.reads.respond('a', older)
+  fixture.minEpoch = ++fixture.epoch
+  fixture.groups = [['d', 'b', 'c']]
+  fixture.reads.respond('b', failure('WRONG_EPOCH'))
+  assert.deepEqual(fixture.reads.nodes, [], 'A and C are no longer a quorum')
+  fixture.pass(retryDelayMs)
+  for (const node of ['d', 'b']) fixture.reads.respond(node, newer)
+  assert.deepEqual(fixture.results, ['db'])
+  fixture.assertReleased()
+})
+
 test('Reads: a replica that was at another epoch is asked again, although the third one is silent', () => {
   const fixture = new CoordinatorFixture('elsewhere').get()
   fixture.reads.respond('a', newer)

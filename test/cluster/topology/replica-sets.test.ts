@@ -46,7 +46,7 @@ test('Replica sets: a move has one ack group only if both lists have the same no
   assert.deepEqual(groupsOf(at('streaming', 'abc', 'a')), [['a', 'b', 'c'], ['a']])
 })
 
-test('checkEpochs(): a replica accepts requests only from its own and adjacent stages', () => {
+test('checkEpochs(): a replica accepts requests only from its own and adjacent stages, up to a fence', () => {
   let topology = afterTransition(clusterOf(3), (before) => changeMembers(before, [joinOf(3)]))
   const partition = topology.partitions.findIndex(({ old, new: added }) => old.join() !== added.join())
   const epochs: Topology[] = [topology]
@@ -60,7 +60,9 @@ test('checkEpochs(): a replica accepts requests only from its own and adjacent s
   for (const [own, replica] of epochs.entries()) {
     for (const [other, request] of epochs.entries()) {
       const outcome = checkEpochs(epochsAt(replica, partition), epochsAt(request, partition))
-      const wanted = Math.abs(own - other) <= 1 ? 'accepted' : other < own ? 'requestBehind' : 'replicaBehind'
+      const isFence = stages[Math.max(own, other)]?.startsWith('writeBoth')
+      const wanted =
+        Math.abs(own - other) <= (isFence ? 0 : 1) ? 'accepted' : other < own ? 'requestBehind' : 'replicaBehind'
       assert.equal(outcome, wanted, `replica at ${own}, request at ${other}`)
     }
   }

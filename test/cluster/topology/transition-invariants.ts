@@ -68,7 +68,8 @@ function partitionTransitionProblem(
   if (after.stage === before.stage) {
     return after.since === before.since && after.minEpoch === before.minEpoch ? undefined : 'changes its minEpoch'
   }
-  return after.since === epoch && after.minEpoch === before.since ? undefined : 'does not record its change of stage'
+  const minEpoch = after.stage.startsWith('writeBoth') ? epoch : before.since
+  return after.since === epoch && after.minEpoch === minEpoch ? undefined : 'does not record its change of stage'
 }
 
 /** Whether nothing is planned to move, and no member joins or leaves. */

@@ -262,3 +262,33 @@ test('QuorumList: records the wait for a replica that has not responded, until t
   pass(9)
   assert.deepEqual([...replicaWaits.during({ bucketId: bucket.id }, 1000, 2000)], [['b', 212]])
 })
+
+test('QuorumList asks no further replica of a round from before a fence', () => {
+  const clock = new SimClock()
+  const asked = new Map<string, Parameters<Replica['page']>[2]>()
+  const routingAt = (epoch: number, readers: string[]): Partial<Routing> => ({
+    epoch,
+    epochsAt: () => ({ epoch, minEpoch: epoch }),
+    readersOf: () => readers,
+    isAlive: () => true,
+    isStalled: () => false,
+  })
+  let routing = routingAt(1, ['a', 'b', 'c'])
+  const pageOf =
+    (node: string): Replica['page'] =>
+    (_request, _call, done) =>
+      void asked.set(node, done)
+  const lists = new QuorumList({
+    self: 'self',
+    clock,
+    replicas: { of: (node) => ({ page: pageOf(node) }) as Replica },
+    routing: () => routing as Routing,
+    clusterKey: new Uint8Array(16),
+  })
+  lists.list(bucketOf(), { prefix: bytesOf('key'), limit: 10, values: false, r: 'quorum' }, assert.ifError)
+  routing = routingAt(2, ['d', 'e', 'f'])
+  asked.get('b')!(new SunwiseError('WRONG_EPOCH', 'The request is behind'), undefined)
+  clock.advance(100)
+  lists.tick()
+  assert.deepEqual([...asked.keys()], ['a', 'b', 'd', 'e'])
+})

@@ -213,8 +213,7 @@ test('Topology cases: writes from a coordinator that is one stage behind survive
   const behind = sim.nodes[4]!
   const keys = keysOf(200)
   for (const key of keys) client.put(behind, key, 'early', { w: 'all' })
-  let isHeld = true
-  const end = tap(sim, ({ channel, to }) => !(isHeld && channel === Channel.topologyLog && to === behind.name))
+  const end = tap(sim, ({ channel, to }) => channel !== Channel.topologyLog || to !== behind.name)
   change(client, sim.nodes[0]!, replace('n2', 'n3'))
   until(client, 'writeBothReadOld')
   // Let all other nodes reach this stage.
@@ -222,6 +221,8 @@ test('Topology cases: writes from a coordinator that is one stage behind survive
   const moving = keys.filter((key) => sim.assignmentOf(key).stage === 'writeBothReadOld')
   assert.ok(moving.length > 5)
   assert.equal(behind.node.topology!.epoch, 1)
+  // The replicas refuse its requests until it has fetched the stage.
+  end()
   for (const key of moving) {
     const { context, values } = client.get(behind, key)
     assert.equal(Buffer.from(values[0]!.value).toString(), 'early')
@@ -231,8 +232,6 @@ test('Topology cases: writes from a coordinator that is one stage behind survive
   for (const key of moving) {
     if (sim.assignmentOf(key).stage === 'cleanUp') assert.deepEqual(client.values(sim.nodes[0]!, key), ['late'])
   }
-  isHeld = false
-  end()
   assert.ok(sim.passUntil(() => behind.node.topology!.epoch === sim.topology.epoch, 5000))
   for (const key of moving) assert.deepEqual(client.values(behind, key), ['late'])
 })
