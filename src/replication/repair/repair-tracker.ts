@@ -72,7 +72,8 @@ const nothingProved = { equalAsOfMs: undefined, receivedMs: -1, receivedIn: 0, s
 
 export class RepairTracker {
   readonly #clock: Clock
-  readonly #entries = new Map<string, Entry>()
+  /** By partition and peer. */
+  readonly #entries = new Map<number, Map<string, Entry>>()
   readonly #dirtyPairs = new Map<string, DirtyPair>()
   /** Last sequence number. It orders missed writes, dirty flags and exchanges. */
   #number = 0
@@ -92,7 +93,7 @@ export class RepairTracker {
 
   /** Records that a peer missed a write for which there is a hint. */
   missed(partition: number, peer: string): void {
-    this.#entryOf(pairName(partition, peer)).missed = ++this.#number
+    this.#entryOf(partition, peer).missed = ++this.#number
   }
 
   /**
@@ -101,7 +102,7 @@ export class RepairTracker {
    */
   markDirty(partition: number, peer: string, sinceMs = Number.POSITIVE_INFINITY): void {
     const name = pairName(partition, peer)
-    const entry = this.#entryOf(name)
+    const entry = this.#entryOf(partition, peer)
     entry.dirtiedAt = ++this.#number
     entry.lacksSinceMs = Math.min(entry.lacksSinceMs, sinceMs)
     if (!this.#dirtyPairs.has(name)) this.#dirtyPairs.set(name, { partition, peer })
@@ -116,19 +117,18 @@ export class RepairTracker {
     const pair = this.#dirtyPairs.get(name)
     this.#dirtyPairs.delete(name)
     if (isKept && pair !== undefined) this.#dirtyPairs.set(name, pair)
-    else if (!isKept) this.#entries.delete(name)
+    else if (!isKept) this.#entries.get(partition)?.delete(peer)
   }
 
   /** Removes everything about a partition whose data was dropped here. */
   forget(partition: number): void {
-    const prefix = pairName(partition, '')
-    for (const name of this.#entries.keys()) if (name.startsWith(prefix)) this.#entries.delete(name)
-    for (const name of this.#dirtyPairs.keys()) if (name.startsWith(prefix)) this.#dirtyPairs.delete(name)
+    for (const peer of this.#entries.get(partition)?.keys() ?? []) this.#dirtyPairs.delete(pairName(partition, peer))
+    this.#entries.delete(partition)
   }
 
   /** Discards all proofs, because this node may have lost data of any partition. */
   invalidate(): void {
-    for (const entry of this.#entries.values()) Object.assign(entry, nothingProved)
+    for (const peers of this.#entries.values()) for (const entry of peers.values()) Object.assign(entry, nothingProved)
   }
 
   begin(partition: number, peer: string, epoch: number): Begun {
@@ -140,7 +140,7 @@ export class RepairTracker {
    * Records an exchange that was complete in one direction only. `isSent`: from here to the peer.
    */
   oneWay({ partition, peer, epoch, monotonicMs }: Begun, isSent: boolean): void {
-    const entry = this.#entryOf(pairName(partition, peer))
+    const entry = this.#entryOf(partition, peer)
     if (isSent) {
       entry.sentIn = epoch
       return
@@ -154,20 +154,20 @@ export class RepairTracker {
    * `isSent`: from here to the peer. 0: none.
    */
   exchangedIn(partition: number, peer: string, isSent: boolean): number {
-    const entry = this.#entries.get(pairName(partition, peer))
+    const entry = this.#entries.get(partition)?.get(peer)
     return (isSent ? entry?.sentIn : entry?.receivedIn) ?? 0
   }
 
   /** Returns whether an exchange from `sinceEpoch` on brought all data that the peer had under this boot id. */
   hasReceived(partition: number, peer: string, bootId: number, sinceEpoch: number): boolean {
-    const last = this.#entries.get(pairName(partition, peer))?.equalWith
+    const last = this.#entries.get(partition)?.get(peer)?.equalWith
     return last !== undefined && last.bootId === bootId && last.epoch >= sinceEpoch
   }
 
   /** Records a complete exchange. */
   equal({ partition, peer, epoch, number, asOfMs, monotonicMs }: Begun, bootId?: number): void {
     const name = pairName(partition, peer)
-    const entry = this.#entryOf(name)
+    const entry = this.#entryOf(partition, peer)
     entry.equalAsOfMs = asOfMs
     entry.equalWith = bootId === undefined ? undefined : { bootId, epoch }
     entry.receivedMs = monotonicMs
@@ -188,7 +188,7 @@ export class RepairTracker {
    * here.
    */
   hasReceivedSince(partition: number, peer: string, monotonicMs: number): boolean {
-    return (this.#entries.get(pairName(partition, peer))?.receivedMs ?? -1) >= monotonicMs
+    return (this.#entries.get(partition)?.get(peer)?.receivedMs ?? -1) >= monotonicMs
   }
 
   /**
@@ -196,11 +196,11 @@ export class RepairTracker {
    * is known.
    */
   lacksSinceMs(partition: number, peer: string): number {
-    return this.#entries.get(pairName(partition, peer))?.lacksSinceMs ?? Number.POSITIVE_INFINITY
+    return this.#entries.get(partition)?.get(peer)?.lacksSinceMs ?? Number.POSITIVE_INFINITY
   }
 
   statusOf(partition: number, peer: string): RepairStatus {
-    const entry = this.#entries.get(pairName(partition, peer))
+    const entry = this.#entries.get(partition)?.get(peer)
     if (entry === undefined) return unknown
     const { equalAsOfMs, missed, dirtiedAt } = entry
     const proved = equalAsOfMs === undefined ? 'unknown' : 'equal'
@@ -208,11 +208,12 @@ export class RepairTracker {
     return { state, equalAsOfMs }
   }
 
-  #entryOf(name: string): Entry {
-    let entry = this.#entries.get(name)
+  #entryOf(partition: number, peer: string): Entry {
+    const peers = this.#entries.get(partition) ?? new Map<string, Entry>()
+    let entry = peers.get(peer)
     if (entry === undefined) {
       entry = { ...nothingProved, missed: 0, dirtiedAt: 0, lacksSinceMs: Number.POSITIVE_INFINITY }
-      this.#entries.set(name, entry)
+      this.#entries.set(partition, peers.set(peer, entry))
     }
     return entry
   }
