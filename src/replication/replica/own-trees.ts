@@ -26,6 +26,9 @@ export class OwnTrees {
   readonly #clock: Clock
   readonly #shards: Pick<LocalShards, 'compare' | 'isResyncing'>
   readonly #budget: ReadBudget
+  /** The running builds of all requests for summaries, and the requests that wait for one to end. */
+  #builds = 0
+  readonly #afterBuild: (() => void)[] = []
 
   constructor(clock: Clock, shards: Pick<LocalShards, 'compare' | 'isResyncing'>, budget: ReadBudget) {
     this.#clock = clock
@@ -90,9 +93,14 @@ export class OwnTrees {
       if (--running === 0) done()
     }
     const next = (): void => {
-      const request = missing.pop()
-      if (request === undefined || this.#budget.isSpent || this.#clock.monotonicMs() >= untilMs) return end()
+      if (missing.length === 0 || this.#clock.monotonicMs() >= untilMs) return end()
+      // The builds of another request may only have reserved the budget, and return most of it.
+      if (this.#budget.isSpent) return running === 1 && this.#builds > 0 ? void this.#afterBuild.push(next) : end()
+      const request = missing.pop()!
+      this.#builds++
       this.#read(CompareVerb.buildTree, request.partition, noBytes, timeoutMs, (error) => {
+        this.#builds--
+        for (const resume of this.#afterBuild.splice(0)) resume()
         if (error !== undefined) end()
         else this.#summarize({ ...request, stable: noBytes }, summaries, timeoutMs, next)
       })
