@@ -10,6 +10,7 @@
  *   be dead. But the request may also be slow everywhere, so these moves are limited (stall-limit.ts).
  */
 import type { SunwiseError } from '../base/errors.ts'
+import { transferTimeMs } from '../base/transfer-time.ts'
 import type { Endpoint } from './endpoint.ts'
 import type { LoadBalancer } from './load-balancer.ts'
 import type { RequestAttempt } from './request.ts'
@@ -75,6 +76,7 @@ export class Failover {
     this.#balancer.probeAll((progressAtMs + nowMs) / 2, request.timeoutMs, nowMs)
 
     if (endpoint.liveness.isSilent(nowMs)) {
+      if (nowMs - progressAtMs < transferTimeMs(request.bytes, request.timeoutMs)) return undefined
       const target = this.#balancer.chooseWorking(request, endpoint.liveness.awaitedSinceMs, nowMs)
       return target !== undefined && isWorthMoving(attempt, target, nowMs) ? target : undefined
     }

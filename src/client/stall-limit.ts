@@ -4,6 +4,7 @@
  * finishes no quorum. So progress is a success of the same kind of request, and nothing else.
  */
 import { backoffDelay } from '../base/backoff.ts'
+import { BYTES_PER_MS } from '../base/transfer-time.ts'
 import type { LatencyClass } from './call.ts'
 
 /**
@@ -15,8 +16,6 @@ export const LEAST_STALL_MS = 250
 export const STUCK_FACTOR = 4
 /** Multiple of the usual duration, for slow disks and distant servers. */
 const USUAL_FACTOR = 3
-/** The slowest expected transfer rate. A large body extends the limit accordingly. */
-const BYTES_PER_MS = 1000
 /**
  * After this many moves of one request, all servers are probably slow, and the request stays where
  * it is, unless its server is silent.

@@ -7,6 +7,11 @@ import { setTimeout as delay } from 'node:timers/promises'
 import type { ErrorCode } from '../../src/base/errors.ts'
 import { pauseMsMin } from '../../src/base/pause-monitor.ts'
 import { type Client, connect } from '../../src/client/connect.ts'
+import { processEnvironment } from '../../src/client/credentials.ts'
+import { Endpoint } from '../../src/client/endpoint.ts'
+import { Failover } from '../../src/client/failover.ts'
+import { LoadBalancer } from '../../src/client/load-balancer.ts'
+import { Request, RequestAttempt } from '../../src/client/request.ts'
 import { StallLimit } from '../../src/client/stall-limit.ts'
 import { ofAnyKind } from '../support/buckets.ts'
 import { rejectsWith } from '../support/errors.ts'
@@ -185,6 +190,27 @@ test('StallLimit grows with the usual duration, the body and each move, and stay
   assert.ok(limit.limitMs('write', 0, 1) >= 1000, 'The last move of a write outlasts a change of leader')
   limit.record('write', 400)
   assert.deepEqual([limit.limitMs('write', 0, 0), limit.limitMs('get', 0, 0)], [1200, least])
+})
+
+test('Failover: a large request leaves a silent server later, but early enough for its deadline', () => {
+  const movesAfter = (waitMs: number, bodyBytes: number, timeoutMs: number): boolean => {
+    const endpoints = ['a', 'b'].map((host) => new Endpoint(`http://${host}`, 1, {}, processEnvironment()))
+    const [silent, working] = endpoints as [Endpoint, Endpoint]
+    silent.liveness.probeBegan(0)
+    silent.liveness.otherWorked(0, 0)
+    working.liveness.workedAtMs = 0
+    const ignore = () => {}
+    const body = new Uint8Array(bodyBytes)
+    const call = { method: 'PUT', path: '', body, isRead: false, accepted: [], options: {} } as const
+    const request = new Request(call, 0, timeoutMs, 16, ignore, ignore)
+    const attempt = new RequestAttempt(request, silent, 0, { ended: ignore, displaced: ignore, blocked: ignore })
+    const failover = new Failover(endpoints, new LoadBalancer(endpoints, () => new Promise(ignore)))
+    return failover.targetOf(attempt, waitMs) === working
+  }
+  assert.equal(movesAfter(500, 1, 60_000), true)
+  assert.equal(movesAfter(3900, 4_000_000, 60_000), false)
+  assert.equal(movesAfter(4000, 4_000_000, 60_000), true)
+  assert.equal(movesAfter(1250, 4_000_000, 5000), true)
 })
 
 /** Returns a client that pipelines to all of `servers`. */

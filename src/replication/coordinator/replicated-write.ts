@@ -17,6 +17,7 @@
 
 import { assert } from '../../base/assert.ts'
 import { type Outcome, SunwiseError, withOutcome } from '../../base/errors.ts'
+import { transferTimeMs } from '../../base/transfer-time.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { RequestFrame, type Service } from '../../batch/request-frame.ts'
 import { ResponseFrame } from '../../batch/response-frame.ts'
@@ -209,7 +210,9 @@ export abstract class ReplicatedWrite extends QuorumCall {
   protected override send(position: number): void {
     const bit = bitOf(position)
     assert(this.mayDuplicate || (this.waiting === bit && this.outcome === 'none'), 'The write must have no duplicate')
-    this.hedgeAtMs = this.parts.clock.monotonicMs() + (bit === this.route.self ? ownHedgeMs : this.hedgeDelayMs)
+    const nowMs = this.parts.clock.monotonicMs()
+    const delayMs = bit === this.route.self ? ownHedgeMs : this.hedgeDelayMs
+    this.hedgeAtMs = nowMs + delayMs + transferTimeMs(this.frame.bodyBytes, this.deadlineMs - nowMs)
     // The route may be outdated, because the record is then replicated by the current one.
     this.call(this.parts.replicas.of(this.nodes[position]!), this.frame, position)
   }

@@ -296,3 +296,15 @@ test('Writes asks no replica after the deadline', () => {
   assert.deepEqual([fixture.results, fixture.writes.nodes], [['TIMEOUT unknown'], []])
   fixture.assertReleased()
 })
+
+test('Writes: a large value is hedged later, but early enough for its deadline', () => {
+  const askedAfter = (waitMs: number, valueBytes: number, timeoutMs: number): number => {
+    const fixture = new Fixture('a', 10_000_000).put({ timeoutMs }, valueBytes)
+    fixture.pass(waitMs)
+    return fixture.writes.nodes.length
+  }
+  assert.equal(askedAfter(1050, 1, 60_000), 2)
+  assert.equal(askedAfter(1950, 1_000_000, 60_000), 1)
+  assert.equal(askedAfter(2950, 1_000_000, 60_000), 2)
+  assert.equal(askedAfter(1550, 1_000_000, 2000), 2)
+})
