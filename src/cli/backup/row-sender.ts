@@ -43,7 +43,7 @@ type Flight = { readonly bytes: number; readonly partition: number | undefined; 
 /** Each page becomes a table, and waits in the memory of its replicas until then. */
 const PAGE_BYTES = { min: 1024 * 1024, max: 2 * 1024 * 1024 } as const
 const PAGES_MAX = RepairLimits.ingestsMax
-const RETRY_PAUSE_MS = { first: 50, max: 2_000 } as const
+export const RETRY_PAUSE_MS = { first: 50, max: 2_000 } as const
 /** Errors that would meet all further rows too, although a retry does not help. */
 const fatalErrors: readonly ErrorCode[] = ['BUCKET_NOT_FOUND', 'STORE_FULL']
 
