@@ -26,8 +26,7 @@ export type RowsResponse = {
 }
 
 export type RowSenderOptions = {
-  /** Sends a page whose first row is in `partition`. */
-  readonly post: (page: Uint8Array, partition: number) => Promise<RowsResponse>
+  readonly post: (page: Uint8Array, timeoutMs: number) => Promise<RowsResponse>
   /** How long the sender tries without progress. */
   readonly patienceMs: number
   readonly counts: { stored: number; expired: number }
@@ -145,9 +144,12 @@ export class RowSender {
   /** Returns the rows that are worth another attempt, and why one of them has failed. */
   async #attempt(rows: readonly Row[]): Promise<{ left: readonly Row[]; error?: SunwiseError | undefined }> {
     const beganMs = performance.now()
+    const page = Buffer.concat(rows.map(({ bytes }) => bytes))
+    // A large row cannot be halved, so it gets the time of as many pages as it would fill.
+    const timeoutMs = (this.#options.patienceMs / 2) * Math.ceil(page.length / PAGE_BYTES.max)
     let response: RowsResponse
     try {
-      response = await this.#options.post(Buffer.concat(rows.map(({ bytes }) => bytes)), rows[0]!.partition)
+      response = await this.#options.post(page, timeoutMs)
     } catch (error) {
       if (!(error instanceof SunwiseError)) throw error
       if (error.retryable) return { left: rows, error }

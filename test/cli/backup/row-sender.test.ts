@@ -11,16 +11,23 @@ async function send(
   t: TestContext,
   count: number,
   bytes: number,
-  respond: (keys: string[]) => Promise<Partial<RowsResponse>>,
+  respond: (keys: string[], timeoutMs: number) => Promise<Partial<RowsResponse>>,
 ) {
   let nowMs = 0
   t.mock.method(performance, 'now', () => nowMs)
   t.mock.method(Math, 'random', () => -0.5)
-  const post = async (page: Uint8Array): Promise<RowsResponse> => {
+  const post = async (page: Uint8Array, timeoutMs: number): Promise<RowsResponse> => {
     const keys: string[] = []
     visitRows(page, ({ key }) => keys.push(Buffer.from(key).toString()))
     nowMs += 25_000
-    return { loaded: 0, put: keys.length, expired: 0, isCongested: false, failures: [], ...(await respond(keys)) }
+    return {
+      loaded: 0,
+      put: keys.length,
+      expired: 0,
+      isCongested: false,
+      failures: [],
+      ...(await respond(keys, timeoutMs)),
+    }
   }
   const counts = { stored: 0, expired: 0 }
   const sender = new RowSender({
@@ -68,4 +75,12 @@ test('RowSender: the pages of one partition do not overtake each other', async (
     return {}
   })
   assert.deepEqual(events, ['{a}0', 'stored', '{a}1', 'stored'])
+})
+
+test('RowSender: a row that is larger than a page gets more time', async (t) => {
+  const needsAMinute = async (_keys: string[], timeoutMs: number) => {
+    if (timeoutMs < 60_000) throw new SunwiseError('TIMEOUT', 'The deadline has passed')
+    return {}
+  }
+  assert.equal(await send(t, 1, 3 * 2 ** 20, needsAMinute), 1)
 })
