@@ -8,8 +8,9 @@
  * memory. Each start begins it again for partitions that the catalog lists as damaged or to resync.
  */
 
+import { Limits } from '../../config.ts'
 import type { DotSet } from '../../versions/dot-set.ts'
-import type { Stable } from '../../versions/stability.ts'
+import { nothingStable, type Stable } from '../../versions/stability.ts'
 import type { CommitLog } from '../log/commit-log.ts'
 import type { LogActors } from '../log/log-actors.ts'
 import { encodeDropped, encodeTrackedDotSets } from '../log/log-control.ts'
@@ -313,10 +314,12 @@ export class ShardPartitions {
 
   /**
    * Returns the replicated and the dropped partitions. A crash may bring back the data of a dropped
-   * one, so its tombstones are still needed.
+   * one, so its tombstones are still needed. Only those of the range say what is stable, because the
+   * result is copied to a job's thread.
    */
-  replicated(): ReplicatedPartitions {
-    const stableOf = (partition: number): Stable => this.trees.stableOf(partition)
+  replicated(firstPartition = 0, endPartition: number = Limits.partitions): ReplicatedPartitions {
+    const stableOf = (partition: number): Stable =>
+      partition >= firstPartition && partition < endPartition ? this.trees.stableOf(partition) : nothingStable
     const dropped = this.dropped.all.map((partition): [number, Stable] => [partition, stableOf(partition)])
     return new Map([...this.dotSets.replicated(stableOf), ...dropped])
   }
