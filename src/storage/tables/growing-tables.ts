@@ -137,7 +137,8 @@ export class GrowingTables {
     const stats = { ...whole, tableId, retainedTombstones: 0, deadBytes: 0 }
     const { firstPartition, endPartition, fileBytes } = stats
     const sequence = before?.sequence ?? sequenceOfIngested(rows(), all, table.partition)
-    const row = { tableId, firstPartition, endPartition, sequence, level: levelOfIngested(fileBytes) }
+    const level = levelOfIngested(fileBytes)
+    const row = before?.level === level ? before : { tableId, firstPartition, endPartition, sequence, level }
     table.phase = 'committing'
     table.isComplete ||= fileBytes > bytesMax.file || journalBytesOf(stats) > bytesMax.journal
     change({ remove: before === undefined ? [] : [before], add: [{ row, stats }] }, (error) => {

@@ -243,8 +243,7 @@ function compareRows(a: TableRow, b: TableRow): number {
 
 /**
  * The rows of one shard, which owns the partitions [firstPartition, endPartition). Immutable.
- * Creating one costs O(partitions x rows of a stack), about 0.1 ms for a thousand partitions. That
- * is little compared with the flush or compaction before it.
+ * Creating one costs O(partitions x rows of a stack).
  */
 export class TableManifest {
   readonly firstPartition: number
@@ -260,8 +259,9 @@ export class TableManifest {
    * array.
    */
   readonly #stacks: readonly (readonly TableRow[])[]
-  /** Caches the result of `runs`. */
+  /** Cache the results of `runs` and `tableIds`. */
   #runs: number | undefined
+  #tableIds: ReadonlySet<string> | undefined
 
   private constructor(range: PartitionRange, sorted: readonly TableRow[], stacks: readonly (readonly TableRow[])[]) {
     this.firstPartition = range.firstPartition
@@ -316,7 +316,8 @@ export class TableManifest {
 
   /** Returns the ids of all tables with a row here. */
   tableIds(): ReadonlySet<string> {
-    return new Set(this.rows.map((row) => row.tableId))
+    this.#tableIds ??= new Set(this.rows.map((row) => row.tableId))
+    return this.#tableIds
   }
 
   /**
@@ -329,7 +330,7 @@ export class TableManifest {
     return typeof made === 'string' ? made : undefined
   }
 
-  /** Returns the rows after `edit`. `problemOf(edit)` must be undefined. */
+  /** Returns the rows after `edit`, or `this` if only stats change. `problemOf(edit)` must be undefined. */
   apply(edit: TableEdit): TableManifest {
     const made = this.#edited(edit)
     assert(typeof made !== 'string', 'An edit must fit the current rows; call problemOf() first')
@@ -347,6 +348,7 @@ export class TableManifest {
       if (!isWithin(row, this)) return `table "${row.tableId}" covers partitions of another shard`
     }
     const added = edit.add.map(({ row }) => row)
+    if (added.length === 1 && edit.remove.length === 1 && added[0] === edit.remove[0]) return this
     return this.#orderProblem(edit, rest, added) ?? TableManifest.#make(this, [...rest, ...added])
   }
 
@@ -363,7 +365,9 @@ export class TableManifest {
       const stray = added.find((row) => !isWithin(row, { firstPartition: first, endPartition: end }))
       if (stray !== undefined) return `table "${stray.tableId}" covers partitions from which no table was removed`
     }
-    const staying = TableManifest.#make(this, rest)
+    const isNear = (row: TableRow): boolean =>
+      added.some((other) => row.firstPartition < other.endPartition && other.firstPartition < row.endPartition)
+    const staying = TableManifest.#make(this, rest.filter(isNear))
     if (typeof staying === 'string') return staying
     for (const { sequence, firstPartition, endPartition, tableId } of added) {
       for (let partition = firstPartition; partition < endPartition; partition++) {
@@ -500,9 +504,12 @@ export function statsKey(tableId: string): string {
  * together with the stats of new tables.
  */
 export function rowEdits(shard: number, before: TableManifest, after: TableManifest): CatalogEdit[] {
-  const old = new Map(before.rows.map((row) => [rowKey(shard, row), row]))
+  // An edit keeps the objects of all other rows, so only a few need their keys.
+  const missingFrom = (manifest: TableManifest) => (row: TableRow) =>
+    !contains(manifest, row.firstPartition) || !manifest.rowsOf(row.firstPartition).includes(row)
+  const old = new Map(before.rows.filter(missingFrom(after)).map((row) => [rowKey(shard, row), row]))
   const edits: CatalogEdit[] = []
-  for (const row of after.rows) {
+  for (const row of after.rows.filter(missingFrom(before))) {
     const key = rowKey(shard, row)
     const was = old.get(key)
     old.delete(key)
