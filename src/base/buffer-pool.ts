@@ -16,6 +16,8 @@ export const idleBytesMax = 8 * 1024 * 1024
 /** Unused buffers by size class. There are four classes for each power of two. */
 const idle: PooledBuffer[][] = Array.from({ length: 4 * 32 }, () => [])
 let idleBytes = 0
+/** Unused buffers that are too large to keep. They are garbage, but are lent again until it is collected. */
+const collectable: WeakRef<PooledBuffer>[][] = idle.map(() => [])
 /** For each size class, the value of `misses` when a buffer was last returned. */
 const usedAt = new Float64Array(idle.length)
 /** Counts the buffers that had to be allocated. */
@@ -36,7 +38,7 @@ function takeIdle(sizeClass: number): PooledBuffer | undefined {
 /** Returns a buffer of at least `bytes`, with arbitrary content. Its length is a multiple of 8. */
 export function takeBuffer(bytes: number): PooledBuffer {
   const sizeClass = sizeClassOf(bytes)
-  const buffer = takeIdle(sizeClass)
+  const buffer = takeIdle(sizeClass) ?? collectable[sizeClass]!.pop()?.deref()
   if (buffer !== undefined) return buffer
   misses++
   const memory = new ArrayBuffer((5 + (sizeClass & 3)) << (sizeClass >>> 2))
@@ -49,8 +51,8 @@ export function takeBuffer(bytes: number): PooledBuffer {
  */
 export function returnBuffer(buffer: PooledBuffer): void {
   const bytes = buffer.u8.length
-  if (2 * bytes > idleBytesMax) return
   const sizeClass = sizeClassOf(bytes)
+  if (2 * bytes > idleBytesMax) return void collectable[sizeClass]!.push(new WeakRef(buffer))
   idle[sizeClass]!.push(buffer)
   idleBytes += bytes
   usedAt[sizeClass] = misses

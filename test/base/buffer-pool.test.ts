@@ -1,5 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
 import { idleBytesMax, type PooledBuffer, returnBuffer, takeBuffer } from '../../src/base/buffer-pool.ts'
 
 const KiB = 1024
@@ -19,7 +22,15 @@ const reusedOf = (count: number, bytes: number): number => {
 
 test('the pool keeps no more than its limit', () => {
   assert.ok(reusedOf(100, 256 * KiB) * 256 * KiB <= idleBytesMax)
-  assert.equal(reusedOf(1, idleBytesMax), 0)
+})
+
+test('a buffer that is too large to keep is lent again only until garbage is collected (slow)', async () => {
+  assert.equal(reusedOf(1, idleBytesMax), 1)
+  const before = new WeakSet(use(1, idleBytesMax))
+  await setImmediate()
+  setFlagsFromString('--expose-gc')
+  runInNewContext('gc')()
+  assert.equal(before.has(takeBuffer(idleBytesMax)), false)
 })
 
 test('sizes that are no longer used make way for others', () => {
