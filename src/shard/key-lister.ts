@@ -273,7 +273,7 @@ function isListed(u8: Uint8Array, i32: Int32Array, at: number, { withDead, isMer
 }
 
 /** Whether one seek in a key order proves that memory has no record of an ascending range. */
-export function isEmptyIn(order: SortedKeys, { bucketId, low, high, isReverse }: BucketRange): boolean {
+export function hasNoKeys(order: SortedKeys, { bucketId, low, high, isReverse }: BucketRange): boolean {
   if (isReverse || high === undefined) return false
   const leaf = order.leafOf(bucketId, low, 0, low.length)
   if (leaf >= order.leaves || order.recordsOf(leaf, bucketId, low, high).length > 0) return false
