@@ -12,7 +12,7 @@ import { untilAtRest, untilHealthy } from '../systems/steady-state.ts'
 import { measureSlowdown } from '../systems/sunwise-client.ts'
 import { Cluster, runCommand } from '../systems/sunwise-servers.ts'
 
-export const movedKeys = 300_000
+const movedKeys = 300_000
 export const clientPerSecond = 500
 const bucket = 'archive'
 const stepMsMax = 600_000
