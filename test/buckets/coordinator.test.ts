@@ -1,6 +1,7 @@
 /** Tests the limits of a coordinator. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { transferTimeMs } from '../../src/base/transfer-time.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { writeWindowBytes, writeWindowMs } from '../../src/buckets/coordinator-queue.ts'
 import { Limits, ThreadLimits } from '../../src/config.ts'
@@ -153,7 +154,7 @@ test('Coordinator: a call to a silent replica does not retain a write that anoth
   const before = usedArrayBufferBytes()
   const silent = Array.from({ length: 100 }, () => {
     const { handler, token } = fixture.put({}, 100_000).writes.take('a')
-    fixture.pass(150)
+    fixture.pass(150 + transferTimeMs(100_000, Limits.timeoutMsDefault))
     fixture.assignDot('b')
     fixture.ackAll()
     return { handler, token }
