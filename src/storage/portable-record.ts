@@ -1,7 +1,7 @@
 /**
  * A record (record.ts) in the form in which it leaves its shard: in batches, hints, lists and
  * transfers. It has no key, and names actors by their 64-bit ids, so every node can read it. Equal
- * version sets have equal bytes. Version 5:
+ * version sets have equal bytes. Version 6:
  *
  *     0 a record without a key. Its slot is the format version, and its bucket id is 0.
  *       Each actor index is a position in the list that follows
@@ -31,16 +31,16 @@ import {
   asViews,
   decodeRecord,
   encodeRecord,
+  firstVersionAt,
   RecordFlag,
   recordBytesOf,
-  recordDedupIdCount,
   recordHeaderBytes,
   recordVersionCount,
   simpleValueStart,
   valuePadding,
 } from './record.ts'
 
-export const portableRecordVersion = 5
+export const portableRecordVersion = 6
 export const actorIdBytes = 8
 
 /** Why bytes are not a portable record. `actor`: the actor table has no space for one of its actors. */
@@ -111,8 +111,7 @@ export function decodeSet(
 function hasLength(u8: Uint8Array, recordBytes: number): boolean {
   if (recordBytes < recordHeaderBytes) return false
   if (u8[12]! & RecordFlag.simple) return simpleValueStart(u8, 0) + valuePadding(u8[12]!) <= recordBytes
-  if (u8[13]! > 1) return false
-  let at = recordHeaderBytes + 8 * actorCountOf(u8, 0) + stampBytes * (u8[13]! + recordDedupIdCount(u8, 0))
+  let at = firstVersionAt(u8, 0)
   for (let left = recordVersionCount(u8, 0); left > 0; left--) {
     if (at + 16 > recordBytes || u32At(u8, at + 12) > recordBytes) return false
     const timesBytes = (u8[at + 8]! & RecordFlag.expiry ? 8 : 0) + (u8[at + 8]! & RecordFlag.stamp ? stampBytes : 0)

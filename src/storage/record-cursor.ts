@@ -27,11 +27,13 @@ import { actorCountOf, actorIdBytes, isU53, portableRecordVersion } from './port
 import {
   encodeHead,
   encodeSimpleFields,
+  isAlteredRecord,
   keyEndPadded,
   putTwoWords,
   RecordFlag,
   recordBytesAt,
   recordHeaderBytes,
+  SetFlag,
   simpleRecordBytes,
   simpleTimeMs,
   simpleValueStart,
@@ -83,6 +85,9 @@ export class RecordCursor implements ActorTable {
   readonly lows = new Int32Array(actorsMax + 1)
   readonly highs = new Int32Array(actorsMax + 1)
   readonly counters = new Float64Array(actorsMax + 1)
+
+  /** See `VersionSet.isAltered`. */
+  #isAltered = false
 
   // The version. Its dot is the actor at position `writer` of the vector, and `counter`.
   writer = 0
@@ -160,6 +165,7 @@ export class RecordCursor implements ActorTable {
     // A simple record has the flags and the type code of its version in its header.
     let kinds = i32[(at >>> 2) + 3]!
     let valueBytes = 0
+    this.#isAltered = isAlteredRecord(u8, at)
     if (isSimple) {
       this.count = 1
       this.writer = 0
@@ -169,7 +175,7 @@ export class RecordCursor implements ActorTable {
       valueBytes = end - valuePadding(kinds) - simpleValueStart(u8, at)
     } else {
       const count = i32[(at >>> 2) + 4]!
-      if (kinds >>> 8 !== 1 << 8 || count < 1 || count > actorsMax) return false
+      if (((kinds >>> 8) & ~SetFlag.altered) !== 1 << 8 || count < 1 || count > actorsMax) return false
       if (4 * word + 8 * count + versionHeaderBytes > end) return false
       const actor = i32[word + 2 * count]! & 0xffff
       this.count = count
@@ -215,7 +221,7 @@ export class RecordCursor implements ActorTable {
     if (this.counter === 0 || this.counter > this.counters[this.writer]! || !isU53(this.expiresAtMs)) return false
     if (this.hasStamp ? !isU53(stamp.timeUs) || !isU53(stamp.id) : this.isBlind) return false
     if (this.isTombstone && (this.value.length > 0 || this.expiresAtMs > 0)) return false
-    if (metadata.length > 0 && (!this.isBlind || metadata.length < metadataHeadBytes)) return false
+    if (metadata.length > 0 && (!this.isBlind || this.#isAltered || metadata.length < metadataHeadBytes)) return false
     if (!type.isPadded || !this.value.isPadded || !metadata.isPadded) return false
     if (this.typeCode !== contentTypeSpelledOut) return type.length === 0 && this.typeCode < ContentTypes.length
 
@@ -258,6 +264,7 @@ export class RecordCursor implements ActorTable {
       this.lows[entry] = actors.lowOf(actor)
       this.highs[entry] = actors.highOf(actor)
     }
+    this.#isAltered = false
     this.writer = entry
     this.counter = this.counters[entry] = counter
   }
@@ -410,7 +417,8 @@ export class RecordCursor implements ActorTable {
       value.copyTo(i32, type.copyTo(i32, word))
       return
     }
-    i32[(at >>> 2) + 3] = (flags & (RecordFlag.expiry | RecordFlag.tombstone)) | (1 << 16)
+    const setFlags = this.#isAltered ? SetFlag.altered : 0
+    i32[(at >>> 2) + 3] = (flags & (RecordFlag.expiry | RecordFlag.tombstone)) | (setFlags << 8) | (1 << 16)
     i32[(at >>> 2) + 4] = count
     i32[(at >>> 2) + 5] = metadata.length
     for (let entry = 0; entry < count; entry++) {

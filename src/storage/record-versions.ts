@@ -1,11 +1,21 @@
 /** Visits the versions of any record in place, without allocating. record.ts has the layout. */
-import { firstVersionAt, keyEndPadded, RecordFlag, recordVersionCount, versionEnd } from './record.ts'
+import { contentTypeCodeOf, mergingContentType } from '../versions/content-types.ts'
+import {
+  firstVersionAt,
+  isAlteredRecord,
+  keyEndPadded,
+  RecordFlag,
+  recordFlags,
+  recordVersionCount,
+  versionEnd,
+} from './record.ts'
 
 export class RecordVersions {
   // The current version. They are fields, because a function that returns a time would allocate.
   actor = 0
   counter = 0
   isTombstone = false
+  typeCode = 0
   /** 0: never. */
   expiresAtMs = 0
   /** Where the next version starts. After the last one, the key metadata starts there. */
@@ -40,7 +50,27 @@ export class RecordVersions {
       word += 4
     }
     this.isTombstone = (flags & RecordFlag.tombstone) !== 0
+    this.typeCode = (flags >>> 8) & 0xff
     this.expiresAtMs = flags & RecordFlag.expiry ? i32[word + 1]! * 0x1_0000_0000 + (i32[word]! >>> 0) : 0
     return true
   }
+}
+
+const versions = new RecordVersions()
+const mergingCode = contentTypeCodeOf(mergingContentType)
+
+/**
+ * Whether the dots of a record identify it, so that it may be compared by them (versions/dot-bounds.ts).
+ * They do not if it can differ from the record of a replica that has seen the same dots:
+ *
+ * - A tombstone may be a value that has expired only here.
+ * - An altered record may know of a replaced version that the other replica never got.
+ * - A sibling may have been removed there by a write that left no dot. Merging buckets have no such writes.
+ */
+export function isKnownByDots(u8: Uint8Array, i32: Int32Array, at: number): boolean {
+  if (recordFlags(u8, at) & RecordFlag.tombstone) return false
+  if (recordVersionCount(u8, at) === 1) return !isAlteredRecord(u8, at)
+  for (versions.start(u8, at); versions.next(i32); )
+    if (versions.typeCode !== mergingCode || versions.expiresAtMs !== 0) return false
+  return true
 }

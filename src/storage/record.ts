@@ -26,7 +26,7 @@
  * records lack the flag `simple`. Their flag `expiry` means that some version expires, and
  * `tombstone` that no version is live. Their fields from 13 on are:
  *
- *     13 u8 1: has a lastBlindStamp that no version has   14 u16 versionCount
+ *     13 u8 SetFlag   14 u16 versionCount
  *     16 u16 vectorCount   18 u16 dedupIdCount   20 u32 metadataBytes
  *     24 key, padded to 4
  *        vectorCount  x { u16 actor, u16 counterHigh, u32 counterLow }
@@ -64,6 +64,14 @@ export const RecordFlag = {
   paddingMask: 0x30,
   control: 0x40,
   blind: 0x80,
+} as const
+
+/** Bits of byte 13 in a record that is not simple. */
+export const SetFlag = {
+  /** The set has a last blind stamp that none of its versions has. */
+  lastBlindStamp: 1,
+  /** See `VersionSet.isAltered`. */
+  altered: 2,
 } as const
 
 export const recordHeaderBytes = 24
@@ -183,6 +191,15 @@ export function recordFlags(u8: Uint8Array, at: number): number {
 /** Returns the number of dedup ids in the record at `at`. */
 export function recordDedupIdCount(u8: Uint8Array, at: number): number {
   return recordFlags(u8, at) & RecordFlag.simple ? 0 : u8[at + 18]! | (u8[at + 19]! << 8)
+}
+
+/** Returns the number of stamps between the vector and the versions of a record that is not simple. */
+function stampCountOf(u8: Uint8Array, at: number): number {
+  return (u8[at + 13]! & SetFlag.lastBlindStamp) + recordDedupIdCount(u8, at)
+}
+
+export function isAlteredRecord(u8: Uint8Array, at: number): boolean {
+  return (recordFlags(u8, at) & RecordFlag.simple) === 0 && (u8[at + 13]! & SetFlag.altered) !== 0
 }
 
 export function recordVersionCount(u8: Uint8Array, at: number): number {
@@ -384,7 +401,8 @@ export function encodeRecord(
     (set.versions.some((version) => version.expiresAtMs > 0) ? RecordFlag.expiry : 0) |
     (set.versions.every((version) => version.tombstone) ? RecordFlag.tombstone : 0)
   const lastBlindStamp = ownLastBlindStampOf(set)
-  i32[word + 3] = flags | (lastBlindStamp === undefined ? 0 : 1 << 8) | (set.versions.length << 16)
+  const setFlags = (lastBlindStamp === undefined ? 0 : SetFlag.lastBlindStamp) | (set.isAltered ? SetFlag.altered : 0)
+  i32[word + 3] = flags | (setFlags << 8) | (set.versions.length << 16)
   i32[word + 4] = set.vector.length | (set.dedupIds.length << 16)
   i32[word + 5] = set.metadata?.length ?? 0
   word = (at + recordHeaderBytes + pad4(keyBytes)) >>> 2
@@ -457,7 +475,7 @@ export function decodeRecord(
     vector.push({ actor: i32[word]! & 0xffff, counter: (i32[word]! >>> 16) * 0x1_0000_0000 + (i32[word + 1]! >>> 0) })
     word += 2
   }
-  let lastBlindStamp = u8[at + 13] === 1 ? stampAt(i32, word) : undefined
+  let lastBlindStamp = u8[at + 13]! & SetFlag.lastBlindStamp ? stampAt(i32, word) : undefined
   if (lastBlindStamp !== undefined) word += 4
   const dedupIds = dedupIdsAt(i32, word, recordDedupIdCount(u8, at))
   word += 4 * dedupIds.length
@@ -494,7 +512,10 @@ export function decodeRecord(
     word += pad4(valueBytes) >>> 2
   }
   const metadataBytes = i32[(at >>> 2) + 5]!
-  if (metadataBytes === 0) return { versions, vector, lastBlindStamp, dedupIds }
+  if (metadataBytes === 0) {
+    const set = { versions, vector, lastBlindStamp, dedupIds }
+    return isAlteredRecord(u8, at) ? { ...set, isAltered: true } : set
+  }
   const metadata = copyOf(u8, word << 2, metadataBytes, allocate === withoutValues ? pooledBytes : allocate)
   return { versions, vector, lastBlindStamp, dedupIds, metadata }
 }
@@ -523,7 +544,7 @@ function findPurgeTime(u8: Uint8Array, i32: Int32Array, at: number): void {
   }
   let latestMs = 0
   field += 8 * u16At(u8, at + 16)
-  for (let stamps = u8[at + 13]! + recordDedupIdCount(u8, at); stamps > 0; stamps--, field += stampBytes) {
+  for (let stamps = stampCountOf(u8, at); stamps > 0; stamps--, field += stampBytes) {
     latestMs = Math.max(latestMs, Math.floor(u64At(u8, field) / 1000))
   }
   for (let versions = recordVersionCount(u8, at); versions > 0; versions--, field = versionEnd(i32, field)) {
@@ -542,7 +563,7 @@ function purgeTimeOfVersion(u8: Uint8Array, field: number, flags: number): numbe
 
 /** Returns where the first version of a record starts. The record must not be simple. */
 export function firstVersionAt(u8: Uint8Array, at: number): number {
-  return at + keyEndPadded(u8, at) + 8 * u16At(u8, at + 16) + stampBytes * (u8[at + 13]! + u16At(u8, at + 18))
+  return at + keyEndPadded(u8, at) + 8 * u16At(u8, at + 16) + stampBytes * stampCountOf(u8, at)
 }
 
 /** Returns the end of the version at `field`. The next version or the metadata starts there. */

@@ -110,6 +110,11 @@ export type VersionSet = {
    * write.
    */
   readonly metadata?: Uint8Array
+  /**
+   * The set has one version, but is no longer the set that its write made: a sibling has gone, or the
+   * vector has grown. Another replica may then have the same dot with another vector (dot-bounds.ts).
+   */
+  readonly isAltered?: true
 }
 
 /**
@@ -252,7 +257,21 @@ export function replace(set: VersionSet, { vector, lastBlindStamp, dot }: Seen):
     lastBlindStamp: laterStamp(set.lastBlindStamp, lastBlindStamp),
     dedupIds: set.dedupIds,
   }
-  return seen.length === 0 && next.vector === set.vector && next.lastBlindStamp === set.lastBlindStamp ? set : next
+  const isUnchanged = seen.length === 0 && next.vector === set.vector && next.lastBlindStamp === set.lastBlindStamp
+  return isUnchanged ? set : markIfAltered(next, set, set)
+}
+
+/** Returns a set that was made of `a` and `b` without a new dot, with `isAltered` if that applies. */
+function markIfAltered(set: VersionSet, a: VersionSet, b: VersionSet): VersionSet {
+  const { versions, vector } = set
+  // If the dot is the whole vector, no replica can have a shorter one. One with a longer vector has the mark.
+  if (versions.length !== 1 || (vector.length === 1 && vector[0]!.counter === versions[0]!.counter)) return set
+  const isOriginal = (source: VersionSet): boolean =>
+    source.isAltered === undefined &&
+    source.versions.length === 1 &&
+    compareDots(source.versions[0]!, versions[0]!) === 0 &&
+    descends(source.vector, vector)
+  return isOriginal(a) || isOriginal(b) ? set : { ...set, isAltered: true }
 }
 
 /**
@@ -394,7 +413,7 @@ export function joinWithDotSet(a: VersionSet, b: VersionSet, dotSet?: DotCover, 
   assertInvariants(versions, vector, lastBlindStamp)
   const { metadata } = lastBlindStamp === a.lastBlindStamp ? a : b
   return metadata === undefined
-    ? { versions, vector, lastBlindStamp, dedupIds }
+    ? markIfAltered({ versions, vector, lastBlindStamp, dedupIds }, a, b)
     : { versions, vector, lastBlindStamp, dedupIds, metadata }
 }
 

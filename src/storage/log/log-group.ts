@@ -56,7 +56,7 @@ export type LogSecret = { readonly low: number; readonly high: number }
 export type LogSeal = LogSecret & { readonly crc32: Crc32 }
 
 /** Version of the format of records, groups and control records. Stored in every segment head. */
-export const logFormatVersion = 6
+export const logFormatVersion = 7
 export const groupMagic = 0x31475753
 export const retiredMagic = 0x31525753
 export const groupHeaderBytes = 32
