@@ -29,14 +29,16 @@
  *
  * A record is a portable record (storage/portable-record.ts). A digest is u32 low, u32 high, and
  * the u32 epoch in which it was read. If a router sends a read with `inTerm`, the u64 term of its
- * record follows the digest.
+ * record follows the digest. With `byDots`, its dot bounds may follow.
  */
+
 import { copyBytes, copyWords, pad4 } from '../base/bytes.ts'
 import type { SunwiseError } from '../base/errors.ts'
 import { partitionOfSlot, slotOfKey } from '../cluster/slots.ts'
 import type { FrameTarget } from '../env.ts'
 import { putTwoWords, twoWordsAt } from '../storage/record.ts'
 import type { Span } from '../storage/record-cursor.ts'
+import type { EncodedBounds } from '../versions/dot-bounds.ts'
 import { Frame, FrameKind } from './frame.ts'
 import type { ResponseFrame } from './response-frame.ts'
 
@@ -78,26 +80,34 @@ export const RequestFlag = {
    * Read: the response has only the digest of the record, because another replica sends the record.
    */
   digestOnly: 1 << 9,
+  /**
+   * Read: dot bounds may stand in for a digest (versions/dot-bounds.ts). With `hasDigest`, those of the
+   * sender's record may follow the digest. Otherwise the response may have bounds: beside the record, or
+   * with `digestOnly` instead of the digest.
+   */
+  byDots: 1 << 10,
 
   // The other flags never leave their node.
 
   /** Write: an earlier attempt with the same id may have been applied. */
-  repeat: 1 << 10,
+  repeat: 1 << 11,
   /**
    * Write: other replicas will get the record. So the response has the record, and a delete always
    * leaves a tombstone. Without this flag, the response is a summary for the client.
    */
-  replicated: 1 << 11,
+  replicated: 1 << 12,
   /** Write, replicate: the partition lost data. The shard sets the same flag in its response. */
-  resyncing: 1 << 12,
+  resyncing: 1 << 13,
   /** Read: the shard itself must run it, after all writes that it received earlier. */
-  afterWrites: 1 << 13,
+  afterWrites: 1 << 14,
   /** Read: the record of the digest was on stable storage. */
-  durable: 1 << 14,
+  durable: 1 << 15,
   /** Apply, step: the leader has read the keys from a majority. */
-  prepared: 1 << 15,
+  prepared: 1 << 16,
   /** Apply, load: the request may change a key. */
-  changes: 1 << 16,
+  changes: 1 << 17,
+  /** Read: this node's disk was slow or has failed, so the coordinator asks its replica last. */
+  hedged: 1 << 18,
 } as const
 /** The flags that a peer may set. */
 export const peerFlags = RequestFlag.repeat - 1
@@ -400,6 +410,19 @@ export class RequestFrame extends Frame {
   /** Points `span` at the body. */
   bodyIn(span: Span): Span {
     span.set(this.u8, this.i32, this.bodyStart, this.bodyBytes)
+    return span
+  }
+
+  /** Read: appends dot bounds to the digest of a request that owns its buffer. */
+  setBounds({ i32, start, length }: EncodedBounds): void {
+    const end = this.bodyStart + digestBytes
+    copyWords(i32, start >>> 2, this.allocate(end + length, end).i32, end >>> 2, length >>> 2)
+    this.#setBodyBytes(digestBytes + length)
+  }
+
+  /** Read: points `span` at the dot bounds. */
+  boundsIn(span: Span): Span {
+    span.set(this.u8, this.i32, this.bodyStart + digestBytes, Math.max(0, this.bodyBytes - digestBytes))
     return span
   }
 

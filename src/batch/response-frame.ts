@@ -7,14 +7,17 @@
  *     12 u32 receiptBytes   16 u64 closedMs   24 u64 term   32 u32 bootId
  *     36 body padded | receipt (replication/receipts.ts)
  *
+ * A replica's response to a read with `byDots` has no receipt, and may have dot bounds in its place.
  * The body of a failure is the JSON of [code, outcome, message or null, extra or null], in ASCII.
  */
+
 import { copyBytes, copyWords, keyText, pad4 } from '../base/bytes.ts'
 import { type ErrorCode, ErrorTable, messageOf, type Outcome, SunwiseError } from '../base/errors.ts'
 import { tryParseJson } from '../base/json.ts'
 import type { FrameTarget } from '../env.ts'
 import { putTwoWords, twoWordsAt } from '../storage/record.ts'
 import type { Span } from '../storage/record-cursor.ts'
+import type { EncodedBounds } from '../versions/dot-bounds.ts'
 import { Frame, FrameKind } from './frame.ts'
 
 export const responseHeaderBytes = 36
@@ -168,11 +171,21 @@ export class ResponseFrame extends Frame {
   }
 
   /** Sets the receipt of a response that owns its buffer. */
-  setReceipt(receipt: Span): this {
+  setReceipt({ i32, start, length }: Pick<Span, 'i32' | 'start' | 'length'>): this {
     const end = this.receiptStart
-    receipt.copyTo(this.allocate(end + receipt.length, end).i32, end >>> 2)
-    this.i32[3] = receipt.length
+    copyWords(i32, start >>> 2, this.allocate(end + length, end).i32, end >>> 2, pad4(length) >>> 2)
+    this.i32[3] = length
     return this
+  }
+
+  /** Sets the dot bounds of a response that owns its buffer. */
+  setBounds(bounds: EncodedBounds): this {
+    return this.setReceipt(bounds)
+  }
+
+  /** Points `span` at the dot bounds. */
+  boundsIn(span: Span): Span {
+    return this.receiptIn(span)
   }
 
   /** Points `span` at the body. */

@@ -65,6 +65,7 @@ export class Coordinator implements Service {
       readTimes: new ResponseTimes(),
       replicaWaits: new ReplicaWaits(),
       settledReads: noSettlements(),
+      confirmations: { dots: 0 },
       siteLinks: this.siteLinks,
       refusal: (bytes) => (hasCapacity(budget, bytes, Share.forwarded) ? undefined : tooManyRequests()),
       poolOf: (create, own = budget) => {

@@ -67,6 +67,8 @@ export type CoordinatorParts = CoordinatorOptions & {
   readonly replicaWaits: ReplicaWaits
   /** Number of reads that their first quorum could not settle, by what settled them. */
   readonly settledReads: ReturnType<typeof noSettlements>
+  /** Replicas whose dot bounds agreed with the record of another. */
+  readonly confirmations: { dots: number }
   readonly budget: ByteBudget
   /**
    * Returns a new pool, whose operations get the coordinator's ticks. It uses the coordinator's

@@ -3,10 +3,12 @@
  * flags and counters. The node thread creates it and posts it to every thread. After a worker crash
  * the shard gets new memory, and the old is abandoned.
  */
+
 import { StorageLimits } from '../config.ts'
 import { usageMemoryBytes } from './bucket-usage.ts'
 import { type ArenaMemory, createArenaMemory } from './memory/arena.ts'
 import { createIndexMemory, type IndexMemory } from './memory/hash-index.ts'
+import { SharedDots } from './partitions/shared-dots.ts'
 import { indexBytesReserved } from './tables/table-memory.ts'
 import { createTableMemory, type TableMemory } from './tables/table-view.ts'
 
@@ -109,6 +111,8 @@ export type ShardMemory = {
    */
   readonly actors: SharedArrayBuffer
   readonly tables: TableMemory
+  /** See partitions/shared-dots.ts. */
+  readonly dots: SharedArrayBuffer
   /** See bucket-usage.ts. */
   readonly usage: SharedArrayBuffer
   /** See shard/oversized-partition.ts. */
@@ -154,6 +158,7 @@ export function createShardMemory(plan: ShardPlan): ShardMemory {
     arena: createArenaMemory(plan.segmentBytes, plan.segments),
     index: createIndexMemory(plan.chunksMax),
     actors: new SharedArrayBuffer(65536 * 8),
+    dots: new SharedArrayBuffer(SharedDots.bytes),
     usage: new SharedArrayBuffer(usageMemoryBytes),
     oversized: new SharedArrayBuffer(oversizedBytes),
     // Table metas share the budget with records. This reserves only address space.

@@ -70,13 +70,11 @@ export class StrongGet extends KeyRead {
     // were read, comes from the coordinator, which has checked the record.
     const isChecked = !this.frame.has(RequestFlag.inTerm) || result.receiptBytes > 0
     if (isChecked || this.reads.record.isSettled(clock)) return super.onRecord(result)
-    this.isLocal = false
     service.submit(toStrongGet(this.frame), this, 0)
   }
 }
 
 export class LinearizableGets extends KeyReads {
-  override readonly requestFlags = RequestFlag.inTerm
   /** The term of this node's record follows its digest. */
   override readonly bodyBytes = digestBytes + 8
 
@@ -88,11 +86,16 @@ export class LinearizableGets extends KeyReads {
    * This node's replica is enough only if no other node holds the partition. Another holder may be
    * taking it over, even if it serves no reads yet.
    */
-  protected override isEnough(routeWord: number): boolean {
+  override isEnough(routeWord: number): boolean {
     return isSoleHolder(routeWord)
   }
 
-  protected override mayUseRecord(): boolean {
+  /** Dots do not say which record is chosen, so each replica of the majority reads its own. */
+  override flagsOf(): number {
+    return RequestFlag.inTerm
+  }
+
+  override mayUseRecord(): boolean {
     return this.record.isSettled(this.parts.clock)
   }
 

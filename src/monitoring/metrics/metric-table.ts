@@ -404,6 +404,13 @@ export const metricTable = {
       { by: readSettlements },
     ),
     cluster(
+      'sunwise_cold_confirmations_total',
+      'Times that a quorum read needed a further replica for a key in a table: its dots were enough, or it read the table. Sum it over all nodes',
+      ({ localShards, coordinator }, { by }) =>
+        localShards.reads.confirmations[by] + (by === 'dots' ? coordinator.parts.confirmations.dots : 0),
+      { by: ['dots', 'table'] as const },
+    ),
+    cluster(
       'sunwise_exchanges_total',
       'Finished comparisons of a partition with another replica',
       (member) => member.repair.exchanges.ended,

@@ -10,13 +10,19 @@
  * A coordinator that is not a replica has no record to start from. It asks one replica for the
  * record, and the others only for their digests. A replica whose digest differs is asked again, for
  * its record.
+ *
+ * With `byDots`, a replica that has the key only in a table need not read it (versions/dot-bounds.ts).
+ * It compares its dot bounds with those of the pre-read, or sends them instead of its digest.
  */
+
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { decodedSet } from '../../batch/key-record.ts'
 import { digestBytes, RequestFlag } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { encodeSet } from '../../storage/portable-record.ts'
+import { Span } from '../../storage/record-cursor.ts'
+import { boundsAgree } from '../../versions/dot-bounds.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
 import { DigestSum, emptyVersionSet, isSameDigest, join, readDigest } from '../../versions/version-set.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
@@ -35,6 +41,7 @@ export type MergedRecords = {
 }
 
 const sum = new DigestSum()
+const [readBounds, unreadBounds] = [new Span(), new Span()]
 
 export abstract class QuorumRead extends QuorumCall {
   /**
@@ -55,6 +62,8 @@ export abstract class QuorumRead extends QuorumCall {
   #compared = 0
   /** The replicas that were asked only for their digest. */
   #digestsOnly = 0
+  /** Those of them that sent dot bounds instead, which wait in `#records` to be compared. */
+  #bounded = 0
   /** True while the first replicas are being asked. Only they may be asked for just a digest. */
   #isFirstCall = false
   /** The replicas whose records are in `#records`. Of each other ack, only the digest is known. */
@@ -77,7 +86,7 @@ export abstract class QuorumRead extends QuorumCall {
   }
 
   protected begin(): void {
-    assert(this.frame.bodyBytes === digestBytes, 'A read must have space for a digest')
+    assert(this.frame.bodyBytes >= digestBytes, 'A read must have space for a digest')
     const nowMs = this.parts.clock.monotonicMs()
     this.count()
     this.open(nowMs, this.isRequest)
@@ -98,7 +107,7 @@ export abstract class QuorumRead extends QuorumCall {
     const { frame, route } = this
     const word = frame.bodyStart >>> 2
     this.#calledMs = nowMs
-    this.#compared = this.#digestsOnly = this.#held = 0
+    this.#compared = this.#digestsOnly = this.#bounded = this.#held = 0
     // The router's record counts as this node's response only if it is still current: the read has
     // not waited, the epoch is the same, and this node serves reads of the partition.
     this.isPreRead =
@@ -121,6 +130,11 @@ export abstract class QuorumRead extends QuorumCall {
   /** Called when the record of the router counts as this node's response. */
   protected onPreRead(): void {}
 
+  protected override nextOf(mask: number): number {
+    const slow = this.frame.has(RequestFlag.hedged) ? this.route.self : 0
+    return super.nextOf(mask & ~slow || mask)
+  }
+
   protected override send(position: number): void {
     const { frame } = this
     const bit = bitOf(position)
@@ -136,6 +150,8 @@ export abstract class QuorumRead extends QuorumCall {
     frame.flags = (frame.flags & ~(RequestFlag.hasDigest | RequestFlag.digestOnly)) | flag
     this.#compared = flag === RequestFlag.hasDigest ? this.#compared | bit : this.#compared & ~bit
     this.#digestsOnly = flag === RequestFlag.digestOnly ? this.#digestsOnly | bit : this.#digestsOnly & ~bit
+    // The router's bounds are those of the pre-read, and must not go with the digest of another record.
+    if (frame.bodyBytes > digestBytes && (!this.isPreRead || this.#held !== 0)) frame.truncateBody(digestBytes)
     if (known !== 0) {
       const from = 2 * firstPosition(known)
       frame.i32[frame.bodyStart >>> 2] = this.#digests[2 * position] = this.#digests[from]!
@@ -156,6 +172,10 @@ export abstract class QuorumRead extends QuorumCall {
     }
     if (hasPosition(this.#compared, position) && response.has(ResponseFlag.same)) return undefined
     if (hasPosition(this.#digestsOnly, position)) {
+      if (response.bodyBytes === 0 && this.frame.has(RequestFlag.byDots)) {
+        this.#bounded |= bitOf(position)
+        return void this.#keep(response, position)
+      }
       if (response.bodyBytes !== 8) return new SunwiseError('INTERNAL', 'Cannot read the digest that a replica sent')
       this.#digests[2 * position] = response.i32[response.bodyStart >>> 2]!
       this.#digests[2 * position + 1] = response.i32[(response.bodyStart >>> 2) + 1]!
@@ -169,12 +189,35 @@ export abstract class QuorumRead extends QuorumCall {
     record.readDigest(sum, this.frame.has(RequestFlag.inTerm))
     this.#digests[2 * position] = sum.low
     this.#digests[2 * position + 1] = sum.high
-    this.#records[position] ??= new ResponseFrame()
-    // A record is kept even if it exceeds the memory limit, which only delays new requests.
-    const heldBytes = this.#records[position].capacity
-    this.hold(this.#records[position].copy(response).capacity - heldBytes)
+    this.#keep(response, position)
     this.#held |= bitOf(position)
     return undefined
+  }
+
+  #keep(response: ResponseFrame, position: number): void {
+    this.#records[position] ??= new ResponseFrame()
+    // A response is kept even if it exceeds the memory limit, which only delays new requests.
+    const heldBytes = this.#records[position].capacity
+    this.hold(this.#records[position].copy(response).capacity - heldBytes)
+  }
+
+  /** Gives a record's digest to each replica whose bounds agree with it. Returns the other ones. */
+  #compareBounds(): number {
+    let left = this.#bounded
+    let unconfirmed = left
+    this.#bounded = 0
+    if (this.#held === 0) return unconfirmed
+    const holder = firstPosition(this.#held)
+    for (; left !== 0; left &= left - 1) {
+      const position = firstPosition(left)
+      const read = this.#records[holder]!.boundsIn(readBounds)
+      if (!boundsAgree(read, this.#records[position]!.boundsIn(unreadBounds))) continue
+      this.#digests[2 * position] = this.#digests[2 * holder]!
+      this.#digests[2 * position + 1] = this.#digests[2 * holder + 1]!
+      this.parts.confirmations.dots++
+      unconfirmed &= ~bitOf(position)
+    }
+    return unconfirmed
   }
 
   /** Returns the acks that have the same digest as the one at `position`. */
@@ -191,6 +234,8 @@ export abstract class QuorumRead extends QuorumCall {
 
   protected onQuorum(): void {
     const { acks } = this
+    const unconfirmed = this.#compareBounds()
+    if (unconfirmed !== 0) return this.askAgain(unconfirmed)
     const hasRecord = (acks & ~this.#digestsOnly) !== 0
     if (hasRecord && this.#sameAs(firstPosition(acks)) === acks) return this.onAgreement(acks)
     // The read needs the records themselves. It lacks those of replicas that have sent only a

@@ -2,6 +2,9 @@
  * Reads single keys of this node on the calling thread, without a request to their shard. The
  * thread reads the shared memory, and loads the table blocks that it needs. Only if that is not
  * possible does it ask the shard. local-shards.ts decides which requests come here.
+ *
+ * A read that only confirms another replica's record first tries to do so by dots, without a block
+ * (versions/dot-bounds.ts).
  */
 
 import { SunwiseError } from '../../base/errors.ts'
@@ -14,8 +17,10 @@ import { type Handler, RequestFlag, RequestFrame } from '../../batch/request-fra
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { ReadResult } from '../../storage/memory/memtable-reader.ts'
 import type { Allocate } from '../../storage/record.ts'
+import { Span } from '../../storage/record-cursor.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
 import { blockBufferBytes, type LoadedBlock, noBlocks } from '../../storage/tables/loaded-blocks.ts'
+import { boundsAgree, DotBounds } from '../../versions/dot-bounds.ts'
 import { DigestSum } from '../../versions/version-set.ts'
 import { exceedsAllowance, recovering } from '../request-errors.ts'
 
@@ -53,6 +58,8 @@ type ShardAccess = {
 export type Peeked = 'found' | Need | SunwiseError
 type Need = 'needsBlock' | 'needsShard'
 type Found = ResponseFrame | SunwiseError | Need
+/** What a caller needs of a record. `head`: it may lack its value and its metadata. `bounds`: also its dot bounds. */
+type Wanted = 'head' | 'record' | 'bounds'
 type OnResult = (result: ResponseFrame | SunwiseError) => void
 
 /** A larger buffer of a read is not kept for the next one. */
@@ -66,8 +73,15 @@ const headBytes = new Uint8Array(head.buffer)
 const headKeyBytesMax = 176
 /** The flags of reads that count towards the repair budget. */
 export const forRepair = RequestFlag.repair | RequestFlag.handoff
+/** The flags of reads that only confirm the record of another replica. */
+const confirming = RequestFlag.hasDigest | RequestFlag.digestOnly
 
 export class ThreadReads {
+  /** The dot bounds of the record that `peek` has found, if they were wanted. Otherwise they are empty. */
+  readonly bounds = new DotBounds()
+  /** Reads with `byDots` that had to confirm a key in a table: by its dots, or by reading the table. */
+  readonly confirmations = { dots: 0, table: 0 }
+  readonly #theirs = new Span()
   readonly #shards: ShardAccess
   readonly #calls: Calls
   readonly #hash: KeyHash
@@ -102,14 +116,35 @@ export class ThreadReads {
     const { partition, bucketId, u8, keyStart, keyBytes } = frame
     const shards = this.#shards
     if (!frame.has(RequestFlag.repair) && shards.isResyncing(partition)) return shards.refusal(partition)
+    const reader = shards.readerOf(partition)
+    const confirms = frame.has(confirming)
+    const byDots = frame.has(RequestFlag.byDots)
+    let result = confirms && byDots && loaded.length === 0 ? this.#confirmByDots(frame, reader) : undefined
+    if (result !== undefined) return this.#complete(result, frame, proof, !reader.mayHoldUnsynced)
     // Most reads only confirm the record of another replica, and need not copy the value for that.
-    const mayStop = frame.has(RequestFlag.hasDigest | RequestFlag.digestOnly) && keyBytes <= headKeyBytesMax
-    for (let isHead = mayStop; ; isHead = false) {
-      const peeked = this.peek(this.#record, partition, bucketId, u8, keyStart, keyBytes, undefined, loaded, isHead)
+    let wanted: Wanted = confirms && keyBytes <= headKeyBytesMax ? 'head' : byDots ? 'bounds' : 'record'
+    for (; result === undefined; wanted = 'record') {
+      const peeked = this.peek(this.#record, partition, bucketId, u8, keyStart, keyBytes, undefined, wanted, loaded)
       if (peeked !== 'found') return peeked
-      const result = this.#resultWithoutRecord(frame) ?? (isHead ? undefined : this.#record.toResult(this.#read, 0))
-      if (result !== undefined) return this.#complete(result, frame, proof, !shards.readerOf(partition).mayHoldUnsynced)
+      result = this.#resultWithoutRecord(frame)
+      if (wanted !== 'head') result ??= this.#record.toResult(this.#read, 0).setBounds(this.bounds)
     }
+    if (confirms && byDots && reader.isFromTable) this.confirmations.table++
+    return this.#complete(result, frame, proof, !reader.mayHoldUnsynced)
+  }
+
+  /** Returns `same`, or the bounds for the coordinator to compare. Undefined: the record must be read. */
+  #confirmByDots(frame: RequestFrame, reader: KeyReader): ResponseFrame | undefined {
+    const { partition, bucketId, u8, keyStart, keyBytes } = frame
+    const { bounds } = this
+    const theirs = frame.has(RequestFlag.digestOnly) ? undefined : frame.boundsIn(this.#theirs)
+    if (theirs?.length === 0) return undefined
+    this.#hash.update(bucketId, u8, keyStart, keyStart + keyBytes)
+    if (!reader.boundUnread?.(bounds, partition, this.#hash.low, bucketId, u8, keyStart, keyBytes)) return undefined
+    if (theirs === undefined) return this.#read.create(0, 0).setBounds(bounds)
+    if (!boundsAgree(theirs, bounds)) return undefined
+    this.confirmations.dots++
+    return this.#read.create(ResponseFlag.same, 0)
   }
 
   /** Lets the shard read a record, and then responds as if this thread had read it. */
@@ -118,6 +153,7 @@ export class ThreadReads {
       if (!(result instanceof ResponseFrame)) return done(result)
       const malformed = this.#record.loadBody(result)
       if (malformed !== undefined) return done(malformed)
+      if (frame.has(confirming) && frame.has(RequestFlag.byDots)) this.confirmations.table++
       const own = this.#resultWithoutRecord(frame) ?? this.#record.toResult(this.#read, 0)
       done(this.#complete(own, frame, proof, result.has(ResponseFlag.durable)))
     })
@@ -130,7 +166,7 @@ export class ThreadReads {
    */
   #resultWithoutRecord(frame: RequestFrame): ResponseFrame | undefined {
     if (this.#read.capacity > keptBytesMax) this.#read.release()
-    if (!frame.has(RequestFlag.hasDigest | RequestFlag.digestOnly) || frame.bodyBytes < 8) return undefined
+    if (!frame.has(confirming) || frame.bodyBytes < 8) return undefined
     this.#record.readDigest(this.#digest, frame.has(RequestFlag.inTerm))
     const { low, high } = this.#digest
     if (frame.has(RequestFlag.digestOnly)) {
@@ -213,8 +249,7 @@ export class ThreadReads {
 
   /**
    * Reads a key into `record`, on this thread. The record is valid until the next read. The caller
-   * must check `isResyncing` first. See `KeyRecord.load` for `allocate`. With `isHeadEnough`, the
-   * record may lack its value and its metadata.
+   * must check `isResyncing` first. See `KeyRecord.load` for `allocate`.
    */
   peek(
     record: KeyRecord,
@@ -224,16 +259,29 @@ export class ThreadReads {
     keyStart: number,
     keyBytes: number,
     allocate: Allocate | undefined,
+    wanted: Wanted = 'record',
     loaded = noBlocks,
-    isHeadEnough = false,
   ): Peeked {
     const reader = this.#shards.readerOf(partition)
     this.#hash.update(bucketId, key, keyStart, keyStart + keyBytes)
-    for (let isHead = isHeadEnough; ; isHead = false) {
+    const { bounds } = this
+    bounds.clear()
+    if (wanted === 'bounds') reader.beginBounds?.(bounds, partition)
+    for (let isHead = wanted === 'head'; ; isHead = false) {
       const i32 = isHead ? head : this.#scratch
       let bytes: number
       try {
-        bytes = reader.readRecord(partition, this.#hash.low, bucketId, key, keyStart, keyBytes, i32, loaded)
+        bytes = reader.readRecord(
+          partition,
+          this.#hash.low,
+          bucketId,
+          key,
+          keyStart,
+          keyBytes,
+          i32,
+          loaded,
+          bounds.length > 0,
+        )
       } catch (error) {
         // A table or the disk is damaged. Other keys may still be readable.
         if (error instanceof SunwiseError) return error
@@ -241,6 +289,8 @@ export class ThreadReads {
       }
       if (bytes > 0 || bytes === ReadResult.absent) {
         record.load(isHead ? headBytes : this.#scratchBytes, i32, 0, Math.max(bytes, 0), reader.actors, allocate)
+        if (bytes > 0) reader.endBounds?.(bounds, partition, this.#scratchBytes, i32)
+        else bounds.clear()
         return 'found'
       }
       if (bytes === ReadResult.notResident && this.#mayLoad(reader)) return 'needsBlock'

@@ -1,8 +1,9 @@
 /**
- * Reads a key for a client. If this node is a replica, the thread first reads the record from
- * shared memory. That record is the response if one replica is enough. Otherwise the request
- * carries the record's digest, and the other replicas need only confirm it
- * (../coordinator/quorum-read.ts). Reads of large records may wait for memory (read-memory.ts).
+ * Reads a key for a client. If this node is a replica, the thread first reads the record itself, from
+ * shared memory or from a table. That record is the response if one replica is enough. Otherwise the
+ * request carries the record's digest and dot bounds, and the other replicas need only confirm it
+ * (../coordinator/quorum-read.ts). If the disk takes longer than those usually do, the read goes on
+ * without this node's record. Reads of large records may wait for memory (read-memory.ts).
  */
 
 import { copyOf } from '../../base/bytes.ts'
@@ -12,17 +13,21 @@ import { KeyRecord } from '../../batch/key-record.ts'
 import { digestBytes, RequestFlag } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
+import { Span } from '../../storage/record-cursor.ts'
+import type { EncodedBounds } from '../../versions/dot-bounds.ts'
 import { DigestSum } from '../../versions/version-set.ts'
 import { checkLevel, levelCodeOf } from '../quorum.ts'
-import { epochInRoute, isOneEnough } from '../replica/shared-routing.ts'
+import { epochInRoute, isOneEnough, replicasInRoute } from '../replica/shared-routing.ts'
 import type { Peeked } from '../replica/thread-reads.ts'
 import { recordBytesIn, waitedTooLong } from '../request-errors.ts'
 import type { Callback, QuorumLevel, ReadOptions, ReadResponse, ResolvedBucket } from '../requests.ts'
+import { ResponseTimes } from '../response-times.ts'
 import { ClientRequest, ClientRequestPool, type RouterParts } from './client-request.ts'
 import { smallRecordBytesMax } from './read-memory.ts'
 import type { RecordFormat } from './response-builder.ts'
 
 const digest = new DigestSum()
+const span = new Span()
 
 /**
  * How a read relates to the writes that its thread sends to a single node. `before`: it sees no
@@ -35,8 +40,14 @@ export class KeyRead extends ClientRequest<ReadResponse> {
   protected options!: ReadOptions
   /** The partition's word in the shared routing when the read began. */
   protected routeWord = 0
-  /** Whether this thread reads the only replica that is needed. */
-  protected isLocal = false
+  /** Whether the read waits for this thread to load a block. The frame may then have an earlier deadline. */
+  #isLoading = false
+  #deadline = 0
+  /** When a read that needed a block went to the coordinator. -1: it did not. */
+  #coordinatedMs = -1
+  /** Whether this node's replica alone meets the level. */
+  #isEnough = false
+  #hasMemory = false
   /** This node's record, if the request has its digest. */
   readonly #own = new ResponseFrame()
   #reservedBytes = 0
@@ -51,7 +62,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
   /**
    * Starts the read. `way` says who reads the key:
    *
-   *   local    this thread, after it has loaded a block of a table
+   *   local    this thread, after it has loaded a block of a table. It may go on as `peeked` or `remote`
    *   ordered  the shard, in order with this thread's writes
    *   peeked   the coordinator, which gets the digest of this node's record in `reads.record`
    *   remote   the coordinator, or the shard of a single node
@@ -67,36 +78,46 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     hasMemory: boolean,
     done: Callback<ReadResponse>,
   ): void {
-    const { record, requestFlags, bodyBytes } = this.reads
-    const frame = this.frame.create(FrameKind.read, bucket.id, key, bodyBytes)
+    const { reads } = this
+    const level = options.r ?? bucket.r
+    const frame = this.frame.create(FrameKind.read, bucket.id, key, reads.bodyBytes)
     const word = frame.bodyStart >>> 2
-    frame.level = levelCodeOf(options.r ?? bucket.r)
-    frame.flags = requestFlags | (way === 'ordered' ? RequestFlag.afterWrites : 0)
-    digest.low = digest.high = 0
-    if (way === 'peeked') {
-      // The replicas compute their digests by the same flag. With another, equal records would differ.
-      record.readDigest(digest, frame.has(RequestFlag.inTerm))
-      record.toResult(this.#own, 0)
-      // The coordinator counts this record as a replica's response, so the receipt needs to know
-      // whether it is on stable storage.
-      frame.flags |=
-        RequestFlag.hasDigest |
-        (this.parts.localShards.readerOf(frame.partition).mayHoldUnsynced ? 0 : RequestFlag.durable)
-    }
-    frame.i32[word] = digest.low
-    frame.i32[word + 1] = digest.high
+    frame.level = levelCodeOf(level)
+    frame.flags = reads.flagsOf(routeWord, level) | (way === 'ordered' ? RequestFlag.afterWrites : 0)
+    frame.i32[word] = frame.i32[word + 1] = 0
     // The coordinator counts this node's record only if the epoch is still the same.
     frame.i32[word + 2] = epochInRoute(routeWord)
     this.options = options
     this.routeWord = routeWord
-    this.isLocal = way === 'local'
-    // A read that needs no coordinator holds no record while it waits.
-    if (!hasMemory && !this.isLocal && this.parts.member !== undefined) this.#reserveMemory()
+    this.#isEnough = reads.isEnough(routeWord, level)
+    this.#hasMemory = hasMemory
+    this.#isLoading = way === 'local'
+    this.#coordinatedMs = -1
+    if (way === 'peeked') this.#keepOwnRecord(this.parts.localShards.reads.bounds)
+    // A read holds no record while it waits for its block.
+    if (!this.#isLoading) this.#reserveMemory()
     this.run(bucket, options, done)
   }
 
+  /** Keeps `reads.record`, and describes it in the request. */
+  #keepOwnRecord(bounds: EncodedBounds): void {
+    const { frame } = this
+    const { record } = this.reads
+    // The replicas compute their digests by the same flag. With another, equal records would differ.
+    record.readDigest(digest, frame.has(RequestFlag.inTerm))
+    record.toResult(this.#own, 0)
+    frame.i32[frame.bodyStart >>> 2] = digest.low
+    frame.i32[(frame.bodyStart >>> 2) + 1] = digest.high
+    if (bounds.length > 0) frame.setBounds(bounds)
+    // The coordinator counts this record as a replica's response, so the receipt needs to know
+    // whether it is on stable storage.
+    const { mayHoldUnsynced } = this.parts.localShards.readerOf(frame.partition)
+    frame.flags |= RequestFlag.hasDigest | (mayHoldUnsynced ? 0 : RequestFlag.durable)
+  }
+
   #reserveMemory(): void {
-    const { readMemory } = this.parts
+    const { readMemory, member } = this.parts
+    if (this.#hasMemory || member === undefined) return
     const bytes = this.#own.capacity || readMemory.allowance
     // A lone read needs no limit, and so never asks twice.
     const isAlone = bytes > smallRecordBytesMax && readMemory.isUnused
@@ -133,8 +154,15 @@ export class KeyRead extends ClientRequest<ReadResponse> {
 
   protected override begin(): void {
     if (this.#lackingBytes > 0) return this.#repeatWithMemory(this.#lackingBytes)
-    const service = this.isLocal ? this.parts.localShards : this.parts.service
-    service.submit(this.frame, this, 0)
+    const { frame } = this
+    const { service, localShards, clock } = this.parts
+    if (!this.#isLoading) return service.submit(frame, this, 0)
+    this.#deadline = frame.deadline
+    if (replicasInRoute(this.routeWord) > 1) {
+      const nowMs = clock.monotonicMs()
+      frame.deadline = Math.ceil(nowMs + Math.min(this.reads.times.hedgeMs, (frame.deadlineMs(nowMs) - nowMs) / 2))
+    }
+    localShards.submit(frame, this, 0)
   }
 
   protected override clear(): void {
@@ -145,24 +173,31 @@ export class KeyRead extends ClientRequest<ReadResponse> {
   }
 
   onResult(result: ResponseFrame | SunwiseError): void {
-    const { sharedRouting, member } = this.parts
-    // In a cluster, a local read goes to the coordinator if it has failed, because another replica
-    // may have the key. It also does if the routing has changed while the block was loading,
-    // because the partition may have been dropped, and the key would then seem absent.
+    if (this.#isLoading) return this.#onLoaded(result)
     const isResult = result instanceof ResponseFrame
-    if (
-      this.isLocal &&
-      member !== undefined &&
-      (!isResult || sharedRouting.at(this.frame.partition) !== this.routeWord)
-    ) {
-      this.isLocal = false
-      return this.parts.service.submit(this.frame, this, 0)
-    }
+    if (isResult && this.#coordinatedMs >= 0) this.reads.times.sample(this.#coordinatedMs, this.parts.clock)
     if (!isResult && recordBytesIn(result) > 0) return this.#repeatWithMemory(recordBytesIn(result))
     // With `same`, the replicas have confirmed this node's record, and the response has none.
     const failure = isResult ? this.reads.record.loadBody(result.has(ResponseFlag.same) ? this.#own : result) : result
     if (failure === undefined) this.onRecord(result as ResponseFrame)
     else this.deliver(failure, undefined)
+  }
+
+  #onLoaded(result: ResponseFrame | SunwiseError): void {
+    const { frame, reads } = this
+    const { sharedRouting, member, clock } = this.parts
+    this.#isLoading = false
+    frame.deadline = this.#deadline
+    // If the routing has changed meanwhile, the partition may have been dropped, and the key would
+    // then seem absent.
+    const isValid = result instanceof ResponseFrame && sharedRouting.at(frame.partition) === this.routeWord
+    if (member === undefined || (isValid && this.#isEnough)) return this.onResult(result)
+    if (!(result instanceof ResponseFrame)) frame.flags |= RequestFlag.hedged
+    else if (isValid && reads.record.loadBody(result) === undefined && reads.mayUseRecord())
+      this.#keepOwnRecord(result.boundsIn(span))
+    this.#coordinatedMs = clock.monotonicMs()
+    this.#reserveMemory()
+    this.begin()
   }
 
   /** Called once `reads.record` holds the record that the read has found. */
@@ -187,7 +222,8 @@ export class KeyReads {
   readonly format: RecordFormat
   /** A scratch record that all reads share. The next read overwrites it. */
   readonly record = new KeyRecord()
-  readonly requestFlags: number = 0
+  /** How long the coordinator takes for reads that needed a block. */
+  readonly times = new ResponseTimes()
   readonly bodyBytes: number = digestBytes
   protected readonly parts: RouterParts
   readonly #reads: ClientRequestPool<KeyRead>
@@ -199,15 +235,21 @@ export class KeyReads {
   }
 
   /** Whether this node's replica is enough for a level. `routeWord` is from the shared routing. */
-  protected isEnough(routeWord: number, level: QuorumLevel): boolean {
+  isEnough(routeWord: number, level: QuorumLevel): boolean {
     return isOneEnough(routeWord, level)
+  }
+
+  /** Returns the flags of a request. With `all`, every replica reads its record, which also finds a silent loss. */
+  flagsOf(routeWord: number, level: QuorumLevel): number {
+    const isAlone = levelCodeOf(level) === 1 || (routeWord !== 0 && this.isEnough(routeWord, level))
+    return isAlone || level === 'all' ? 0 : RequestFlag.byDots
   }
 
   /**
    * Whether a read may use the record that this thread has just found. Subclasses refuse records that
    * cannot be returned as they are. The read then goes on as if this thread had not found the record.
    */
-  protected mayUseRecord(): boolean {
+  mayUseRecord(): boolean {
     return true
   }
 
@@ -236,8 +278,9 @@ export class KeyReads {
     // This thread must not read by itself if the partition is not published to it (word 0), if the
     // read must wait for earlier writes, or if lost data could make the key seem absent.
     const mayPeek = routeWord !== 0 && order !== 'after' && !localShards.isResyncing(partition)
+    const wanted = !isEnough && this.flagsOf(routeWord, level) & RequestFlag.byDots ? 'bounds' : 'record'
     let peeked: Peeked = mayPeek
-      ? localShards.reads.peek(record, partition, bucket.id, key, 0, key.length, responses.allocate)
+      ? localShards.reads.peek(record, partition, bucket.id, key, 0, key.length, responses.allocate, wanted)
       : 'needsShard'
     // Check the routing again. It changes before a partition is dropped, so an unchanged word
     // proves that the read saw the partition's data.
@@ -247,9 +290,7 @@ export class KeyReads {
       const response = responses.ofRecord(bucket, key, 0, key.length, partition, record, confirmation, format, options)
       return response instanceof Error ? done(response, undefined) : done(undefined, response)
     }
-    // Load a block here only if one replica is enough. Otherwise the coordinator reads it, while
-    // it asks the other replicas, so that the read does not wait for the disk first.
-    const unordered = peeked === 'found' ? 'peeked' : peeked === 'needsBlock' && isEnough ? 'local' : 'remote'
+    const unordered = peeked === 'found' ? 'peeked' : peeked === 'needsBlock' ? 'local' : 'remote'
     // An ordered read that could not end at once goes to the shard. If this thread read the key
     // later, it might see a later write.
     this.#reads

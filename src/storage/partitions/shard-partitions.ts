@@ -19,6 +19,7 @@ import type { ShardMemory } from '../shard-memory.ts'
 import { PartitionFlags } from '../tables/partition-flags.ts'
 import { DroppedPartitions, type DroppedStore } from './dropped-partitions.ts'
 import { PartitionTrees, type TreesStore } from './partition-trees.ts'
+import { DotsPublisher } from './shared-dots.ts'
 
 /** The part of the store that this class uses. */
 export type PartitionedStore = DroppedStore &
@@ -34,6 +35,7 @@ export class ShardPartitions {
   readonly #store: PartitionedStore
   readonly #flags: PartitionFlags
   readonly dotSets = new PartitionDotSets()
+  readonly sharedDots: DotsPublisher
   /** Hash trees of partitions, and what is stable in each partition. */
   readonly trees: PartitionTrees
   readonly dropped: DroppedPartitions
@@ -67,6 +69,12 @@ export class ShardPartitions {
     this.trees = new PartitionTrees(store)
     this.dropped = new DroppedPartitions(store)
     this.#flags = new PartitionFlags(store.options.memory.tables.control)
+    this.sharedDots = new DotsPublisher(store.options.memory.dots, {
+      actors: () => store.actors,
+      completeDotSetOf: (partition) =>
+        this.#resyncGenerations.has(partition) ? undefined : this.dotSets.dotSetOf(partition),
+      stableOf: (partition) => this.trees.stableOf(partition).vector,
+    })
   }
 
   /** Call when the open log group was written. Its partition changes can no longer be undone. */
@@ -115,12 +123,20 @@ export class ShardPartitions {
         this.trees.drop(partition)
       }
       this.#undo.push(() => {
-        this.dotSets.untrack(partition)
+        this.#untrack(partition)
         if (isBack) this.dropped.leaveGone(partition)
       })
     }
-    for (const partition of fresh) if (needResync || this.#damaged.has(partition)) this.startResync(partition)
+    for (const partition of fresh) {
+      if (needResync || this.#damaged.has(partition)) this.startResync(partition)
+      else this.sharedDots.onDotSet(partition)
+    }
     return true
+  }
+
+  #untrack(partition: number): void {
+    this.dotSets.untrack(partition)
+    this.sharedDots.onDotSet(partition)
   }
 
   /** Whether all these partitions have dot sets that were written to the log. */
@@ -159,7 +175,7 @@ export class ShardPartitions {
     if (present.length > 0 && !this.#store.logControl(() => encodeDropped(present))) return false
     for (const partition of present) {
       const dotSet = this.dotSets.dotSetOf(partition)
-      if (dotSet !== undefined) this.dotSets.untrack(partition)
+      if (dotSet !== undefined) this.#untrack(partition)
       this.#replacedDotSets.delete(partition)
       this.#hadWrites.delete(partition)
       this.salvageable.delete(partition)
@@ -198,6 +214,7 @@ export class ShardPartitions {
     // Derive the generation from the log position, which keeps growing across restarts.
     this.#resyncGenerations.set(partition, (this.#store.log.position + ++this.#resets) % 0x7fff_ffff || 1)
     this.#flags.setResyncing(partition, true)
+    this.sharedDots.onDotSet(partition)
   }
 
   /** Starts a resync of a partition that may have lost data, unless one is in progress. */
@@ -217,6 +234,7 @@ export class ShardPartitions {
     this.salvageable.delete(partition)
     this.#resyncGenerations.delete(partition)
     this.#flags.setResyncing(partition, false)
+    this.sharedDots.onDotSet(partition)
   }
 
   /** Starts a resync of the partitions that were found damaged since the last call. */
@@ -275,7 +293,14 @@ export class ShardPartitions {
     const present = this.dotSets.dotSetOf(partition)
     if (present === undefined || !this.#logDotSet(partition, dotSet, false)) return false
     present.join(dotSet)
+    this.sharedDots.onDotSet(partition)
     return true
+  }
+
+  /** Call when all replicas of a partition have the writes in `stable`. Its tombstones may then be purged. */
+  joinStable(partition: number, stable: Stable): void {
+    this.trees.joinStable(partition, stable)
+    this.sharedDots.publish(partition)
   }
 
   /** Appends the dot set of a partition to the log. Returns false if there is no space. */

@@ -30,6 +30,7 @@ import {
   tableHeadOf,
   tableIdText,
 } from './sstable.ts'
+import { areTableDotsValid } from './table-dots.ts'
 
 /**
  * Maximum size of a meta in bytes. A table of 16 GiB with only the smallest records would need 8
@@ -155,7 +156,7 @@ export function readTableIndex(
   memory.release(whole)
   index[MetaWord.bytes] = words * 4
   index[MetaWord.filterLines] = 0
-  for (const section of ['directory', 'index', 'actorTable', 'bands', 'leafDirectory', 'heap'] as const) {
+  for (const section of ['directory', 'index', 'actorTable', 'bands', 'leafDirectory', 'dots', 'heap'] as const) {
     index[MetaWord[section]]! -= cut
   }
   return index
@@ -176,7 +177,8 @@ function contradiction(i32: Int32Array, base: number, metaOffset: number): strin
     ['actorTable', word('index') + (blocks + 1) * indexEntryWords, 2 * word('actors')],
     ['bands', word('actorTable') + 2 * word('actors'), word('bandCount')],
     ['leafDirectory', word('bands') + word('bandCount'), word('leafDirectoryWords')],
-    ['heap', word('leafDirectory') + word('leafDirectoryWords'), Math.ceil(word('heapBytes') / 4)],
+    ['dots', word('leafDirectory') + word('leafDirectoryWords'), word('dotWords')],
+    ['heap', word('dots') + word('dotWords'), Math.ceil(word('heapBytes') / 4)],
   ] as const
   for (const [name, start, words] of parts) {
     if (word(name) !== start || (start + words) * 4 > word('bytes')) return name
@@ -185,6 +187,7 @@ function contradiction(i32: Int32Array, base: number, metaOffset: number): strin
   if (word('filterLines') === 0 || word('filterProbes') === 0 || word('filterProbes') > 32) return 'filter'
   const blocksEnd = word('blocksEndLow') + word('blocksEndHigh') * 0x1_0000_0000
   if (metaOffset > tableBytesMax || !isLeafDirectoryValid(i32.subarray(base), blocksEnd, metaOffset)) return 'end'
+  if (!areTableDotsValid(i32, base)) return 'dots'
   if (word('keySample') + 4 > word('heapBytes')) return 'sample'
   if (word('leastKeyBytes') + word('greatestKeyBytes') > word('heapBytes')) return 'key range'
   const directory = base + word('directory')

@@ -6,6 +6,7 @@
  * The file is valid only after `finish` has returned and its directory is synced. After an error,
  * call `abandon` and remove it.
  */
+
 import { assert } from '../../base/assert.ts'
 import { type BufferAllocator, plainAllocator } from '../../base/buffer-allocator.ts'
 import { ByteWriter, copyBytes, copyWords, noBytes, pad4 } from '../../base/bytes.ts'
@@ -43,6 +44,7 @@ import {
   tableHeadBytes,
   tableHeadOf,
 } from './sstable.ts'
+import { markOf, TableDotsBuilder } from './table-dots.ts'
 import { bandCountOf, bucketsCountedMax, emptyBitmapOf, type TableStats } from './table-manifest.ts'
 import { WordBuffer } from './word-buffer.ts'
 
@@ -129,6 +131,7 @@ export class TableWriter {
   #hashCount = 0
   readonly #partitionBytes: number[] = []
   readonly #sampler = new KeySampler()
+  readonly #dots = new TableDotsBuilder()
   records = 0
   readonly #buckets = new Map<number, number>()
   /** Bucket of the last record, and its records that `#buckets` does not include yet. */
@@ -191,6 +194,7 @@ export class TableWriter {
     this.#last = to
     this.#hash.update(bucketId, u8, keyStart, keyStart + keyBytes)
     this.#addHash(this.#hash.low, this.#hash.high)
+    if (this.#dots.add(partition - this.#firstPartition, u8, i32, at)) this.#addHash(this.#hash.low, markOf(this.#hash))
     this.#sampler.add(partition, this.#hash.high, u8, i32, at)
     this.#rangeFilter.add(partition, bucketId, u8, keyStart, keyBytes)
     this.#leafIndex?.add(partition, u8, i32, at)
@@ -492,7 +496,9 @@ export class TableWriter {
     const actorTable = index + (this.#blocks + 1) * indexEntryWords
     const bands = actorTable + 2 * actors.length
     const leafDirectoryWord = bands + bandBytes.length
-    const heapWord = leafDirectoryWord + leafDirectory.length
+    const dots = this.#dots.finish()
+    const dotsWord = leafDirectoryWord + leafDirectory.length
+    const heapWord = dotsWord + dots.length
     const bytes = Math.ceil((heapWord * 4 + heap.length) / 64) * 64
     const meta = this.#memory.allocate(bytes).fill(0)
     const words = new Int32Array(meta.buffer)
@@ -519,6 +525,8 @@ export class TableWriter {
     words[MetaWord.bandCount] = bandBytes.length
     words[MetaWord.leafDirectory] = leafDirectoryWord
     words[MetaWord.leafDirectoryWords] = leafDirectory.length
+    words[MetaWord.dots] = dotsWord
+    words[MetaWord.dotWords] = dots.length
     words[MetaWord.records] = this.records
     words[MetaWord.tombstones] = this.#tombstones
     words[MetaWord.blocksEndLow] = blocksEnd
@@ -539,6 +547,7 @@ export class TableWriter {
     }
     words.set(bandBytes, bands)
     words.set(leafDirectory, leafDirectoryWord)
+    words.set(dots, dotsWord)
     meta.set(heap, heapWord * 4)
     words[MetaWord.crc] = crc32(meta, 8, bytes)
     return { meta, metaBytes: bytes }

@@ -17,19 +17,19 @@
  *
  *   meta: loaded into memory unchanged; starts at a multiple of 4; a multiple of 64 long;
  *   its words have 4 bytes:
- *      0 magic 'SWM1'        1 crc32 of bytes [8, metaBytes)   2 metaBytes     3 zero
+ *      0 magic 'SWM1'        1 crc32 of bytes [8, metaBytes)   2 metaBytes     3 dots
  *      4, 5 table id         6 firstPartition                  7 partitions
  *      8 blocks              9 filterLines                    10 filterProbes  11 actors
  *     12 directory          13 index                          14 heap          15 heapBytes
  *     16 filter             17 actor table                    18 bands         19 bandCount
  *     20 records            21 tombstones                     22 leafDirectory 23 keySample
- *     24 leafDirectoryWords; 0: the table has no leaf index   25 zero
+ *     24 leafDirectoryWords; 0: the table has no leaf index   25 dotWords
  *     26, 27 end of the blocks, file offset (low, high)
  *     28 leastKeyBytes      29 greatestKeyBytes               30, 31 zeros (table-journal.ts)
  *
- *     12-14, 16-18 and 22 are word offsets from the start of the meta:
- *     filter      at 32: filterLines x 64 bytes (bloom-filter.ts), of keys and of some of their
- *                 prefixes (range-filter.ts)
+ *     3, 12-14, 16-18 and 22 are word offsets from the start of the meta:
+ *     filter      at 32: filterLines x 64 bytes (bloom-filter.ts), of keys, of some of their
+ *                 prefixes (range-filter.ts) and of marks (table-dots.ts)
  *     directory   (partitions + 1) x { first block, heap offset of the prefix, bytes of the
  *                 prefix }; the extra entry ends the last partition
  *     index       (blocks + 1) x { file offset / 4, separator (high, low), length };
@@ -37,6 +37,7 @@
  *     actor table actors x { low, high }: the actors that the u16 indices in records refer to
  *     bands       the partitions in bandCount equal bands: bytes of blocks and leaf blocks in each
  *     leaf directory  see leaf-index.ts
+ *     dots        see table-dots.ts
  *     heap        bytes of prefixes and long separators, and from its byte `keySample` on the
  *                 sample of the keys (key-sample.ts), then the least and the greatest sort key
  *
@@ -61,7 +62,7 @@ import { idOf } from '../../base/ids.ts'
 import type { Crc32 } from '../../env.ts'
 import { recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 
-export const tableFormatVersion = 7
+export const tableFormatVersion = 8
 export const tableMagic = 0x31545753
 export const metaMagic = 0x314d5753
 export const footMagic = 0x31465753
@@ -88,6 +89,7 @@ export const MetaWord = {
   magic: 0,
   crc: 1,
   bytes: 2,
+  dots: 3,
   tableIdLow: 4,
   tableIdHigh: 5,
   firstPartition: 6,
@@ -109,6 +111,7 @@ export const MetaWord = {
   leafDirectory: 22,
   keySample: 23,
   leafDirectoryWords: 24,
+  dotWords: 25,
   blocksEndLow: 26,
   blocksEndHigh: 27,
   leastKeyBytes: 28,

@@ -11,7 +11,8 @@
  *
  * In memory, the metas are joined into one, so that readers treat the table like any other. Bloom
  * filters cannot be joined. So the joined meta has a filter that passes every key, and a lookup then
- * tests the filter of the one piece that can have its key.
+ * tests the filter of the one piece that can have its key. It has no dots (table-dots.ts), so all
+ * replicas read its keys until it is sealed.
  *
  *   header | filter | filters of the pieces | piece table | directory | index | actor table | heap
  *   piece table: (pieces + 1) x { first block, word of its filter }; the extra entry ends the last
@@ -129,7 +130,7 @@ export function joinMetas(metas: readonly Int32Array[], allocate: (bytes: number
   for (const count of [MetaWord.blocks, MetaWord.records, MetaWord.tombstones]) joined[count] = sum(count)
   joined[MetaWord.bytes] = joined.byteLength
   joined[MetaWord.filterLines] = 1
-  joined[MetaWord.bandCount] = 0
+  joined[MetaWord.bandCount] = joined[MetaWord.dotWords] = 0
   joined[MetaWord.pieces] = pieceTable.length / 2 - 1
   joined[MetaWord.heap] = heapWord
   joined[MetaWord.heapBytes] = lengthOf(heap)

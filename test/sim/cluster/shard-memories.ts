@@ -3,9 +3,11 @@
  * are zeroed, and the next start takes them. A start then costs microseconds. Allocating megabytes
  * of zeros would take milliseconds.
  */
+
 import assert from 'node:assert/strict'
 import { createArenaMemory } from '../../../src/storage/memory/arena.ts'
 import { chunkBytes, createIndexMemory } from '../../../src/storage/memory/hash-index.ts'
+import { SharedDots } from '../../../src/storage/partitions/shared-dots.ts'
 import { controlWords, type ShardMemory } from '../../../src/storage/shard-memory.ts'
 import { createTableMemory, ViewWord } from '../../../src/storage/tables/table-view.ts'
 
@@ -35,7 +37,7 @@ export function giveMemory(plan: MemoryPlan, memory: ShardMemory, chunksTaken: n
   const { blocks, records } = tables
   const last = new Int32Array(actors)
   assert.equal(last.at(-1), 0, 'A simulated node has few actors')
-  zero(control, arena.generations, ...arena.slabs, index.partitions, index.directories, actors)
+  zero(control, arena.generations, ...arena.slabs, index.partitions, index.directories, actors, memory.dots)
   new Uint8Array(index.chunks[0]!, 0, Math.min(chunksTaken, plan.chunksMax) * chunkBytes).fill(0)
   zero(tables.control, tables.runs, tables.slots, tables.pins, ...tables.metas)
   for (const cache of [blocks, records]) zero(cache.control, cache.sets, ...cache.frames)
@@ -54,6 +56,7 @@ function create({ segmentBytes, segments, chunksMax, tableMetaBytes, tableCacheB
     arena: createArenaMemory(segmentBytes, segments),
     index: createIndexMemory(chunksMax),
     actors: new SharedArrayBuffer(actorsMax * 8),
+    dots: new SharedArrayBuffer(SharedDots.bytes),
     tables: createTableMemory(tableMetaBytes, tableCacheBytes),
   }
 }
