@@ -29,7 +29,7 @@ const set = {
 }
 const record = encodeSet(set, actors).slice()
 const stampHex = '00f4010000000000 5200000000000000'
-const recordHex = `34000000 0500 0000 00000000 bd 05 0000 09000000 0000 00 00 6100000000000000 ${stampHex} 76000000 a1000000 a2000000`
+const recordHex = `34000000 0600 0000 00000000 bd 05 0000 09000000 0000 00 00 6100000000000000 ${stampHex} 76000000 a1000000 a2000000`
 
 const fields = {
   id: 1,
@@ -129,7 +129,7 @@ const whole = batchOf(...golden.map(([frame]) => frame))
 
 test('Batch: every kind of frame between nodes has a fixed encoding', () => {
   for (const [frame, bytes] of golden) assert.equal(toHex(bytesOfFrame(frame)), hex(bytes))
-  assert.equal(toHex(whole), hex('09000000 08000000 0000000000010000 11000000', ...golden.map(([, bytes]) => bytes)))
+  assert.equal(toHex(whole), hex('0a000000 08000000 0000000000010000 11000000', ...golden.map(([, bytes]) => bytes)))
   const flags = (names: string) => Object.fromEntries(names.split(' ').map((name, bit) => [name, 1 << bit]))
   assert.partialDeepStrictEqual(ResponseFlag, flags('durable hadValue resyncing same conflict response mayHaveApplied'))
 })

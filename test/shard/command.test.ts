@@ -104,7 +104,7 @@ test('Command: a strong request has a fixed encoding', () => {
   fixture.delete(key, { ifNoneMatch: '*' }, { ...bucket, consistency: 'strong' })
   const request = `00000000 14000000 ${u64(0).repeat(4)}` // no writer
   const mutation = `02 00 4000 00000000 ${u64(0)} 00000000` // delete; if-none-match
-  assert.deepEqual(sent, [hex(headOf(clock, '04 00', 0x10000, 60), request, mutation)])
+  assert.deepEqual(sent, [hex(headOf(clock, '04 00', 0x20000, 60), request, mutation)])
 })
 
 test('Command: deletes, reads and lists have a fixed encoding', () => {
@@ -114,7 +114,7 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
   fixture.wait((done) => router.list(bucket, { limit: 77, values: true, prefix: bytesOf('ke') }, done))
   assert.deepEqual(sent.slice(0, 3), [
     hex(headOf(clock, '03 01', 0, 20), `02 00 0000 00000000 ${u64(0)} 00000000`),
-    hex(headOf(clock, '01 01', 0x2000, 12), `${u64(0)} 01000000`), // no digest | epoch
+    hex(headOf(clock, '01 01', 0x4000, 12), `${u64(0)} 01000000`), // no digest | epoch
     hex(
       '10 00 0000 00000000 07000080', // list | first slot | id | bucket
       hashOf(bucket.id, bytesOf('ke')),
@@ -195,7 +195,7 @@ test('Command: a list response contains version sets and the cursor to continue'
       u16(text.length),
       u32(36 + 4),
       toHex(bytesOf(text)),
-      `20000000 0500 0000 00000000 11 00 0000 ${u32(counter)} 0000 00 94`, // head of the record
+      `20000000 0600 0000 00000000 11 00 0000 ${u32(counter)} 0000 00 94`, // head of the record
       u32(clock.epochMs()),
       `${toHex(bytesOf(value))}00 11111111 22222292`,
     ].join('')
@@ -225,7 +225,7 @@ test('Command: commands on hints have a fixed encoding', () => {
     hex(
       `${kind} ${u16(slot)} 00000000 feffffff`, // slot of the key that it is about | bucket of hints
       hashOf(0xffff_fffe, fromHex(hintKey)),
-      `00000000 0c000002 ${u32(bodyBytes)}`, // bytes of the key | after earlier writes
+      `00000000 0c000004 ${u32(bodyBytes)}`, // bytes of the key | after earlier writes
       `${u32(clock.monotonicMs() + 1000)} 00000000 00000000`,
       '00'.repeat(20),
       hintKey,

@@ -120,7 +120,7 @@ test('decodeSet() returns an error if the actor table is full', () => {
 })
 
 test('encodeSet() is part of the peer protocol: its bytes never change', () => {
-  assert.equal(hex(encodeSet(emptyVersionSet, here)), `180000000500000000000000${'02'.padEnd(24, '0')}`)
+  assert.equal(hex(encodeSet(emptyVersionSet, here)), `180000000600000000000000${'02'.padEnd(24, '0')}`)
   const set: VersionSet = {
     versions: [
       {
@@ -157,7 +157,7 @@ test('encodeSet() is part of the peer protocol: its bytes never change', () => {
   assert.equal(
     hex(encodeSet(set, here)),
     [
-      '940000000500000000000000040102000200020000000000',
+      '940000000600000000000000040102000200020000000000',
       '00000100090000000100000004000000',
       '07000000000000000800000000000000',
       '0b000000000000000600000000000000',
@@ -179,12 +179,19 @@ test('encodeSet() stores the last blind stamp only once if a version is blind', 
   const version = blindAt(3, 7)
   const set = { ...setOf([version], [{ actor: 0, counter: 3 }]), lastBlindStamp: version.stamp }
   const expected = [
-    '2c0000000500000000000000a90000000300000000000000',
+    '2c0000000600000000000000a90000000300000000000000',
     '07000000000000000800000000000000',
     '00030000',
     '00000000000000a0',
   ]
   assert.equal(hex(encodeSet(set, here)), expected.join(''))
+})
+
+test('encodeSet() keeps the mark of an altered set', () => {
+  const set = { ...setOf([versionOf(0, 3)], [{ actor: 0, counter: 4 }]), isAltered: true } as const
+  const bytes = encodeSet(set, here)
+  assert.equal(hex(bytes.subarray(12, 16)), '00020100')
+  assert.equal((decodeSet(bytes, 0, bytes.length, () => 0) as VersionSet).isAltered, true)
 })
 
 test('encodeSet() ends with the metadata, which needs a last blind stamp and a whole head', () => {

@@ -46,21 +46,24 @@ class Fixture {
   whileReading = (): void => {}
   reads = 0
   readonly router: Router
+  readonly clock = new SimClock()
+  readonly localShards: LocalShards
   /** Entries that went to the node thread. */
   readonly sent: RequestFrame[] = []
 
   constructor(epoch = 7, replicas: readonly string[] = [second, self, third]) {
     const options = {
-      clock: new SimClock(),
+      clock: this.clock,
       shards: { count: 1 },
       readerOf: () => this.reader,
       hashSeed: { low: 5, high: 6 },
     } as unknown as LocalShardsOptions
+    this.localShards = new LocalShards(options)
     this.router = new Router({
       member: self,
       clock: options.clock,
       random: new SeededRandom('worker'),
-      localShards: new LocalShards(options),
+      localShards: this.localShards,
       sharedRouting: this.sharedRouting,
       durability: 'sync',
       service: { submit: (entry) => this.sent.push(new RequestFrame().copy(entry)) },
@@ -71,6 +74,18 @@ class Fixture {
 
   publish(epoch: number, replicas: readonly string[]): boolean {
     return this.sharedRouting.publish(topologyOf(epoch, replicas), self, () => true)
+  }
+
+  /** Makes reads wait for a block. The result ends the wait, and the key is then absent. */
+  holdBlocks(): () => void {
+    const loads: (() => void)[] = []
+    const tables = { wanted: { bytes: 4096 }, load: (done: () => void) => loads.push(done), release: () => {} }
+    Object.assign(this.reader, { tables })
+    this.result = ReadResult.notResident
+    return () => {
+      this.result = ReadResult.absent
+      for (const done of loads.splice(0)) done()
+    }
   }
 
   read(
@@ -117,7 +132,10 @@ test('A worker leaves reads that need other replicas to the node thread', () => 
   for (const options of [...others, ...invalid]) assert.equal(fixture.read(options), undefined)
   assert.deepEqual(
     fixture.sent.splice(0).map(({ level, flags }) => [level, flags]),
-    [quorumLevel, 2, quorumLevel, allLevel].map((level) => [level, RequestFlag.hasDigest]),
+    [
+      ...[quorumLevel, 2, quorumLevel].map((level) => [level, RequestFlag.hasDigest | RequestFlag.byDots]),
+      [allLevel, RequestFlag.hasDigest],
+    ],
   )
   for (const result of [ReadResult.contended, ReadResult.notResident, ReadResult.unavailable]) {
     fixture.result = result
@@ -125,6 +143,46 @@ test('A worker leaves reads that need other replicas to the node thread', () => 
     assert.equal(fixture.sent.pop()?.flags, 0, 'The entry has no digest')
   }
 })
+
+const kinds = { available: {}, merging: { conflict: 'merge' }, strong: { consistency: 'strong' } } as const
+for (const [kind, settings] of Object.entries(kinds)) {
+  const bucket = bucketOf({ replicationFactor: 3, r: 'quorum', ...settings })
+  const flags = kind === 'strong' ? RequestFlag.inTerm : RequestFlag.byDots
+  const waitForBlock = () => {
+    const fixture = new Fixture()
+    const load = fixture.holdBlocks()
+    const deadline = Math.ceil(fixture.clock.monotonicMs() + 5000)
+    fixture.read({ timeoutMs: 5000 }, bucket)
+    assert.equal(fixture.sent.length, 0)
+    const assertSent = (more: number) =>
+      assert.deepEqual(
+        fixture.sent.map((frame) => [frame.flags, frame.deadline]),
+        [[flags | more, deadline]],
+      )
+    return { fixture, load, assertSent }
+  }
+
+  test(`A worker loads its own block in ${kind} buckets, and then sends the digest`, () => {
+    const { load, assertSent } = waitForBlock()
+    load()
+    assertSent(RequestFlag.hasDigest)
+  })
+
+  test(`A worker does not wait for a slow block in ${kind} buckets`, () => {
+    const { fixture, load, assertSent } = waitForBlock()
+    fixture.clock.advance(60)
+    fixture.localShards.tick()
+    load()
+    assertSent(RequestFlag.hedged)
+  })
+
+  test(`A worker ignores its block in ${kind} buckets if the routing has changed meanwhile`, () => {
+    const { fixture, load, assertSent } = waitForBlock()
+    fixture.publish(8, [second, third])
+    load()
+    assertSent(0)
+  })
+}
 
 test('A worker does not respond from partitions that are incomplete, moved away or being dropped', () => {
   const fixture = new Fixture()

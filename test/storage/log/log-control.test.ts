@@ -51,7 +51,7 @@ test('LogControl: a segment head has exactly these bytes', () => {
     toHex(encodeSegmentHead(head)),
     hex(
       '34000000 0000 0100 00000000 40 000000 00000000 00000000',
-      '06000000', // format version
+      '07000000', // format version
       '00000100', // segment bytes
       '0100ffff', // previous sequence
       '00800000', // previous bytes
@@ -137,7 +137,7 @@ test('LogControl: encoded records decode to the same values', () => {
     { numRuns: 200 * scale },
   )
   const bytes = encodeSegmentHead(head)
-  assert.deepEqual(decodeSegmentHead(payloadReader(bytes, words(bytes), 0)), { ...head, formatVersion: 6 })
+  assert.deepEqual(decodeSegmentHead(payloadReader(bytes, words(bytes), 0)), { ...head, formatVersion: 7 })
 })
 
 test('LogControl: truncated records and records with a wrong entry count do not decode', () => {

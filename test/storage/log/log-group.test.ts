@@ -33,7 +33,7 @@ function sealed(): { u8: Uint8Array; i32: Int32Array; end: number } {
 }
 
 test('LogGroup: the format version changes whenever the golden byte vectors change', () => {
-  assert.equal(logFormatVersion, 6)
+  assert.equal(logFormatVersion, 7)
 })
 
 test('LogGroup: a group has exactly these bytes', () => {
