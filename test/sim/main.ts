@@ -8,7 +8,8 @@
  * The same arguments give the same run. The seed decides all that is not given: nodes, faults,
  * durability, and features (what clients do, see cluster/workload.ts). The last line of output is
  * a JSON object:
- * `{seed, nodes, ops, acked, faults, settledReads, hash, violations, simulatedSeconds, wallSeconds}`.
+ * `{seed, nodes, ops, acked, faults, settledReads, coldReads, hash, violations, simulatedSeconds,
+ * wallSeconds}`.
  * If a guarantee was broken, the lines before it name the violation, and the shortest command found
  * within `--shrink` seconds that repeats it.
  *

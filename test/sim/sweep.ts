@@ -2,11 +2,12 @@
  * Runs many seeds of the simulated cluster on all cores:
  *
  *   node test/sim/sweep.ts [--seeds 10000] [--ops 2000] [--first 0] [--threads 2] [--minutes N]
- *                          [--only strong|available|sites|merging|upgrade|watch|crowd]
+ *                          [--only strong|available|sites|merging|upgrade|watch|crowd|cold]
  *
- * Two seeds in nine have strong buckets, and are named like `strong-42`. Two have several sites or requests
+ * Two seeds in eleven have strong buckets, and are named like `strong-42`. Two have several sites or requests
  * that degrade, and are named like `sites-42`. One has a merging bucket, and is named like `merging-42`.
  * One adds a rolling upgrade to a run of any kind, and is named like `upgrade-42`.
+ * One keeps the keys of a run of any kind in tables, and is named like `cold-42`.
  * `--only watch` adds watchers to runs of all these kinds, which are named like `watch-42`.
  * `--only crowd` has so many clients that nodes combine their writes, in runs named like `crowd-42`.
  *
@@ -25,14 +26,27 @@ import { isMainThread, parentPort, Worker, workerData } from 'node:worker_thread
 import { sourceUnderTest } from '../source-under-test.ts'
 import { type Counts, sumOfCounts } from '../support/counts.ts'
 import { ClusterSim, type ClusterSimResult } from './cluster/cluster-sim.ts'
-import { crowdPrefix, mergingPrefix, profileOf, upgradePrefix, watchPrefix } from './cluster/profile.ts'
+import { coldPrefix, crowdPrefix, mergingPrefix, profileOf, upgradePrefix, watchPrefix } from './cluster/profile.ts'
 import { sitesPrefix } from './cluster/sites-profile.ts'
 import { strongPrefix } from './cluster/strong-profile.ts'
 
 const project = join(import.meta.dirname, '..', '..')
 const seedsPerPortion = 5
 const violationsMax = 20
-const kinds = ['available', 'available', 'strong', 'sites', 'available', 'strong', 'sites', 'merging', 'upgrade']
+/** With ten entries, a kind would never get the themes that it has once in a hundred numbers. */
+const kinds = [
+  'available',
+  'available',
+  'strong',
+  'sites',
+  'available',
+  'strong',
+  'sites',
+  'merging',
+  'upgrade',
+  'cold',
+  'available',
+]
 const prefixes: Readonly<Record<string, string>> = {
   strong: strongPrefix,
   sites: sitesPrefix,
@@ -40,6 +54,7 @@ const prefixes: Readonly<Record<string, string>> = {
   upgrade: upgradePrefix,
   watch: watchPrefix,
   crowd: crowdPrefix,
+  cold: coldPrefix,
   available: '',
 }
 
@@ -87,6 +102,7 @@ type Sums = {
   acked: number
   faults: Counts
   settledReads: Counts
+  coldReads: Counts
   simulatedSeconds: number
 }
 
@@ -95,7 +111,7 @@ async function sweep(seeds: number, plan: Plan, first: number, threads: number, 
   // Read before the run, since the working tree may change during it.
   const source = sourceUnderTest()
   const beganMs = performance.now()
-  const sums: Sums = { seeds: 0, ops: 0, acked: 0, faults: {}, settledReads: {}, simulatedSeconds: 0 }
+  const sums: Sums = { seeds: 0, ops: 0, acked: 0, faults: {}, settledReads: {}, coldReads: {}, simulatedSeconds: 0 }
   const failed: string[] = []
   let next = first
   const reported = (seed: string, what: string): void => {
@@ -110,6 +126,7 @@ async function sweep(seeds: number, plan: Plan, first: number, threads: number, 
     sums.simulatedSeconds += result.simulatedSeconds
     sums.faults = sumOfCounts([sums.faults, result.faults])
     sums.settledReads = sumOfCounts([sums.settledReads, result.settledReads])
+    sums.coldReads = sumOfCounts([sums.coldReads, result.coldReads])
     if (result.violations.length > 0) reported(result.seed, result.violations[0]!)
     if (sums.seeds % 100 === 0 || sums.seeds === seeds) showProgress(sums, seeds, failed.length, beganMs)
   }
@@ -144,6 +161,7 @@ async function sweep(seeds: number, plan: Plan, first: number, threads: number, 
     ...source,
     ...sums,
     simulatedSeconds: Math.round(sums.simulatedSeconds),
+    shareFoundInTables: Number(((sums.coldReads.foundInTable ?? 0) / (sums.coldReads.found || 1)).toFixed(2)),
     firstSeed: first,
     only,
     operationsPerSeed: operations,

@@ -43,6 +43,8 @@ import { lowerLimits } from '../../support/limits.ts'
 import { acksAt } from './acks.ts'
 import { Ambushes, type ambushKinds } from './ambushes.ts'
 import { hasKind, splitBatch } from './batches.ts'
+import { BoundsOracle } from './bounds-oracle.ts'
+import { keepKeysCold } from './cold-keys.ts'
 import { DotLedger } from './dot-ledger.ts'
 import { EventQueue } from './event-queue.ts'
 import { type Clocks, History, HistoryViolation, type Observation, type Space } from './history.ts'
@@ -52,7 +54,7 @@ import { cutsOf, partitionShapes } from './partition-shapes.ts'
 import { bytesQueuedMax, noFaults, SimNetwork } from './sim-network.ts'
 import { SimNode } from './sim-node.ts'
 import { SimSites, type siteKinds } from './sim-sites.ts'
-import { SlowDisks, type slowDiskKinds } from './slow-disks.ts'
+import { endSlowReads, SlowDisks, type slowDiskKinds } from './slow-disks.ts'
 import { StrongWorkload, strongKeysOf } from './strong-workload.ts'
 import { TraceHash } from './trace-hash.ts'
 import { Upgrades, type upgradeKinds } from './upgrades.ts'
@@ -188,6 +190,10 @@ export type ClusterSimOptions = {
   readonly mergingLimits?: { readonly recentWritesBytesMax: number; readonly hedgedWritesBytesMax: number }
   /** Clients use hundreds of keys, with many times more data than fits into memory. */
   readonly hasManyKeys?: boolean
+  /** Nodes flush all the time, and keys are read once they are in tables (cold-keys.ts). */
+  readonly hasColdKeys?: boolean
+  /** Replicas give dot bounds even for keys that they lack, as after a false positive of a filter. */
+  readonly hasFalsePositives?: boolean
   /** Lets small data be compacted like large data (TablesOptions). */
   readonly sliceBytesMin?: number
   /** Nodes have enough memory for keys in all partitions. */
@@ -261,6 +267,8 @@ export type ClusterSimResult = {
   readonly faults: Counts
   /** Shows how often the run used each rule for reads (src/replication/coordinator/reads.ts). */
   readonly settledReads: Counts
+  /** See `SimNode.confirmations` and `BoundsOracle.counts`. */
+  readonly coldReads: Counts
   readonly hash: string
   readonly violations: readonly string[]
   readonly simulatedSeconds: number
@@ -399,6 +407,7 @@ export class ClusterSim {
           random: this.random.fork(name),
           durability: options.durability ?? 'sync',
           sliceBytesMin: options.sliceBytesMin,
+          hasFalsePositives: options.hasFalsePositives,
           hasMoreMemory: options.hasMoreMemory ?? false,
           founds: members.includes(name) ? this.#founds : undefined,
           acceptor: acceptorOf(name),
@@ -439,6 +448,8 @@ export class ClusterSim {
     const beganMs = performance.now()
     using _ = lowerLimits({ ...this.options.mergingLimits, ...this.#slowDisks?.limits })
     using _checks = enableExpensiveChecks()
+    const oracle = new BoundsOracle((violation) => this.violations.push(violation))
+    for (const node of this.nodes) node.oracle = oracle
     try {
       this.start()
       this.passUntilNoticed()
@@ -446,6 +457,7 @@ export class ClusterSim {
       if (this.options.faults.includes('offset')) for (const node of this.nodes) this.#setOffset(node)
       if (this.options.faults.includes('lag')) this.#lagSome()
       this.#clients.begin(this.options.clients ?? clientsDefault)
+      if (this.options.hasColdKeys) keepKeysCold(this, (at) => this.#clients.readAll(at))
       this.listers.begin(this.options.listers ?? 0)
       this.#watchers.begin(this.options.watchers ?? 0)
       if (this.options.faults.length > 0) this.#planFault()
@@ -466,6 +478,7 @@ export class ClusterSim {
       acked: this.#clients.acked,
       faults: this.faultCounts,
       settledReads: sumOfCounts(this.nodes.map(({ settledReads }) => settledReads)),
+      coldReads: sumOfCounts([oracle.counts, ...this.nodes.map(({ confirmations }) => confirmations)]),
       hash: this.#hash.hex,
       violations: this.violations,
       simulatedSeconds: Math.round(this.events.nowMs) / 1000,
@@ -1301,7 +1314,7 @@ export class ClusterSim {
       if (this.#isOnly('lastNode')) this.#resetConnectionsTo(node)
       node.start()
     }
-    this.#slowDisks?.end()
+    if (this.#slowDisks !== undefined || this.options.hasColdKeys) endSlowReads(this)
     if (this.options.faults.includes('churn')) this.#purgeTombstones()
     // Let moves, pending operations, retries and hints finish.
     this.#passUntilMoved()

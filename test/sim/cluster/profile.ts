@@ -215,6 +215,34 @@ function crowdProfileOf(seed: string, operations: number): ClusterSimOptions {
   return { ...profile, ...keys, seed, features, sharesConnections: true, clients: 40, thinkMsMax: 5 }
 }
 
+export const coldPrefix = 'cold-'
+
+/** Keeps the keys of another seed's run in tables. Its clients are slow enough for a key to get there. */
+function coldProfileOf(seed: string, operations: number): ClusterSimOptions {
+  const random = new SeededRandom(`cold ${seed}`)
+  const prefix = random.chance(1, 25) ? strongPrefix : random.pick(['', '', '', '', sitesPrefix, mergingPrefix])
+  for (;;) {
+    const profile = plainProfileOf(prefix + random.below(1e9), operations)
+    const { consistency, conflict, changesMax, absenceMsMax = 0, faults } = profile
+    const isCostly = changesMax !== undefined || absenceMsMax > 15_000
+    if ((isCostly || (consistency === 'strong' && prefix !== strongPrefix)) && random.chance(9, 10)) continue
+    // Most runs that lose data have no table to damage, and only slow links hardly change a dot set.
+    const isDamaged = conflict !== 'merge' && prefix === '' && faults.includes('lostDisk') && random.chance(1, 2)
+    if (faults.every((kind) => kind === 'lag' || kind === 'offset') && random.chance(1, 2)) continue
+    return {
+      ...profile,
+      ...(consistency === 'strong' || conflict === 'merge' ? {} : { keys: keysInTwoPartitions(20), valueBytes: 10 }),
+      seed,
+      faults: isDamaged ? [...faults, 'damage'] : faults,
+      faultRate: 1,
+      clients: 8,
+      thinkMsMax: 1000,
+      hasColdKeys: true,
+      hasFalsePositives: random.chance(1, 2),
+    }
+  }
+}
+
 export const upgradePrefix = 'upgrade-'
 
 /** Adds a rolling upgrade to the run of another seed, in which nodes restart anyway. */
@@ -238,6 +266,7 @@ export const slowDiskNumberOf = (index: number): number => index * slowDisksOneI
 
 /** Draws the run of a seed. */
 export function profileOf(seed: string, operations: number): ClusterSimOptions {
+  if (seed.startsWith(coldPrefix)) return coldProfileOf(seed, operations)
   const profile = plainProfileOf(seed, operations)
   const number = Number(/\d+$/.exec(seed)?.[0])
   if (number !== slowDiskNumberOf(Math.floor(number / slowDisksOneIn))) return profile

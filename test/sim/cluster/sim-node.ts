@@ -50,6 +50,8 @@ import { SimClock } from '../sim-clock.ts'
 import { SimDisk, type SimDiskImage } from '../sim-disk.ts'
 import { SimJobs } from '../sim-jobs.ts'
 import { SimShards } from '../sim-shards.ts'
+import type { BoundsOracle } from './bounds-oracle.ts'
+import { addFalsePositives, forceFlush } from './cold-keys.ts'
 import { DiskReads } from './disk-reads.ts'
 import type { EventQueue } from './event-queue.ts'
 import { giveMemory, type MemoryPlan, takeMemory } from './shard-memories.ts'
@@ -64,6 +66,8 @@ export type SimNodeOptions = {
   readonly random: SeededRandom
   readonly durability: Durability
   readonly sliceBytesMin: number | undefined
+  /** See `ClusterSimOptions.hasFalsePositives`. */
+  readonly hasFalsePositives?: boolean | undefined
   /** See `ClusterSimOptions.hasMoreMemory`. */
   readonly hasMoreMemory: boolean
   /**
@@ -190,6 +194,9 @@ export class SimNode {
   /** Whether the node has started with its present disk before. */
   #hasStarted = false
   #settledBefore: Counts = {}
+  #confirmedBefore: Counts = {}
+  /** Changes apply at the next start. */
+  oracle: BoundsOracle | undefined
   #run: Run | undefined
   #catalog: SimCatalog
   /** The location of the data directory. It changes when a copy is restored. */
@@ -268,6 +275,17 @@ export class SimNode {
   /** Number of reads in all runs of the node that their first quorum could not settle, by what settled them. */
   get settledReads(): Counts {
     return sumOfCounts([this.#settledBefore, this.#run?.node.coordinator.parts.settledReads ?? {}])
+  }
+
+  /** Number of keys in tables that were confirmed in all runs of the node: by `dots`, or by reading the `table`. */
+  get confirmations(): Counts {
+    const node = this.#run?.node
+    if (node === undefined) return this.#confirmedBefore
+    return sumOfCounts([
+      this.#confirmedBefore,
+      node.localShards.reads.confirmations,
+      node.coordinator.parts.confirmations,
+    ])
   }
 
   get isUp(): boolean {
@@ -409,6 +427,7 @@ export class SimNode {
       adopted: ({ buckets, nextBucketId }) =>
         this.#adoptBuckets({ live: new Set(buckets.map(({ id }) => id)), below: nextBucketId }),
     })
+    this.oracle?.watchRequests(node.localShards.reads)
     const keep = node.repair.hints.keep.bind(node.repair.hints)
     node.repair.hints.keep = (target, bucketId, key, set, durability, done) =>
       keep(target, bucketId, key, set, durability, (error, isDurable) => {
@@ -480,15 +499,18 @@ export class SimNode {
       readHandleNow: (...read) => reads.as('node', () => this.disk.readHandleNow(...read)),
       readHandle: (...read) => reads.as('node', () => this.disk.readHandle(...read)),
     }
-    const finder = new TableFinder({
+    const options = {
       disk,
       memory: memory.tables,
       crc32,
       codec: zstd,
       reader: 0,
       readPolicy: reads.policyOf('node'),
-    })
-    return new ShardReader(memory, false, finder)
+    }
+    const reader = new ShardReader(memory, false, new TableFinder(options))
+    this.oracle?.watchReader(this, reader, memory, options)
+    if (this.#options.hasFalsePositives) addFalsePositives(reader.tables)
+    return reader
   }
 
   /** Opens a shard from the disk. Returns the error if that fails. */
@@ -843,6 +865,14 @@ export class SimNode {
     if (localShards.pendingCount > 0) this.#planIteration()
   }
 
+  /** Makes a running shard move its records into a table, within some ticks. */
+  flush(): void {
+    this.act(() => {
+      const store = this.#run?.thread.shard?.store
+      if (store !== undefined && !this.reads.isShardBusy) forceFlush(store)
+    })
+  }
+
   /** Makes syncs and commits of the catalog wait, until `resumeDisk` or the end of the process. */
   hangDisk(): void {
     this.#hungCommits ??= []
@@ -1022,6 +1052,7 @@ export class SimNode {
     const { shard, memory } = thread
     if (shard !== undefined) this.#checkTrees(shard)
     this.#settledBefore = this.settledReads
+    this.#confirmedBefore = this.confirmations
     this.#run = undefined
     this.shardStops++
     giveMemory(this.#memoryPlan, memory, shard?.store.index.chunksTaken ?? Number.POSITIVE_INFINITY)

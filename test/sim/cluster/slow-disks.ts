@@ -26,6 +26,12 @@ const ballast = { keys: 80, writesPerStrike: 8, pauseMs: 1000, valueBytes: 1500 
 const finalPassMs = 6000
 const limitMs = 120_000
 
+/** Makes reads free, and waits for those that have begun. */
+export function endSlowReads(sim: ClusterSim): void {
+  for (const { reads } of sim.nodes) reads.msPerByte = 0
+  sim.pass(Math.max(0, ...sim.nodes.map(({ reads }) => reads.lastEndMs - sim.events.nowMs)))
+}
+
 export class SlowDisks {
   readonly #sim: ClusterSim
   readonly #random: SeededRandom
@@ -60,13 +66,6 @@ export class SlowDisks {
     if (nowMs < this.#nextBallastMs) return
     this.#nextBallastMs = nowMs + ballast.pauseMs
     this.#writeBallast(ballast.writesPerStrike, () => {})
-  }
-
-  /** Makes reads free, and waits for those that have begun. */
-  end(): void {
-    const { nodes, events } = this.#sim
-    for (const { reads } of nodes) reads.msPerByte = 0
-    this.#sim.pass(Math.max(0, ...nodes.map(({ reads }) => reads.lastEndMs - events.nowMs)))
   }
 
   /** Restarts a node while all disks are slow. Repair must then come to rest. */
