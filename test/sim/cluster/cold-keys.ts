@@ -9,9 +9,9 @@ import type { SimNode } from './sim-node.ts'
 /** With a price, blocks load asynchronously. With the last one, a read does not wait for its own disk. */
 const pricesMsPerByte = [0, 0, 0.0005, 0.0005, 0.0005, 0.005, 0.005, 0.2]
 const roundMs = 1200
-const flushMs = 450
+const flushMs = 600
 /** Runs with long faults would otherwise spend their time here. */
-const roundsMax = 7
+const roundsMax = 6
 /** A shard with the usual memory of a simulated node then flushes all segments but the last. */
 const segmentsToFlush = 3
 
@@ -20,7 +20,7 @@ export function forceFlush(store: ShardStore): void {
   const { log, recycler, tables, times } = store
   if (log.failure !== undefined || store.wantsFlush) return
   const padding = encodeTimes(times.current)
-  while (log.segmentsUsed < segmentsToFlush && store.logControl(() => padding));
+  while (log.segmentsUsed < segmentsToFlush && store.logControl(() => padding)) log.prepare()
   // Otherwise the store would copy its few records within memory.
   const through = log.full.at(-1)?.sequence ?? 0
   const get = () =>
@@ -53,7 +53,7 @@ export function keepKeysCold(sim: ClusterSim, readAll: (at: SimNode) => void): v
         node.reads.msPerByte = random.pick(prices)
         if (random.chance(9, 10)) node.flush()
       }
-      for (const share of [0.7, 1, 1.2]) after(share * flushMs, read)
+      for (const share of [0.8, 1, 1.2]) after(share * flushMs, read)
     })
   }
 }

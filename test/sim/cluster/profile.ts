@@ -220,18 +220,18 @@ export const coldPrefix = 'cold-'
 /** Keeps the keys of another seed's run in tables. Its clients are slow enough for a key to get there. */
 function coldProfileOf(seed: string, operations: number): ClusterSimOptions {
   const random = new SeededRandom(`cold ${seed}`)
-  const prefix = random.chance(1, 25) ? strongPrefix : random.pick(['', '', '', '', sitesPrefix, mergingPrefix])
+  const prefix = random.chance(1, 25) ? strongPrefix : random.pick(['', '', '', '', '', '', sitesPrefix, mergingPrefix])
   for (;;) {
     const profile = plainProfileOf(prefix + random.below(1e9), operations)
     const { consistency, conflict, changesMax, absenceMsMax = 0, faults } = profile
     const isCostly = changesMax !== undefined || absenceMsMax > 15_000
     if ((isCostly || (consistency === 'strong' && prefix !== strongPrefix)) && random.chance(9, 10)) continue
-    // Most runs that lose data have no table to damage, and only slow links hardly change a dot set.
-    const isDamaged = conflict !== 'merge' && prefix === '' && faults.includes('lostDisk') && random.chance(1, 2)
+    const isDamaged = prefix === '' && faults.includes('lostDisk') && random.chance(1, 2)
+    // Slow links alone are common, and threaten no dot set.
     if (faults.every((kind) => kind === 'lag' || kind === 'offset') && random.chance(1, 2)) continue
     return {
       ...profile,
-      ...(consistency === 'strong' || conflict === 'merge' ? {} : { keys: keysInTwoPartitions(20), valueBytes: 10 }),
+      ...(consistency === 'strong' || conflict === 'merge' ? {} : { keys: keysInTwoPartitions(36), valueBytes: 10 }),
       seed,
       faults: isDamaged ? [...faults, 'damage'] : faults,
       faultRate: 1,
