@@ -5,7 +5,8 @@
  * **The first replica assigns the dots**, under its own actor, as it does for a put. They are in its
  * dot set and on stable storage before the job begins. A dot whose entry never reaches the table is
  * then like that of a failed put: no replica has it, and it leaves no gap. The dot set is ahead of the
- * data meanwhile, but no other replica sees that, because an ingest takes no part in exchanges.
+ * data meanwhile, but no other replica sees that, because an ingest takes no part in exchanges, and
+ * its partitions publish no dots (shared-dots.ts).
  *
  * **The other replicas** add the dots once each entry is in their table, or was merged.
  *

@@ -27,6 +27,7 @@ export type PartitionedStore = DroppedStore &
     readonly options: { readonly memory: ShardMemory }
     readonly actors: LogActors
     readonly purger: { forget(partition: number): void }
+    readonly ingests: { isChanging(partition: number): boolean }
     readonly log: CommitLog
     logControl(encode: () => Uint8Array): boolean
   }
@@ -73,6 +74,7 @@ export class ShardPartitions {
       actors: () => store.actors,
       completeDotSetOf: (partition) =>
         this.#resyncGenerations.has(partition) ? undefined : this.dotSets.dotSetOf(partition),
+      isAhead: (partition) => store.ingests.isChanging(partition),
       stableOf: (partition) => this.trees.stableOf(partition).vector,
     })
   }

@@ -56,6 +56,8 @@ export type DotsSource = {
   readonly actors: () => ActorTable
   /** Undefined if the partition has no dot set, or may have lost data. */
   readonly completeDotSetOf: (partition: number) => DotSet | undefined
+  /** Whether the dot set may cover records that readers cannot see yet (shard-load.ts). */
+  readonly isAhead: (partition: number) => boolean
   readonly stableOf: (partition: number) => Vector
 }
 
@@ -86,13 +88,14 @@ export class DotsPublisher {
   }
 
   tick(): void {
-    for (let due = this.#isDue.indexOf(1); due >= 0; due = this.#isDue.indexOf(1, due)) this.publish(due)
+    for (let due = this.#isDue.indexOf(1); due >= 0; due = this.#isDue.indexOf(1, due + 1)) this.publish(due)
   }
 
   /** Call when more dots have become stable, before anything is purged. */
   publish(partition: number): void {
-    const dotSet = this.#source.completeDotSetOf(partition)
-    this.#isDue[partition] = 0
+    const isAhead = this.#source.isAhead(partition)
+    const dotSet = isAhead ? undefined : this.#source.completeDotSetOf(partition)
+    this.#isDue[partition] = isAhead ? 1 : 0
     this.#bounds.clear()
     if (dotSet !== undefined && dotSet.actorCount <= boundedActorsMax) {
       dotSet.addBasesTo(this.#bounds, this.#source.actors())
