@@ -86,6 +86,9 @@ const byTest: Record<string, readonly Row[]> = {
       'false && $&',
     ],
   ],
+  'without exchanges, the dots of tables alone keep different records apart': [
+    ['leaves the dots of tables out of the bounds', finder, 'includeTableDots(bounds, i32, base, partition)', ''],
+  ],
   'a quorum read of available keys reads 1 of the disks': [
     ['confirms a read of all replicas by dots', keyReads, "|| level === 'all'", ''],
   ],

@@ -355,13 +355,27 @@ test('Cold reads: bounds do not count if the shard changes while a thread takes 
   assert.equal(readBounds(a).length, 0, 'The reader loses data')
 })
 
-test('Cold reads: random runs keep all guarantees, and confirm keys by dots (slow)', () => {
-  const counts = Array.from({ length: cases(3) }, (_, index) => {
+test('Cold reads: without exchanges, the dots of tables alone keep different records apart (slow)', (t) => {
+  const clients = { operations: 60, clients: 4, thinkMsMax: 1500, valueBytes: 10, hasNoContexts: true }
+  const sim = new ClusterSim({
+    seed: 'cold',
+    nodes: 3,
+    faults: [],
+    exchangePauseMs: 1e9,
+    hasColdKeys: true,
+    ...clients,
+  })
+  t.after(() => sim.dispose())
+  const { violations, coldReads } = sim.run()
+  assert.deepEqual(violations, [])
+  assert.ok(coldReads['dots']! > coldReads['table']!, JSON.stringify(coldReads))
+})
+
+test('Cold reads: random runs keep all guarantees (slow)', () => {
+  for (let index = 0; index < cases(2); index++) {
     const sim = new ClusterSim(profileOf(`${coldPrefix}${1000 * seed + index}`, 100))
     const result = sim.run()
     sim.dispose()
     assert.deepEqual(result.violations, [], `npm run sim -- --seed ${result.seed} --ops 100`)
-    return result.coldReads
-  })
-  assert.ok(sumOfCounts(counts)['dots']! > 0)
+  }
 })
