@@ -44,7 +44,7 @@ import { acksAt } from './acks.ts'
 import { Ambushes, type ambushKinds } from './ambushes.ts'
 import { hasKind, splitBatch } from './batches.ts'
 import { BoundsOracle } from './bounds-oracle.ts'
-import { keepKeysCold } from './cold-keys.ts'
+import { keepKeysCold, readColdKeys } from './cold-keys.ts'
 import { DotLedger } from './dot-ledger.ts'
 import { EventQueue } from './event-queue.ts'
 import { type Clocks, History, HistoryViolation, type Observation, type Space } from './history.ts'
@@ -462,6 +462,7 @@ export class ClusterSim {
       this.#watchers.begin(this.options.watchers ?? 0)
       if (this.options.faults.length > 0) this.#planFault()
       this.#runUntil(() => this.#clients.finished >= this.options.operations, 3_600_000)
+      if (this.options.hasColdKeys) readColdKeys(this, (at) => this.#clients.readAll(at))
       this.#heal()
       if (this.strong !== undefined) this.#checkStrong(this.strong)
       else if (this.merging !== undefined) this.#checkMerging(this.merging)

@@ -57,3 +57,14 @@ export function keepKeysCold(sim: ClusterSim, readAll: (at: SimNode) => void): v
     })
   }
 }
+
+/** Flushes the last writes, and calls `readAll` at every node. Call it while the faults still last. */
+export function readColdKeys(sim: ClusterSim, readAll: (at: SimNode) => void): void {
+  sim.pass(flushMs)
+  for (const node of sim.nodes) node.flush()
+  sim.pass(roundMs)
+  for (const node of [...sim.nodes, ...sim.nodes]) {
+    if (node.isUp && node.node.topology !== undefined) readAll(node)
+    sim.pass(10)
+  }
+}
