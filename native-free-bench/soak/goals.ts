@@ -22,7 +22,7 @@ export function goalsOf(recording: Recording): Readonly<Record<string, Goal>> {
 
 const highest = (values: readonly number[]): number => (values.length === 0 ? Number.NaN : Math.max(...values))
 
-function samplesAtFixedRate({ samples }: Recording): readonly Sample[] {
+export function samplesAtFixedRate({ samples }: Recording): readonly Sample[] {
   return samples.filter(({ step }) => !['fill', 'settle', 'warm-up', 'peak'].includes(step))
 }
 

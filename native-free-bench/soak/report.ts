@@ -6,7 +6,7 @@ import { root } from '../harness/machine.ts'
 import { mixReadShare } from '../load/dataset.ts'
 import { failureCount } from '../load/sustained-load.ts'
 import type { NodeWork } from '../systems/node-usage.ts'
-import { type Goal, goalsOf, isMet } from './goals.ts'
+import { type Goal, goalsOf, isMet, samplesAtFixedRate } from './goals.ts'
 import {
   nodeSamplesOf,
   type Recording,
@@ -44,6 +44,7 @@ export function runReport(recording: Recording): string {
     markdownTable(['What', 'Measured', 'Against', 'Ratio', 'Goal'], goals),
     setupList(recording),
     ...stepTable(recording),
+    ...confirmationTable(recording),
     ...nodeTable(recording),
     ...failureTable(recording),
   ].join('\n\n')
@@ -53,7 +54,7 @@ export function runReport(recording: Recording): string {
 const quotientText = (value: number): string => (Number.isFinite(value) ? numberText(value) : '')
 const megabytesText = (bytes: number): string => numberText(Math.round(bytes / 1e4) / 100)
 
-function workOf({ samples }: Step, figure: keyof NodeWork, node?: number): number {
+function workOf({ samples }: Pick<Step, 'samples'>, figure: keyof NodeWork, node?: number): number {
   return sumOf(nodeSamplesOf(samples, node), (work) => work[figure])
 }
 
@@ -110,6 +111,21 @@ function stepTable({ steps }: Recording): string[] {
     ...['Repair, MB', 'Records written per read', 'Busy cores of the machine'],
   ]
   return ['The steps, with the work of all nodes together:', markdownTable(head, rows)]
+}
+
+/** Shows how often a quorum read of a key in a table needed only one disk. */
+function confirmationTable(recording: Recording): string[] {
+  const all = samplesAtFixedRate(recording)
+  const groups = [...Map.groupBy(all, ({ step }) => step), ['all of these', all] as const]
+  const rows = groups.flatMap(([name, samples]) => {
+    const byDots = workOf({ samples }, 'confirmedByDots')
+    const count = byDots + workOf({ samples }, 'confirmedByTable')
+    return count > 0 ? [[name, count.toLocaleString('en'), numberText((100 * byDots) / count)]] : []
+  })
+  const title = 'Reads in the available bucket that a further replica confirmed for a key in its tables:'
+  return rows.length === 0
+    ? []
+    : [title, markdownTable(['Step', 'Confirmations', 'By dots, without its disk, %'], rows)]
 }
 
 /** Compares the nodes before and after the changes, to show why the latency differs. */

@@ -18,7 +18,7 @@ export type NodeUsage = {
   readonly keys: number
 }
 
-/** The work that a node's metrics count. Each figure is the sum over all labels. */
+/** The work that a node's metrics count. Each figure is the sum over all labels, unless it names one. */
 export const workMetrics = {
   compactedBytes: 'sunwise_shard_compacted_bytes_total',
   scrubbedBytes: 'sunwise_shard_tables_checked_bytes_total',
@@ -27,6 +27,9 @@ export const workMetrics = {
   recordsWritten: 'sunwise_shard_writes_total',
   peerMessages: 'sunwise_peer_messages_sent_total',
   peerBytes: 'sunwise_peer_sent_bytes_total',
+  /** Reads in available and merging buckets for which a further replica did not need its table, or did. */
+  confirmedByDots: 'sunwise_cold_confirmations_total{by="dots"}',
+  confirmedByTable: 'sunwise_cold_confirmations_total{by="table"}',
 }
 
 /** What a node has done. */

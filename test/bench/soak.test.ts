@@ -50,6 +50,7 @@ const node: NodeSample = {
   ...{ residentBytes: 4e8, residentBytesPeak: 4e8, diskBytes: 3e9, logAndReserveBytes: 1e9, keys: 1e6 },
   ...{ seconds: 300, cpuSeconds: 30, compilerSeconds: 3, readBytes: 6e8, deviceReadBytes: 3e8, scrubbedBytes: 0 },
   ...{ compactedBytes: 3e7, repairBytes: 0, recordsWritten: 300, peerMessages: 600, peerBytes: 1e6 },
+  ...{ confirmedByDots: 90, confirmedByTable: 10 },
 }
 
 /** Returns a run that meets all goals, in which each step has one sample of five minutes. */
@@ -101,6 +102,7 @@ test('Long runs: the report sums the work of the nodes in a step, and shows it p
   for (const row of [
     '| 6. early | 300 | 0 | 10 | 200 | 90 | 1,800 | 90 | 0 | 0.3 | 0.5 |',
     '| 10. late | 300 | 0 | 10 | 200 | 60 | 1,200 | 60 | 0 | 0.2 | 0.5 |',
+    '| late | 200 | 90 |\n| all of these | 1,700 | 90 |',
     '| early, node 3 | 10 | 1 | 1 | 2 | 2 | 1 | 0 | 0.1 | 0 |\n| late, node 2 |',
   ])
     assert.ok(report.includes(row), `${row} in\n${report}`)
@@ -143,7 +145,9 @@ test('Long runs: a step that throws is recorded as failed, and the next one runs
   }))
 
 test('Long runs: the metrics that a sample reads exist', () => {
-  const unknown = Object.values(workMetrics).filter((wanted) => !allMetrics.some(({ name }) => name === wanted))
+  const unknown = Object.values(workMetrics).filter(
+    (wanted) => !allMetrics.some(({ name }) => name === wanted.split('{')[0]),
+  )
   assert.deepEqual(unknown, [])
 })
 
