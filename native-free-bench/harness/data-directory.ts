@@ -1,16 +1,5 @@
 /** Directories for the data of the measured systems. */
-import { execFileSync } from 'node:child_process'
-import {
-  closeSync,
-  existsSync,
-  fdatasyncSync,
-  mkdirSync,
-  mkdtempSync,
-  openSync,
-  readdirSync,
-  rmSync,
-  statSync,
-} from 'node:fs'
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 
 /** Git ignores this folder. */
@@ -37,24 +26,4 @@ export async function withDataDirectory<Result>(use: (directory: string) => Prom
 export function bytesIn(directory: string): number {
   const names = readdirSync(directory, { recursive: true, encoding: 'utf8' })
   return names.reduce((sum, name) => sum + (statSync(join(directory, name), { throwIfNoEntry: false })?.size ?? 0), 0)
-}
-
-/**
- * Evicts a directory's files from the page cache, without privileges. Node cannot call
- * posix_fadvise, so `dd` does. The kernel evicts only clean pages, so each file is synced first.
- */
-export function dropPageCache(directory: string): void {
-  for (const entry of readdirSync(directory, { recursive: true, withFileTypes: true })) {
-    if (!entry.isFile()) continue
-    const path = join(entry.parentPath, entry.name)
-    try {
-      const file = openSync(path, 'r')
-      fdatasyncSync(file)
-      closeSync(file)
-      execFileSync('dd', [`if=${path}`, 'iflag=nocache', 'count=0', 'status=none'], { stdio: 'ignore' })
-    } catch (error) {
-      // A compaction may have deleted the file.
-      if (existsSync(path)) throw error
-    }
-  }
 }

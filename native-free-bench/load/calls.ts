@@ -3,6 +3,7 @@
 import type { RecordableHistogram } from 'node:perf_hooks'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Measurement, System } from '../harness/case.ts'
+import { deviceBytes } from '../harness/page-cache.ts'
 import { recordMs } from './latency.ts'
 
 /** Reading the clock after every call would cost as much as a fast call. */
@@ -66,8 +67,8 @@ export async function measureReads(reads: number, inFlight: number, read: () => 
   const { perSecond } = await closedLoop({ calls: reads }, inFlight, read)
   const after = process.resourceUsage()
   const cpuMicros = after.userCPUTime + after.systemCPUTime - before.userCPUTime - before.systemCPUTime
-  const deviceBytes = 512 * (after.fsRead - before.fsRead)
-  return { value: perSecond, metrics: { 'CPU µs/op': cpuMicros / reads, 'device bytes/op': deviceBytes / reads } }
+  const bytes = 512 * (after.fsRead - before.fsRead)
+  return { value: perSecond, metrics: { 'CPU µs/op': cpuMicros / reads, [deviceBytes]: bytes / reads } }
 }
 
 /**

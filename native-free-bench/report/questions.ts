@@ -235,18 +235,24 @@ export const questions: readonly Question[] = [
     place: 'More data than memory',
     rows: [
       {
-        caseName: 'table-get',
-        work: 'read from files that the kernel has cached',
+        caseName: 'cold-get-concurrent',
+        work: 'read 1 KB from the disk, 64 at a time',
         against: /RocksDB/,
-        answer: ({ verdict }) => `In your process, reads from cached files are ${verdict()}.`,
+        answer: ({ value, verdict }) =>
+          `In your process, reads that need the disk reach ${perSecond(value)}, ${verdict()}.`,
         isInReadme: true,
       },
       {
         caseName: 'cold-get-concurrent',
-        work: 'read 1 KB from the disk, 64 at a time',
+        work: 'the same, against the disk itself',
         against: /disk/,
-        answer: ({ value, verdict }) =>
-          `Reads that need the disk reach ${perSecond(value)}, ${verdict('raw reads of that disk')}.`,
+        answer: ({ verdict }) => `That is ${verdict('raw reads of that disk')}.`,
+      },
+      {
+        caseName: 'table-get',
+        work: 'read from files that the kernel has cached',
+        against: /RocksDB/,
+        answer: ({ verdict }) => `Reads from cached files are ${verdict()}.`,
       },
       {
         caseName: 'table-fill-1kb',

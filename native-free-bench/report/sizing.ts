@@ -3,6 +3,7 @@ import { latencyPerSecond, mixLatency } from '../cases/mix.ts'
 import {
   atLowRate,
   compilerShare,
+  deviceReads,
   mixFiveNodes,
   mixSettings,
   nodeThreadsCpu,
@@ -11,6 +12,7 @@ import {
 } from '../cases/mix-five-nodes.ts'
 import { markdownTable, numberText } from '../format/text.ts'
 import type { Metrics } from '../harness/case.ts'
+import { deviceBytes } from '../harness/page-cache.ts'
 import type { CaseResult } from '../harness/run-case.ts'
 import { defaultValueBytes, mixValueBytes } from '../load/dataset.ts'
 import { serverCpu } from '../systems/server-under-load.ts'
@@ -89,13 +91,14 @@ function measuredRow(metrics: Metrics): string[] {
     [metrics[nameOf('op/s')]! / sizingNodes, metrics[nameOf(serverCpu)]!, metrics[nameOf(nodeThreadsCpu)]!].map(
       numberText,
     )
-  return [...costs((metric) => metric), ...costs(atLowRate)]
+  return [...costs((metric) => metric), ...costs(atLowRate), numberText(metrics[deviceReads]!)]
 }
 
 function computedRow(metrics: Metrics): string[] {
   const perSecond = large.reads + large.writes
   const { nodes, cores } = machinesFor(perSecond, metrics)
-  return [`**${nodes}**`, cores, numberText((perSecond * metrics[peerBytes]!) / 1e6)]
+  const rates = [metrics[peerBytes]! / 1e6, metrics[deviceReads]!, metrics[deviceBytes]! / 1e6]
+  return [`**${nodes}**`, cores, ...rates.map((perRequest) => numberText(perSecond * perRequest))]
 }
 
 /** Shows the machines for the README's load with default settings, for small values and for the mix. */
@@ -115,7 +118,7 @@ export function costTable(results: readonly CaseResult[]): string {
   const rows = [
     [`${numberText(defaultValueBytes)} bytes, in memory`, smallPlanOf('cluster')],
     ['the same, in a strong bucket', smallPlanOf('strong')],
-    [`${numberText(mixValueBytes)} bytes, mostly read from files, pipelined`, mixPlanOf((metric) => metric)],
+    [`${numberText(mixValueBytes)} bytes, read from the disk, pipelined`, mixPlanOf((metric) => metric)],
     ['the same, without pipelining', `up to ${mixPlanOf(atLowRate)}`],
   ]
   return [
@@ -128,10 +131,10 @@ export function costTable(results: readonly CaseResult[]): string {
 export function machinesTable(results: readonly CaseResult[]): string {
   const [costs, latency] = [mixFiveNodes, mixLatency].map(({ name }) => results.find((each) => each.name === name))
   if (costs === undefined || latency === undefined) return 'These benchmarks have no published results yet.'
-  const settings = mixSettings.map(({ usage }, index) => {
-    const { metrics } = index === 0 ? costs.sunwise : costs.baselines.find((each) => each.usage === usage)!.medians!
-    return { usage, metrics }
-  })
+  const settings = [
+    { usage: mixSettings[0]!.usage, metrics: costs.sunwise.metrics },
+    ...costs.baselines.flatMap(({ name, usage, medians }) => (name === 'Sunwise' ? [{ usage, ...medians! }] : [])),
+  ]
   const rowsOf = (cellsOf: (metrics: Metrics) => string[]) =>
     settings.map(({ usage, metrics }) => [usage, ...cellsOf(metrics)])
   const costColumns = (load: string) => [`${load}: requests per second and node`, 'All threads, µs', 'Node threads, µs']
@@ -139,11 +142,24 @@ export function machinesTable(results: readonly CaseResult[]): string {
   return [
     `Measured: the CPU time of all ${sizingNodes} nodes for one request. V8's helper threads are left out. With pipelined\n` +
       `requests they added at most ${Math.ceil(compilerPercent)} %.`,
-    markdownTable(['Setting', ...costColumns('Pipelined'), ...costColumns('Low rate')], rowsOf(measuredRow)),
+    markdownTable(
+      ['Setting', ...costColumns('Pipelined'), ...costColumns('Low rate'), 'Device reads per request'],
+      rowsOf(measuredRow),
+    ),
     `Computed: ${numberText(large.reads)} reads and ${numberText(large.writes)} writes per second. ` +
       `Their values are ${numberText(((large.reads + large.writes) * mixValueBytes) / 1e6)} MB/s between clients and\n` +
       `nodes, and ${numberText((replicas * large.writes * mixValueBytes) / 1e6)} MB/s in the logs of all nodes.`,
-    markdownTable(['Setting', 'Nodes', 'Cores of all nodes', 'Between nodes, MB/s'], rowsOf(computedRow)),
+    markdownTable(
+      [
+        'Setting',
+        'Nodes',
+        'Cores of all nodes',
+        'Between nodes, MB/s',
+        'Device reads per second',
+        'From devices, MB/s',
+      ],
+      rowsOf(computedRow),
+    ),
     `Latency was measured only on three nodes, at ${numberText(latencyPerSecond)} requests per second: ` +
       `${numberText(latency.sunwise.value)} % took less than 1 ms.`,
   ].join('\n\n')

@@ -7,8 +7,10 @@ import { mkdtempSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import type { Measurement, System } from '../harness/case.ts'
+import { procField } from '../harness/machine.ts'
+import { deviceBytes } from '../harness/page-cache.ts'
 import { defaultValueBytes, keyBytes } from '../load/dataset.ts'
-import type { LibraryOptions, TableOptions } from './library-options.ts'
+import type { LibraryOptions, RandomReadOptions, TableOptions } from './library-options.ts'
 
 type DbBench = (benchmarks: string, ...flags: string[]) => Promise<string>
 
@@ -33,6 +35,24 @@ export async function tableGet(options: TableOptions & { readonly reads: number 
       measurementOf(await run('readrandom', '--use_existing_db=1', `--reads=${options.reads}`), 'readrandom'),
     close: () => {},
   }
+}
+
+/** Reads keys that all have a value, with one thread for each read in flight. */
+export async function randomGet(options: RandomReadOptions): Promise<System> {
+  const bench = dbBench(options, memoryFlags(options))
+  // The tables of a sequential fill do not overlap, so they need no compaction.
+  await bench('fillseq')
+  const threads = options.inFlight
+  const reads = Math.ceil(options.reads / threads)
+  // Linux adds the bytes of a child that has ended to its parent. They include opening the database.
+  const bytesRead = (): number => procField(process.pid, 'io', 'read_bytes')
+  const run = async (): Promise<Measurement> => {
+    const before = bytesRead()
+    const output = await bench('readrandom', '--use_existing_db=1', `--threads=${threads}`, `--reads=${reads}`)
+    const metrics = { [deviceBytes]: (bytesRead() - before) / (threads * reads) }
+    return { ...measurementOf(output, 'readrandom'), metrics }
+  }
+  return { run, close: () => {} }
 }
 
 /** Parses a line such as `fillrandom : 22.1 micros/op 45190 ops/sec 1.4 seconds ...`. */

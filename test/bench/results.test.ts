@@ -4,6 +4,7 @@ import { test } from 'node:test'
 import { allCases } from '../../native-free-bench/cases/index.ts'
 import { mixSettings } from '../../native-free-bench/cases/mix-five-nodes.ts'
 import type { Baseline, Case, Start, Unit } from '../../native-free-bench/harness/case.ts'
+import { checkCold } from '../../native-free-bench/harness/page-cache.ts'
 import { type CaseResult, runCase } from '../../native-free-bench/harness/run-case.ts'
 import { recordSteps } from '../../native-free-bench/load/time-series.ts'
 import { drawOverloadChart } from '../../native-free-bench/report/overload-chart.ts'
@@ -177,10 +178,11 @@ test('machinesTable() computes ranges of nodes and cores from the measured CPU t
       ...{ 'op/s': 10_000, 'server CPU µs/op': 100, 'node threads CPU µs/op': nodeThreadMicros },
       ...{ "% more in V8's helpers": nodeThreadMicros / 10, 'peer bytes/op': 500, 'op/s at the low rate': 2000 },
       ...{ 'server CPU µs/op at the low rate': 300, 'node threads CPU µs/op at the low rate': 2 * nodeThreadMicros },
+      ...{ 'device reads/op': 1.5, 'device bytes/op': 5000 },
     },
   })
   const common = { title: '', setup: '', baselines: [] }
-  const baselines = [40, 10, 1].map((micros, index) => ({
+  const baselines = [40, 60, 10, 1].map((micros, index) => ({
     name: 'Sunwise',
     usage: mixSettings[index + 1]!.usage,
     medians: mediansOf(micros),
@@ -190,9 +192,10 @@ test('machinesTable() computes ranges of nodes and cores from the measured CPU t
   const latency: CaseResult = { ...common, name: 'mix-latency', unit: '% below 1 ms', limit: 80, sunwise }
   const table = machinesTable([costs, latency])
   for (const text of [
-    'added at most 5 %',
-    '| any node, defaults | 2,000 | 100 | 50 | 400 | 300 | 100 |',
-    '| any node, defaults | **14 to 27** | 27 to 80 | 66 |',
+    'added at most 6 %',
+    '| any node, defaults | 2,000 | 100 | 50 | 400 | 300 | 100 | 1.5 |',
+    '| any node, defaults | **14 to 27** | 27 to 80 | 66 | 198,000 | 660 |',
+    '| client, strong bucket | **16 to 32** |',
     '| client, defaults | **11 to 22** |',
     '| client, R=1, W=all | **3 to 6** |',
     '| client, R=1, W=quorum | **3** |',
@@ -200,6 +203,12 @@ test('machinesTable() computes ranges of nodes and cores from the measured CPU t
   ])
     assert.ok(table.includes(text), `${text} in\n${table}`)
   assert.match(terminalTable([latency]), /missed/)
+})
+
+test('checkCold() refuses reads that a cache has served, or whose bytes are unknown', () => {
+  checkCold({ 'device bytes/op': 4096 }, { isSmoke: false })
+  for (const metrics of [{ 'device bytes/op': 2000 }, undefined])
+    assert.throws(() => checkCold(metrics, { isSmoke: false }), /not cold/)
 })
 
 test('costTable() plans twice the busy cores for 10,000 requests per second, on at least three nodes', () => {
