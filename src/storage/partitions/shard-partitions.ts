@@ -73,7 +73,9 @@ export class ShardPartitions {
     this.sharedDots = new DotsPublisher(store.options.memory.dots, {
       actors: () => store.actors,
       completeDotSetOf: (partition) =>
-        this.#resyncGenerations.has(partition) ? undefined : this.dotSets.dotSetOf(partition),
+        this.#resyncGenerations.has(partition) || this.dotSets.lagsBehindLog(partition)
+          ? undefined
+          : this.dotSets.dotSetOf(partition),
       isAhead: (partition) => store.ingests.isChanging(partition),
       stableOf: (partition) => this.trees.stableOf(partition).vector,
     })

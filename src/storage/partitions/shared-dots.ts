@@ -54,7 +54,7 @@ export class SharedDots {
 
 export type DotsSource = {
   readonly actors: () => ActorTable
-  /** Undefined if the partition has no dot set, or may have lost data. */
+  /** Undefined if the partition has no dot set, may have lost data, or may have purged a dot that its dot set lacks. */
   readonly completeDotSetOf: (partition: number) => DotSet | undefined
   /** Whether the dot set may cover records that readers cannot see yet (shard-load.ts). */
   readonly isAhead: (partition: number) => boolean
