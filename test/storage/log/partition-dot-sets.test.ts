@@ -151,3 +151,16 @@ test('PartitionDotSets: replaceDotSet() replaces the earlier dot set, and take()
   assert.equal(dotSets.dotSetOf(4)!.covers(7, 2), true)
   assert.equal(dotSets.dotSetOf(4)!.covers(7, 3), false)
 })
+
+test('PartitionDotSets: a dot set lags behind the log until it has a dot that recovery could not add', () => {
+  const dotSets = new PartitionDotSets()
+  dotSets.take(partition, new DotSet())
+  const lagsAfter = (counter: number): boolean => {
+    const { u8, i32 } = recordOf(peer, counter)
+    dotSets.onReplayed(partition, u8, i32, 0)
+    return dotSets.lagsBehindLog(partition)
+  }
+  assert.deepEqual([5, 1_000_000].map(lagsAfter), [false, true])
+  dotSets.dotSetOf(partition)!.raiseBase(peer, 1_000_000)
+  assert.equal(dotSets.lagsBehindLog(partition), false)
+})
