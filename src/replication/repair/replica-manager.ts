@@ -23,7 +23,16 @@ import type { ResyncList } from './resync-list.ts'
 export type ReplicaManagerOptions = Pick<ReplicaInputs, 'self' | 'isAlive' | 'exchangedIn'> & {
   readonly localShards: Pick<
     LocalShards,
-    'track' | 'drop' | 'underWay' | 'compare' | 'neighboursOf' | 'isTouched' | 'touch' | 'isResyncing' | 'isDamaged'
+    | 'track'
+    | 'drop'
+    | 'underWay'
+    | 'compare'
+    | 'neighboursOf'
+    | 'isTouched'
+    | 'touch'
+    | 'isResyncing'
+    | 'isDamaged'
+    | 'hasLosses'
   >
   readonly resyncList: ResyncList
   /** Called when a partition that lost data should be compared first. */
@@ -185,14 +194,16 @@ export class ReplicaManager implements ComparedPartitions {
       const now = this.#options.localShards.underWay()
       this.#before = new Set([...this.#before].filter((request) => now.has(request)))
     }
+    const { localShards, resyncList } = this.#options
+    const mayHaveLosses = this.#untracked.length > 0 || localShards.hasLosses || resyncList.all.size > 0
     // Until a shard has its dot sets, it responds as if no other node held its partitions.
     if (this.#untracked.length === 0) {
       if (this.#before.size === 0) this.epoch = this.#topology.epoch
       this.#scan()
-      this.#checkNext()
+      if (mayHaveLosses) this.#checkNext()
       this.#pruneResyncList()
     }
-    this.#resyncNext()
+    if (mayHaveLosses) this.#resyncNext()
     this.#drop()
   }
 

@@ -2,6 +2,7 @@
  * Flags of a shard's partitions that every thread can read: one bit each in the control block of
  * the shard's tables (table-view.ts). Only the shard thread sets them.
  */
+import { Limits } from '../../config.ts'
 import { ViewWord } from './table-view.ts'
 
 export class PartitionFlags {
@@ -20,6 +21,13 @@ export class PartitionFlags {
   /** Whether a damaged table may hold data for a partition. */
   isDamaged(partition: number): boolean {
     return this.#has(ViewWord.damaged, partition)
+  }
+
+  /** Whether any partition is resyncing or damaged. */
+  get isAnySet(): boolean {
+    for (let word = 0; word < Limits.partitions / 32; word++)
+      if (this.#control[ViewWord.resyncing + word] !== 0 || this.#control[ViewWord.damaged + word] !== 0) return true
+    return false
   }
 
   setDamaged(partition: number, isDamaged: boolean): void {
