@@ -189,9 +189,11 @@ export class Workload {
   readAll(at: SimNode): void {
     const { keys, topology } = this.#sim
     const client: Client = { index: -1, keys, key: '', seen: new Map() }
+    // Like other requests that must succeed, these need the time to notice a silent replica.
+    const timeoutMs = timeoutsMs.at(this.#sim.mustServe(at) ? -1 : 0)!
     for (const key of keys) {
       const attempt = this.#newAttempt(client, topology.buckets[0]!, [{ key, r: undefined }], at, 0)
-      this.#send(attempt, timeoutsMs[0]!, (results) => this.#take(attempt, results))
+      this.#send(attempt, timeoutMs, (results) => this.#take(attempt, results))
     }
   }
 
