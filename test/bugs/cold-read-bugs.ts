@@ -14,14 +14,14 @@ const keyReads = 'replication/router/key-reads.ts'
 
 const byTest: Record<string, readonly Row[]> = {
   'replicas of which one has missed a write never agree': [
-    ['confirms a key in memory by the dots of tables', reader, 'noWords) === ReadResult.absent', 'noWords) !== NaN'],
+    ['confirms a key in memory by the dots of tables', reader, 'noWords) === ReadResult.absent', 'noWords) !== ReadResult.special'],
     ['confirms a record whose reader has not seen the tables', bounds, '&& hasSeen(read, unread)', ''],
     ['confirms a record that the peer has not seen', bounds, '&& hasSeen(unread, read)', ''],
     [
       'counts stable dots as seen',
       shared,
       'dotSet.addBasesTo(',
-      'for (const dot of this.#source.stableOf(partition)) dotSet.raiseBase(dot.actor, dot.counter); $&',
+      'for (const { actor, counter } of this.#source.stableOf(partition)) for (let at = 1; at <= counter; at++) dotSet.add(actor, at); $&',
     ],
   ],
   'a late request gets no value confirmed whose tombstone was purged': [
