@@ -323,6 +323,7 @@ test('Every command, script, flag, variable and metric that the pages name exist
     'SUNWISE_TEST_SCALE',
     'SUNWISE_TEST_BACKUP_MB',
     'SUNWISE_TEST_PARTITION_MB',
+    'SUNWISE_TEST_OUTAGE_SECONDS',
     'SUNWISE_TEST_REDIS_SUITE',
   ]
   for (const [variable] of text.matchAll(/SUNWISE_[A-Z_]+/g)) assert.ok(variables.includes(variable), variable)
