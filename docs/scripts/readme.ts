@@ -164,7 +164,8 @@ function redisCommandTables(): string {
         const { name, syntax, role, summary } = command
         const merging = 'merging' in command ? command.merging : undefined
         const except = merging?.except === undefined ? '' : `, except with ${merging.except.options}`
-        const meaning = merging === undefined ? summary : `${summary} It merges${except}.`
+        const optIn = merging?.ifAbsent === undefined ? '' : ' There, NX needs `nonExclusiveNx`, and is no lock.'
+        const meaning = merging === undefined ? summary : `${summary} It merges${except}.${optIn}`
         return [`\`${`${typedName(name)} ${syntax}`.trim()}\``, role, meaning]
       })
     return `## ${title}\n\n${table(['Command', 'Role', 'Meaning'], rows)}`

@@ -80,6 +80,7 @@ export const propertiesOfBucket = new OptionValidator<BucketInfo>(
     ttlMs: true,
     valueBytesMax: true,
     nonAtomicMulti: true,
+    nonExclusiveNx: true,
   },
   elsewhere,
 )

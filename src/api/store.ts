@@ -495,6 +495,11 @@ export type BucketProperties = {
    * By default it is refused.
    */
   readonly nonAtomicMulti?: boolean | undefined
+  /**
+   * Allows Redis `SET NX` and `SETNX` in a merging bucket. They are no lock there: two clients can both
+   * win, in different sites or after a failover. Keep locks in a strong bucket.
+   */
+  readonly nonExclusiveNx?: boolean | undefined
 }
 
 export type BucketInfo = { readonly name: string } & {

@@ -397,6 +397,11 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--value-max <size>', 'maximum size of a value')
     .option('--non-atomic-multi', 'a Redis MULTI that cannot be atomic, such as one across slots, runs as a batch')
     .option('--no-non-atomic-multi', 'such a MULTI is refused (default)')
+    .option(
+      '--non-exclusive-nx',
+      'allow SET NX in a merging bucket. It is no lock: two clients can both win. Keep locks in a strong bucket',
+    )
+    .option('--no-non-exclusive-nx', 'a merging bucket refuses SET NX (default)')
   addBucket('delete <name>', 'delete a bucket with all its keys', ofBuckets('bucketDeleteCommand'))
     .alias('remove')
     .option('--yes', 'do not ask for confirmation')

@@ -84,6 +84,8 @@ export type CommandEdit = Pick<Edit, 'type' | 'clears'> & {
 export type Merging = {
   /** The options with which the command needs one order. */
   readonly except?: { readonly options: string; readonly isIn: (args: Args) => boolean }
+  /** With some arguments, the command writes only an absent key, and replies `otherwise` for any other. */
+  readonly ifAbsent?: { readonly isIn: (args: Args) => boolean; readonly otherwise: Reply }
   /** Called after `run` has succeeded with `reply`. */
   readonly edits: (args: Args, reply: Reply) => readonly CommandEdit[]
 }

@@ -19,6 +19,7 @@ const bucket: ResolvedBucket = {
   w: 'one',
   conflict: 'siblings',
   nonAtomicMulti: false,
+  nonExclusiveNx: false,
   durability: undefined,
   ttlMs: undefined,
   valueBytesMax: Limits.valueBytesMax,

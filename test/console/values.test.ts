@@ -166,6 +166,7 @@ describe('buckets in the console', () => {
   const plain: BucketJson = {
     ...{ name: 'b', consistency: 'available', r: 'quorum', w: 'quorum' },
     ...{ conflict: 'siblings', durability: null, ttl: null, valueBytesMax: 1, nonAtomicMulti: false },
+    nonExclusiveNx: false,
   }
   const preferring = { r: 'prefer-quorum', w: 'prefer-quorum' } as const
   const risks = (changed: Partial<BucketJson>, nodes = 3, factor = 3) =>

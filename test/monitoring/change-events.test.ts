@@ -33,7 +33,7 @@ test('The log has each change of buckets and users with its requester, and no se
   await assert.rejects(registry.deleteBucket('carts', { ...ada, passwordHash: 'old' }))
   await registry.deleteBucket('carts', ada)
   assert.deepEqual(lines(), [
-    'bucket.created: Created the bucket "carts" (consistency=available r=prefer-quorum w=prefer-quorum conflict=siblings nonAtomicMulti=false), by (anonymous)',
+    'bucket.created: Created the bucket "carts" (consistency=available r=prefer-quorum w=prefer-quorum conflict=siblings nonAtomicMulti=false nonExclusiveNx=false), by (anonymous)',
     'user.created: Added the user "ada" (role admin), by (local)',
     'bucket.changed: Changed the bucket "carts" (ttlMs=5000), by ada',
     'user.created: Added the user "bob" (role admin), by ada',

@@ -1,8 +1,9 @@
 /**
  * Coordinates the writes to merging buckets (replicated-write.ts). The coordinator first reads the
  * key from a quorum, and sends that record along with the edit. So a removal sees all writes that
- * were acknowledged before it. All nodes of a site ask the same replica for the dot first. Without
- * faults, each increment of a counter therefore sees the total of the previous one.
+ * were acknowledged before it. All nodes of a site ask the same replica for the dot first, the key's
+ * **origin**. Without faults, each increment of a counter therefore sees the total of the previous one,
+ * and only one put with `ifAbsent` finds the key absent.
  *
  * Each write transfers the key's whole state. So a key has only one **batch** of edits in flight on
  * this node, and the writes that arrive meanwhile share the next batch.
@@ -28,7 +29,7 @@ import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { BucketLimits } from '../../config.ts'
 import { ReplicatedWrite, type WriteServices } from '../../replication/coordinator/replicated-write.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
-import { firstPosition } from '../../replication/masks.ts'
+import { bitOf, firstPosition } from '../../replication/masks.ts'
 import type { PartitionRoute } from '../../replication/replica/routes.ts'
 import { bucketNotHere, clientGone, tooLate } from '../../replication/request-errors.ts'
 import { ResponseTimes } from '../../replication/response-times.ts'
@@ -90,6 +91,8 @@ class EditBatch extends ReplicatedWrite {
   /** This node's number for the batch, if it has sent one. */
   #number: WriteNumber | undefined = undefined
   #flags = 0
+  /** The replicas whose last response says only that a queue was full. */
+  #busy = 0
   /** The record that was read, and later the response of the replica that assigned the dot. */
   readonly #assigned = new ResponseFrame()
 
@@ -105,7 +108,7 @@ class EditBatch extends ReplicatedWrite {
 
   protected run(): void {
     this.#number = undefined
-    this.#flags = 0
+    this.#flags = this.#busy = 0
     this.read(this.deadlineMs, (found) => {
       if (!(found instanceof ResponseFrame)) return this.fail(found)
       // A degraded read may have missed acknowledged writes. So the client must learn of it, even
@@ -172,6 +175,22 @@ class EditBatch extends ReplicatedWrite {
   protected override nextOf(mask: number): number {
     const nearest = mask & this.route.near || mask
     return firstPosition(nearest & ~this.health.stalled || nearest)
+  }
+
+  /**
+   * With `nonExclusiveNx`, a batch waits for an origin that is only slow or busy, because a second
+   * origin could choose a second winner. It moves on if the origin fails or falls silent, or its disk stalls.
+   */
+  protected override get askable(): number {
+    const working = (this.waiting | (this.#busy & this.asked)) & this.health.up & ~this.health.stalled
+    return this.bucket.nonExclusiveNx && working !== 0 ? 0 : super.askable
+  }
+
+  protected override interpret(response: ResponseFrame | SunwiseError, position: number): SunwiseError | undefined {
+    // QUORUM_NOT_MET from one replica means that the request did not fit into the send queue.
+    const isBusy = response instanceof SunwiseError && ['OVERLOADED', 'QUORUM_NOT_MET'].includes(response.code)
+    this.#busy = isBusy ? this.#busy | bitOf(position) : this.#busy & ~bitOf(position)
+    return super.interpret(response, position)
   }
 
   protected onDotAssigned(result: ResponseFrame, replica: string): void {

@@ -49,6 +49,7 @@ const refusalTexts: Readonly<Partial<Record<EditRefusal, string>>> = {
   TOO_MANY_WRITERS:
     'The key remembers too many numbered writes to take another one. Send the write without a writeId, and do not ' +
     'repeat it. Or keep one writeId, and confirm earlier writes with sequence and openFrom',
+  PRECONDITION_FAILED: 'The key exists on the replica that has responded',
   TIMEOUT: 'The write reached its replica too late to be applied safely. If this happens often, check the clocks',
 }
 

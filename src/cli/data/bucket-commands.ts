@@ -29,6 +29,7 @@ export async function bucketListCommand(context: CommandContext): Promise<void> 
       'ttl',
       'valueBytesMax',
       'nonAtomicMulti',
+      'nonExclusiveNx',
     ]
     const rows = rowsOf(document, 'buckets').map((bucket) => columns.map((column) => bucket[column]))
     return textTable(columns, rows)
@@ -49,6 +50,7 @@ export async function bucketCreateCommand(context: CommandContext, name: string)
     ttl: ttlMs === undefined ? ttl : formatDurationMs(ttlMs),
     valueBytesMax: parsedOption(context, 'valueMax', parseBytes, 'a size such as 64kb'),
     nonAtomicMulti: typeof options['nonAtomicMulti'] === 'boolean' ? options['nonAtomicMulti'] : undefined,
+    nonExclusiveNx: typeof options['nonExclusiveNx'] === 'boolean' ? options['nonExclusiveNx'] : undefined,
   }
   const { isNew } = await clientOf(context).putBucket(name, properties)
   note(terminal, `bucket ${name} ${isNew ? 'created' : 'changed'}`)

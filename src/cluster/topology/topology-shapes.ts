@@ -97,6 +97,8 @@ export const bucketPropertiesShape = v.object({
    * refused.
    */
   nonAtomicMulti: v.optional(flag, false),
+  /** If true, a merging bucket allows Redis `SET NX`, although two clients can both win it. */
+  nonExclusiveNx: v.optional(flag, false),
 })
 
 const bucketName = textWhere(isBucketName, `use ${bucketNameRule}`)

@@ -47,9 +47,12 @@ export const deleteEdit: Merging = {
 }
 
 export const setEdit: Merging = {
-  except: { options: 'NX, XX or GET', isIn: (args) => hasOption(args, 3, /^(?:nx|xx|get)$/i) },
+  except: { options: 'XX or GET', isIn: (args) => hasOption(args, 3, /^(?:xx|get)$/i) },
+  ifAbsent: { isIn: (args) => hasOption(args, 3, /^nx$/i), otherwise: null },
   edits: (args) => [stringPut(args[1]!, args[2]!, !hasOption(args, 3, /^keepttl$/i))],
 }
+
+export const setIfAbsentEdit: Merging = { ifAbsent: { isIn: () => true, otherwise: 0 }, edits: setEdit.edits }
 
 export const setWithExpiryEdit: Merging = { edits: (args) => [stringPut(args[1]!, args[3]!)] }
 

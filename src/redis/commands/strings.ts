@@ -8,7 +8,7 @@ import type { Keyspace } from '../keyspace.ts'
 import { ok, Refusal, type Reply } from '../reply.ts'
 import { stringContent, typeOf } from '../values.ts'
 import { WorkCost } from '../work.ts'
-import { setEdit, setPairsEdit, setWithExpiryEdit } from './edits.ts'
+import { setEdit, setIfAbsentEdit, setPairsEdit, setWithExpiryEdit } from './edits.ts'
 import { isTimeForm, positiveExpiryOf, type TimeForm } from './expiry.ts'
 import { type CommandEntry, commandsOf } from './group.ts'
 import { lcs } from './lcs.ts'
@@ -160,6 +160,7 @@ export const stringCommands = commandsOf('string', [
     syntax: 'key value',
     summary: 'Sets a key that does not exist.',
     run: putNewPairs,
+    merging: setIfAbsentEdit,
   },
   setterWithTtl('setex', 'ex', 'seconds'),
   setterWithTtl('psetex', 'px', 'milliseconds'),

@@ -28,6 +28,7 @@ const properties = {
   },
   valueBytesMax: { ...positiveInteger, type: ['integer', 'null'], description: 'a positive integer, or null' },
   nonAtomicMulti: flag,
+  nonExclusiveNx: flag,
 }
 const bucketSchema = named('Bucket', object({ name: text, ...properties }, ['name', ...Object.keys(properties)]))
 
@@ -43,6 +44,7 @@ function bucketJson(bucket: ResolvedBucket): Record<string, unknown> {
     ttl: bucket.ttlMs === undefined ? null : formatDurationMs(bucket.ttlMs),
     valueBytesMax: bucket.valueBytesMax,
     nonAtomicMulti: bucket.nonAtomicMulti,
+    nonExclusiveNx: bucket.nonExclusiveNx,
   }
 }
 

@@ -39,7 +39,7 @@ import { checkStillAllowed, permissionRefusal } from './calls.ts'
 import type { CommandCall, RedisClient, Watched } from './client.ts'
 import { ensureBucket, findBucket } from './databases.ts'
 import { crossSlot, refusalOf, StoreRefusal } from './errors.ts'
-import { MergingKeyspace, needsOneOrder } from './merging-keyspace.ts'
+import { isIfAbsent, MergingKeyspace, needsOneOrder } from './merging-keyspace.ts'
 import { commonSlotOf, slotOf } from './slots.ts'
 
 export type DataCall = CommandCall<DataCommand>
@@ -320,6 +320,8 @@ async function writeMerging(
   isHeavy: boolean,
 ): Promise<readonly Reply[]> {
   if (run.watched.length > 0) throw needsOneOrder('WATCH', bucket.name)
+  if (!run.mayStop && run.calls.length > 1 && run.calls.some(({ command, args }) => isIfAbsent(command, args)))
+    throw needsOneOrder('A MULTI with SET NX', bucket.name, 'Or send SET NX by itself')
   const { router } = client.server.services
   // Suppose a pipeline has INCR and then GET. The reply to INCR comes from the replica, and
   // includes the increments of other clients. GET would read the older copy, and could return less.
@@ -334,13 +336,13 @@ async function writeMerging(
   // would find no key, and the edit would create a counter that never expires.
   for (const [key, content] of contents)
     if (content?.expiresAtMs && content.expiresAtMs <= options.nowMs) contents.delete(key)
-  // The replica checks the size instead. Merges can grow a value beyond the limit, and a command
-  // that shrinks such a value must still run.
-  const keyspace = new MergingKeyspace({ ...options, valueBytesMax: Number.POSITIVE_INFINITY, ttlMs: bucket.ttlMs })
-  keyspace.bucketName = bucket.name
+  const keyspace = new MergingKeyspace(options, bucket)
   const replies = runCommands(keyspace, { calls, mayStop: run.mayStop })
   if (replies.length === 0) return replies
-  const { edits, dropsTotalAt } = keyspace
+  const { edits, dropsTotalAt, createsAt } = keyspace
+  // The replica may refuse a SET NX, and must not refuse its neighbours in the pipeline with it.
+  if (createsAt !== undefined && calls.length > 1)
+    return writeMerging(client, bucket, { ...run, calls: calls.slice(0, createsAt || 1) }, isHeavy)
   // In a pipeline of INCR and DEL, the DEL waits for the next request, so that INCR gets a true total.
   if (run.mayStop && dropsTotalAt !== undefined)
     return writeMerging(client, bucket, { ...run, calls: calls.slice(0, dropsTotalAt) }, isHeavy)
@@ -372,6 +374,7 @@ async function writeMerging(
     })
   } catch (thrown) {
     const isRefused = thrown instanceof SunwiseError && thrown.outcome === 'none' && !thrown.retryable
+    if (isRefused && thrown.code === 'PRECONDITION_FAILED') return [calls[0]!.command.merging!.ifAbsent!.otherwise]
     // The store has refused the combined edit, perhaps because of only one command. That must not
     // fail the other commands of a pipeline, so retry the first command by itself. The others run
     // afterwards.

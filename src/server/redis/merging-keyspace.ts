@@ -4,12 +4,14 @@
  *
  * The replies come from that copy. Only the totals of counters come from the replica that applies
  * the edit, so they include the increments that other clients have made since the copy was read.
+ * That replica also has the last word on a SET NX whose key the copy lacks.
  */
 import type { Args, CommandEdit, DataCommand } from '../../redis/command.ts'
 import { expiryEdit } from '../../redis/commands/edits.ts'
-import { Keyspace } from '../../redis/keyspace.ts'
+import { Keyspace, type KeyspaceOptions } from '../../redis/keyspace.ts'
 import { isError, Refusal, type Reply } from '../../redis/reply.ts'
 import { stringTypeOf } from '../../redis/values.ts'
+import type { ResolvedBucket } from '../../replication/requests.ts'
 import { type Edit, type FieldEdit, noEdit } from '../../versions/merging/edit.ts'
 
 /** The edits of one key so far. */
@@ -34,9 +36,19 @@ export function needsOneOrder(what: string, bucket: string, alternative = ''): R
   )
 }
 
+const needsOptIn = (bucket: string): Refusal =>
+  new Refusal(
+    `ERR SET NX is no lock in the merging bucket "${bucket}": two clients can both win it. Keep locks in a strong ` +
+      `bucket. For sessions and caches, allow it: sunwise bucket create ${bucket} --non-exclusive-nx`,
+  )
+
+/** Whether a command is SET NX or SETNX. */
+export const isIfAbsent = ({ merging }: DataCommand, args: Args): boolean => merging?.ifAbsent?.isIn(args) === true
+
 export class MergingKeyspace extends Keyspace {
-  /** The bucket's name, for error messages. */
-  bucketName = ''
+  readonly #bucket: ResolvedBucket
+  /** The index of the first SET NX that has found its key absent. Its edit must have no other command. */
+  createsAt: number | undefined
   /**
    * The index of the first command that removes or replaces a counter which an earlier one has
    * incremented. The edit lacks that increment, so the replica returns no total to correct its reply.
@@ -44,27 +56,37 @@ export class MergingKeyspace extends Keyspace {
   dropsTotalAt: number | undefined
   readonly #reduced = new Map<string, Reduced>()
   /**
-   * The keys whose expiry a command such as EXPIRE NX has left unchanged. Their edits carry the old
+   * The keys whose expiry a command such as EXPIRE NX or SET NX has left unchanged. Their edits carry the old
    * expiry. If such a key expired between the read and the edit, the edit would otherwise recreate
    * it without an expiry.
    */
   readonly #keptExpiries = new Set<string>()
   #commands = 0
 
+  constructor(options: KeyspaceOptions, bucket: ResolvedBucket) {
+    // The replica checks the size instead. Merges can grow a value beyond the limit, and a command
+    // that shrinks such a value must still run.
+    super({ ...options, valueBytesMax: Number.POSITIVE_INFINITY, ttlMs: bucket.ttlMs })
+    this.#bucket = bucket
+  }
+
   override run(command: DataCommand, args: Args, replyBytesMax?: number): Reply {
     const { name, role, merging } = command
     const index = this.#commands++
-    // `merging` says how a command becomes edits. A write without it, such as SETNX, depends on the
+    // `merging` says how a command becomes edits. A write without it, such as APPEND, depends on the
     // current value, on which the sites may disagree.
-    if (role === 'write' && merging === undefined) return needsOneOrder(name.toUpperCase(), this.bucketName)
+    if (role === 'write' && merging === undefined) return needsOneOrder(name.toUpperCase(), this.#bucket.name)
     if (merging?.except?.isIn(args) === true)
-      return needsOneOrder(`${name.toUpperCase()} with ${merging.except.options}`, this.bucketName)
+      return needsOneOrder(`${name.toUpperCase()} with ${merging.except.options}`, this.#bucket.name)
+    const ifAbsent = isIfAbsent(command, args)
+    if (ifAbsent && !this.#bucket.nonExclusiveNx) return needsOptIn(this.#bucket.name)
     const existed = role === 'write' && this.has(args[1]!)
     const reply = super.run(command, args, replyBytesMax)
-    if (merging !== undefined && !isError(reply))
-      for (const edit of merging.edits(args, reply)) this.#add(edit, index, existed)
+    if (merging === undefined || isError(reply)) return reply
+    if (ifAbsent && !existed) this.createsAt ??= index
     // The reply 0 means that EXPIRE or a similar command has changed nothing.
-    if (merging === expiryEdit && reply === 0) this.#keptExpiries.add(args[1]!)
+    if (ifAbsent ? existed : merging === expiryEdit && reply === 0) this.#keptExpiries.add(args[1]!)
+    else for (const edit of merging.edits(args, reply)) this.#add(edit, index, existed)
     return reply
   }
 
@@ -123,7 +145,7 @@ export class MergingKeyspace extends Keyspace {
         expiresAtMs: expiresAtMs ?? keptMs ?? this.defaultExpiryMs,
         setsExpiry: expiresAtMs !== undefined,
       }
-      return [key, { ...noEdit, type, clears, fields, contentType, ...expiry }]
+      return [key, { ...noEdit, type, clears, fields, contentType, ifAbsent: this.createsAt !== undefined, ...expiry }]
     })
   }
 

@@ -7,7 +7,7 @@
  *     identity  uint writer, sequence, openFrom
  *     edit      uint timeUs, firstMs, expiresAtMs | u8 type: 0 or 1 + its index | u8 flags | text contentType
  *               | uint count x { text name, u8 field flags, bytes value if flagged, int amount if flagged }
- *     flags     1 clears, 2 setsExpiry, 4 needsSafeTotals, 8 isRepeat
+ *     flags     1 clears, 2 setsExpiry, 4 needsSafeTotals, 8 isRepeat, 16 ifAbsent
  *               of a field: 1 removes, 2 value, 4 amount, 8 isJson
  *
  *     response  for each write { u32 size, outcome padded to 4 } | the key's record, in a cluster
@@ -30,7 +30,7 @@ import {
 import { mergingTypes } from './state.ts'
 import { VarintReader, VarintWriter } from './varint.ts'
 
-const Flag = { clears: 1, setsExpiry: 2, needsSafeTotals: 4, isRepeat: 8 } as const
+const Flag = { clears: 1, setsExpiry: 2, needsSafeTotals: 4, isRepeat: 8, ifAbsent: 16 } as const
 const FieldFlag = { removes: 1, value: 2, amount: 4, isJson: 8 } as const
 /** Where the writes begin in an operand of `encodeEdit`. */
 export const editsStart = 11
@@ -58,7 +58,7 @@ function beginOperand(valueBytesMax: number, receiver: EditIdentity, record: Uin
 
 /** Returns the operand for one write without a record. It is valid until the next call in this file. */
 export function encodeEdit(write: EditWrite, valueBytesMax: number): Uint8Array {
-  const { type, clears, fields, contentType, expiresAtMs, setsExpiry, needsSafeTotals } = write.edit
+  const { type, clears, fields, contentType, expiresAtMs, setsExpiry, needsSafeTotals, ifAbsent } = write.edit
   beginOperand(valueBytesMax, noIdentity, noBytes)
   writeIdentity(write)
   writer.uint(write.timeUs)
@@ -69,6 +69,7 @@ export function encodeEdit(write: EditWrite, valueBytesMax: number): Uint8Array 
     (clears ? Flag.clears : 0) |
       (setsExpiry ? Flag.setsExpiry : 0) |
       (needsSafeTotals ? Flag.needsSafeTotals : 0) |
+      (ifAbsent ? Flag.ifAbsent : 0) |
       (write.isRepeat ? Flag.isRepeat : 0),
   )
   writer.shortText(contentType)
@@ -148,6 +149,7 @@ function readWrite(reader: VarintReader): EditWrite {
     expiresAtMs,
     setsExpiry: (flags & Flag.setsExpiry) !== 0,
     needsSafeTotals: (flags & Flag.needsSafeTotals) !== 0,
+    ifAbsent: (flags & Flag.ifAbsent) !== 0,
   }
   return { edit, writer: id, sequence, openFrom, timeUs, firstMs, isRepeat: (flags & Flag.isRepeat) !== 0 }
 }

@@ -25,6 +25,8 @@ export type Edit = {
   readonly setsExpiry: boolean
   /** Totals must be exact as JavaScript numbers. */
   readonly needsSafeTotals: boolean
+  /** The replica refuses the edit if it has a value for the key. Another replica may decide otherwise. */
+  readonly ifAbsent: boolean
 }
 
 /** Identifies a write in all its attempts. */
@@ -66,6 +68,7 @@ export const editRefusals = [
   'VALUE_TOO_LARGE',
   'TIMEOUT',
   'TOO_MANY_WRITERS',
+  'PRECONDITION_FAILED',
 ] as const
 /** Why an edit changed nothing. `TIMEOUT`: it is so late that the key may have forgotten writes that it depends on. */
 export type EditRefusal = (typeof editRefusals)[number]
@@ -94,6 +97,7 @@ export const noEdit: Edit = {
   expiresAtMs: 0,
   setsExpiry: false,
   needsSafeTotals: false,
+  ifAbsent: false,
 }
 
 export const noIdentity: EditIdentity = { writer: 0, sequence: 0, openFrom: 0 }

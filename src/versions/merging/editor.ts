@@ -201,6 +201,9 @@ export class StateEditor {
 
   #refusalOf(edit: Edit, type: MergingType): EditRefusal | undefined {
     const { clears, fields } = edit
+    // A duplicate of the winner does not get here. A loser must not become a recent write: the join would
+    // take its lack of an item for the removal of a duplicate that has won elsewhere.
+    if (edit.ifAbsent && this.hasValue) return 'PRECONDITION_FAILED'
     if (!clears && fields.size > 0 && this.hasValue && (type !== this.#type || (type === 'string' && !edit.type)))
       return 'WRONG_TYPE'
     let bytes = clears ? 0 : this.#bytes

@@ -13,6 +13,7 @@ export const settings = {
   ttl: null,
   valueBytesMax: 1024,
   nonAtomicMulti: false,
+  nonExclusiveNx: false,
 } as const
 
 /** Starts a member of a cluster of three. `onData` may respond to a request for keys instead of the server. */

@@ -29,6 +29,7 @@ test('Buckets are created, read, changed, listed and deleted', async () => {
     ttl: '1h',
     valueBytesMax: 10,
     nonAtomicMulti: true,
+    nonExclusiveNx: false,
   }
   assert.deepEqual(JSON.parse(created.body.toString()), bucket)
   const changed = await put({ ttl: null, durability: null })

@@ -373,6 +373,7 @@ export class ClusterSim {
       w: options.w ?? level,
       conflict: options.conflict ?? 'siblings',
       nonAtomicMulti: false,
+      nonExclusiveNx: false,
       durability: isStrong ? 'sync' : undefined,
       ttlMs: undefined,
       valueBytesMax: Limits.valueBytesDefault,

@@ -22,6 +22,7 @@ const defaults: BucketJson = {
   ttl: null,
   valueBytesMax: 0,
   nonAtomicMulti: false,
+  nonExclusiveNx: false,
 }
 
 /** A strong bucket allows no other values of these properties, except `r: 'one'`. */
@@ -37,7 +38,12 @@ const countsUpTo = (length: number): number[] => Array.from({ length }, (_, inde
 export function BucketDialog({ before, onDone, onClose }: Props) {
   const [chosen, setBucket] = useState(before ?? defaults)
   const isStrong = chosen.consistency === 'strong'
-  const bucket: BucketJson = isStrong ? { ...chosen, ...strong, r: chosen.r === 'one' ? 'one' : 'quorum' } : chosen
+  const isMerging = !isStrong && chosen.conflict === 'merge'
+  const bucket: BucketJson = {
+    ...chosen,
+    ...(isStrong && { ...strong, r: chosen.r === 'one' ? 'one' : 'quorum' }),
+    nonExclusiveNx: isMerging && chosen.nonExclusiveNx,
+  }
   const { name, ...properties } = bucket
   // Send only the changed properties. Sending the others would undo a concurrent change, and would
   // store the server's current size limit as the bucket's own.
@@ -117,6 +123,11 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
         <Field label="Redis MULTI across slots">
           {choice('nonAtomicMulti', [false, true], ['Refuse', 'Run as a batch'])}
         </Field>
+        {isMerging && (
+          <Field label="Redis SET NX">
+            {choice('nonExclusiveNx', [false, true], ['Refuse', 'Allow, but not as a lock'])}
+          </Field>
+        )}
       </div>
       <section class="outcome stack" aria-live="polite">
         <h3>What this bucket will guarantee</h3>

@@ -44,11 +44,12 @@ export function BucketsPage() {
 }
 
 function BucketCard({ bucket, open }: { bucket: BucketJson; open(dialog: OpenDialog): void }) {
-  const { name, consistency, r, w, conflict, nonAtomicMulti } = bucket
+  const { name, consistency, r, w, conflict, nonAtomicMulti, nonExclusiveNx } = bucket
   const { put, edit } = sizeLimitsOf(bucket)
   const sizes = [`values up to ${formatBytes(edit)}`, ...(put > edit ? [`a put up to ${formatBytes(put)}`] : [])]
   const writes = consistency === 'strong' ? [] : [`w = ${w}`, conflict]
   const properties = [consistency, `r = ${r}`, ...writes, ...(nonAtomicMulti ? ['non-atomic MULTI'] : [])]
+  if (nonExclusiveNx) properties.push('non-exclusive SET NX')
   const openEdit = () => open((props) => <BucketDialog {...props} before={bucket} />)
   const openDelete = () => open((props) => <DeleteDialog {...props} name={name} />)
   return (

@@ -15,6 +15,7 @@ export type BucketJson = {
   readonly ttl: string | null
   readonly valueBytesMax: number
   readonly nonAtomicMulti: boolean
+  readonly nonExclusiveNx: boolean
 }
 
 /** Returns the size up to which a put stores a value, and up to which edits grow it. */
@@ -71,7 +72,11 @@ function failures(bucket: BucketJson, replicas: number, r: number, w: number, si
   return [text, reading[1] || writing[1]]
 }
 
-function conflicts({ consistency, conflict }: BucketJson, isOrdered: boolean, degrades: boolean): Statement {
+function conflicts(
+  { consistency, conflict, nonExclusiveNx }: BucketJson,
+  isOrdered: boolean,
+  degrades: boolean,
+): Statement {
   if (consistency === 'strong')
     return ['There are no siblings. Conditions, increments and transactions are exact.', false]
   if (conflict === 'lww')
@@ -79,8 +84,9 @@ function conflicts({ consistency, conflict }: BucketJson, isOrdered: boolean, de
   if (conflict === 'merge')
     return [
       'Concurrent increments add up, and sets and maps merge. Of two values for one key or field, the later stays. ' +
-        'A delete removes only what it has seen.',
-      false,
+        'A delete removes only what it has seen.' +
+        (nonExclusiveNx ? ' Two clients can both win SET NX. Keep locks in a strong bucket.' : ''),
+      nonExclusiveNx,
     ]
   const kept = 'Concurrent writes with a context are all kept, as siblings.'
   if (!isOrdered) return [`${kept} Clocks order other writes, so a wrong clock can lose one.`, true]

@@ -86,6 +86,8 @@ function scriptCallOf(client: RedisClient, args: Args): ScriptCall {
   return { script, keys, args: rest.slice(keyCount), access, lacksChannels: caller?.may('write') !== true }
 }
 
+const limiterAdvice = 'A rate limiter can use INCR and EXPIRE here instead, or in Node the adapter sunwise/rate-limit'
+
 /** Runs scripts and data commands atomically on keys of one slot. Returns a reply for each. */
 async function runJob(
   client: RedisClient,
@@ -102,7 +104,7 @@ async function runJob(
   }
   const hasKeys = keys.length > 0
   const known = hasKeys ? server.services.buckets.find(bucketNameOf(client)) : undefined
-  if (known?.conflict === 'merge') throw needsOneOrder('A script with keys', known.name)
+  if (known?.conflict === 'merge') throw needsOneOrder('A script with keys', known.name, limiterAdvice)
   const bucketOf = async (): Promise<ResolvedBucket | undefined> =>
     findBucket(client, database) ?? (mayWrite ? ensureBucket(client) : undefined)
   // The jobs of one queue run in order. A job without keys has no slot, so it queues by connection.
