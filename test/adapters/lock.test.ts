@@ -85,6 +85,10 @@ test('Lock: acquire and release (slow)', (t) =>
       assert.ok(third.token > second.token)
       await untilUnreserved(store)
     },
+    'refuses a merging bucket, even if it allows SET NX': async (store) => {
+      await store.putBucket('loose', { conflict: 'merge', nonExclusiveNx: true })
+      await rejectsWith(acquireLock(store, 'a', { bucket: 'loose' }), 'NEEDS_STRONG_BUCKET')
+    },
     'refuses an available bucket and wrong options': async (store) => {
       await rejectsWith(acquireLock(store, 'a', { bucket: 'available' }), 'NEEDS_STRONG_BUCKET')
       await rejectsWith(acquireLock(store, 'a', { ttlMs: Number.POSITIVE_INFINITY }), 'BAD_TTL')

@@ -27,6 +27,11 @@ function drawCommand(random: SeededRandom, key: string): Command {
         ['SETEX', key, 1000, value()],
         ['MSET', key, value()],
       ]),
+    () =>
+      random.pick([
+        ['SETNX', key, value()],
+        ['SET', key, value(), 'NX', ...random.pick([[], ['EX', 1000], ['PXAT', 1]])],
+      ]),
     () => ['EXPIRE', key, random.pick([1000, 1000, -1]), ...random.pick([[], ['NX'], ['XX']])],
     () => [random.pick(['GET', 'TYPE', 'EXISTS', 'SCARD', 'HLEN']), key],
     () => [random.pick(['HGET', 'SISMEMBER']), key, name()],
@@ -42,6 +47,8 @@ describe('Redis with --redis-bucket (slow)', () => {
   let merging: RespClient
   let strong: RespClient
   let missing: Resp
+  const putBucket = (name: string, properties: object) =>
+    server.request('PUT', `/v1/buckets/${name}`, JSON.stringify(properties), { 'content-type': 'application/json' })
 
   before(async () => {
     server = new ServerProcess(directory, { flags: [...redisFlags, '--redis-bucket', 'likes', '--shards', '1'] })
@@ -50,8 +57,7 @@ describe('Redis with --redis-bucket (slow)', () => {
     strong = await RespClient.connect(server.redisPort)
     await strong.call('SELECT', 1)
     missing = await merging.call('INCR', 'k')
-    const headers = { 'content-type': 'application/json' }
-    assert.equal((await server.request('PUT', '/v1/buckets/likes', '{"conflict":"merge"}', headers)).status, 201)
+    assert.equal((await putBucket('likes', { conflict: 'merge', nonExclusiveNx: true })).status, 201)
   })
 
   after(async () => {
@@ -90,6 +96,10 @@ describe('Redis with --redis-bucket (slow)', () => {
       // Nor may it remove a counter that it has incremented. Later rounds show that it changed nothing.
       const mayDropTotal = /^MULTI.*(INCR|DECR).*(DEL|UNLINK|SET|EXPIRE,\w+,-1)/.test(all.join(' '))
       if (mayDropTotal && inspect(actual).includes('To drain a counter')) continue
+      if (all.length > 3 && /^MULTI.* (SETNX|SET,\S+,NX)/.test(all.join(' '))) {
+        assert.match(inspect(actual, { depth: 4 }), /A MULTI with SET NX needs one order/)
+        continue
+      }
       const expected = await observe(strong)
       assert.deepEqual(actual, expected, `With the seed ${seed}: ${JSON.stringify(sent.slice(round & ~7))}`)
     }
@@ -126,9 +136,9 @@ describe('Redis with --redis-bucket (slow)', () => {
   test('a command that needs one order is refused, says what to do, and changes nothing', async () => {
     await merging.call('SET', 'k', 1)
     const refused = [
-      'SET k 2 NX',
+      'SET k 2 XX',
       'SET k 2 GET',
-      'SETNX k 2',
+      'SET k 2 NX GET',
       'APPEND k 2',
       'INCRBYFLOAT k 1',
       'SPOP k',
@@ -144,6 +154,47 @@ describe('Redis with --redis-bucket (slow)', () => {
       )
     await merging.call('UNWATCH')
     assert.deepEqual([await merging.call('GET', 'k'), await merging.call('TTL', 'k')], ['1', -1])
+  })
+
+  test('a script is refused with both cures', async () => {
+    assert.match(JSON.stringify(await merging.call('EVAL', 'return 1', 1, 'k')), /strong bucket.*sunwise\/rate-limit/)
+  })
+
+  test('SET NX needs the setting of a merging bucket, and the refusal says that it is no lock', async () => {
+    assert.match(
+      (await putBucket('db2', { nonExclusiveNx: true })).body.toString(),
+      /only a bucket with conflict=merge/,
+    )
+    await putBucket('db2', { conflict: 'merge' })
+    using client = await RespClient.connect(server.redisPort)
+    await client.call('SELECT', 2)
+    for (const command of [
+      ['SET', 'k', 1, 'nx'],
+      ['SETNX', 'k', 1],
+    ])
+      assert.match(JSON.stringify(await client.call(...command)), /no lock.*bucket create db2 --non-exclusive-nx/)
+    await putBucket('db2', { nonExclusiveNx: true })
+    assert.equal(await client.call('SETNX', 'k', 1), 1)
+  })
+
+  test('one of many concurrent SET NX wins, and all then read its value', async () => {
+    const clients = await Promise.all(Array.from({ length: 50 }, () => RespClient.connect(server.redisPort)))
+    for (const [won, lost, name, ...options] of [
+      ['OK', null, 'SET', 'NX'],
+      [1, 0, 'SETNX'],
+    ] as const) {
+      const replies = await Promise.all(
+        clients.map((client, index) =>
+          Promise.all([client.call(name, name, index, ...options), client.call('GET', name)]),
+        ),
+      )
+      const winner = replies.findIndex(([reply]) => reply === won)
+      assert.deepEqual(
+        replies,
+        clients.map((_, index) => [index === winner ? won : lost, String(winner)]),
+      )
+    }
+    for (const client of clients) client[Symbol.dispose]()
   })
 
   test('SET with an expiry in the past deletes the key', async () => {

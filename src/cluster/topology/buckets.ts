@@ -148,6 +148,8 @@ export function withProperties<Bucket extends object>(bucket: Bucket, properties
 
 /** Returns which property of a bucket contradicts another one or the replication factor, if any. */
 export function combinationProblem(bucket: TopologyBucket, replicationFactor: number): string | undefined {
+  if (bucket.nonExclusiveNx && bucket.conflict !== 'merge')
+    return 'nonExclusiveNx: only a bucket with conflict=merge takes it'
   if (bucket.consistency === 'strong') return strongProblem(bucket)
   const level = levelAbove(bucket, replicationFactor)
   return level && `${level}: it must be at most the number of replicas, ${replicationFactor}`

@@ -32,7 +32,7 @@ import { invariantsOf } from './invariants.ts'
 import { isSameList, type PartitionState, stages, type Topology, type TopologyMember, withSpans } from './topology.ts'
 import { topologyShape } from './topology-shapes.ts'
 
-const version = 12
+const version = 13
 const tableShape = binary(0, ClusterLimits.topologyBytesMax)
 const fieldNames = Object.keys(topologyShape.entries) as (keyof typeof topologyShape.entries)[]
 const fieldsShape = v.partial(topologyShape)

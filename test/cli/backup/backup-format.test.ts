@@ -37,23 +37,24 @@ const trailer = {
   tokens: [{ id: '0123456789abcdef', user: 'ada', description: null, createdAtMs: 1, hash: 'h' }],
 } as const
 
-/** Version 2. Every later release must read these bytes. */
+/** Version 3. Every later release must read these bytes. */
 const golden = Buffer.from(
   [
-    'U1dCQUNLVVACAAAA+VTJBSyPaGCbvEtB8qroWkYIDN1GpbXfwqmQgjNxgqABvwAAACi1L/0AWLUFAHIOKiBQTdMGTyP0tAXSRDVL0aQRVx5VV4BW',
-    'bpl+zwmNmZlaAw2FRvLictfehRxlUhOghG4BisRxj0CEs5uCXIuL7b7tLnRvWlcTVEu5nReQbqL8ex/dZRNcxQX+3hyUzcoondsTpd8hbmeWSuvh',
-    'd3V778Illd+TQXRGwp07G85KbrlU31klIzAy3ADuKvVBA5S08eg6pLr9OL8rB6lS8y0xIHDcGVGyMdU5IwMAcCEl0DOjBQADxC6GgDe9cZttukwh',
-    'CWjxKqcx+y7pe0VlU3H5iks9LfwCggAAACi1L/0AWM0DADJJGxmAOW3I/tteikXS99CkEcpDlNQHfXjUSUyNC0x6iT1Z2zipICYs2tdAAAjYE2ck',
-    '5KaArcco80u1195wah63NPJ6Mmzqkel2PqmJHqd5zN3enEVOmRad13HR7YjXlV5QH25fXmftSxC5HZXbKwICAHAhBehsRgFJmdmvuST4BmKAWxda',
-    'KiBXYDRD4M/eKQO6GE/WYFnBsQMeAAAAKLUv/QBYqQAAAQAOAAAAYQAAAAAAAAAAAgEAAAAxMgnCUwb1JHo4s+sC8xDnFfm7OSmJoWBj3yiGZvB3',
-    '52wDHgAAACi1L/0AWKkAAAEADgAAAGIAAAAAAAAAAAIBAAAAMqwrw8rrsxDAdeMWna0IfbPtIKtyMZJrHgJdJX9Ja280AoAAAAAotS/9AFi9AwCi',
-    'SBoagDltyP7b7kJF0vfMNhKZA8yof0VrgZOYGgGL2zSkjpxtIFQSEzTpz0AACNQTZuxxU7hOY5L5J7O13jAmHra04eebKOaB+zojTCQPSzTGXm+Q',
-    'Hi+uJvQ64udKL6kPry8/P03J66eYXhEDAHAhRc8sosMkAzerihlH1MnoHn4JxEFxsejX7r6cRaDXbXCTFxfoW0LUBAkAAAAotS/9AFgBAADT35Gj',
-    '5Psl2ikWMqdvC8DkVIHgg9UCbk9Sw6GA9MpyZAUjAQAAKLUv/QBY1QgAdhQ7ITCrtA1AXN+rVrRD14Rua26GY6YquH6t6/TMqIMRGREpHC8AMgAt',
-    'AJM8nnKUNidW6/yuah3P8HuksdUWjme/97ZsKDpeI6lewbNDpW7lVxTw3Ao5jXklvNnAp962OCmyWqGW+iWWAwLfkAvWphho25xs92+3KTyl0yYm',
-    'WUO/ZRIf3ydtY5nclAF5vO5ivydKptx+jGZJ4FmbwvwQ+IRmdbDc34JnxNZR9tPNRuD0+24ej1LZr9ENo/njsWgF0k5lR63UksQOK3pD0WGygGBA',
-    'ICABsCAOx6OkFLL6x2guOf7BeYDYYmBOyV2lCAoPAGMM0bKBtiBuRgngGE0nxsRsWC+7eW8ZONjRgKF0EFQ2XSS4cCnW2YwCVGuKf6NhrQktJcDg',
-    'IF4f9InsNx2j2uRHySXnlkz+7tJIAQAA',
+    'U1dCQUNLVVADAAAAeSS34oAwDWS8zDNhKC/jBUwT6hzYBhvfeedlHkkF98kBzgAAACi1L/0ASC0GAOLPLSBQTdMGn/6zpy2QJqpZiiaNuPKoqhJO',
+    'G7GM4TmhMTNTa4+GR/Iic2co5EJ57WEcoIRuyYvMXXtXcrRJXYASugkAKJA7AxPObhjkWlxs9213oXujdVVBtZbb2QHpKsq/99FlVsFVXODvjYOy',
+    'WRmlc3ui9PvE7c1SaUn8rm7vXcjk8ns2iO5guHMnxFnKLZfqO6vkBcaHW8BdpT6IgJI2Ht2IVLcj5/clIVVqvikIBpA7J0s2pjp3BAMAcCEl0DOj',
+    'BQADVOjScey6W4BT6MOm/XmwOVWLwEDNJTsLwOC75rs2aWgClAAAACi1L/0ASF0EAKLKHx2Ap2kDyN3YIisWSd8btJvI6GIaB3yk/0sDRZMwAgm3',
+    'aaiuEFyC23mUAU16c5uG6sjZxMEjcYAmvQE4FAx1xYg9XgSu05JkvslsrS+MiYUhbdx8CxSzwH2dDybKwhItsdeXo8eLq+nc/DS9fnDzo5HUBq8j',
+    'N+dsQ2e8fofpEQICAHAhBehsRgFKM3dU8KzYSkh3F7gzbojrBqHHH6w8kJjwttDYe2LeMgMeAAAAKLUv/QBIqQAAAQAOAAAAYQAAAAAAAAAAAgEA',
+    'AAAxCASGImxn9qTdn7VafMhEWY1t3kgR9eheh4oYxNabFQADHgAAACi1L/0ASKkAAAEADgAAAGIAAAAAAAAAAAIBAAAAMjP+zB7z9Gm+ToS48BEJ',
+    'rsJZ1RD05NtoOeC6NErNJYqlApEAAAAotS/9AEhFBABySh8dgLVpA8G2Y5NIsUj6ntkdhNIvpnGUj4XwqJOYGgEFyHqHnQHAJTnpYRKL9oWsd9iz',
+    'NRUnE9SHRfsyFAYEO3MFYzcITHqLdr9U09qbTk3jlBTwOiObaiTf3if1UOM0b7nbm7PYnLzovI6Lbh94PUkKSgK3K6/jIuR2TG5PEAIAcCGlO5t7',
+    'qMmBZtXmfo0GOhbACEpHTeuJs+Z4gGk3I7St8j11HZMECQAAACi1L/0ASAEAAOxZLA0/mW4O3afUmwlGkhZbofv68rXOp/wKT69x0IGUBTcBAAAo',
+    'tS/9AEh1CQA22EMhMKu0DUBe36tWtKPWhG5rbozr0Lxe69e6TrunDkZkRKRwNwA8ADcAfHyftI9lclNS8njLUdqcWK3zu6p1/MPvksZWczie/d7b',
+    '8qHoeJWk+gXPEJW6lX9p4Lm14TTml0ep7NdUFJSSuO2pIKilfsqbD3zqbYyTJKsN1FK/hQKRwFeSwdqWA22blO3+7TaFt3TaxCRr6HeGqLRMCoit',
+    'B+ac/HabuqskQXm87mK/J8oGnply+zkaxQLP2hbml8AzNCuE5f4UeEZsHWU/3ewFTr/v5jGNo3nk+Ahn5JfAM6MNkHYqO2qlniR2WNHviZhy+/2h',
+    '6DBZQDAgELAAUCQQx6P0SwPPShtW/xzNJ8dHOBMCCQC2QCtAMIx2XyW2YHcoYlBZqM684UI01tmMAs2l7xP+syYqK1Sz9t3ICcnkSazwZ2fZuuGL',
+    'oD/+7zQSXAEAAA==',
   ].join(''),
   'base64',
 )
@@ -97,7 +98,7 @@ const framesOf = (stream: Buffer): Frame[] =>
     .map((frame) => [frame[0]!, frame.subarray(5, -32)])
 
 /** Builds a stream with valid checksums from the drawing of the format, without the writer. */
-function forge(frames: readonly Frame[], version = 2): Buffer {
+function forge(frames: readonly Frame[], version = 3): Buffer {
   const sha = (...parts: Buffer[]): Buffer => hash('sha256', Buffer.concat(parts), 'buffer')
   const start = [Buffer.from('SWBACKUP'), u32(version)]
   const parts = [Buffer.concat([...start, sha(...start)])]
@@ -108,7 +109,7 @@ function forge(frames: readonly Frame[], version = 2): Buffer {
   return Buffer.concat([...parts, u32(parts.at(-1)!.length)])
 }
 
-test('The golden vector of version 2 is read, also one byte at a time', async () => {
+test('The golden vector of version 3 is read, also one byte at a time', async () => {
   const { hasUsers: _, ...start } = header
   for (const chunks of [[golden], [...golden].map((byte) => Buffer.of(byte))])
     assert.deepEqual(await read(chunks), {
@@ -196,6 +197,6 @@ test('An endless row of buckets is refused (slow)', async () => {
 })
 
 test('A backup of another version is not called damaged, and an encrypted one gets advice', async () => {
-  await assert.rejects(read([forge([], 3)]), { code: 'DIRECTORY_UNUSABLE', message: /has format 3/ })
+  await assert.rejects(read([forge([], 2)]), { code: 'DIRECTORY_UNUSABLE', message: /has format 2/ })
   await assertRefused([Buffer.from('age-encryption.org/v1\n')], /If it is encrypted/)
 })

@@ -65,6 +65,7 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
     await carts.put('cart', value, { context, ttlMs: index === 0 ? Number.POSITIVE_INFINITY : index * 3_600_000 })
   await store.putBucket('carts', { valueBytesMax: 100 })
   await store.putBucket('Carts', { conflict: 'lww', nonAtomicMulti: true })
+  await store.putBucket('sessions', { conflict: 'merge', nonExclusiveNx: true })
   await old.http.admin('PUT', 'users/shop', { role: 'write', buckets: ['carts'], password: 'the shop password' })
   await old.http.admin('PUT', 'users/guest', { role: 'read', password: 'the guest password' })
   const tokenOf = async (user: string) => String((await old.http.admin('POST', 'tokens', { user })).document['token'])
