@@ -96,6 +96,7 @@ type Attempt = {
 export class KeyModel {
   readonly #random: SeededRandom
   readonly #withExpiry: boolean
+  readonly #withNx: boolean
   readonly #replicas: Replica[]
   readonly #messages: Pick<Replica, 'set' | 'history'>[] = []
   readonly #attempts: Attempt[] = []
@@ -110,11 +111,14 @@ export class KeyModel {
   #nowMs = 1_700_000_000_000
   #writes = 0
   readonly counts = { purges: 0, duplicates: 0, refusals: 0, revivals: 0, spared: 0 }
+  /** Of puts with `ifAbsent`. `lateCopies` are those of a winner that was removed since. */
+  readonly nxCounts = { winners: 0, losers: 0, lateCopies: 0 }
 
   /** With expiries, the model knows what must not be shown, and what has been kept alive. */
-  constructor(seed: string, withExpiry: boolean) {
+  constructor(seed: string, withExpiry: boolean, withNx = false) {
     this.#random = new SeededRandom(seed)
     this.#withExpiry = withExpiry
+    this.#withNx = withNx
     const count = this.#random.between(2, 3)
     this.#replicas = Array.from({ length: count }, () => new Replica(count))
   }
@@ -145,6 +149,8 @@ export class KeyModel {
     const expiry = this.#withExpiry ? { expiresAtMs: this.#nowMs + random.pick([5, 50_000, 500_000]) } : {}
     const edit = { ...noEdit, ...expiry, type: 'hash' } as const
     const digit = this.#increments.get(field) ?? 0
+    if (this.#withNx && random.chance(1, 3))
+      return { ...edit, clears: true, setsExpiry: true, ifAbsent: true, fields: new Map([['m', fieldPut(noBytes)]]) }
     if (random.chance(1, this.#withExpiry ? 12 : 5)) return { ...noEdit, clears: true }
     if (this.#withExpiry && random.chance(1, 4)) return { ...noEdit, ...expiry, setsExpiry: true }
     if (random.chance(1, 5) || digit === 29) return { ...edit, fields: new Map([[field, fieldRemoval]]) }
@@ -205,13 +211,21 @@ export class KeyModel {
     })
     const { expiry: expiryBefore, stampUs: latestUs } = state
     const unread = replica.history.effects.difference((read ?? replica).history.effects)
-    if (editor.apply(attempt).every((outcome) => typeof outcome === 'string')) return false
+    const wasShown = this.#shown(replica).size > 0
+    const outcomes = editor.apply(attempt)
+    if (outcomes.every((outcome) => typeof outcome === 'string' && outcome !== 'PRECONDITION_FAILED')) return false
     const value = encodeState(state, editor.hasValue).slice()
     const content = { value, contentType: mergingContentType, expiresAtMs: editor.hasValue ? state.expiry.atMs : nowMs }
     replica.set = add({ ...replica.set, versions: [] }, versionOf(content, dot, undefined, false))
     replica.dots[actor]!.add(dot.counter)
     const expiries = new Set(replica.history.expiries)
-    for (const write of attempt.writes) {
+    for (const [index, write] of attempt.writes.entries()) {
+      if (write.edit.ifAbsent) {
+        const outcome = outcomes[index]
+        if (outcome !== 'TIMEOUT')
+          this.#checkNx(replica.history, write, typeof outcome === 'object', index === 0 ? wasShown : undefined)
+        if (typeof outcome === 'string') continue
+      }
       if (replica.history.applied.has(write.id)) continue
       const spared = write.timeUs <= latestUs ? unread : new Set<Effect>()
       replica.history = this.#after(replica.history, write, spared)
@@ -228,6 +242,17 @@ export class KeyModel {
     return true
   }
 
+  /** With expiries, only a read tells whether the key exists. `wasShown` is undefined in the middle of a batch. */
+  #checkNx(history: History, { id }: Write, hasWon: boolean, wasShown: boolean | undefined): void {
+    if (history.applied.has(id)) {
+      if (history.removed.has(id)) this.nxCounts.lateCopies++
+      return assert.ok(hasWon, 'The duplicate of a winner must not lose')
+    }
+    const exists = this.#left(history).length > 0 && (!this.#withExpiry || wasShown)
+    if (exists !== undefined) assert.equal(hasWon, !exists, 'A put with ifAbsent must win exactly if the key is absent')
+    this.nxCounts[hasWon ? 'winners' : 'losers']++
+  }
+
   #after(history: History, { id, edit, timeUs, isRepeat }: Write, spared: ReadonlySet<Effect>): History {
     if (this.#replicas.some((each) => each.history.applied.has(id))) {
       this.counts.duplicates++
@@ -237,7 +262,7 @@ export class KeyModel {
     for (const effect of history.effects) {
       const { write, field, stampUs } = effect
       const own = edit.fields.get(field)
-      const isRemoval = edit.clears || (own?.removes === true && !(isRepeat && own.value !== undefined))
+      const isRemoval = (edit.clears || own?.removes === true) && !(isRepeat && own?.value !== undefined)
       if (!isRemoval) continue
       if (field === 'm' ? stampUs < timeUs : !spared.has(effect)) removed.add(write)
       else if (field !== 'm') this.counts.spared++

@@ -25,6 +25,7 @@ import {
   stateOf,
 } from '../../../src/versions/merging/state-codec.ts'
 import { bytesOfValue, StateView } from '../../../src/versions/merging/view.ts'
+import { sumOfCounts } from '../../support/counts.ts'
 import { lowerLimits } from '../../support/limits.ts'
 import { fc } from '../../support/property.ts'
 import { scale, seed } from '../../tier.ts'
@@ -44,6 +45,17 @@ for (const withExpiry of [false, true]) {
       [...Object.values(others), withExpiry ? revivals : spared].every((count) => count > 20),
       JSON.stringify(counts),
     )
+  })
+
+  test(`Merging: SET NX does what a model says, ${withExpiry ? 'with' : 'without'} expiries (slow)`, () => {
+    const counts = sumOfCounts(
+      Array.from({ length: 30 * scale }, (_, run) => {
+        const model = new KeyModel(`${seed} ${run}`, withExpiry, true)
+        assert.doesNotThrow(() => model.run(150), `The seed is "${seed} ${run}"`)
+        return model.nxCounts
+      }),
+    )
+    for (const name of ['winners', 'losers', 'lateCopies']) assert.ok(counts[name]! > 0, JSON.stringify(counts))
   })
 }
 
