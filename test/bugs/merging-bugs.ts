@@ -7,6 +7,7 @@ import { wrapFunction } from './inject.ts'
 
 const stateTest = (name: string) => ({ file: 'test/versions/merging/state.test.ts', name: `Merging: ${name}` })
 const simTest = (name: string) => ({ file: 'test/sim/cluster/merging-sim.test.ts', name: `Merging: ${name}` })
+const nxTest = (name: string) => ({ file: 'test/sim/cluster/merging-nx.test.ts', name: `SET NX: ${name}` })
 const model = stateTest('replicas show what a model says, without expiries')
 const modelWithExpiries = stateTest('replicas show what a model says, with expiries')
 const late = stateTest('a late write replaces no value and no expiry of a later one')
@@ -15,6 +16,7 @@ const patchOf = (file: string) => (find: string, replace: string) => ({ file: `s
 const inJoin = patchOf('versions/merging/join.ts')
 const inExpiry = patchOf('versions/merging/expiry.ts')
 const inEditor = patchOf('versions/merging/editor.ts')
+const inEdits = patchOf('buckets/merging/edits.ts')
 const inShard = patchOf('buckets/merging/apply.ts')
 
 export const bugs: readonly Bug[] = [
@@ -103,6 +105,33 @@ export const bugs: readonly Bug[] = [
     name: 'edits a key on a replica that has lost data',
     patch: inShard('frame.has(RequestFlag.resyncing) || store.partitions.resyncGeneration(partition) !== 0', 'false'),
     test: simTest('a replica that has lost data applies no edit'),
+  },
+
+  // SET NX.
+  {
+    name: 'lets SET NX replace a value',
+    patch: inEditor('edit.ifAbsent && this.hasValue', 'false'),
+    test: nxTest('one of 500 wins and totals are distinct if the origin is healthy'),
+  },
+  {
+    name: 'asks a second origin for SET NX if the first is busy',
+    patch: inEdits('this.#busy = isBusy ?', 'this.#busy = false ?'),
+    test: nxTest('one of 500 wins and totals are distinct if the origin is overloaded'),
+  },
+  {
+    name: 'refuses SET NX before the winner is replicated',
+    patch: inShard(" && !outcomes.includes('PRECONDITION_FAILED')", ''),
+    test: nxTest('a loser reads the winner whose replication is held up'),
+  },
+  {
+    name: 'decides again on the duplicate of a SET NX',
+    patch: inEditor('if (known !== undefined) {', 'if (known !== undefined && !writes[0].edit.ifAbsent) {'),
+    test: nxTest('the late copy of a winner undoes no delete that its replica has received'),
+  },
+  {
+    name: 'remembers a SET NX that has lost',
+    patch: inEditor('if (edits === 0) return outcomes', 'state.vector.set(dot.actor, dot.counter)'),
+    test: nxTest('a winner stays although its late copy loses'),
   },
 
   // Types and expiry.

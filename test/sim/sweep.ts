@@ -2,10 +2,11 @@
  * Runs many seeds of the simulated cluster on all cores:
  *
  *   node test/sim/sweep.ts [--seeds 10000] [--ops 2000] [--first 0] [--threads 2] [--minutes N]
- *                          [--only strong|available|sites|merging|upgrade|watch|crowd|cold]
+ *                          [--only strong|available|sites|merging|nx|upgrade|watch|crowd|cold]
  *
  * Two seeds in eleven have strong buckets, and are named like `strong-42`. Two have several sites or requests
  * that degrade, and are named like `sites-42`. One has a merging bucket, and is named like `merging-42`.
+ * A third of those also use SET NX, and are named like `nx-42`.
  * One adds a rolling upgrade to a run of any kind, and is named like `upgrade-42`.
  * One keeps the keys of a run of any kind in tables, and is named like `cold-42`.
  * `--only watch` adds watchers to runs of all these kinds, which are named like `watch-42`.
@@ -26,7 +27,15 @@ import { isMainThread, parentPort, Worker, workerData } from 'node:worker_thread
 import { sourceUnderTest } from '../source-under-test.ts'
 import { type Counts, sumOfCounts } from '../support/counts.ts'
 import { ClusterSim, type ClusterSimResult } from './cluster/cluster-sim.ts'
-import { coldPrefix, crowdPrefix, mergingPrefix, profileOf, upgradePrefix, watchPrefix } from './cluster/profile.ts'
+import {
+  coldPrefix,
+  crowdPrefix,
+  mergingPrefix,
+  nxPrefix,
+  profileOf,
+  upgradePrefix,
+  watchPrefix,
+} from './cluster/profile.ts'
 import { sitesPrefix } from './cluster/sites-profile.ts'
 import { strongPrefix } from './cluster/strong-profile.ts'
 
@@ -51,6 +60,7 @@ const prefixes: Readonly<Record<string, string>> = {
   strong: strongPrefix,
   sites: sitesPrefix,
   merging: mergingPrefix,
+  nx: nxPrefix,
   upgrade: upgradePrefix,
   watch: watchPrefix,
   crowd: crowdPrefix,
@@ -69,6 +79,7 @@ type Plan = { readonly operations: number; readonly only: string | undefined }
 /** Ten numbers in a row are of the same kind, so that each kind has all its themes. */
 function seedOf(number: number, { only }: Plan): string {
   const kind = only ?? kinds[Math.floor(number / 10) % kinds.length]
+  if (only === undefined && kind === 'merging' && number % 3 === 1) return nxPrefix + number
   return (prefixes[kind!] ?? '') + number
 }
 

@@ -373,7 +373,7 @@ export class ClusterSim {
       w: options.w ?? level,
       conflict: options.conflict ?? 'siblings',
       nonAtomicMulti: false,
-      nonExclusiveNx: false,
+      nonExclusiveNx: options.features?.includes('nx') === true,
       durability: isStrong ? 'sync' : undefined,
       ttlMs: undefined,
       valueBytesMax: Limits.valueBytesDefault,
@@ -509,6 +509,7 @@ export class ClusterSim {
     merging.readFinally()
     this.#watchers.checkFinal()
     merging.history.check(this.isStrict, this.clocks)
+    if (this.options.faults.every((kind) => kind === 'busy')) merging.history.checkOneWinner()
   }
 
   /** Strong buckets need no exchanges, so it does not wait for them. */

@@ -79,3 +79,27 @@ test('MergingHistory: an expiry excuses a loss only once it may have passed', ()
   assert.equal(problemOf([{ ...increment, ttlMs: 500 }]), undefined)
   assert.equal(problemOf([lasting], undefined, { apartMs: 0, leaps: [{ atMs: 500, byMs: 60_000 }] }), undefined)
 })
+
+const winner = { ...put, label: 'nx', removes: false, ifAbsent: true }
+
+test('MergingHistory: a SET NX loses only to a value, which later reads find', () => {
+  const check = (writes: MergingWrite[]) => (): void => {
+    const history = new MergingHistory()
+    history.writes.push(...writes)
+    history.losers.push({ label: 'loser', key: 'key', beganMs: 500, endedMs: 510, site })
+    history.reads.push({ label: 'read', key: 'key', fields: new Map(), beganMs: 1000, endedMs: 1000, site })
+    history.check(true, { apartMs: 0 })
+  }
+  const { ack: _, ...unanswered } = winner
+  assert.throws(check([winner, ackedDelete(200)]), /lost to nothing/)
+  assert.throws(check([unanswered]), /the winner is missing/)
+  assert.doesNotThrow(check([unanswered, ackedDelete(600)]))
+})
+
+test('MergingHistory: two winners of one origin need a delete between them', () => {
+  const history = new MergingHistory()
+  history.writes.push(ackedDelete(0, new Map()), winner, { ...winner, value: 'w' }, ackedDelete(200))
+  assert.throws(() => history.checkOneWinner(), /two winners/)
+  history.writes.push(ackedDelete(105))
+  assert.doesNotThrow(() => history.checkOneWinner())
+})

@@ -5,6 +5,7 @@
  *   once        no increment counts twice, and none that has not begun or was refused
  *   kept        an acknowledged increment or put stays, unless a removal may have seen it
  *   removed     what a removal must have seen does not come back
+ *   decided     SET NX wins only on an absent key, and loses only to a value that later reads find
  *
  * "May have seen" follows the messages: a delete cannot remove what was written beyond a cut. The copy
  * of a hedged or failed removal can arrive at any later time, so the clocks limit it instead: it spares
@@ -34,6 +35,8 @@ export type MergingWrite = {
   readonly value?: string
   /** It removes what it has seen of the field or the key. A put does, too. */
   readonly removes: boolean
+  /** SET NX. Without a `value`, it puts the 0 at which a counter starts. */
+  readonly ifAbsent?: boolean
   /** Set if it may give the key an expiry. */
   readonly ttlMs?: number | undefined
   readonly beganMs: number
@@ -62,9 +65,13 @@ export type MergingRead = {
   readonly site: string | undefined
 }
 
+/** A SET NX that was refused because the key exists. */
+export type Loser = Omit<MergingRead, 'fields' | 'only'>
+
 export class MergingHistory {
   readonly writes: MergingWrite[] = []
   readonly reads: MergingRead[] = []
+  readonly losers: Loser[] = []
 
   /** Without `isStrict`, a majority may miss acknowledged writes until the end. @throws HistoryViolation */
   check(isStrict: boolean, clocks: Clocks): void {
@@ -83,7 +90,66 @@ export class MergingHistory {
         )
       }
     }
+    for (const loser of this.losers) this.#checkLoser(loser, byKey.get(loser.key) ?? [], isStrict, clocks)
   }
+
+  #checkLoser(loser: Loser, writes: readonly MergingWrite[], isStrict: boolean, clocks: Clocks): void {
+    const causes = writes.filter(
+      (write) =>
+        write.field !== undefined && write.beganMs <= loser.endedMs && !removalOf(write, loser, writes, isStrict),
+    )
+    if (causes.length === 0) throw new HistoryViolation(`lost to nothing: ${loser.label} of ${loser.key}`)
+    if (!isStrict || loser.site === undefined) return
+    for (const read of this.reads) {
+      if (read.key !== loser.key || read.fields.size > 0 || read.only !== undefined) continue
+      if (read.beganMs < loser.endedMs || (read.site !== loser.site && read.site !== 'all')) continue
+      const mayEnd = (write: MergingWrite): boolean =>
+        mayHaveExpired(write, read, clocks) ||
+        (write.removes && write.beganMs <= read.endedMs && causes.some((cause) => mayHaveSeen(write, cause, clocks)))
+      if (!writes.some(mayEnd))
+        throw new HistoryViolation(`the winner is missing: ${read.label} follows ${loser.label} of ${loser.key}`)
+    }
+  }
+
+  /** For runs in which no key changes its origin: two winners in a site need a delete between them. */
+  checkOneWinner(): void {
+    const winners = this.writes.filter(({ ifAbsent, value, ack }) => ifAbsent && value && ack?.site !== undefined)
+    for (const [index, first] of winners.entries()) {
+      for (const second of winners.slice(index + 1)) {
+        if (first.key !== second.key || first.ack!.site !== second.ack!.site) continue
+        const endedMs = Math.max(first.ack!.atMs, second.ack!.atMs)
+        const mayBeBetween = ({ key, removes, beganMs, ack }: MergingWrite): boolean =>
+          key === first.key &&
+          removes &&
+          beganMs <= endedMs &&
+          (ack?.knowledge === undefined || ack.atMs >= first.beganMs)
+        if (!this.writes.some(mayBeBetween))
+          throw new HistoryViolation(`two winners: ${first.label} and ${second.label} of ${first.key}`)
+      }
+    }
+  }
+}
+
+type Start = Pick<MergingRead, 'beganMs' | 'site'>
+
+/** Whether a request must see a write. */
+function follows(later: Start, { ack }: MergingWrite, isStrict: boolean): boolean {
+  if (ack === undefined || ack.mayBeLost) return false
+  if (later.site === 'all') return ack.atMs <= later.beganMs
+  return isStrict && later.site !== undefined && later.site === ack.site && ack.atMs < later.beganMs
+}
+
+/** Returns a removal that must have taken a write before a read. */
+function removalOf(
+  write: MergingWrite,
+  read: Start,
+  writes: readonly MergingWrite[],
+  isStrict: boolean,
+): MergingWrite | undefined {
+  // A repeat removes nothing if it finds an earlier attempt, so each attempt must have seen the write.
+  const isSeenBy = ({ beganMs, attempts }: MergingWrite): boolean =>
+    attempts.every(({ site }) => follows({ beganMs, site }, write, isStrict))
+  return writes.find((each) => each.removes && follows(read, each, isStrict) && isSeenBy(each))
 }
 
 function problemOf(
@@ -93,26 +159,20 @@ function problemOf(
   isStrict: boolean,
   clocks: Clocks,
 ): string | undefined {
-  const isCounter = writes.some(({ digit }) => digit !== undefined)
+  const zeros = writes.filter(({ ifAbsent, value }) => ifAbsent && value === undefined)
+  const isCounter = zeros.length > 0 || writes.some(({ digit }) => digit !== undefined)
   const digits = isCounter ? [...BigInt(text ?? 0).toString(4)].reverse() : []
   if (digits.some((digit) => digit !== '0' && digit !== '1')) return 'counted twice'
   const isShown = ({ digit, value }: MergingWrite): boolean =>
     digit === undefined ? value !== undefined && value === text : digits[digit] === '1'
   const shown = writes.filter((write) => isShown(write) && write.beganMs <= read.endedMs)
   const count = isCounter ? digits.filter((digit) => digit === '1').length : Number(text !== undefined)
-  if (shown.length !== count || (text !== undefined && count === 0)) return 'not written'
+  const mayBeZero = zeros.some((zero) => zero.beganMs <= read.endedMs && !removalOf(zero, read, writes, isStrict))
+  if (shown.length !== count || (text !== undefined && count === 0 && !mayBeZero)) return 'not written'
 
-  const follows = (later: { beganMs: number; site: string | undefined }, { ack }: MergingWrite): boolean =>
-    ack !== undefined &&
-    !ack.mayBeLost &&
-    ((later.site === 'all' && ack.atMs <= later.beganMs) ||
-      (isStrict && later.site !== undefined && later.site === ack.site && ack.atMs < later.beganMs))
   const removals = writes.filter(({ removes, beganMs }) => removes && beganMs <= read.endedMs)
   for (const write of shown) {
-    // A repeat removes nothing if it finds an earlier attempt, so each attempt must have seen the write.
-    const isSeenBy = ({ beganMs, attempts }: MergingWrite): boolean =>
-      attempts.every(({ site }) => follows({ beganMs, site }, write))
-    const removal = removals.find((each) => follows(read, each) && isSeenBy(each))
+    const removal = removalOf(write, read, removals, isStrict)
     if (removal !== undefined) return `${write.label} is back after ${removal.label}`
   }
   if (writes.some((write) => mayHaveExpired(write, read, clocks))) return undefined
@@ -123,7 +183,7 @@ function problemOf(
   // One attempt of a put may replace a value on one side of a cut. A removal of another attempt removes both.
   const repeatedPuts = removals.filter((put) => put.value !== undefined && put.attempts.length > 1 && mayBeRemoved(put))
   for (const write of writes) {
-    if ((write.digit ?? write.value) === undefined || !follows(read, write)) continue
+    if ((write.digit ?? write.value) === undefined || !follows(read, write, isStrict)) continue
     if (write.digit === undefined ? text !== undefined : isShown(write)) continue
     const mayBeReplaced = repeatedPuts.some((put) => mayHaveSeen(put, write, clocks))
     if (!mayBeRemoved(write) && !mayBeReplaced) return `${write.label} is lost`

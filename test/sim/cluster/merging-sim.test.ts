@@ -3,78 +3,15 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
-import { Limits } from '../../../src/config.ts'
 import { isPartitionMessage } from '../../../src/replication/replica/partition-messages.ts'
 import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
-import type { WriteOperation, WriteRequestOptions } from '../../../src/replication/requests.ts'
 import { lowerLimits } from '../../support/limits.ts'
 import { cases, seed, seeds } from '../../tier.ts'
 import { hasKind } from './batches.ts'
-import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
+import type { ClusterSimOptions } from './cluster-sim.ts'
+import { assertNoViolations, Cluster, key } from './merging-cluster.ts'
 import { lateRemovalsSeedOf, mergingPrefix, profileOf } from './profile.ts'
-import { type Attempt, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
-
-const key = 'key'
-
-class Cluster implements Disposable {
-  readonly sim: ClusterSim
-  readonly client: SimClient
-  /** The replicas of the key, in the order in which they are asked for dots. */
-  readonly replicas: [SimNode, SimNode, SimNode]
-
-  constructor(name: string, options: Partial<ClusterSimOptions> = {}) {
-    this.sim = new ClusterSim({
-      seed: name,
-      nodes: 3,
-      operations: 0,
-      faults: [],
-      conflict: 'merge',
-      keys: [key],
-      ...options,
-    })
-    this.client = new SimClient(this.sim).start()
-    this.sim.pass(3000)
-    this.replicas = this.sim.replicasOf(key) as [SimNode, SimNode, SimNode]
-  }
-
-  begin(at: SimNode, op: WriteOperation['op'], text = '', options: WriteRequestOptions = {}): Attempt {
-    const attempt: Attempt = { error: undefined, response: undefined, isDone: false }
-    const write = { op, key: Buffer.from(key), value: Buffer.from(text), options }
-    at.act(({ router }) =>
-      router.mutate(this.sim.bucket, write, (error, response) =>
-        Object.assign(attempt, { error, response, isDone: true }),
-      ),
-    )
-    return attempt
-  }
-
-  /** Waits for writes, which must succeed. Returns their totals. */
-  totalsOf(attempts: readonly Attempt[]): number[] {
-    assert.ok(this.sim.passUntil(() => attempts.every(({ isDone }) => isDone), 20_000))
-    for (const { error } of attempts) assert.equal(error, undefined)
-    return attempts.map(({ response }) => Number(response!.totals![0]))
-  }
-
-  write(...args: Parameters<Cluster['begin']>): number {
-    return this.totalsOf([this.begin(...args)])[0]!
-  }
-
-  assertEverywhere(values: readonly string[]): void {
-    this.client.settle()
-    for (const node of this.sim.nodes) assert.deepEqual(this.client.values(node, key, 'one'), values, node.name)
-  }
-
-  /** Moves all clocks so far that the horizon may pass what was written. */
-  leap(): void {
-    for (const node of this.sim.nodes) node.jumpClock(2 * Limits.expiryGraceMs + 5000)
-    this.sim.pass(5000)
-  }
-
-  [Symbol.dispose](): void {
-    this.sim.dispose()
-  }
-}
 
 test('Merging: concurrent increments at all nodes get the totals 1 to n, and share batches (slow)', () => {
   using cluster = new Cluster('totals', { nodes: 5 })
@@ -312,13 +249,6 @@ test('Merging: a replica that has lost data applies no edit (slow)', () => {
 
 const isComparison = (bytes: Uint8Array): boolean =>
   bytes[0] === Channel.data && isPartitionMessage(bytes[dataBodyStart])
-
-function assertNoViolations(options: ClusterSimOptions): void {
-  const sim = new ClusterSim(options)
-  const result = sim.run()
-  sim.dispose()
-  assert.deepEqual(result.violations, [], `npm run sim -- --seed ${result.seed} --ops 200`)
-}
 
 /** Returns the first runs from the suite's seed on that have tiny limits, or that do not. */
 function profilesOf(count: number, hasTinyLimits: boolean): ClusterSimOptions[] {

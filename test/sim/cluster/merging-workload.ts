@@ -1,6 +1,7 @@
 /**
  * The clients of a merging bucket. merging-history.ts checks what they see. With the feature
  * `lateRemovals`, a removal reaches its first replica only after it was hedged or has timed out.
+ * With `nx`, clients also send SET NX.
  */
 
 import assert from 'node:assert/strict'
@@ -19,7 +20,7 @@ import { type WriteNumber, WriteNumbers } from '../../../src/replication/write-n
 import { decodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { hashContentType } from '../../../src/versions/collection-format.ts'
-import { fieldIncrement, noEdit } from '../../../src/versions/merging/edit.ts'
+import { fieldIncrement, fieldPut, noEdit } from '../../../src/versions/merging/edit.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 import { MergingHistory, type MergingWrite } from './merging-history.ts'
 import type { SimNode } from './sim-node.ts'
@@ -30,6 +31,17 @@ import type { SimNode } from './sim-node.ts'
  */
 const kinds = ['counter', 'counter', 'reset', 'window', 'map', 'fields'] as const
 export const mergingKeys = kinds.map((kind, index) => `{tag${index % 2}}${kind}${index}`)
+/** A `claim` gets SET NX and deletes. A `limit` is a counter whose expiry comes only from `SET 0 NX EX`. */
+export const nxKeys = ['{tag0}claim0', '{tag1}claim1', '{tag0}limit']
+/** Longer than any jump of a clock. */
+const limitTtlMs = 100 * 86_400_000
+
+/** Returns the write that the Redis front end makes of SET NX. */
+export function setNx(value: string, ttlMs?: number): Omit<WriteOperation, 'key'> {
+  const fields = new Map([['', fieldPut(Buffer.from(value))]])
+  const edit = { ...noEdit, type: 'string', clears: true, setsExpiry: true, ifAbsent: true, fields } as const
+  return { op: 'edit', edit, options: { ttlMs } }
+}
 
 /** With more, a total would exceed the limit of a merging bucket. */
 const incrementsMax = 29
@@ -38,7 +50,7 @@ const attemptsMax = 4
 const graceMs = 1500
 const clientsPerLibrary = 3
 
-type Planned = Pick<MergingWrite, 'key' | 'field' | 'digit' | 'value' | 'removes'> & {
+type Planned = Pick<MergingWrite, 'key' | 'field' | 'digit' | 'value' | 'removes' | 'ifAbsent'> & {
   readonly operation: Omit<WriteOperation, 'key'>
 }
 
@@ -85,6 +97,10 @@ export class MergingWorkload {
     }
   }
 
+  get #keys(): readonly string[] {
+    return this.#sim.bucket.nonExclusiveNx ? [...mergingKeys, ...nxKeys] : mergingKeys
+  }
+
   #knowledgeOf(node: string): Map<string, number> {
     const known = this.#knowledge.get(node) ?? new Map<string, number>()
     this.#knowledge.set(node, known)
@@ -97,7 +113,10 @@ export class MergingWorkload {
     const isOfFields = key.includes('map') || key.includes('fields')
     const field = isOfFields ? random.pick(['a', 'b']) : ''
     const edit = (changes: object) => ({ op: 'edit', value: Buffer.from(JSON.stringify(changes)) }) as const
-    if (!key.includes('counter') && random.chance(1, 5)) {
+    const nx = this.#sim.bucket.nonExclusiveNx && !isOfFields ? this.#planNx(key) : undefined
+    if (nx !== undefined) return nx
+    if (key.includes('claim')) return deleteOf(key)
+    if (isDeletable(key) && random.chance(1, 5)) {
       if (isOfFields && random.chance(2, 3)) return { key, field, removes: true, operation: edit({ remove: [field] }) }
       if (!key.includes('window') || random.chance(1, 2)) return deleteOf(key)
       return { key, field: undefined, removes: false, operation: { op: 'touch', options: { ttlMs: this.#drawTtl() } } }
@@ -115,6 +134,19 @@ export class MergingWorkload {
       ? { op: 'edit', edit: { ...noEdit, type: 'hash', fields: new Map([[field, fieldIncrement(amount)]]) } }
       : { op: 'increment', value: Buffer.from(String(amount)), options }
     return { key, field, digit, removes: false, operation }
+  }
+
+  /** Returns undefined if the key is to get another write. */
+  #planNx(key: string): Planned | undefined {
+    const { random } = this.#sim
+    const { writes } = this.history
+    const nx = { key, field: '', removes: false, ifAbsent: true }
+    const value = `v${writes.length}`
+    if (key.includes('claim')) return random.chance(3, 4) ? { ...nx, value, operation: setNx(value) } : undefined
+    const isLimit = key.includes('limit')
+    const mayCount = !isLimit || writes.some((write) => write.key === key && write.ack?.mayBeLost === false)
+    if (mayCount && random.chance(2, 3)) return undefined
+    return { ...nx, operation: setNx('0', isLimit ? limitTtlMs : key.includes('window') ? this.#drawTtl() : undefined) }
   }
 
   #drawTtl(): number {
@@ -143,7 +175,7 @@ export class MergingWorkload {
     const key = Buffer.from(planned.key)
     const write: MergingWrite = {
       ...planned,
-      label: `${operation.op} ${planned.digit ?? planned.value ?? planned.field ?? ''} (write ${this.history.writes.length})`,
+      label: `${planned.ifAbsent ? 'nx' : operation.op} ${planned.digit ?? planned.value ?? planned.field ?? ''} (write ${this.history.writes.length})`,
       ttlMs: operation.options?.ttlMs,
       beganMs: events.nowMs,
       attempts: [],
@@ -206,6 +238,18 @@ export class MergingWorkload {
             number = undefined
             return attempt(sim.anyServing())
           }
+          const decision = { label: `${write.label} at ${at.name}`, key: write.key, beganMs, endedMs: events.nowMs }
+          if (error?.code === 'PRECONDITION_FAILED') {
+            // An error has no receipt, which would say which replicas have the winner.
+            const isOfMajority = !sim.options.degrades && sim.victimId === undefined
+            this.history.losers.push({ ...decision, site: isOfMajority ? sent.site : undefined })
+            if (error.outcome !== 'none') return giveUp()
+            signal.aborted = true
+            return end(true)
+          }
+          // A winner has read that the key is absent, unless it has found its earlier attempt.
+          if (write.ifAbsent && response !== undefined && !isRepeat)
+            this.history.reads.push({ ...decision, fields: new Map(), site: sent.site })
           if (error !== undefined && mustServe) sim.recordFailure(at, write.label, error.code)
           // Some responses are lost on their way to the client.
           if (response === undefined || (number !== undefined && random.chance(1, 8))) return giveUp()
@@ -289,12 +333,12 @@ export class MergingWorkload {
   }
 
   readAll(at: SimNode): void {
-    for (const key of mergingKeys) this.#read(key, at)
+    for (const key of this.#keys) this.#read(key, at)
   }
 
   /** Deletes those of the keys that are no plain counters, by default each at any node. */
   deleteAll(keys: readonly string[], at?: SimNode): void {
-    for (const key of keys) if (!key.includes('counter')) this.#write(deleteOf(key), undefined, () => {}, at)
+    for (const key of keys) if (isDeletable(key)) this.#write(deleteOf(key), undefined, () => {}, at)
   }
 
   /** Call this when the replicas have converged. Checks that all show the same, and that a list agrees. */
@@ -303,13 +347,13 @@ export class MergingWorkload {
     const { nowMs } = sim.events
     const actors = new ActorRegistry()
     const present: string[] = []
-    for (const key of mergingKeys) {
+    for (const key of this.#keys) {
       const views = sim.replicasOf(key).map((node) => {
         const bytes = sim.held(node, key)
         const set = decodeSet(bytes, 0, bytes.length, actors.indexOf)
         assert.ok(typeof set !== 'string')
         const [version] = mergedVersions(set, node.clock.epochMs())!
-        assert.ok(!key.includes('window') || version?.expiresAtMs !== 0, `${key} has lost its expiry on ${node.name}`)
+        assert.ok(!/window|limit/.test(key) || version?.expiresAtMs !== 0, `${key} has lost its expiry on ${node.name}`)
         return fieldsOf(version)
       })
       for (const fields of views)
@@ -339,6 +383,7 @@ export class MergingWorkload {
   }
 }
 
+const isDeletable = (key: string): boolean => !/counter|limit/.test(key)
 const deleteOf = (key: string): Planned => ({ key, field: undefined, removes: true, operation: { op: 'delete' } })
 const identityOf = ({ writeId, sequence, openFrom }: WriteNumber) => ({ id: writeId, sequence, openFrom })
 

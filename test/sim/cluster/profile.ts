@@ -4,7 +4,7 @@
  */
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { type ClusterSimOptions, type FaultKind, faultKinds, losingKinds, unnoticedKinds } from './cluster-sim.ts'
-import { mergingKeys } from './merging-workload.ts'
+import { mergingKeys, nxKeys } from './merging-workload.ts'
 import { sitesPrefix, sitesProfileOf } from './sites-profile.ts'
 import { strongPrefix, strongProfileOf } from './strong-profile.ts'
 import { type Feature, featureKinds } from './workload.ts'
@@ -195,6 +195,19 @@ function mergingProfileOf(seed: string, operations: number): ClusterSimOptions {
   }
 }
 
+export const nxPrefix = 'nx-'
+
+/** Adds SET NX to the run of a merging seed. In every fourth run, replicas are only busy, so no key changes its origin. */
+function nxProfileOf(seed: string, operations: number): ClusterSimOptions {
+  const number = seed.slice(nxPrefix.length)
+  if (Number(number) % 4 === 1) {
+    const load = { keys: nxKeys, features: ['nx'], thinkMsMax: 20 } as const
+    return { seed, operations, nodes: 5, conflict: 'merge', faults: ['busy'], faultRate: 20, ...load }
+  }
+  const profile = mergingProfileOf(mergingPrefix + number, operations)
+  return { ...profile, seed, keys: [...profile.keys!, ...nxKeys], features: [...profile.features!, 'nx'] }
+}
+
 export const watchPrefix = 'watch-'
 
 /** Adds watchers to the run of another seed. Their reads repair replicas, which would hide faults from other runs. */
@@ -284,6 +297,7 @@ function plainProfileOf(seed: string, operations: number): ClusterSimOptions {
   if (seed.startsWith(crowdPrefix)) return crowdProfileOf(seed, operations)
   if (seed.startsWith(upgradePrefix)) return upgradeProfileOf(seed, operations)
   if (seed.startsWith(mergingPrefix)) return mergingProfileOf(seed, operations)
+  if (seed.startsWith(nxPrefix)) return nxProfileOf(seed, operations)
   if (seed.startsWith(sitesPrefix)) return sitesProfileOf(seed, operations)
   if (seed.startsWith(strongPrefix)) return strongProfileOf(seed, operations)
   if (seed === hotKeySeedOf(Math.floor(Number(seed) / hotKeyOneIn))) return { seed, operations, ...hotKey }

@@ -61,6 +61,7 @@ export const otherFeatureKinds = [
   'ownResponses',
   'streaks',
   'lateRemovals',
+  'nx',
   'redis',
   ...taskKinds,
 ] as const
