@@ -47,6 +47,12 @@ import { editsIn } from './combiner.ts'
 /** A batch takes further writes while it is smaller than this. */
 const editBatchBytesMax = BucketLimits.mergingValueBytesMax
 
+/**
+ * How long a batch waits for the response of an origin that answers pings, with `nonExclusiveNx`. The
+ * response may be lost, or the shard may hang. Another replica needs the rest of the default timeout.
+ */
+const originWaitMs = 2000
+
 /** A client's write, or several that its router has combined. It has no handler once it has a response. */
 class Request {
   readonly frame = new RequestFrame()
@@ -93,6 +99,7 @@ class EditBatch extends ReplicatedWrite {
   #flags = 0
   /** The replicas whose last response says only that a queue was full. */
   #busy = 0
+  #lastAskedMs = 0
   /** The record that was read, and later the response of the replica that assigned the dot. */
   readonly #assigned = new ResponseFrame()
 
@@ -179,11 +186,19 @@ class EditBatch extends ReplicatedWrite {
 
   /**
    * With `nonExclusiveNx`, a batch waits for an origin that is only slow or busy, because a second
-   * origin could choose a second winner. It moves on if the origin fails or falls silent, or its disk stalls.
+   * origin could choose a second winner. It moves on if the origin fails, falls silent or leaves the
+   * request unanswered, or if its disk stalls.
    */
   protected override get askable(): number {
-    const working = (this.waiting | (this.#busy & this.asked)) & this.health.up & ~this.health.stalled
-    return this.bucket.nonExclusiveNx && working !== 0 ? 0 : super.askable
+    if (!this.bucket.nonExclusiveNx) return super.askable
+    const working = (this.waiting || this.#busy & this.asked) & this.health.up & ~this.health.stalled
+    const isOverdue = this.waiting !== 0 && this.parts.clock.monotonicMs() >= this.#lastAskedMs + originWaitMs
+    return working === 0 || isOverdue ? super.askable : 0
+  }
+
+  protected override send(position: number): void {
+    this.#lastAskedMs = this.parts.clock.monotonicMs()
+    super.send(position)
   }
 
   protected override interpret(response: ResponseFrame | SunwiseError, position: number): SunwiseError | undefined {

@@ -139,6 +139,11 @@ const failures: Faults = {
   'is isolated': (cluster) => cluster.isolateOrigin(),
   'has a stalled disk': ({ origin }) => origin.hangDisk(),
   'has a full disk': ({ origin }) => fillDisk(origin),
+  'responds to pings, but has lost the request': ({ sim, origin }) =>
+    sim.events.after(
+      500,
+      refuseEntries(origin, () => 'silent'),
+    ),
 }
 
 for (const [name, fail] of Object.entries(failures)) {
