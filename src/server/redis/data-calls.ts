@@ -327,7 +327,8 @@ async function writeMerging(
   // includes the increments of other clients. GET would read the older copy, and could return less.
   // So a read that follows a write is left for the next request, which fetches the key again.
   const firstWrite = run.calls.findIndex(isWriteCall)
-  const end = run.mayStop ? run.calls.findIndex((call, at) => at > firstWrite && !isWriteCall(call)) : -1
+  const end =
+    run.mayStop && firstWrite >= 0 ? run.calls.findIndex((call, at) => at > firstWrite && !isWriteCall(call)) : -1
   const calls = end < 0 ? run.calls : run.calls.slice(0, end)
   const contents = await fetch(client, bucket, distinctKeysOf(calls), nothingWatched)
   const options = optionsOf(client, isHeavy, (key) => contents.get(key))
