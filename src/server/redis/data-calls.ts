@@ -379,7 +379,8 @@ async function writeMerging(
     // The store has refused the combined edit, perhaps because of only one command. That must not
     // fail the other commands of a pipeline, so retry the first command by itself. The others run
     // afterwards.
-    if (!isRefused || !run.mayStop || run.calls.length === 1) throw thrown
+    if (!isRefused || !run.mayStop) throw thrown
+    if (run.calls.length === 1) return [refusalOf(thrown)]
     return writeMerging(client, bucket, { ...run, calls: run.calls.slice(0, 1) }, isHeavy).catch((ofFirst) => [
       refusalOf(ofFirst),
     ])

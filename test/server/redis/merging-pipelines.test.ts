@@ -31,3 +31,8 @@ test('SET NX may follow a read in a pipeline', async () => {
   const exists = new SunwiseError('PRECONDITION_FAILED', 'Exists', { outcome: 'none' })
   assert.deepEqual(await repliesTo(['GET k', 'SETNX k v'], exists), ['null', '0'])
 })
+
+test('The error of a SET NX does not fail the rest of its pipeline', async () => {
+  const tooLarge = new SunwiseError('VALUE_TOO_LARGE', 'Too large', { outcome: 'none' })
+  assert.deepEqual(await repliesTo(['SETNX k large', 'SET k v'], tooLarge), ['ERR', 'OK'])
+})
