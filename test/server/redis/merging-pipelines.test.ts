@@ -36,3 +36,8 @@ test('The error of a SET NX does not fail the rest of its pipeline', async () =>
   const tooLarge = new SunwiseError('VALUE_TOO_LARGE', 'Too large', { outcome: 'none' })
   assert.deepEqual(await repliesTo(['SETNX k large', 'SET k v'], tooLarge), ['ERR', 'OK'])
 })
+
+test('EXEC does not report a SET NX that may still win as aborted', async () => {
+  const hedged = new SunwiseError('PRECONDITION_FAILED', 'Exists', { outcome: 'unknown' })
+  assert.deepEqual(await repliesTo(['MULTI', 'SETNX k v', 'EXEC'], hedged), ['OK', 'QUEUED', 'UNKNOWN'])
+})

@@ -155,8 +155,10 @@ async function exec(client: RedisClient): Promise<Reply> {
     if (transaction.isSpoiled) throw new Refusal('EXECABORT Transaction discarded because of previous errors.')
     return await runQueued(client, transaction.queued, transaction.watched)
   } catch (thrown) {
-    // A watched key has changed, which Redis reports with a null reply.
-    if (thrown instanceof StoreRefusal && thrown.error.code === 'PRECONDITION_FAILED') return nullArray
+    // A watched key has changed, which Redis reports with a null reply. A hedged SET NX has the same
+    // code, but may still apply.
+    const error = thrown instanceof StoreRefusal ? thrown.error : undefined
+    if (error?.code === 'PRECONDITION_FAILED' && error.outcome === 'none') return nullArray
     throw thrown
   } finally {
     endTransaction(client)
