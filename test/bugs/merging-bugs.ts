@@ -146,6 +146,14 @@ export const bugs: readonly Bug[] = [
     test: modelWithExpiries,
   },
   {
+    name: 'keeps a counter forever that one site has incremented before its expiry arrived',
+    patch: inJoin('if (joined.expiry.isUnset)', 'if (false)'),
+    test: {
+      file: 'test/versions/merging/limiter-windows.test.ts',
+      name: 'Merging: a counter of two sites ends if it gets its expiry at the total 1',
+    },
+  },
+  {
     name: 'revives values that no write has extended',
     patch: inExpiry('if (!hasUnseenExpiry(live, state))', 'if (false)'),
     test: stateTest('a write that leaves the expiry alone revives nothing'),

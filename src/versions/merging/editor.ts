@@ -230,13 +230,14 @@ export class StateEditor {
     const { expiresAtMs: atMs, setsExpiry } = edit
     if (this.hasValue) {
       if (!setsExpiry || this.#stampUs <= state.expiry.stampUs) return
-      state.expiry = { atMs, stampUs: this.#stampUs, onlyLengthens: false }
+      state.expiry = { atMs, stampUs: this.#stampUs, onlyLengthens: false, isUnset: false }
     } else {
       if (!addsFields(edit)) return
       // A key that is created without an expiry must not undo one that a concurrent write sets.
-      const stampUs = Math.max(state.expiry.stampUs + 1, setsExpiry || atMs !== 0 ? this.#stampUs : 0)
+      const isUnset = !setsExpiry && atMs === 0
+      const stampUs = Math.max(state.expiry.stampUs + 1, isUnset ? 0 : this.#stampUs)
       state.expiredAtMs = isExpired(state, this.#options.nowMs) ? state.expiry.atMs : 0
-      state.expiry = { atMs, stampUs, onlyLengthens: false }
+      state.expiry = { atMs, stampUs, onlyLengthens: false, isUnset }
       state.createdAtMs = Math.max(state.createdAtMs, this.#options.nowMs)
     }
     state.expiryDots = [dot]

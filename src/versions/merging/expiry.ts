@@ -75,9 +75,10 @@ const itemOf = ({ fields }: MergingState, key: string, item: Item): Item | undef
  * Whether `live` has an expiry that `state` has not applied, not even as a duplicate. Say the east extends
  * a session, and the client repeats that write in the west, where the session has just expired. That
  * duplicate came too late to extend the session, so it does not count. But it does count if both
- * replicas had found the same values expired.
+ * replicas had found the same values expired. A key that never got an expiry has extended nothing.
  */
 export function hasUnseenExpiry(live: MergingState, state: MergingState): boolean {
+  if (live.expiry.isUnset) return false
   return live.expiryDots.some((dot) => {
     if (hasSeen(state, dot)) return false
     const original = duplicatesIn(live, live, dot).find((each) => compareEditDots(each, dot) === 0)

@@ -11,6 +11,7 @@ import {
   emptyState,
   hasSeen,
   type Item,
+  isAllRemoved,
   type MergingState,
   type RecentWrite,
   type Subtotal,
@@ -44,11 +45,30 @@ export function joinStates(siblings: readonly MergingState[], nowMs: number): Me
   if (continues && endOf(latestExpiryOf(right)) > endOf(joined.expiry)) joined.expiry = latestExpiryOf(right)
   if (continues && joined.expiry.stampUs > latestExpiryOf(right).stampUs)
     joined.expiry = { ...joined.expiry, onlyLengthens: true }
+  if (joined.expiry.isUnset) joined.expiry = missedExpiryOf(siblings, joined.expiry)
   const newest = (continues ? right : siblings).reduce(laterCreated)
   joined.createdAtMs = newest.createdAtMs
   joined.expiredAtMs = newest.expiredAtMs
   if (expensiveChecks.areEnabled) assertState(joined)
   return joined
+}
+
+/**
+ * Returns the expiry for a key that has none only because a sibling has missed it. Say the east creates a
+ * counter, and the west increments it before the EXPIRE arrives. That keeps nothing alive on purpose, so the
+ * east's expiry applies, even if it has passed there. Otherwise a rate limit would never end.
+ */
+function missedExpiryOf(siblings: readonly MergingState[], unset: Expiry): Expiry {
+  const { createdAtMs } = siblings.filter(({ expiry }) => expiry.stampUs === unset.stampUs).reduce(laterCreated)
+  const missed = siblings.filter(
+    (state) =>
+      !state.expiry.isUnset &&
+      state.expiry.stampUs > unset.stampUs &&
+      // The expiry of an earlier key, which had ended or was deleted, is not meant for this one.
+      !(state.createdAtMs < createdAtMs && isExpired(state, createdAtMs)) &&
+      !isAllRemoved(state),
+  )
+  return missed.length > 0 ? latestExpiryOf(missed) : unset
 }
 
 function laterCreated(a: MergingState, b: MergingState): MergingState {
@@ -66,7 +86,10 @@ function hasValues({ fields }: MergingState): boolean {
 const endOf = ({ atMs }: Expiry): number => atMs || Number.POSITIVE_INFINITY
 
 const compareExpiries = (a: Expiry, b: Expiry): number =>
-  a.stampUs - b.stampUs || a.atMs - b.atMs || Number(a.onlyLengthens) - Number(b.onlyLengthens)
+  a.stampUs - b.stampUs ||
+  a.atMs - b.atMs ||
+  Number(a.onlyLengthens) - Number(b.onlyLengthens) ||
+  Number(b.isUnset) - Number(a.isUnset)
 
 /** Returns the expiry that was set last, unless it may only lengthen a concurrent one that is longer. */
 function latestExpiryOf(states: readonly MergingState[]): Expiry {

@@ -1,10 +1,11 @@
 /**
  * The stored form of a state (state.ts): the value of a version with `mergingContentType`. varint.ts has
- * the forms of numbers and texts. A `list` is a `uint` count and its items. Version 4:
+ * the forms of numbers and texts. A `list` is a `uint` count and its items. Version 5:
  *
  *     u8 version | u8 1: no field has a value, 2: the writes exceed `BucketLimits.hedgedWritesBytesMax`,
  *                     4: `isRevivable`
- *     uint stampUs, expiry.atMs, expiry.stampUs, expiry.onlyLengthens, createdAtMs, expiredAtMs
+ *     uint stampUs, expiry.atMs, expiry.stampUs, 2 * expiry.isUnset + expiry.onlyLengthens,
+ *          createdAtMs, expiredAtMs
  *     list of actors   u64 id, uint counter
  *     list of dots     the writes that have set the expiry
  *     list of fields   text key | list of items | list of subtotals
@@ -29,6 +30,7 @@ import {
   emptyState,
   fieldKeyOf,
   type Item,
+  isAllRemoved,
   type MergingState,
   mergingTypes,
   type RecentWrite,
@@ -38,7 +40,7 @@ import {
 } from './state.ts'
 import { VarintReader, VarintWriter } from './varint.ts'
 
-const version = 4
+const version = 5
 const Flag = { isEmpty: 1, hasTooManyWrites: 2, isRevivable: 4 } as const
 const counterKey = fieldKeyOf('string', '')
 const writerBytesKept = 64 * 1024
@@ -58,14 +60,6 @@ function writeWatermark(watermark: Watermark, counter: number): void {
   writeTally(watermark)
   writer.uint(watermark.atMs)
 }
-
-const isAllRemoved = ({ fields }: MergingState): boolean =>
-  fields
-    .values()
-    .every(
-      ({ items, subtotals }) =>
-        items.length === 0 && subtotals.every(({ added, removed }) => added.count === removed.count),
-    )
 
 /**
  * Whether the state at `start` has no value, but hides some that a join can revive (expiry.ts). Only
@@ -89,7 +83,7 @@ export function encodeState(state: MergingState, hasValue: boolean): Uint8Array 
   writer.uint(stampUs)
   writer.uint(expiry.atMs)
   writer.uint(expiry.stampUs)
-  writer.uint(Number(expiry.onlyLengthens))
+  writer.uint(2 * Number(expiry.isUnset) + Number(expiry.onlyLengthens))
   writer.uint(state.createdAtMs)
   writer.uint(state.expiredAtMs)
   writer.uint(vector.size)
@@ -152,7 +146,8 @@ class StateReader extends VarintReader {
   state(): MergingState {
     const state = emptyState()
     state.stampUs = this.#stampUs = this.uint()
-    state.expiry = { atMs: this.uint(), stampUs: this.uint(), onlyLengthens: this.uint() !== 0 }
+    const [atMs, stampUs, bits] = [this.uint(), this.uint(), this.uint()]
+    state.expiry = { atMs, stampUs, onlyLengthens: (bits & 1) !== 0, isUnset: (bits & 2) !== 0 }
     state.createdAtMs = this.uint()
     state.expiredAtMs = this.uint()
     for (let left = this.uint(); left > 0 && !this.failed; left--) {

@@ -78,6 +78,8 @@ export type Expiry = {
   readonly stampUs: number
   /** It was chosen for a new key although the old one lived on, so a longer concurrent expiry wins. */
   readonly onlyLengthens: boolean
+  /** The key was created without an expiry, and no write has set one since, not even "never". */
+  readonly isUnset: boolean
 }
 
 export type MergingState = {
@@ -108,7 +110,7 @@ export const fieldKeyOf = (type: MergingType, name: string): string => mergingTy
 export const typeOfField = (key: string): MergingType => mergingTypes[key.charCodeAt(0) - 0x30]!
 
 export function emptyState(): MergingState {
-  const expiry = { atMs: 0, stampUs: 0, onlyLengthens: false }
+  const expiry = { atMs: 0, stampUs: 0, onlyLengthens: false, isUnset: true }
   return {
     vector: new Map(),
     fields: new Map(),
@@ -144,6 +146,15 @@ export function wholeOf({ added, counter }: Subtotal, atMs: number): Watermark {
 export function subtotalOf({ fields }: MergingState, key: string, actor: string): Subtotal | undefined {
   return fields.get(key)?.subtotals.find((subtotal) => subtotal.actor === actor)
 }
+
+/** Whether a state has no value, not even an expired one. */
+export const isAllRemoved = ({ fields }: MergingState): boolean =>
+  fields
+    .values()
+    .every(
+      ({ items, subtotals }) =>
+        items.length === 0 && subtotals.every(({ added, removed }) => added.count === removed.count),
+    )
 
 /** Stores a field, or deletes it if nothing is left of it. */
 export function setField({ fields }: MergingState, key: string, field: Field): void {

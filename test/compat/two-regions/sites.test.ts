@@ -191,9 +191,9 @@ test('Libraries of four languages work in two sites, as the guide says (nightly)
     await t.test(`a counter of one site expires: ${name}`, () =>
       countAcrossWindows(sites, sites.urls('east', 3), limit),
     )
-  // The other ways can lose the expiry here, as the guide says.
   const ofBoth = siteNames.flatMap((site) => sites.urls(site, 2))
-  await t.test('a counter of both sites expires: multi', () => countAcrossWindows(sites, ofBoth, limiters.multi))
+  for (const [name, limit] of Object.entries(limiters))
+    await t.test(`a counter of both sites expires: ${name}`, () => countAcrossWindows(sites, ofBoth, limit))
 
   await t.test('a node of each site dies', (t) => killWhileCounting(sites, () => runPhase(t, 'killed', scenarios)))
   await sites.untilSynced()

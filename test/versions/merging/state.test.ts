@@ -635,11 +635,11 @@ test('Merging: states are stored, and edits travel between nodes: their bytes ne
   const [stored, operand] = [encodeState(state, true).slice(), encodeEdit(write, 99).slice()]
   const result = encodeOutcomes([outcome!], digest, noBytes).slice()
   assert.deepEqual(decodeState(stored), state)
-  for (const version of [3, 5]) assert.equal(decodeState(stored.with(0, version)), undefined)
+  for (const version of [4, 6]) assert.equal(decodeState(stored.with(0, version)), undefined)
   assert.deepEqual(decodeEdits(operand), { valueBytesMax: 99, receiver: noIdentity, record: noBytes, writes: [write] })
   assert.deepEqual(decodeOutcome(result, 0, result.length), { ...(outcome as object), digest })
   assert.deepEqual([stored, operand, result].map(hexOf), [
-    '0400c09a0c8407c09a0c00c8010001040302010500000081020100000202306601000000d9040001370002306e0001000001ffffffffffffffff0701000000010001ffffffffffffffff07ac02010703ac0201000001000102306e01ffffffffffffffff07',
+    '0500c09a0c8407c09a0c00c8010001040302010500000081020100000202306601000000d9040001370002306e0001000001ffffffffffffffff0701000000010001ffffffffffffffff07ac02010703ac0201000001000102306e01ffffffffffffffff07',
     '6300000000000000000000070302c09a0c648407010a000301660b0137016e04ffffffffffffffff07017201',
     '18000000000201000000020000008407c80101ffffffffffffffff07',
   ])
