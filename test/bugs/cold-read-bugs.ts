@@ -14,7 +14,12 @@ const keyReads = 'replication/router/key-reads.ts'
 
 const byTest: Record<string, readonly Row[]> = {
   'replicas of which one has missed a write never agree': [
-    ['confirms a key in memory by the dots of tables', reader, 'noWords) === ReadResult.absent', 'noWords) !== ReadResult.special'],
+    [
+      'confirms a key in memory by the dots of tables',
+      reader,
+      'noWords) === ReadResult.absent',
+      'noWords) !== ReadResult.special',
+    ],
     ['confirms a record whose reader has not seen the tables', bounds, '&& hasSeen(read, unread)', ''],
     ['confirms a record that the peer has not seen', bounds, '&& hasSeen(unread, read)', ''],
     [

@@ -32,7 +32,7 @@ type Reduced = Pick<CommandEdit, 'type' | 'clears'> & {
 export function needsOneOrder(what: string, bucket: string, alternative = ''): Refusal {
   return new Refusal(
     `ERR ${what} needs one order of all writes, but the bucket "${bucket}" merges concurrent ones. ` +
-      `SELECT a database with a strong bucket, such as an unused one from 1 to 15${alternative && `. ${alternative}`}`,
+      `SELECT a database with a strong bucket, such as an unused one from 1 to 15. It needs its home site${alternative && `. ${alternative}`}`,
   )
 }
 
