@@ -92,6 +92,14 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
+    name: 'returns a write that only a quorum of the old replicas has',
+    patch: { file: 'src/buckets/available/reads.ts', find: '|| !this.#needsNewReplicas', replace: '|| true' },
+    test: {
+      file: 'test/sim/cluster/stage-fences.test.ts',
+      name: 'Moves: a write that a read has returned is on a majority of the new replicas',
+    },
+  },
+  {
     name: 'writes only to the old replicas after a move has begun',
     patch: {
       file: 'src/cluster/topology/moves.ts',

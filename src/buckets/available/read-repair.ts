@@ -71,7 +71,7 @@ export class ReadRepair extends QuorumCall {
   protected begin(): void {
     const { route, groups, excluded, current, durable, stale } = this.#divergence!
     const nowMs = this.parts.clock.monotonicMs()
-    assert(stale !== 0 && (stale & current) === 0, 'A repair must have a stale replica')
+    assert((stale & current) === 0, 'A replica must not be both stale and current')
     this.#full = 0
     this.excluded = excluded
     this.count()
@@ -106,10 +106,18 @@ export class ReadRepair extends QuorumCall {
   }
 
   protected onQuorum(): void {
-    const { route, acks } = this
+    const { route } = this
+    // A replica that a move still fills may have got the record too, but serves no reads.
+    const acks = this.acks & route.readers
     const { isDegraded, withOtherVersions } = this.#divergence!
     const repaired = countOf(acks & withOtherVersions & ~this.#full)
-    const receipt = route.receiptOf(route.readers, acks, this.durable, isDegraded || this.isDegraded(acks), repaired)
+    const receipt = route.receiptOf(
+      route.readers,
+      acks,
+      this.durable,
+      isDegraded || this.isDegraded(this.acks),
+      repaired,
+    )
     this.finish(this.#result.createWith(0, this.frame.body).setReceipt(receipt))
   }
 

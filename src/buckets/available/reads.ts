@@ -13,6 +13,10 @@
  *
  * **Other records that differ** are merged, and a quorum gets the merged record before the client
  * does (read-repair.ts).
+ *
+ * **While a partition moves**, a majority of its new replicas must have the record too. Say it moves
+ * from A, B and C to A, B and D, and a write has reached only A and C since D got its copy. If a read
+ * returned it, a later read of B and D would go back. So the read also asks B, or repairs B or D.
  */
 
 import type { OperationPool } from '../../batch/operation.ts'
@@ -21,7 +25,7 @@ import { noNodes } from '../../replication/coordinator/quorum-call.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { countOf, maskOfPositions, positionsIn } from '../../replication/masks.ts'
-import { acksOfGroups } from '../../replication/quorum.ts'
+import { acksOfGroups, acksOfLevel, meetsLevel, quorumLevel, shortGroups } from '../../replication/quorum.ts'
 import { compareStamps, type Stamp } from '../../versions/stamp.ts'
 import { digest, isSameDigest } from '../../versions/version-set.ts'
 import { ReadRepair } from './read-repair.ts'
@@ -42,7 +46,21 @@ class AvailableRead extends QuorumRead {
   }
 
   protected onAgreement(acks: number): void {
-    this.respondWith(this.agreedBy(acks), acks)
+    if (this.#outlastsMove(acks)) this.respondWith(this.agreedBy(acks), acks)
+    else if (shortGroups(this.route.groups, quorumLevel, acks) & this.route.readers & ~this.acks) this.awaitAnother()
+    else this.reconcile()
+  }
+
+  /** Whether the partition moves, and the read promises that no later one goes back. */
+  get #needsNewReplicas(): boolean {
+    const { route, wanted, level } = this
+    const isMajority = (group: number): boolean => 2 * acksOfLevel(level, countOf(group)) > countOf(group)
+    return route.groups.length > wanted.length && this.isRequest && level !== 1 && wanted.every(isMajority)
+  }
+
+  /** Whether a record on these replicas is still on a quorum when the readers have changed. */
+  #outlastsMove(holders: number): boolean {
+    return meetsLevel(this.route.groups, quorumLevel, holders) || !this.#needsNewReplicas || this.isDegraded(holders)
   }
 
   protected override onDifference(): void {
@@ -77,24 +95,30 @@ class AvailableRead extends QuorumRead {
       responses.push({ position, stamp: { ...record.cursor.stamp } })
     }
     const latest = responses.sort((a, b) => compareStamps(b.stamp, a.stamp)).slice(0, needed)
+    const holders = maskOfPositions(latest.map(({ position }) => position))
+    if (!this.#outlastsMove(holders)) return false
     settledReads.median++
-    this.respondWith(this.recordAt(latest.at(-1)!.position), maskOfPositions(latest.map(({ position }) => position)))
+    this.respondWith(this.recordAt(latest.at(-1)!.position), holders)
     return true
   }
 
   protected reconcile(): void {
     const { actors } = this.parts
+    // Only the router has the record.
+    if (this.agreedBy(this.acks) === undefined) return this.askAgain(this.acks)
     const merged = this.merge()
     if (merged === undefined) return
     const { set, sets, stale } = merged
-    if (stale === 0) return this.respondWith(this.result, this.acks)
+    if (stale === 0 && this.#outlastsMove(this.acks)) return this.respondWith(this.result, this.acks)
     // A stale replica may have the same versions, and lack only a part of the version vector. It
     // gets the record too, but the client's receipt does not count it as repaired.
     const differs = (position: number): boolean => !isSameDigest(digest(sets[position]!, actors), digest(set, actors))
     const divergence = {
       record: this.result.body,
       route: this.route,
-      groups: this.wanted,
+      groups: this.#needsNewReplicas
+        ? this.route.groups.filter((group) => meetsLevel([group], this.level, group))
+        : this.wanted,
       isDegraded: this.isDegraded(this.acks),
       excluded: this.excluded,
       current: this.acks & ~stale,

@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { RequestFlag } from '../../../src/batch/request-frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { nextOf, type Stage } from '../../../src/cluster/topology/topology.ts'
 import { topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
@@ -87,4 +88,23 @@ test('Fences: a write from before the move does not miss a new replica that has 
   mend()
   partFromData(client, b, c, x)
   assert.deepEqual(client.values(a, key), ['later'])
+})
+
+test('Moves: a write that a read has returned is on a majority of the new replicas (slow)', () => {
+  for (const isBSilent of [false, true]) {
+    const { sim, client, key, a, b, c, d, stageAt, moveUntil } = beforeMove('partial write')
+    // Without exchanges the move stays in its stage, and only the read can bring the write to B or D.
+    tapData(sim, ({ message, entry }) => message === undefined && entry?.has(RequestFlag.handoff) !== true)
+    moveUntil('streaming')
+    sim.pass(200)
+    const mend = partFromData(client, b, d)
+    client.put(a, key, 'partial', { w: 'one' })
+    sim.pass(50)
+    mend()
+    const heldBy = (...nodes: SimNode[]) => nodes.filter((node) => client.held(node, key) === 'partial').length
+    assert.deepEqual([heldBy(a, c), heldBy(b, d)], [2, 0])
+    if (isBSilent) partFromData(client, b)
+    assert.deepEqual(client.values(c, key), ['partial'])
+    assert.deepEqual([stageAt(c), heldBy(b, d)], ['streaming', 1])
+  }
 })
