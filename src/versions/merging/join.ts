@@ -29,8 +29,7 @@ export function joinStates(siblings: readonly MergingState[], nowMs: number): Me
   const createdAtMs = Math.max(...siblings.map((state) => state.createdAtMs))
   // The write that created the key again would have marked these values as expired, had it seen them.
   // It may have run on a replica that had already purged them.
-  for (const state of siblings)
-    if (state.createdAtMs < createdAtMs && isExpired(state, createdAtMs)) expireAll(state, nowMs)
+  for (const state of siblings) if (hadEndedBy(state, createdAtMs)) expireAll(state, nowMs)
   const states = siblings.map((state) => siblings.filter((live) => keepsAlive(live, state)).reduce(revived, state))
   const joined = states.reduce(joinTwo)
   alignDuplicateItems(joined)
@@ -65,10 +64,15 @@ function missedExpiryOf(siblings: readonly MergingState[], unset: Expiry): Expir
       !state.expiry.isUnset &&
       state.expiry.stampUs > unset.stampUs &&
       // The expiry of an earlier key, which had ended or was deleted, is not meant for this one.
-      !(state.createdAtMs < createdAtMs && isExpired(state, createdAtMs)) &&
+      !hadEndedBy(state, createdAtMs) &&
       !isAllRemoved(state),
   )
   return missed.length > 0 ? latestExpiryOf(missed) : unset
+}
+
+/** Whether a state had expired when its key was created again. */
+function hadEndedBy(state: MergingState, createdAtMs: number): boolean {
+  return state.createdAtMs < createdAtMs && isExpired(state, createdAtMs)
 }
 
 function laterCreated(a: MergingState, b: MergingState): MergingState {
