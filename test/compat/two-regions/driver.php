@@ -26,6 +26,9 @@ set_error_handler(function (int $level, string $message) use (&$errors) {
     $errors[] = $message;
 });
 
+// The input is a socket, so by default PHP would stop reading after an idle minute.
+stream_set_timeout(STDIN, 24 * 3600);
+
 while ($line = fgets(STDIN)) {
     $args = json_decode($line);
     $errors = [];
