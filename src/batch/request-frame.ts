@@ -81,7 +81,7 @@ export const RequestFlag = {
    */
   digestOnly: 1 << 9,
   /**
-   * Read: dot bounds may stand in for a digest (versions/dot-bounds.ts). With `hasDigest`, those of the
+   * Read: dot bounds may replace a digest (versions/dot-bounds.ts). With `hasDigest`, those of the
    * sender's record may follow the digest. Otherwise the response may have bounds: beside the record, or
    * with `digestOnly` instead of the digest.
    */

@@ -116,6 +116,7 @@ class AvailableRead extends QuorumRead {
     const divergence = {
       record: this.result.body,
       route: this.route,
+      // A new group may have fewer replicas than a numeric level requires.
       groups: this.#needsNewReplicas
         ? this.route.groups.filter((group) => meetsLevel([group], this.level, group))
         : this.wanted,

@@ -100,8 +100,9 @@ export class MergingApplier implements Applier {
       valueBytesMax,
     })
     const outcomes = editor.apply(edits)
-    // A string is the code of a refusal. If all edits were refused, there is nothing to store. But whoever
-    // learns that the key exists must be able to read it, and its value may not have left this replica yet.
+    // A string is the code of a refusal. If all edits were refused, there is nothing to store. The
+    // exception is a failed SET NX: its client must be able to read the winner's value, which may
+    // not be replicated yet.
     if (outcomes.every((outcome) => typeof outcome === 'string') && !outcomes.includes('PRECONDITION_FAILED')) {
       result.createWith(0, encodeOutcomes(outcomes, noDigest, noBytes))
       return writer.respond(0, false, false)

@@ -195,6 +195,7 @@ export class ReplicaManager implements ComparedPartitions {
       this.#before = new Set([...this.#before].filter((request) => now.has(request)))
     }
     const { localShards, resyncList } = this.#options
+    // Without a loss, the two scans below would find nothing.
     const mayHaveLosses = this.#untracked.length > 0 || localShards.hasLosses || resyncList.all.size > 0
     // Until a shard has its dot sets, it responds as if no other node held its partitions.
     if (this.#untracked.length === 0) {

@@ -105,7 +105,7 @@ async function countAcrossWindows(sites: Sites, urls: readonly string[], limit: 
   }
 }
 
-/** Kills a node in each site while a client of another node counts, on so many keys that some lose their origin. */
+/** Kills one node per site while clients increment counters. Some counters have their origin on that node. */
 async function killWhileCounting(sites: Sites, afterKill: () => Promise<void>): Promise<void> {
   const started = Promise.withResolvers<void>()
   const countAt = async (url: string): Promise<void> => {
