@@ -230,6 +230,10 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
       `number of nodes, 1 to ${devNodesMax} (default: 1). With --sites: in each site (default: 3)`,
     )
     .option('--sites <count>', 'run 2 or 3 sites, which you can disconnect in the console')
+    .option(
+      '--merging-db <number>',
+      'with --sites: a Redis database that all sites can write. Its SET NX is no lock, and its MULTI is not atomic',
+    )
   addAdmin(
     'status',
     'say whether all is well, and show each node and all work in progress',

@@ -729,6 +729,8 @@ test('dev --nodes refuses invalid options before it starts a server', async () =
     [['--nodes', '3', '--http', '127.0.0.1:65534'], /does not leave 3 consecutive ports/],
     [['--nodes', '3', '--redis', '65535'], /--redis 127.0.0.1:65535 does not leave 3 consecutive ports/],
     [['--nodes', '2', '--data-dir', directory], /has more nodes than 2/],
+    [['--merging-db', '1'], /--merging-db needs --sites/],
+    [['--sites', '2', '--merging-db', '0'], /--merging-db is "0"; expected a number from 1 to 15/],
     [['--sites', '4'], /--sites is "4"; expected a number from 2 to 3/],
     [['--sites', '2', '--nodes', '5'], /--nodes is "5"; expected a number from 1 to 4/],
     [['--sites', '2', '--site', 'east'], /cannot be combined with .* --site or --zone/],

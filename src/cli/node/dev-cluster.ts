@@ -22,6 +22,7 @@ import type { HttpClient } from '../../client/http-client.ts'
 import type { DevLink } from '../../cluster/status.ts'
 import { EventLog, type LoggedEvent } from '../../monitoring/event-log.ts'
 import { version } from '../../os/version.ts'
+import { databaseCount } from '../../server/redis/databases.ts'
 import { type Address, formatAddress } from '../../transport/peer-address.ts'
 import { type CommandContext, onSignal, parsedOption } from '../command-context.ts'
 import { directoryClient } from '../directory-client.ts'
@@ -61,6 +62,8 @@ export type DevLayout = {
   readonly count: number
   /** The site of each node. Undefined without `--sites`. */
   readonly sites: readonly string[] | undefined
+  /** The bucket of `--merging-db`. */
+  readonly mergingBucket?: string
 }
 
 /** Returns the nodes that `dev` should run. @throws SunwiseError `BAD_CONFIG` */
@@ -69,9 +72,12 @@ export function devLayoutOf(context: CommandContext): DevLayout {
     parsedOption(context, option, integerFrom(min, max), `a number from ${min} to ${max}`)
   const siteCount = countOf('sites', 2, siteNames.length)
   const nodes = countOf('nodes', 1, Math.floor(devNodesMax / (siteCount ?? 1)))
+  const database = countOf('mergingDb', 1, databaseCount - 1)
+  if (siteCount === undefined && database !== undefined)
+    throw new SunwiseError('BAD_CONFIG', '--merging-db needs --sites. Without sites, use "sunwise bucket create"')
   if (siteCount === undefined) return { count: nodes ?? 1, sites: undefined }
   const sites = siteNames.slice(0, siteCount).flatMap((site) => new Array<string>(nodes ?? 3).fill(site))
-  return { count: sites.length, sites }
+  return { count: sites.length, sites, ...(database && { mergingBucket: `db${database}` }) }
 }
 
 /** Settings that differ between the nodes. */
@@ -187,7 +193,7 @@ class DevCluster {
    * Starts all nodes. Returns undefined if they were stopped or one of them ended in the meantime.
    * @throws SunwiseError
    */
-  async start(count: number): Promise<readonly NodeReady[] | undefined> {
+  async start({ count, mergingBucket }: DevLayout): Promise<readonly NodeReady[] | undefined> {
     const ports = await this.#settledPorts(count)
     await this.#addLinks(ports)
     this.#addresses.http = consecutiveAddresses(this.#context.settings.http, count)
@@ -203,6 +209,7 @@ class DevCluster {
     this.#isReady = !this.#isStopping && ready.every((node) => node !== undefined)
     if (!this.#isReady) return undefined
     await this.#untilSpread(count)
+    if (mergingBucket !== undefined) await this.#createMergingBucket(mergingBucket)
     this.#isAnnounced = true
     return this.#isStopping ? undefined : (ready as readonly NodeReady[])
   }
@@ -265,6 +272,16 @@ class DevCluster {
         // The node has ended or is busy. Both cases are handled elsewhere.
       }
       await delay(100)
+    }
+  }
+
+  /** Creates a bucket that accepts what Redis libraries send. Stops the cluster if that fails. */
+  async #createMergingBucket(name: string): Promise<void> {
+    await using client = directoryClient(join(this.#directory, nameOf(0)), { timeoutMs: spreadMsMax })
+    try {
+      await client.putBucket(name, { conflict: 'merge', nonExclusiveNx: true, nonAtomicMulti: true })
+    } catch (error) {
+      if (!this.#isStopping) this.#fail(`cannot create the merging bucket ${name}`, error)
     }
   }
 
@@ -447,7 +464,7 @@ export async function devClusterCommand(context: CommandContext, layout: DevLayo
       cluster.stop()
     }
   })
-  const nodes = await cluster.start(layout.count)
+  const nodes = await cluster.start(layout)
   if (nodes !== undefined) {
     printLine(terminal.stdout, readyLine(context, nodes, layout))
     printSites(context, nodes, layout)
@@ -460,8 +477,10 @@ export async function devClusterCommand(context: CommandContext, layout: DevLayo
  * Returns whether an event may be hidden. An event that ends a warning is always shown, or the
  * warning would seem to still apply.
  */
-function isRoutine({ level, event }: LoggedEvent): boolean {
+function isRoutine({ level, event, message }: LoggedEvent): boolean {
   // The proxy of `--sites` accepts a connection to a node that does not listen yet, and closes it.
   if (event === 'peer.failed') return true
+  // This command founds the cluster itself, so the advice to do that would mislead.
+  if (event === 'node.waiting' && message.includes('cluster init')) return true
   return level === 'info' && event !== 'member.up' && event !== 'problem.ended'
 }

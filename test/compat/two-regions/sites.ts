@@ -1,4 +1,4 @@
-/** The two sites of docs/redis-two-regions.md, started and configured with its commands. */
+/** The two sites of docs/redis-two-regions.md, started with its command. */
 import assert from 'node:assert/strict'
 import type { ClusterStatus } from '../../../src/cluster/status.ts'
 import { Dev, isRunning } from '../../process/dev-command.ts'
@@ -34,11 +34,8 @@ export class Sites {
   static async start(held: AsyncDisposableStack, directory: string, nodesPerSite: number): Promise<Sites> {
     const flags = commandOf('npm start').replace(':7380', ':0').split(' ').slice(3)
     const dev = held.use(await Dev.start(directory, '--nodes', String(nodesPerSite), '--memory', '256mb', ...flags))
-    const sites = new Sites(dev)
-    await sites.shell(commandOf('npm run -s sunwise -- bucket create'))
-    for (const { http } of dev.nodes)
-      await until(`${http} has the bucket`, async () => (await fetch(`${http}/v1/buckets/db1`)).ok)
-    return sites
+    for (const { http } of dev.nodes) assert.ok((await fetch(`${http}/v1/buckets/db1`)).ok, `${http} lacks db1`)
+    return new Sites(dev)
   }
 
   /** Runs a command of the guide with the ports of this cluster, and returns its output. */
