@@ -359,6 +359,8 @@ export const ThreadLimits = {
   broadcastQueueBytesMax: 4 * MiB,
   /** Repeats of an event are summed up over this time. */
   eventPeriodMs: 60_000,
+  /** While a worker's last heartbeat is older than this, the other members avoid its node. */
+  workerStallMs: 2_000,
   /** A worker whose last heartbeat is older than this is considered hung and is restarted. */
   workerHangMs: 5_000,
 } as const

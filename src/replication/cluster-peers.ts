@@ -37,8 +37,8 @@ export type PeerSettings = {
   readonly logger: Logger
   readonly network: Network
   readonly membership?: Partial<MembershipParameters>
-  /** Returns whether the disk of this node hangs or is very slow. */
-  readonly isDiskStalled: () => boolean
+  /** Returns whether a shard or the disk of this node hangs, or the disk is very slow. */
+  readonly isStalled: () => boolean
 }
 
 export type ClusterPeersOptions = PeerSettings &
@@ -108,7 +108,7 @@ export class ClusterPeers {
     })
     this.stalledDisks = new StalledDisks({
       self,
-      isOwnStalled: options.isDiskStalled,
+      isOwnStalled: options.isStalled,
       peers: () => this.others.filter(isAlive),
       notify: (to) => network.send(to, Channel.diskStall, noBytes),
     })

@@ -104,6 +104,8 @@ export class ShardWorkers {
   #pausedMs = 0
   /** Whether the node is stopping. Workers that crash now are not restarted. */
   isStopping = false
+  /** Whether a worker has made no progress for `workerStallMs`, and was not restarted yet. */
+  isStalled = false
   /**
    * The error of a worker that crashed while the node was stopping. The stop is then not a clean
    * one.
@@ -253,6 +255,7 @@ export class ShardWorkers {
   checkHangs(nowMs: number): void {
     const pausedMs = threadPauses.pausedMs(threadPauses.tick()) - this.#pausedMs
     this.#pausedMs += pausedMs
+    this.isStalled = false
     for (const shard of this.all) {
       const control = new Int32Array(shard.memory.control)
       const runDelayFile = Atomics.load(control, ControlWord.runDelayFile)
@@ -264,6 +267,7 @@ export class ShardWorkers {
       }
       const heartbeat = Atomics.load(control, ControlWord.heartbeat)
       const stuckMs = shard.hangWatch.stuckMs(heartbeat, nowMs, runDelayMs(runDelayFile))
+      this.isStalled ||= stuckMs > ThreadLimits.workerStallMs
       if (stuckMs > ThreadLimits.workerHangMs)
         this.#crashed(shard, shard.worker, new Error(`it was unresponsive for ${Math.round(stuckMs / 1000)} s`))
     }

@@ -119,6 +119,11 @@ export const bugs: readonly Bug[] = [
     test: nxTest('one of 500 wins and totals are distinct if the origin is overloaded'),
   },
   {
+    name: 'asks a second origin for SET NX if the first is slow',
+    patch: inEdits('(this.waiting || this.#busy & this.asked)', '(this.#busy & this.asked)'),
+    test: nxTest('no delay makes a second origin'),
+  },
+  {
     name: 'refuses SET NX before the winner is replicated',
     patch: inShard(" && !outcomes.includes('PRECONDITION_FAILED')", ''),
     test: nxTest('a loser reads the winner whose replication is held up'),

@@ -463,3 +463,18 @@ test('A cluster member whose only shard crashes keeps its connections and serves
   agent.destroy()
   for (const node of [other, server]) assert.equal((await node.stop()).code, 0)
 })
+
+test('A cluster member reports a stall while its shard hangs, before that shard is restarted (nightly)', async () => {
+  const flags = ['--shards', '1', '--memory', '96mb']
+  const paths = newPaths()
+  await using held = new AsyncDisposableStack()
+  const [server] = await foundCluster(held, [
+    { directory: paths.data, flags, env: faultEnvironment(paths) },
+    { directory: newPaths().data, flags },
+  ])
+  await giveOrder(paths.orders, 0, 'hang')
+  await until('the node sheds its clients', async () =>
+    /a shard or the disk hangs/.test(String((await requestOnNewConnection(server, 'GET', '/readyz'))?.body)),
+  )
+  await until('the shard is back', isReady(server))
+})

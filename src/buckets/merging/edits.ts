@@ -23,13 +23,13 @@
 import { assert } from '../../base/assert.ts'
 import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import type { OperationPool } from '../../batch/operation.ts'
+import { handlerOf, type OperationPool } from '../../batch/operation.ts'
 import { type Handler, RequestFrame, type Service } from '../../batch/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { BucketLimits } from '../../config.ts'
 import { ReplicatedWrite, type WriteServices } from '../../replication/coordinator/replicated-write.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
-import { bitOf, firstPosition } from '../../replication/masks.ts'
+import { bitOf, firstPosition, hasPosition } from '../../replication/masks.ts'
 import type { PartitionRoute } from '../../replication/replica/routes.ts'
 import { bucketNotHere, clientGone, tooLate } from '../../replication/request-errors.ts'
 import { ResponseTimes } from '../../replication/response-times.ts'
@@ -48,10 +48,10 @@ import { editsIn } from './combiner.ts'
 const editBatchBytesMax = BucketLimits.mergingValueBytesMax
 
 /**
- * How long a batch waits for the response of an origin that answers pings, with `nonExclusiveNx`. The
- * response may be lost, or the shard may hang. Another replica needs the rest of the default timeout.
+ * With `nonExclusiveNx`, a batch that has no response after this time is sent to its origin again. The
+ * second copy needs the rest of the default timeout.
  */
-const originWaitMs = 2000
+const resendMs = 2000
 
 /** A client's write, or several that its router has combined. It has no handler once it has a response. */
 class Request {
@@ -186,14 +186,33 @@ class EditBatch extends ReplicatedWrite {
 
   /**
    * With `nonExclusiveNx`, a batch waits for an origin that is only slow or busy, because a second
-   * origin could choose a second winner. It moves on if the origin fails, falls silent or leaves the
-   * request unanswered, or if its disk stalls.
+   * origin could choose a second winner. It moves on only if the origin fails, falls silent, or
+   * reports that it has stalled.
    */
   protected override get askable(): number {
-    if (!this.bucket.nonExclusiveNx) return super.askable
-    const working = (this.waiting || this.#busy & this.asked) & this.health.up & ~this.health.stalled
-    const isOverdue = this.waiting !== 0 && this.parts.clock.monotonicMs() >= this.#lastAskedMs + originWaitMs
-    return working === 0 || isOverdue ? super.askable : 0
+    return this.#workingOrigin === 0 ? super.askable : 0
+  }
+
+  /** The replica that the batch must wait for, as a mask, or 0. */
+  get #workingOrigin(): number {
+    if (!this.bucket.nonExclusiveNx) return 0
+    return (this.waiting || this.#busy & this.asked) & this.health.up & ~this.health.stalled
+  }
+
+  /** A slow origin looks like one whose response was lost, so the batch asks the same origin again. */
+  protected override onSlow(nowMs: number): void {
+    const origin = this.#workingOrigin & this.waiting & ~this.route.self
+    if (origin === 0 || !this.mayDuplicate || nowMs < this.#lastAskedMs + resendMs) return super.onSlow(nowMs)
+    const { attempt } = this
+    const position = firstPosition(origin)
+    this.#lastAskedMs = nowMs
+    this.outcome = 'unknown'
+    // Errors are ignored, because the first copy may still succeed.
+    const handler = handlerOf((result) => {
+      const isAwaited = this.attempt === attempt && hasPosition(this.waiting, position)
+      if (isAwaited && result instanceof ResponseFrame) this.onResult(result, this.tokenFor(position))
+    })
+    this.parts.replicas.of(this.nodes[position]!).submit(this.frame, handler, 0)
   }
 
   protected override send(position: number): void {
@@ -209,7 +228,7 @@ class EditBatch extends ReplicatedWrite {
   }
 
   protected onDotAssigned(result: ResponseFrame, replica: string): void {
-    // Another replica was asked too, and may have applied the batch.
+    // Another copy of the batch was sent, and may have been applied.
     if (this.outcome !== 'none') {
       this.#flags |= ResponseFlag.hedged
       this.#number?.retireId()

@@ -68,7 +68,7 @@ function tooLarge(isPut: boolean, { name, valueBytesMax }: ResolvedBucket): { me
   const merging = isPut ? 'for a put in a merging bucket' : 'to which edits may grow a value of a merging bucket'
   const message =
     `The value would exceed ${limit} bytes, the limit ${limit < ofMerging ? `of the bucket "${name}"` : merging}. ` +
-    'Each member or field counts 16 bytes more than its text. Remove some, or spread them over several keys'
+    'Make it smaller, or spread it over several keys. Each member or field counts 16 bytes more than its text'
   return { message, limit }
 }
 

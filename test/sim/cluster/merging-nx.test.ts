@@ -40,6 +40,17 @@ class NxCluster extends Cluster {
     }
   }
 
+  /** Lets no edit of another node reach the origin in the next `ms`. They arrive afterwards. */
+  delayEdits(ms: number): void {
+    const { network, events } = this.sim
+    const { deliver } = network
+    const untilMs = events.nowMs + ms
+    network.deliver = (from, to, bytes) => {
+      const isLate = to === this.origin.name && hasKind(bytes, FrameKind.edit)
+      events.after(isLate ? Math.max(0, untilMs - events.nowMs) : 0, () => deliver(from, to, bytes))
+    }
+  }
+
   /** Isolates the origin as the next edit reaches it. The returned function delivers that edit. */
   holdNextEdit(): () => void {
     const { sim, origin } = this
@@ -71,14 +82,7 @@ type Faults = Record<string, (cluster: NxCluster) => void>
 
 const loads: Faults = {
   healthy: () => {},
-  slow: ({ sim, origin }) => {
-    const { deliver } = sim.network
-    const untilMs = sim.events.nowMs + 1800
-    sim.network.deliver = (from, to, bytes) => {
-      const isLate = to === origin.name && hasKind(bytes, FrameKind.edit)
-      sim.events.after(isLate ? Math.max(0, untilMs - sim.events.nowMs) : 0, () => deliver(from, to, bytes))
-    }
-  },
+  slow: (cluster) => cluster.delayEdits(1800),
   overloaded: ({ sim, origin }) => {
     const overloaded = new SunwiseError('OVERLOADED', 'Refused by the test', { outcome: 'none' })
     let edits = 0
@@ -114,6 +118,25 @@ for (const [name, load] of Object.entries(loads)) {
     )
   })
 }
+
+test('SET NX: no delay makes a second origin (slow)', () => {
+  for (const delayMs of [3500, 20_000]) {
+    using cluster = new NxCluster()
+    const { sim, origin, others } = cluster
+    cluster.delayEdits(delayMs)
+    // The others miss the origin's own write, so a SET NX would win there.
+    const end = others.map((node) =>
+      refuseEntries(node, ({ kind }) => (kind === FrameKind.replicate ? 'silent' : undefined)),
+    )
+    const attempts = others.map((at) => cluster.send(at, setNx('0')))
+    sim.pass(50)
+    cluster.write(origin, 'increment', '1', { w: 'one' })
+    sim.pass(50)
+    for (const each of end) each()
+    const loser = delayMs < 5000 ? unknown : 'TIMEOUT unknown'
+    assert.deepEqual(cluster.outcomesOf(attempts), [loser, loser])
+  }
+})
 
 test('SET NX: a loser reads the winner whose replication is held up', () => {
   using cluster = new NxCluster()

@@ -394,7 +394,7 @@ export class SimNode {
       random: this.#random.fork(`node ${this.starts}`),
       version,
       describe: () => ({ ...noDescription, clusterVersions: version.describe() }),
-      isDiskStalled: () => this.#diskHealth.isStalled,
+      isStalled: () => this.#diskHealth.isStalled,
       catalog,
       pauses,
       time,
