@@ -9,7 +9,7 @@
 import { chmodSync, existsSync, globSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
-import { consoleFiles } from '../src/server/http/console-files.ts'
+import { consoleFiles } from '../src/server/http/routes/console-files.ts'
 import { buildLibrary, buildThreads, licensesOf } from './build-code.ts'
 import { buildConsoleFile } from './build-console.ts'
 import { buildTypes } from './build-types.ts'

@@ -14,10 +14,10 @@
  * - Nothing here returns a promise: only `os/` and the layers above it use promises.
  */
 
-import type { BufferAllocator } from './base/buffer-allocator.ts'
 import type { SunwiseError } from './base/errors.ts'
 import type { EventName, FieldsOf } from './base/events.ts'
 import type { EpochMs, MonotonicMs } from './base/ids.ts'
+import type { BufferAllocator } from './base/memory/buffer-allocator.ts'
 
 /**
  * The source of time. Time advances only between calls into the core, so two readings within one
@@ -186,7 +186,7 @@ export type Priority = 'bulk' | 'probe'
 export type Network = {
   /**
    * Queues a copy of a message. It arrives once, twice or not at all. Returns false if the queue of
-   * that address is full, and then does not send the message. A batch with a `write` request must
+   * that address is full, and then does not send the message. A packet with a `write` request must
    * never arrive twice, because the replica would assign two dots to the write.
    */
   send(address: string, bytes: Uint8Array, priority: Priority): boolean

@@ -36,7 +36,7 @@ import {
   timeLimitOf,
 } from './embedded/open-options.ts'
 import { configOf } from './node/node-config.ts'
-import { checkPinned, realPathOf } from './os/pinned-directory.ts'
+import { checkPinned, realPathOf } from './os/disk/pinned-directory.ts'
 import type { ResolvedBucket } from './replication/requests.ts'
 
 /** Time that `open` waits for a cluster to admit the store. Then it rejects with TIMEOUT. */

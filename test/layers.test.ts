@@ -22,12 +22,12 @@ const coreMayImport: Record<string, readonly string[]> = {
   versions: ['base', 'config.ts'],
   cluster: [...basics, 'versions'],
   storage: [...basics, 'notifications', 'versions'],
-  batch: [...basics, 'versions', 'cluster', 'storage'],
+  frames: [...basics, 'versions', 'cluster', 'storage'],
   redis: ['base', 'config.ts', 'versions', 'cluster'],
-  shard: [...basics, 'notifications', 'versions', 'cluster', 'storage', 'batch'],
-  replication: [...basics, 'notifications', 'versions', 'cluster', 'storage', 'batch', 'redis', 'shard'],
-  buckets: [...basics, 'versions', 'cluster', 'storage', 'batch', 'redis', 'shard', 'replication'],
-  'member.ts': [...basics, 'cluster', 'storage', 'batch', 'replication', 'buckets'],
+  shard: [...basics, 'notifications', 'versions', 'cluster', 'storage', 'frames'],
+  replication: [...basics, 'notifications', 'versions', 'cluster', 'storage', 'frames', 'redis', 'shard'],
+  buckets: [...basics, 'versions', 'cluster', 'storage', 'frames', 'redis', 'shard', 'replication'],
+  'member.ts': [...basics, 'cluster', 'storage', 'frames', 'replication', 'buckets'],
 }
 const core = Object.keys(coreMayImport)
 /** All layers from low to high. Every file and folder directly in src/ needs a row. */

@@ -3,8 +3,8 @@ import { randomInt } from 'node:crypto'
 import { availableParallelism } from 'node:os'
 import { join, relative } from 'node:path'
 import { parseArgs } from 'node:util'
-import { batchesOf, partOf } from './runner/batches.ts'
 import { closingLines, isPassed } from './runner/closing-lines.ts'
+import { groupsOf, partOf } from './runner/groups.ts'
 import { readTimes, saveTimes } from './runner/recorded-times.ts'
 import { runTier } from './runner/run-tier.ts'
 import { isTier } from './runner/tiers.ts'
@@ -64,14 +64,14 @@ const result = await runTier({
   root,
   tier,
   lanes,
-  batches: partOf(batchesOf(root, tier, files, readTimes(tier)), part, parts),
+  groups: partOf(groupsOf(root, tier, files, readTimes(tier)), part, parts),
   resultsFolder: join('test-results', parts === 1 ? tier : `${tier}-${part}`),
   print: console.log,
 })
 if (savesTimes) saveTimes(tier, result.fileSeconds)
 console.log(['', ...closingLines(result)].join('\n'))
-if (result.failedBatches.length > 0) {
+if (result.failedGroups.length > 0) {
   const command = tier === 'fast' ? 'npm test' : `npm run test:${tier}`
-  console.log(`To repeat: ${settings} ${command} -- ${result.failedBatches.flatMap(({ paths }) => paths).join(' ')}`)
+  console.log(`To repeat: ${settings} ${command} -- ${result.failedGroups.flatMap(({ paths }) => paths).join(' ')}`)
 }
 process.exitCode = isPassed(result) ? 0 : 1

@@ -22,7 +22,7 @@ type Kind = { readonly run: string; readonly what: string; readonly text: (runs:
 const kinds: readonly Kind[] = [
   {
     run: 'kill-loop',
-    what: 'A server under load is killed again and again (`test/process/kill-loop.test.ts`)',
+    what: 'A server under load is killed again and again (`test/process/single-node/kill-loop.test.ts`)',
     text: (runs) =>
       `${sum(runs, 'kills')} kills, ${sum(runs, 'killsDuringStart')} of them during a start; ${sum(runs, 'acknowledgedWrites')} acknowledged writes`,
   },

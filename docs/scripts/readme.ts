@@ -33,7 +33,7 @@ import { CONFIG_VARIABLE, type SettingName, SettingTable } from '../../src/cli/s
 import type { Terminal } from '../../src/cli/terminal.ts'
 import { metricTable } from '../../src/monitoring/metrics/metric-table.ts'
 import type { CommandGroup } from '../../src/redis/command.ts'
-import { routes } from '../../src/server/http/routes.ts'
+import { routes } from '../../src/server/http/routes/routes.ts'
 import { commands as redisCommands } from '../../src/server/redis/command-table.ts'
 import { unsupportedCommands } from '../../src/server/redis/commands/unsupported.ts'
 import { program } from '../../test/support/test-process.ts'

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { MembershipFigures } from '../../test/cluster/membership/membership-report.ts'
 import type { PlacementFigures, SchemeFigures } from '../../test/cluster/topology/placement-report.ts'
-import type { RepairCost } from '../../test/sim/cluster/repair-cost.ts'
+import type { RepairCost } from '../../test/sim/cluster/repair/repair-cost.ts'
 
 /** The file docs/evidence/scale.json. A placement ratio is absent if no data has to move. */
 export type ScaleEvidence = {
@@ -18,7 +18,7 @@ export type ScaleEvidence = {
   readonly placement: readonly PlacementFigures[]
 }
 
-/** The file docs/evidence/repair.json, which `node test/sim/cluster/repair-cost.ts` writes. */
+/** The file docs/evidence/repair.json, which `node test/sim/cluster/repair/repair-cost.ts` writes. */
 export type RepairEvidence = {
   readonly at: string
   readonly commit: string

@@ -1,4 +1,4 @@
-/** The loads whose garbage `tools/profile.ts` counts, and test/process/garbage.test.ts limits. */
+/** The loads whose garbage `tools/profile.ts` counts, and test/process/clients/garbage.test.ts limits. */
 import { Dataset } from '../load/dataset.ts'
 import { httpGets, httpNewPuts, httpPuts } from '../load/http-requests.ts'
 import { redisSets } from '../load/redis-requests.ts'

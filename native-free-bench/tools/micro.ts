@@ -6,12 +6,12 @@
  */
 
 import { Bench } from 'tinybench'
-import { crc16 } from '../../src/base/crc16.ts'
-import { KeyHash } from '../../src/base/key-hash.ts'
-import { createRing } from '../../src/base/ring-buffer.ts'
-import { RingConsumer } from '../../src/base/ring-consumer.ts'
-import { RingProducer } from '../../src/base/ring-producer.ts'
-import { SipHash } from '../../src/base/siphash.ts'
+import { crc16 } from '../../src/base/hashing/crc16.ts'
+import { KeyHash } from '../../src/base/hashing/key-hash.ts'
+import { SipHash } from '../../src/base/hashing/siphash.ts'
+import { createRing } from '../../src/base/ring/ring-buffer.ts'
+import { RingConsumer } from '../../src/base/ring/ring-consumer.ts'
+import { RingProducer } from '../../src/base/ring/ring-producer.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import { zstd } from '../../src/os/native-codecs.ts'
 import { decodeRecord, encodeRecord } from '../../src/storage/record.ts'

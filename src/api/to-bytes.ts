@@ -4,9 +4,9 @@
  * Anything else is refused.
  */
 
-import { pooledBytes } from '../base/byte-pool.ts'
 import { copyOf } from '../base/bytes.ts'
 import { type ErrorCode, SunwiseError } from '../base/errors.ts'
+import { pooledBytes } from '../base/memory/byte-pool.ts'
 import { TextEncoder } from './text-codecs.ts'
 
 /** Any typed array, DataView, Buffer or ArrayBuffer. */
@@ -37,7 +37,7 @@ export const ownKeyOf = (key: string | BytesLike): string | Uint8Array =>
 
 /**
  * Returns the bytes of a value. They are a view of the caller's memory, or for a string possibly of
- * pooled memory (base/byte-pool.ts). So copy them before the application gets them.
+ * pooled memory (base/memory/byte-pool.ts). So copy them before the application gets them.
  *
  * @throws BAD_REQUEST
  */

@@ -3,11 +3,12 @@
  * order, until shortly before their deadlines. A request that fits may pass those that wait, except that
  * the writes of a key keep their order.
  */
-import { ByteBudget } from '../base/byte-budget.ts'
+
+import { WaitQueue } from '../base/collections/wait-queue.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { WaitQueue } from '../base/wait-queue.ts'
-import { type Handler, RequestFrame, type Service } from '../batch/request-frame.ts'
+import { ByteBudget } from '../base/memory/byte-budget.ts'
 import { ThreadLimits } from '../config.ts'
+import { type Handler, RequestFrame, type Service } from '../frames/request-frame.ts'
 import type { CoordinatorParts } from '../replication/coordinator-parts.ts'
 import { bucketsChanged, waitedTooLong } from '../replication/request-errors.ts'
 

@@ -5,13 +5,14 @@
  *
  * The class has no thread: the caller submits requests, and drives them with `tick`.
  */
-import { ByteBudget } from '../base/byte-budget.ts'
+
 import type { SunwiseError } from '../base/errors.ts'
-import { FrameKind } from '../batch/frame.ts'
-import { KeyRecord } from '../batch/key-record.ts'
-import { OperationPool } from '../batch/operation.ts'
-import type { Handler, RequestFrame, Service } from '../batch/request-frame.ts'
+import { ByteBudget } from '../base/memory/byte-budget.ts'
 import { Limits, ThreadLimits } from '../config.ts'
+import { FrameKind } from '../frames/frame.ts'
+import { KeyRecord } from '../frames/key-record.ts'
+import { OperationPool } from '../frames/operation.ts'
+import type { Handler, RequestFrame, Service } from '../frames/request-frame.ts'
 import { Relays } from '../replication/coordinator/replications.ts'
 import { type CoordinatorOptions, type CoordinatorParts, noSettlements } from '../replication/coordinator-parts.ts'
 import { countOf } from '../replication/masks.ts'

@@ -3,10 +3,10 @@
  * does. Merges and repairs nothing.
  */
 import { type ErrorCode, SunwiseError } from '../base/errors.ts'
-import { decodedSet } from '../batch/key-record.ts'
 import { partitionOfKey } from '../cluster/slots.ts'
 import { Limits } from '../config.ts'
 import type { Clock } from '../env.ts'
+import { decodedSet } from '../frames/key-record.ts'
 import { nodesOf } from '../replication/quorum.ts'
 import type { ReplicaReadResponse } from '../replication/replica/replica.ts'
 import type { Replicas } from '../replication/replica/replicas.ts'

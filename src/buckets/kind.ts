@@ -16,7 +16,7 @@
  * These files use replication/ and shard/, which import none of them.
  */
 
-import type { RequestFrame, Service } from '../batch/request-frame.ts'
+import type { RequestFrame, Service } from '../frames/request-frame.ts'
 import type { QuorumList } from '../replication/coordinator/quorum-list.ts'
 import type { ScopeKind } from '../replication/replica/routing.ts'
 import type {

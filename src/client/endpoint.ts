@@ -15,8 +15,9 @@
  * Proxies serve the requests of a connection one by one. So connections are shared only after the
  * server has said that it runs them concurrently, in headers that proxies remove.
  */
+
+import { LinkedList } from '../base/collections/linked-list.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { LinkedList } from '../base/linked-list.ts'
 import { partitionOfKey } from '../cluster/slots.ts'
 import { performance, setImmediate } from '../os/real-time.ts'
 import type { HttpCall, LatencyClass } from './call.ts'

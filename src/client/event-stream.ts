@@ -1,4 +1,4 @@
-/** Reads the server-sent events of a watch (server/http/watch-route.ts). */
+/** Reads the server-sent events of a watch (server/http/routes/watch-route.ts). */
 
 import type { Readable } from 'node:stream'
 import type { StreamEvent, WatchRequest } from '../api/transport.ts'

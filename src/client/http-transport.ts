@@ -19,9 +19,9 @@ import type {
   WriteRequest,
 } from '../api/transport.ts'
 import { writeKinds } from '../api/write-kinds.ts'
-import { pooledCopyOf } from '../base/byte-pool.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
+import { pooledCopyOf } from '../base/memory/byte-pool.ts'
 import { decodeIncrement } from '../versions/counter.ts'
 import { BatchRun, committedIn, rowOf } from './batch-run.ts'
 import type { CallHeaders } from './call.ts'

@@ -3,7 +3,7 @@
  * mappings are part of the on-disk format and equal on every node. The third is local to a node and
  * changes with its number of shards.
  */
-import { crc16, crc16Without } from '../base/crc16.ts'
+import { crc16, crc16Without } from '../base/hashing/crc16.ts'
 import { Limits } from '../config.ts'
 
 const openBrace = 0x7b

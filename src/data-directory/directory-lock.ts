@@ -46,8 +46,8 @@ import { createConnection, createServer, type Server, type Socket } from 'node:n
 import { tmpdir } from 'node:os'
 import { join, resolve as resolvePath } from 'node:path'
 import { SunwiseError } from '../base/errors.ts'
-import { inheritOwner } from '../os/file-owner.ts'
-import { type PinnedDirectory, pinDirectory } from '../os/pinned-directory.ts'
+import { inheritOwner } from '../os/disk/file-owner.ts'
+import { type PinnedDirectory, pinDirectory } from '../os/disk/pinned-directory.ts'
 import { accessError } from './directory-access.ts'
 
 const responseTimeoutMs = 2_000

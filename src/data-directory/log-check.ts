@@ -5,7 +5,7 @@
 import { join } from 'node:path'
 import type { SunwiseError } from '../base/errors.ts'
 import { HostCatalog } from '../os/catalog.ts'
-import { HostDisk } from '../os/disk.ts'
+import { HostDisk } from '../os/disk/disk.ts'
 import { nativeCrc32 } from '../os/native-codecs.ts'
 import type { LogPosition } from '../storage/log/log-group.ts'
 import { readLog } from '../storage/log/log-recovery.ts'

@@ -9,8 +9,8 @@
 
 import { SunwiseError } from '../base/errors.ts'
 import type { Catalog, CatalogEdit, Disk, Done } from '../env.ts'
-import { HostDisk, type HostDiskOptions } from '../os/disk.ts'
-import type { PinnedDirectory } from '../os/pinned-directory.ts'
+import { HostDisk, type HostDiskOptions } from '../os/disk/disk.ts'
+import type { PinnedDirectory } from '../os/disk/pinned-directory.ts'
 import { fileSizeOf } from '../storage/files.ts'
 import { segmentFileName } from '../storage/log/commit-log.ts'
 import { listSegments } from '../storage/log/log-recovery.ts'

@@ -2,7 +2,7 @@
 import { chmodSync, lstatSync, renameSync } from 'node:fs'
 import { join } from 'node:path'
 import { SunwiseError } from '../base/errors.ts'
-import { inheritOwner } from '../os/file-owner.ts'
+import { inheritOwner } from '../os/disk/file-owner.ts'
 import { newSocketName, shortPathOf } from './directory-lock.ts'
 
 /** `control` is described in control-socket.ts. `api` serves HTTP, once a command has asked for it. */

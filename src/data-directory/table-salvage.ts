@@ -4,19 +4,19 @@
  * older tables may then reappear. That is why a salvage takes a new actor and logs what it removed.
  */
 
-import { plainAllocator } from '../base/buffer-allocator.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { plainAllocator } from '../base/memory/buffer-allocator.ts'
 import { Limits } from '../config.ts'
 import type { CatalogEdit, Logger } from '../env.ts'
 import type { HostCatalog } from '../os/catalog.ts'
-import type { HostDisk } from '../os/disk.ts'
+import type { HostDisk } from '../os/disk/disk.ts'
 import { nativeCrc32, zstd } from '../os/native-codecs.ts'
 import { settled } from '../os/settled.ts'
-import { tableIdOf } from '../storage/tables/sstable.ts'
+import { checkTableFile, type TableCheck } from '../storage/tables/checks/table-check.ts'
+import { tableIdOf } from '../storage/tables/format/sstable.ts'
+import { journalBytesOf } from '../storage/tables/format/table-journal.ts'
 import { loadTables, tableFileName } from '../storage/tables/table-catalog.ts'
-import { checkTableFile, type TableCheck } from '../storage/tables/table-check.ts'
 import { damageEdit } from '../storage/tables/table-health.ts'
-import { journalBytesOf } from '../storage/tables/table-journal.ts'
 import { clip, type RowPart, rowEdits, statsKey, type TableStats } from '../storage/tables/table-manifest.ts'
 import { partitionsOf, tablePathOf, tablesDirectory } from './reshard.ts'
 

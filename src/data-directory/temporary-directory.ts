@@ -7,7 +7,7 @@ import { readdir } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { reasonOf, SunwiseError } from '../base/errors.ts'
-import { realPathOf } from '../os/pinned-directory.ts'
+import { realPathOf } from '../os/disk/pinned-directory.ts'
 import { holderOf } from './directory-lock.ts'
 
 const prefix = 'sunwise-temporary-'

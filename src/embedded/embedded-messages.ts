@@ -4,7 +4,7 @@ import type { LoggedEvent } from '../monitoring/event-log.ts'
 import type { MemberSettings } from '../node/member/member-lifecycle.ts'
 import type { TcpPeersOptions } from '../node/member/tcp-peers.ts'
 import type { ServerOptions } from '../node/server.ts'
-import type { PinnedDirectory } from '../os/pinned-directory.ts'
+import type { PinnedDirectory } from '../os/disk/pinned-directory.ts'
 import type { AdminHandlers, ErrorMessage, ThreadInit, ToThread } from '../threads/messages.ts'
 
 /** How the store takes part in a cluster. */

@@ -6,8 +6,8 @@
  */
 
 import { Worker } from 'node:worker_threads'
-import { BytePool } from '../base/byte-pool.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { BytePool } from '../base/memory/byte-pool.ts'
 import type { ClusterRequests } from '../cluster/admin-requests.ts'
 import type { Config } from '../config.ts'
 import { removeTemporaryDirectory } from '../data-directory/temporary-directory.ts'

@@ -5,7 +5,7 @@
  * the version set.
  */
 import { SunwiseError } from '../base/errors.ts'
-import { type HashSeed, KeyHash } from '../base/key-hash.ts'
+import { type HashSeed, KeyHash } from '../base/hashing/key-hash.ts'
 import { mergedVersions } from '../buckets/merging/values.ts'
 import { partitionOfSlot, shardOfPartition, slotOfKey } from '../cluster/slots.ts'
 import { ReadResult } from '../storage/memory/memtable-reader.ts'

@@ -33,7 +33,7 @@ import type {
   WriteRequestOptions,
 } from '../replication/requests.ts'
 import { Operation as Counted } from '../server/client-counters.ts'
-import { parseContext } from '../server/http/request-fields.ts'
+import { parseContext } from '../server/http/parsing/request-fields.ts'
 import type { EmbeddedStore } from './embedded-store.ts'
 import { LocalWatch } from './local-watch.ts'
 import type { CallOperation } from './recorded-call.ts'

@@ -3,8 +3,8 @@ import { availableParallelism } from 'node:os'
 import { SunwiseError } from '../base/errors.ts'
 import { type Config, ConfigDefaults, Limits, ThreadLimits } from '../config.ts'
 import { checkDirectoryName } from '../data-directory/directory-name.ts'
+import { realPathOf } from '../os/disk/pinned-directory.ts'
 import { machineMemoryBytes } from '../os/machine-memory.ts'
-import { realPathOf } from '../os/pinned-directory.ts'
 import { shardsCarriedBy } from '../threads/memory-plan.ts'
 
 /** Returns the number of shards for the setting `0`: one per core, if memory allows. */

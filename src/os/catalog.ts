@@ -36,13 +36,13 @@ import { otherFormat, reasonOf, SunwiseError } from '../base/errors.ts'
 import { StorageLimits } from '../config.ts'
 import type { Catalog, CatalogEdit, Done } from '../env.ts'
 import { catalogFileName, checkCatalogFile, readUsedPages } from './catalog-file.ts'
-import { diskError, syncDirectoryNow, zeroFill } from './disk.ts'
-import { DiskTimer } from './disk-timer.ts'
-import { inheritOwner } from './file-owner.ts'
+import { diskError, syncDirectoryNow, zeroFill } from './disk/disk.ts'
+import { DiskTimer } from './disk/disk-timer.ts'
+import { inheritOwner } from './disk/file-owner.ts'
+import { skipsSyncs } from './disk/syncs.ts'
 import { crc32 } from './native-codecs.ts'
 import { packageRequire } from './package-require.ts'
 import { settled } from './settled.ts'
-import { skipsSyncs } from './syncs.ts'
 
 /** Commits that can wait for the catalog. Further ones get 503 OVERLOADED. */
 export const catalogCommitsPendingMax = 1024

@@ -2,7 +2,7 @@
  * A command sequence is a list of data commands on keys of one slot, sent as the operand of one
  * mutation. The leader runs the sequence within a step (versions/strong/step.ts), so it is atomic,
  * and a retry is applied only once. The layers in between know nothing about Redis commands. The
- * version of a batch covers this format. Little-endian:
+ * version of a packet covers this format. Little-endian:
  *
  *   sequence  u8 RESP version | u8 flags | u32 seed | u32 valueBytesMax | [u64 ttlMs]
  *             | commands, each { u32 count, count x { u32 length, argument } }
@@ -10,8 +10,9 @@
  *   output    for each command that has run { u32 length, its reply in RESP }.
  *             Empty if the sequence exceeds its limit on work. It has then changed nothing.
  */
-import { pooledBytes, pooledCopyOf } from '../base/byte-pool.ts'
+
 import { ByteReader, ByteWriter, putU32, putU64 } from '../base/bytes.ts'
+import { pooledBytes, pooledCopyOf } from '../base/memory/byte-pool.ts'
 import { Limits, RedisLimits } from '../config.ts'
 import type { Content } from '../versions/mutation.ts'
 import type { CommandSequenceOutput } from '../versions/strong/step.ts'

@@ -1,7 +1,7 @@
 /**
  * Composes the parts that connect a member (member.ts) to the other nodes. They find out which
  * nodes are alive, what time it is, and whether this node's files were rolled back. They also carry
- * this node's calls and batches.
+ * this node's calls and packets.
  */
 
 import { noBytes } from '../base/bytes.ts'
@@ -19,9 +19,9 @@ import type { Topology } from '../cluster/topology/topology.ts'
 import type { Catalog, Logger, Network } from '../env.ts'
 import type { ResyncList } from './repair/resync-list.ts'
 import { RollbackCheck, type RollbackCheckOptions } from './repair/rollback-check.ts'
-import { PeerBatches, type PeerBatchesOptions } from './replica/peer-batches.ts'
 import { PeerCalls } from './replica/peer-calls.ts'
 import { Channel, type ChannelHandlers, framed, PeerNetwork } from './replica/peer-network.ts'
+import { PeerPackets, type PeerPacketsOptions } from './replica/peer-packets.ts'
 import type { Routing } from './replica/routing.ts'
 
 /** The options that the member passes on from its caller. */
@@ -42,7 +42,7 @@ export type PeerSettings = {
 }
 
 export type ClusterPeersOptions = PeerSettings &
-  Omit<PeerBatchesOptions, 'send'> &
+  Omit<PeerPacketsOptions, 'send'> &
   Omit<RollbackCheckOptions, 'calls' | 'isUrgent' | 'send'> & {
     /** Returns undefined while no topology is in use. */
     readonly routing: () => Routing | undefined
@@ -59,7 +59,7 @@ export class ClusterPeers {
   readonly reachability: Reachability
   readonly stalledDisks: StalledDisks
   readonly calls: PeerCalls
-  readonly batches: PeerBatches
+  readonly packets: PeerPackets
   readonly clockSync: ClockSync
   readonly rollback: RollbackCheck
   /**
@@ -114,7 +114,7 @@ export class ClusterPeers {
     })
     this.#events = new MemberEvents({ self, reachability: this.reachability, logger: options.logger })
     this.calls = new PeerCalls({ clock, random, send: (to, bytes) => this.sendData(to, bytes, true) })
-    this.batches = new PeerBatches({ ...options, send: this.sendData })
+    this.packets = new PeerPackets({ ...options, send: this.sendData })
     this.clockSync = new ClockSync({ self, time, isAlive, send: (to, bytes) => network.send(to, Channel.clock, bytes) })
     this.bootId = random.u32()
     this.rollback = new RollbackCheck({
@@ -169,7 +169,7 @@ export class ClusterPeers {
     if (nodeId === undefined) return
     this.reachability.lost(nodeId)
     this.calls.lost(nodeId)
-    this.batches.lost(nodeId)
+    this.packets.lost(nodeId)
   }
 
   adopt({ members }: Topology): void {
@@ -180,7 +180,7 @@ export class ClusterPeers {
     this.rollback.adopt(this.others)
   }
 
-  /** Needs no topology. The member ticks `calls` and `batches`, after the parts that use them. */
+  /** Needs no topology. The member ticks `calls` and `packets`, after the parts that use them. */
   tick(nowMs: number): void {
     const pausedMs = this.#options.pauses.pausedMs(nowMs) - this.#pausedMs
     this.#pausedMs += pausedMs

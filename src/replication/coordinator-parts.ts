@@ -3,14 +3,14 @@
  * buckets/coordinator.ts creates them once, and passes them to each operation.
  */
 
-import type { ByteBudget } from '../base/byte-budget.ts'
 import type { SunwiseError } from '../base/errors.ts'
+import type { ByteBudget } from '../base/memory/byte-budget.ts'
 import type { PauseMonitor } from '../base/pause-monitor.ts'
-import type { KeyRecord } from '../batch/key-record.ts'
-import type { Operation, OperationPool } from '../batch/operation.ts'
-import type { Service } from '../batch/request-frame.ts'
 import type { Durability } from '../config.ts'
 import type { Clock, Random } from '../env.ts'
+import type { KeyRecord } from '../frames/key-record.ts'
+import type { Operation, OperationPool } from '../frames/operation.ts'
+import type { Service } from '../frames/request-frame.ts'
 import type { ActorRegistry } from '../versions/actor-registry.ts'
 import type { Acceptor } from './replica/acceptor.ts'
 import type { HintSink } from './replica/replica.ts'

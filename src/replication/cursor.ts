@@ -15,7 +15,7 @@
  * timeout and `r` may differ between pages.
  */
 import { copyOf, noBytes, putU16, putU32, u16At, u32At } from '../base/bytes.ts'
-import type { SipHash } from '../base/siphash.ts'
+import type { SipHash } from '../base/hashing/siphash.ts'
 import type { ListBounds } from '../shard/key-range.ts'
 
 const version = 3

@@ -3,8 +3,8 @@
  * key. The replicas nearly always agree on a single-version record, which is then read in place.
  */
 import { SunwiseError } from '../base/errors.ts'
-import { decodedSet, KeyRecord } from '../batch/key-record.ts'
-import { ResponseFrame } from '../batch/response-frame.ts'
+import { decodedSet, KeyRecord } from '../frames/key-record.ts'
+import { ResponseFrame } from '../frames/response-frame.ts'
 import { encodeSet } from '../storage/portable-record.ts'
 import { ActorRegistry } from '../versions/actor-registry.ts'
 import { DigestSum, emptyVersionSet, isSameDigest, join, type VersionSet } from '../versions/version-set.ts'

@@ -14,7 +14,7 @@ import type { QuorumLevel, ResolvedBucket } from './requests.ts'
 export { acksNeeded }
 
 /**
- * The level in a request frame (batch/request-frame.ts) is one of these codes, or a number of
+ * The level in a request frame (frames/request-frame.ts) is one of these codes, or a number of
  * replicas. The field has four bits, so the codes use its highest values, which no number of
  * replicas reaches. Their order matters: codes from `eachLevel` on count every site.
  */

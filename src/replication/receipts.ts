@@ -1,5 +1,5 @@
 /**
- * Encodes and decodes receipts. The receipt in a response frame (batch/response-frame.ts) tells the
+ * Encodes and decodes receipts. The receipt in a response frame (frames/response-frame.ts) tells the
  * client which replicas confirmed its request:
  *
  *     0 u32 hash of the rest   4 u32 epoch   8 u8 replicas   9 u8 repaired   10 u8 degraded   11 u8 count

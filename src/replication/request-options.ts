@@ -2,7 +2,7 @@
  * Declares each option of a request once, in a table. These parts derive from the table: the
  * library's checks, the queries and JSON operations that the client sends, the server's parsers for
  * both, and the OpenAPI document. The texts of that document are in
- * server/http/option-descriptions.ts.
+ * server/http/schemas/option-descriptions.ts.
  */
 import type { WriteMutationKind } from '../versions/mutation.ts'
 

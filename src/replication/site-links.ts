@@ -8,13 +8,14 @@
  * During a network partition, or if the link is too slow for the writes in flight, the record is
  * stored as one hint for the whole site (repair/hint-store.ts).
  */
-import { ByteBudget } from '../base/byte-budget.ts'
+
 import type { SunwiseError } from '../base/errors.ts'
-import { handlerOf, nobody, Operation, OperationPool } from '../batch/operation.ts'
-import { RequestFlag, type RequestFrame, type Service } from '../batch/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../batch/response-frame.ts'
+import { ByteBudget } from '../base/memory/byte-budget.ts'
 import { RepairLimits } from '../config.ts'
 import type { Clock } from '../env.ts'
+import { handlerOf, nobody, Operation, OperationPool } from '../frames/operation.ts'
+import { RequestFlag, type RequestFrame, type Service } from '../frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../frames/response-frame.ts'
 import { preferQuorumLevel } from './quorum.ts'
 import { CallError } from './replica/peer-calls.ts'
 import { type HintSink, hintRequestOf } from './replica/replica.ts'

@@ -14,7 +14,7 @@
  * write that may have a duplicate must never be confirmed, and its lane continues with a new id. A
  * strong bucket needs no new id, because a key refuses writes below `openFrom`.
  */
-import { LinkedList } from '../base/linked-list.ts'
+import { LinkedList } from '../base/collections/linked-list.ts'
 
 /**
  * The identity of one write, the same in all its attempts. Once it is closed, it can be opened

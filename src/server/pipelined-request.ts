@@ -26,7 +26,7 @@ export abstract class PipelinedRequest {
   sharedKind: string | undefined = undefined
   /**
    * Whether the request starts only after the available input is parsed, so that later requests can
-   * be batched with it.
+   * be combined with it.
    */
   awaitsNeighbours = false
   /**

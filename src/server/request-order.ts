@@ -39,7 +39,7 @@ export class RequestOrder<Request extends PipelinedRequest> {
     request.hasWaited = !this.#chain(request)
     if (request.hasWaited) return false
     // Such a request starts only after the available input is parsed, so that later requests can be
-    // batched with it.
+    // combined with it.
     if (request.awaitsNeighbours) this.#setReady(request)
     return !request.awaitsNeighbours
   }

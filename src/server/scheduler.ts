@@ -11,9 +11,9 @@
  * A user therefore gains no time by opening more connections, and short requests do not wait behind
  * long ones.
  *
- * Within a queue, a batch of connections first start their requests, and then all write their
+ * Within a queue, a group of connections first start their requests, and then all write their
  * responses. This is faster than alternating the two, because each system call evicts much of the
- * processor's caches and branch history. Under low load, batching only adds latency, so connections
+ * processor's caches and branch history. Under low load, grouping only adds latency, so connections
  * are served immediately.
  *
  * If the work of a connection throws, that connection is closed, and the thread continues.
@@ -22,9 +22,9 @@ import { stackOf } from '../base/events.ts'
 import { ClusterLimits, ConnectionLimits } from '../config.ts'
 import type { Logger } from '../env.ts'
 
-/** Number of `serve` calls that skip batching after a turn with only one connection. */
+/** Number of `serve` calls that skip grouping after a turn with only one connection. */
 const servedAtOnceMax = 16
-const batchMax = 64
+const groupMax = 64
 /**
  * Length of a turn after a connection was accepted. The event loop accepts only one connection per
  * iteration, so with full turns a burst of new connections would wait long in the backlog.
@@ -233,13 +233,13 @@ export class Scheduler {
     // While more than `leftMax` connections are left, they are served even if the time is over.
     const leftMax = queue.first!.user === undefined ? left - unauthenticatedPerTurnMin : left
     do {
-      const batch: ScheduledConnection[] = []
+      const group: ScheduledConnection[] = []
       do {
         const connection = queue.shift()
-        batch.push(connection)
+        group.push(connection)
         nowMs = this.#start(connection, nowMs)
-      } while (--left > 0 && batch.length < batchMax && (left > leftMax || nowMs < this.#untilMs))
-      for (const connection of batch) this.advance(connection)
+      } while (--left > 0 && group.length < groupMax && (left > leftMax || nowMs < this.#untilMs))
+      for (const connection of group) this.advance(connection)
       nowMs = this.#clock.monotonicMs()
     } while (left > 0 && nowMs < this.#untilMs)
     return nowMs

@@ -18,9 +18,9 @@
  * waiting-commands.ts).
  */
 
-import { FrameKind } from '../batch/frame.ts'
-import { hashWord, RequestFrame } from '../batch/request-frame.ts'
 import { ConnectionLimits } from '../config.ts'
+import { FrameKind } from '../frames/frame.ts'
+import { hashWord, RequestFrame } from '../frames/request-frame.ts'
 import type { ShardClock } from './shard-responses.ts'
 import { copyOfFrame, type WaitingCommand } from './waiting-commands.ts'
 

@@ -1,7 +1,7 @@
 /** Encodes the track, drop and compare commands for a shard. command.ts has their layouts. */
 import { copyBytes, pad4 } from '../base/bytes.ts'
-import { FrameKind } from '../batch/frame.ts'
 import type { FrameTarget } from '../env.ts'
+import { FrameKind } from '../frames/frame.ts'
 import { compareCommandBytes, trackCommandBytes } from './command.ts'
 
 /** Returns the size of a track or drop command. */

@@ -12,8 +12,9 @@
  * A **key order** is a sorted index of the keys in memory, divided into **leaves** of neighbouring
  * keys. It is **truncated** if only a part of it fitted into its memory budget.
  */
-import { PoolingAllocator } from '../base/buffer-allocator.ts'
+
 import { compareBytes, copyWords, pad4 } from '../base/bytes.ts'
+import { PoolingAllocator } from '../base/memory/buffer-allocator.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
 import { compareRecords, compareTo, type SortedKeys } from '../storage/memory/sorted-keys.ts'
@@ -26,9 +27,13 @@ import {
   recordHeaderBytes,
   recordKeyBytes,
 } from '../storage/record.ts'
-import { type MergeInput, MergingIterator, type MergingIteratorOptions } from '../storage/tables/merging-iterator.ts'
-import type { PageReads } from '../storage/tables/page-reads.ts'
-import { compareRecordKey } from '../storage/tables/sstable.ts'
+import { compareRecordKey } from '../storage/tables/format/sstable.ts'
+import {
+  type MergeInput,
+  MergingIterator,
+  type MergingIteratorOptions,
+} from '../storage/tables/reads/merging-iterator.ts'
+import type { PageReads } from '../storage/tables/reads/page-reads.ts'
 import type { Tables } from '../storage/tables/tables.ts'
 import { type BucketRange, compareKeys, isInRange, startOf } from './key-range.ts'
 import { endOfIdempotencyRecords, isIdempotencyRecordKey } from './reserved-keys.ts'

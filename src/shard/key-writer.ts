@@ -4,17 +4,17 @@
  * Readers see it once it is **published**, which is when it is as durable as requested.
  */
 import { SunwiseError } from '../base/errors.ts'
-import { RequestFlag, RequestFrame } from '../batch/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../batch/response-frame.ts'
 import { BucketLimits, DurabilityNumber } from '../config.ts'
+import { RequestFlag, RequestFrame } from '../frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../frames/response-frame.ts'
 import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import { encodeRecord } from '../storage/record.ts'
 import { RecordCursor } from '../storage/record-cursor.ts'
 import type { ShardStore } from '../storage/store.ts'
-import type { LoadedBlock } from '../storage/tables/loaded-blocks.ts'
-import { Seek } from '../storage/tables/table-finder.ts'
+import type { LoadedBlock } from '../storage/tables/reads/loaded-blocks.ts'
+import { Seek } from '../storage/tables/reads/table-finder.ts'
 import { forgetDedupIds, type VersionSet } from '../versions/version-set.ts'
-import { BatchClock } from './batch-clock.ts'
+import { BurstClock } from './burst-clock.ts'
 import type { ShardClock, ShardResponses } from './shard-responses.ts'
 
 /**
@@ -57,7 +57,7 @@ export const noActorIndex = (): SunwiseError =>
 export class KeyWriter {
   readonly store: ShardStore
   /** The time of the request. */
-  readonly time: BatchClock
+  readonly time: BurstClock
   /**
    * For durations. It lacks `epochMs`, because a request that read the time here could see a later
    * time than the next request, which uses the cached `time`.
@@ -79,7 +79,7 @@ export class KeyWriter {
   constructor(parts: KeyWriterParts) {
     this.parts = parts
     this.store = parts.store
-    this.time = new BatchClock(parts.clock)
+    this.time = new BurstClock(parts.clock)
     this.clock = parts.clock
   }
 

@@ -10,7 +10,7 @@ import { SunwiseError } from '../base/errors.ts'
 import { RepairLimits } from '../config.ts'
 import type { EntryCollector } from '../storage/partitions/partition-pass.ts'
 import type { ShardStore } from '../storage/store.ts'
-import type { LeafEntry } from '../storage/tables/leaf-entry.ts'
+import type { LeafEntry } from '../storage/tables/format/leaf-entry.ts'
 
 /** Maximum size of the keys in one response. */
 const keysBytesMax = 1024 * 1024

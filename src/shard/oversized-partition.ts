@@ -10,14 +10,14 @@
  * The sizes come from the indexes of the tables, so the search reads nothing from the disk.
  */
 import { keyText } from '../base/bytes.ts'
-import { SharedText } from '../base/shared-text.ts'
+import { SharedText } from '../base/memory/shared-text.ts'
 import { tagOrKeyOf } from '../cluster/slots.ts'
 import { StorageLimits } from '../config.ts'
 import type { ShardStore } from '../storage/store.ts'
-import { readKeySample } from '../storage/tables/key-sample.ts'
-import { hasLeafIndex, LeafIndex } from '../storage/tables/leaf-index.ts'
-import { MetaWord } from '../storage/tables/sstable.ts'
-import { blockOffset, firstBlockOf } from '../storage/tables/sstable-meta.ts'
+import { readKeySample } from '../storage/tables/format/key-sample.ts'
+import { hasLeafIndex, LeafIndex } from '../storage/tables/format/leaf-index.ts'
+import { MetaWord } from '../storage/tables/format/sstable.ts'
+import { blockOffset, firstBlockOf } from '../storage/tables/format/sstable-meta.ts'
 import { partitionsOf } from '../storage/tables/table-manifest.ts'
 
 /** The size of a partition in tables, including the records that compactions have yet to drop. */

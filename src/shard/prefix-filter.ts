@@ -1,19 +1,25 @@
 /**
  * A Bloom filter of the prefixes of the keys in memory. For the key `user:42:cart` it has `user:`
- * and `user:42:`, as the filter of a table does (storage/tables/range-filter.ts). So a list of
+ * and `user:42:`, as the filter of a table does (storage/tables/format/range-filter.ts). So a list of
  * `user:43:` skips a partition with one probe, and needs no key order for it.
  *
  * A partition is included when a list first visits it. From then on, sorted-keys-cache.ts must
  * report each of its new keys with `add`. Keys that leave memory stay in the filter. A filter that
  * is too small or too full rules out fewer partitions, but never one that has a match.
  */
-import { KeyHash } from '../base/key-hash.ts'
+import { KeyHash } from '../base/hashing/key-hash.ts'
 import { Limits } from '../config.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../storage/record.ts'
-import { addToFilter, filterLineBytes, filterLines, filterSeed, mayContain } from '../storage/tables/bloom-filter.ts'
-import { delimitersMax, hashPrefix, isDelimiter, type RangeProbe } from '../storage/tables/range-filter.ts'
+import {
+  addToFilter,
+  filterLineBytes,
+  filterLines,
+  filterSeed,
+  mayContain,
+} from '../storage/tables/format/bloom-filter.ts'
+import { delimitersMax, hashPrefix, isDelimiter, type RangeProbe } from '../storage/tables/format/range-filter.ts'
 
 /** Most keys add one prefix that is new to their partition, and none adds more than three. */
 const bitsPerKey = 16

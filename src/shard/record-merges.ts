@@ -10,8 +10,8 @@
  */
 import { noBytes, pad4 } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { RequestFlag } from '../batch/request-frame.ts'
-import { ResponseFlag } from '../batch/response-frame.ts'
+import { RequestFlag } from '../frames/request-frame.ts'
+import { ResponseFlag } from '../frames/response-frame.ts'
 import { decodeSet, encodeSet, portableBytesAt } from '../storage/portable-record.ts'
 import { recordBytesOf, recordHeaderBytes } from '../storage/record.ts'
 import { RecordCursor } from '../storage/record-cursor.ts'

@@ -1,5 +1,5 @@
 /**
- * Sends the responses of a shard (batch/response-frame.ts). A response waits until the records that
+ * Sends the responses of a shard (frames/response-frame.ts). A response waits until the records that
  * it reflects are published, because a crash must not undo what a client has seen.
  *
  * A record is **staged** when it is in the log's memory, and **published** to readers once it is as
@@ -7,10 +7,10 @@
  */
 import { copyWords } from '../base/bytes.ts'
 import { messageOf, type SunwiseError } from '../base/errors.ts'
-import { FrameWriter } from '../batch/batch.ts'
-import { FrameKind } from '../batch/frame.ts'
-import { ResponseFrame } from '../batch/response-frame.ts'
 import type { FrameTarget } from '../env.ts'
+import { FrameKind } from '../frames/frame.ts'
+import { FrameWriter } from '../frames/packet.ts'
+import { ResponseFrame } from '../frames/response-frame.ts'
 import { frameBytesOf, writeNotificationFrame } from '../notifications/notification-messages.ts'
 import { putTwoWords, twoWordsAt } from '../storage/record.ts'
 import type { ShardStore } from '../storage/store.ts'

@@ -12,10 +12,10 @@
  * of keys that hash to the same number.
  */
 import { pad4 } from '../base/bytes.ts'
-import { isKeyKind } from '../batch/frame.ts'
-import { hashWord, RequestFrame } from '../batch/request-frame.ts'
+import { isKeyKind } from '../frames/frame.ts'
+import { hashWord, RequestFrame } from '../frames/request-frame.ts'
 import type { ShardStore } from '../storage/store.ts'
-import { type LoadedBlock, noBlocks } from '../storage/tables/loaded-blocks.ts'
+import { type LoadedBlock, noBlocks } from '../storage/tables/reads/loaded-blocks.ts'
 import { slotLockAt } from '../versions/strong/request-codec.ts'
 import { SlotLocks, slotLockKeyOf } from '../versions/strong/slot-locks.ts'
 import type { ShardClock } from './shard-responses.ts'
@@ -132,8 +132,8 @@ export class WaitingCommands {
   }
 
   /**
-   * Keeps a command until there is space for it. A ring buffer delivers frames in batches, so the
-   * rest of the batch may wait here too. It is at most one batch, since no ring buffer is read
+   * Keeps a command until there is space for it. A ring buffer delivers frames in bursts, so the
+   * rest of the burst may wait here too. It is at most one burst, since no ring buffer is read
    * meanwhile.
    */
   park(thread: number, u8: Uint8Array, start: number): void {

@@ -1,5 +1,5 @@
 /**
- * A record (record.ts) in the form in which it leaves its shard: in batches, hints, lists and
+ * A record (record.ts) in the form in which it leaves its shard: in packets, hints, lists and
  * transfers. It has no key, and names actors by their 64-bit ids, so every node can read it. Equal
  * version sets have equal bytes. Version 6:
  *
@@ -10,9 +10,10 @@
  * The functions here convert any version set. record-cursor.ts converts the single-version record without
  * allocating. The decoders never throw, because a peer's bytes are not trusted.
  */
-import { returnBuffer, takeBuffer } from '../base/buffer-pool.ts'
-import { pooledBytes, pooledCopyOf } from '../base/byte-pool.ts'
+
 import { noBytes, pad4, u16At, u32At } from '../base/bytes.ts'
+import { returnBuffer, takeBuffer } from '../base/memory/buffer-pool.ts'
+import { pooledBytes, pooledCopyOf } from '../base/memory/byte-pool.ts'
 import { Limits } from '../config.ts'
 import type { ActorIndexer } from '../versions/dot-set.ts'
 import { compareStamps, type Stamp, stampBytes } from '../versions/stamp.ts'

@@ -41,8 +41,8 @@
  * their group has: one call per record would cost more than the write.
  */
 import { assert } from '../base/assert.ts'
-import { pooledBytes } from '../base/byte-pool.ts'
 import { copyBytes, copyWords, noBytes, pad4, u16At, u32At, u64At } from '../base/bytes.ts'
+import { pooledBytes } from '../base/memory/byte-pool.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
 import { noId, type Stamp, stampBytes } from '../versions/stamp.ts'
 import { metadataPurgeTimeMs } from '../versions/strong/key-metadata.ts'

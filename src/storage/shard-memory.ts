@@ -9,8 +9,8 @@ import { usageMemoryBytes } from './bucket-usage.ts'
 import { type ArenaMemory, createArenaMemory } from './memory/arena.ts'
 import { createIndexMemory, type IndexMemory } from './memory/hash-index.ts'
 import { SharedDots } from './partitions/shared-dots.ts'
+import { createTableMemory, type TableMemory } from './tables/reads/table-view.ts'
 import { indexBytesReserved } from './tables/table-memory.ts'
-import { createTableMemory, type TableMemory } from './tables/table-view.ts'
 
 /**
  * Words of the control block. Words written by different threads are on different 128-byte cache

@@ -5,14 +5,14 @@
  * in memory counts until it expires. A value in a table also stops counting once memory or a newer
  * table has its key. So each key counts once, however often it was overwritten.
  */
-import { KeyHash } from '../base/key-hash.ts'
+import { KeyHash } from '../base/hashing/key-hash.ts'
 import { Limits } from '../config.ts'
 import { type BucketUsage, noUsage, publishUsage } from './bucket-usage.ts'
 import { slabWordMask, wordsPerSlabBits } from './memory/arena.ts'
 import { isClientValue, RecordFlag, recordBucket, recordBytesAt, recordExpiry, recordFlags } from './record.ts'
 import type { ShardStore } from './store.ts'
-import { filterSeed } from './tables/bloom-filter.ts'
-import { type BucketSample, readKeySample, type SampledKey } from './tables/key-sample.ts'
+import { filterSeed } from './tables/format/bloom-filter.ts'
+import { type BucketSample, readKeySample, type SampledKey } from './tables/format/key-sample.ts'
 
 type EstimatedStore = Pick<ShardStore, 'options' | 'arena' | 'index' | 'live' | 'staged' | 'tables' | 'partitions'>
 

@@ -1,5 +1,5 @@
 /** Tasks of the job pool, as the node thread and the pool threads exchange them. */
-import type { PinnedDirectory } from '../os/pinned-directory.ts'
+import type { PinnedDirectory } from '../os/disk/pinned-directory.ts'
 import type { ErrorMessage } from './messages.ts'
 
 /** Words of the memory that the pool shares with its jobs. */

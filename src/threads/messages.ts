@@ -6,13 +6,13 @@
 import type { MessagePort } from 'node:worker_threads'
 import type { ErrorCode, Outcome } from '../base/errors.ts'
 import type { EventName, FieldsOf } from '../base/events.ts'
-import type { HashSeed } from '../base/key-hash.ts'
+import type { HashSeed } from '../base/hashing/key-hash.ts'
 import type { RequestedBucketProperties } from '../cluster/topology/buckets.ts'
 import type { Requester } from '../cluster/topology/requester.ts'
 import type { UserChange, UserSet } from '../cluster/topology/users.ts'
 import type { Compression, Durability } from '../config.ts'
 import type { CatalogEdit } from '../env.ts'
-import type { PinnedDirectory } from '../os/pinned-directory.ts'
+import type { PinnedDirectory } from '../os/disk/pinned-directory.ts'
 import type { ResolvedBucket } from '../replication/requests.ts'
 import type { CounterMemory } from '../server/client-counters.ts'
 import type { ListenOptions } from '../server/listener.ts'
@@ -43,7 +43,7 @@ export type ThreadInit = ThreadMetadata & {
   readonly shards: number
   readonly memories: readonly ShardMemory[]
   readonly counterMemory: CounterMemory
-  /** Format: os/disk-timeline.ts. */
+  /** Format: os/disk/disk-timeline.ts. */
   readonly diskTimeline: SharedArrayBuffer
   /** Format: thread-broadcasts.ts. */
   readonly broadcastMemory: SharedArrayBuffer

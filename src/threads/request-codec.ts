@@ -16,9 +16,9 @@
  *   object    for each defined property { u8 index in `names` + 2, or 1 and the name; value }, u8 0
  */
 import { AsciiStringCache } from '../base/ascii-string-cache.ts'
-import { pooledCopyOf } from '../base/byte-pool.ts'
 import { ByteReader, ByteWriter } from '../base/bytes.ts'
 import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
+import { pooledCopyOf } from '../base/memory/byte-pool.ts'
 
 const Tag = {
   undefined: 0,

@@ -2,7 +2,7 @@
  * Carries broadcasts (server/broadcasts.ts) between threads and between members. The sender writes
  * to each thread of its node that listens. In a cluster, the node thread relays the message to all
  * other members, whose node threads pass it to their listening threads. Responses take the same way
- * back. A packet is the same in a ring buffer and on the network:
+ * back. An envelope is the same in a ring buffer and on the network:
  *
  *   0 u8 FrameKind.broadcast or Channel.broadcast   1 u8 type   2 u32 id   6 u32 number of parts
  *   10 { u32 bytes, part }
@@ -10,15 +10,15 @@
  * The first part of a message is its kind, as one byte.
  *
  * The id 0 asks for no response. Broadcasts share their queues with data, so they are dropped and
- * counted long before a queue is full. Between threads, a packet that its sender waits for has more
+ * counted long before a queue is full. Between threads, an envelope that its sender waits for has more
  * space: senders limit those themselves, and other users' data must not displace them.
  */
 import { randomInt } from 'node:crypto'
-import { pooledBytes } from '../base/byte-pool.ts'
 import { ByteReader, copyBytes, copyOf, pad4, putU32 } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { FrameKind } from '../batch/frame.ts'
+import { pooledBytes } from '../base/memory/byte-pool.ts'
 import { ThreadLimits } from '../config.ts'
+import { FrameKind } from '../frames/frame.ts'
 import { Channel } from '../replication/replica/peer-network.ts'
 import type { Callback } from '../replication/requests.ts'
 import type { BroadcastKind, BroadcastListener, Broadcasts, Parts } from '../server/broadcasts.ts'
@@ -33,7 +33,7 @@ export const broadcastHopMs = 500
 export type BroadcastPeers = {
   members(): readonly { readonly address: string; readonly isAlive: boolean }[]
   queueBytesOf(address: string): number
-  send(address: string, packet: Uint8Array): boolean
+  send(address: string, envelope: Uint8Array): boolean
 }
 
 export type ThreadBroadcastsOptions = {
@@ -48,8 +48,8 @@ export type ThreadBroadcastsOptions = {
 }
 
 /** `deliver` is for one thread, `spread` for all threads of a member, `relay` for all other members. */
-const PacketType = { deliver: 1, spread: 2, relay: 3, response: 4, responseTooLarge: 5 } as const
-type Packet = { readonly type: number; readonly id: number; readonly parts: Parts }
+const EnvelopeType = { deliver: 1, spread: 2, relay: 3, response: 4, responseTooLarge: 5 } as const
+type Envelope = { readonly type: number; readonly id: number; readonly parts: Parts }
 
 /** Collects the responses to one message. */
 type Gathering = {
@@ -67,7 +67,7 @@ const nodeThread = 0
 const headBytes = 10
 const awaitedQueueBytesMax = ThreadLimits.ringOutboxBytesMax / 2
 const idMax = 2 ** 32 - 1
-/** The shared memory has the number of dropped packets, then for each thread a bit for each kind that it listens to. */
+/** The shared memory has the number of dropped envelopes, then for each thread a bit for each kind that it listens to. */
 const droppedWord = 0
 const listensWord = 1
 
@@ -75,7 +75,7 @@ export function createBroadcastMemory(): SharedArrayBuffer {
   return new SharedArrayBuffer(4 * (listensWord + threadOfShard(ThreadLimits.shardsMax) + 1))
 }
 
-/** Returns how many packets the threads of a node have dropped. */
+/** Returns how many envelopes the threads of a node have dropped. */
 export function droppedBroadcastsOf(memory: SharedArrayBuffer): number {
   return Atomics.load(new Uint32Array(memory), droppedWord)
 }
@@ -134,18 +134,18 @@ export class ThreadBroadcasts implements Broadcasts {
     this.#handle(new ByteReader(bytes, 1), (response) => this.#toMember(address, peerMessageOf(response)))
   }
 
-  #handle(reader: ByteReader, sendBack: (response: Packet) => void): void {
-    const packet = read(reader)
-    if (packet === undefined) return this.#countDrop()
-    const { type, id, parts } = packet
-    if (type === PacketType.response || type === PacketType.responseTooLarge) return this.#take(packet)
+  #handle(reader: ByteReader, sendBack: (response: Envelope) => void): void {
+    const envelope = read(reader)
+    if (envelope === undefined) return this.#countDrop()
+    const { type, id, parts } = envelope
+    if (type === EnvelopeType.response || type === EnvelopeType.responseTooLarge) return this.#take(envelope)
     const respond: Gathering['done'] = (response) =>
-      sendBack({ type: response ? PacketType.response : PacketType.responseTooLarge, id, parts: response ?? [] })
+      sendBack({ type: response ? EnvelopeType.response : EnvelopeType.responseTooLarge, id, parts: response ?? [] })
     const gathering = id === 0 ? undefined : this.#begin(respond)
-    if (type === PacketType.deliver) this.#deliver(parts, gathering)
-    else if (type === PacketType.spread) this.#toThreads(parts, gathering)
+    if (type === EnvelopeType.deliver) this.#deliver(parts, gathering)
+    else if (type === EnvelopeType.spread) this.#toThreads(parts, gathering)
     else this.#toMembers(parts, gathering)
-    if (gathering !== undefined) this.#wait(gathering, type === PacketType.relay ? 2 : 1)
+    if (gathering !== undefined) this.#wait(gathering, type === EnvelopeType.relay ? 2 : 1)
   }
 
   #deliver(message: Parts, gathering: Gathering | undefined): void {
@@ -156,7 +156,7 @@ export class ThreadBroadcasts implements Broadcasts {
   #toThreads(parts: Parts, gathering: Gathering | undefined): void {
     for (let thread = 0; thread < threadOfShard(this.#options.shards); thread++) {
       if (thread !== this.#options.thread && (Atomics.load(this.#shared, listensWord + thread) >>> topicOf(parts)) & 1)
-        this.#toThread(thread, PacketType.deliver, parts, gathering)
+        this.#toThread(thread, EnvelopeType.deliver, parts, gathering)
     }
     this.#deliver(parts, gathering)
   }
@@ -172,13 +172,13 @@ export class ThreadBroadcasts implements Broadcasts {
   }
 
   #toMembers(parts: Parts, gathering: Gathering | undefined): void {
-    if (this.#options.thread !== nodeThread) return this.#toThread(nodeThread, PacketType.relay, parts, gathering)
+    if (this.#options.thread !== nodeThread) return this.#toThread(nodeThread, EnvelopeType.relay, parts, gathering)
     let message: Uint8Array | undefined
     for (const { address, isAlive } of this.#options.peers?.members() ?? []) {
       // Skip a member that seems down only if its response would be awaited. It may have just
       // returned, and have listeners already.
       if (!isAlive && gathering !== undefined) continue
-      message ??= peerMessageOf({ type: PacketType.spread, id: gathering?.id ?? 0, parts })
+      message ??= peerMessageOf({ type: EnvelopeType.spread, id: gathering?.id ?? 0, parts })
       if (this.#toMember(address, message) && gathering !== undefined) gathering.missing++
     }
   }
@@ -215,10 +215,10 @@ export class ThreadBroadcasts implements Broadcasts {
     gathering.timer = setTimeout(() => this.#finish(gathering), hops * broadcastHopMs).unref()
   }
 
-  #take({ type, id, parts }: Packet): void {
+  #take({ type, id, parts }: Envelope): void {
     const gathering = this.#gatherings.get(id)
     if (gathering === undefined) return
-    if (type === PacketType.responseTooLarge) gathering.bytes = Number.POSITIVE_INFINITY
+    if (type === EnvelopeType.responseTooLarge) gathering.bytes = Number.POSITIVE_INFINITY
     const copies = parts.map((part) => copyOf(part))
     add(gathering, copies)
     if (--gathering.missing === 0) this.#finish(gathering)
@@ -242,20 +242,20 @@ function tooLarge(code: 'REQUEST_TOO_LARGE' | 'RESPONSE_LIMIT', what: string): S
   return new SunwiseError(code, `Cannot pass on a ${what} of more than ${ThreadLimits.broadcastBytesMax} bytes`)
 }
 
-/** Returns the size of a packet with these parts. */
+/** Returns the size of an envelope with these parts. */
 function bytesOf(parts: Parts): number {
   let bytes = headBytes
   for (const part of parts) bytes += 4 + part.length
   return bytes
 }
 
-function peerMessageOf(packet: Packet): Uint8Array {
-  const message = pooledBytes(bytesOf(packet.parts))
-  write(message, 0, Channel.broadcast, packet)
+function peerMessageOf(envelope: Envelope): Uint8Array {
+  const message = pooledBytes(bytesOf(envelope.parts))
+  write(message, 0, Channel.broadcast, envelope)
   return message
 }
 
-function write(u8: Uint8Array, start: number, firstByte: number, { type, id, parts }: Packet): void {
+function write(u8: Uint8Array, start: number, firstByte: number, { type, id, parts }: Envelope): void {
   u8[start] = firstByte
   u8[start + 1] = type
   putU32(u8, start + 2, id)
@@ -268,14 +268,14 @@ function write(u8: Uint8Array, start: number, firstByte: number, { type, id, par
   }
 }
 
-/** Returns undefined for a malformed packet. Its parts are views of the input. */
-function read(reader: ByteReader): Packet | undefined {
+/** Returns undefined for a malformed envelope. Its parts are views of the input. */
+function read(reader: ByteReader): Envelope | undefined {
   if (reader.remaining > ThreadLimits.broadcastBytesMax) return undefined
   const type = reader.u8()
   const id = reader.u32()
   const parts: Uint8Array[] = []
   for (let count = reader.u32(); count > 0 && !reader.failed; count--) parts.push(reader.view())
-  return reader.failed || type < PacketType.deliver || type > PacketType.responseTooLarge
+  return reader.failed || type < EnvelopeType.deliver || type > EnvelopeType.responseTooLarge
     ? undefined
     : { type, id, parts }
 }

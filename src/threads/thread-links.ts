@@ -9,7 +9,7 @@
  *   s + 1              the worker of shard s
  *   applicationThread  an application whose store is a cluster member
  *
- * A shard worker also has a ring buffer to itself. Its own requests thus queue, batch and fail like
+ * A shard worker also has a ring buffer to itself. Its own requests thus queue and fail like
  * those of other threads.
  *
  * A **caller** is a thread number and a run number. The run changes when the thread restarts. The
@@ -21,13 +21,13 @@
 
 import type { MessagePort } from 'node:worker_threads'
 import type { ThreadId } from '../base/ids.ts'
-import type { RingRegion } from '../base/ring-buffer.ts'
-import { RingConsumer, type RingHandler, stopDrain } from '../base/ring-consumer.ts'
-import { RingProducer } from '../base/ring-producer.ts'
-import { FrameKind, isResponseKind } from '../batch/frame.ts'
-import { RequestFrame } from '../batch/request-frame.ts'
+import type { RingRegion } from '../base/ring/ring-buffer.ts'
+import { RingConsumer, type RingHandler, stopDrain } from '../base/ring/ring-consumer.ts'
+import { RingProducer } from '../base/ring/ring-producer.ts'
 import { ThreadLimits } from '../config.ts'
 import type { FrameTarget, Shards } from '../env.ts'
+import { FrameKind, isResponseKind } from '../frames/frame.ts'
+import { RequestFrame } from '../frames/request-frame.ts'
 import { performance } from '../os/real-time.ts'
 import type { Responses } from '../shard/shard-responses.ts'
 import { MutationKinds } from '../versions/mutation.ts'
@@ -42,7 +42,7 @@ const framesPerPublish = 16
 /** Frames taken from one ring buffer before `mayContinue` is called again. */
 const framesPerDrain = 64
 /**
- * Batches of `framesPerDrain` frames taken from one ring buffer before the next ring buffer is
+ * Bursts of `framesPerDrain` frames taken from one ring buffer before the next ring buffer is
  * served.
  */
 const drainsPerIteration = 8
@@ -231,8 +231,8 @@ export class ThreadLinks implements Shards, Responses {
 
   /**
    * Passes received frames to the handlers and returns their number. Calls `mayContinue` before
-   * each batch of frames. After `durationMs` the rest waits for the next iteration, so that sockets
-   * and timers can run. That is checked after each frame, or after each batch of quick ones. Each
+   * each burst of frames. After `durationMs` the rest waits for the next iteration, so that sockets
+   * and timers can run. That is checked after each frame, or after each burst of quick ones. Each
    * iteration begins with a different ring buffer.
    */
   drain(mayContinue: () => boolean, durationMs = Number.POSITIVE_INFINITY): number {

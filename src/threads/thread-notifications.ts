@@ -3,8 +3,9 @@
  * come from the shards. In a cluster they come from the node thread, which collects those of all
  * replicas.
  */
-import { FrameKind } from '../batch/frame.ts'
+
 import type { Clock, Random } from '../env.ts'
+import { FrameKind } from '../frames/frame.ts'
 import {
   decodeNotificationMessage,
   frameBytesOf,

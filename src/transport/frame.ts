@@ -20,9 +20,9 @@
  */
 
 import { assert } from '../base/assert.ts'
-import { type PooledBuffer, returnBuffer, takeBuffer } from '../base/buffer-pool.ts'
-import type { ByteBudget } from '../base/byte-budget.ts'
 import { putU32, u32At } from '../base/bytes.ts'
+import { type PooledBuffer, returnBuffer, takeBuffer } from '../base/memory/buffer-pool.ts'
+import type { ByteBudget } from '../base/memory/byte-budget.ts'
 import { crc32 } from '../os/native-codecs.ts'
 
 export const frameHeaderBytes = 16

@@ -4,9 +4,9 @@
  * more memory than the bytes that it sends.
  */
 
-import { type PooledBuffer, returnBuffer, takeBuffer } from '../base/buffer-pool.ts'
-import type { ByteBudget } from '../base/byte-budget.ts'
 import { copyBytes, u32At } from '../base/bytes.ts'
+import { type PooledBuffer, returnBuffer, takeBuffer } from '../base/memory/buffer-pool.ts'
+import type { ByteBudget } from '../base/memory/byte-budget.ts'
 import type { FrameFault } from './frame.ts'
 
 export const pieceBytesMin = 4096

@@ -1,7 +1,7 @@
 /** State and callbacks that the connections of a transport share. */
 
 import type { Socket } from 'node:net'
-import type { ByteBudget } from '../base/byte-budget.ts'
+import type { ByteBudget } from '../base/memory/byte-budget.ts'
 import type { VersionRange } from '../cluster/cluster-version.ts'
 import type { Priority, Random } from '../env.ts'
 import type { Peer, Respond } from '../replication/replica/peer-network.ts'

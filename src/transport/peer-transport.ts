@@ -13,8 +13,8 @@
  */
 
 import type { Socket } from 'node:net'
-import { ByteBudget } from '../base/byte-budget.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { ByteBudget } from '../base/memory/byte-budget.ts'
 import { supportedVersions, type VersionRange } from '../cluster/cluster-version.ts'
 import { type CertificateFiles, ConnectionLimits, PeerLimits } from '../config.ts'
 import type { Clock, Logger, Network, Priority, Random } from '../env.ts'

@@ -11,8 +11,9 @@
  * A value without this header is all JSON, and has no index. Neither has one with a count of 0.
  * Limits on the size of a value apply to its JSON, so whatever was exported can be imported.
  */
-import { pooledBytes } from '../base/byte-pool.ts'
+
 import { putU32, u32At } from '../base/bytes.ts'
+import { pooledBytes } from '../base/memory/byte-pool.ts'
 import { contentTypeCodeOf, mergingContentType } from './content-types.ts'
 
 export const hashContentType = 'application/vnd.sunwise.hash+json'

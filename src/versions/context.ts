@@ -29,7 +29,7 @@
  * The token is not encrypted: it holds only write counts and a time. It does not expire.
  */
 import { putU16, putU32, putU64, u16At, u32At, u64At } from '../base/bytes.ts'
-import type { SipHash } from '../base/siphash.ts'
+import type { SipHash } from '../base/hashing/siphash.ts'
 import { Limits } from '../config.ts'
 import { type Stamp, stampBytes } from './stamp.ts'
 import type { ActorTable, ReturnedSet, Seen, Vector } from './version-set.ts'

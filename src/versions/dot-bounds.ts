@@ -18,7 +18,7 @@
  * Some changes of a record have no dot. A record that may have one gives no bounds
  * (storage/record-versions.ts: isKnownByDots). docs/design/cold-reads.md has the counterexamples.
  *
- * Little-endian, in any order of actors. The version of batches (batch/batch.ts) covers this format:
+ * Little-endian, in any order of actors. The version of packets (frames/packet.ts) covers this format:
  *
  *     for each actor { u32 low, u32 high, i32 seen, i32 highest }
  */

@@ -1,6 +1,6 @@
 /**
- * The binary form of a mutation (mutation.ts). Request frames carry it, and the version of a batch
- * (batch/batch.ts) covers this format. Little-endian, at any offset:
+ * The binary form of a mutation (mutation.ts). Request frames carry it, and the version of a packet
+ * (frames/packet.ts) covers this format. Little-endian, at any offset:
  *
  *     0 u8  kind: MutationKinds   1 u8 content type code (content-types.ts)   2 u16 flags
  *     4 u32 operandBytes   8 u64 expiresAtMs   16 u32 typeBytes: 0 unless the type is spelled out
@@ -20,9 +20,9 @@
  */
 
 import { AsciiStringCache } from '../base/ascii-string-cache.ts'
-import { pooledBytes } from '../base/byte-pool.ts'
 import { ByteReader, ByteWriter, copyBytes, pad4, putU16, putU32, putU64, u32At } from '../base/bytes.ts'
-import { sorted } from '../base/sorted.ts'
+import { sorted } from '../base/collections/sorted.ts'
+import { pooledBytes } from '../base/memory/byte-pool.ts'
 import { ballotBytes, readBallot, writeBallot } from './ballot.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from './content-types.ts'
 import type { Context, ContextEntry } from './context.ts'

@@ -14,8 +14,8 @@
  *   no       no       all that the replica holds. Only for a sole replica
  */
 
+import { sorted } from '../base/collections/sorted.ts'
 import type { ErrorCode } from '../base/errors.ts'
-import { sorted } from '../base/sorted.ts'
 import type { Ballot } from './ballot.ts'
 import { ContentTypes, DefaultType } from './content-types.ts'
 import type { Context, ContextEntry } from './context.ts'

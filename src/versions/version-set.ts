@@ -43,7 +43,7 @@
 
 import { assert } from '../base/assert.ts'
 import { noBytes } from '../base/bytes.ts'
-import { sorted } from '../base/sorted.ts'
+import { sorted } from '../base/collections/sorted.ts'
 import { DefaultType } from './content-types.ts'
 import { compareStamps, laterStamp, noId, type Stamp, stampBefore } from './stamp.ts'
 

@@ -1,4 +1,4 @@
-/** The adapters on a merging bucket. test/process/two-sites.test.ts has the cases with a cut. */
+/** The adapters on a merging bucket. test/process/cluster/two-sites.test.ts has the cases with a cut. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { promisify } from 'node:util'

@@ -2,10 +2,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ErrorCode } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { FrameKind } from '../../src/batch/frame.ts'
 import type { Router } from '../../src/buckets/router.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import { Limits, ThreadLimits } from '../../src/config.ts'
+import { FrameKind } from '../../src/frames/frame.ts'
 import type {
   DataOperation,
   DataOperationResult,

@@ -53,15 +53,15 @@ export const clusterSimTest = (name: string) => ({
 export const mutationTest = (name: string) => ({ file: 'test/versions/mutation.test.ts', name })
 export const writesTest = (name: string) => ({ file: 'test/buckets/available/writes.test.ts', name: `Writes: ${name}` })
 export const secondPass = (name: string) => ({
-  file: 'test/sim/cluster/second-pass.test.ts',
+  file: 'test/sim/cluster/requests/second-pass.test.ts',
   name: `Second pass: ${name}`,
 })
 export const responses = (name: string) => ({
-  file: 'test/sim/cluster/write-responses.test.ts',
+  file: 'test/sim/cluster/requests/write-responses.test.ts',
   name: `Responses: ${name}`,
 })
 export const failover = (name: string) => ({
-  file: 'test/sim/cluster/write-failover.test.ts',
+  file: 'test/sim/cluster/requests/write-failover.test.ts',
   name: `Coordinator: ${name}`,
 })
 export const fallbacks = clusterSimTest(
@@ -73,27 +73,27 @@ export const hintStoreTest = (name: string) => ({
 })
 export const mergeCommand = (name: string) => ({ file: 'test/shard/merge-command.test.ts', name: `Shard: ${name}` })
 export const regression = (name: string) => ({
-  file: 'test/sim/cluster/regressions.test.ts',
+  file: 'test/sim/cluster/regressions/regressions.test.ts',
   name: `Regression: ${name}`,
 })
 export const topologyRegression = (name: string) => ({
-  file: 'test/sim/cluster/regressions-topology.test.ts',
+  file: 'test/sim/cluster/regressions/regressions-topology.test.ts',
   name: `Regression: ${name}`,
 })
 export const topologyCase = (name: string) => ({
-  file: 'test/sim/cluster/topology-cases.test.ts',
+  file: 'test/sim/cluster/topology/topology-cases.test.ts',
   name: `Topology cases: ${name}`,
 })
 export const slowRepair = {
-  file: 'test/sim/cluster/read-failover.test.ts',
+  file: 'test/sim/cluster/requests/read-failover.test.ts',
   name: 'Coordinator: a read waits for a slow repair if the third replica does not respond',
 }
 export const damageTest = (name: string) => ({
-  file: 'test/sim/cluster/regressions-damage.test.ts',
+  file: 'test/sim/cluster/regressions/regressions-damage.test.ts',
   name: `Regression: ${name}`,
 })
 export const lossTest = (name: string) => ({
-  file: 'test/sim/cluster/regressions-loss.test.ts',
+  file: 'test/sim/cluster/regressions/regressions-loss.test.ts',
   name: `Regression: ${name}`,
 })
 export const damageFound = damageTest('damaged tables are repaired from other replicas, and no data is deleted')
@@ -101,10 +101,16 @@ export const damageAlone = damageTest('damaged partitions serve no reads until b
 export const damageBeforeJoin = damageTest(
   'damage during an exchange, between the comparison and the dot set that it joins. The lost keys are not deleted on other replicas',
 )
-export const batchesTest = (name: string) => ({ file: 'test/sim/cluster/batches.test.ts', name: `Batches: ${name}` })
-export const listsTest = (name: string) => ({ file: 'test/sim/cluster/list-sim.test.ts', name: `Lists: ${name}` })
+export const packetsTest = (name: string) => ({
+  file: 'test/sim/cluster/requests/packets.test.ts',
+  name: `Packets: ${name}`,
+})
+export const listsTest = (name: string) => ({
+  file: 'test/sim/cluster/requests/list-sim.test.ts',
+  name: `Lists: ${name}`,
+})
 export const deadListsTest = (name: string) => ({
-  file: 'test/sim/cluster/list-dead.test.ts',
+  file: 'test/sim/cluster/requests/list-dead.test.ts',
   name: `Dead keys: ${name}`,
 })
 export const lists = listsTest('under all faults, acknowledged keys are listed once and deleted keys never')
@@ -114,14 +120,17 @@ export const scenario = (file: string) => ({
   name: `Scenario ${file}: goes as its transcript says`,
 })
 export const bucketsTest = (name: string) => ({
-  file: 'test/sim/cluster/buckets-sim.test.ts',
+  file: 'test/sim/cluster/topology/buckets-sim.test.ts',
   name: `Buckets: ${name}`,
 })
 export const movedAway = {
-  file: 'test/sim/cluster/moved-data.test.ts',
+  file: 'test/sim/cluster/topology/moved-data.test.ts',
   name: 'Moves: a node that was down during a move hands over its unique data, then deletes it',
 }
-export const ownReads = (name: string) => ({ file: 'test/sim/cluster/own-reads.test.ts', name: `Own reads: ${name}` })
+export const ownReads = (name: string) => ({
+  file: 'test/sim/cluster/requests/own-reads.test.ts',
+  name: `Own reads: ${name}`,
+})
 export const ownReadsOfLosses = ownReads('a node that lost data serves nothing locally until it is repaired')
 export const treesTest = (name: string) => ({
   file: 'test/storage/partitions/partition-trees.test.ts',

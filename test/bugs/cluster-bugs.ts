@@ -87,7 +87,7 @@ export const bugs: readonly Bug[] = [
       replace: "stage === 'writeBothReadOld' ? epoch",
     },
     test: {
-      file: 'test/sim/cluster/stage-fences.test.ts',
+      file: 'test/sim/cluster/topology/stage-fences.test.ts',
       name: 'Fences: a read at streaming does not miss a write at cleanUp',
     },
   },
@@ -95,7 +95,7 @@ export const bugs: readonly Bug[] = [
     name: 'returns a write that only a quorum of the old replicas has',
     patch: { file: 'src/buckets/available/reads.ts', find: '|| !this.#needsNewReplicas', replace: '|| true' },
     test: {
-      file: 'test/sim/cluster/stage-fences.test.ts',
+      file: 'test/sim/cluster/topology/stage-fences.test.ts',
       name: 'Moves: a write that a read has returned is on a majority of the new replicas',
     },
   },
@@ -107,7 +107,7 @@ export const bugs: readonly Bug[] = [
       replace: "stage === 'writeBothReadNew' ? epoch",
     },
     test: {
-      file: 'test/sim/cluster/stage-fences.test.ts',
+      file: 'test/sim/cluster/topology/stage-fences.test.ts',
       name: 'Fences: a write from before the move does not miss a new replica that has its copy',
     },
   },

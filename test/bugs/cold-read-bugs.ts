@@ -5,7 +5,7 @@ type Row = readonly [name: string, file: string, find: string, replace: string]
 
 const bounds = 'versions/dot-bounds.ts'
 const reader = 'storage/shard-reader.ts'
-const finder = 'storage/tables/table-finder.ts'
+const finder = 'storage/tables/reads/table-finder.ts'
 const versions = 'storage/record-versions.ts'
 const shared = 'storage/partitions/shared-dots.ts'
 const partitions = 'storage/partitions/shard-partitions.ts'
@@ -106,6 +106,6 @@ export const bugs: readonly Bug[] = Object.entries(byTest).flatMap(([title, rows
   rows.map(([name, file, find, replace]) => ({
     name,
     patch: { file: `src/${file}`, find, replace },
-    test: { file: 'test/sim/cluster/cold-reads.test.ts', name: `Cold reads: ${title}` },
+    test: { file: 'test/sim/cluster/requests/cold-reads.test.ts', name: `Cold reads: ${title}` },
   })),
 )

@@ -1,12 +1,12 @@
 /** Deliberate bugs in quorum reads, writes and lists. */
 
 import { keyText } from '../../src/base/bytes.ts'
-import { RequestFlag } from '../../src/batch/request-frame.ts'
 import { Router } from '../../src/buckets/router.ts'
+import { RequestFlag } from '../../src/frames/request-frame.ts'
 import { QuorumList } from '../../src/replication/coordinator/quorum-list.ts'
 import { Replications } from '../../src/replication/coordinator/replications.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
-import { PeerBatches } from '../../src/replication/replica/peer-batches.ts'
+import { PeerPackets } from '../../src/replication/replica/peer-packets.ts'
 import { mergePages } from '../../src/replication/replica/replica-pages.ts'
 import { SharedRouting } from '../../src/replication/replica/shared-routing.ts'
 import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
@@ -15,7 +15,6 @@ import { ShardReader } from '../../src/storage/shard-reader.ts'
 import { returnedToWriter } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import {
-  batchesTest,
   clusterSimTest,
   deadListsTest,
   failover,
@@ -24,6 +23,7 @@ import {
   listsTest,
   ownReads,
   ownReadsOfLosses,
+  packetsTest,
   responses,
   scenario,
   slowRepair,
@@ -58,7 +58,7 @@ export const bugs: readonly Bug[] = [
       find: 'const isSame = ',
       replace: 'const isSame = true || ',
     },
-    test: batchesTest('a replica returns only the records that differ'),
+    test: packetsTest('a replica returns only the records that differ'),
   },
   {
     name: 'confirms digests in a partition that lost data',
@@ -66,7 +66,7 @@ export const bugs: readonly Bug[] = [
       const submitting = during(LocalShards, 'submit')
       stubIf(() => submitting()?.[0].has(RequestFlag.hasDigest), LocalShards, 'isResyncing', false)
     },
-    test: batchesTest('a replica that lost its disk does not confirm that a key is absent'),
+    test: packetsTest('a replica that lost its disk does not confirm that a key is absent'),
   },
   {
     name: 'ends a read that races a write without an agreeing quorum',
@@ -117,7 +117,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'accepts responses to its previous process',
-    plant: () => withOptions(PeerBatches, ({ random }) => ({ random: overriding(random, { u32: () => 0 }) })),
+    plant: () => withOptions(PeerPackets, ({ random }) => ({ random: overriding(random, { u32: () => 0 }) })),
     test: clusterSimTest('a restarted node ignores late responses to its previous process'),
   },
   {

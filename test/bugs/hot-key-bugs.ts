@@ -5,7 +5,7 @@ const queueTest = (name: string) => ({
   file: 'test/replication/router/write-queues.test.ts',
   name: `WriteQueues: ${name}`,
 })
-const simTest = (name: string) => ({ file: 'test/sim/cluster/hot-keys.test.ts', name: `Hot keys: ${name}` })
+const simTest = (name: string) => ({ file: 'test/sim/cluster/requests/hot-keys.test.ts', name: `Hot keys: ${name}` })
 const patchOf = (file: string, find: string, replace: string) => ({ file: `src/${file}`, find, replace })
 const queues = 'replication/router/write-queues.ts'
 

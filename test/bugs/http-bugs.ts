@@ -1,6 +1,6 @@
 /** Deliberate bugs in the fast path of the HTTP server. */
 import { Connection } from '../../src/server/connection.ts'
-import { RequestParser } from '../../src/server/http/request-parser.ts'
+import { RequestParser } from '../../src/server/http/parsing/request-parser.ts'
 import type { Bug } from './bug.ts'
 import { wrap, wrapGetter } from './inject.ts'
 

@@ -4,7 +4,7 @@ import { ShardLoad } from '../../src/storage/partitions/shard-load.ts'
 import type { Bug } from './bug.ts'
 import { wrap } from './inject.ts'
 
-const loads = (name: string) => ({ file: 'test/sim/cluster/loads-sim.test.ts', name: `Loads: ${name}` })
+const loads = (name: string) => ({ file: 'test/sim/cluster/requests/loads-sim.test.ts', name: `Loads: ${name}` })
 const shardLoad = 'src/storage/partitions/shard-load.ts'
 
 export const bugs: readonly Bug[] = [

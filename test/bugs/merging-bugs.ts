@@ -6,8 +6,8 @@ import type { Bug } from './bug.ts'
 import { wrapFunction } from './inject.ts'
 
 const stateTest = (name: string) => ({ file: 'test/versions/merging/state.test.ts', name: `Merging: ${name}` })
-const simTest = (name: string) => ({ file: 'test/sim/cluster/merging-sim.test.ts', name: `Merging: ${name}` })
-const nxTest = (name: string) => ({ file: 'test/sim/cluster/merging-nx.test.ts', name: `SET NX: ${name}` })
+const simTest = (name: string) => ({ file: 'test/sim/cluster/merging/merging-sim.test.ts', name: `Merging: ${name}` })
+const nxTest = (name: string) => ({ file: 'test/sim/cluster/merging/merging-nx.test.ts', name: `SET NX: ${name}` })
 const model = stateTest('replicas show what a model says, without expiries')
 const modelWithExpiries = stateTest('replicas show what a model says, with expiries')
 const late = stateTest('a late write replaces no value and no expiry of a later one')
@@ -46,9 +46,9 @@ export const bugs: readonly Bug[] = [
     test: model,
   },
   {
-    name: 'acknowledges a hedged batch of which a part was refused',
+    name: 'acknowledges a hedged bundle of which a part was refused',
     patch: patchOf('buckets/merging/request.ts')('outcome.isPartial && isHedged', 'false'),
-    test: simTest('a hedged batch is not acknowledged if its replica has refused a part of it'),
+    test: simTest('a hedged bundle is not acknowledged if its replica has refused a part of it'),
   },
 
   // Removals.

@@ -21,19 +21,19 @@ export const bugs: readonly Bug[] = [
         original(overriding(record, { isUnsynced: false }), ...rest),
       ),
     test: {
-      file: 'test/process/incarnation.test.ts',
+      file: 'test/process/single-node/incarnation.test.ts',
       name: 'Node: after a run with os, then kill, its actor is new',
     },
   },
   {
     name: 'does not pad the end of a ring buffer',
     patch: {
-      file: 'src/base/ring-producer.ts',
+      file: 'src/base/ring/ring-producer.ts',
       find: 'index: number, kind: number, bytes: number): void {',
       replace: '$& if (kind === FrameKind.padding) return;',
     },
     test: {
-      file: 'test/base/ring-buffer.test.ts',
+      file: 'test/base/ring/ring-buffer.test.ts',
       name: 'A ring buffer behaves as a queue for any run of reservations, publications, drains, throws and sleeps',
     },
   },

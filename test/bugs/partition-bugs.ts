@@ -1,9 +1,9 @@
 /** Deliberate bugs in the lifecycle of a partition replica: moves, drops, loss and damage. */
 
 import { ByteReader } from '../../src/base/bytes.ts'
-import { FrameKind } from '../../src/batch/frame.ts'
 import { majorityOf } from '../../src/cluster/topology/paxos.ts'
 import { NodeRecord } from '../../src/data-directory/node-record.ts'
+import { FrameKind } from '../../src/frames/frame.ts'
 import { PartitionReplica } from '../../src/replication/repair/partition-replica.ts'
 import { RepairTracker } from '../../src/replication/repair/repair-tracker.ts'
 import { ReplicaManager } from '../../src/replication/repair/replica-manager.ts'
@@ -16,7 +16,7 @@ import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
 import { DroppedPartitions } from '../../src/storage/partitions/dropped-partitions.ts'
 import { ShardPartitions } from '../../src/storage/partitions/shard-partitions.ts'
 import { ShardStore } from '../../src/storage/store.ts'
-import { CompactionScheduler } from '../../src/storage/tables/compaction-scheduler.ts'
+import { CompactionScheduler } from '../../src/storage/tables/compaction/compaction-scheduler.ts'
 import type { Bug } from './bug.ts'
 import {
   damageAlone,
@@ -149,7 +149,7 @@ export const bugs: readonly Bug[] = [
     name: 'confirms partition dot sets before they are logged',
     plant: () => wrap(ShardPartitions, 'areTracked', () => true),
     test: {
-      file: 'test/sim/cluster/shard-loss.test.ts',
+      file: 'test/sim/cluster/repair/shard-loss.test.ts',
       name: 'Cluster: a full disk does not leave a partition without its dot set',
     },
   },

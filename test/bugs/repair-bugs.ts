@@ -1,5 +1,5 @@
 /** Deliberate bugs in hints, exchanges and the repair budget. */
-import { FrameKind } from '../../src/batch/frame.ts'
+import { FrameKind } from '../../src/frames/frame.ts'
 import { AntiEntropy } from '../../src/replication/repair/anti-entropy.ts'
 import { HintStore } from '../../src/replication/repair/hint-store.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
@@ -15,7 +15,7 @@ import { bucketsTest, clusterSimTest, fallbacks, hintStoreTest, regression } fro
 import { during, stubIf, withOptions, wrap } from './inject.ts'
 
 const restoredDisks = (name: string) => ({
-  file: 'test/sim/cluster/restored-disks.test.ts',
+  file: 'test/sim/cluster/repair/restored-disks.test.ts',
   name: `Restored disks: ${name}`,
 })
 
@@ -109,7 +109,7 @@ export const bugs: readonly Bug[] = [
       wrap(AntiEntropy, 'cut', () => {})
     },
     test: {
-      file: 'test/sim/cluster/shard-loss.test.ts',
+      file: 'test/sim/cluster/repair/shard-loss.test.ts',
       name: 'Cluster: writes that a shard lost after comparing them with a peer are repaired, not deleted',
     },
   },

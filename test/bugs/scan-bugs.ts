@@ -8,7 +8,7 @@ import { DotSet } from '../../src/versions/dot-set.ts'
 import type { Bug } from './bug.ts'
 import { withArguments, wrap } from './inject.ts'
 
-const scans = (name: string) => ({ file: 'test/sim/cluster/scans.test.ts', name: `Scans: ${name}` })
+const scans = (name: string) => ({ file: 'test/sim/cluster/requests/scans.test.ts', name: `Scans: ${name}` })
 const lagging = scans('a replica whose dot set lags after a restart is not taken to lack its writes')
 
 export const bugs: readonly Bug[] = [

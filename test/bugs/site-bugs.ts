@@ -9,7 +9,7 @@ import type { Bug } from './bug.ts'
 import { wrap, wrapFunction } from './inject.ts'
 
 const sitesTest = (name: string) => ({ file: 'test/sim/cluster/sites-sim.test.ts', name })
-const degradedTest = (name: string) => ({ file: 'test/sim/cluster/degraded.test.ts', name })
+const degradedTest = (name: string) => ({ file: 'test/sim/cluster/requests/degraded.test.ts', name })
 const catchesUp = (how: string) => sitesTest(`Both sites go on during a cut, report its lag, and catch up by ${how}`)
 
 export const bugs: readonly Bug[] = [

@@ -1,14 +1,14 @@
 /** Deliberate bugs in strong buckets. */
 
-import { FrameKind } from '../../src/batch/frame.ts'
-import { KeyRecord } from '../../src/batch/key-record.ts'
-import { RequestFlag } from '../../src/batch/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../src/batch/response-frame.ts'
 import { StepKind } from '../../src/buckets/strong/apply.ts'
 import { Prepares } from '../../src/buckets/strong/prepare.ts'
 import { Promises } from '../../src/buckets/strong/promises.ts'
 import { hasLeader, nextTerm, positionOf } from '../../src/buckets/strong/term.ts'
 import { Terms } from '../../src/buckets/strong/terms.ts'
+import { FrameKind } from '../../src/frames/frame.ts'
+import { KeyRecord } from '../../src/frames/key-record.ts'
+import { RequestFlag } from '../../src/frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../src/frames/response-frame.ts'
 import { Replications } from '../../src/replication/coordinator/replications.ts'
 import { encodeReceipt } from '../../src/replication/receipts.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
@@ -41,7 +41,7 @@ function resumeTerms(): void {
 }
 
 const strongFailover = (name: string) => ({
-  file: 'test/sim/cluster/strong-failover.test.ts',
+  file: 'test/sim/cluster/strong/strong-failover.test.ts',
   name: `Strong failover: ${name}`,
 })
 const runTest = (name: string) => ({
@@ -49,7 +49,7 @@ const runTest = (name: string) => ({
   name: `LeaderProposal: ${name}`,
 })
 const chosenTest = (name: string) => ({
-  file: 'test/sim/cluster/chosen-records.test.ts',
+  file: 'test/sim/cluster/strong/chosen-records.test.ts',
   name: `Chosen records: ${name}`,
 })
 const chosenRecords = 'src/buckets/strong/chosen-records.ts'

@@ -6,12 +6,12 @@ import { SharedCache } from '../../src/storage/memory/shared-cache.ts'
 import { DiskReserve } from '../../src/storage/space/disk-reserve.ts'
 import { Flusher } from '../../src/storage/space/flusher.ts'
 import { ShardStore } from '../../src/storage/store.ts'
-import { addToFilter } from '../../src/storage/tables/bloom-filter.ts'
-import { compact } from '../../src/storage/tables/compaction.ts'
+import { compact } from '../../src/storage/tables/compaction/compaction.ts'
 import { flush } from '../../src/storage/tables/flush.ts'
-import { MergingIterator } from '../../src/storage/tables/merging-iterator.ts'
-import { isBlock } from '../../src/storage/tables/sstable.ts'
-import { TableWriter } from '../../src/storage/tables/sstable-writer.ts'
+import { addToFilter } from '../../src/storage/tables/format/bloom-filter.ts'
+import { isBlock } from '../../src/storage/tables/format/sstable.ts'
+import { TableWriter } from '../../src/storage/tables/format/sstable-writer.ts'
+import { MergingIterator } from '../../src/storage/tables/reads/merging-iterator.ts'
 import { Tables } from '../../src/storage/tables/tables.ts'
 import type { Bug } from './bug.ts'
 import { beyondMemory, fullDisk, pinnedShards, tableFaults } from './catchers.ts'
@@ -43,7 +43,7 @@ export const bugs: readonly Bug[] = [
     name: 'keeps the oldest record of a key in a compaction',
     plant: () => withOptions(MergingIterator, ({ inputs }) => ({ inputs: inputs.toReversed() })),
     test: {
-      file: 'test/storage/tables/merging-iterator.test.ts',
+      file: 'test/storage/tables/reads/merging-iterator.test.ts',
       name: 'MergingIterator: gives the same result as a model with maps',
     },
   },
@@ -84,9 +84,9 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'closes tables that other threads still read',
-    patch: { file: 'src/storage/tables/table-view.ts', find: '#oldestPin(): number {', replace: '$& return 0;' },
+    patch: { file: 'src/storage/tables/reads/table-view.ts', find: '#oldestPin(): number {', replace: '$& return 0;' },
     test: {
-      file: 'test/storage/tables/table-view.test.ts',
+      file: 'test/storage/tables/reads/table-view.test.ts',
       name: 'TableFinder on other threads finds every key while tables are replaced',
     },
   },
@@ -143,7 +143,7 @@ export const bugs: readonly Bug[] = [
         original(u8, i32, start, bytes, tableIdLow, block, () => i32[start >>> 2]! >>> 0),
       ),
     test: {
-      file: 'test/storage/tables/sstable.test.ts',
+      file: 'test/storage/tables/format/sstable.test.ts',
       name: 'SSTable: every flipped bit in a small table is detected',
     },
   },

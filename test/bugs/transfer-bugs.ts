@@ -1,10 +1,10 @@
 /** Deliberate bugs in transfers, and in the tables that they bring. */
 import { MemtableReader, ReadResult } from '../../src/storage/memory/memtable-reader.ts'
 import { Ingests } from '../../src/storage/partitions/ingests.ts'
+import { TableWriter } from '../../src/storage/tables/format/sstable-writer.ts'
 import { GrowingTables } from '../../src/storage/tables/growing-tables.ts'
 import { ingest } from '../../src/storage/tables/ingest.ts'
-import { TableWriter } from '../../src/storage/tables/sstable-writer.ts'
-import { TableFinder } from '../../src/storage/tables/table-finder.ts'
+import { TableFinder } from '../../src/storage/tables/reads/table-finder.ts'
 import { DotSet } from '../../src/versions/dot-set.ts'
 import type { Bug } from './bug.ts'
 import { overriding, wrap, wrapFunction, wrapGetter } from './inject.ts'
@@ -14,7 +14,10 @@ const growing = (name: string) => ({
   file: 'test/storage/tables/growing-tables.test.ts',
   name: `Growing tables: ${name}`,
 })
-const transfers = (name: string) => ({ file: 'test/sim/cluster/transfers-sim.test.ts', name: `Transfers: ${name}` })
+const transfers = (name: string) => ({
+  file: 'test/sim/cluster/topology/transfers-sim.test.ts',
+  name: `Transfers: ${name}`,
+})
 
 export const bugs: readonly Bug[] = [
   {

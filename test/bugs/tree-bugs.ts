@@ -2,7 +2,7 @@
 
 import { PartitionPass } from '../../src/storage/partitions/partition-pass.ts'
 import { PartitionTrees } from '../../src/storage/partitions/partition-trees.ts'
-import { LeafIndex } from '../../src/storage/tables/leaf-index.ts'
+import { LeafIndex } from '../../src/storage/tables/format/leaf-index.ts'
 import { joinStable } from '../../src/versions/stability.ts'
 import type { Bug } from './bug.ts'
 import { mergeCommand, whatTheDataGives } from './catchers.ts'

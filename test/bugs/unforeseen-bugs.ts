@@ -1,9 +1,9 @@
 /** Deliberate bugs in writes that were chosen without a look at the simulator's checkers. */
 
-import { FrameKind } from '../../src/batch/frame.ts'
-import { handlerOf, nobody } from '../../src/batch/operation.ts'
-import type { Handler } from '../../src/batch/request-frame.ts'
-import { ResponseFrame } from '../../src/batch/response-frame.ts'
+import { FrameKind } from '../../src/frames/frame.ts'
+import { handlerOf, nobody } from '../../src/frames/operation.ts'
+import type { Handler } from '../../src/frames/request-frame.ts'
+import { ResponseFrame } from '../../src/frames/response-frame.ts'
 import { Replications } from '../../src/replication/coordinator/replications.ts'
 import { apply, seenIn } from '../../src/versions/mutation.ts'
 import { decodeMutation } from '../../src/versions/mutation-codec.ts'
@@ -64,7 +64,7 @@ export const bugs: readonly Bug[] = [
       replace: 'sent.flags |= 0',
     },
     test: {
-      file: 'test/sim/cluster/write-order.test.ts',
+      file: 'test/sim/cluster/requests/write-order.test.ts',
       name: 'Write order: a replica that lost its disk does not vouch for the order of a write',
     },
   },

@@ -65,7 +65,7 @@ export const bugs: readonly Bug[] = [
         return { stable: { ...stable, vector }, pending }
       }),
     test: {
-      file: 'test/sim/cluster/churn.test.ts',
+      file: 'test/sim/cluster/topology/churn.test.ts',
       name: 'Churn: purging waits for a replica that is up but lacks the delete',
     },
   },

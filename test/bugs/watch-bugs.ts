@@ -32,7 +32,7 @@ export const bugs: readonly Bug[] = [
     name: 'subscribes only at its own node',
     patch: patchOf('replication/watch/member-notifications.ts')('[...new Set(groups.flat(2))]', '[this.#options.self]'),
     test: {
-      file: 'test/sim/cluster/watch-sim.test.ts',
+      file: 'test/sim/cluster/requests/watch-sim.test.ts',
       name: 'Watchers show what a list shows once the faults have ended',
     },
   },

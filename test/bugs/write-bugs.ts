@@ -1,9 +1,9 @@
 /** Deliberate bugs in the write path: one for each of its rules. */
 
-import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { Writes } from '../../src/buckets/available/writes.ts'
+import { ResponseFrame } from '../../src/frames/response-frame.ts'
 import { ClusterMember } from '../../src/member.ts'
-import { PeerBatches } from '../../src/replication/replica/peer-batches.ts'
+import { PeerPackets } from '../../src/replication/replica/peer-packets.ts'
 import { ResponseBuilder } from '../../src/replication/router/response-builder.ts'
 import { isLeftOut, isPurgeable } from '../../src/storage/purgeable.ts'
 import { compareStamps } from '../../src/versions/stamp.ts'
@@ -16,7 +16,7 @@ import {
   type VersionSet,
 } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
-import { batchesTest, mutationTest, responses, secondPass, writesTest } from './catchers.ts'
+import { mutationTest, packetsTest, responses, secondPass, writesTest } from './catchers.ts'
 import { during, overriding, wrap, wrapFunction } from './inject.ts'
 
 /** Changes the sets that reads and replicas merge, except in exchanges. */
@@ -56,20 +56,20 @@ export const bugs: readonly Bug[] = [
     test: secondPass('a write replaces a put with a later stamp that its first replica missed'),
   },
 
-  // Batches.
+  // Packets.
   {
-    name: 'takes the first ack of a batch for all its entries',
+    name: 'takes the first ack of a packet for all its entries',
     plant() {
       const receiving = during(ClusterMember, 'receive')
       const firsts = new WeakMap<object, ResponseFrame>()
-      wrap(PeerBatches, 'receive', (original, node, result) => {
+      wrap(PeerPackets, 'receive', (original, node, result) => {
         const first = firsts.get(receiving()!) ?? new ResponseFrame().copy(result)
         firsts.set(receiving()!, first)
         first.id = result.id
         original(node, first.bodyBytes === 0 ? first : result)
       })
     },
-    test: batchesTest('only the key that the first replica had missed takes a second pass'),
+    test: packetsTest('only the key that the first replica had missed takes a second pass'),
   },
 
   // Clients that give up.
@@ -90,7 +90,7 @@ export const bugs: readonly Bug[] = [
         original(entry, handler, token)
       }),
     test: {
-      file: 'test/sim/cluster/late-writes.test.ts',
+      file: 'test/sim/cluster/requests/late-writes.test.ts',
       name: 'Abandoned writes: they lose after a cut of the receiver for 1 s',
     },
   },

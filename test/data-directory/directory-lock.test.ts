@@ -20,7 +20,7 @@ import {
   holderOf,
   shortPathOf,
 } from '../../src/data-directory/directory-lock.ts'
-import { isPinned } from '../../src/os/pinned-directory.ts'
+import { isPinned } from '../../src/os/disk/pinned-directory.ts'
 import { hasCode } from '../support/errors.ts'
 import { lacksFile } from '../support/facilities.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'

@@ -5,11 +5,11 @@
 import assert from 'node:assert/strict'
 import { AssertionError } from '../../src/base/assert.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
-import { createRing, HeaderWord, ringHeaderBytes } from '../../src/base/ring-buffer.ts'
-import { RingConsumer } from '../../src/base/ring-consumer.ts'
-import { RingProducer } from '../../src/base/ring-producer.ts'
+import { SipHash } from '../../src/base/hashing/siphash.ts'
+import { createRing, HeaderWord, ringHeaderBytes } from '../../src/base/ring/ring-buffer.ts'
+import { RingConsumer } from '../../src/base/ring/ring-consumer.ts'
+import { RingProducer } from '../../src/base/ring/ring-producer.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { SipHash } from '../../src/base/siphash.ts'
 import { CursorCodec } from '../../src/replication/cursor.ts'
 import {
   decodeActors,

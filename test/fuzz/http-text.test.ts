@@ -9,9 +9,8 @@ import { SunwiseError } from '../../src/base/errors.ts'
 import { parseAddress, parseBytes } from '../../src/cli/quantity.ts'
 import { isBucketName } from '../../src/cluster/names.ts'
 import { Limits } from '../../src/config.ts'
-import { decodeBase64, decodeBase64Url } from '../../src/server/http/base64.ts'
-import { HostList } from '../../src/server/http/host-list.ts'
-import { parseQuery } from '../../src/server/http/query.ts'
+import { decodeBase64, decodeBase64Url } from '../../src/server/http/parsing/base64.ts'
+import { HostList } from '../../src/server/http/parsing/host-list.ts'
 import {
   acceptsLines,
   checkContentType,
@@ -19,8 +18,9 @@ import {
   parseContext,
   parseEntityTags,
   RequestFields,
-} from '../../src/server/http/request-fields.ts'
-import { bucketNameOf, decodedTooLong, decodePercent, KeyDecoder } from '../../src/server/http/target.ts'
+} from '../../src/server/http/parsing/request-fields.ts'
+import { bucketNameOf, decodedTooLong, decodePercent, KeyDecoder } from '../../src/server/http/parsing/target.ts'
+import { parseQuery } from '../../src/server/http/schemas/query.ts'
 import { formatAddress } from '../../src/transport/peer-address.ts'
 import { fuzz, latin1Of, textOf } from './fuzzing.ts'
 

@@ -18,9 +18,9 @@ import {
 import { epochOf, KeyResponse } from '../../src/client/key-response.ts'
 import { HttpResponse } from '../../src/client/response-parser.ts'
 import { Limits } from '../../src/config.ts'
-import { batchOperationOf } from '../../src/server/http/batch-operation.ts'
-import { JsonElements, parseJson } from '../../src/server/http/json-elements.ts'
-import type { JsonLimits } from '../../src/server/http/json-splitter.ts'
+import { JsonElements, parseJson } from '../../src/server/http/parsing/json-elements.ts'
+import type { JsonLimits } from '../../src/server/http/parsing/json-splitter.ts'
+import { batchOperationOf } from '../../src/server/http/routes/batch-operation.ts'
 import { fuzz } from './fuzzing.ts'
 
 const limits: JsonLimits = { bytesMax: 600, depthMax: 8, membersMax: 40 }

@@ -4,8 +4,8 @@
  */
 import assert from 'node:assert/strict'
 import { crc32 } from 'node:zlib'
-import { ByteBudget } from '../../src/base/byte-budget.ts'
 import { putU32, u32At } from '../../src/base/bytes.ts'
+import { ByteBudget } from '../../src/base/memory/byte-budget.ts'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { decodeMessage, encodeMessage, type MembershipMessage } from '../../src/cluster/membership/messages.ts'
 import { encodeFrame, FrameDecoder, type FrameFault, FrameType, frameHeaderBytes } from '../../src/transport/frame.ts'

@@ -4,9 +4,9 @@
  */
 
 import assert from 'node:assert/strict'
-import { FrameKind } from '../../src/batch/frame.ts'
-import { RequestFlag } from '../../src/batch/request-frame.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
+import { FrameKind } from '../../src/frames/frame.ts'
+import { RequestFlag } from '../../src/frames/request-frame.ts'
 import { decodeSet, encodeSet } from '../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import { apply, needsStrongBucket } from '../../src/versions/mutation.ts'

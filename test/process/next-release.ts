@@ -9,8 +9,8 @@ import type { Patch } from '../bugs/patch.ts'
 
 export const nextVersion = supportedVersions.newest + 1
 export const nextReleaseName = `${version}-next`
-/** A node logs this when it receives its first batch of the new format. */
-export const newBatchLine = 'A batch of the new format has arrived'
+/** A node logs this when it receives its first packet of the new format. */
+export const newPacketLine = 'A packet of the new format has arrived'
 /** The bit in the content type code of a new record. */
 export const newRecordBit = 0x80
 
@@ -23,21 +23,21 @@ const build: readonly Patch[] = [
   { file: 'src/os/version.ts', find: '= manifest.version', replace: `= '${nextReleaseName}'` },
 ]
 
-/** A batch has another version, and its epoch is inverted. */
+/** A packet has another version, and its epoch is inverted. */
 const peerMessage: readonly Patch[] = [
   {
-    file: 'src/replication/replica/peer-batches.ts',
+    file: 'src/replication/replica/peer-packets.ts',
     find: 'peer.frames.begin(epoch, clock.epochMs(), clock.monotonicMs())',
     replace: `$&
       if (this.#options.version.active >= ${nextVersion}) peer.frames.i32.set([peer.frames.i32[0] + 1, ~epoch])`,
   },
   {
-    file: 'src/batch/batch.ts',
+    file: 'src/frames/packet.ts',
     find: 'u8.set(bytes.subarray(start))',
     replace: `$&
-      if (i32[0] === batchVersion + 1) {
-        i32.set([batchVersion, ~i32[1]])
-        globalThis.hasNewBatch ??= process.stderr.write('${newBatchLine}\\n')
+      if (i32[0] === packetVersion + 1) {
+        i32.set([packetVersion, ~i32[1]])
+        globalThis.hasNewPacket ??= process.stderr.write('${newPacketLine}\\n')
       }`,
   },
 ]

@@ -11,9 +11,9 @@ import {
   upgradeCluster,
 } from '../../src/replication/cluster-upgrade.ts'
 import { ClusterSim } from '../sim/cluster/cluster-sim.ts'
+import { nextBuild } from '../sim/cluster/faults/upgrades.ts'
 import { profileOf, upgradePrefix } from '../sim/cluster/profile.ts'
 import type { SimNode } from '../sim/cluster/sim-node.ts'
-import { nextBuild } from '../sim/cluster/upgrades.ts'
 import { cases, isFullSize, seed } from '../tier.ts'
 
 const [old, next] = [supportedVersions.newest, nextBuild.newest]

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SipHash } from '../../src/base/siphash.ts'
+import { SipHash } from '../../src/base/hashing/siphash.ts'
 import { Limits } from '../../src/config.ts'
 import { CursorCodec } from '../../src/replication/cursor.ts'
 import { bytesOf, toHex } from '../support/bytes.ts'

@@ -22,7 +22,7 @@ export function replicasOf(
     localShards: shards as ReplicasOptions['localShards'],
     hints: { keep: () => assert.fail('This node is no fallback') },
     calls: { request: () => assert.fail('No peer is called') },
-    batches: { submit: () => assert.fail('No entry goes to a peer') },
+    packets: { submit: () => assert.fail('No entry goes to a peer') },
     promises: promisesOf(),
     budget: new RepairBudget(new SimClock(), 1e12),
     routing: () => ({ epoch: 1, epochsAt: () => ({ epoch: 1, minEpoch: 1 }) }),

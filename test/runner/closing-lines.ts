@@ -26,14 +26,14 @@ function errorLinesOf({ name, error }: TestResult): string[] {
 }
 
 export function closingLines(result: TierResult): readonly string[] {
-  const { tests, seconds, failedBatches } = result
+  const { tests, seconds, failedGroups } = result
   const { pass = [], fail = [], skipped = [] } = Object.groupBy(tests, ({ outcome }) => outcome)
   const reasons = [...Map.groupBy(skipped, ({ reason }) => reason)]
   const titleOf = ({ file, name }: TestResult): string => `${file}: ${name}`
   return [
     ...budgetLinesOf(result),
     ...fail.flatMap(errorLinesOf),
-    ...failedBatches.flatMap(({ logs }) => logs).map((path) => `Details: ${path}`),
+    ...failedGroups.flatMap(({ logs }) => logs).map((path) => `Details: ${path}`),
     ...reasons.map(([reason, { length }]) => `Skipped ${length}: ${reason}`),
     `ℹ tests ${tests.length}`,
     `ℹ pass ${pass.length}`,

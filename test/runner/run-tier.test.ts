@@ -2,11 +2,11 @@ import assert from 'node:assert/strict'
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
-import { testsOf } from '../nearest-tests.ts'
 import { projectFiles } from '../support/sources.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
-import { batchesOf, partOf } from './batches.ts'
 import { closingLines, isPassed } from './closing-lines.ts'
+import { groupsOf, partOf } from './groups.ts'
+import { testsOf } from './nearest-tests.ts'
 import { readTimes } from './recorded-times.ts'
 import { runTier } from './run-tier.ts'
 import type { Tier } from './tiers.ts'
@@ -22,8 +22,8 @@ async function run(tier: Tier, texts: Readonly<Record<string, string>>) {
     )
   }
   const files = Object.keys(texts).filter((file) => file.endsWith('.test.mjs'))
-  const batches = batchesOf(root, tier, files, {})
-  const result = await runTier({ root, tier, batches, lanes: 2, resultsFolder: 'results', print: () => {} })
+  const groups = groupsOf(root, tier, files, {})
+  const result = await runTier({ root, tier, groups, lanes: 2, resultsFolder: 'results', print: () => {} })
   const names = result.tests.map(({ name }) => name).sort()
   return { root, names, isPassed: isPassed(result), lines: closingLines(result) }
 }
@@ -72,15 +72,15 @@ test('Runner: a test that fails once fails the run, and only its nodes keep thei
 
 test('Runner: a run names the files that exceed their budget, and still passes', () => {
   const tests = [{ file: 'long', name: 'a', outcome: 'pass', durationMs: 499_000 }] as const
-  const result = { tier: 'fast', seconds: 500, fileSeconds: { short: 1, long: 499 }, tests, failedBatches: [] } as const
+  const result = { tier: 'fast', seconds: 500, fileSeconds: { short: 1, long: 499 }, tests, failedGroups: [] } as const
   const named = closingLines(result).flatMap((line) => /^Over budget: (.+) took/.exec(line)?.[1] ?? [])
   assert.deepEqual([named, isPassed(result)], [['this run', 'long'], true])
 })
 
 test('Runner: each file is in exactly one part', () => {
   const files = projectFiles('test/**/*.test.ts')
-  const batches = batchesOf(join(import.meta.dirname, '../..'), 'all', files, readTimes('all'))
-  const parts = [1, 2, 3].map((part) => partOf(batches, part, 3).flatMap((batch) => batch.files))
+  const groups = groupsOf(join(import.meta.dirname, '../..'), 'all', files, readTimes('all'))
+  const parts = [1, 2, 3].map((part) => partOf(groups, part, 3).flatMap((group) => group.files))
   assert.deepEqual(parts.flat().sort(), files)
   assert.ok(parts.every(({ length }) => length > 0))
 })

@@ -172,7 +172,7 @@ class Scenario {
       case 'remove':
         return this.#change((topology) => forceRemove(topology, idOf(first)))
       case 'abort':
-        return this.#change((topology) => abortMoves(topology, topology.batch))
+        return this.#change((topology) => abortMoves(topology, topology.wave))
       case 'until':
         return this.#until(() => this.#cluster.assignmentOf(second).stage === first)
       case 'rest':

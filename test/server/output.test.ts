@@ -1,7 +1,7 @@
 /** Outputs share pooled buffers, and must never show each other's bytes. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { takeFields, writeVersion } from '../../src/server/http/header-lines.ts'
+import { takeFields, writeVersion } from '../../src/server/http/responses/header-lines.ts'
 import { Output } from '../../src/server/output.ts'
 import { fc } from '../support/property.ts'
 

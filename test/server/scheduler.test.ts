@@ -47,7 +47,7 @@ test('Scheduler starts the requests of all ready connections before it writes, e
   }
 })
 
-test('Scheduler serves a lone connection immediately, and batches again under load', async () => {
+test('Scheduler serves a lone connection immediately, and groups again under load', async () => {
   const { scheduler, calls, logging } = setUp()
   const lone = logging('lone')
   scheduler.serve(lone)

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { KeyHash } from '../../src/base/hashing/key-hash.ts'
 import type { BucketId } from '../../src/base/ids.ts'
-import { KeyHash } from '../../src/base/key-hash.ts'
-import { FrameKind } from '../../src/batch/frame.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
+import { FrameKind } from '../../src/frames/frame.ts'
 import { emptyRecord } from '../../src/storage/portable-record.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'

@@ -5,8 +5,8 @@ import { Limits } from '../../src/config.ts'
 import { listLeaves } from '../../src/shard/leaf-keys.ts'
 import type { EntryCollector } from '../../src/storage/partitions/partition-pass.ts'
 import type { ShardStore } from '../../src/storage/store.ts'
-import { LeafEntry } from '../../src/storage/tables/leaf-entry.ts'
-import type { StepDone } from '../../src/storage/tables/leaf-reads.ts'
+import { LeafEntry } from '../../src/storage/tables/format/leaf-entry.ts'
+import type { StepDone } from '../../src/storage/tables/reads/leaf-reads.ts'
 
 /** Lists leaves of which leaf 7 has `mebibytes` of keys. Returns the number of leaves covered, or the error code. */
 function list(leaves: readonly number[], mebibytes: number): number | string | undefined {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { Limits } from '../../src/config.ts'
+import { ResponseFrame } from '../../src/frames/response-frame.ts'
 import {
   decodeList,
   decodePage,

@@ -10,7 +10,7 @@ import type {
   ListPage,
   ListRequestOptions,
 } from '../../src/replication/requests.ts'
-import type { ReadPolicy } from '../../src/storage/tables/inline-read-policy.ts'
+import type { ReadPolicy } from '../../src/storage/tables/reads/inline-read-policy.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'

@@ -30,9 +30,9 @@ function openFixture(): { readonly fixture: ShardFixture; readonly disk: SimDisk
   return { fixture, disk, settle }
 }
 
-test('Shard.receive() keeps all commands of a batch when one of them waits for a segment', () => {
+test('Shard.receive() keeps all commands of a burst when one of them waits for a segment', () => {
   const { fixture, settle } = openFixture()
-  // These need several segments. The first command that waits is in the middle of a batch.
+  // These need several segments. The first command that waits is in the middle of a burst.
   const results = Array.from({ length: 60 }, (_, index) =>
     send<WriteResponse>((done) =>
       fixture.router.mutate(bucketOf(), { op: 'put', key: bytesOf(`key-${index}`), value: value(index) }, done),

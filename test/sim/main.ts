@@ -24,7 +24,6 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { runScenario } from '../scenarios/scenario.ts'
-import { ambushKinds } from './cluster/ambushes.ts'
 import {
   ClusterSim,
   type ClusterSimResult,
@@ -42,10 +41,11 @@ import {
   outageKinds,
   timeKinds,
 } from './cluster/cluster-sim.ts'
+import { ambushKinds } from './cluster/faults/ambushes.ts'
+import { slowDiskKinds } from './cluster/faults/slow-disks.ts'
 import { profileOf } from './cluster/profile.ts'
 import { kindOf, shrink, type Trial } from './cluster/shrink.ts'
 import { siteKinds } from './cluster/sim-sites.ts'
-import { slowDiskKinds } from './cluster/slow-disks.ts'
 import { featureKinds, otherFeatureKinds } from './cluster/workload.ts'
 
 const knownFaults: readonly FaultKind[] = [

@@ -12,7 +12,7 @@ import { type ScaleEvidence, scaleChart } from '../../docs/scripts/scale.ts'
 import { ClusterLimits, Limits } from '../../src/config.ts'
 import { figuresOf } from '../cluster/membership/membership-report.ts'
 import { placementFigures } from '../cluster/topology/placement-report.ts'
-import { sourceUnderTest } from '../source-under-test.ts'
+import { sourceUnderTest } from '../runner/source-under-test.ts'
 
 const project = join(import.meta.dirname, '..', '..')
 const memberCounts = [10, 100, 300, 1000]

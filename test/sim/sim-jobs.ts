@@ -3,9 +3,9 @@
  * completes at once, like a job on another thread while its shard is idle.
  */
 
-import { PoolingAllocator } from '../../src/base/buffer-allocator.ts'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { SunwiseError as Coded } from '../../src/base/errors.ts'
+import { PoolingAllocator } from '../../src/base/memory/buffer-allocator.ts'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { Disk, Jobs, JobWorld } from '../../src/env.ts'
 

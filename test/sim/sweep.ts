@@ -24,7 +24,7 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { setFlagsFromString } from 'node:v8'
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
-import { sourceUnderTest } from '../source-under-test.ts'
+import { sourceUnderTest } from '../runner/source-under-test.ts'
 import { type Counts, sumOfCounts } from '../support/counts.ts'
 import { ClusterSim, type ClusterSimResult } from './cluster/cluster-sim.ts'
 import {
@@ -37,7 +37,7 @@ import {
   watchPrefix,
 } from './cluster/profile.ts'
 import { sitesPrefix } from './cluster/sites-profile.ts'
-import { strongPrefix } from './cluster/strong-profile.ts'
+import { strongPrefix } from './cluster/strong/strong-profile.ts'
 
 const project = join(import.meta.dirname, '..', '..')
 const seedsPerPortion = 5

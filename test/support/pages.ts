@@ -1,4 +1,4 @@
-import { ResponseFrame } from '../../src/batch/response-frame.ts'
+import { ResponseFrame } from '../../src/frames/response-frame.ts'
 import { pageBytes, type ShardPage, writePage } from '../../src/shard/list-codec.ts'
 
 /** Returns the result of a `list` entry. */

@@ -1,11 +1,11 @@
-/** Builds entries (src/batch/request-frame.ts) as the layers above a shard do, and submits them. */
+/** Builds entries (src/frames/request-frame.ts) as the layers above a shard do, and submits them. */
 
-import { FrameKind } from '../../src/batch/frame.ts'
-import { handlerOf } from '../../src/batch/operation.ts'
-import { RequestFlag, RequestFrame, type Service } from '../../src/batch/request-frame.ts'
-import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { type Durability, DurabilityNumber } from '../../src/config.ts'
 import type { Clock } from '../../src/env.ts'
+import { FrameKind } from '../../src/frames/frame.ts'
+import { handlerOf } from '../../src/frames/operation.ts'
+import { RequestFlag, RequestFrame, type Service } from '../../src/frames/request-frame.ts'
+import { ResponseFrame } from '../../src/frames/response-frame.ts'
 import type { Callback } from '../../src/replication/requests.ts'
 import { bareMutation, type Mutation } from '../../src/versions/mutation.ts'
 import { encodeMutation } from '../../src/versions/mutation-codec.ts'

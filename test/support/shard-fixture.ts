@@ -8,13 +8,13 @@ import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { bucketIdOf } from '../../src/base/ids.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import type { RequestFrame } from '../../src/batch/request-frame.ts'
-import type { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { appliersOf } from '../../src/buckets/appliers.ts'
 import type { Router } from '../../src/buckets/router.ts'
 import { partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
 import type { Durability } from '../../src/config.ts'
 import type { FrameTarget, Shards } from '../../src/env.ts'
+import type { RequestFrame } from '../../src/frames/request-frame.ts'
+import type { ResponseFrame } from '../../src/frames/response-frame.ts'
 import { zstd } from '../../src/os/native-codecs.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
@@ -31,9 +31,9 @@ import type { LogPosition } from '../../src/storage/log/log-group.ts'
 import { ControlWord, type ShardMemory, ShardState } from '../../src/storage/shard-memory.ts'
 import { ShardReader } from '../../src/storage/shard-reader.ts'
 import type { ShardStore } from '../../src/storage/store.ts'
-import type { ReadPolicy } from '../../src/storage/tables/inline-read-policy.ts'
+import type { ReadPolicy } from '../../src/storage/tables/reads/inline-read-policy.ts'
+import { TableFinder } from '../../src/storage/tables/reads/table-finder.ts'
 import { strayFiles } from '../../src/storage/tables/table-catalog.ts'
-import { TableFinder } from '../../src/storage/tables/table-finder.ts'
 import type { TablesOptions } from '../../src/storage/tables/tables.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import type { SimClock } from '../sim/sim-clock.ts'
@@ -111,7 +111,7 @@ type Frame = { readonly thread: number; readonly u8: Uint8Array; readonly i32: I
 /** The result of a request. Empty until it gets a response. */
 export type Result<Response> = { error: SunwiseError | undefined; response: Response | undefined; calls: number }
 
-/** The links between threads use the same batch size. */
+/** The links between threads use the same burst size. */
 const framesPerPortion = 64
 const replicaThread = 1
 
@@ -320,8 +320,8 @@ export class ShardFixture {
   }
 
   /**
-   * Runs one iteration of every shard, like the loop of its thread: takes batches of frames while
-   * the shard accepts them, then commits. A batch is taken whole, even if the shard stops accepting
+   * Runs one iteration of every shard, like the loop of its thread: takes bursts of frames while
+   * the shard accepts them, then commits. A burst is taken whole, even if the shard stops accepting
    * in its middle. Returns the number of frames taken.
    */
   iterateShards(): number {
@@ -329,9 +329,9 @@ export class ShardFixture {
     let taken = 0
     for (const [index, shard] of this.shards.entries()) {
       const inbox = this.#inboxes[index]!
-      taken += shard.receiveBatches((beginBatch) => {
+      taken += shard.receiveBursts((beginBurst) => {
         let frames = 0
-        while (inbox.length > 0 && beginBatch()) {
+        while (inbox.length > 0 && beginBurst()) {
           for (const frame of inbox.splice(0, framesPerPortion)) {
             this.#queuedBytes[index]! -= frame.u8.length
             shard.receive(frame.thread, frame.u8, frame.i32, 0, frame.u8.length)

@@ -4,7 +4,7 @@
  * through test/support/shard-fixture.ts.
  */
 import type { SunwiseError } from '../../src/base/errors.ts'
-import { KeyHash } from '../../src/base/key-hash.ts'
+import { KeyHash } from '../../src/base/hashing/key-hash.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import type { Disk } from '../../src/env.ts'
 import { isControl } from '../../src/storage/log/log-control.ts'

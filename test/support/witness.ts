@@ -1,7 +1,7 @@
 /**
  * Records what clients may rely on, if each key has one writer. After a crash, a read must return
  * the last acknowledged write, or a later write whose outcome is unknown. Later reads must agree
- * with it. For concurrent writers, see test/sim/cluster/history.ts.
+ * with it. For concurrent writers, see test/sim/cluster/checkers/history.ts.
  *
  * `undefined` is the value of a deleted key. Clocks are read before and after a request, so times
  * are intervals. A value that expires during a read may be present or absent.

@@ -7,9 +7,9 @@
 import assert from 'node:assert/strict'
 import { type MessagePort, parentPort, Worker, workerData } from 'node:worker_threads'
 import type { ThreadId } from '../../src/base/ids.ts'
-import type { RingRegion } from '../../src/base/ring-buffer.ts'
-import { RingConsumer } from '../../src/base/ring-consumer.ts'
-import { RingProducer } from '../../src/base/ring-producer.ts'
+import type { RingRegion } from '../../src/base/ring/ring-buffer.ts'
+import { RingConsumer } from '../../src/base/ring/ring-consumer.ts'
+import { RingProducer } from '../../src/base/ring/ring-producer.ts'
 import { createBellPorts, Doorbell } from '../../src/threads/doorbell.ts'
 import { reserveInRing } from '../support/ring-send.ts'
 
@@ -26,9 +26,9 @@ export type Traffic = {
   /** Every `largeEvery`-th message has `largeBytes`. 0: none. */
   readonly largeEvery: number
   readonly largeBytes: number
-  /** Each publish has 1 to `batchMax` messages. */
-  readonly batchMax: number
-  /** Maximum iterations of a busy loop after each batch, to slow either side down. */
+  /** Each publish has 1 to `burstMax` messages. */
+  readonly burstMax: number
+  /** Maximum iterations of a busy loop after each burst, to slow either side down. */
   readonly producerPauseMax: number
   readonly consumerPauseMax: number
   /** Maximum iterations of a busy loop around each atomic access, to widen every race. */
@@ -41,7 +41,7 @@ export const defaultTraffic: Traffic = {
   bytesMax: 300,
   largeEvery: 0,
   largeBytes: 0,
-  batchMax: 16,
+  burstMax: 16,
   producerPauseMax: 0,
   consumerPauseMax: 0,
   jitterMax: 0,
@@ -160,7 +160,7 @@ export async function produce(region: RingRegion, bell: Bell, traffic: Traffic):
   const lengths = new Draw(traffic.seed)
   const moods = new Draw(traffic.seed + 1)
   let total = 0
-  let left = moods.upTo(traffic.batchMax)
+  let left = moods.upTo(traffic.burstMax)
   const publish = (): void => {
     if (producer.publish()) bell.ring()
   }
@@ -180,7 +180,7 @@ export async function produce(region: RingRegion, bell: Bell, traffic: Traffic):
     write(producer.u8, producer.i32, producer.start, bytes, sequence)
     producer.commit()
     if (--left > 0) continue
-    left = moods.upTo(traffic.batchMax)
+    left = moods.upTo(traffic.burstMax)
     publish()
     pause(moods.upTo(traffic.producerPauseMax))
   }

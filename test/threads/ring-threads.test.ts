@@ -5,9 +5,9 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createRing } from '../../src/base/ring-buffer.ts'
-import { RingConsumer } from '../../src/base/ring-consumer.ts'
-import { RingProducer } from '../../src/base/ring-producer.ts'
+import { createRing } from '../../src/base/ring/ring-buffer.ts'
+import { RingConsumer } from '../../src/base/ring/ring-consumer.ts'
+import { RingProducer } from '../../src/base/ring/ring-producer.ts'
 import { reserveInRing, sendCopy } from '../support/ring-send.ts'
 import { cases, scale } from '../tier.ts'
 import type { Role, Traffic } from './ring-peer.ts'
@@ -26,12 +26,12 @@ const runs: readonly { readonly name: string; readonly capacityBytes: number; re
   {
     name: 'a slow producer, so that the consumer sleeps all the time',
     capacityBytes: 16 * 1024,
-    traffic: { messages: 20_000, producerPauseMax: 50_000, batchMax: 1 },
+    traffic: { messages: 20_000, producerPauseMax: 50_000, burstMax: 1 },
   },
   {
     name: 'a ring buffer so small that both sleep all the time',
     capacityBytes: 256,
-    traffic: { messages: 50_000, bytesMax: 56, batchMax: 4 },
+    traffic: { messages: 50_000, bytesMax: 56, burstMax: 4 },
   },
   {
     name: 'a small ring buffer where most messages travel in pieces',
@@ -46,7 +46,7 @@ const runs: readonly { readonly name: string; readonly capacityBytes: number; re
   {
     name: 'every atomic access delayed at random',
     capacityBytes: 1024,
-    traffic: { messages: 50_000, bytesMax: 120, jitterMax: 300, batchMax: 2 },
+    traffic: { messages: 50_000, bytesMax: 120, jitterMax: 300, burstMax: 2 },
   },
   {
     name: 'every atomic access delayed at random while messages travel in pieces',

@@ -3,7 +3,7 @@
  * which makes no difference to the ring buffers.
  */
 import type { TestContext } from 'node:test'
-import { createRing } from '../../src/base/ring-buffer.ts'
+import { createRing } from '../../src/base/ring/ring-buffer.ts'
 import { ThreadLimits } from '../../src/config.ts'
 import { createBellPorts, Doorbell } from '../../src/threads/doorbell.ts'
 import { ThreadLinks, threadOfShard } from '../../src/threads/thread-links.ts'

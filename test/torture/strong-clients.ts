@@ -1,6 +1,6 @@
 /**
  * Clients of the bucket `strong` under fault injection: half of them use the client library, half
- * plain HTTP. They run the same tasks as in the simulator (test/sim/cluster/strong-tasks.ts).
+ * plain HTTP. They run the same tasks as in the simulator (test/sim/cluster/strong/strong-tasks.ts).
  *
  * Each unknown outcome makes the check of its key more expensive. So the clients move to a new
  * *generation* of keys every few seconds, and only sometimes return to an earlier one.
@@ -10,9 +10,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { type Client, connect } from '../../src/client/connect.ts'
 import { type Call, isWrite } from '../linearizability/model.ts'
-import { type Clocks, HistoryViolation } from '../sim/cluster/history.ts'
-import { StrongHistory, type StrongOperation, type StrongRequest } from '../sim/cluster/strong-history.ts'
-import { get, keysOf, sumOf, taskKinds, tasks } from '../sim/cluster/strong-tasks.ts'
+import { type Clocks, HistoryViolation } from '../sim/cluster/checkers/history.ts'
+import { StrongHistory, type StrongOperation, type StrongRequest } from '../sim/cluster/strong/strong-history.ts'
+import { get, keysOf, sumOf, taskKinds, tasks } from '../sim/cluster/strong/strong-tasks.ts'
 import { Load } from '../support/load.ts'
 import { httpSender, isCheck, librarySender, type Sender } from './strong-senders.ts'
 import type { TorturedCluster } from './tortured-cluster.ts'

@@ -8,7 +8,7 @@ import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { type Client, SunwiseError } from '../../src/client/connect.ts'
 import { isWrite, type Operation, type Outcome, type Result } from '../linearizability/model.ts'
 import { type HttpResponse, requestAt } from '../process/server-process.ts'
-import type { StrongOperation } from '../sim/cluster/strong-history.ts'
+import type { StrongOperation } from '../sim/cluster/strong/strong-history.ts'
 import type { TorturedCluster } from './tortured-cluster.ts'
 
 /** Makes all attempts of one call. Several operations are a transaction, with its checks first. */

@@ -1,7 +1,7 @@
 /**
  * Sends the tasks of available buckets (test/sim/cluster/available-tasks.ts) over HTTP to any node of
  * a cluster under fault injection. Clients give up some writes early, and repeat some at other nodes.
- * They record each operation and its outcome (test/sim/cluster/history.ts).
+ * They record each operation and its outcome (test/sim/cluster/checkers/history.ts).
  *
  * They rely on the outcome that an error reports: after `none`, the write must not have had any
  * effect.
@@ -12,7 +12,6 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { Receipt } from '../../src/replication/requests.ts'
 import { type HttpResponse, problemOf, requestAt } from '../process/server-process.ts'
-import { acksAt, acksOf } from '../sim/cluster/acks.ts'
 import {
   type AvailableTaskContext,
   type ClientMemory,
@@ -20,13 +19,14 @@ import {
   type ReadTask,
   type WriteTask,
 } from '../sim/cluster/available-tasks.ts'
+import { acksAt, acksOf } from '../sim/cluster/checkers/acks.ts'
 import {
   type History,
   HistoryViolation,
   type Observation,
   type Space,
   type WriteRecord,
-} from '../sim/cluster/history.ts'
+} from '../sim/cluster/checkers/history.ts'
 import { Load } from '../support/load.ts'
 import type { TorturedCluster, TorturedNode } from './tortured-cluster.ts'
 

@@ -3,7 +3,7 @@
  *
  * In each round, clients use new keys while faults happen. Then all faults end and the replicas
  * converge. Their final state is checked against the operations that the clients recorded
- * (test/sim/cluster/history.ts). As many other clients use a strong bucket, and their calls must be
+ * (test/sim/cluster/checkers/history.ts). As many other clients use a strong bucket, and their calls must be
  * linearizable (strong-clients.ts). After the last round, the keys of all rounds are checked again.
  *
  * The faults stay within the guarantees: in each round, at most one node loses acknowledged data,
@@ -14,8 +14,8 @@ import { appendFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
-import { type Clocks, History, HistoryViolation } from '../sim/cluster/history.ts'
-import { cutsOf, partitionShapes } from '../sim/cluster/partition-shapes.ts'
+import { type Clocks, History, HistoryViolation } from '../sim/cluster/checkers/history.ts'
+import { cutsOf, partitionShapes } from '../sim/cluster/faults/partition-shapes.ts'
 import { StrongClients, type StrongStats } from './strong-clients.ts'
 import {
   type ClientStats,

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { test } from 'node:test'
-import { ByteBudget } from '../../src/base/byte-budget.ts'
+import { ByteBudget } from '../../src/base/memory/byte-budget.ts'
 import { PeerLimits } from '../../src/config.ts'
 import { Channel, dataBodyStart, PeerNetwork } from '../../src/replication/replica/peer-network.ts'
 import { FrameDecoder, type TakeFrame } from '../../src/transport/frame.ts'

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ByteBudget } from '../../src/base/byte-budget.ts'
+import { ByteBudget } from '../../src/base/memory/byte-budget.ts'
 import { encodeFrame, FrameDecoder, FrameType } from '../../src/transport/frame.ts'
 import { decodeRefused, encodeRefused, refusals } from '../../src/transport/handshake.ts'
 import { SendQueue } from '../../src/transport/send-queue.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ByteBudget } from '../../src/base/byte-budget.ts'
+import { ByteBudget } from '../../src/base/memory/byte-budget.ts'
 import { SendQueue } from '../../src/transport/send-queue.ts'
 
 test('SendQueue accepts one message beyond its limit, also behind others', () => {

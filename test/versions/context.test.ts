@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SipHash } from '../../src/base/siphash.ts'
+import { SipHash } from '../../src/base/hashing/siphash.ts'
 import { BucketLimits, Limits } from '../../src/config.ts'
 import {
   type Context,

@@ -4,8 +4,9 @@
  *
  * A waiting call has no timer. One timer of the queue checks them all, and keeps the process alive.
  */
+
+import { LinkedList } from '../../base/collections/linked-list.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { LinkedList } from '../../base/linked-list.ts'
 import { Limits } from '../../config.ts'
 import { clearTimeout, performance, setImmediate, setTimeout, type Timer } from '../../os/real-time.ts'
 import { addAbortListener, removeAbortListener } from '../abort-listeners.ts'

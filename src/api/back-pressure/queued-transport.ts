@@ -3,8 +3,9 @@
  * sent at once if its window has space, and otherwise waits in a queue (call-queue.ts). A waiting
  * request has copies of its key, value and options, because the application may reuse them.
  */
-import { pooledCopyOf } from '../../base/byte-pool.ts'
+
 import type { SunwiseError } from '../../base/errors.ts'
+import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import type { FoundValues, TransportWriteResponse } from '../results.ts'
 import type { BatchOptions, CallOptions, GetOptions, Key } from '../store.ts'
 import { ownKeyOf } from '../to-bytes.ts'

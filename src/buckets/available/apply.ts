@@ -7,11 +7,11 @@
  * of versions/ decide.
  */
 import { type ErrorCode, messageOf, SunwiseError } from '../../base/errors.ts'
-import { FrameKind } from '../../batch/frame.ts'
-import { RequestFlag } from '../../batch/request-frame.ts'
-import { ResponseFlag } from '../../batch/response-frame.ts'
-import { summarizeRecord, summarizeSet } from '../../batch/write-summary.ts'
 import { BucketLimits } from '../../config.ts'
+import { FrameKind } from '../../frames/frame.ts'
+import { RequestFlag } from '../../frames/request-frame.ts'
+import { ResponseFlag } from '../../frames/response-frame.ts'
+import { summarizeRecord, summarizeSet } from '../../frames/write-summary.ts'
 import type { Applier } from '../../shard/key-writer.ts'
 import { type BlockReason, type KeyWriter, malformed, noActorIndex, notInPlace } from '../../shard/key-writer.ts'
 import { encodeSet } from '../../storage/portable-record.ts'

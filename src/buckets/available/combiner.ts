@@ -2,9 +2,9 @@
  * Combines blind puts of one key in a cluster (replication/router/write-queues.ts). The last one
  * would replace the others at once, so only it is stored.
  */
-import { RequestFrame } from '../../batch/request-frame.ts'
-import { ResponseFrame } from '../../batch/response-frame.ts'
-import { summarizeReplaced } from '../../batch/write-summary.ts'
+import { RequestFrame } from '../../frames/request-frame.ts'
+import { ResponseFrame } from '../../frames/response-frame.ts'
+import { summarizeReplaced } from '../../frames/write-summary.ts'
 import type { Combiner } from '../../replication/router/write-queues.ts'
 import { decodeMutation } from '../../versions/mutation-codec.ts'
 

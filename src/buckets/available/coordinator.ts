@@ -5,7 +5,7 @@
  *     read    R replicas that agree complete it (reads.ts)
  *     write   one replica applies it, and W acks complete it (writes.ts)
  */
-import { FrameKind } from '../../batch/frame.ts'
+import { FrameKind } from '../../frames/frame.ts'
 import { Replications } from '../../replication/coordinator/replications.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { scopeOfLevelCode } from '../../replication/replica/routes.ts'

@@ -1,7 +1,8 @@
 /** Turns rows into the request frame of a load (replication/bulk/loads.ts), with one stamp for all. */
-import { handlerOf } from '../../batch/operation.ts'
-import { ResponseFrame } from '../../batch/response-frame.ts'
+
 import { storeTimeOffsetMsOf } from '../../cluster/time/store-clock.ts'
+import { handlerOf } from '../../frames/operation.ts'
+import { ResponseFrame } from '../../frames/response-frame.ts'
 import {
   emptyOutcome,
   encodeLoad,

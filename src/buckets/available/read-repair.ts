@@ -12,10 +12,10 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { FrameKind } from '../../batch/frame.ts'
-import { type Handler, RequestFrame } from '../../batch/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { DurabilityNumber } from '../../config.ts'
+import { FrameKind } from '../../frames/frame.ts'
+import { type Handler, RequestFrame } from '../../frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import { QuorumCall } from '../../replication/coordinator/quorum-call.ts'
 import { bitOf, countOf, hasPosition, nodesIn, positionsIn } from '../../replication/masks.ts'
 import { acksOfGroups } from '../../replication/quorum.ts'

@@ -19,8 +19,8 @@
  * returned it, a later read of B and D would go back. So the read also asks B, or repairs B or D.
  */
 
-import type { OperationPool } from '../../batch/operation.ts'
-import type { Handler, RequestFrame, Service } from '../../batch/request-frame.ts'
+import type { OperationPool } from '../../frames/operation.ts'
+import type { Handler, RequestFrame, Service } from '../../frames/request-frame.ts'
 import { noNodes } from '../../replication/coordinator/quorum-call.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'

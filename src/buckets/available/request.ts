@@ -5,10 +5,10 @@
 
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { FrameKind } from '../../batch/frame.ts'
-import { RequestFlag } from '../../batch/request-frame.ts'
-import { ResponseFrame } from '../../batch/response-frame.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
+import { FrameKind } from '../../frames/frame.ts'
+import { RequestFlag } from '../../frames/request-frame.ts'
+import { ResponseFrame } from '../../frames/response-frame.ts'
 import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
 import { ReceiptUse } from '../../replication/receipts.ts'
 import type {

@@ -1,10 +1,10 @@
 /**
- * Turns the response frame of a put or a delete (batch/write-summary.ts) into the client's
+ * Turns the response frame of a put or a delete (frames/write-summary.ts) into the client's
  * response.
  */
 import { u32At, u64At } from '../../base/bytes.ts'
-import { ResponseFlag, type ResponseFrame } from '../../batch/response-frame.ts'
-import { SummaryAt } from '../../batch/write-summary.ts'
+import { ResponseFlag, type ResponseFrame } from '../../frames/response-frame.ts'
+import { SummaryAt } from '../../frames/write-summary.ts'
 import { type Confirmation, ReceiptUse } from '../../replication/receipts.ts'
 import type { ETag, Receipt, WriteResponse } from '../../replication/requests.ts'
 import type { ResponseBuilder } from '../../replication/router/response-builder.ts'
@@ -26,7 +26,7 @@ export class SummaryResponse implements WriteResponse {
   readonly receipt: Receipt
   readonly #responses: ResponseBuilder
   readonly #bucketId: number
-  /** The summary (batch/write-summary.ts). */
+  /** The summary (frames/write-summary.ts). */
   readonly #bytes: Uint8Array
   /**
    * Where the key begins in the summary. 0 if the summary is empty, as after the delete of an

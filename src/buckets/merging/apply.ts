@@ -6,9 +6,9 @@
  */
 import { isSameBytes, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { FrameKind } from '../../batch/frame.ts'
-import { RequestFlag } from '../../batch/request-frame.ts'
 import { BucketLimits } from '../../config.ts'
+import { FrameKind } from '../../frames/frame.ts'
+import { RequestFlag } from '../../frames/request-frame.ts'
 import { type Applier, type BlockReason, type KeyWriter, malformed, noActorIndex } from '../../shard/key-writer.ts'
 import { decodeSet, encodeSet } from '../../storage/portable-record.ts'
 import { asViews, recordBytesOf } from '../../storage/record.ts'

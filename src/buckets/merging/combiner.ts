@@ -1,6 +1,6 @@
 /** Combines the edits of one key into one `edit` request (replication/router/write-queues.ts). */
 import { noBytes, u32At } from '../../base/bytes.ts'
-import { RequestFrame } from '../../batch/request-frame.ts'
+import { RequestFrame } from '../../frames/request-frame.ts'
 import type { Combiner } from '../../replication/router/write-queues.ts'
 import { noIdentity } from '../../versions/merging/edit.ts'
 import { editsStart, joinEdits, outcomeEnd } from '../../versions/merging/edit-codec.ts'

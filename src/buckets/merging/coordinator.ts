@@ -1,8 +1,8 @@
 /**
  * Runs the requests of merging buckets. A read works as in an available bucket, and the router
- * joins the siblings that it returns (values.ts). Edits of one key are sent in batches (edits.ts).
+ * joins the siblings that it returns (values.ts). Edits of one key are sent in bundles (edits.ts).
  */
-import { FrameKind } from '../../batch/frame.ts'
+import { FrameKind } from '../../frames/frame.ts'
 import { Replications } from '../../replication/coordinator/replications.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { scopeOfLevelCode } from '../../replication/replica/routes.ts'

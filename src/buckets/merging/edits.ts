@@ -5,28 +5,28 @@
  * **origin**. Without faults, each increment of a counter therefore sees the total of the previous one,
  * and only one put with `ifAbsent` finds the key absent.
  *
- * Each write transfers the key's whole state. So a key has only one **batch** of edits in flight on
- * this node, and the writes that arrive meanwhile share the next batch.
+ * Each write transfers the key's whole state. So a key has only one **bundle** of edits in flight on
+ * this node, and the writes that arrive meanwhile share the next bundle.
  *
- * A hedged batch may be applied by two replicas. To count it once, the key remembers each edit by
+ * A hedged bundle may be applied by two replicas. To count it once, the key remembers each edit by
  * its writer and number (replication/write-numbers.ts). This node numbers the edits that their
- * clients have not numbered. Each of its batches confirms the earlier ones, so that the key can
+ * clients have not numbered. Each of its bundles confirms the earlier ones, so that the key can
  * forget them (versions/merging/editor.ts). But the key must not forget an edit that may have a
- * duplicate. So the node takes a new writer id after a batch that was hedged, or whose outcome is
+ * duplicate. So the node takes a new writer id after a bundle that was hedged, or whose outcome is
  * unknown.
  *
- * The key remembers such a batch until the horizon passes it, which does not happen while a replica
- * is away. If the key remembers too many, this node sends its batches without an id, and to one
+ * The key remembers such a bundle until the horizon passes it, which does not happen while a replica
+ * is away. If the key remembers too many, this node sends its bundles without an id, and to one
  * replica only.
  */
 
 import { assert } from '../../base/assert.ts'
 import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { handlerOf, type OperationPool } from '../../batch/operation.ts'
-import { type Handler, RequestFrame, type Service } from '../../batch/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { BucketLimits } from '../../config.ts'
+import { handlerOf, type OperationPool } from '../../frames/operation.ts'
+import { type Handler, RequestFrame, type Service } from '../../frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import { ReplicatedWrite, type WriteServices } from '../../replication/coordinator/replicated-write.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf, firstPosition, hasPosition } from '../../replication/masks.ts'
@@ -44,11 +44,11 @@ import { mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
 import { idOfHash } from '../../versions/stamp.ts'
 import { editsIn } from './combiner.ts'
 
-/** A batch takes further writes while it is smaller than this. */
-const editBatchBytesMax = BucketLimits.mergingValueBytesMax
+/** A bundle takes further writes while it is smaller than this. */
+const editBundleBytesMax = BucketLimits.mergingValueBytesMax
 
 /**
- * With `nonExclusiveNx`, a batch that has no response after this time is sent to its origin again. The
+ * With `nonExclusiveNx`, a bundle that has no response after this time is sent to its origin again. The
  * second copy needs the rest of the default timeout.
  */
 const resendMs = 2000
@@ -85,7 +85,7 @@ class Request {
  */
 type Queue = { readonly name: string; sent: Request[]; waiting: Request[] }
 
-class EditBatch extends ReplicatedWrite {
+class EditBundle extends ReplicatedWrite {
   /**
    * The key must remember a hedged write until the horizon passes it, which can take as long as a
    * network partition lasts. The delay is high, so that a replica that is only busy causes no
@@ -94,7 +94,7 @@ class EditBatch extends ReplicatedWrite {
   protected readonly hedgeMsMin = 600
   readonly #edits: Edits
   queue!: Queue
-  /** This node's number for the batch, if it has sent one. */
+  /** This node's number for the bundle, if it has sent one. */
   #number: WriteNumber | undefined = undefined
   #flags = 0
   /** The replicas whose last response says only that a queue was full. */
@@ -159,9 +159,9 @@ class EditBatch extends ReplicatedWrite {
   #assignNumber(count: number): EditIdentity {
     // A lane is a group of writes that share a writer id, and confirm only each other.
     const number = this.#edits.numbers.open(new WriteNumber(), laneOf(this.frame), count)
-    // Close the number at once. That is safe, because only the key's next batch can confirm this
+    // Close the number at once. That is safe, because only the key's next bundle can confirm this
     // one to the key, and it begins after this one has ended. If the number stayed open, a slow
-    // batch would keep the other keys of its lane from forgetting their edits.
+    // bundle would keep the other keys of its lane from forgetting their edits.
     number.close()
     this.#number = number
     return { writer: number.writeId, sequence: number.sequence, openFrom: number.openFrom }
@@ -185,7 +185,7 @@ class EditBatch extends ReplicatedWrite {
   }
 
   /**
-   * With `nonExclusiveNx`, a batch waits for an origin that is only slow or busy, because a second
+   * With `nonExclusiveNx`, a bundle waits for an origin that is only slow or busy, because a second
    * origin could choose a second winner. It moves on only if the origin fails, falls silent, or
    * reports that it has stalled.
    */
@@ -193,13 +193,13 @@ class EditBatch extends ReplicatedWrite {
     return this.#workingOrigin === 0 ? super.askable : 0
   }
 
-  /** The replica that the batch must wait for, as a mask, or 0. */
+  /** The replica that the bundle must wait for, as a mask, or 0. */
   get #workingOrigin(): number {
     if (!this.bucket.nonExclusiveNx) return 0
     return (this.waiting || this.#busy & this.asked) & this.health.up & ~this.health.stalled
   }
 
-  /** A slow origin looks like one whose response was lost, so the batch asks the same origin again. */
+  /** A slow origin looks like one whose response was lost, so the bundle asks the same origin again. */
   protected override onSlow(nowMs: number): void {
     const origin = this.#workingOrigin & this.waiting & ~this.route.self
     if (origin === 0 || !this.mayDuplicate || nowMs < this.#lastAskedMs + resendMs) return super.onSlow(nowMs)
@@ -228,7 +228,7 @@ class EditBatch extends ReplicatedWrite {
   }
 
   protected onDotAssigned(result: ResponseFrame, replica: string): void {
-    // Another copy of the batch was sent, and may have been applied.
+    // Another copy of the bundle was sent, and may have been applied.
     if (this.outcome !== 'none') {
       this.#flags |= ResponseFlag.hedged
       this.#number?.retireId()
@@ -262,7 +262,7 @@ class EditBatch extends ReplicatedWrite {
 
   protected override finish(result: ResponseFrame | SunwiseError): void {
     if (result instanceof SunwiseError) {
-      // A replica may have applied the batch, so no later batch may confirm it (see the header).
+      // A replica may have applied the bundle, so no later bundle may confirm it (see the header).
       if (result.outcome === 'unknown') this.#number?.retireId()
       for (const request of this.queue.sent) this.#edits.respond(request, result)
     }
@@ -281,7 +281,7 @@ function isFull(record: Uint8Array): boolean {
 }
 
 /**
- * Returns the lane of a write (replication/write-numbers.ts). Batches of one key run concurrently
+ * Returns the lane of a write (replication/write-numbers.ts). Bundles of one key run concurrently
  * if their level or durability differs. With a shared writer id, one could confirm the other while
  * it is still in flight. So each combination has its own lane.
  */
@@ -295,8 +295,8 @@ export class Edits implements Service, WriteServices {
   readonly span = new Span()
   readonly numbers: WriteNumbers
   readonly #parts: CoordinatorParts
-  readonly #batches: OperationPool<EditBatch>
-  /** The keys that have a batch. The budget counts their writes. */
+  readonly #bundles: OperationPool<EditBundle>
+  /** The keys that have a bundle. The budget counts their writes. */
   readonly #queues = new Map<string, Queue>()
 
   constructor(parts: CoordinatorParts, reads: Edits['reads'], replications: Edits['replications']) {
@@ -305,7 +305,7 @@ export class Edits implements Service, WriteServices {
     this.replications = replications
     // The id must not be 0, which marks an edit without a writer.
     this.numbers = new WriteNumbers(() => idOfHash({ low: parts.random.u32(), high: parts.random.u32() }) || 1)
-    this.#batches = parts.poolOf(() => new EditBatch(this, parts))
+    this.#bundles = parts.poolOf(() => new EditBundle(this, parts))
   }
 
   /**
@@ -317,13 +317,13 @@ export class Edits implements Service, WriteServices {
     const queue = this.#queues.get(name)
     this.#parts.budget.enter(request.frame.capacity)
     if (queue !== undefined) queue.waiting.push(request)
-    else this.#nextBatch({ name, sent: [], waiting: [request] })
+    else this.#nextBundle({ name, sent: [], waiting: [request] })
   }
 
-  #nextBatch(queue: Queue): void {
+  #nextBundle(queue: Queue): void {
     assert(
       queue.sent.every(({ handler }) => handler === undefined),
-      'A key must have one batch at a time',
+      'A key must have one bundle at a time',
     )
     const waiting = queue.waiting.filter(({ handler }) => handler !== undefined)
     if (waiting.length === 0) return void this.#queues.delete(queue.name)
@@ -332,7 +332,7 @@ export class Edits implements Service, WriteServices {
     for (; count < waiting.length; count++) {
       bytes += waiting[count]!.frame.bytes
       editCount += waiting[count]!.editCount
-      if (bytes > editBatchBytesMax || editCount > BucketLimits.combinedWritesMax) break
+      if (bytes > editBundleBytesMax || editCount > BucketLimits.combinedWritesMax) break
     }
     queue.waiting = waiting.splice(count)
     queue.sent = waiting
@@ -341,16 +341,16 @@ export class Edits implements Service, WriteServices {
     if (this.#parts.bucketOf(first.bucketId) === undefined) {
       const error = bucketNotHere(first.bucketId, true)
       for (const request of waiting) this.respond(request, error)
-      return this.#nextBatch(queue)
+      return this.#nextBundle(queue)
     }
-    const batch = this.#batches.take()
-    batch.queue = queue
-    batch.frame.derive(first, first.kind, first.flags, 0)
-    batch.frame.deadline = waiting.reduce((latestMs, { deadlineMs }) => Math.max(latestMs, deadlineMs), 0)
-    batch.start({ onResult: () => this.#nextBatch(queue) }, 0)
+    const bundle = this.#bundles.take()
+    bundle.queue = queue
+    bundle.frame.derive(first, first.kind, first.flags, 0)
+    bundle.frame.deadline = waiting.reduce((latestMs, { deadlineMs }) => Math.max(latestMs, deadlineMs), 0)
+    bundle.start({ onResult: () => this.#nextBundle(queue) }, 0)
   }
 
-  /** For `EditBatch` only. Does nothing if the request has its response already. */
+  /** For `EditBundle` only. Does nothing if the request has its response already. */
   respond(request: Request, result: ResponseFrame | SunwiseError): void {
     const { handler, frame } = request
     if (handler === undefined) return
@@ -362,7 +362,7 @@ export class Edits implements Service, WriteServices {
 
   tick(nowMs: number): void {
     if (this.#queues.size === 0) return
-    // A batch lasts until the latest deadline of its writes, so those with earlier deadlines must
+    // A bundle lasts until the latest deadline of its writes, so those with earlier deadlines must
     // time out here.
     const late = [...this.#queues.values()]
       .flatMap(({ sent, waiting }) => [...sent, ...waiting])

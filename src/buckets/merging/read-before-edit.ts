@@ -3,7 +3,7 @@
  * repairs nothing, because the edit replicates the merged state anyway. The response may have the
  * flag `degraded`.
  */
-import { ResponseFlag, type ResponseFrame } from '../../batch/response-frame.ts'
+import { ResponseFlag, type ResponseFrame } from '../../frames/response-frame.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 
 export class ReadBeforeEdit extends QuorumRead {

@@ -4,10 +4,10 @@
  */
 
 import { messageOf, SunwiseError } from '../../base/errors.ts'
-import { FrameKind } from '../../batch/frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { BucketLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
+import { FrameKind } from '../../frames/frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
 import type { FoundPage } from '../../replication/found.ts'
 import { ReceiptUse } from '../../replication/receipts.ts'

@@ -26,13 +26,13 @@
  * must still have it. Proofs are only in memory, so they take a few rounds after a start.
  */
 
-import { FrameKind } from '../../batch/frame.ts'
-import { type Dots, KeyRecord } from '../../batch/key-record.ts'
-import { handlerOf } from '../../batch/operation.ts'
-import { digestBytes, RequestFrame, type Service } from '../../batch/request-frame.ts'
-import { ResponseFrame } from '../../batch/response-frame.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
+import { FrameKind } from '../../frames/frame.ts'
+import { type Dots, KeyRecord } from '../../frames/key-record.ts'
+import { handlerOf } from '../../frames/operation.ts'
+import { digestBytes, RequestFrame, type Service } from '../../frames/request-frame.ts'
+import { ResponseFrame } from '../../frames/response-frame.ts'
 import type { ResolvedBucket } from '../../replication/requests.ts'
 import { intentKeyOf } from '../../shard/reserved-keys.ts'
 import { type Attested, type Spread, spreadOf } from '../../versions/stability.ts'

@@ -3,7 +3,7 @@
  * keeps its writer, so it may be repeated alone or with others, and still applies once.
  */
 import { pad4 } from '../../base/bytes.ts'
-import { RequestFrame } from '../../batch/request-frame.ts'
+import { RequestFrame } from '../../frames/request-frame.ts'
 import type { Combiner } from '../../replication/router/write-queues.ts'
 import { isSingleRequest, StepRequestFlag, splitResponses } from '../../versions/strong/request-codec.ts'
 

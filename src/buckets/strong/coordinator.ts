@@ -5,8 +5,8 @@
  *     apply   goes to the leader of its partition (leader-requests.ts), which may be this node (leader.ts)
  */
 
-import { FrameKind } from '../../batch/frame.ts'
-import { RequestFlag } from '../../batch/request-frame.ts'
+import { FrameKind } from '../../frames/frame.ts'
+import { RequestFlag } from '../../frames/request-frame.ts'
 import { Replications } from '../../replication/coordinator/replications.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { AvailableReads } from '../available/reads.ts'

@@ -11,7 +11,7 @@
  * The rules follow the IETF draft "The Idempotency-Key HTTP Header Field".
  */
 import { ByteWriter } from '../../base/bytes.ts'
-import type { SipHash } from '../../base/siphash.ts'
+import type { SipHash } from '../../base/hashing/siphash.ts'
 import { partitionOfKey, tagOrKeyOf } from '../../cluster/slots.ts'
 import type { TransactOperation, WriteOperation, WriteRequestOptions } from '../../replication/requests.ts'
 import type { RouterParts } from '../../replication/router/client-request.ts'

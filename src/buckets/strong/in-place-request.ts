@@ -4,8 +4,8 @@
  * produce the same record and response as versions/strong/step.ts does.
  */
 import { putU32, putU64 } from '../../base/bytes.ts'
-import { Frame } from '../../batch/frame.ts'
-import type { RequestFrame } from '../../batch/request-frame.ts'
+import { Frame } from '../../frames/frame.ts'
+import type { RequestFrame } from '../../frames/request-frame.ts'
 import { twoWordsAt } from '../../storage/record.ts'
 import { type RecordCursor, Span } from '../../storage/record-cursor.ts'
 import { contentTypeCodeOf, DefaultType } from '../../versions/content-types.ts'

@@ -17,13 +17,13 @@
  */
 
 import { assert } from '../../base/assert.ts'
+import { LinkedList } from '../../base/collections/linked-list.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
-import { LinkedList } from '../../base/linked-list.ts'
-import { Operation, type OperationPool } from '../../batch/operation.ts'
-import { type Handler, RequestFlag, type RequestFrame, type Service } from '../../batch/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import type { Reachability } from '../../cluster/membership/reachability.ts'
 import { Limits } from '../../config.ts'
+import { Operation, type OperationPool } from '../../frames/operation.ts'
+import { type Handler, RequestFlag, type RequestFrame, type Service } from '../../frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, hasPosition, maskOf, nodesIn } from '../../replication/masks.ts'
 import { holdsBack } from '../../replication/pause-guard.ts'
@@ -50,7 +50,7 @@ type Parts = CoordinatorParts & LeaderRequestsOptions
 const resendMs = 2000
 /** A replica that is still not ready after this many attempts counts as silent. */
 const transientsMax = 8
-/** An attempt's number is the index of its call, which must be below 1024 (batch/operation.ts). */
+/** An attempt's number is the index of its call, which must be below 1024 (frames/operation.ts). */
 const attemptsMask = 1023
 
 /**

@@ -4,7 +4,7 @@
  * all keys of a partition share one promise.
  *
  * Requests are served by proposals (leader-proposal.ts). **Each key has one proposal at a time.**
- * Proposals of different keys overlap, so they share batches and syncs whatever their partitions.
+ * Proposals of different keys overlap, so they share packets and syncs whatever their partitions.
  * Requests that find their key busy share its next proposal, so a hot key needs one record for all
  * of them. A request with several keys waits until its bucket has no proposal in the partition, and
  * then has the partition to itself. So does the proposal that begins a term.
@@ -15,14 +15,14 @@
  */
 import { assert } from '../../base/assert.ts'
 import { keyText } from '../../base/bytes.ts'
+import { IntMap } from '../../base/collections/int-map.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { IntMap } from '../../base/int-map.ts'
-import { FrameKind } from '../../batch/frame.ts'
-import { nobody, Operation, OperationPool } from '../../batch/operation.ts'
-import type { Handler, RequestFrame, Service } from '../../batch/request-frame.ts'
-import type { ResponseFrame } from '../../batch/response-frame.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits, versionSetBytesMax } from '../../config.ts'
+import { FrameKind } from '../../frames/frame.ts'
+import { nobody, Operation, OperationPool } from '../../frames/operation.ts'
+import type { Handler, RequestFrame, Service } from '../../frames/request-frame.ts'
+import type { ResponseFrame } from '../../frames/response-frame.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import type { LocalShards } from '../../replication/replica/local-shards.ts'
 import { bucketNotHere, tooLate } from '../../replication/request-errors.ts'

@@ -10,11 +10,11 @@
  * partitions.
  */
 import { ExponentialBackoff } from '../../base/backoff.ts'
-import { FrameKind } from '../../batch/frame.ts'
-import { handlerOf } from '../../batch/operation.ts'
-import { type Handler, RequestFrame } from '../../batch/request-frame.ts'
-import { ResponseFrame } from '../../batch/response-frame.ts'
 import { Limits } from '../../config.ts'
+import { FrameKind } from '../../frames/frame.ts'
+import { handlerOf } from '../../frames/operation.ts'
+import { type Handler, RequestFrame } from '../../frames/request-frame.ts'
+import { ResponseFrame } from '../../frames/response-frame.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf, firstPosition } from '../../replication/masks.ts'
 import type { LocalShards } from '../../replication/replica/local-shards.ts'

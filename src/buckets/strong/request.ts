@@ -4,13 +4,13 @@
  * sends these to its shard, and a cluster member to their leader (leader-requests.ts).
  */
 
-import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { FrameKind } from '../../batch/frame.ts'
-import { RequestFlag } from '../../batch/request-frame.ts'
-import { ResponseFrame } from '../../batch/response-frame.ts'
+import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import { ClusterLimits } from '../../config.ts'
+import { FrameKind } from '../../frames/frame.ts'
+import { RequestFlag } from '../../frames/request-frame.ts'
+import { ResponseFrame } from '../../frames/response-frame.ts'
 import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
 import type { FoundPage } from '../../replication/found.ts'
 import { levelCodeOf } from '../../replication/quorum.ts'

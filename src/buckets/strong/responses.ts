@@ -1,6 +1,6 @@
 /** Builds the responses of strong buckets, from records and from what a leader returns. */
 import { u64At } from '../../base/bytes.ts'
-import type { KeyRecord } from '../../batch/key-record.ts'
+import type { KeyRecord } from '../../frames/key-record.ts'
 import type { FoundPage } from '../../replication/found.ts'
 import { type Confirmation, ReceiptUse } from '../../replication/receipts.ts'
 import type { ETag, ListPage, ReadResponse, ResolvedBucket, WriteResponse } from '../../replication/requests.ts'

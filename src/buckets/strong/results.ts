@@ -3,7 +3,7 @@
  * client.
  */
 import { messageOf, SunwiseError } from '../../base/errors.ts'
-import { ResponseFlag, type ResponseFrame } from '../../batch/response-frame.ts'
+import { ResponseFlag, type ResponseFrame } from '../../frames/response-frame.ts'
 import type { Condition } from '../../versions/mutation.ts'
 import { etagText } from '../../versions/strong/key-metadata.ts'
 import {

@@ -6,9 +6,9 @@
  */
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { FrameKind } from '../../batch/frame.ts'
-import { digestBytes, RequestFlag, type RequestFrame } from '../../batch/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
+import { FrameKind } from '../../frames/frame.ts'
+import { digestBytes, RequestFlag, type RequestFrame } from '../../frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import { quorumLevel } from '../../replication/quorum.ts'
 import { isSoleHolder } from '../../replication/replica/shared-routing.ts'
 import type { RouterParts } from '../../replication/router/client-request.ts'

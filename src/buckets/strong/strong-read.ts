@@ -13,8 +13,8 @@
  * the read then always needs the proof, which holds for both.
  */
 import type { SunwiseError } from '../../base/errors.ts'
-import { digestBytes, type Service } from '../../batch/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
+import { digestBytes, type Service } from '../../frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf } from '../../replication/masks.ts'

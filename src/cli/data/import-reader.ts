@@ -9,7 +9,7 @@
  */
 
 import { keyJsonBytesMax } from '../../config.ts'
-import { type JsonFault, JsonSplitter } from '../../server/http/json-splitter.ts'
+import { type JsonFault, JsonSplitter } from '../../server/http/parsing/json-splitter.ts'
 
 /** A record or an error. `ordinal` counts non-empty lines or elements from 1. */
 export type Piece = {

@@ -9,7 +9,7 @@ import { keyMember, valueMember } from '../../api/key-bytes.ts'
 import { type Committed, noOptions, type OperationOrCheck, StoreOperation } from '../../api/transport.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import { transactionOperationOf } from '../../server/http/batch-operation.ts'
+import { transactionOperationOf } from '../../server/http/routes/batch-operation.ts'
 import { type CommandContext, clientOf, textOption } from '../command-context.ts'
 import { jsonText, print } from '../terminal.ts'
 

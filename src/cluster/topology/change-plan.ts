@@ -206,7 +206,7 @@ function withMovesEnded(topology: Topology): Topology {
     partition.stage === 'stable'
       ? partition
       : withSpans({ ...partition, stage: 'stable', old: partition.new }, partition.newSpans, partition.newSpans)
-  return { ...topology, batch: 0, isPlanDue: false, partitions: topology.partitions.map(ended) }
+  return { ...topology, wave: 0, isPlanDue: false, partitions: topology.partitions.map(ended) }
 }
 
 function sharesOf(before: Topology, after: Topology): readonly NodeShare[] {

@@ -65,7 +65,7 @@ function checkBuckets({ buckets, nextBucketId, replicationFactor }: Topology, pr
 const validWith = new WeakMap<PartitionState, Topology['members']>()
 
 function checkPartitions(topology: Topology, problems: string[]): void {
-  const { partitions, members, epoch, batch, isPlanDue } = topology
+  const { partitions, members, epoch, wave, isPlanDue } = topology
   const ids = new Set(members.map(({ nodeId }) => nodeId))
   const placed = new Set(placedMembers(topology).map(({ nodeId }) => nodeId))
   const replicaCount = replicaCountsOf(placedMembers(topology), topology.replicationFactor).reduce((a, b) => a + b, 0)
@@ -90,14 +90,14 @@ function checkPartitions(topology: Topology, problems: string[]): void {
     if (!isPlanDue && !planned.every((nodeId) => placed.has(nodeId))) report('is placed on a leaving member')
     if (stage === 'stable') continue
     if (!isChanging(partition)) report('moves to its current replicas')
-    if (since < batch) report(`has been moving since epoch ${since}, before batch ${batch}`)
+    if (since < wave) report(`has been moving since epoch ${since}, before wave ${wave}`)
   }
   const moved = partitions.filter(({ stage }) => stage !== 'stable')
   const moving = moved.length
   if (moving > ClusterLimits.movingPartitionsMax) problems.push(`${moving} partitions move at once`)
-  if (moving > 0 !== batch > 0 || batch > epoch) problems.push(`${moving} partitions move in batch ${batch}`)
+  if (moving > 0 !== wave > 0 || wave > epoch) problems.push(`${moving} partitions move in wave ${wave}`)
   if (isPlanDue && moving === 0) problems.push('A plan is overdue although no partition is moving')
-  if (new Set(moved.map(({ stage }) => stage)).size > 1) problems.push('Partitions of a batch are at different stages')
+  if (new Set(moved.map(({ stage }) => stage)).size > 1) problems.push('Partitions of a wave are at different stages')
 }
 
 function isEpoch(value: number): boolean {

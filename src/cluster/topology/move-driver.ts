@@ -17,11 +17,11 @@
  * A node responds to the driver at once, and again when it has made progress. So a stage takes only
  * as long as its work. The driver repeats its queries only because messages may be lost.
  *
- * The size of a batch depends on how long the data of the one before took (`BatchSize`).
+ * The size of a wave depends on how long the data of the one before took (`WaveSize`).
  *
  * A partition that needs a node that does not respond stays where it is, while others move. If a
- * node falls silent during a move, the batch is rolled back after a while. Once reads go to the new
- * replicas this is impossible. Then the batch waits until the node responds or is removed by force.
+ * node falls silent during a move, the wave is rolled back after a while. Once reads go to the new
+ * replicas this is impossible. Then the wave waits until the node responds or is removed by force.
  *
  * The object has no thread, clock or socket of its own: `receive` and `tick` drive it.
  */
@@ -46,7 +46,7 @@ import type { PartitionState, Stage, Topology } from './topology.ts'
 import { finish } from './transitions.ts'
 
 /**
- * Number of partitions in the first batch of moves, and the minimum for later ones. Small batches
+ * Number of partitions in the first wave of moves, and the minimum for later ones. Small waves
  * keep barriers short and aborts cheap.
  */
 const movingPartitionsMin = 64
@@ -84,7 +84,7 @@ export class MoveDriver {
   readonly #parameters: MoveParameters
   readonly #reported = new Map<string, MoveProgress>()
   /** Replaced when nothing is left to move, or another node drives. The next moves may be very different. */
-  #batchSize = new BatchSize()
+  #waveSize = new WaveSize()
   #nextRequestMs = 0
   /** Whether some node has made progress since the moves were last examined. */
   #hasProgress = false
@@ -149,7 +149,7 @@ export class MoveDriver {
     const topology = this.#options.topology()
     if (topology === undefined || topology.voters.find((voter) => voter === nodeId || isAlive(voter)) !== nodeId) {
       this.#reported.clear()
-      this.#batchSize = new BatchSize()
+      this.#waveSize = new WaveSize()
       return
     }
     const moving = unsettledOf(topology)
@@ -165,34 +165,34 @@ export class MoveDriver {
   }
 
   #drive(topology: Topology, moving: readonly PartitionState[], nowMs: number): void {
-    const { batch } = topology
-    if (batch === 0) return this.#begin(topology, moving, nowMs)
+    const { wave } = topology
+    if (wave === 0) return this.#begin(topology, moving, nowMs)
     const from = stageOfMoves(topology)
     // Only some of the planned partitions are moving now.
-    const inBatch = moving.filter(({ stage }) => stage !== 'stable')
-    const concerned = [...new Set(inBatch)]
+    const inWave = moving.filter(({ stage }) => stage !== 'stable')
+    const concerned = [...new Set(inWave)]
     const hasCopiedMuch = this.#reported.values().some((each) => each.epoch === topology.epoch && each.hasCopiedMuch)
-    this.#batchSize.trackMoves(topology, inBatch.length, hasCopiedMuch, nowMs)
+    this.#waveSize.trackMoves(topology, inWave.length, hasCopiedMuch, nowMs)
     const isResponsive = this.#responsiveNodes(topology)
     const siteOf = siteLookupOf(topology)
     if (canRollBack(from) && concerned.some((partition) => missingOf(partition, isResponsive, siteOf).length > 0)) {
       this.#silentSinceMs ??= nowMs
-      if (nowMs - this.#silentSinceMs >= this.#parameters.abortAfterMs) this.#change((each) => abortMoves(each, batch))
+      if (nowMs - this.#silentSinceMs >= this.#parameters.abortAfterMs) this.#change((each) => abortMoves(each, wave))
       return
     }
     this.#silentSinceMs = undefined
     const isReady = (partition: PartitionState): boolean =>
       this.#isPassed(partition, isResponsive, siteOf) && this.#isDone(topology, partition, isResponsive)
-    if (concerned.every(isReady)) this.#change((each) => advanceMoves(each, { batch, from }))
+    if (concerned.every(isReady)) this.#change((each) => advanceMoves(each, { wave, from }))
   }
 
   /**
-   * Starts the next batch. It contains only partitions that need no silent node, because others
-   * would hold up the whole batch.
+   * Starts the next wave. It contains only partitions that need no silent node, because others
+   * would hold up the whole wave.
    */
   #begin(topology: Topology, planned: readonly PartitionState[], nowMs: number): void {
     this.#silentSinceMs = undefined
-    const size = this.#batchSize.next(nowMs)
+    const size = this.#waveSize.next(nowMs)
     const isResponsive = this.#responsiveNodes(topology)
     const siteOf = siteLookupOf(topology)
     const canMove = (partition: PartitionState): boolean => missingOf(partition, isResponsive, siteOf).length === 0
@@ -206,7 +206,7 @@ export class MoveDriver {
 
   /** Completes joins and removals once nothing is left to move for them. */
   #finish(topology: Topology): void {
-    this.#batchSize = new BatchSize()
+    this.#waveSize = new WaveSize()
     if (topology.members.some(({ state }) => state !== 'normal')) this.#change(finish)
   }
 
@@ -248,22 +248,22 @@ export class MoveDriver {
   }
 }
 
-/** Target duration of a batch. */
-const batchTargetMs = 10_000
-/** The size changes at most by this factor from one batch to the next. */
+/** Target duration of a wave. */
+const waveTargetMs = 10_000
+/** The size changes at most by this factor from one wave to the next. */
 const changeMax = 4
 
-/** Returns the size of the next batch, after one of `partitions` that took `tookMs`. */
+/** Returns the size of the next wave, after one of `partitions` that took `tookMs`. */
 function sizeAfter(partitions: number, tookMs: number): number {
-  const change = Math.min(changeMax, Math.max(1 / changeMax, batchTargetMs / Math.max(1, tookMs)))
+  const change = Math.min(changeMax, Math.max(1 / changeMax, waveTargetMs / Math.max(1, tookMs)))
   return Math.min(ClusterLimits.movingPartitionsMax, Math.max(movingPartitionsMin, Math.floor(partitions * change)))
 }
 
-/** Fixed overhead of a batch: the time to decide its epochs and to pass their barriers. */
-const batchMs = 1500
+/** Fixed overhead of a wave: the time to decide its epochs and to pass their barriers. */
+const waveMs = 1500
 
 /**
- * Estimates how long it takes to move this many partitions batch by batch, if the data of each
+ * Estimates how long it takes to move this many partitions wave by wave, if the data of each
  * takes `eachMs`.
  */
 export function durationMsOf(partitions: number, eachMs: number): number {
@@ -271,7 +271,7 @@ export function durationMsOf(partitions: number, eachMs: number): number {
   let size: number = movingPartitionsMin
   for (let left = partitions; left > 0; ) {
     const taken = Math.min(size, left)
-    const tookMs = batchMs + taken * eachMs
+    const tookMs = waveMs + taken * eachMs
     totalMs += tookMs
     left -= taken
     size = sizeAfter(taken, tookMs)
@@ -279,53 +279,53 @@ export function durationMsOf(partitions: number, eachMs: number): number {
   return totalMs
 }
 
-type Batch = {
-  readonly batch: number
+type Wave = {
+  readonly wave: number
   readonly partitions: number
-  /** When the batch began. Undefined if another node started it. */
+  /** When the wave began. Undefined if another node started it. */
   readonly beganMs: number | undefined
-  /** The stage at which the batch was last seen. */
+  /** The stage at which the wave was last seen. */
   stage: Stage
   hasCopiedMuch: boolean
 }
 
 /**
- * Chooses how many partitions move at a time. A batch takes several epochs, however little it
- * moves, and its moves count only at its end. So a small data set should move in few batches. With
- * a large one, a batch should take only a few seconds. The amount of data is not known beforehand.
- * So the first batch is small, and the duration of each one determines the size of the next. A
- * batch with little data counts as fast. If faults delayed such a batch, smaller batches would not
- * help: more batches would only run into more faults.
+ * Chooses how many partitions move at a time. A wave takes several epochs, however little it
+ * moves, and its moves count only at its end. So a small data set should move in few waves. With
+ * a large one, a wave should take only a few seconds. The amount of data is not known beforehand.
+ * So the first wave is small, and the duration of each one determines the size of the next. A
+ * wave with little data counts as fast. If faults delayed such a wave, smaller waves would not
+ * help: more waves would only run into more faults.
  *
  * Only the node that drives the moves knows the durations. A node that takes over starts small
  * again.
  */
-class BatchSize {
+class WaveSize {
   #next: number = movingPartitionsMin
   /**
-   * Whether no batch was in progress at the last check. The start of the next one is then known.
+   * Whether no wave was in progress at the last check. The start of the next one is then known.
    */
   #isBetween = false
-  #underWay: Batch | undefined
+  #underWay: Wave | undefined
 
   /** Tracks the moves in progress. */
   trackMoves(topology: Topology, partitions: number, hasCopiedMuch: boolean, nowMs: number): void {
-    const { batch } = topology
+    const { wave } = topology
     const stage = stageOfMoves(topology)
-    if (this.#underWay?.batch === batch) this.#underWay.stage = stage
-    else this.#underWay = { batch, partitions, beganMs: this.#isBetween ? nowMs : undefined, stage, hasCopiedMuch }
+    if (this.#underWay?.wave === wave) this.#underWay.stage = stage
+    else this.#underWay = { wave, partitions, beganMs: this.#isBetween ? nowMs : undefined, stage, hasCopiedMuch }
     this.#underWay.hasCopiedMuch ||= hasCopiedMuch
     this.#isBetween = false
   }
 
-  /** Returns the size of the next batch. Called when none is in progress. */
+  /** Returns the size of the next wave. Called when none is in progress. */
   next(nowMs: number): number {
     const ended = this.#underWay
     this.#underWay = undefined
     this.#isBetween = true
     if (ended === undefined) return this.#next
     const { partitions, beganMs, stage, hasCopiedMuch } = ended
-    // The duration of a batch that was rolled back says nothing about the transfer speed.
+    // The duration of a wave that was rolled back says nothing about the transfer speed.
     const isKnown = beganMs !== undefined && !canRollBack(stage)
     this.#next = isKnown ? sizeAfter(partitions, hasCopiedMuch ? nowMs - beganMs : 0) : movingPartitionsMin
     return this.#next

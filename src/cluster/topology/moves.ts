@@ -2,8 +2,8 @@
  * How partitions move to other nodes, as pure functions. Each transition takes a topology and
  * returns the next one. move-driver.ts decides when a transition is due.
  *
- * Planned moves are carried out in batches. The partitions of a batch go through the stages of
- * topology.ts together. The next batch starts when this one has ended. A transition names the batch
+ * Planned moves are carried out in waves. The partitions of a wave go through the stages of
+ * topology.ts together. The next wave starts when this one has ended. A transition names the wave
  * and the stage that it starts from. So two drivers at once, or a late one, cannot skip a stage.
  *
  * Before a transition, nodes have work to do (`workOf`). The rules apply to each group of replicas
@@ -32,7 +32,7 @@ import {
 } from './topology.ts'
 
 /** The moves that a transition applies to. */
-export type MoveTransition = { readonly batch: number; readonly from: Stage }
+export type MoveTransition = { readonly wave: number; readonly from: Stage }
 
 /** Returns the stage of the moves in progress, or `stable` if there are none. */
 export function stageOfMoves({ partitions }: Topology): Stage {
@@ -65,7 +65,7 @@ export function beginMoves(
   count: number = ClusterLimits.movingPartitionsMax,
   canMove: (partition: PartitionState) => boolean = () => true,
 ): Topology | TopologyRefusal {
-  if (topology.batch !== 0)
+  if (topology.wave !== 0)
     return refusal('MOVES_UNDER_WAY', 'Cannot start moving partitions: earlier moves are still in progress')
   const waiting = [...topology.partitions.entries()].flatMap(([index, partition]) =>
     !isSettled(partition) && canMove(partition) ? [index] : [],
@@ -80,18 +80,18 @@ export function beginMoves(
   const partitions = topology.partitions.map((partition, index) =>
     chosen.has(index) ? atStage(partition, 'writeBothReadOld', epoch) : partition,
   )
-  return nextOf(topology, { partitions, batch: epoch })
+  return nextOf(topology, { partitions, wave: epoch })
 }
 
 /** Takes the moves in progress to the next stage. After the last stage they have ended. */
 export function advanceMoves(topology: Topology, transition: MoveTransition): Topology | TopologyRefusal {
   const stage = stageOfMoves(topology)
-  if (topology.batch === 0 || topology.batch !== transition.batch || stage !== transition.from)
+  if (topology.wave === 0 || topology.wave !== transition.wave || stage !== transition.from)
     return refusal(
       'STAGE_PASSED',
-      `Cannot advance batch ${transition.batch}: it is no longer at stage ${transition.from}`,
+      `Cannot advance wave ${transition.wave}: it is no longer at stage ${transition.from}`,
     )
-  assert(stage !== 'stable', 'A batch must have moving partitions')
+  assert(stage !== 'stable', 'A wave must have moving partitions')
   const epoch = topology.epoch + 1
   if (stage !== 'cleanUp') {
     const following = stages[stages.indexOf(stage) + 1]!
@@ -105,11 +105,11 @@ export function advanceMoves(topology: Topology, transition: MoveTransition): To
 /**
  * Rolls back the moves in progress, unless the new replicas are already read. They stay planned.
  */
-export function abortMoves(topology: Topology, batch: number): Topology | TopologyRefusal {
-  if (topology.batch === 0 || topology.batch !== batch)
-    return refusal('STAGE_PASSED', `Cannot abort batch ${batch}: it has ended`)
+export function abortMoves(topology: Topology, wave: number): Topology | TopologyRefusal {
+  if (topology.wave === 0 || topology.wave !== wave)
+    return refusal('STAGE_PASSED', `Cannot abort wave ${wave}: it has ended`)
   if (!canRollBack(stageOfMoves(topology)))
-    return refusal('STAGE_PASSED', `Cannot abort batch ${batch}: the new replicas already serve reads`)
+    return refusal('STAGE_PASSED', `Cannot abort wave ${wave}: the new replicas already serve reads`)
   return ended(
     topology,
     moved(topology, (partition) => rolledBack(partition, topology.epoch + 1)),
@@ -132,7 +132,7 @@ export function rolledBack(partition: PartitionState, epoch: number): PartitionS
 }
 
 function ended(topology: Topology, partitions: readonly PartitionState[]): Topology {
-  const next = nextOf(topology, { partitions, batch: 0 })
+  const next = nextOf(topology, { partitions, wave: 0 })
   return next.isPlanDue ? planned(next) : next
 }
 
@@ -275,7 +275,7 @@ export function waitsOf(
   }
   const waits = new Set<string>()
   for (const partition of new Set(unsettledOf(topology))) {
-    if (topology.batch !== 0 && partition.stage === 'stable') continue
+    if (topology.wave !== 0 && partition.stage === 'stable') continue
     for (const nodeId of new Set([...partition.old, ...partition.new])) {
       if (!waits.has(nodeId) && isAwaited(partition, nodeId)) waits.add(nodeId)
     }

@@ -21,7 +21,7 @@
  * milliseconds for a hundred nodes.
  */
 import { assert } from '../../base/assert.ts'
-import { KeyHash } from '../../base/key-hash.ts'
+import { KeyHash } from '../../base/hashing/key-hash.ts'
 import { Limits } from '../../config.ts'
 import { countBy, fairShares, type PlacementMember, type ZoneSpread, zoneSpreadOf } from './fair-shares.ts'
 

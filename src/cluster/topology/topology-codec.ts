@@ -23,16 +23,16 @@
 import * as v from 'valibot'
 import { copyOf, isSameBytes } from '../../base/bytes.ts'
 import { Codec } from '../../base/codec.ts'
+import { SipHash } from '../../base/hashing/siphash.ts'
 import { idOf } from '../../base/ids.ts'
 import { bytes as binary, hex64, type Infer, isEqual, u32 } from '../../base/shape.ts'
-import { SipHash } from '../../base/siphash.ts'
 import { ClusterLimits } from '../../config.ts'
 import { VarintReader, VarintWriter } from '../../versions/merging/varint.ts'
 import { invariantsOf } from './invariants.ts'
 import { isSameList, type PartitionState, stages, type Topology, type TopologyMember, withSpans } from './topology.ts'
 import { topologyShape } from './topology-shapes.ts'
 
-const version = 13
+const version = 14
 const tableShape = binary(0, ClusterLimits.topologyBytesMax)
 const fieldNames = Object.keys(topologyShape.entries) as (keyof typeof topologyShape.entries)[]
 const fieldsShape = v.partial(topologyShape)

@@ -165,9 +165,9 @@ export const topologyShape = v.object({
   /** The nodes that wait for an operator to add them. None is a member. */
   waiting: list(waitingNodeShape, ClusterLimits.waitingNodesMax),
   /** The epoch in which the current moves began, or 0 without moves. All are at the same stage. */
-  batch: u32,
+  wave: u32,
   /**
-   * The members or the replication factor have changed since `batch` began. The remaining moves are
+   * The members or the replication factor have changed since `wave` began. The remaining moves are
    * planned again when the current ones end.
    */
   isPlanDue: flag,

@@ -172,7 +172,7 @@ export function nextOf(topology: Topology, changed: Partial<Topology>): Topology
  * in progress are left alone: they end as planned, and the new plan is made then.
  */
 export function planned(topology: Topology): Topology {
-  if (topology.batch !== 0) return topology.isPlanDue ? topology : { ...topology, isPlanDue: true }
+  if (topology.wave !== 0) return topology.isPlanDue ? topology : { ...topology, isPlanDue: true }
   // A member that replaces another one takes over its replicas, so that no other data moves.
   const heirs = new Map(
     topology.members.flatMap(({ nodeId, replaces }) => (replaces === undefined ? [] : [[replaces, nodeId] as const])),
@@ -245,7 +245,7 @@ export type RefusalCode =
   | 'NOTHING_TO_MOVE'
   | 'MOVES_LEFT'
   | 'NOTHING_TO_FINISH'
-  /** The batch has ended, or has left the stage that the transition starts from. */
+  /** The wave has ended, or has left the stage that the transition starts from. */
   | 'STAGE_PASSED'
 
 export type TopologyRefusal = { readonly refused: RefusalCode; readonly why: string }

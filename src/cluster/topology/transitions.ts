@@ -101,7 +101,7 @@ export function create(creation: Creation): Topology | TopologyRefusal {
     users,
     tokens,
     waiting: [],
-    batch: 0,
+    wave: 0,
     isPlanDue: false,
     partitions: Array.from({ length: partitions }, () => settledAt(list, epoch)),
     changes: [],
@@ -183,7 +183,7 @@ function takesBack({ members }: Topology, change: MemberChange): boolean {
 /** Returns the same epoch with the moves in progress rolled back. */
 function withoutMoves(topology: Topology): Topology {
   const partitions = topology.partitions.map((partition) => rolledBack(partition, topology.epoch + 1))
-  return { ...topology, partitions, batch: 0, isPlanDue: false }
+  return { ...topology, partitions, wave: 0, isPlanDue: false }
 }
 
 function changedMembers(topology: Topology, members: Members, change: MemberChange): Members | TopologyRefusal {
@@ -324,8 +324,8 @@ export function forceRemove(topology: Topology, ...nodeIds: readonly string[]): 
     const homeFirst = left.toSorted((a, b) => Number(siteOf(b) === home) - Number(siteOf(a) === home))
     return settledAt(homeFirst, next.epoch, back.stage === 'stable' || list !== readers ? back.oldSpans : back.newSpans)
   })
-  const batch = partitions.some(({ stage }) => stage !== 'stable') ? topology.batch : 0
-  return planned({ ...next, partitions, batch })
+  const wave = partitions.some(({ stage }) => stage !== 'stable') ? topology.wave : 0
+  return planned({ ...next, partitions, wave })
 }
 
 /**

@@ -9,7 +9,7 @@
  * disk does not explain counts as a queue. What no measurement explains is `other`.
  */
 import { type SlowRequest, type WaitCause, waitCauses } from '../../cluster/load.ts'
-import { type DiskTimeline, overlapMs } from '../../os/disk-timeline.ts'
+import { type DiskTimeline, overlapMs } from '../../os/disk/disk-timeline.ts'
 import type { ReplicaWaits } from '../../replication/replica-waits.ts'
 import type { SlowRecord } from '../../server/load/load-recorder.ts'
 

@@ -8,7 +8,7 @@
 import { getHeapStatistics } from 'node:v8'
 import { assert } from '../../base/assert.ts'
 import { errorNumberOf } from '../../base/errors.ts'
-import { countOf } from '../../base/shared-counter.ts'
+import { countOf } from '../../base/memory/shared-counter.ts'
 import { type MemberState, memberStates } from '../../cluster/membership/member-state.ts'
 import { type Impact, type ImpactOperation, impactOperations } from '../../cluster/status.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'

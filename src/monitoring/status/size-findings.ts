@@ -2,7 +2,7 @@
 import { StorageLimits } from '../../config.ts'
 import { type OversizedPartition, readOversizedPartition } from '../../shard/oversized-partition.ts'
 import { ControlWord, type ShardMemory } from '../../storage/shard-memory.ts'
-import { tableBytesMax } from '../../storage/tables/sstable.ts'
+import { tableBytesMax } from '../../storage/tables/format/sstable.ts'
 import type { Finding } from './problems.ts'
 
 const mebibytes = (bytes: number): string => `${Math.round(bytes / 2 ** 20).toLocaleString('en-US')} MiB`

@@ -4,7 +4,7 @@
  */
 import { hostname } from 'node:os'
 import { isForAdmins } from '../../base/events.ts'
-import { SharedText } from '../../base/shared-text.ts'
+import { SharedText } from '../../base/memory/shared-text.ts'
 import type { RedisAddress } from '../../cluster/admin-requests.ts'
 import type { ClusterVersion } from '../../cluster/cluster-version.ts'
 import { defaultSiteName } from '../../cluster/names.ts'

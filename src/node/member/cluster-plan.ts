@@ -122,7 +122,7 @@ export function sitePlanDocument(
     const list = readSet(partition).toSorted((a, b) => Number(siteOf(b) === home) - Number(siteOf(a) === home))
     return withSpans({ ...partition, stage: 'stable', old: list, new: list })
   })
-  const moved = { ...topology, home, spans: false, batch: 0, partitions }
+  const moved = { ...topology, home, spans: false, wave: 0, partitions }
   const why = `The strong buckets first move to the site "${home}", and lose nothing. They then no longer span sites`
   const { risks } = forcePlanDocument(moved, lost.nodeIds, isAlive, [unsentRisk(lost), { risk: 'SPAN_ENDS', why }])
   return { ...plan, afterHomeMove: { home, risks } }

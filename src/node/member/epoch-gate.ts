@@ -5,12 +5,12 @@
 
 import { SunwiseError } from '../../base/errors.ts'
 import type { PauseMonitor } from '../../base/pause-monitor.ts'
-import { type Handler, RequestFrame } from '../../batch/request-frame.ts'
 import { catchUpMs, EpochSync, fetchMsMax } from '../../cluster/topology/epoch-sync.ts'
 import type { ChangeOutcome, TopologyChange } from '../../cluster/topology/proposals.ts'
 import { memberLabel } from '../../cluster/topology/topology.ts'
 import { Limits, ThreadLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
+import { type Handler, RequestFrame } from '../../frames/request-frame.ts'
 import type { ClusterMember } from '../../member.ts'
 import { Channel, framed } from '../../replication/replica/peer-network.ts'
 import { bucketsChanged, tooLate } from '../../replication/request-errors.ts'

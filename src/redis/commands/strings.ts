@@ -1,5 +1,5 @@
 /** Commands on strings. A plain SET, SETEX or MSET reads nothing, so that it works in available buckets. */
-import { pooledBytes } from '../../base/byte-pool.ts'
+import { pooledBytes } from '../../base/memory/byte-pool.ts'
 import type { Content } from '../../versions/mutation.ts'
 import { bigIntegerOf, integerOf, syntaxError, wrongArity } from '../arguments.ts'
 import { bytesOf } from '../binary-text.ts'

@@ -10,10 +10,10 @@
  * An outcome is the response to the router's frame, and to a commit.
  */
 import { ByteReader, ByteWriter, keyText, noBytes, putU32 } from '../../base/bytes.ts'
-import { FrameKind } from '../../batch/frame.ts'
-import { RequestFlag, RequestFrame } from '../../batch/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { Limits, RepairLimits } from '../../config.ts'
+import { FrameKind } from '../../frames/frame.ts'
+import { RequestFlag, RequestFrame } from '../../frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import {
   type DotRange,
   decodeRanges,

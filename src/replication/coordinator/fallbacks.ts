@@ -9,8 +9,8 @@
  * none.
  */
 import type { SunwiseError } from '../../base/errors.ts'
-import type { RequestFrame } from '../../batch/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
+import type { RequestFrame } from '../../frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import { hintRequestOf } from '../replica/replica.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { ReceiptNode } from '../requests.ts'

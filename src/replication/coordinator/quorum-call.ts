@@ -21,8 +21,8 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
-import { Operation } from '../../batch/operation.ts'
-import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
+import { Operation } from '../../frames/operation.ts'
+import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, hasPosition, maskOf } from '../masks.ts'
 import {

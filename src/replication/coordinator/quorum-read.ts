@@ -17,9 +17,9 @@
 
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { decodedSet } from '../../batch/key-record.ts'
-import { digestBytes, RequestFlag } from '../../batch/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
+import { decodedSet } from '../../frames/key-record.ts'
+import { digestBytes, RequestFlag } from '../../frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import { encodeSet } from '../../storage/portable-record.ts'
 import { Span } from '../../storage/record-cursor.ts'
 import { boundsAgree } from '../../versions/dot-bounds.ts'

@@ -16,14 +16,15 @@
  * of all that the replicas have seen. It also has the flag `same` if no replica has seen more than
  * the record.
  */
-import { ByteBudget } from '../../base/byte-budget.ts'
+
 import { SunwiseError } from '../../base/errors.ts'
-import { FrameKind } from '../../batch/frame.ts'
-import { decodedSet } from '../../batch/key-record.ts'
-import type { OperationPool } from '../../batch/operation.ts'
-import { type Handler, RequestFlag, type RequestFrame, type Service } from '../../batch/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
+import { ByteBudget } from '../../base/memory/byte-budget.ts'
 import { RepairLimits } from '../../config.ts'
+import { FrameKind } from '../../frames/frame.ts'
+import { decodedSet } from '../../frames/key-record.ts'
+import type { OperationPool } from '../../frames/operation.ts'
+import { type Handler, RequestFlag, type RequestFrame, type Service } from '../../frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import { emptyRecord, encodeSet } from '../../storage/portable-record.ts'
 import type { Span } from '../../storage/record-cursor.ts'
 import { laterStamp } from '../../versions/stamp.ts'

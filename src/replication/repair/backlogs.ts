@@ -219,8 +219,8 @@ function track(before: Tracked | undefined, count: Count, isCopying: boolean, no
   const steady = hasPaused || growth > 0 ? { atMs: nowMs, left } : before.steady
   const [done, elapsedMs] = [steady.left - left, nowMs - steady.atMs]
   const isKnown = elapsedMs >= estimateAfter.ms && done >= steady.left * estimateAfter.share
-  // Moves do not advance linearly: their batches grow while they are fast, and each batch has a
-  // fixed cost. So their estimate subtracts that cost, and simulates the remaining batches.
+  // Moves do not advance linearly: their waves grow while they are fast, and each wave has a
+  // fixed cost. So their estimate subtracts that cost, and simulates the remaining waves.
   const etaMs = (): number =>
     kind === 'moves'
       ? durationMsOf(left, Math.max(0, elapsedMs - durationMsOf(done, 0)) / done)

@@ -3,16 +3,17 @@
  * (shard/hint-record.ts). Each method sends one request frame to a shard. hint-store.ts decides
  * which hints exist, and when they are delivered.
  */
-import { pooledCopyOf } from '../../base/byte-pool.ts'
+
 import { noBytes } from '../../base/bytes.ts'
 import type { SunwiseError } from '../../base/errors.ts'
-import { FrameKind } from '../../batch/frame.ts'
-import { handlerOf } from '../../batch/operation.ts'
-import { RequestFlag, RequestFrame } from '../../batch/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
+import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import { slotOfKey } from '../../cluster/slots.ts'
 import { type Durability, DurabilityNumber, hintBucketId, Limits, StorageLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
+import { FrameKind } from '../../frames/frame.ts'
+import { handlerOf } from '../../frames/operation.ts'
+import { RequestFlag, RequestFrame } from '../../frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import { decodeHintKey, encodeHintKey, type HintKey } from '../../shard/hint-record.ts'
 import { decodePage, encodeList, type ShardPage } from '../../shard/list-codec.ts'
 import { EntryReader } from '../../storage/page-entries.ts'

@@ -1,7 +1,7 @@
 /**
  * Drives the state machines of this node's replicas (partition-replica.ts). It passes topologies
  * and the shards' responses to them, and sends the commands that they need to the shards, in
- * batches. A partition is **tracked** once its shard keeps a dot set for it, and **touched** if it
+ * groups. A partition is **tracked** once its shard keeps a dot set for it, and **touched** if it
  * may have data here. Routine exchanges skip untouched partitions.
  *
  * The node has **settled** in an epoch once its shards keep all dot sets of that epoch, and all
@@ -330,13 +330,13 @@ export class ReplicaManager implements ComparedPartitions {
     })
   }
 
-  /** Drops data that was handed over. Repeats each batch until its drop is on stable storage. */
+  /** Drops data that was handed over. Repeats each group until its drop is on stable storage. */
   #drop(): void {
     if (this.#isDropping || this.leftOver.length === 0) return
     const { localShards, resyncList, isCompared, forget } = this.#options
     const gone = this.leftOver.filter(({ state }) => state === 'gone')
-    // Start no new batch while one is unfinished. A drop succeeds only once all its partitions are
-    // on stable storage, so a batch that grew with each attempt would fail each time.
+    // Start no new group while one is unfinished. A drop succeeds only once all its partitions are
+    // on stable storage, so a group that grew with each attempt would fail each time.
     for (const each of gone.length === 0 ? this.leftOver : []) {
       // A running exchange would treat the missing data as deleted.
       if (isCompared(each.partition) || !each.finishHandoff()) continue

@@ -9,15 +9,15 @@
  * bypasses the codec, and the decoder does not copy it.
  */
 import * as v from 'valibot'
-import { pooledBytes } from '../../base/byte-pool.ts'
 import { ByteReader, noBytes } from '../../base/bytes.ts'
 import { Codec, messageBytesMax } from '../../base/codec.ts'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
+import { pooledBytes } from '../../base/memory/byte-pool.ts'
 import { bytes, flag, type Infer, integer, list, oneOf, text, u32, uint } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 
 /**
- * The first byte. The other messages of the data channel are batches, whose first byte is below
+ * The first byte. The other messages of the data channel are packets, whose first byte is below
  * 128.
  */
 const version = 133

@@ -1,6 +1,6 @@
 /**
  * Sends requests that are not about a key to other nodes, and matches the responses to them.
- * Requests about keys use peer-batches.ts. Each request ends with the response, at its deadline, or
+ * Requests about keys use peer-packets.ts. Each request ends with the response, at its deadline, or
  * when the connection to the node is lost.
  *
  * Ids start at a random number, so that responses to an earlier process match no request of this
@@ -9,8 +9,8 @@
  * Has no thread of its own: the caller drives it with `receive`, `lost` and `tick`.
  */
 
+import { IntMap } from '../../base/collections/int-map.ts'
 import { messageOf, SunwiseError } from '../../base/errors.ts'
-import { IntMap } from '../../base/int-map.ts'
 import type { Clock, Random } from '../../env.ts'
 import { lacksCapacity, type ReplicaRefusal, refusalsText } from '../request-errors.ts'
 import type { Callback } from '../requests.ts'

@@ -3,7 +3,7 @@
  *
  * A message between nodes is one byte for the channel, then a body in that channel's format:
  *
- *   1 data           batch/batch.ts and replication/replica/partition-messages.ts
+ *   1 data           frames/packet.ts and replication/replica/partition-messages.ts
  *   2 membership     cluster/membership/messages.ts
  *   3 topologyLog    cluster/topology/topology-log-messages.ts
  *   4 moves          cluster/topology/move-messages.ts
@@ -22,9 +22,10 @@
  *
  *   0 u8 channel   1 u32 run   5 u64 position   13 body
  */
-import { returnBuffer, takeBuffer } from '../../base/buffer-pool.ts'
-import { pooledBytes } from '../../base/byte-pool.ts'
+
 import { putU32, putU64 } from '../../base/bytes.ts'
+import { returnBuffer, takeBuffer } from '../../base/memory/buffer-pool.ts'
+import { pooledBytes } from '../../base/memory/byte-pool.ts'
 import type { Network, Priority } from '../../env.ts'
 
 export type PeerNetworkOptions = {

@@ -4,19 +4,20 @@
  *
  *   this node    own-replica.ts -> shards
  *   a peer, for
- *   - keys       remote-replica.ts -> peer-batches.ts -> peer-request-server.ts -> own-replica.ts
+ *   - keys       remote-replica.ts -> peer-packets.ts -> peer-request-server.ts -> own-replica.ts
  *   - partitions remote-replica.ts -> peer-calls.ts -> replica-server.ts -> own-replica.ts
  *
  * Each call runs its callback exactly once, possibly before it returns.
  */
-import { pooledCopyOf } from '../../base/byte-pool.ts'
+
 import type { SunwiseError } from '../../base/errors.ts'
-import { FrameKind } from '../../batch/frame.ts'
-import { handlerOf } from '../../batch/operation.ts'
-import { digestBytes, type Handler, RequestFlag, RequestFrame, type Service } from '../../batch/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
+import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import { type Durability, DurabilityNumber } from '../../config.ts'
 import type { Clock } from '../../env.ts'
+import { FrameKind } from '../../frames/frame.ts'
+import { handlerOf } from '../../frames/operation.ts'
+import { digestBytes, type Handler, RequestFlag, RequestFrame, type Service } from '../../frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import type { ReplicaListRequest } from '../../shard/list-codec.ts'
 import type { Callback } from '../requests.ts'
 import type { StoredPage } from './local-shards.ts'

@@ -15,7 +15,7 @@
  * the node adopts another epoch. A reader checks the word before and after its read. If it is the
  * same, the read finished before any effect of a new epoch, such as dropping data that moved away.
  * Shards record in their own memory whether they are running and which data they lack
- * (storage/tables/partition-flags.ts).
+ * (storage/tables/reads/partition-flags.ts).
  */
 import { acksNeeded, readSet } from '../../cluster/topology/replica-sets.ts'
 import { siteLookupOf } from '../../cluster/topology/sites.ts'

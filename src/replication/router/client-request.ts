@@ -4,10 +4,10 @@
  * frame into the client's response.
  */
 import type { SunwiseError } from '../../base/errors.ts'
-import { type Handler, RequestFlag, RequestFrame, type Service } from '../../batch/request-frame.ts'
-import type { ResponseFrame } from '../../batch/response-frame.ts'
 import { type Durability, DurabilityNumber, Limits, versionSetBytesMax } from '../../config.ts'
 import type { Random } from '../../env.ts'
+import { type Handler, RequestFlag, RequestFrame, type Service } from '../../frames/request-frame.ts'
+import type { ResponseFrame } from '../../frames/response-frame.ts'
 import type { Mutation } from '../../versions/mutation.ts'
 import { mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
 import { checkLevel, levelCodeOf } from '../quorum.ts'

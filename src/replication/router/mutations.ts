@@ -3,7 +3,7 @@
  */
 
 import { noBytes } from '../../base/bytes.ts'
-import type { SipHash } from '../../base/siphash.ts'
+import type { SipHash } from '../../base/hashing/siphash.ts'
 import { storeTimeOffsetMsOf } from '../../cluster/time/store-clock.ts'
 import type { Clock, Random } from '../../env.ts'
 import { bareMutation, type Condition, type Mutation } from '../../versions/mutation.ts'

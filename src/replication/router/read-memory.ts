@@ -6,8 +6,9 @@
  * starts at once with an **allowance**, and a replica with a larger record responds only with the size.
  * The read then waits here for that much memory, and runs again. Reads of small records never wait.
  */
-import { ByteBudget } from '../../base/byte-budget.ts'
-import { WaitQueue } from '../../base/wait-queue.ts'
+
+import { WaitQueue } from '../../base/collections/wait-queue.ts'
+import { ByteBudget } from '../../base/memory/byte-budget.ts'
 
 /** Records up to this size are not counted, because the number of requests limits their memory. */
 export const smallRecordBytesMax = 4096

@@ -11,15 +11,16 @@
  * that no write waits for replicas that it does not need, or fails because another client has gone.
  * The key's leader or coordinator serves these queues together, as it does those of other threads.
  */
-import { ByteBudget } from '../../base/byte-budget.ts'
+
 import { isSameBytes } from '../../base/bytes.ts'
+import { IntMap } from '../../base/collections/int-map.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
-import { IntMap } from '../../base/int-map.ts'
-import { FrameKind } from '../../batch/frame.ts'
-import { type Handler, RequestFlag, RequestFrame, type Service } from '../../batch/request-frame.ts'
-import { ResponseFrame } from '../../batch/response-frame.ts'
+import { ByteBudget } from '../../base/memory/byte-budget.ts'
 import { BucketLimits, ThreadLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
+import { FrameKind } from '../../frames/frame.ts'
+import { type Handler, RequestFlag, RequestFrame, type Service } from '../../frames/request-frame.ts'
+import { ResponseFrame } from '../../frames/response-frame.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import { clientGone, lacksCapacity, tooLate } from '../request-errors.ts'
 import type { ClientSignal } from '../requests.ts'

@@ -2,7 +2,7 @@
  * A map that charges its keys to a memory budget, so that the watchers of a thread cannot use
  * unbounded memory (watchers.ts). Keys are binary text, with one character for each byte.
  */
-import type { ByteBudget } from '../../base/byte-budget.ts'
+import type { ByteBudget } from '../../base/memory/byte-budget.ts'
 
 /** Approximate memory of an entry, without the bytes of its key. */
 const entryBytes = 96

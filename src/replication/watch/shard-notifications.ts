@@ -4,9 +4,10 @@
  * complete hash tag: a part in braces, as in `{user1}:`, which alone decides a key's partition. Any
  * other prefix needs a subscription at every shard.
  */
-import { FrameKind } from '../../batch/frame.ts'
+
 import { partitionOfSlot, shardOfPartition, slotOfKey, slotOfTag } from '../../cluster/slots.ts'
 import type { Shards } from '../../env.ts'
+import { FrameKind } from '../../frames/frame.ts'
 import { frameBytesOf, writeNotificationFrame } from '../../notifications/notification-messages.ts'
 import { NotificationSubscriber, type NotificationSubscriberOptions } from '../../notifications/subscriber.ts'
 import { bytesOf } from '../../redis/binary-text.ts'

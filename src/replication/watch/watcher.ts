@@ -14,10 +14,11 @@
  * keys. If there are too many, it discards them and resets, so that a slow consumer cannot exhaust
  * the memory.
  */
-import type { ByteBudget } from '../../base/byte-budget.ts'
+
 import { keyText } from '../../base/bytes.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { keyStateOf } from '../../base/key-state.ts'
+import type { ByteBudget } from '../../base/memory/byte-budget.ts'
 import { Limits, ThreadLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { NotificationListener, Topic } from '../../notifications/topic.ts'

@@ -9,9 +9,10 @@
  *   1/2     expiry times                        the watcher resets when that key expires
  *           and recently reported versions      the watcher may repeat an event
  */
-import { ByteBudget } from '../../base/byte-budget.ts'
+
 import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { ByteBudget } from '../../base/memory/byte-budget.ts'
 import { wallClockOf } from '../../cluster/time/store-clock.ts'
 import { ThreadLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'

@@ -13,15 +13,15 @@ import Fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest }
 import { assert } from '../../base/assert.ts'
 import { roles } from '../../cluster/names.ts'
 import { ConnectionLimits } from '../../config.ts'
-import { authorize, refuse } from './access.ts'
-import { devLinkRoute } from './dev-link-route.ts'
 import { checkWriteFields } from './field-checks.ts'
-import { readJsonBody } from './json-body.ts'
-import type { NodeHttpRequest } from './node-request.ts'
 import { checkRequest } from './request-checks.ts'
+import { authorize, refuse } from './requests/access.ts'
+import { readJsonBody } from './requests/json-body.ts'
+import type { NodeHttpRequest } from './requests/node-request.ts'
 import type { Access, Route, RouteInput } from './route.ts'
 import { compileValidator, requestSchemaOf, urlOf } from './route-schema.ts'
-import { routes } from './routes.ts'
+import { devLinkRoute } from './routes/dev-link-route.ts'
+import { routes } from './routes/routes.ts'
 
 /** Responds to a request, also with errors. Never throws. */
 export type App = (request: NodeHttpRequest) => void

@@ -5,9 +5,9 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
-import { keyParameters } from './query.ts'
-import type { RequestFields } from './request-fields.ts'
+import type { RequestFields } from './parsing/request-fields.ts'
 import type { Route } from './route.ts'
+import { keyParameters } from './schemas/query.ts'
 
 const parameterNames: readonly string[] = Object.values(keyParameters).flat()
 

@@ -15,9 +15,9 @@ import { freeBuffer } from '../../os/free-memory.ts'
 import { Counter } from '../client-counters.ts'
 import type { InputQueue } from '../input-queue.ts'
 import type { HttpContext } from './http-context.ts'
-import type { RequestConnection } from './http-request.ts'
-import { NodeHttpRequest } from './node-request.ts'
-import { canBeginRequest } from './request-parser.ts'
+import { canBeginRequest } from './parsing/request-parser.ts'
+import type { RequestConnection } from './requests/http-request.ts'
+import { NodeHttpRequest } from './requests/node-request.ts'
 
 // An import of node:http would also load Node's `fetch`.
 const { createServer, METHODS } = process.getBuiltinModule('node:http')

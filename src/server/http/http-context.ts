@@ -18,9 +18,9 @@ import type { Listener } from '../listener.ts'
 import type { Scheduler } from '../scheduler.ts'
 import type { HealthSource, RequestServices, ServerLimits } from '../services.ts'
 import { SharedBudget } from '../shared-budget.ts'
-import { HttpCredentials } from './credentials.ts'
-import { HostList } from './host-list.ts'
-import { WatchEvents } from './watch-events.ts'
+import { HttpCredentials } from './parsing/credentials.ts'
+import { HostList } from './parsing/host-list.ts'
+import { WatchEvents } from './responses/watch-events.ts'
 
 /** A body that has arrived only in part. */
 export type ArrivingBody = {

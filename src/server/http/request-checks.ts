@@ -5,9 +5,9 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { ConnectionLimits } from '../../config.ts'
 import { checkUnknownFields } from './field-checks.ts'
-import { badHost } from './host-list.ts'
-import type { HttpRequest } from './http-request.ts'
-import type { RequestFields } from './request-fields.ts'
+import { badHost } from './parsing/host-list.ts'
+import type { RequestFields } from './parsing/request-fields.ts'
+import type { HttpRequest } from './requests/http-request.ts'
 
 /**
  * Returns whether a browser says that a page of another origin caused the request. That includes

@@ -8,7 +8,7 @@
  * connection in the middle of the response, so that the client does not mistake it for a complete
  * one.
  */
-import type { NodeHttpRequest } from './node-request.ts'
+import type { NodeHttpRequest } from './requests/node-request.ts'
 
 const partCharacters = 64 * 1024
 

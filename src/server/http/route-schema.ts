@@ -3,10 +3,10 @@ import type { FastifySchemaCompiler } from 'fastify'
 import { SunwiseError } from '../../base/errors.ts'
 import { bucketNameRule, isUserName, userNameRule } from '../../cluster/names.ts'
 import { Limits } from '../../config.ts'
-import { parseQuery, queryParameters } from './query.ts'
+import { bucketNameOf } from './parsing/target.ts'
 import type { Route } from './route.ts'
-import { type ObjectSchema, object, type Schema, text } from './schemas.ts'
-import { bucketNameOf } from './target.ts'
+import { parseQuery, queryParameters } from './schemas/query.ts'
+import { type ObjectSchema, object, type Schema, text } from './schemas/schemas.ts'
 
 function userNameOf(segment: string): string {
   // Decodes only ASCII, because `decodeURIComponent` throws for a single byte above it. Any other

@@ -6,12 +6,12 @@
 import { refusalCodes } from '../../api/write-kinds.ts'
 import type { ErrorCode } from '../../base/errors.ts'
 import type { Action } from '../auth/caller.ts'
-import { refuse } from './access.ts'
-import type { RequestHeaderName, ResponseHeaderName } from './header-names.ts'
-import type { HttpRequest } from './http-request.ts'
-import type { NodeHttpRequest } from './node-request.ts'
-import type { Query } from './query.ts'
-import type { ObjectSchema, Schema } from './schemas.ts'
+import { refuse } from './requests/access.ts'
+import type { HttpRequest } from './requests/http-request.ts'
+import type { NodeHttpRequest } from './requests/node-request.ts'
+import type { RequestHeaderName, ResponseHeaderName } from './schemas/header-names.ts'
+import type { Query } from './schemas/query.ts'
+import type { ObjectSchema, Schema } from './schemas/schemas.ts'
 
 /**
  * Who may call a route: anybody, or users who have a role. If the path has a `{bucket}`, they need

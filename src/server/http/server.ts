@@ -12,7 +12,7 @@ import type { App } from './app.ts'
 import { HttpTimeoutDefaults, type HttpTimeouts, httpProtocol, refusalOf } from './connection.ts'
 import { createNodeServer } from './handover.ts'
 import { HttpContext, type HttpContextOptions } from './http-context.ts'
-import type { NodeHttpRequest } from './node-request.ts'
+import type { NodeHttpRequest } from './requests/node-request.ts'
 
 /** Delay after the start before fastify is loaded. By then the node is less busy. */
 const appLoadMs = 3000

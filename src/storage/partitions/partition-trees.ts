@@ -10,7 +10,7 @@ import { Limits } from '../../config.ts'
 import { type HashTree, treeWords } from '../../versions/hash-tree.ts'
 import { joinStable, nothingStable, type Stable } from '../../versions/stability.ts'
 import type { HashIndex } from '../memory/hash-index.ts'
-import type { StepDone } from '../tables/leaf-reads.ts'
+import type { StepDone } from '../tables/reads/leaf-reads.ts'
 import { RecordTree } from './record-tree.ts'
 import { type CheckedStore, type FollowedTree, TreeChecker } from './tree-checker.ts'
 

@@ -15,7 +15,7 @@ import { copyWords } from '../../base/bytes.ts'
 import type { Stable } from '../../versions/stability.ts'
 import { counterOf } from '../../versions/version-set.ts'
 import type { PurgeCondition } from '../purgeable.ts'
-import { expiryMsMax, putTagged, tagAt, taggedAt } from '../tables/leaf-entry.ts'
+import { expiryMsMax, putTagged, tagAt, taggedAt } from '../tables/format/leaf-entry.ts'
 import { headWords, lengthAt, PurgeQueue } from './purge-queue.ts'
 
 /** Memory that each list may take in any case: about a thousand records, and no more than the tree. */

@@ -9,7 +9,7 @@
  * B-tree. So no operation takes longer with more entries, except for a binary search.
  */
 import { copyWords } from '../../base/bytes.ts'
-import { taggedAt } from '../tables/leaf-entry.ts'
+import { taggedAt } from '../tables/format/leaf-entry.ts'
 
 export const headWords = 3
 const pageWords = 512

@@ -1,11 +1,11 @@
 /**
- * The hash tree of a partition, built from the entries of its records (tables/leaf-entry.ts). Each
+ * The hash tree of a partition, built from the entries of its records (tables/format/leaf-entry.ts). Each
  * adds its hash to a leaf. Records that any replica may have purged are left out (purgeable.ts).
  * Records that become purgeable later are removed from the tree (purge-list.ts).
  */
 import { HashTree } from '../../versions/hash-tree.ts'
 import type { Stable } from '../../versions/stability.ts'
-import type { LeafEntry } from '../tables/leaf-entry.ts'
+import type { LeafEntry } from '../tables/format/leaf-entry.ts'
 import type { EntryCollector } from './partition-pass.ts'
 import { PurgeList } from './purge-list.ts'
 

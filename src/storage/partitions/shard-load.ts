@@ -15,7 +15,7 @@
  * count as deleted, although on other replicas its stamp may have replaced the write. Both would be lost.
  */
 import { SunwiseError } from '../../base/errors.ts'
-import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
+import { type HashSeed, KeyHash } from '../../base/hashing/key-hash.ts'
 import { BucketLimits } from '../../config.ts'
 import { DotSet } from '../../versions/dot-set.ts'
 import type { DotRange } from '../loaded-entries.ts'

@@ -35,11 +35,11 @@ import { compareRecords } from '../memory/sorted-keys.ts'
 import { isPurgeable, isPurgeableAlone } from '../purgeable.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { ControlWord, type ShardMemory } from '../shard-memory.ts'
-import type { BlockCodec, TableId } from './sstable.ts'
-import { TableWriter, type WrittenTable } from './sstable-writer.ts'
-import { TableFinder } from './table-finder.ts'
+import type { BlockCodec, TableId } from './format/sstable.ts'
+import { TableWriter, type WrittenTable } from './format/sstable-writer.ts'
+import { TableFinder } from './reads/table-finder.ts'
+import { flushReader } from './reads/table-view.ts'
 import type { PartitionRange } from './table-manifest.ts'
-import { flushReader } from './table-view.ts'
 
 export type FlushInput = PartitionRange & {
   readonly memory: ShardMemory

@@ -18,13 +18,14 @@
 import { SunwiseError } from '../../base/errors.ts'
 import type { Done, Jobs } from '../../env.ts'
 import { EntryReader } from '../page-entries.ts'
-import { type BusyRange, levelOfIngested, sequenceOfIngested } from './compaction-policy.ts'
+import { type BusyRange, levelOfIngested, sequenceOfIngested } from './compaction/compaction-policy.ts'
+import { MetaWord, tableFootBytes, tableHeadBytes, tableIdOf } from './format/sstable.ts'
+import { blockOffset } from './format/sstable-meta.ts'
+import type { WrittenTable } from './format/sstable-writer.ts'
+import { isAfterTable, journalBytesOf } from './format/table-journal.ts'
 import type { PieceStart, Received } from './ingest.ts'
+import type { ReadTables } from './reads/table-reads.ts'
 import type { SealInput } from './seal.ts'
-import { MetaWord, tableFootBytes, tableHeadBytes, tableIdOf } from './sstable.ts'
-import { blockOffset } from './sstable-meta.ts'
-import type { WrittenTable } from './sstable-writer.ts'
-import { isAfterTable, journalBytesOf } from './table-journal.ts'
 import {
   bucketsCountedMax,
   type PartitionRange,
@@ -33,7 +34,6 @@ import {
   type TableRow,
   type TableStats,
 } from './table-manifest.ts'
-import type { ReadTables } from './table-reads.ts'
 
 export type GrowingTablesOptions = Pick<ReadTables, 'rows' | 'open' | 'health'> & {
   readonly stats: StatsById

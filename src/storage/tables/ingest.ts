@@ -11,7 +11,7 @@
 
 import { compareBytes, copyBytes, noWords } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
+import { type HashSeed, KeyHash } from '../../base/hashing/key-hash.ts'
 import type { DiskFile, JobWorld } from '../../env.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
 import { DotSet } from '../../versions/dot-set.ts'
@@ -25,10 +25,10 @@ import { decodeSet } from '../portable-record.ts'
 import { encodeRecord, recordBytesOf } from '../record.ts'
 import { RecordCursor } from '../record-cursor.ts'
 import type { FlushInput, StorageTools } from './flush.ts'
-import { TableWriter, type WrittenTable } from './sstable-writer.ts'
-import { TableFinder } from './table-finder.ts'
-import { journalPathOf } from './table-journal.ts'
-import { flushReader } from './table-view.ts'
+import { TableWriter, type WrittenTable } from './format/sstable-writer.ts'
+import { journalPathOf } from './format/table-journal.ts'
+import { TableFinder } from './reads/table-finder.ts'
+import { flushReader } from './reads/table-view.ts'
 
 export type Chunk = {
   readonly partition: number

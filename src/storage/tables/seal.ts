@@ -7,11 +7,11 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { JobWorld } from '../../env.ts'
 import { withFile } from '../files.ts'
 import type { StorageTools } from './flush.ts'
-import { MetaWord } from './sstable.ts'
-import { TableIterator } from './sstable-iterator.ts'
-import { blockOffset, metaActors } from './sstable-meta.ts'
-import { TableWriter, type WrittenTable } from './sstable-writer.ts'
-import { type JournaledTable, readJoinedMeta } from './table-journal.ts'
+import { MetaWord } from './format/sstable.ts'
+import { TableIterator } from './format/sstable-iterator.ts'
+import { blockOffset, metaActors } from './format/sstable-meta.ts'
+import { TableWriter, type WrittenTable } from './format/sstable-writer.ts'
+import { type JournaledTable, readJoinedMeta } from './format/table-journal.ts'
 
 export type SealInput = JournaledTable & { readonly bitsPerKey: number; readonly hasLeafIndex: boolean }
 

@@ -5,8 +5,8 @@
 import { u32At, u32Bytes } from '../../base/bytes.ts'
 import { badRow, SunwiseError } from '../../base/errors.ts'
 import type { Catalog, CatalogEdit, Disk } from '../../env.ts'
+import { journalPathOf } from './format/table-journal.ts'
 import { type Damage, type DamageById, damageEdit, damageKey, damageOf, damagePrefix } from './table-health.ts'
-import { journalPathOf } from './table-journal.ts'
 import {
   clip,
   decodeRow,

@@ -17,8 +17,8 @@
 import { badRow, type SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { CatalogEdit, Random } from '../../env.ts'
-import type { BusyRange } from './compaction-policy.ts'
-import type { TableCheck } from './table-check.ts'
+import type { TableCheck } from './checks/table-check.ts'
+import type { BusyRange } from './compaction/compaction-policy.ts'
 import { clip, type PartitionRange, type TableManifest } from './table-manifest.ts'
 
 /** Damage of a table in a range of partitions. None of the table's data there is reliable. */

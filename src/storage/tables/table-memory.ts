@@ -9,7 +9,7 @@
  *   up to `indexBytesReserved`   reserved address space; a start fails if its tables need more
  */
 import { StorageLimits } from '../../config.ts'
-import { tableFootBytes, tableHeadBytes } from './sstable.ts'
+import { tableFootBytes, tableHeadBytes } from './format/sstable.ts'
 import type { TableStats } from './table-manifest.ts'
 
 const MiB = 1024 * 1024

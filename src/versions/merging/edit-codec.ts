@@ -1,5 +1,5 @@
 /**
- * The operand of the mutation `edit`, and the body of its response. The version of a batch covers
+ * The operand of the mutation `edit`, and the body of its response. The version of a packet covers
  * both. varint.ts has the forms of numbers and texts.
  *
  *     operand   u32 valueBytesMax | identity of the coordinator | u32 size, the portable record that
@@ -18,7 +18,7 @@ import { noBytes, pad4, putU32, u32At } from '../../base/bytes.ts'
 import { BucketLimits } from '../../config.ts'
 import type { Digest } from '../version-set.ts'
 import {
-  type BatchedEdits,
+  type BundledEdits,
   type Edited,
   type EditIdentity,
   type EditRefusal,
@@ -37,7 +37,7 @@ export const editsStart = 11
 const writerBytesKept = 64 * 1024
 const writer = new VarintWriter()
 
-export type EditOperand = BatchedEdits & {
+export type EditOperand = BundledEdits & {
   readonly valueBytesMax: number
   /** What the coordinator has read of the key. Empty on a single node. */
   readonly record: Uint8Array

@@ -52,7 +52,7 @@ export type EditWrite = EditIdentity & {
 }
 
 /** The writes of one key that a replica applies together, in their order. */
-export type BatchedEdits = {
+export type BundledEdits = {
   /**
    * The coordinator is the writer of those that no client has numbered. It has reserved a sequence
    * for each.
@@ -127,11 +127,11 @@ export function removesValues({ clears, fields }: Edit): boolean {
 export type EditGroup = { readonly identity: EditIdentity; readonly writes: EditWrite[] }
 
 /**
- * Splits a batch into groups. Consecutive increments of the coordinator form one group, so that a
- * hot counter needs one recent write per batch, however many clients it has. Every replica must
+ * Splits a bundle into groups. Consecutive increments of the coordinator form one group, so that a
+ * hot counter needs one recent write per bundle, however many clients it has. Every replica must
  * find the same groups, so they do not depend on the state or on the clock.
  */
-export function groupsOf({ receiver, writes }: BatchedEdits): EditGroup[] {
+export function groupsOf({ receiver, writes }: BundledEdits): EditGroup[] {
   const groups: EditGroup[] = []
   // A group is applied as of one moment. So it takes only writes that arrived before any of its expiries.
   let openUntilUs = 0

@@ -7,7 +7,7 @@ import { BucketLimits } from '../../config.ts'
 import { counterOf } from '../counter.ts'
 import {
   addsFields,
-  type BatchedEdits,
+  type BundledEdits,
   type Edit,
   type Edited,
   type EditGroup,
@@ -120,9 +120,9 @@ export class StateEditor {
   }
 
   /** Returns one outcome for each write. */
-  apply(batch: BatchedEdits): (Edited | EditRefusal)[] {
+  apply(bundle: BundledEdits): (Edited | EditRefusal)[] {
     const outcomes: (Edited | EditRefusal)[] = []
-    for (const group of groupsOf(batch)) outcomes.push(...this.#applyGroup(group))
+    for (const group of groupsOf(bundle)) outcomes.push(...this.#applyGroup(group))
     if (!this.hasValue) discardSurplus(this.#state, this.#options.nowMs)
     if (expensiveChecks.areEnabled) assertState(this.#state)
     return outcomes
@@ -136,7 +136,7 @@ export class StateEditor {
       const isPartial = known.duplicates[0]!.edits < writes.length
       return writes.map(({ edit }) => ({ ...this.#resultOf(edit, this.#typeFor(edit), this.hasValue), isPartial }))
     }
-    // The limit is for clients. At a higher limit, a coordinator stops numbering its batches by
+    // The limit is for clients. At a higher limit, a coordinator stops numbering its bundles by
     // itself.
     if (writes[0]!.writer !== 0 && !this.#recentWrites.hasSpaceFor(identity)) return ['TOO_MANY_WRITERS']
 

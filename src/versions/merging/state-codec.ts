@@ -19,7 +19,7 @@
  *     tally            uint count, int sum
  *     watermark        uint how much lower `upTo` is than the subtotal's counter, tally, uint atMs
  */
-import { pooledCopyOf } from '../../base/byte-pool.ts'
+import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import { BucketLimits } from '../../config.ts'
 import { mergingContentType } from '../content-types.ts'
 import type { Version } from '../version-set.ts'

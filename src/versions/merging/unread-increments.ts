@@ -5,7 +5,7 @@
  *
  * Later items survive that, because each has a stamp. But a subtotal does not record when its
  * increments were made. So if the key has a later write than the removal, the removal takes only the
- * increments that its coordinator has read, and those that precede it in its own batch.
+ * increments that its coordinator has read, and those that precede it in its own bundle.
  */
 import { removeExpiredBefore } from './expiry.ts'
 import { forgetWritesBefore } from './recent-writes.ts'
@@ -22,17 +22,17 @@ import {
   wholeOf,
 } from './state.ts'
 
-/** The increments that a replica has before a batch, and that the batch's coordinator has not read. */
+/** The increments that a replica has before a bundle, and that the bundle's coordinator has not read. */
 export class UnreadIncrements {
   readonly #state: MergingState
-  readonly #beforeBatch: MergingState
+  readonly #beforeBundle: MergingState
   readonly #read: MergingState
   readonly #dot: EditDot
 
-  /** The edits of the batch get the dots after `dot`. May change `read`. */
+  /** The edits of the bundle get the dots after `dot`. May change `read`. */
   constructor(state: MergingState, read: MergingState, dot: EditDot, horizonMs: number) {
     this.#state = state
-    this.#beforeBatch = { ...state, fields: new Map(state.fields) }
+    this.#beforeBundle = { ...state, fields: new Map(state.fields) }
     this.#read = read
     this.#dot = dot
     // Moves all surplus that the coordinator has read into the watermarks, for `#hasUnreadSurplus`.
@@ -43,7 +43,7 @@ export class UnreadIncrements {
   /** Whether a removal can tell the increments of a field that it must spare from those that it takes. */
   canRemove(key: string, stampUs: number): boolean {
     const { subtotals } = this.#state.fields.get(key) ?? emptyField
-    return this.#beforeBatch.stampUs < stampUs || !subtotals.some((each) => this.#hasUnreadSurplus(key, each))
+    return this.#beforeBundle.stampUs < stampUs || !subtotals.some((each) => this.#hasUnreadSurplus(key, each))
   }
 
   /** Like `removeField` of state.ts, but spares the unread increments if they may be later than `stampUs`. */
@@ -51,7 +51,7 @@ export class UnreadIncrements {
     const state = this.#state
     const { subtotals } = state.fields.get(key) ?? emptyField
     removeField(state, key, itemsBeforeUs, atMs)
-    if (this.#beforeBatch.stampUs < stampUs) return
+    if (this.#beforeBundle.stampUs < stampUs) return
     const unread = subtotals.map((each) => this.#unreadPartOf(key, each, atMs))
     const { items, subtotals: removed } = state.fields.get(key) ?? emptyField
     setField(state, key, { items, subtotals: removed.map((each, index) => unread[index] ?? each) })
@@ -73,10 +73,10 @@ export class UnreadIncrements {
 
   /**
    * Returns undefined if the subtotal has no unread increments. A watermark covers only the oldest
-   * increments, so those of the batch are undone instead. No other replica has seen them yet.
+   * increments, so those of the bundle are undone instead. No other replica has seen them yet.
    */
   #unreadPartOf(key: string, subtotal: Subtotal, atMs: number): Subtotal | undefined {
-    const before = subtotalOf(this.#beforeBatch, key, subtotal.actor)
+    const before = subtotalOf(this.#beforeBundle, key, subtotal.actor)
     const read = subtotalOf(this.#read, key, subtotal.actor)
     const removed = read !== undefined && read.counter > subtotal.removed.upTo ? wholeOf(read, atMs) : subtotal.removed
     if (before === undefined || before.counter <= removed.upTo) return undefined
@@ -85,7 +85,7 @@ export class UnreadIncrements {
     return { ...before, removed, expired: expired.upTo > before.counter ? wholeOf(before, expired.atMs) : expired }
   }
 
-  /** Notes in the recent writes of the batch that their increments were undone, so that no duplicate counts. */
+  /** Notes in the recent writes of the bundle that their increments were undone, so that no duplicate counts. */
   #markUndone(key: string): void {
     const { actor, counter } = this.#dot
     const marked = (duplicate: Duplicate): Duplicate => {

@@ -1,5 +1,5 @@
 /**
- * Finds, confirms and adds the recent writes of a state (recent-writes.ts) during one batch of edits.
+ * Finds, confirms and adds the recent writes of a state (recent-writes.ts) during one bundle of edits.
  * A hot key remembers thousands, so an edit must not visit them all.
  */
 import { BucketLimits } from '../../config.ts'

@@ -13,8 +13,9 @@
  * applied again. A tombstone stays until `keptUntilMs`, to preserve the reply cache and also
  * `forgottenMs`, which a fast clock may have set to a future time.
  */
-import { pooledCopyOf } from '../../base/byte-pool.ts'
+
 import { ByteReader, ByteWriter, u64At } from '../../base/bytes.ts'
+import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import { BucketLimits, Limits } from '../../config.ts'
 import { type Ballot, readBallot, writeBallot } from '../ballot.ts'
 import { DigestSum, digestText, metadataHeadBytes } from '../version-set.ts'

@@ -1,6 +1,6 @@
 /**
  * The requests to a strong bucket, their responses, and the intent of a transaction. Requests and
- * responses travel in batches (batch/request-frame.ts). Responses and intents are also stored, with the
+ * responses travel in packets (frames/request-frame.ts). Responses and intents are also stored, with the
  * version of the record. Little-endian; "bytes" is a u32 length and the bytes.
  *
  *   request    0 u32 StepRequestFlag   4 u32 mutationBytes
@@ -19,9 +19,9 @@
  * The decoders never throw. Their results are views of their input.
  */
 import { AsciiStringCache } from '../../base/ascii-string-cache.ts'
-import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter, pad4, putU32, putU64, u32At, u64At } from '../../base/bytes.ts'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
+import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import { BucketLimits, Limits } from '../../config.ts'
 import { type Ballot, ballotBytes, readBallot, writeBallot } from '../ballot.ts'
 import { type Content, type Mutation, MutationKinds } from '../mutation.ts'

@@ -1,9 +1,9 @@
-/** The steps of the proof. test/sim/cluster/chosen-records.test.ts shows what each of them prevents. */
+/** The steps of the proof. test/sim/cluster/strong/chosen-records.test.ts shows what each of them prevents. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { BucketId } from '../../../src/base/ids.ts'
-import { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { ChosenRecords } from '../../../src/buckets/strong/chosen-records.ts'
+import { ResponseFrame } from '../../../src/frames/response-frame.ts'
 import { encodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { add, emptyVersionSet, type VersionSet } from '../../../src/versions/version-set.ts'

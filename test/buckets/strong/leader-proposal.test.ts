@@ -2,17 +2,24 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { keyText } from '../../../src/base/bytes.ts'
-import { FrameKind } from '../../../src/batch/frame.ts'
 import { StepKind } from '../../../src/buckets/strong/apply.ts'
 import { positionOf } from '../../../src/buckets/strong/term.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { nextOf, type PartitionState } from '../../../src/cluster/topology/topology.ts'
+import { FrameKind } from '../../../src/frames/frame.ts'
 import type { TransactOperation } from '../../../src/replication/requests.ts'
 import { isReservedKey } from '../../../src/shard/reserved-keys.ts'
 import { tapData } from '../../sim/cluster/message-tap.ts'
 import { diskFull, refuseEntries, requestChange, type SimClient } from '../../sim/cluster/sim-client.ts'
 import type { SimNode } from '../../sim/cluster/sim-node.ts'
-import { key, refuseRecords, simCluster, spread, transact, withStranded } from '../../sim/cluster/strong-cluster.ts'
+import {
+  key,
+  refuseRecords,
+  simCluster,
+  spread,
+  transact,
+  withStranded,
+} from '../../sim/cluster/strong/strong-cluster.ts'
 import { bytesOf } from '../../support/bytes.ts'
 
 const [a, b] = ['{key}a', '{key}b']

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { RequestFlag } from '../../../src/batch/request-frame.ts'
 import { Limits } from '../../../src/config.ts'
-import { key, simCluster } from '../../sim/cluster/strong-cluster.ts'
+import { RequestFlag } from '../../../src/frames/request-frame.ts'
+import { key, simCluster } from '../../sim/cluster/strong/strong-cluster.ts'
 
 test('a strong request counts as one pending request, also at its own leader', () => {
   const { sim, client, leader, second } = simCluster('pending')

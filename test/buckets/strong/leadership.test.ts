@@ -6,7 +6,7 @@ import type { ClusterSim } from '../../sim/cluster/cluster-sim.ts'
 import { tapData } from '../../sim/cluster/message-tap.ts'
 import type { Attempt, SimClient } from '../../sim/cluster/sim-client.ts'
 import type { SimNode } from '../../sim/cluster/sim-node.ts'
-import { isolate, key, simCluster } from '../../sim/cluster/strong-cluster.ts'
+import { isolate, key, simCluster } from '../../sim/cluster/strong/strong-cluster.ts'
 
 const ledBy = ({ node }: SimNode): number => node.coordinator.kinds.strong.leader.leadership.ledCount
 const shortWait = { leadershipWaitMs: 4000 }

@@ -21,8 +21,8 @@ class Drivers {
   /** Whether a node has reached the state that the current epoch requires. Default: always. */
   isThere: (nodeId: string) => boolean = () => true
   readonly stages: string[] = []
-  /** Number of partitions in each started batch. */
-  readonly batches: number[] = []
+  /** Number of partitions in each started wave. */
+  readonly waves: number[] = []
   messages = 0
   hasCopiedMuch = true
   readonly #drivers = new Map<string, MoveDriver>()
@@ -37,11 +37,11 @@ class Drivers {
         progress: () => this.#progressOf(nodeId),
         isAlive: (other) => !this.silent.has(other),
         change: (apply, done) => {
-          const { batch } = this.topology
+          const { wave } = this.topology
           this.topology = afterTransition(this.topology, apply)
           this.stages.push(stageOfMoves(this.topology))
-          if (batch === 0 && this.topology.batch !== 0)
-            this.batches.push(this.topology.partitions.filter(({ stage }) => stage !== 'stable').length)
+          if (wave === 0 && this.topology.wave !== 0)
+            this.waves.push(this.topology.partitions.filter(({ stage }) => stage !== 'stable').length)
           done({ type: 'decided', topology: this.topology })
         },
         send: (to, bytes) => {
@@ -65,9 +65,9 @@ class Drivers {
     this.#nowMs += ms
   }
 
-  /** Ticks until `count` batches have started and the last one is streaming. */
-  tickToBatch(count: number): void {
-    while (this.batches.length < count || stageOfMoves(this.topology) !== 'streaming') this.tick()
+  /** Ticks until `count` waves have started and the last one is streaming. */
+  tickToWave(count: number): void {
+    while (this.waves.length < count || stageOfMoves(this.topology) !== 'streaming') this.tick()
   }
 
   /** Ticks until nothing has changed for a while. */
@@ -105,46 +105,46 @@ test('MoveDriver advances as soon as the last node is ready, without polling aga
   assert.deepEqual(drivers.stages, ['streaming'])
 })
 
-test('MoveDriver adapts the batch size to how long batches take (slow)', () => {
+test('MoveDriver adapts the wave size to how long waves take (slow)', () => {
   const planned = afterTransition(clusterOf(3, Limits.partitions), (before) => changeMembers(before, [joinOf(3)]))
   const left = movesLeft(planned)
   const drivers = new Drivers(planned)
-  drivers.tickToBatch(2)
+  drivers.tickToWave(2)
   const { epoch } = drivers.topology
   drivers.isThere = () => drivers.topology.epoch !== epoch
   for (let seconds = 0; seconds < 40; seconds++) drivers.tick(1000)
   drivers.isThere = () => true
   while (!isAtRest(drivers.topology)) drivers.tick()
-  assert.deepEqual(drivers.batches, [64, 256, 64, 256, left - 640])
+  assert.deepEqual(drivers.waves, [64, 256, 64, 256, left - 640])
 })
 
-test('MoveDriver lets batches with little data grow, even if faults delay them', () => {
+test('MoveDriver lets waves with little data grow, even if faults delay them', () => {
   const drivers = new Drivers(
     afterTransition(clusterOf(3, Limits.partitions), (before) => changeMembers(before, [joinOf(3)])),
   )
   drivers.hasCopiedMuch = false
-  drivers.tickToBatch(1)
+  drivers.tickToWave(1)
   drivers.tick(40_000)
-  drivers.tickToBatch(2)
-  assert.deepEqual(drivers.batches, [64, 256])
+  drivers.tickToWave(2)
+  assert.deepEqual(drivers.waves, [64, 256])
 })
 
-test('MoveDriver restarts with small batches after an abort or a change of driver (slow)', () => {
+test('MoveDriver restarts with small waves after an abort or a change of driver (slow)', () => {
   const drivers = new Drivers(
     afterTransition(clusterOf(3, Limits.partitions), (before) => changeMembers(before, [joinOf(3)])),
   )
-  drivers.tickToBatch(2)
+  drivers.tickToWave(2)
   drivers.silent.add(idOf(3))
-  while (drivers.topology.batch !== 0) drivers.tick(1000)
+  while (drivers.topology.wave !== 0) drivers.tick(1000)
   drivers.silent.clear()
-  drivers.tickToBatch(3)
-  assert.deepEqual(drivers.batches, [64, 256, 64])
+  drivers.tickToWave(3)
+  assert.deepEqual(drivers.waves, [64, 256, 64])
   drivers.silent.add(drivers.topology.voters[0]!)
-  drivers.tickToBatch(5)
-  assert.deepEqual(drivers.batches.slice(3), [64, 256], 'A new driver does not know the duration of the previous batch')
+  drivers.tickToWave(5)
+  assert.deepEqual(drivers.waves.slice(3), [64, 256], 'A new driver does not know the duration of the previous wave')
   drivers.silent.clear()
-  drivers.tickToBatch(6)
-  assert.deepEqual(drivers.batches.slice(5), [64])
+  drivers.tickToWave(6)
+  assert.deepEqual(drivers.waves.slice(5), [64])
 })
 
 /** Five nodes with one replica per key, and a sixth node that joins. */
@@ -171,21 +171,21 @@ test('MoveDriver skips partitions that need a down node, and reports that node',
   assert.ok(isAtRest(drivers.topology))
 })
 
-test('MoveDriver aborts a batch blocked by a dead node, or finishes it after a forced removal', () => {
+test('MoveDriver aborts a wave blocked by a dead node, or finishes it after a forced removal', () => {
   for (const stage of ['writeBothReadOld', 'streaming', 'writeBothReadNew', 'cleanUp']) {
     const drivers = new Drivers(joining())
     const dead = idOf(1)
     // The node dies before it adopts this stage.
     drivers.isThere = (nodeId) => nodeId !== dead || stageOfMoves(drivers.topology) !== stage
     while (stageOfMoves(drivers.topology) !== stage) drivers.tick()
-    const { batch } = drivers.topology
+    const { wave } = drivers.topology
     drivers.silent.add(dead)
     for (let seconds = 0; seconds < 65; seconds++) drivers.tick(1000)
     drivers.settle()
-    // In writeBothReadNew the batch must wait: some nodes may still read replicas that the next
+    // In writeBothReadNew the wave must wait: some nodes may still read replicas that the next
     // step no longer writes.
-    assert.equal(drivers.topology.batch, stage === 'writeBothReadNew' ? batch : 0, stage)
-    // All partitions move in one batch. Its last stage no longer needs the dead node.
+    assert.equal(drivers.topology.wave, stage === 'writeBothReadNew' ? wave : 0, stage)
+    // All partitions move in one wave. Its last stage no longer needs the dead node.
     assert.deepEqual(drivers.waits, stage === 'cleanUp' ? [] : [dead], stage)
     drivers.topology = afterTransition(drivers.topology, (before) => forceRemove(before, dead))
     drivers.settle()

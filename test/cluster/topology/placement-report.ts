@@ -3,7 +3,7 @@
  * sizes. `node test/sim/scale.ts` records the results.
  */
 
-import { KeyHash } from '../../../src/base/key-hash.ts'
+import { KeyHash } from '../../../src/base/hashing/key-hash.ts'
 import { slotOfKey } from '../../../src/cluster/slots.ts'
 import { fairShares, type PlacementMember } from '../../../src/cluster/topology/fair-shares.ts'
 import { type Placement, placeReplicas } from '../../../src/cluster/topology/placement.ts'

@@ -51,10 +51,10 @@ export function created(partitions = 16, zone = ''): Topology {
 
 /** Returns the next transition of the planned moves, from begin to finish, or undefined. */
 export function nextMove(topology: Topology, count = 64): Change | undefined {
-  if (topology.batch !== 0) {
-    const { batch } = topology
+  if (topology.wave !== 0) {
+    const { wave } = topology
     const from = stageOfMoves(topology)
-    return (before) => advanceMoves(before, { batch, from })
+    return (before) => advanceMoves(before, { wave, from })
   }
   for (const change of [(before: Topology) => beginMoves(before, count), finish]) {
     if (!isRefusal(change(topology))) return change
@@ -151,8 +151,8 @@ export function drawnChange(topology: Topology, random: SeededRandom, nodes = 7)
     case 8:
       return random.chance(1, 4) ? (before) => forceRemove(before, nodeId) : finish
     case 9: {
-      const { batch } = topology
-      return (before) => abortMoves(before, batch)
+      const { wave } = topology
+      return (before) => abortMoves(before, wave)
     }
     case 10:
       return (before) => changeMembers(before, [{ type: 'stay', nodeId }])

@@ -53,7 +53,7 @@ const changed = (topology: Topology, ...changes: MemberChange[]): Topology =>
 const leaveOf = (node: number, isDown = false): MemberChange => ({ type: 'leave', nodeId: idOf(node), isDown })
 const listsOf = (topology: Topology): readonly string[] => topology.partitions.map(({ old }) => old.join(' '))
 const idsOf = (topology: Topology): readonly string[] => topology.members.map(({ nodeId }) => nodeId)
-/** Returns the topology with a batch at this stage. */
+/** Returns the topology with a wave at this stage. */
 function movingAt(topology: Topology, stage: Stage, count = 4): Topology {
   let present = afterTransition(topology, (before) => beginMoves(before, count))
   while (stageOfMoves(present) !== stage) present = afterTransition(present, nextMove(present)!)
@@ -164,13 +164,13 @@ test('Topology: moves can be aborted only before the new replicas are read', () 
   const before = clusterOf(3, 64)
   for (const stage of stages.slice(1)) {
     const moving = movingAt(changed(before, joinOf(3)), stage)
-    const { batch } = moving
-    assert.equal(codeOf(abortMoves(moving, batch - 1)), 'STAGE_PASSED')
+    const { wave } = moving
+    assert.equal(codeOf(abortMoves(moving, wave - 1)), 'STAGE_PASSED')
     if (stage === 'writeBothReadNew' || stage === 'cleanUp') {
-      assert.equal(codeOf(abortMoves(moving, batch)), 'STAGE_PASSED')
+      assert.equal(codeOf(abortMoves(moving, wave)), 'STAGE_PASSED')
       continue
     }
-    const back = afterTransition(moving, (topology) => abortMoves(topology, batch))
+    const back = afterTransition(moving, (topology) => abortMoves(topology, wave))
     assert.equal(stageOfMoves(back), 'stable')
     assert.deepEqual(listsOf(back), listsOf(before))
     assert.ok(movesLeft(back) > 0, 'Planned moves remain')
@@ -180,22 +180,22 @@ test('Topology: moves can be aborted only before the new replicas are read', () 
   }
 })
 
-test('Topology: a transition for another batch or stage is refused', () => {
+test('Topology: a transition for another wave or stage is refused', () => {
   const moving = movingAt(changed(created(16), joinOf(1)), 'streaming')
-  const { batch } = moving
+  const { wave } = moving
   assert.equal(codeOf(beginMoves(moving)), 'MOVES_UNDER_WAY')
-  const next = afterTransition(moving, (before) => advanceMoves(before, { batch, from: 'streaming' }))
-  assert.equal(codeOf(advanceMoves(next, { batch, from: 'streaming' })), 'STAGE_PASSED')
+  const next = afterTransition(moving, (before) => advanceMoves(before, { wave, from: 'streaming' }))
+  assert.equal(codeOf(advanceMoves(next, { wave, from: 'streaming' })), 'STAGE_PASSED')
   const again = movingAt(
-    afterTransition(moving, (before) => abortMoves(before, batch)),
+    afterTransition(moving, (before) => abortMoves(before, wave)),
     'streaming',
   )
-  assert.equal(codeOf(advanceMoves(again, { batch, from: 'streaming' })), 'STAGE_PASSED', 'Another batch')
+  assert.equal(codeOf(advanceMoves(again, { wave, from: 'streaming' })), 'STAGE_PASSED', 'Another wave')
   assert.equal(codeOf(beginMoves(created())), 'NOTHING_TO_MOVE')
   assert.equal(codeOf(finish(created())), 'NOTHING_TO_FINISH')
 })
 
-test('Topology: a batch has the requested number of partitions, up to a limit', () => {
+test('Topology: a wave has the requested number of partitions, up to a limit', () => {
   const many = changed(created(2048), joinOf(1))
   const begun = afterTransition(many, (before) => beginMoves(before, 2000))
   assert.equal(begun.partitions.filter(({ stage }) => stage !== 'stable').length, ClusterLimits.movingPartitionsMax)
@@ -413,7 +413,7 @@ test('Topology: the invariant checks detect invalid topologies and transitions',
     withPartition({ new: [partition.new[0]!, partition.new[0]!, partition.new[1]!] }),
     withPartition({ new: [idOf(6), ...partition.new.slice(1)] }),
     withPartition({ minEpoch: partition.since + 1 }),
-    { ...moving, batch: 0 },
+    { ...moving, wave: 0 },
     { ...moving, voters: [idOf(0), idOf(1)] },
     { ...moving, voters: [idOf(3)] },
     { ...moving, nextBucketId: 1 },
@@ -424,8 +424,8 @@ test('Topology: the invariant checks detect invalid topologies and transitions',
   for (const [index, topology] of wrong.entries()) assert.notDeepEqual(invariantsOf(topology), [], `wrong ${index}`)
   const skipped = { ...moving, epoch: moving.epoch + 1 }
   assert.deepEqual(transitionInvariantsOf(moving, skipped), [])
-  const { batch } = moving
-  const next = afterTransition(moving, (before) => advanceMoves(before, { batch, from: 'streaming' }))
-  const twice = given(advanceMoves(next, { batch, from: 'writeBothReadNew' }))
+  const { wave } = moving
+  const next = afterTransition(moving, (before) => advanceMoves(before, { wave, from: 'streaming' }))
+  const twice = given(advanceMoves(next, { wave, from: 'writeBothReadNew' }))
   assert.notDeepEqual(transitionInvariantsOf(moving, { ...twice, epoch: moving.epoch + 1 }), [], 'A stage is skipped')
 })

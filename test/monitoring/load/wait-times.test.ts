@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { causeOf, waitTimesOf } from '../../../src/monitoring/load/wait-times.ts'
-import { DiskTimeline } from '../../../src/os/disk-timeline.ts'
+import { DiskTimeline } from '../../../src/os/disk/disk-timeline.ts'
 import { ReplicaWaits } from '../../../src/replication/replica-waits.ts'
 
 type Situation = {

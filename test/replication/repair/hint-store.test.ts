@@ -6,19 +6,19 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import type { RequestFrame } from '../../../src/batch/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
+import type { RequestFrame } from '../../../src/frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../../src/frames/response-frame.ts'
 import { HintStore } from '../../../src/replication/repair/hint-store.ts'
 import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
 import { RepairTracker } from '../../../src/replication/repair/repair-tracker.ts'
 import { repairWindowBytes } from '../../../src/replication/repair/repair-window.ts'
-import { PeerBatches } from '../../../src/replication/replica/peer-batches.ts'
+import { PeerPackets } from '../../../src/replication/replica/peer-packets.ts'
 import { decodeSet, encodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { add, emptyVersionSet } from '../../../src/versions/version-set.ts'
-import { entriesIn } from '../../sim/cluster/batches.ts'
+import { entriesIn } from '../../sim/cluster/packets.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
@@ -71,26 +71,26 @@ class HintFixture {
   budget = new RepairBudget(this.clock, this.bytesPerSecond)
   sent: Sent[] = []
   fixture: ShardFixture
-  batches: PeerBatches
+  packets: PeerPackets
   hints: HintStore
 
   constructor(seed: string) {
     this.random = new SeededRandom(seed)
     this.disk = new SimDisk({ random: this.random.fork('disk') })
     this.fixture = this.#open()
-    this.batches = this.#newBatches()
+    this.packets = this.#newPackets()
     this.hints = this.#begin()
   }
 
-  #newBatches(): PeerBatches {
-    return new PeerBatches({
+  #newPackets(): PeerPackets {
+    return new PeerPackets({
       clock: this.clock,
       random: new SeededRandom(`start ${starts++}`),
       epoch: () => this.epoch,
       routes: { minEpochOf: () => this.epoch },
       promises: { learn: () => {} },
       congestion: { recordLatency: () => {} },
-      // `settle` sends the batches.
+      // `settle` sends the packets.
       defer: () => {},
       send: (to, bytes) => this.sent.push(...entriesIn(bytes).map((entry) => ({ to, entry }))) > 0,
     })
@@ -98,7 +98,7 @@ class HintFixture {
 
   settle(): void {
     this.fixture.settle()
-    this.batches.flush()
+    this.packets.flush()
   }
 
   #open(): ShardFixture {
@@ -115,7 +115,7 @@ class HintFixture {
     return new HintStore({
       self: 'n0',
       clock: this.clock,
-      replicas: replicasOf('n0', fixture.replica, { clock: this.clock, batches: this.batches }),
+      replicas: replicasOf('n0', fixture.replica, { clock: this.clock, packets: this.packets }),
       localHints: fixture.hints,
       routes: { of: () => assert.fail('There is no other site'), avoidRelay: () => false, relayOf: () => undefined },
       routing: () => ({
@@ -151,7 +151,7 @@ class HintFixture {
     this.sent = []
     this.clock.advance(1000)
     this.fixture = this.#open()
-    this.batches = this.#newBatches()
+    this.packets = this.#newPackets()
     this.hints = this.#begin()
   }
 
@@ -161,7 +161,7 @@ class HintFixture {
       this.clock.advance(stepMs)
       this.fixture.tick()
       this.budget.tick()
-      this.batches.tick()
+      this.packets.tick()
       this.hints.tick()
       this.settle()
     }
@@ -186,7 +186,7 @@ class HintFixture {
   receive({ to, entry }: Sent, code?: 'OVERLOADED' | 'WRONG_EPOCH'): void {
     const result = new ResponseFrame().create(ResponseFlag.durable, 0)
     if (code !== undefined) result.createFailure(new SunwiseError(code, 'Refused', { outcome: 'none' }))
-    this.batches.receive(to, Object.assign(result, { id: entry.id }))
+    this.packets.receive(to, Object.assign(result, { id: entry.id }))
   }
 
   respond(sent: Sent, code?: 'OVERLOADED' | 'WRONG_EPOCH'): void {

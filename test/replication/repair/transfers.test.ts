@@ -3,12 +3,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.ts'
 import { SunwiseError } from '../../../src/base/errors.ts'
-import { Calls } from '../../../src/batch/calls.ts'
-import type { Handler, RequestFrame } from '../../../src/batch/request-frame.ts'
-import type { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { PartitionState, Stage, Topology } from '../../../src/cluster/topology/topology.ts'
 import { Limits, RepairLimits } from '../../../src/config.ts'
+import { Calls } from '../../../src/frames/calls.ts'
+import type { Handler, RequestFrame } from '../../../src/frames/request-frame.ts'
+import type { ResponseFrame } from '../../../src/frames/response-frame.ts'
 import { nativeCrc32 as crc32 } from '../../../src/os/native-codecs.ts'
 import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
 import { Transfers } from '../../../src/replication/repair/transfers.ts'
@@ -80,7 +80,7 @@ class Fixture {
       replicas: replicasOf(
         self,
         { submit: (_entry, handler, token) => handler.onResult(new SunwiseError('OVERLOADED', 'full'), token) },
-        { clock: this.clock, batches: { submit: (...call) => this.#send(...call) } },
+        { clock: this.clock, packets: { submit: (...call) => this.#send(...call) } },
       ),
       localShards: {
         touch: () => {},

@@ -2,12 +2,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
-import { FrameWriter, ReceivedBatch } from '../../../src/batch/batch.ts'
-import { FrameKind } from '../../../src/batch/frame.ts'
-import { RequestFlag, type RequestFrame } from '../../../src/batch/request-frame.ts'
-import { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { firstTerm, nextTerm } from '../../../src/buckets/strong/term.ts'
 import { ClusterLimits } from '../../../src/config.ts'
+import { FrameKind } from '../../../src/frames/frame.ts'
+import { FrameWriter, ReceivedPacket } from '../../../src/frames/packet.ts'
+import { RequestFlag, type RequestFrame } from '../../../src/frames/request-frame.ts'
+import { ResponseFrame } from '../../../src/frames/response-frame.ts'
 import { LocalShards, type LocalShardsOptions } from '../../../src/replication/replica/local-shards.ts'
 import { PeerRequestServer } from '../../../src/replication/replica/peer-request-server.ts'
 import { Routes } from '../../../src/replication/replica/routes.ts'
@@ -70,7 +70,7 @@ class Fixture {
       promises: this.#promises,
       hints: { keep: (target, ...rest) => this.results.push(`hint for ${target}`) && rest[4](undefined, true) },
     }),
-    batches: {
+    packets: {
       respond: (_node, _id, result) => this.#record(result),
       responderOf: () => ({ onResult: (result) => this.#record(result) }),
     },
@@ -90,12 +90,12 @@ class Fixture {
   /** Receives an entry of epoch 1 that was sent `ageMs` ago, with a timeout of a second. */
   receive(kind: number, fields: EntryFields, body = emptyRecord, ageMs = 0): void {
     const entry = entryOf(kind, Uint8Array.of(1), body, { deadline: 1000, ...fields })
-    const [frames, batch] = [new FrameWriter(), new ReceivedBatch()]
+    const [frames, packet] = [new FrameWriter(), new ReceivedPacket()]
     frames.begin(1, this.clock.epochMs() - ageMs, 0)
     entry.copyTo(frames.append(entry.bytes))
-    assert.ok(batch.load(frames.written))
-    const received = batch.next() as RequestFrame
-    this.#server.receive('peer', batch, received, this.clock.monotonicMs())
+    assert.ok(packet.load(frames.written))
+    const received = packet.next() as RequestFrame
+    this.#server.receive('peer', packet, received, this.clock.monotonicMs())
     received.u8.fill(0xdd)
   }
 

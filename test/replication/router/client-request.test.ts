@@ -1,10 +1,10 @@
 /** Tests what a router keeps of a request, and the forms of its response. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { scratchBytesMax } from '../../../src/base/scratch-bytes.ts'
+import { scratchBytesMax } from '../../../src/base/memory/scratch-bytes.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import type { Handler } from '../../../src/batch/request-frame.ts'
 import { Router } from '../../../src/buckets/router.ts'
+import type { Handler } from '../../../src/frames/request-frame.ts'
 import type { LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
 import type { ReadOptions, ReadResponse, TransactionResponse } from '../../../src/replication/requests.ts'

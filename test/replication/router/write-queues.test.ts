@@ -1,4 +1,4 @@
-/** The writes of a hot key on a single node. test/sim/cluster/hot-keys.test.ts has those in a cluster. */
+/** The writes of a hot key on a single node. test/sim/cluster/requests/hot-keys.test.ts has those in a cluster. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type {

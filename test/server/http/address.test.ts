@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bindErrorOf, isLoopback } from '../../../src/os/address.ts'
-import { HostList } from '../../../src/server/http/host-list.ts'
+import { HostList } from '../../../src/server/http/parsing/host-list.ts'
 
 test('Loopback is localhost, 127/8 and ::1, in any spelling', () => {
   for (const host of ['localhost', 'LocalHost', '127.0.0.1', '127.9.9.9', '::1', '[::1]', '::ffff:127.0.0.1']) {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { routes } from '../../../src/server/http/routes.ts'
+import { routes } from '../../../src/server/http/routes/routes.ts'
 import { Harness } from './http-harness.ts'
 
 const date = 'Sat, 01 Jan 2000 00:00:00 GMT'

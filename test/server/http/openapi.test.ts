@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ErrorTable } from '../../../src/base/errors.ts'
-import { routes } from '../../../src/server/http/routes.ts'
+import { routes } from '../../../src/server/http/routes/routes.ts'
 import { Harness } from './http-harness.ts'
 
 type Operation = {

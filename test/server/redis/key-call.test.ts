@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { scratchBytesMax } from '../../../src/base/scratch-bytes.ts'
+import { scratchBytesMax } from '../../../src/base/memory/scratch-bytes.ts'
 import { commandText } from '../../support/redis.ts'
 import { until } from '../../support/wait.ts'
 import { useServer } from './commands/fixture.ts'

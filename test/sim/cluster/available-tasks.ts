@@ -5,7 +5,7 @@
  */
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { QuorumLevel, WriteRequestOptions } from '../../../src/replication/requests.ts'
-import type { Context, History, Space, WriteRecord } from './history.ts'
+import type { Context, History, Space, WriteRecord } from './checkers/history.ts'
 
 /** The last response that a client received for a key. */
 type Seen = {

@@ -7,7 +7,6 @@
 import assert from 'node:assert/strict'
 import type { BucketId } from '../../../src/base/ids.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { FrameKind } from '../../../src/batch/frame.ts'
 import { supportedVersions } from '../../../src/cluster/cluster-version.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { movesLeft, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
@@ -31,6 +30,7 @@ import {
   type NewMember,
 } from '../../../src/cluster/topology/transitions.ts'
 import { ClusterLimits, type Durability, Limits, RepairLimits, ThreadLimits } from '../../../src/config.ts'
+import { FrameKind } from '../../../src/frames/frame.ts'
 import type { ReadResponse, Receipt, ResolvedBucket } from '../../../src/replication/requests.ts'
 import { decodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
@@ -40,27 +40,27 @@ import { bytesOf } from '../../support/bytes.ts'
 import { type Counts, sumOfCounts } from '../../support/counts.ts'
 import { enableExpensiveChecks } from '../../support/expensive-checks.ts'
 import { lowerLimits } from '../../support/limits.ts'
-import { acksAt } from './acks.ts'
-import { Ambushes, type ambushKinds } from './ambushes.ts'
-import { hasKind, splitBatch } from './batches.ts'
-import { BoundsOracle } from './bounds-oracle.ts'
+import { acksAt } from './checkers/acks.ts'
+import { BoundsOracle } from './checkers/bounds-oracle.ts'
+import { DotLedger } from './checkers/dot-ledger.ts'
+import { type Clocks, History, HistoryViolation, type Observation, type Space } from './checkers/history.ts'
+import { TraceHash } from './checkers/trace-hash.ts'
 import { keepKeysCold, readColdKeys } from './cold-keys.ts'
-import { DotLedger } from './dot-ledger.ts'
 import { EventQueue } from './event-queue.ts'
-import { type Clocks, History, HistoryViolation, type Observation, type Space } from './history.ts'
+import { Ambushes, type ambushKinds } from './faults/ambushes.ts'
+import { cutsOf, partitionShapes } from './faults/partition-shapes.ts'
+import { endSlowReads, SlowDisks, type slowDiskKinds } from './faults/slow-disks.ts'
+import { Upgrades, type upgradeKinds } from './faults/upgrades.ts'
+import { WrongClocks, type wrongClockKinds } from './faults/wrong-clocks.ts'
 import { Listers } from './listers.ts'
-import { MergingWorkload } from './merging-workload.ts'
-import { cutsOf, partitionShapes } from './partition-shapes.ts'
+import { MergingWorkload } from './merging/merging-workload.ts'
+import { hasKind, splitPacket } from './packets.ts'
 import { bytesQueuedMax, noFaults, SimNetwork } from './sim-network.ts'
 import { SimNode } from './sim-node.ts'
 import { SimSites, type siteKinds } from './sim-sites.ts'
-import { endSlowReads, SlowDisks, type slowDiskKinds } from './slow-disks.ts'
-import { StrongWorkload, strongKeysOf } from './strong-workload.ts'
-import { TraceHash } from './trace-hash.ts'
-import { Upgrades, type upgradeKinds } from './upgrades.ts'
+import { StrongWorkload, strongKeysOf } from './strong/strong-workload.ts'
 import { SimWatchers } from './watchers.ts'
 import { type Feature, Workload } from './workload.ts'
-import { WrongClocks, type wrongClockKinds } from './wrong-clocks.ts'
 
 /** Faults that lose no write acknowledged with durability `sync`. */
 export const faultKinds = [
@@ -437,7 +437,7 @@ export class ClusterSim {
     // Otherwise the keys of a transaction would nearly always arrive together.
     if (options.faults.length > 0)
       this.network.split = (bytes) =>
-        options.faults.includes('tear') || this.random.chance(1, 2) ? splitBatch(bytes) : [bytes]
+        options.faults.includes('tear') || this.random.chance(1, 2) ? splitPacket(bytes) : [bytes]
     this.network.deliver = (from, to, bytes) => {
       this.note('m', from, to, bytes.length)
       this.#byName.get(to)?.receive({ nodeId: idOf(from), address: from }, bytes)
@@ -712,7 +712,7 @@ export class ClusterSim {
 
   /** Describes the state of the cluster, for messages of failed tests. */
   explain(): string {
-    const { epoch, members, batch, voters } = this.topology
+    const { epoch, members, wave, voters } = this.topology
     const nodes = this.nodes.map((each) => {
       if (!each.isUp) return `${each.name} down`
       const { topology } = each.node
@@ -722,7 +722,7 @@ export class ClusterSim {
     })
     const states = members.map(({ nodeId, state }) => `${nameOf(nodeId)} ${state}`)
     return [
-      `epoch ${epoch}, ${stageOfMoves(this.topology)} in batch ${batch}, ${movesLeft(this.topology)} moves left`,
+      `epoch ${epoch}, ${stageOfMoves(this.topology)} in wave ${wave}, ${movesLeft(this.topology)} moves left`,
       `members ${states.join(', ')}; voters ${voters.map(nameOf).join(', ')}`,
       ...nodes,
     ].join('; ')
@@ -1727,7 +1727,7 @@ function topologyOf(
     users: [],
     tokens: [],
     waiting: [],
-    batch: 0,
+    wave: 0,
     isPlanDue: false,
     partitions: Array.from({ length: Limits.partitions }, (_, partition) => {
       const list = bySite.flatMap((nodes) =>

@@ -2,7 +2,7 @@
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { encodeTimes } from '../../../src/storage/log/log-control.ts'
 import type { ShardStore } from '../../../src/storage/store.ts'
-import type { TableFinder } from '../../../src/storage/tables/table-finder.ts'
+import type { TableFinder } from '../../../src/storage/tables/reads/table-finder.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 import type { SimNode } from './sim-node.ts'
 

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
-import { passUntilRepairRests } from './repair-rest.ts'
+import { passUntilRepairRests } from './repair/repair-rest.ts'
 import { partFromData, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 

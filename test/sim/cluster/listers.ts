@@ -12,9 +12,9 @@ import type { ScanCursor } from '../../../src/replication/bulk/scan-cursor.ts'
 import type { ListPage } from '../../../src/replication/requests.ts'
 import type { ScanPage } from '../../../src/replication/router/scan.ts'
 import { scanRequestOf, textsOfRows } from '../../support/rows.ts'
-import { acksAt } from './acks.ts'
+import { acksAt } from './checkers/acks.ts'
+import { HistoryViolation, type Observation, roundingMs } from './checkers/history.ts'
 import type { ClusterSim } from './cluster-sim.ts'
-import { HistoryViolation, type Observation, roundingMs } from './history.ts'
 import { graceMs } from './workload.ts'
 
 type Shown = Map<string, Observation['shown']>

@@ -3,14 +3,14 @@
  */
 
 import type { ErrorCode } from '../../../src/base/errors.ts'
-import { batchHeaderBytes } from '../../../src/batch/batch.ts'
-import { FrameKind } from '../../../src/batch/frame.ts'
-import { RequestFrame } from '../../../src/batch/request-frame.ts'
-import { ResponseFrame } from '../../../src/batch/response-frame.ts'
+import { FrameKind } from '../../../src/frames/frame.ts'
+import { packetHeaderBytes } from '../../../src/frames/packet.ts'
+import { RequestFrame } from '../../../src/frames/request-frame.ts'
+import { ResponseFrame } from '../../../src/frames/response-frame.ts'
 import { decodePartitionMessage, type PartitionMessage } from '../../../src/replication/replica/partition-messages.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
-import { framesIn } from './batches.ts'
 import type { ClusterSim } from './cluster-sim.ts'
+import { framesIn } from './packets.ts'
 
 /** First byte of a message between nodes (src/replication/replica/peer-network.ts). */
 export const Channel = { data: 1, membership: 2, topologyLog: 3, moves: 4 } as const
@@ -39,7 +39,7 @@ export function tap(sim: ClusterSim, observe: (passing: Passing) => boolean): ()
 
 type EntryType = keyof typeof FrameKind
 
-/** An entry or a result in a batch, or a message about whole partitions. */
+/** An entry or a result in a packet, or a message about whole partitions. */
 export type DataItem = {
   readonly from: string
   readonly to: string
@@ -53,7 +53,7 @@ export type DataItem = {
 const entryTypes = new Map(Object.entries(FrameKind).map(([type, kind]) => [kind as number, type as EntryType]))
 
 /**
- * Like `tap`, for each item of the data channel. The rest of a batch arrives without the items that
+ * Like `tap`, for each item of the data channel. The rest of a packet arrives without the items that
  * were dropped. If `observe` returns an error code for a result, that failure arrives in its place,
  * and so does another result.
  */
@@ -84,7 +84,7 @@ export function tapData(sim: ClusterSim, observe: (item: DataItem) => boolean | 
       return
     }
     const kept = framesIn(body).flatMap((frame) => pass(from, to, frame))
-    const head = bytes.subarray(0, dataBodyStart + batchHeaderBytes)
+    const head = bytes.subarray(0, dataBodyStart + packetHeaderBytes)
     if (kept.length > 0) deliver(from, to, new Uint8Array(Buffer.concat([head, ...kept])))
   }
   return () => {

@@ -4,9 +4,9 @@
  */
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { type ClusterSimOptions, type FaultKind, faultKinds, losingKinds, unnoticedKinds } from './cluster-sim.ts'
-import { mergingKeys, nxKeys } from './merging-workload.ts'
+import { mergingKeys, nxKeys } from './merging/merging-workload.ts'
 import { sitesPrefix, sitesProfileOf } from './sites-profile.ts'
-import { strongPrefix, strongProfileOf } from './strong-profile.ts'
+import { strongPrefix, strongProfileOf } from './strong/strong-profile.ts'
 import { type Feature, featureKinds } from './workload.ts'
 
 /**

@@ -9,7 +9,7 @@ import { createArenaMemory } from '../../../src/storage/memory/arena.ts'
 import { chunkBytes, createIndexMemory } from '../../../src/storage/memory/hash-index.ts'
 import { SharedDots } from '../../../src/storage/partitions/shared-dots.ts'
 import { controlWords, type ShardMemory } from '../../../src/storage/shard-memory.ts'
-import { createTableMemory, ViewWord } from '../../../src/storage/tables/table-view.ts'
+import { createTableMemory, ViewWord } from '../../../src/storage/tables/reads/table-view.ts'
 
 export type MemoryPlan = {
   readonly segmentBytes: number

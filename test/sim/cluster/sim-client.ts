@@ -1,11 +1,11 @@
 /** A client for step-by-step tests. Each call advances time until it gets a response. */
 import assert from 'node:assert/strict'
 import { SunwiseError } from '../../../src/base/errors.ts'
-import { FrameKind } from '../../../src/batch/frame.ts'
-import type { RequestFrame } from '../../../src/batch/request-frame.ts'
 import type { ChangeOutcome, TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { BucketLimits } from '../../../src/config.ts'
+import { FrameKind } from '../../../src/frames/frame.ts'
+import type { RequestFrame } from '../../../src/frames/request-frame.ts'
 import type {
   QuorumLevel,
   ReadOptions,

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { type NodeUnderTest, networkSuite } from '../../conformance/network-suite.ts'
 import { EventQueue } from './event-queue.ts'
-import { cutsOf, partitionShapes } from './partition-shapes.ts'
+import { cutsOf, partitionShapes } from './faults/partition-shapes.ts'
 import { bytesQueuedMax, SimNetwork } from './sim-network.ts'
 
 type Arrival = { readonly atMs: number; readonly text: string }

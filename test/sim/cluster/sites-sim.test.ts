@@ -1,12 +1,12 @@
 /** Tests clusters in several sites, with round trips of 80 ms between them. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ReceivedBatch } from '../../../src/batch/batch.ts'
-import { FrameKind } from '../../../src/batch/frame.ts'
-import { RequestFrame } from '../../../src/batch/request-frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { changeHome, changeMembers, forceRemove } from '../../../src/cluster/topology/transitions.ts'
 import { ThreadLimits } from '../../../src/config.ts'
+import { FrameKind } from '../../../src/frames/frame.ts'
+import { ReceivedPacket } from '../../../src/frames/packet.ts'
+import { RequestFrame } from '../../../src/frames/request-frame.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { cases, seed as firstSeed } from '../../tier.ts'
@@ -51,10 +51,10 @@ function roundTripsOf(sim: ClusterSim, request: () => unknown): number {
 function countCrossings({ network, sites }: ClusterSim): { count: number } {
   const { deliver } = network
   const crossings = { count: 0 }
-  const batch = new ReceivedBatch()
+  const packet = new ReceivedPacket()
   network.deliver = (from, to, bytes) => {
-    if (sites.of(from) !== sites.of(to) && batch.load(bytes, dataBodyStart)) {
-      for (let frame = batch.next(); frame !== undefined; frame = batch.next())
+    if (sites.of(from) !== sites.of(to) && packet.load(bytes, dataBodyStart)) {
+      for (let frame = packet.next(); frame !== undefined; frame = packet.next())
         if (frame instanceof RequestFrame && frame.kind === FrameKind.replicate) crossings.count++
     }
     deliver(from, to, bytes)

@@ -15,9 +15,9 @@ import type { ReadResponse } from '../../../src/replication/requests.ts'
 import type { WatcherEvent } from '../../../src/replication/watch/watcher.ts'
 import { type Watch, Watchers } from '../../../src/replication/watch/watchers.ts'
 import { bytesOf } from '../../support/bytes.ts'
-import { acksAt } from './acks.ts'
+import { acksAt } from './checkers/acks.ts'
+import { HistoryViolation } from './checkers/history.ts'
 import type { ClusterSim } from './cluster-sim.ts'
-import { HistoryViolation } from './history.ts'
 import type { SimNode } from './sim-node.ts'
 
 type Connection = { readonly at: SimNode; readonly member: ClusterMember; watch: Watch | undefined }

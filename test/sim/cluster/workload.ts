@@ -31,7 +31,6 @@ import type {
 } from '../../../src/replication/requests.ts'
 import { deleteBucket, putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { bytesOf } from '../../support/bytes.ts'
-import { acksAt, acksOf } from './acks.ts'
 import {
   type AvailableTaskContext,
   type ClientMemory,
@@ -40,10 +39,11 @@ import {
   type ReadTask,
   type WriteTask,
 } from './available-tasks.ts'
+import { acksAt, acksOf } from './checkers/acks.ts'
+import type { Space } from './checkers/history.ts'
 import type { ClusterSim } from './cluster-sim.ts'
-import type { Space } from './history.ts'
 import type { SimNode } from './sim-node.ts'
-import { taskKinds } from './strong-tasks.ts'
+import { taskKinds } from './strong/strong-tasks.ts'
 
 export const featureKinds = [
   'buckets',

@@ -3,7 +3,7 @@
  * each result with hunt-values.ts.
  */
 import { parentPort, workerData } from 'node:worker_threads'
-import { KeyHash } from '../../../src/base/key-hash.ts'
+import { KeyHash } from '../../../src/base/hashing/key-hash.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
 import { ReadResult } from '../../../src/storage/memory/memtable-reader.ts'

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import { availableParallelism } from 'node:os'
 import { Worker } from 'node:worker_threads'
-import { KeyHash } from '../../../src/base/key-hash.ts'
+import { KeyHash } from '../../../src/base/hashing/key-hash.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
 import type { Disk, DiskFile } from '../../../src/env.ts'

@@ -6,7 +6,7 @@
  */
 import assert from 'node:assert/strict'
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
-import { KeyHash } from '../../../src/base/key-hash.ts'
+import { KeyHash } from '../../../src/base/hashing/key-hash.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from '../../../src/storage/memory/arena.ts'
 import { chunkBytes, HashIndex } from '../../../src/storage/memory/hash-index.ts'
 import { ReadResult } from '../../../src/storage/memory/memtable-reader.ts'

@@ -11,8 +11,8 @@ import type { StoredHint } from '../../../src/replication/repair/local-hints.ts'
 import type { WriteResponse } from '../../../src/replication/requests.ts'
 import { recordBucket } from '../../../src/storage/record.ts'
 import type { ShardStore } from '../../../src/storage/store.ts'
-import { LeafIndex } from '../../../src/storage/tables/leaf-index.ts'
-import { LeafBatch } from '../../../src/storage/tables/leaf-reads.ts'
+import { LeafIndex } from '../../../src/storage/tables/format/leaf-index.ts'
+import { LeafGroup } from '../../../src/storage/tables/reads/leaf-reads.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
@@ -210,7 +210,7 @@ test('PartitionTrees: the build of a small partition skips its empty leaves (slo
   const run = new DropRun('empty leaves')
   run.fill(400)
   const { trees } = run.store.partitions
-  const [visit, blockOf] = [t.mock.method(LeafBatch.prototype, 'visit'), t.mock.method(LeafIndex.prototype, 'blockOf')]
+  const [visit, blockOf] = [t.mock.method(LeafGroup.prototype, 'visit'), t.mock.method(LeafIndex.prototype, 'blockOf')]
   trees.build(moved, assert.ifError)
   run.until('The tree is there', () => trees.treeOf(moved) !== undefined)
   const calls = visit.mock.callCount() + blockOf.mock.callCount()

@@ -34,7 +34,7 @@ function ticksUntilGone(records: number): number {
   return ticks
 }
 
-test('DroppedPartitions: sweeps empty partitions in a few ticks, others in batches of records', () => {
+test('DroppedPartitions: sweeps empty partitions in a few ticks, others in groups of records', () => {
   assert.ok(ticksUntilGone(0) <= 8, `${ticksUntilGone(0)} ticks`)
   const records = 400
   const ticks = ticksUntilGone(records)

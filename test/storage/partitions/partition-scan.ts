@@ -5,14 +5,14 @@
 import assert from 'node:assert/strict'
 import { ByteReader } from '../../../src/base/bytes.ts'
 import { SunwiseError } from '../../../src/base/errors.ts'
-import { KeyHash } from '../../../src/base/key-hash.ts'
+import { KeyHash } from '../../../src/base/hashing/key-hash.ts'
 import { hintBucketId } from '../../../src/config.ts'
 import { slabWordMask, wordsPerSlabBits } from '../../../src/storage/memory/arena.ts'
 import { isLeftOut } from '../../../src/storage/purgeable.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../../../src/storage/record.ts'
 import type { ShardStore } from '../../../src/storage/store.ts'
-import { LeafEntry } from '../../../src/storage/tables/leaf-entry.ts'
-import { MergingIterator } from '../../../src/storage/tables/merging-iterator.ts'
+import { LeafEntry } from '../../../src/storage/tables/format/leaf-entry.ts'
+import { MergingIterator } from '../../../src/storage/tables/reads/merging-iterator.ts'
 import { HashTree } from '../../../src/versions/hash-tree.ts'
 
 type RecordVisit = (u8: Uint8Array, i32: Int32Array, at: number) => void

@@ -1,8 +1,8 @@
 /** How the ingests of a large partition append to one table, and how it is sealed or abandoned. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { readKeySample } from '../../../src/storage/tables/key-sample.ts'
-import { filesOf } from '../../../src/storage/tables/table-journal.ts'
+import { readKeySample } from '../../../src/storage/tables/format/key-sample.ts'
+import { filesOf } from '../../../src/storage/tables/format/table-journal.ts'
 import { hashSeed, resultOf } from '../../support/sim-store.ts'
 import { treeFromScratch, visitPartition } from '../partitions/partition-scan.ts'
 import { GrowingFixture, type GrowingOptions, pageOf, partitionOf, tags } from './growing-fixture.ts'

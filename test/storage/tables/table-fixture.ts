@@ -1,7 +1,7 @@
 /** Test helpers that write, read and compare tables on a simulated disk. */
 import assert from 'node:assert/strict'
 import { zstdCompressSync, zstdDecompressSync } from 'node:zlib'
-import { KeyHash } from '../../../src/base/key-hash.ts'
+import { KeyHash } from '../../../src/base/hashing/key-hash.ts'
 import type { DiskFile } from '../../../src/env.ts'
 import { nativeCrc32 as crc32 } from '../../../src/os/native-codecs.ts'
 import type { ActorId } from '../../../src/storage/log/log-control.ts'
@@ -13,17 +13,22 @@ import {
   recordHeaderBytes,
   recordKeyBytes,
 } from '../../../src/storage/record.ts'
-import { filterSeed } from '../../../src/storage/tables/bloom-filter.ts'
+import { filterSeed } from '../../../src/storage/tables/format/bloom-filter.ts'
 import {
   type BlockCodec,
   blockHeaderBytes,
   blockRawBytes,
   blockRecords,
   findInBlock,
-} from '../../../src/storage/tables/sstable.ts'
-import { TableIterator } from '../../../src/storage/tables/sstable-iterator.ts'
-import { blockOffset, findBlock, metaMayContain, readTableMeta } from '../../../src/storage/tables/sstable-meta.ts'
-import { TableWriter, type WrittenTable } from '../../../src/storage/tables/sstable-writer.ts'
+} from '../../../src/storage/tables/format/sstable.ts'
+import { TableIterator } from '../../../src/storage/tables/format/sstable-iterator.ts'
+import {
+  blockOffset,
+  findBlock,
+  metaMayContain,
+  readTableMeta,
+} from '../../../src/storage/tables/format/sstable-meta.ts'
+import { TableWriter, type WrittenTable } from '../../../src/storage/tables/format/sstable-writer.ts'
 import type { VersionSet } from '../../../src/versions/version-set.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 

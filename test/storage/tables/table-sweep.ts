@@ -12,7 +12,7 @@ import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { isMainThread, parentPort, Worker } from 'node:worker_threads'
-import { sourceUnderTest } from '../../source-under-test.ts'
+import { sourceUnderTest } from '../../runner/source-under-test.ts'
 import { type CrashPoint, crashAt, tableWorkload } from '../workload/storage-workload.ts'
 
 const project = join(import.meta.dirname, '..', '..', '..')

@@ -3,7 +3,7 @@
  * repeated, records arrive in any order, and replicas forget and purge as soon as the horizon allows.
  * After every step, each replica must show what the model says.
  *
- * A receiver's batches have several edits. The key has space for the writes of only a few clients.
+ * A receiver's bundles have several edits. The key has space for the writes of only a few clients.
  */
 import assert from 'node:assert/strict'
 import { noBytes } from '../../../src/base/bytes.ts'
@@ -229,7 +229,7 @@ export class KeyModel {
       if (replica.history.applied.has(write.id)) continue
       const spared = write.timeUs <= latestUs ? unread : new Set<Effect>()
       replica.history = this.#after(replica.history, write, spared)
-      // An expiry that has passed on its way ends the key here, before the rest of its batch applies.
+      // An expiry that has passed on its way ends the key here, before the rest of its bundle applies.
       const { setsExpiry, expiresAtMs: atMs } = write.edit
       if (!setsExpiry || atMs > nowMs || write.timeUs <= expiryBefore.stampUs || alive.size === 0) continue
       expiries.add({ atMs, stampUs: write.timeUs, alive, expired })
@@ -242,7 +242,7 @@ export class KeyModel {
     return true
   }
 
-  /** With expiries, only a read tells whether the key exists. `wasShown` is undefined in the middle of a batch. */
+  /** With expiries, only a read tells whether the key exists. `wasShown` is undefined in the middle of a bundle. */
   #checkNx(history: History, { id }: Write, hasWon: boolean, wasShown: boolean | undefined): void {
     if (history.applied.has(id)) {
       if (history.removed.has(id)) this.nxCounts.lateCopies++

@@ -5,7 +5,7 @@ import { NumberedWrite, randomWriteId } from '../../../src/client/numbered-write
 import { BucketLimits } from '../../../src/config.ts'
 import { type WriteNumber, WriteNumbers } from '../../../src/replication/write-numbers.ts'
 import {
-  type BatchedEdits,
+  type BundledEdits,
   type Edit,
   type EditWrite,
   fieldIncrement,
@@ -78,14 +78,14 @@ const writeOf = (edit: Partial<Edit>, write: Partial<EditWrite> = {}): EditWrite
   ...write,
 })
 
-/** Applies a batch a millisecond after the last one. */
-function applied(key: Key, actor: number, batch: BatchedEdits, read?: Key) {
+/** Applies a bundle a millisecond after the last one. */
+function applied(key: Key, actor: number, bundle: BundledEdits, read?: Key) {
   const nowMs = ++lastMs
   const state = stateOf(siblingsOf(key), nowMs)!
   const dot = { actor: actorNameOf(actor, 0), counter: 256 * nowMs }
   const options = { dot, readStampUs: 0, nowMs, closedMs: 5, horizonMs, isReplicated: true, valueBytesMax: 2 ** 20 }
   const editor = new StateEditor(state, { ...options, readState: read && stateOf(siblingsOf(read), nowMs) })
-  const outcomes = editor.apply(batch)
+  const outcomes = editor.apply(bundle)
   return { outcomes, key: [encodeState(state, editor.hasValue).slice()] }
 }
 
@@ -379,26 +379,26 @@ test('Merging: a key remembers thousands of writes of a few writers, but refuses
   assert.equal(shown(edited(key, 1, plus(1n), { writer: 8, sequence: 250 })), 'string =2001')
 })
 
-const roundOf = (...edits: Partial<Edit>[]): BatchedEdits => ({
+const roundOf = (...edits: Partial<Edit>[]): BundledEdits => ({
   receiver: { writer: 9, sequence: 1, openFrom: 1 },
   writes: edits.map((edit) => writeOf(edit)),
 })
 
-test('Merging: the increments of a batch are one recent write, and count once', () => {
-  const batch = roundOf(...Array.from({ length: BucketLimits.combinedWritesMax }, () => plus(2n)))
-  const [first, second] = [applied([], 1, batch).key, applied([], 2, batch).key]
+test('Merging: the increments of a bundle are one recent write, and count once', () => {
+  const bundle = roundOf(...Array.from({ length: BucketLimits.combinedWritesMax }, () => plus(2n)))
+  const [first, second] = [applied([], 1, bundle).key, applied([], 2, bundle).key]
   assert.equal(decodeState(first[0]!)!.recentWrites.length, 1)
   assert.equal(shown(first, second), `string =${2 * BucketLimits.combinedWritesMax}`)
   const reset = roundOf(plus(1n), plus(1n), deleting, plus(10n), plus(10n))
   assert.equal(shown(applied([], 1, reset).key, applied([], 2, reset).key), 'string =20')
 })
 
-test('Merging: the late copy of a batch that shortens and then extends a key ends nothing', () => {
+test('Merging: the late copy of a bundle that shortens and then extends a key ends nothing', () => {
   const session = edited([], 1, setting('user', 'ada'))
-  const batch = roundOf(touching(5), setting('cart', '3'), touching(50_000))
-  const acknowledged = applied(session, 2, batch).key
+  const bundle = roundOf(touching(5), setting('cart', '3'), touching(50_000))
+  const acknowledged = applied(session, 2, bundle).key
   lastMs += 45_000
-  assert.equal(shown(acknowledged, applied(session, 1, batch).key), 'hash cart=3,user=ada expires')
+  assert.equal(shown(acknowledged, applied(session, 1, bundle).key), 'hash cart=3,user=ada expires')
 })
 
 test('Merging: an extension holds although its duplicate finds the key expired', () => {
@@ -467,7 +467,7 @@ test('Merging: the expiry of a new key does not end the old one if its extension
   assert.equal(shown(shortened, persisted), 'absent', 'An expiry that was set for the revived key holds')
 })
 
-test('Merging: a late removal takes only the increments that its coordinator has read, and those of its batch', () => {
+test('Merging: a late removal takes only the increments that its coordinator has read, and those of its bundle', () => {
   for (const [edits, expected] of [
     [[deleting], 'string =7'],
     [[put('500')], 'string =507'],
@@ -475,9 +475,9 @@ test('Merging: a late removal takes only the increments that its coordinator has
     [[plus(20n), deleting, plus(40n), deleting], 'string =7'],
   ] as const) {
     const read = edited([], 1, plus(1000n))
-    const batch = roundOf(...edits)
-    const acknowledged = applied(read, 2, batch).key
-    const late = applied(edited(edited(read, 3, plus(3n)), 1, plus(4n)), 1, batch, read).key
+    const bundle = roundOf(...edits)
+    const acknowledged = applied(read, 2, bundle).key
+    const late = applied(edited(edited(read, 3, plus(3n)), 1, plus(4n)), 1, bundle, read).key
     assert.deepEqual([shown(late), shown(late, acknowledged)], [expected, expected])
   }
 })
@@ -499,16 +499,16 @@ test('Merging: a late removal spares the later increments of a key with old dupl
   lastMs += 200
   const read = [1, 2].flatMap((actor) => edited(expired, actor, plus(1n), { writer: 1 }))
   horizonMs = lastMs + 1
-  const batch = roundOf(deleting)
-  assert.equal(shown(applied(edited(read, 1, plus(7n)), 1, batch, read).key), 'string =7')
+  const bundle = roundOf(deleting)
+  assert.equal(shown(applied(edited(read, 1, plus(7n)), 1, bundle, read).key), 'string =7')
 })
 
 test('Merging: a late removal does not revive the increments that it spares', () => {
   const read = expiringSoon(plus(1000n))
-  const batch = roundOf(deleting)
+  const bundle = roundOf(deleting)
   const later = edited(read, 1, plus(7n))
   lastMs += 200
-  assert.equal(shown(applied(edited(later, 1, plus(20n)), 1, batch, read).key), 'string =20')
+  assert.equal(shown(applied(edited(later, 1, plus(20n)), 1, bundle, read).key), 'string =20')
 })
 
 test('Merging: a late removal is refused if the key has forgotten a duplicate since its read', () => {
@@ -516,33 +516,33 @@ test('Merging: a late removal is refused if the key has forgotten a duplicate si
   const read = edited(older, 2, plus(50n))
   const duplicates = [1, 2].flatMap((actor) => edited(read, actor, plus(1n), { writer: 1 }))
   const concurrentDelete = edited(older, 3, deleting)
-  const batch = roundOf(deleting)
+  const bundle = roundOf(deleting)
   horizonMs = lastMs + 1
   for (const [siblings, expected] of [
     [duplicates, 'string =1058'],
     [[...duplicates, ...concurrentDelete], 'string =58'],
   ] as const) {
     const later = edited(siblings, 1, plus(7n))
-    const { key, outcomes } = applied(later, 1, batch, read)
+    const { key, outcomes } = applied(later, 1, bundle, read)
     assert.deepEqual([shown(key), outcomes], [expected, ['TIMEOUT']])
     assert.equal(shown(applied(later, 1, roundOf(deleting), read).key), 'absent', 'The latest write is not refused')
   }
 })
 
-test('Merging: an increment does not expire with one of its batch that had expired before it arrived', () => {
-  const batch = roundOf({ ...plus(1n), expiresAtMs: lastMs }, plus(10n))
-  assert.equal(shown(applied([], 1, batch).key), 'string =10')
+test('Merging: an increment does not expire with one of its bundle that had expired before it arrived', () => {
+  const bundle = roundOf({ ...plus(1n), expiresAtMs: lastMs }, plus(10n))
+  assert.equal(shown(applied([], 1, bundle).key), 'string =10')
 })
 
-test('Merging: if one replica refuses a part of a batch, the whole duplicate counts', () => {
+test('Merging: if one replica refuses a part of a bundle, the whole duplicate counts', () => {
   const high = edited([], 3, plus(2n ** 59n - 15n))
-  const batch = roundOf(plus(10n), plus(20n))
-  const [partial, whole] = [applied(high, 1, batch), applied([], 2, batch)]
+  const bundle = roundOf(plus(10n), plus(20n))
+  const [partial, whole] = [applied(high, 1, bundle), applied([], 2, bundle)]
   const flagsOf = ({ outcomes }: typeof whole) =>
     outcomes.map((each) => (typeof each === 'string' ? each : each.isPartial))
   assert.deepEqual(flagsOf(partial), [true, 'INTEGER_OVERFLOW'])
   assert.deepEqual(flagsOf(whole), [false, false])
-  assert.deepEqual(flagsOf(applied(partial.key, 2, batch)), [true, true])
+  assert.deepEqual(flagsOf(applied(partial.key, 2, bundle)), [true, true])
   assert.equal(shown(partial.key, whole.key), `string =${2n ** 59n + 15n}`)
 })
 

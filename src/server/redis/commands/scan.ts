@@ -12,7 +12,7 @@
  */
 
 import { randomInt } from 'node:crypto'
-import { waitMsOf } from '../../../base/wait-queue.ts'
+import { waitMsOf } from '../../../base/collections/wait-queue.ts'
 import type { Role } from '../../../cluster/names.ts'
 import { partitionOfKey } from '../../../cluster/slots.ts'
 import { Limits, RedisLimits } from '../../../config.ts'

@@ -1,7 +1,7 @@
 /**
  * Runs Lua scripts atomically, with optimistic concurrency control. A **job** is one EVAL, or one
  * EXEC that has scripts. The jobs of one user that wait for one slot on this thread form a
- * **batch**:
+ * **group**:
  *
  * 1. One transaction reads their keys with the ETags, and locks the slot
  *    (versions/strong/slot-locks.ts).
@@ -10,7 +10,7 @@
  * 3. One transaction writes their changes if no key's ETag has changed, and releases the lock.
  *
  * The check of the ETags makes a script atomic, and the lock only makes conflicts rare. If the
- * check fails, the batch runs again. If the outcome of the commit is unknown, the batch does not
+ * check fails, the group runs again. If the outcome of the commit is unknown, the group does not
  * run again, because its scripts could then apply twice.
  *
  * A slot is one of the 16,384 groups into which keys are hashed, as in Redis Cluster. All keys of a
@@ -37,7 +37,7 @@ import { ScriptPool } from './script-pool.ts'
 import type { Job, Missing, ScriptJobResult, TaskResult } from './task.ts'
 
 /**
- * Maximum number of batches that one serving thread runs at a time. Each holds a copy of its keys.
+ * Maximum number of groups that one serving thread runs at a time. Each holds a copy of its keys.
  */
 const scriptSlotsMax = 64
 
@@ -67,7 +67,7 @@ export type Submission = {
 type Waiting = Submission & {
   readonly deadlineMs: number
   /**
-   * Whether the job gets a batch to itself. Set after its batch was refused, perhaps because of
+   * Whether the job gets a group to itself. Set after its group was refused, perhaps because of
    * another job.
    */
   runsAlone: boolean
@@ -82,14 +82,14 @@ type Waiting = Submission & {
 type Copy = { readonly contents: Map<string, Content | undefined>; readonly etags: Map<string, ETag>; bytes: number }
 
 /**
- * The time and the random seed of a batch. They stay the same when it runs again with more keys,
+ * The time and the random seed of a group. They stay the same when it runs again with more keys,
  * because a script may compute the name of a key from them.
  */
 type Fixed = { readonly seed: number; readonly originMs: number; nowMs?: number }
 
-const batchJobsMax = 256
+const groupJobsMax = 256
 /**
- * Maximum size of the snapshot that a batch keeps while it waits for a thread. A larger one is
+ * Maximum size of the snapshot that a group keeps while it waits for a thread. A larger one is
  * dropped, and read again when a thread is free.
  */
 const waitingCopyBytesMax = 256 * 1024
@@ -102,7 +102,7 @@ export class ScriptRunner {
   readonly #pool = new ScriptPool()
   /** The waiting jobs of each queue. The connections limit their number. */
   readonly #queues = new Map<string, Waiting[]>()
-  readonly #batches = new FairQueue({ capacity: scriptSlotsMax })
+  readonly #groups = new FairQueue({ capacity: scriptSlotsMax })
   readonly #threads = new FairQueue({ capacity: RedisLimits.scriptThreadsMax })
   /**
    * Runs the jobs without declared keys one at a time for each user and slot, once their slot is
@@ -133,26 +133,26 @@ export class ScriptRunner {
   }
 
   /**
-   * Runs the batches of a queue. The jobs that have not ended after their batch stay at its front.
+   * Runs the groups of a queue. The jobs that have not ended after their group stay at its front.
    */
   async #drain(user: string, name: string): Promise<void> {
     for (let queue = this.#queues.get(name)!; queue.length > 0; this.#queues.set(name, queue)) {
-      await this.#batches.run(user, () => this.#runNext(queue))
+      await this.#groups.run(user, () => this.#runNext(queue))
       queue = queue.filter(({ hasEnded }) => !hasEnded)
     }
     this.#queues.delete(name)
   }
 
   async #runNext(queue: readonly Waiting[]): Promise<void> {
-    let batch = queue
+    let group = queue
     try {
       // Load Lua before the slot is locked, because other requests would wait for that too.
       await this.#pool.start()
-      batch = batchOf(this.#stillWanted(queue), [])
+      group = groupOf(this.#stillWanted(queue), [])
       const fixed = { seed: Math.floor(Math.random() * 0x4000_0000), originMs: this.#originMs() }
-      if (batch.length > 0) await this.#runBatch(batch, [], fixed)
+      if (group.length > 0) await this.#runGroup(group, [], fixed)
     } catch (thrown) {
-      failBatch(batch, thrown)
+      failGroup(group, thrown)
     }
   }
 
@@ -180,9 +180,9 @@ export class ScriptRunner {
    * queue, so a plain `return` means that it runs again. `found` has the undeclared keys that the
    * first job is already known to need.
    */
-  async #runBatch(jobs: readonly Waiting[], found: readonly string[], fixed: Fixed): Promise<void> {
+  async #runGroup(jobs: readonly Waiting[], found: readonly string[], fixed: Fixed): Promise<void> {
     const writer = jobs.find(({ mayWrite }) => mayWrite)
-    // A batch that only reads takes no lock, because it has no commit that could conflict.
+    // A group that only reads takes no lock, because it has no commit that could conflict.
     const slotLock = writer && { id: Math.floor(Math.random() * Number.MAX_SAFE_INTEGER), ends: false }
     const { user } = jobs[0]!
     const ending = { user, slotLock: slotLock && { id: slotLock.id, ends: true } }
@@ -190,35 +190,35 @@ export class ScriptRunner {
     let lockedKey: string | undefined
     try {
       for (let undeclared: readonly string[] | undefined = found; undeclared !== undefined; ) {
-        const batch = batchOf(jobs, undeclared)
-        const keys = [...new Set([...batch.flatMap((each) => each.keys), ...undeclared])]
+        const group = groupOf(jobs, undeclared)
+        const keys = [...new Set([...group.flatMap((each) => each.keys), ...undeclared])]
         if (keys.length > 0) bucket ??= await (writer ?? jobs[0]!).bucketOf()
         // Any key of the slot will do to release the lock.
         if (bucket !== undefined && slotLock !== undefined) lockedKey ??= keys[0]
         const read = (): Promise<Copy> => this.#read(bucket, keys, { user, slotLock })
         let copy: Copy | undefined = await read()
-        // Many batches may wait for a thread, and large copies for all of them would use too much
+        // Many groups may wait for a thread, and large copies for all of them would use too much
         // memory.
         if (copy.bytes > waitingCopyBytesMax && !this.#threads.hasCapacity(user)) {
           countDropped(copy.bytes)
           copy = undefined
         }
         const outcome = await this.#threads.run(user, async () => {
-          if (copy === undefined && this.#stillWanted(batch).length < batch.length) return undefined
+          if (copy === undefined && this.#stillWanted(group).length < group.length) return undefined
           copy ??= await read()
-          return this.#compute(batch, bucket, copy, fixed)
+          return this.#compute(group, bucket, copy, fixed)
         })
         if (outcome === undefined) return
         if ('missing' in outcome) {
           undeclared = withMissingKeys(jobs[0]!, undeclared, outcome)
-          // `undeclared` is undefined if the job has failed, which ends the loop. A batch without
+          // `undeclared` is undefined if the job has failed, which ends the loop. A group without
           // keys has only now learned its slot, and must first wait in `#foundSlots`.
           if (keys.length > 0 || undeclared === undefined) continue
           const [{ database }, first] = [jobs[0]!, undeclared]
           const slot = `${user} ${database} ${commonSlotOf(first)}`
-          return await this.#foundSlots.run(slot, () => this.#runBatch(jobs, first, fixed))
+          return await this.#foundSlots.run(slot, () => this.#runGroup(jobs, first, fixed))
         }
-        const ran = batch.slice(0, outcome.results.length)
+        const ran = group.slice(0, outcome.results.length)
         // Do not commit for a client that has disconnected. It may have written the keys through
         // another node since, and this commit would replace those writes. A job that has only
         // passed its deadline may still commit.
@@ -271,14 +271,14 @@ export class ScriptRunner {
    * again.
    */
   async #compute(
-    batch: readonly Waiting[],
+    group: readonly Waiting[],
     bucket: ResolvedBucket | undefined,
     { contents, etags }: Copy,
     fixed: Fixed,
   ): Promise<TaskResult | Missing | undefined> {
     const { authenticator, clock, limits } = this.#services
-    const first = batch[0]!
-    if (this.#stillWanted(batch).length < batch.length) return undefined
+    const first = group[0]!
+    if (this.#stillWanted(group).length < group.length) return undefined
     if (first.watched.some(({ key, etag }) => etags.get(key) !== etag)) {
       return fail(first, new SunwiseError('PRECONDITION_FAILED', 'A watched key has changed', { outcome: 'none' }))
     }
@@ -292,10 +292,10 @@ export class ScriptRunner {
     // Scripts of one owner share an engine, whose memory may keep their data. The owner includes
     // the version of the users, because a removed user's name may be given to another person.
     const owner = `${first.user} ${first.database} ${authenticator.version}`
-    const jobs = batch.map(({ job }) => job)
+    const jobs = group.map(({ job }) => job)
     const task = { owner, jobs, contents, seed: fixed.seed, nowMs, valueBytesMax, ttlMs: bucket?.ttlMs }
     const outcome = await this.#pool.run(task)
-    return 'stopped' in outcome ? fail(batch[outcome.stopped]!, tooLong) : outcome
+    return 'stopped' in outcome ? fail(group[outcome.stopped]!, tooLong) : outcome
   }
 
   #transact(
@@ -314,16 +314,16 @@ export class ScriptRunner {
 /**
  * Returns the first jobs of a queue, as many as fit into one transaction together with `otherKeys`.
  */
-function batchOf(queue: readonly Waiting[], otherKeys: readonly string[]): readonly Waiting[] {
+function groupOf(queue: readonly Waiting[], otherKeys: readonly string[]): readonly Waiting[] {
   const first = queue[0]
   const keys = new Set(otherKeys)
   let count = 0
   for (const { keys: own, watched, runsAlone } of queue) {
     for (const key of own) keys.add(key)
-    // Watched keys are checked against the copy, which does not show what earlier jobs of the batch
-    // write. So a job that watches keys must be the first of its batch.
+    // Watched keys are checked against the copy, which does not show what earlier jobs of the group
+    // write. So a job that watches keys must be the first of its group.
     const mayJoin = !runsAlone && !first!.runsAlone && watched.length === 0
-    if (count > 0 && (!mayJoin || keys.size > Limits.transactionOperationsMax || count === batchJobsMax)) break
+    if (count > 0 && (!mayJoin || keys.size > Limits.transactionOperationsMax || count === groupJobsMax)) break
     count++
   }
   return queue.slice(0, count)
@@ -361,8 +361,8 @@ function tooLate({ undeclared }: Waiting): SunwiseError {
   return new SunwiseError('TIMEOUT', message, { outcome: 'none' })
 }
 
-function finish(batch: readonly Waiting[], results: readonly ScriptJobResult[]): void {
-  for (const [index, waiting] of batch.entries()) {
+function finish(group: readonly Waiting[], results: readonly ScriptJobResult[]): void {
+  for (const [index, waiting] of group.entries()) {
     waiting.hasEnded = true
     waiting.resolve(results[index]!)
   }
@@ -386,18 +386,18 @@ function commitOf(key: string, etag: ETag | undefined, changes: TaskResult['chan
 /**
  * Handles a failed commit. After a conflict on an ETag, the jobs stay in their queue and run again.
  */
-function failCommit(batch: readonly Waiting[], error: SunwiseError): void {
-  if (error.code !== 'PRECONDITION_FAILED' || error.outcome !== 'none') failBatch(batch, error)
+function failCommit(group: readonly Waiting[], error: SunwiseError): void {
+  if (error.code !== 'PRECONDITION_FAILED' || error.outcome !== 'none') failGroup(group, error)
 }
 
 /**
- * Handles the failure of a batch. One job must not fail the others, for example with an invalid
- * key. So the jobs of a refused batch run again, each by itself.
+ * Handles the failure of a group. One job must not fail the others, for example with an invalid
+ * key. So the jobs of a refused group run again, each by itself.
  */
-function failBatch(batch: readonly Waiting[], thrown: unknown): void {
+function failGroup(group: readonly Waiting[], thrown: unknown): void {
   const isRefused = thrown instanceof SunwiseError && thrown.outcome === 'none' && !thrown.retryable
-  for (const waiting of batch) {
-    if (isRefused && batch.length > 1 && !waiting.runsAlone) waiting.runsAlone = true
+  for (const waiting of group) {
+    if (isRefused && group.length > 1 && !waiting.runsAlone) waiting.runsAlone = true
     else fail(waiting, thrown)
   }
 }
@@ -408,7 +408,7 @@ function fail(waiting: Waiting, thrown: unknown): undefined {
 }
 
 /**
- * Marks the error of a batch's read as safe to retry. Its outcome may be unknown, but no script has
+ * Marks the error of a group's read as safe to retry. Its outcome may be unknown, but no script has
  * changed anything yet.
  */
 function notApplied({ code, message, cause }: SunwiseError): SunwiseError {

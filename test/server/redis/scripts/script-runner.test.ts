@@ -100,7 +100,7 @@ test('ScriptRunner: waiting scripts share a commit, except those whose clients h
   clients[5]!.abort()
   await Promise.allSettled(runs)
   assert.equal(read('shared'), '39')
-  // A busy machine may end a batch early.
+  // A busy machine may end a group early.
   assert.ok(commits < 10, `${commits} commits`)
 })
 
@@ -148,7 +148,7 @@ test('ScriptRunner: the scripts of one user without declared keys ask for one lo
   assert.deepEqual([read('found'), slotLocksMost], ['4', 1])
 })
 
-test('ScriptRunner: batches that wait for a thread keep only small copies of their keys (slow)', async () => {
+test('ScriptRunner: groups that wait for a thread keep only small copies of their keys (slow)', async () => {
   const slots = ['a', 'b', 'c', 'd', 'e', 'f']
   for (const [bytes, readAgain] of [
     [10, 0],

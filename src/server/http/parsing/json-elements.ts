@@ -1,0 +1,158 @@
+/**
+ * Parses the JSON of request bodies. json-splitter.ts checks each element's size, nesting and
+ * number of members before it is parsed. `JSON.parse` has no such limits: it recurses, allocates
+ * whatever the text requests, and is slow with many integer-like names (CVE-2026-21717).
+ *
+ * The complete array elements of a chunk are parsed with one call, because a call costs as much as
+ * a small element. A 16 MiB body is thus parsed in small steps and never blocks the thread.
+ *
+ * `JSON.parse` checks the syntax inside an element. It silently accepts repeated names, so they are
+ * detected here: the object then has fewer names than were counted in the text.
+ */
+import { isAscii, isUtf8 } from 'node:buffer'
+import { SunwiseError } from '../../../base/errors.ts'
+import { type JsonFault, type JsonLimits, JsonSplitter } from './json-splitter.ts'
+
+function refuse(detail: string): SunwiseError {
+  return new SunwiseError('BAD_REQUEST', detail)
+}
+
+function errorOf(fault: JsonFault, { bytesMax, depthMax }: JsonLimits): SunwiseError {
+  if (fault === 'tooLong') {
+    return new SunwiseError('REQUEST_TOO_LARGE', `An element of the JSON is larger than ${bytesMax} bytes`)
+  }
+  const details = {
+    tooDeep: `The JSON is nested deeper than ${depthMax}`,
+    tooManyMembers: 'An element of the JSON has too many members',
+    notArray: 'The JSON is not an array',
+    missingElement: 'The JSON array has a missing element',
+    missingComma: 'The JSON is malformed',
+    textAfterArray: 'There is text after the JSON array',
+    notClosed: 'The JSON array is not closed',
+  }
+  return refuse(details[fault])
+}
+
+/**
+ * @throws SunwiseError `BAD_REQUEST` if it is not UTF-8 or not JSON, or an object repeats a name
+ */
+function parseElement(bytes: Buffer, topMembers: number): unknown {
+  if (!isUtf8(bytes)) throw refuse('The JSON is not valid UTF-8')
+  let value: unknown
+  try {
+    value = JSON.parse(bytes.toString('utf8'))
+  } catch {
+    throw refuse('The JSON is malformed')
+  }
+  return checkNames(value, topMembers)
+}
+
+function checkNames(value: unknown, topMembers: number): unknown {
+  if (typeof value !== 'object' || value === null || Array.isArray(value)) return value
+  let names = 0
+  for (const _ in value) names++
+  if (names !== topMembers) throw refuse('The JSON object has a duplicate name')
+  return value
+}
+
+/**
+ * Parses a complete JSON text as one element.
+ * @throws SunwiseError `BAD_REQUEST`, `REQUEST_TOO_LARGE`
+ */
+export function parseJson(text: Buffer, limits: JsonLimits): unknown {
+  let value: unknown
+  const splitter = new JsonSplitter('document', limits, {
+    element: (bytes, from, to, topMembers) => {
+      value = parseElement(bytes.subarray(from, to), topMembers)
+    },
+    fault: (fault) => {
+      throw fault === 'tooManyMembers' ? refuse('The JSON has too many members') : errorOf(fault, limits)
+    },
+  })
+  splitter.push(text)
+  splitter.end()
+  if (value === undefined) throw refuse('The JSON is malformed')
+  return value
+}
+
+/** Parses comma-separated JSON elements. Returns undefined if the text is malformed. */
+function parseList(bytes: Buffer): readonly unknown[] | undefined {
+  const text = isAscii(bytes) ? bytes.toString('latin1') : isUtf8(bytes) ? bytes.toString('utf8') : undefined
+  if (text === undefined) return undefined
+  try {
+    return JSON.parse(`[${text}]`) as readonly unknown[]
+  } catch {
+    return undefined
+  }
+}
+
+/** Parses one body. Call `feed` for each chunk, then `end`. */
+export class JsonElements {
+  readonly #splitter: JsonSplitter
+  readonly #take: (element: unknown) => void
+  /**
+   * Adjacent elements that are not parsed yet. All are in `#pendingBytes`, and `#pending` has three
+   * numbers for each: `from`, `to` and `topMembers`.
+   */
+  #pendingBytes: Buffer | undefined
+  #pending: number[] = []
+
+  /** `take` receives each parsed element in order. It can throw a SunwiseError to stop. */
+  constructor(form: 'array' | 'lines', limits: JsonLimits, take: (element: unknown) => void) {
+    this.#take = take
+    this.#splitter = new JsonSplitter(form, limits, {
+      element: (bytes, from, to, topMembers) => {
+        // One call can parse only elements that lie in the same buffer with commas between them.
+        // Lines have no commas.
+        if (form === 'lines' || bytes !== this.#pendingBytes) this.#parsePending()
+        this.#pendingBytes = bytes
+        this.#pending.push(from, to, topMembers)
+      },
+      fault: (fault) => {
+        // Deliver the earlier elements first, so that the error is reported for the right one.
+        this.#parsePending()
+        throw errorOf(fault, limits)
+      },
+    })
+  }
+
+  /**
+   * Processes the next chunk. Do not call it again after an error.
+   * @throws SunwiseError for the first refused element
+   */
+  feed(chunk: Buffer): void {
+    this.#splitter.push(chunk)
+    this.#parsePending()
+  }
+
+  /**
+   * Ends the body.
+   * @throws SunwiseError if it is incomplete, or its last element is refused
+   */
+  end(): void {
+    this.#splitter.end()
+    this.#parsePending()
+  }
+
+  /**
+   * Parses all waiting elements with one call. If that fails, parses them one by one to find the
+   * faulty element.
+   */
+  #parsePending(): void {
+    const bytes = this.#pendingBytes
+    if (bytes === undefined) return
+    const pending = this.#pending
+    this.#pendingBytes = undefined
+    this.#pending = []
+    // A single element needs no list. `pending.at(-2)` is the end of the last element.
+    const values = pending.length > 3 ? parseList(bytes.subarray(pending[0], pending.at(-2))) : undefined
+    for (let at = 0; at < pending.length; at += 3) {
+      const topMembers = pending[at + 2]!
+      this.#take(
+        values?.length === pending.length / 3
+          ? checkNames(values[at / 3], topMembers)
+          : parseElement(bytes.subarray(pending[at], pending[at + 1]), topMembers),
+      )
+    }
+  }
+}

@@ -1,0 +1,253 @@
+/**
+ * Parses and checks one operation of a batch or a transaction.
+ *
+ *     {"op":"put","key":"a","value":"text","ttl":"30s","contentType":"text/plain",
+ *      "context":"...","ifMatch":["..."]}
+ *     {"op":"get","key64":"_w"}
+ *     {"op":"delete","key":"a","ifNoneMatch":"*"}
+ *     {"op":"touch","key":"a","ttl":"1h"}
+ *     {"op":"edit","key":"a","add":["red"]}        only in a batch
+ *     {"op":"check","key":"a","ifMatch":"..."}     only in a transaction
+ *
+ * `key64` and `context` are base64url, `value64` is padded base64. `key` and `value` stand for the
+ * UTF-8 bytes of the text. A string with an unpaired surrogate is refused.
+ */
+
+import { checkIdempotencyKey } from '../../../api/idempotency-key.ts'
+import { editParts, incrementOperand, writeKindNames } from '../../../api/write-kinds.ts'
+import { durationExpected, isExpiryMs } from '../../../base/duration.ts'
+import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
+import { quote, suggest } from '../../../base/suggestion.ts'
+import { type OperationName, optionsIn, type RequestOption } from '../../../replication/request-options.ts'
+import type { DataOperation, TransactOperation, WriteRequestOptions } from '../../../replication/requests.ts'
+import { decodeBase64, decodeBase64Url } from '../parsing/base64.ts'
+import { checkContentType, parseContext } from '../parsing/request-fields.ts'
+import { checkKeyBytes } from '../parsing/target.ts'
+import { optionDescriptions } from '../schemas/option-descriptions.ts'
+import { identityOf, isWriteId, parseTtlMs, writeIdRule } from '../schemas/query.ts'
+import * as schemas from '../schemas/schemas.ts'
+
+type FieldType = {
+  /** Describes the field in the OpenAPI document. */
+  readonly schema: schemas.Schema
+  /** Parses a value that is not undefined. @throws SunwiseError */
+  readonly parse: (value: unknown, name: string) => unknown
+}
+
+/** How JSON spells each type of option. */
+const fieldTypes = {
+  context: { schema: schemas.base64url, parse: (value, name) => parseContext(textOf(value, name, 'BAD_CONTEXT')!) },
+  etags: { schema: { oneOf: [schemas.text, schemas.listOf(schemas.text)] }, parse: etagsOf },
+  star: {
+    schema: { const: '*' },
+    parse: (value, name) => (value === '*' ? value : refuse(`The field ${name} is not "*"`)),
+  },
+  ttl: { schema: schemas.ttl, parse: ttlMsOf },
+  expiry: { schema: schemas.integer, parse: expiryOf },
+  contentType: { schema: schemas.text, parse: (value, name) => checkContentType(textOf(value, name, 'BAD_REQUEST')!) },
+  // `incrementOperand` checks the parts of an increment together.
+  counter: { schema: { oneOf: [{ type: 'integer' }, schemas.text] }, parse: (value) => value },
+  idempotencyKey: { schema: schemas.text, parse: (value) => checkIdempotencyKey(value) },
+  identity: {
+    schema: schemas.writeId,
+    parse: (value, name) => (isWriteId(value) ? value : refuse(`The field ${name} is not ${writeIdRule}`)),
+  },
+} satisfies Readonly<Record<string, FieldType>>
+
+const allOptions = optionsIn('operations')
+/** Omits the options that apply to a transaction as a whole. Its operations cannot set them. */
+const transactionOptions = allOptions.filter(({ calls, routes }) => !(calls ?? routes)?.includes('transaction'))
+const batchOperations = ['get', ...writeKindNames] as const
+const transactionOperations = [...batchOperations.filter((op) => op !== 'edit'), 'check'] as const
+
+/**
+ * Returns whether a field maps directly to a write option. The fields of an increment and those of
+ * a write's identity do not, because each group is combined into one value.
+ */
+const isWriteOption = ({ type }: RequestOption): boolean => type !== 'counter' && type !== 'identity'
+
+/**
+ * The parsers of options by their JSON names. `option` is undefined for a field that is only
+ * checked.
+ */
+const parsers = new Map(
+  allOptions.map((each) => [
+    each.http,
+    { option: isWriteOption(each) ? each.name : undefined, parse: fieldTypes[each.type].parse },
+  ]),
+)
+/** Each operation's options start as a copy of this object, so that V8 gives them all one shape. */
+const noWriteOptions = Object.fromEntries(
+  [...allOptions.filter(isWriteOption).map(({ name }) => name), 'identity'].map((name) => [name, undefined]),
+)
+
+/** The valid fields of each operation. */
+type FieldTable = ReadonlyMap<unknown, readonly string[]>
+
+function fieldTableOf(names: readonly OperationName[], options: typeof allOptions): FieldTable {
+  const fieldsOf = (op: OperationName): string[] => [
+    'op',
+    'key',
+    'key64',
+    ...(op === 'put' ? ['value', 'value64'] : op === 'edit' ? editParts : []),
+    ...options.filter(({ operations }) => operations!.includes(op)).map(({ http }) => http),
+  ]
+  return new Map(names.map((op) => [op, fieldsOf(op)]))
+}
+
+function schemaOf(id: string, names: readonly OperationName[], options: typeof allOptions): schemas.Schema {
+  const { text, base64, base64url } = schemas
+  const fields: Record<string, schemas.Schema> = {
+    op: { enum: names },
+    key: text,
+    key64: base64url,
+    value: text,
+    value64: base64,
+    ...(names.includes('edit') && schemas.editParts),
+  }
+  for (const { name, http, type } of options)
+    fields[http] = { ...fieldTypes[type].schema, description: optionDescriptions[name] }
+  return schemas.named(id, schemas.object(fields, ['op']))
+}
+
+const batchFields = fieldTableOf(batchOperations, allOptions)
+const transactionFields = fieldTableOf(transactionOperations, transactionOptions)
+
+export const batchOperationSchema = schemaOf('BatchOperation', batchOperations, allOptions)
+/**
+ * The schema omits `context`, because strong buckets have no contexts. The parser still accepts the
+ * field, so that the client gets that explanation and not an error about an unknown field.
+ */
+export const transactionOperationSchema = schemaOf(
+  'TransactionOperation',
+  transactionOperations,
+  transactionOptions.filter(({ name }) => name !== 'context'),
+)
+
+function refuse(detail: string, code: ErrorCode = 'UNPROCESSABLE'): never {
+  throw new SunwiseError(code, detail)
+}
+
+function textOf(value: unknown, name: string, code: ErrorCode): string | undefined {
+  if (value === undefined) return undefined
+  if (typeof value !== 'string') refuse(`The field ${name} is not a string`, code)
+  if (!value.isWellFormed()) refuse(`The field ${name} has an unpaired surrogate, which UTF-8 cannot encode`, code)
+  return value
+}
+
+function keyOf(object: Readonly<Record<string, unknown>>): Uint8Array {
+  const key = textOf(object['key'], 'key', 'BAD_KEY')
+  const key64 = textOf(object['key64'], 'key64', 'BAD_KEY')
+  if ((key === undefined) === (key64 === undefined))
+    refuse('The operation needs exactly one of key and key64', 'BAD_KEY')
+  const bytes = key === undefined ? decodeBase64Url(key64!) : Buffer.from(key)
+  if (bytes === undefined) refuse('The field key64 is not base64url', 'BAD_KEY')
+  checkKeyBytes(bytes.length)
+  return bytes
+}
+
+function putValueOf(object: Readonly<Record<string, unknown>>, valueBytesMax: number): Uint8Array {
+  const value = textOf(object['value'], 'value', 'UNPROCESSABLE')
+  const value64 = textOf(object['value64'], 'value64', 'UNPROCESSABLE')
+  if ((value === undefined) === (value64 === undefined)) refuse('A put needs exactly one of value and value64')
+  const bytes = value === undefined ? decodeBase64(value64!) : Buffer.from(value)
+  if (bytes === undefined) refuse('The field value64 is not base64 with padding')
+  if (bytes.length > valueBytesMax) {
+    throw new SunwiseError('VALUE_TOO_LARGE', `The value has ${bytes.length} bytes; the limit is ${valueBytesMax}`, {
+      extra: { bytesMax: valueBytesMax },
+    })
+  }
+  return bytes
+}
+
+/** Returns the operand of an edit, which the router checks. */
+function editOf(object: Readonly<Record<string, unknown>>): Uint8Array {
+  return Buffer.from(JSON.stringify(Object.fromEntries(editParts.map((part) => [part, object[part]])), exactNumbers))
+}
+
+/**
+ * Refuses numbers that `JSON.parse` may have rounded. For example, 9007199254740993 has become
+ * 9007199254740992, and the edit would store that as if it were exact. A number from 1e21 on
+ * passes, because it is written with an exponent and so does not look like an exact integer.
+ */
+function exactNumbers(name: string, value: unknown): unknown {
+  const magnitude = typeof value === 'number' ? Math.abs(value) : 0
+  if (magnitude <= Number.MAX_SAFE_INTEGER || (magnitude >= 1e21 && Number.isFinite(magnitude))) return value
+  const advice = 'Send it as a string, or send this edit with PATCH'
+  throw new SunwiseError('BAD_REQUEST', `The number of ${quote(name)} is too large to stay exact in a batch. ${advice}`)
+}
+
+/**
+ * Returns a JSON time to live in milliseconds. It has the same form as in the query.
+ * @throws SunwiseError `BAD_TTL`
+ */
+function ttlMsOf(value: unknown): number {
+  if (typeof value === 'string') return parseTtlMs(value)
+  return refuse(`The field ttl is not ${durationExpected(String(value))}`, 'BAD_TTL')
+}
+
+/** @throws SunwiseError `BAD_TTL` */
+function expiryOf(value: unknown): number {
+  if (typeof value === 'number' && isExpiryMs(value)) return value
+  return refuse('The field expiresAtMs is not a valid time. Send whole milliseconds since 1970', 'BAD_TTL')
+}
+
+function etagsOf(value: unknown, name: string): WriteRequestOptions['ifMatch'] {
+  if (typeof value === 'string') return value === '*' ? value : [value]
+  if (Array.isArray(value) && value.every((tag) => typeof tag === 'string')) return value
+  return refuse(`The field ${name} is not "*", an etag or a list of etags`)
+}
+
+function writeOptionsOf(object: Readonly<Record<string, unknown>>, isRepeat: boolean): WriteRequestOptions {
+  const options: Record<string, unknown> = { ...noWriteOptions }
+  for (const name in object) {
+    const parser = parsers.get(name)
+    const value = parser?.parse(object[name], name)
+    if (parser?.option !== undefined) options[parser.option] = value
+  }
+  // The identity lets the store recognize a retry. `isRepeat` is set for a whole batch, so it is
+  // dropped for an operation without a `writeId`, which `identityOf` would otherwise refuse.
+  options['identity'] = identityOf(object, isRepeat && object['writeId'] !== undefined)
+  return options
+}
+
+/**
+ * Returns the operation described by a parsed JSON element. `isRepeat` says that the client is
+ * retrying the batch. It applies only to operations that have a `writeId`.
+ * @throws SunwiseError `UNPROCESSABLE`, or the code of a field (`BAD_KEY`, `BAD_CONTEXT`,
+ * `BAD_TTL`, `VALUE_TOO_LARGE`)
+ */
+export function batchOperationOf(element: unknown, valueBytesMax: number, isRepeat = false): DataOperation {
+  return operationOf(element, batchFields, valueBytesMax, isRepeat) as DataOperation
+}
+
+/** Returns the operation of a transaction. @throws SunwiseError as `batchOperationOf` does */
+export function transactionOperationOf(element: unknown, valueBytesMax: number): TransactOperation {
+  return operationOf(element, transactionFields, valueBytesMax, false)
+}
+
+function operationOf(element: unknown, table: FieldTable, valueBytesMax: number, isRepeat: boolean): TransactOperation {
+  if (typeof element !== 'object' || element === null || Array.isArray(element)) {
+    refuse('The operation is not a JSON object')
+  }
+  const object = element as Readonly<Record<string, unknown>>
+  const op = object['op'] as TransactOperation['op']
+  const fields = table.get(op) ?? refuse(`The field op is not one of ${[...table.keys()].join(', ')}`)
+  for (const name in object) {
+    if (!fields.includes(name))
+      refuse(`The field ${quote(name)} is not valid in the operation ${op}${suggest(name, fields)}`)
+  }
+  const key = keyOf(object)
+  if (op === 'get') return { op, key }
+  const options = writeOptionsOf(object, isRepeat)
+  if (op === 'put') return { op, key, value: putValueOf(object, valueBytesMax), options }
+  if (op === 'edit') return { op, key, value: editOf(object), options }
+  if (op === 'touch' && (options.ttlMs ?? options.expiresAtMs) === undefined) {
+    refuse('A touch needs ttl or expiresAtMs', 'BAD_TTL')
+  }
+  if (op === 'check' && (options.ifMatch === undefined) === (options.ifNoneMatch === undefined)) {
+    refuse('A check needs exactly one of ifMatch and ifNoneMatch')
+  }
+  if (op === 'check') return { op, key, options }
+  return op === 'increment' ? { op, key, value: incrementOperand(object['by'], object), options } : { op, key, options }
+}

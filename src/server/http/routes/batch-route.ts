@@ -1,0 +1,314 @@
+/**
+ * `POST /v1/batch/{bucket}`: up to 1000 operations in one request. A batch is not atomic. The
+ * response has a status for each operation, in request order. The body is parsed while it arrives,
+ * but applied only when it is complete and well-formed. An incomplete body thus changes nothing. A
+ * well-formed operation with a bad field fails alone.
+ *
+ * The values in one response are limited to `Limits.responseBytesMax` bytes. Further reads get
+ * RESPONSE_LIMIT, and the client can repeat them. The first key is returned whatever its size.
+ */
+
+import { writeKinds } from '../../../api/write-kinds.ts'
+import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
+import { ConnectionLimits, Limits } from '../../../config.ts'
+import { settled } from '../../../os/settled.ts'
+import { checkQuorum } from '../../../replication/quorum.ts'
+import type { DataOperation, DataOperationResult, TransactOperation } from '../../../replication/requests.ts'
+import type { Caller } from '../../auth/caller.ts'
+import { Operation } from '../../client-counters.ts'
+import type { HttpContext } from '../http-context.ts'
+import { JsonElements } from '../parsing/json-elements.ts'
+import { acceptsLines, mediaTypeOf } from '../parsing/request-fields.ts'
+import { authorize, forbidden, withCaller } from '../requests/access.ts'
+import { type BulkRequest, runBulk } from '../requests/bulk-request.ts'
+import { keysOfOperations, slowClientsDetail } from '../requests/http-request.ts'
+import type { NodeHttpRequest } from '../requests/node-request.ts'
+import { type BodySink, checkBodyEncoding, readBody } from '../requests/request-body.ts'
+import { ResponseStream } from '../response-stream.ts'
+import { problemOf, problemOfError, problemSchema } from '../responses/problem.ts'
+import { readMembers, receiptMembers, valueBytesOf, writeMembers } from '../responses/stored-value.ts'
+import { type Route, type RouteInput, responding, writeErrors } from '../route.ts'
+import { responseHeaders } from '../schemas/header-names.ts'
+import { parametersOf } from '../schemas/query.ts'
+import { integer, listOf, named, object, text, versionMembers } from '../schemas/schemas.ts'
+import { batchOperationOf, batchOperationSchema } from './batch-operation.ts'
+import { findBucket } from './key-routes.ts'
+import { readObjectBytes } from './list-page.ts'
+
+/** Limits of one operation. `membersMax` allows for its dozen fields and a list of etags. */
+const elementLimits = { bytesMax: Limits.batchBytesMax, depthMax: ConnectionLimits.jsonDepthMax, membersMax: 256 }
+
+export type SentResult = DataOperationResult | { readonly op: 'check' }
+
+const lineType = 'application/x-ndjson'
+
+function problemText(code: ErrorCode, detail: string): string {
+  return JSON.stringify(problemOf({ code, detail }))
+}
+
+const notFound = `"problem":${problemText('NOT_FOUND', 'There is no value under this key')}`
+
+/** Formats results and counts the bytes of their values. */
+class ResultWriter {
+  readonly #withReceipts: boolean
+  #valueBytes = 0
+
+  constructor(withReceipts: boolean) {
+    this.#withReceipts = withReceipts
+  }
+
+  text(result: SentResult): string {
+    if (result.op === 'check') return '{"status":204}'
+    if ('error' in result) {
+      return `{"status":${result.error.status},"problem":${JSON.stringify(problemOfError(result.error))}}`
+    }
+    const receipt = receiptMembers(result.response.receipt, this.#withReceipts)
+    if (result.op !== 'get') {
+      const { existed, value } = result.response
+      // A touch of a key without a value has changed nothing. `hedged` says that several replicas
+      // of a merging bucket may have run the write, so the client must take a new `writeId`.
+      if (existed === false && writeKinds[result.op].needsValue)
+        return `{"status":404${receipt}${result.response.isHedged === true ? ',"hedged":true' : ''},${notFound}}`
+      const status = result.response.receipt.degraded ? 202 : value === undefined ? 204 : 200
+      return `{"status":${status}${receipt}${writeMembers(result.response)}}`
+    }
+    const { response } = result
+    if (response.values.length === 0) {
+      return `{"status":404${receipt}${readMembers(response)},${notFound}}`
+    }
+    const bytes = valueBytesOf(response)
+    // The first value is exempt, or a batch could never return a key that is above the limit.
+    if (this.#valueBytes > 0 && this.#valueBytes + bytes > Limits.responseBytesMax) {
+      const detail = `The response reached its limit of ${Limits.responseBytesMax} bytes; request this key again`
+      return `{"status":413,"problem":${problemText('RESPONSE_LIMIT', detail)}}`
+    }
+    this.#valueBytes += bytes
+    return `{"status":${response.values.length > 1 ? 300 : 200}${receipt}${readMembers(response)}}`
+  }
+}
+
+const receipt = object(
+  {
+    acks: integer,
+    replicas: integer,
+    degraded: { type: 'boolean' },
+    durable: { type: 'boolean' },
+    epoch: integer,
+    siblings: integer,
+    repaired: integer,
+    linearizable: { type: 'boolean' },
+    nodes: listOf(object({ node: text, isFallback: { type: 'boolean' }, isDurable: { type: 'boolean' } })),
+  },
+  ['acks', 'replicas', 'degraded', 'durable', 'epoch'],
+)
+export const resultSchema = named(
+  'BatchResult',
+  object(
+    {
+      status: integer,
+      acks: { ...text, description: responseHeaders['Sunwise-Acks'] },
+      degraded: { const: true, description: 'Present if no majority of the replicas took part. A write then has 202' },
+      linearizable: { type: 'boolean', description: 'Only in strong buckets: whether it reflects all earlier writes' },
+      receipt,
+      ...versionMembers,
+      existed: {
+        type: 'boolean',
+        description: 'Whether the key had a value. Missing for a put in an available bucket',
+      },
+      problem: problemSchema,
+    },
+    ['status'],
+  ),
+)
+
+export const batchRoute: Route = {
+  operationId: 'batch',
+  method: 'POST',
+  path: '/v1/batch/{bucket}',
+  // The handler checks the role `write` for each operation that writes.
+  access: 'read',
+  summary: 'Runs up to 1,000 operations. Not atomic',
+  query: parametersOf('batch'),
+  headers: ['Content-Type', 'Accept'],
+  streamedBody: {
+    'application/json': { ...listOf(batchOperationSchema), maxItems: Limits.batchOperationsMax },
+    [lineType]: batchOperationSchema,
+  },
+  responses: {
+    200: {
+      description: 'One result per operation, each with its own status',
+      headers: ['Sunwise-Degraded'],
+      content: { 'application/json': listOf(resultSchema), [lineType]: resultSchema },
+    },
+  },
+  errors: [...writeErrors, 'REQUEST_TOO_LARGE', 'UNSUPPORTED_MEDIA_TYPE', 'BAD_TTL', 'RESPONSE_LIMIT', 'UNPROCESSABLE'],
+  handle: (request, input) => withCaller(request, (caller) => handleBatch(request, caller, input)),
+}
+
+function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }: RouteInput<unknown>): void {
+  const { httpContext } = request
+  request.operation = Operation.batch
+  const bucket = findBucket(httpContext, params.bucket)
+  request.bucket = bucket
+  checkQuorum('r', query.r, bucket)
+  checkQuorum('w', query.w, bucket)
+  checkBodyEncoding(request)
+  const mediaType = mediaTypeOf(request.fields.contentType)
+  if (mediaType !== 'application/json' && mediaType !== lineType) {
+    throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', `A batch must be application/json (an array) or ${lineType}`)
+  }
+  const inLines = mediaType === lineType
+  const outLines = inLines || acceptsLines(request.fields.accept)
+  const writeError = caller.may('write', bucket.name) ? undefined : forbidden(caller, 'write', bucket.name)
+  const valueBytesMax = Math.min(httpContext.limits.valueBytesMax, bucket.valueBytesMax)
+  /** The operations to apply. */
+  const operations: DataOperation[] = []
+  request.keys = keysOfOperations(operations)
+  /**
+   * For each operation of the request, in order: the error that refuses it, or undefined if it is
+   * applied.
+   */
+  const errors: (SunwiseError | undefined)[] = []
+
+  const add = (element: unknown): void => {
+    if (errors.length === Limits.batchOperationsMax) {
+      throw new SunwiseError('REQUEST_TOO_LARGE', `A batch may have at most ${Limits.batchOperationsMax} operations`)
+    }
+    try {
+      const operation = batchOperationOf(element, valueBytesMax, query.isRepeat)
+      if (operation.op !== 'get' && writeError !== undefined) throw writeError
+      operations.push(operation)
+      errors.push(undefined)
+    } catch (thrown) {
+      if (!(thrown instanceof SunwiseError)) throw thrown
+      errors.push(thrown)
+    }
+  }
+
+  /**
+   * Combines the results of the applied operations with the errors of the others, in request order.
+   */
+  const respond = responding(request, (results: readonly DataOperationResult[]) => {
+    httpContext.counters.batch(bucket.id, results)
+    let next = 0
+    // A refused operation may have no valid `op`. It gets `get`, which the response does not show.
+    const all = errors.map((error): SentResult => (error === undefined ? results[next++]! : { op: 'get', error }))
+    writeResults(request, outLines, query.receipt, all)
+  })
+
+  const run = (): void => {
+    if (request.failWithoutQuorum()) return
+    if (operations.length === 0) return respond(undefined, [])
+    const { r, w, durability } = query
+    const { signal } = request.connection
+    const user = caller.name || undefined
+    const batch = (timeoutMs: number): Promise<readonly DataOperationResult[]> =>
+      settled((done) =>
+        httpContext.router.batch(bucket, operations, { timeoutMs, r, w, durability, user, signal }, done),
+      )
+    runOperations(request, operations, operations.length, batch, respond)
+  }
+
+  readOperations(request, inLines ? 'lines' : 'array', {
+    add,
+    // Refuses the whole request and names the faulty operation.
+    fault: ({ code, message, extra }) => request.failWith(code, message, 'none', { index: errors.length, ...extra }),
+    // Check access again, because the credentials may have been revoked while the body arrived.
+    end: () => authorize(request, operations.every(({ op }) => op === 'get') ? 'read' : 'write', bucket.name, run),
+  })
+}
+
+/**
+ * Like `BodySink`. `add` receives each parsed element, and can throw a SunwiseError to refuse the
+ * request.
+ */
+type OperationSink = Pick<BodySink, 'end' | 'fault'> & { add(element: unknown): void }
+
+/** Parses the body of a batch or a transaction while it arrives. */
+export function readOperations(request: NodeHttpRequest, form: 'array' | 'lines', sink: OperationSink): void {
+  const elements = new JsonElements(form, elementLimits, sink.add)
+  readBody(request, Limits.batchBytesMax, 'REQUEST_TOO_LARGE', {
+    chunk: (bytes) => elements.feed(bytes),
+    fault: sink.fault,
+    end() {
+      try {
+        elements.end()
+      } catch (thrown) {
+        if (thrown instanceof SunwiseError) return sink.fault(thrown)
+        throw thrown
+      }
+      sink.end()
+    },
+  })
+}
+
+/** Runs a batch or a transaction in its turn. `weight` is the number of its requests to the store. */
+export function runOperations<Own extends SentResult>(
+  request: NodeHttpRequest,
+  operations: readonly TransactOperation[],
+  weight: number,
+  run: (timeoutMs: number) => Promise<readonly Own[]>,
+  done: (error: unknown, results?: readonly (Own | DataOperationResult)[]) => void,
+): void {
+  const { httpContext } = request
+  const bulk: BulkRequest<readonly (Own | DataOperationResult)[]> = {
+    expectedBytes: bytesExpected(httpContext, operations),
+    operations: weight,
+    timeoutMs: request.leftMs,
+    run,
+    // Values beyond the limit are not sent (`ResultWriter`).
+    bytesOf: (results) => Math.min(recordReads(httpContext, results), Limits.responseBytesMax),
+    withoutValues: operations.some(({ op }) => op !== 'get' && op !== 'check') ? withoutValues : undefined,
+  }
+  runBulk(request, bulk, done)
+}
+
+/** Estimates the memory for the reads of a batch from the size of recent reads. */
+function bytesExpected({ batchReadBytes }: HttpContext, operations: readonly TransactOperation[]): number {
+  let reads = 0
+  for (const { op } of operations) if (op === 'get') reads++
+  return Math.min(Limits.responseBytesMax, Math.ceil(reads * batchReadBytes)) + reads * readObjectBytes
+}
+
+/** Updates the moving average of the bytes per read, which `bytesExpected` uses. Returns the bytes read. */
+function recordReads(httpContext: HttpContext, results: readonly SentResult[]): number {
+  let reads = 0
+  let bytes = 0
+  for (const result of results) {
+    if (result.op !== 'get') continue
+    reads++
+    bytes += bytesRead(result)
+  }
+  // The latest batch has a weight of one quarter.
+  if (reads > 0) httpContext.batchReadBytes += (bytes / reads - httpContext.batchReadBytes) / 4
+  return bytes
+}
+
+const bytesRead = (result: SentResult): number =>
+  result.op === 'get' && 'response' in result ? valueBytesOf(result.response) : 0
+
+function withoutValues<Own extends SentResult>(results: readonly Own[]): readonly (Own | DataOperationResult)[] {
+  const error = new SunwiseError('OVERLOADED', slowClientsDetail)
+  return results.map((result) => (bytesRead(result) > 0 ? { op: 'get', error } : result))
+}
+
+export const isDegraded = (result: SentResult): boolean => 'response' in result && result.response.receipt.degraded
+
+export function writeResults(
+  request: NodeHttpRequest,
+  lines: boolean,
+  withReceipts: boolean,
+  results: readonly SentResult[],
+): void {
+  const headers = ['Content-Type', lines ? lineType : 'application/json']
+  if (results.some(isDegraded)) headers.push('Sunwise-Degraded', '1')
+  const stream = new ResponseStream(request, 200, headers)
+  const writer = new ResultWriter(withReceipts)
+  const separatorAfter = (index: number): string => (lines ? '\n' : index + 1 < results.length ? ',' : '')
+  const textOf = (result: SentResult, index: number): string => writer.text(result) + separatorAfter(index)
+  if (!lines) stream.write('[')
+  stream.writeEach(results, textOf, () => {
+    if (!lines) stream.write(']')
+    stream.end()
+  })
+}

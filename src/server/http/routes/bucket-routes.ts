@@ -1,0 +1,141 @@
+/**
+ * The routes that list, create, change and delete buckets. The schema here checks the names and
+ * types of a bucket's properties. The node thread checks that their values are consistent.
+ */
+import { formatDurationMs } from '../../../base/duration.ts'
+import { hasProperties, type RequestedBucketProperties } from '../../../cluster/topology/buckets.ts'
+import type { ResolvedBucket } from '../../../replication/requests.ts'
+import { forbidden, withCaller } from '../requests/access.ts'
+import { bodySchema } from '../requests/json-body.ts'
+import { jsonResponse, type Route, responding, respondWith } from '../route.ts'
+import { parseTtlMs } from '../schemas/query.ts'
+import { flag, listOf, named, object, positiveInteger, quorum, text, whole } from '../schemas/schemas.ts'
+import { findBucket } from './key-routes.ts'
+
+const path = '/v1/buckets/{bucket}'
+
+/** `null` resets `durability`, `ttl` and `valueBytesMax` to the server's setting. */
+const properties = {
+  consistency: { enum: ['available', 'strong'], description: 'available or strong' },
+  r: quorum,
+  w: quorum,
+  conflict: { enum: ['siblings', 'lww', 'merge'], description: 'siblings, lww or merge' },
+  durability: { enum: ['sync', 'interval', 'os', null], description: 'sync, interval, os or null' },
+  ttl: {
+    type: ['string', 'null'],
+    description: "a duration with its unit, such as '30s', or null",
+    'x-error': 'BAD_TTL',
+  },
+  valueBytesMax: { ...positiveInteger, type: ['integer', 'null'], description: 'a positive integer, or null' },
+  nonAtomicMulti: flag,
+  nonExclusiveNx: flag,
+}
+const bucketSchema = named('Bucket', object({ name: text, ...properties }, ['name', ...Object.keys(properties)]))
+
+/** Returns a bucket as clients see it, without its internal id. */
+function bucketJson(bucket: ResolvedBucket): Record<string, unknown> {
+  return {
+    name: bucket.name,
+    consistency: bucket.consistency,
+    r: bucket.r,
+    w: bucket.w,
+    conflict: bucket.conflict,
+    durability: bucket.durability ?? null,
+    ttl: bucket.ttlMs === undefined ? null : formatDurationMs(bucket.ttlMs),
+    valueBytesMax: bucket.valueBytesMax,
+    nonAtomicMulti: bucket.nonAtomicMulti,
+    nonExclusiveNx: bucket.nonExclusiveNx,
+  }
+}
+
+const listBuckets: Route = {
+  operationId: 'listBuckets',
+  method: 'GET',
+  path: '/v1/buckets',
+  access: 'monitor',
+  summary: 'Lists buckets and their properties',
+  responses: {
+    200: jsonResponse('The buckets that the user has a role in', whole({ buckets: listOf(bucketSchema) })),
+  },
+  handle: listing(bucketJson),
+}
+
+const backUpBuckets: Route = {
+  ...listBuckets,
+  operationId: 'backUpBuckets',
+  path: '/v1/backup/buckets',
+  summary: 'Lists buckets for a backup: valueBytesMax is null unless a bucket sets it',
+  handle: listing((bucket) => ({ ...bucketJson(bucket), valueBytesMax: bucket.ownValueBytesMax ?? null })),
+}
+
+function listing(jsonOf: typeof bucketJson): Route['handle'] {
+  return (request) =>
+    withCaller(request, (caller) => {
+      const buckets = request.httpContext.buckets.all().filter(({ name }) => caller.may('monitor', name))
+      respondWith(request, { buckets: buckets.map(jsonOf) })
+    })
+}
+
+const getBucket: Route = {
+  operationId: 'getBucket',
+  method: 'GET',
+  path,
+  access: 'monitor',
+  summary: 'Returns the properties of a bucket',
+  responses: { 200: jsonResponse('The bucket', bucketSchema) },
+  errors: ['BUCKET_NOT_FOUND'],
+  handle: (request, { params }) => respondWith(request, bucketJson(findBucket(request.httpContext, params.bucket))),
+}
+
+const putBucket: Route<Omit<RequestedBucketProperties, 'ttlMs'> & { readonly ttl?: string | null }> = {
+  operationId: 'putBucket',
+  method: 'PUT',
+  path,
+  access: 'monitor',
+  summary: 'Creates a bucket, or changes its properties. Needs the role admin, unless nothing changes',
+  body: bodySchema(properties),
+  responses: {
+    200: jsonResponse('Changed', bucketSchema),
+    201: { ...jsonResponse('Created', bucketSchema), headers: ['Location'] },
+  },
+  errors: ['BAD_TTL', 'CONFLICT', 'QUORUM_NOT_MET', 'TOO_MANY_BUCKETS'],
+  handle(request, { params, body: { ttl, ...others } }) {
+    const changed =
+      ttl === undefined ? others : { ...others, ttlMs: ttl === null || ttl === 'none' ? null : parseTtlMs(ttl) }
+    const respond = ({ created, bucket }: { readonly created: boolean; readonly bucket: ResolvedBucket }): void => {
+      // A relative reference stays valid if a proxy serves the API below a path.
+      const headers = created ? ['Location', `./${bucket.name}`] : []
+      request.respondJson(created ? 201 : 200, headers, JSON.stringify(bucketJson(bucket)))
+    }
+    const { buckets } = request.httpContext
+    withCaller(request, (caller) => {
+      if (caller.may('admin', params.bucket))
+        return buckets.put(params.bucket, changed, request.requester, responding(request, respond))
+      // An application declares its buckets at every start, and should not need the role `admin`
+      // for that. So a PUT that changes nothing succeeds. Its response reveals no more than a GET.
+      const bucket = buckets.find(params.bucket)
+      if (bucket === undefined || !hasProperties(bucket, changed)) throw forbidden(caller, 'admin', params.bucket)
+      respond({ created: false, bucket })
+    })
+  },
+}
+
+const deleteBucket: Route = {
+  operationId: 'deleteBucket',
+  method: 'DELETE',
+  path,
+  access: 'admin',
+  summary: 'Deletes a bucket with all its keys',
+  responses: { 204: { description: 'Deleted' } },
+  errors: ['BUCKET_NOT_FOUND', 'CONFLICT', 'QUORUM_NOT_MET'],
+  handle(request, { params }) {
+    const { name } = findBucket(request.httpContext, params.bucket)
+    request.httpContext.buckets.delete(
+      name,
+      request.requester,
+      responding(request, () => request.respond(204, [], undefined)),
+    )
+  },
+}
+
+export const bucketRoutes: readonly Route[] = [listBuckets, getBucket, putBucket, deleteBucket, backUpBuckets]

@@ -1,0 +1,114 @@
+/**
+ * `GET /v1/kv/{bucket}`: returns one page of keys or, with `Accept: application/x-ndjson`, streams
+ * all keys with one per line. A stream requests the next page only when the client has received the
+ * previous one. It stops when the client disconnects, or loses its role or its credentials.
+ *
+ * A stream cannot change its status or headers once they are sent. So if it fails, it sends a line
+ * `{"problem":...}` and closes the connection in the middle of the response, so that the list does
+ * not look complete. If it degrades, it sends one line `{"degraded":true}` before the keys of its
+ * first degraded page.
+ */
+import { Limits } from '../../../config.ts'
+import { checkQuorum } from '../../../replication/quorum.ts'
+import type { ListResponseKey, ResolvedBucket } from '../../../replication/requests.ts'
+import { Operation } from '../../client-counters.ts'
+import { acceptsLines } from '../parsing/request-fields.ts'
+import { authorize, refuse } from '../requests/access.ts'
+import type { NodeHttpRequest } from '../requests/node-request.ts'
+import { ResponseStream } from '../response-stream.ts'
+import { errorOf, problemOfError } from '../responses/problem.ts'
+import { type Route, readErrors } from '../route.ts'
+import { parametersOf, type Query } from '../schemas/query.ts'
+import { base64url, flag, listOf, named, object, text, versionMembers } from '../schemas/schemas.ts'
+import { findBucket } from './key-routes.ts'
+import { listedText, listOptionsOf, requestPage, respondWithPage } from './list-page.ts'
+
+/**
+ * Keys per page of a stream. With values there are fewer, because a whole page is in memory at
+ * once.
+ */
+const streamPageKeys = 1000
+const streamPageValues = 64
+
+const listedLine = (listed: ListResponseKey): string => `${listedText(listed)}\n`
+
+const listedKey = named('ListedKey', object({ key: text, key64: base64url, ...versionMembers }))
+
+export const listRoute: Route = {
+  operationId: 'listKeys',
+  method: 'GET',
+  path: '/v1/kv/{bucket}',
+  access: 'read',
+  summary: 'Lists keys, as a page or as a stream of lines',
+  query: parametersOf('list'),
+  headers: ['Accept'],
+  responses: {
+    200: {
+      description:
+        'A page of keys, or one line per key. A stream has a line {"degraded":true} where it degrades, and ' +
+        'ends with a line {"problem":...} if it fails',
+      headers: ['Sunwise-Acks', 'Sunwise-Degraded'],
+      content: {
+        'application/json': object({ keys: listOf(listedKey), cursor: base64url, complete: flag, degraded: flag }, [
+          'keys',
+          'complete',
+        ]),
+        'application/x-ndjson': { anyOf: [listedKey, object({ degraded: { const: true } }, ['degraded'])] },
+      },
+    },
+  },
+  errors: [...readErrors, 'BAD_CURSOR'],
+  handle(request, { params, query }) {
+    request.operation = Operation.list
+    const bucket = findBucket(request.httpContext, params.bucket)
+    request.bucket = bucket
+    checkQuorum('r', query.r, bucket)
+    if (request.failWithoutQuorum()) return
+    const limit = query.limit ?? Limits.listLimitDefault
+    if (!acceptsLines(request.fields.accept))
+      respondWithPage(request, bucket, listOptionsOf(query, limit, query.cursor))
+    // A HEAD has no body, so do not list the whole bucket for it.
+    else if (request.method === 'HEAD') request.respond(200, ['Content-Type', 'application/x-ndjson'], undefined)
+    else streamKeys(request, bucket, query)
+  },
+}
+
+function streamKeys(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly<Query>): void {
+  const stream = new ResponseStream(request, 200, ['Content-Type', 'application/x-ndjson'])
+  request.excusedMs = Number.POSITIVE_INFINITY
+  let isDegraded = false
+  const pageKeys = query.values ? streamPageValues : streamPageKeys
+  let left = query.limit ?? Number.POSITIVE_INFINITY
+  const fail = (thrown: unknown): void => {
+    if (stream.started) stream.abort(`{"problem":${JSON.stringify(problemOfError(errorOf(thrown)))}}\n`)
+    else refuse(request, thrown)
+  }
+  const nextPage = (cursor: Uint8Array | undefined): void => {
+    // `wholePartitions` keeps a small partition in one page, which then shows it as it was at one
+    // moment. Such a page may exceed its limit, so this is off if the client has set a limit.
+    const wholePartitions = query.limit === undefined
+    const options = { ...listOptionsOf(query, Math.min(pageKeys, left), cursor), wholePartitions }
+    requestPage(request, bucket, options, (error, page) => {
+      try {
+        if (page === undefined) return fail(error)
+        if (page.receipt?.degraded === true && !isDegraded) {
+          isDegraded = true
+          stream.addHeaderIfUnsent('Sunwise-Degraded', '1')
+          stream.write('{"degraded":true}\n')
+        }
+        stream.writeEach(page.keys, listedLine, () => {
+          left -= page.keys.length
+          if (page.cursor === undefined || left <= 0) stream.end()
+          else {
+            // Send the collected text first, so that it does not wait for the next page.
+            stream.flush()
+            stream.whenReady(() => authorize(request, 'read', bucket.name, () => nextPage(page.cursor), fail))
+          }
+        })
+      } catch (thrown) {
+        request.crash(thrown)
+      }
+    })
+  }
+  nextPage(query.cursor)
+}

@@ -1,0 +1,111 @@
+/**
+ * `POST /v1/transaction/{bucket}`: operations on keys with one `{tag}` that apply together or not
+ * at all. Body and response are those of a batch, with one more operation: `check`. A faulty or
+ * failed operation fails the whole request, and the problem has its index as `operation`.
+ */
+
+import { checkIdempotencyKey } from '../../../api/idempotency-key.ts'
+import { SunwiseError } from '../../../base/errors.ts'
+import { Limits } from '../../../config.ts'
+import { settled } from '../../../os/settled.ts'
+import type { TransactionResponse, TransactOperation } from '../../../replication/requests.ts'
+import { Operation } from '../../client-counters.ts'
+import { mediaTypeOf } from '../parsing/request-fields.ts'
+import { authorize } from '../requests/access.ts'
+import { keysOfOperations } from '../requests/http-request.ts'
+import type { NodeHttpRequest } from '../requests/node-request.ts'
+import { checkBodyEncoding } from '../requests/request-body.ts'
+import { type Route, type RouteInput, responding, writeErrors } from '../route.ts'
+import { identityOf, parametersOf } from '../schemas/query.ts'
+import { listOf } from '../schemas/schemas.ts'
+import { transactionOperationOf, transactionOperationSchema } from './batch-operation.ts'
+import { readOperations, resultSchema, runOperations, type SentResult, writeResults } from './batch-route.ts'
+import { findBucket } from './key-routes.ts'
+
+export const transactionRoute: Route = {
+  operationId: 'transaction',
+  method: 'POST',
+  path: '/v1/transaction/{bucket}',
+  // A transaction that writes also needs `write`.
+  access: 'read',
+  summary: 'Runs operations on keys with one {tag} in a strong bucket, all or none',
+  query: parametersOf('transaction'),
+  headers: ['Content-Type', 'Idempotency-Key'],
+  streamedBody: {
+    'application/json': { ...listOf(transactionOperationSchema), maxItems: Limits.transactionOperationsMax },
+  },
+  responses: {
+    200: {
+      description: 'All operations were applied. One result per operation',
+      content: { 'application/json': listOf(resultSchema) },
+    },
+  },
+  errors: [
+    ...writeErrors,
+    'CROSS_SLOT',
+    'REQUEST_TOO_LARGE',
+    'VALUE_TOO_LARGE',
+    'UNSUPPORTED_MEDIA_TYPE',
+    'BAD_TTL',
+    'RESPONSE_LIMIT',
+    'UNPROCESSABLE',
+  ],
+  handle: handleTransaction,
+}
+
+function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInput<unknown>): void {
+  const { httpContext, fields } = request
+  request.operation = Operation.transaction
+  const bucket = findBucket(httpContext, params.bucket)
+  request.bucket = bucket
+  // The identity lets the store recognize a client's retry, and apply the transaction only once.
+  const identity = identityOf(query, query.isRepeat)
+  checkBodyEncoding(request)
+  if (mediaTypeOf(fields.contentType) !== 'application/json') {
+    throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'A transaction must be application/json: an array of operations')
+  }
+  const idempotencyKey = checkIdempotencyKey(fields.idempotencyKey)
+  const valueBytesMax = Math.min(httpContext.limits.valueBytesMax, bucket.valueBytesMax)
+  const operations: TransactOperation[] = []
+  request.keys = keysOfOperations(operations)
+
+  const add = (element: unknown): void => {
+    if (operations.length === Limits.transactionOperationsMax) {
+      throw new SunwiseError('REQUEST_TOO_LARGE', `A transaction may have at most ${operations.length} operations`)
+    }
+    operations.push(transactionOperationOf(element, valueBytesMax))
+  }
+
+  const respond = responding(request, (results: readonly SentResult[]) =>
+    writeResults(request, false, query.receipt, results),
+  )
+
+  const run = (): void => {
+    if (request.failWithoutQuorum()) return
+    const options = {
+      identity,
+      idempotencyKey,
+      user: request.requester.name,
+      signal: request.connection.signal,
+    }
+    const transact = async (timeoutMs: number) => {
+      const { results } = await settled<TransactionResponse>((done) =>
+        httpContext.router.transact(bucket, operations, { timeoutMs, ...options }, done),
+      )
+      return results
+    }
+    // Unlike a batch, a transaction is one request to one partition, so it counts as one operation.
+    runOperations<SentResult>(request, operations, 1, transact, respond)
+  }
+  readOperations(request, 'array', {
+    add,
+    fault: ({ code, message, extra }) =>
+      request.failWith(code, message, 'none', { ...extra, operation: operations.length }),
+    end() {
+      const isWrite = operations.some(({ op }) => op !== 'get' && op !== 'check')
+      // Only now is it known which role is needed. The credentials may also have been revoked while
+      // the body arrived.
+      authorize(request, isWrite ? 'write' : 'read', bucket.name, run)
+    },
+  })
+}

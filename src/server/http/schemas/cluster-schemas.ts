@@ -1,0 +1,197 @@
+/** The JSON Schemas of the responses about the cluster and its status, for the OpenAPI document. */
+import { waitCauses } from '../../../cluster/load.ts'
+import { healthLevels, impactEffects, impactOperations, taskKinds } from '../../../cluster/status.ts'
+import { base64url, integer, listOf, named, type ObjectSchema, object, type Schema, text, whole } from './schemas.ts'
+
+const node = object({
+  nodeId: text,
+  name: text,
+  address: text,
+  site: text,
+  zone: text,
+  weight: { type: 'number' },
+  state: { enum: ['joining', 'normal', 'leaving'] },
+  isAlive: { type: 'boolean' },
+  isVoter: { type: 'boolean' },
+  partitions: integer,
+  joinedAt: integer,
+  replaces: text,
+})
+const integerOrNull = { type: ['integer', 'null'] }
+const objects = { type: 'array', items: { type: 'object' } }
+const nodeIds = { type: 'array', items: text }
+const blocked = whole({ partitions: integer, nodes: nodeIds, why: text })
+
+const cluster = named(
+  'Cluster',
+  object(
+    {
+      clusterId: text,
+      epoch: integer,
+      clusterVersion: integer,
+      nodeId: text,
+      site: text,
+      home: text,
+      spans: { type: 'boolean' },
+      isHomeMoving: { type: 'boolean' },
+      isAtRest: { type: 'boolean' },
+      stage: text,
+      movesLeft: integer,
+      blocked,
+      partitions: integer,
+      replicationFactor: integer,
+      voters: { type: 'array', items: text },
+      barred: object({ voters: { type: 'array', items: text }, why: text }, ['voters', 'why']),
+      members: { type: 'array', items: node },
+      waiting: objects,
+    },
+    ['clusterId', 'epoch', 'nodeId', 'isAtRest', 'voters', 'members'],
+  ),
+)
+
+const ring = named(
+  'Ring',
+  object({ epoch: integer, sites: listOf(whole({ name: text, nodeIds })), partitions: objects }, [
+    'epoch',
+    'partitions',
+  ]),
+)
+
+const explanation = named(
+  'Explanation',
+  object({
+    epoch: integer,
+    bucket: text,
+    slot: integer,
+    partition: integer,
+    stage: text,
+    site: text,
+    read: objects,
+    write: objects,
+    versions: listOf(
+      object({ nodeId: text, site: text, etag: text, values: integer, isDurable: { type: 'boolean' }, error: text }, [
+        'nodeId',
+      ]),
+    ),
+  }),
+)
+
+const risks = listOf(whole({ risk: text, why: text }))
+
+const plan = named(
+  'ClusterPlan',
+  object(
+    {
+      epoch: integer,
+      changes: objects,
+      isPossible: { type: 'boolean' },
+      isSafe: { type: 'boolean' },
+      risks,
+      afterHomeMove: whole({ home: text, risks }),
+      replicasToMove: integer,
+      bytesToMove: integerOrNull,
+      etaMs: integerOrNull,
+      nodes: objects,
+    },
+    ['epoch', 'isPossible'],
+  ),
+)
+
+const repair = whole({ epoch: integer, silent: nodeIds })
+
+/** Returns the schema of a list of objects with these required and optional fields. */
+function rows(required: ObjectSchema['properties'], optional: ObjectSchema['properties'] = {}): Schema {
+  return listOf(object({ ...required, ...optional }, Object.keys(required)))
+}
+
+/** cluster/status.ts explains the fields. */
+const statusFields = {
+  atMs: integer,
+  node: text,
+  epoch: integer,
+  clusterVersion: integer,
+  replicationFactor: integer,
+  health: { enum: healthLevels },
+  summary: text,
+  impacts: rows({
+    effect: { enum: impactEffects },
+    sites: listOf(text),
+    operations: listOf({ enum: impactOperations }),
+    buckets: listOf(text),
+    partitions: listOf(integer),
+    share: { type: 'number' },
+    message: text,
+  }),
+  buckets: rows({ name: text, keys: integer, bytes: integer, expiringKeys: integer, meanTtlMs: integer }),
+  problems: rows(
+    { kind: text, severity: text, sinceMs: integer, message: text, advice: text },
+    { node: text, site: text },
+  ),
+  tasks: rows(
+    { kind: { enum: taskKinds }, about: text, done: integer, total: integer, unit: text, waitsOn: listOf(text) },
+    { node: text, site: text, sinceMs: integer, etaMs: integer },
+  ),
+  sites: rows({ name: text, isHome: { type: 'boolean' }, nodes: integer, nodesUp: integer }, { lagMs: integer }),
+  nodes: rows(
+    {
+      name: text,
+      nodeId: text,
+      state: text,
+      liveness: { enum: ['up', 'down'] },
+      sinceMs: integer,
+      site: text,
+      zone: text,
+    },
+    {
+      problems: listOf(text),
+      condition: object({ text, severity: text }),
+      version: text,
+      clusterVersions: whole({ oldest: integer, newest: integer }),
+      url: text,
+      samples: objects,
+      events: objects,
+    },
+  ),
+}
+const status = named('Status', whole(statusFields))
+
+const number = { type: 'number' }
+const rates = { readsPerSecond: number, writesPerSecond: number, bytesPerSecond: number }
+const shownKey = { key: text, key64: base64url, keyBytes: integer }
+
+/** cluster/load.ts explains the fields. */
+const load = named(
+  'Load',
+  whole({
+    atMs: integer,
+    node: text,
+    summary: text,
+    nodes: rows(
+      { name: text, site: text, hasResponded: { type: 'boolean' } },
+      { ...rates, slowRequests: integer, slowDiskShare: number },
+    ),
+    buckets: rows({ name: text, ...rates }),
+    users: rows({ name: text, ...rates }),
+    keys: rows({ bucket: text, ...shownKey, ...rates }),
+    slowRequests: rows(
+      {
+        atMs: integer,
+        node: text,
+        bucket: text,
+        operation: text,
+        bytes: integer,
+        durationMs: integer,
+        waitsMs: whole(Object.fromEntries(waitCauses.map((cause) => [cause, integer]))),
+        cause: { enum: waitCauses },
+        waitedFor: text,
+      },
+      { user: text, client: text, replica: text, skippedKeys: integer, ...shownKey },
+    ),
+  }),
+)
+
+const changed = { anyOf: [object({ epoch: integer, clusterId: text, blocked }, ['epoch']), plan] }
+
+const upgrade = whole({ previous: integer, clusterVersion: integer })
+
+export const documents = { cluster, ring, explanation, status, load, repair, changed, upgrade }

@@ -1,0 +1,76 @@
+/**
+ * JSON Schema fragments that several routes share. The fast path also loads this file, so it
+ * imports no validator.
+ */
+import { levelNames } from '../../../cluster/names.ts'
+
+/**
+ * A JSON Schema. In a request body, a field's `description` is also part of its error message, "The
+ * field x is not DESCRIPTION" (json-body.ts).
+ */
+export type Schema = Readonly<Record<string, unknown>>
+export type ObjectSchema = Schema & {
+  readonly properties: Readonly<Record<string, Schema>>
+  readonly required: readonly string[]
+}
+
+export const text = { type: 'string' }
+export const integer = { type: 'integer', minimum: 0 }
+export const flag = { type: 'boolean', description: 'true or false' }
+export const base64 = { type: 'string', contentEncoding: 'base64' }
+export const writeId = { type: 'integer', minimum: 1, maximum: Number.MAX_SAFE_INTEGER } as const
+export const base64url = { type: 'string', pattern: '^[A-Za-z0-9_-]*$' }
+export const duration = { type: 'string', pattern: '^[0-9]{1,15}(\\.[0-9]{1,20})?(ms|s|m|h|d)$' }
+export const ttl = { anyOf: [duration, { const: 'none' }] }
+export const positiveInteger = {
+  type: 'integer',
+  minimum: 1,
+  maximum: Number.MAX_SAFE_INTEGER,
+  description: 'a positive integer',
+}
+export const quorum = {
+  anyOf: [{ enum: levelNames }, positiveInteger],
+  description: `${levelNames.join(', ')} or a positive integer`,
+}
+
+/** Returns the schema of an object that may gain further fields. */
+export function object(properties: ObjectSchema['properties'], required: readonly string[] = []): ObjectSchema {
+  return { type: 'object', properties, required }
+}
+
+/** Returns the schema of an object that has all these members. */
+export const whole = (members: ObjectSchema['properties']): ObjectSchema => object(members, Object.keys(members))
+
+export function listOf(items: Schema): Schema {
+  return { type: 'array', items }
+}
+
+/** Names a schema, so that the OpenAPI document lists it once as a component and refers to it. */
+export function named($id: string, schema: Schema): Schema {
+  return { $id, ...schema }
+}
+
+/** The members that describe a value in JSON. */
+export const storedMembers = {
+  value: text,
+  value64: base64,
+  contentType: text,
+  expiresAtMs: integer,
+  modifiedAtMs: integer,
+}
+/** The members that describe a key that was read or written. */
+export const versionMembers = {
+  etag: text,
+  context: base64url,
+  siblings: integer,
+  ...storedMembers,
+  values: listOf(object(storedMembers)),
+}
+
+/** The parts of an edit. */
+export const editParts = {
+  add: { ...listOf(text), description: 'Members to add to a set' },
+  remove: { ...listOf(text), description: 'Members or fields to remove' },
+  set: { type: 'object', description: 'The new values of fields of a map: any JSON values' },
+  increment: { type: 'object', additionalProperties: { type: 'integer' }, description: 'Integers by field of a map' },
+} as const

@@ -1,0 +1,224 @@
+/** Checks the objects that the Helm chart renders. ../process/operations/helm.test.ts runs their containers. */
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import { parse } from 'yaml'
+import {
+  assertFits,
+  assertSecure,
+  assertStops,
+  at,
+  dockerfile,
+  httpPort,
+  image,
+  list,
+  manifest,
+  mapping,
+  peerPort,
+  settingsOf,
+  textOf,
+  word,
+  type Yaml,
+} from './deploy-files.ts'
+import { chart, environmentOf, helm, needsHelm, Release, splitPod } from './helm-chart.ts'
+
+const setFlags = (values: readonly string[]): string[] => values.flatMap((value) => ['--set', value])
+const render = (...values: string[]): Release =>
+  new Release(helm('template', 'sunwise', chart, '-n', 'shop', ...setFlags(values)))
+const settingsIn = (release: Release) => settingsOf(environmentOf(release.podOf('StatefulSet'), 'sunwise-0', 'zone-a'))
+
+const withBackup = ['backup.enabled=true', 'backup.upload.image=tools:1', 'backup.upload.command=store']
+
+/** Takes the other branch of each condition of the templates. */
+const otherValues = [
+  ...['replicas=5', 'antiAffinity=preferred', 'zones.enabled=false', 'storage.className=fast', 'storage.size=1Ti'],
+  ...['tls.secretName=a', 'tls.peerSecretName=b', 'tls.serverName=kv.example.org', 'admin.secretName=c'],
+  ...['serviceMonitor.enabled=true', 'serviceMonitor.secretName=d', 'serviceMonitor.labels.release=prometheus'],
+  ...['image.pullSecrets={e}', 'nodeSelector.disk=ssd', 'tolerations[0].key=kv', 'priorityClassName=high'],
+  ...['podAnnotations.a=b', 'service.annotations.a=b', 'env.SUNWISE_COMPRESSION=zstd', 'shards=4'],
+  'redis.enabled=true',
+  ...[...withBackup, 'backup.upload.secretName=f', 'backup.serviceAccountName=g'],
+  ...['site=west', 'join={a.east.example.org:7071,b.east.example.org:7071}', 'peerDomain=west.example.org'],
+  'networkPolicy.peers[0].ipBlock.cidr=10.1.0.0/16',
+  'networkPolicy.clients[0].podSelector.matchLabels.app=web',
+]
+
+test('Helm chart: it has the version of the package, and the page shows its defaults', () => {
+  const { version, appVersion } = parse(textOf('deploy/helm/sunwise/Chart.yaml'))
+  assert.deepEqual([version, appVersion], [manifest.version, manifest.version])
+  const values = parse(textOf('deploy/helm/sunwise/values.yaml'))
+  const rows = [...textOf('docs/operations/kubernetes.md').matchAll(/^\| `([\w.]+)` \| `(.+?)` \|/gm)]
+  assert.ok(rows.length > 5)
+  for (const [, path, shown] of rows) {
+    const actual = path!.split('.').reduce((value, key) => value[key], values)
+    assert.deepEqual(parse(shown!), actual, path!)
+  }
+})
+
+describe('Helm chart (slow)', needsHelm, () => {
+  test('helm lint finds nothing', () => {
+    for (const values of [[], otherValues])
+      assert.doesNotMatch(helm('lint', '--strict', chart, ...setFlags(values)), /WARNING|ERROR/)
+  })
+
+  test('wrong values are refused', () => {
+    assert.throws(() => render('replicas=2'), /replicas/)
+    assert.throws(() => render('tls.secret=mine'), /secret/)
+    assert.throws(() => render('resources.limits.memory=2G'), /memory/)
+    assert.throws(() => render('resources.limits.memory=256Mi'), /at least 512Mi/)
+    assert.throws(() => render('join={a.example.org:7071}'), /Set site, too/)
+    assert.throws(() => render('site=west', 'join={a.example.org}'), /join/)
+    assert.throws(() => render(`site=${'x'.repeat(53)}`), /Choose shorter ones/)
+    assert.throws(() => helm('template', 'x'.repeat(40), chart), /shorter release name/)
+    assert.throws(() => render('backup.enabled=true'), /Set backup.upload.image/)
+    assert.throws(() => render('backup.schedule=daily'), /schedule/)
+    assert.throws(() => render('backup.endpoint=http://sunwise:7070'), /endpoint/)
+    assert.throws(() => helm('template', 'x'.repeat(38), chart, ...setFlags(withBackup)), /more than 52 characters/)
+  })
+
+  test('nodes have TLS, an admin, time to stop, and memory within their limit', () => {
+    const release = render()
+    const pod = release.podOf('StatefulSet')
+    const container = at(pod, 'containers', 0)
+    const settings = settingsIn(release)
+    assertSecure(settings)
+    assert.equal(word(container, 'image'), image)
+    assert.deepEqual(
+      list(container, 'ports').map((port) => word(port, 'containerPort')),
+      [httpPort, peerPort],
+    )
+    const [, seconds] = list(container, 'lifecycle', 'preStop', 'exec', 'command')
+    assertStops(word(pod, 'terminationGracePeriodSeconds'), settings.drainTimeout, Number(seconds) * 1000)
+    for (const limit of ['512Mi', '1536Mi', '64Gi'])
+      assertFits(limit, settingsIn(render(`resources.limits.memory=${limit}`)).memory)
+  })
+
+  test('no pod is root, has privileges, or can call the API of Kubernetes', () => {
+    const release = render(...withBackup)
+    for (const pod of [release.podOf('StatefulSet'), release.podOf('Job'), ...splitPod(release.podOf('CronJob'))]) {
+      const { runAsNonRoot, runAsUser, fsGroup } = mapping(pod, 'securityContext')
+      assert.deepEqual([runAsNonRoot, at(pod, 'automountServiceAccountToken')], ['true', 'false'])
+      assert.ok(dockerfile.includes(`\nUSER ${runAsUser}:${fsGroup}\n`))
+      assert.deepEqual(at(pod, 'containers', 0, 'securityContext'), {
+        allowPrivilegeEscalation: 'false',
+        readOnlyRootFilesystem: 'true',
+        capabilities: { drop: ['ALL'] },
+      })
+    }
+  })
+
+  test('selectors match the nodes, and not the setup job', () => {
+    const release = render()
+    const [nodes, job] = ['StatefulSet', 'Job'].map((kind) =>
+      at(release.one(kind), 'spec', 'template', 'metadata', 'labels'),
+    )
+    assert.notEqual(at(job, 'app.kubernetes.io/component'), at(nodes, 'app.kubernetes.io/component'))
+    const pod = release.podOf('StatefulSet')
+    const affinity = at(pod, 'affinity', 'podAntiAffinity', 'requiredDuringSchedulingIgnoredDuringExecution', 0)
+    const policy = at(release.one('NetworkPolicy'), 'spec')
+    for (const selector of [
+      ...release.all('Service').map((service) => at(service, 'spec', 'selector')),
+      at(release.one('StatefulSet'), 'spec', 'selector', 'matchLabels'),
+      at(release.one('PodDisruptionBudget'), 'spec', 'selector', 'matchLabels'),
+      at(policy, 'podSelector', 'matchLabels'),
+      at(policy, 'ingress', 0, 'from', 0, 'podSelector', 'matchLabels'),
+      at(affinity, 'labelSelector', 'matchLabels'),
+      at(pod, 'topologySpreadConstraints', 0, 'labelSelector', 'matchLabels'),
+    ])
+      assert.deepEqual(selector, nodes)
+    assert.equal(word(affinity, 'topologyKey'), 'kubernetes.io/hostname')
+    assert.equal(word(release.one('PodDisruptionBudget'), 'spec', 'maxUnavailable'), '1')
+    assert.deepEqual(
+      list(policy, 'ingress').map((rule) => at(rule, 'ports')),
+      [[{ port: peerPort }], [{ port: httpPort }]],
+    )
+  })
+
+  test('values reach the objects', () => {
+    const release = render(...otherValues)
+    const { zone, shards, compression } = settingsIn(release)
+    assert.deepEqual([zone, shards, compression], ['', 4, 'zstd'])
+    const secretsOf = (sources: readonly Yaml[], key: string) => sources.map((source) => at(source, 'secret', key))
+    assert.deepEqual(secretsOf(list(release.podOf('StatefulSet'), 'volumes'), 'secretName'), ['a', 'b', 'c'])
+    assert.deepEqual(secretsOf(list(release.podOf('Job'), 'volumes', 0, 'projected', 'sources'), 'name'), [...'acd'])
+    assert.equal(environmentOf(release.podOf('Job'), 'setup')['PODS']?.split(',').length, 5)
+    const claim = at(release.one('StatefulSet'), 'spec', 'volumeClaimTemplates', 0, 'spec')
+    assert.deepEqual([at(claim, 'storageClassName'), at(claim, 'resources', 'requests', 'storage')], ['fast', '1Ti'])
+    const jobLabels = (['Job', 'CronJob'] as const).map((kind) => at(release.templateOf(kind), 'metadata', 'labels'))
+    assert.deepEqual(
+      list(release.one('NetworkPolicy'), 'spec', 'ingress', 1, 'from').map((from) => at(from, 'podSelector')),
+      [...jobLabels, { app: 'web' }].map((matchLabels) => ({ matchLabels })),
+    )
+    const monitor = release.one('ServiceMonitor')
+    assert.equal(at(monitor, 'metadata', 'labels', 'release'), 'prometheus')
+    const wanted = Object.entries(mapping(monitor, 'spec', 'selector', 'matchLabels'))
+    const scraped = release
+      .all('Service')
+      .filter((service) => wanted.every(([key, value]) => at(service, 'metadata', 'labels', key) === value))
+    assert.deepEqual(
+      scraped.map((service) => at(service, 'spec', 'ports', 0, 'name')),
+      [at(monitor, 'spec', 'endpoints', 0, 'port')],
+    )
+  })
+
+  test('the backup job is optional, gets no requests, and keeps the login from the upload', () => {
+    assert.deepEqual(render().all('CronJob'), [])
+    const release = render(...otherValues)
+    assert.equal(at(release.templateOf('CronJob'), 'metadata', 'labels', 'app.kubernetes.io/component'), 'backup')
+    const pod = release.podOf('CronJob')
+    assert.deepEqual([at(pod, 'serviceAccountName'), at(pod, 'restartPolicy')], ['g', 'Never'])
+    const [backup, upload] = list(pod, 'containers')
+    assert.deepEqual([at(backup, 'image'), at(backup, 'envFrom')], [image, undefined])
+    assert.deepEqual([at(upload, 'image'), at(upload, 'envFrom')], ['tools:1', [{ secretRef: { name: 'f' } }]])
+    assert.deepEqual(
+      list(upload, 'volumeMounts').map((mount) => at(mount, 'name')),
+      ['tmp', 'pipe'],
+    )
+    assert.deepEqual(
+      list(pod, 'volumes', 2, 'projected', 'sources').map((source) => at(source, 'secret', 'name')),
+      ['a', 'c'],
+    )
+    const endpointIn = (release: Release) => environmentOf(release.podOf('CronJob'), 'backup')['SUNWISE_ENDPOINT']
+    assert.equal(endpointIn(release), 'https://kv.example.org:7070')
+    assert.equal(endpointIn(render(...withBackup, 'backup.endpoint=https://kv')), 'https://kv')
+  })
+
+  test('a second site has other node names, addresses for all sites, and a job that only waits', () => {
+    const [first, second] = [render(), render(...otherValues)]
+    assert.deepEqual([settingsIn(first).site, settingsIn(first).name], ['', 'sunwise-0'])
+    const { site, name, replaces, advertise, join } = settingsIn(second)
+    assert.deepEqual([site, name, replaces], ['west', 'west-sunwise-0', 'west-sunwise-0'])
+    assert.equal(advertise, 'sunwise-0.west.example.org:7071')
+    const others = ['a.east.example.org:7071', 'b.east.example.org:7071']
+    assert.deepEqual(join, [...[0, 1, 2].map((pod) => `sunwise-${pod}.west.example.org:7071`), ...others])
+    assert.deepEqual(
+      [first, second].map((release) => environmentOf(release.podOf('Job'), 'setup')['JOIN']),
+      [undefined, others.join(',')],
+    )
+    assert.deepEqual(at(second.one('NetworkPolicy'), 'spec', 'ingress', 0, 'from', 1), {
+      ipBlock: { cidr: '10.1.0.0/16' },
+    })
+  })
+
+  test('redis.enabled opens one port in the node, the service and the network policy', () => {
+    assert.equal(settingsIn(render()).redis, undefined)
+    const release = render('redis.enabled=true')
+    const { host, port } = settingsIn(release).redis!
+    assert.equal(host, '0.0.0.0')
+    assert.deepEqual(at(release.podOf('StatefulSet'), 'containers', 0, 'ports', 2), {
+      name: 'redis',
+      containerPort: `${port}`,
+    })
+    assert.deepEqual(at(release.all('Service')[0]!, 'spec', 'ports', 1), {
+      name: 'redis',
+      port: `${port}`,
+      targetPort: 'redis',
+    })
+    assert.deepEqual(at(release.one('NetworkPolicy'), 'spec', 'ingress', 1, 'ports', 1), { port: `${port}` })
+  })
+
+  test('more replicas restart no node, and get a new setup job', () => {
+    const [before, after] = [render(), render('replicas=4')]
+    assert.deepEqual(after.podOf('StatefulSet'), before.podOf('StatefulSet'))
+    assert.notEqual(word(after.one('Job'), 'metadata', 'name'), word(before.one('Job'), 'metadata', 'name'))
+  })
+})

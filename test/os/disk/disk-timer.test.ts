@@ -1,0 +1,96 @@
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { StorageLimits } from '../../../src/config.ts'
+import { HostCatalog } from '../../../src/os/catalog.ts'
+import { monotonicMsAt } from '../../../src/os/clock.ts'
+import { HostDisk } from '../../../src/os/disk/disk.ts'
+import { DiskTimeline, overlapMs } from '../../../src/os/disk/disk-timeline.ts'
+import { DiskTimer, hadSlowCall, markBlockingCall } from '../../../src/os/disk/disk-timer.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
+
+function isSlowDuring({ words }: DiskTimer, act: () => void): boolean {
+  const before = words.slice()
+  act()
+  return hadSlowCall(before, words)
+}
+
+test('A blocking call is slow if it spans two samples, or ends late', (t) => {
+  let nowMs = 0
+  t.mock.method(performance, 'now', () => nowMs)
+  const timer = new DiskTimer()
+  assert.ok(!isSlowDuring(timer, () => timer.beginBlocking()))
+  assert.ok(!isSlowDuring(timer, () => timer.endBlocking()))
+  timer.beginBlocking()
+  assert.ok(isSlowDuring(timer, () => {}))
+  nowMs += StorageLimits.diskSlowMs
+  assert.ok(isSlowDuring(timer, () => timer.endBlocking()))
+  assert.ok(!isSlowDuring(timer, () => {}))
+})
+
+test('A pending sync, new file or catalog commit is slow from its limit until it ends', async (t) => {
+  const directory = temporaryDirectory(t)
+  const catalog = await HostCatalog.open(join(directory, 'catalog'))
+  const disk = new HostDisk(directory, { maySyncInline: false })
+  const file = disk.createNow('log')
+  t.mock.timers.enable({ apis: ['setInterval'] })
+  const calls: [DiskTimer, number, (done: (result: unknown) => void) => void][] = [
+    [disk.timer, StorageLimits.diskSlowMs, (done) => file.sync(done)],
+    [disk.timer, StorageLimits.diskSlowBulkMs, (done) => disk.create('new', 1, (_, created) => done(created!.close()))],
+    [catalog.timer, StorageLimits.diskSlowBulkMs, (done) => catalog.commit([{ op: 'delete', key: 'row' }], done)],
+  ]
+  for (const [timer, limitMs, call] of calls) {
+    const isSlowFor = (ms: number): boolean => isSlowDuring(timer, () => t.mock.timers.tick(ms))
+    const ended = new Promise(call)
+    assert.deepEqual([limitMs - 1, 1, 500].map(isSlowFor), [false, true, true])
+    await ended
+    assert.ok(!isSlowFor(500))
+  }
+  file.close()
+  await catalog.close()
+})
+
+test('The timeline has slow calls, also before they end, but not the time in which the thread was busy', (t) => {
+  let nowMs = 0
+  t.mock.method(performance, 'now', () => nowMs)
+  t.mock.timers.enable({ apis: ['setInterval'] })
+  const timeline = new DiskTimeline()
+  const timer = new DiskTimer(undefined, timeline)
+  const pass = (ticks: number): void => {
+    for (let tick = 0; tick < ticks; tick++) {
+      nowMs += 50
+      t.mock.timers.tick(50)
+    }
+  }
+  const markedMsDuring = (act: () => void): number => {
+    pass(20)
+    const fromMs = monotonicMsAt(nowMs) - 100
+    act()
+    return overlapMs(timeline.periods(fromMs, fromMs + 5000), fromMs, fromMs + 5000)
+  }
+  const blocking = (ms: number) => () => {
+    timer.beginBlocking()
+    nowMs += ms
+    timer.endBlocking()
+  }
+  const onPool = (wait: () => void) => () => {
+    const [startMs, call] = [nowMs, timer.begin(200, nowMs)]
+    wait()
+    timer.end(call, startMs, nowMs)
+  }
+  assert.deepEqual([blocking(9), blocking(300)].map(markedMsDuring), [0, 300])
+  assert.equal(markedMsDuring(onPool(() => pass(6))), 300)
+  assert.equal(markedMsDuring(onPool(() => (nowMs += 30))), 30)
+  assert.equal(markedMsDuring(onPool(() => (nowMs += 300))), 60)
+  const read = (): void => {
+    const call = timer.begin(Number.POSITIVE_INFINITY, Number.NaN)
+    pass(6)
+    timer.end(call)
+  }
+  assert.equal(markedMsDuring(read), 250)
+  const hang = (): void => {
+    timer.beginBlocking()
+    markBlockingCall(timer.words, timeline, monotonicMsAt(nowMs + 2000))
+  }
+  assert.ok(Math.abs(markedMsDuring(hang) - 2000) <= 10)
+})

@@ -1,0 +1,207 @@
+/**
+ * Checks what the clients of a merging bucket have seen. Increment number i of a field adds 4^i, so the
+ * digits of a total show how often each one has counted. Each put has a value of its own.
+ *
+ *   once        no increment counts twice, and none that has not begun or was refused
+ *   kept        an acknowledged increment or put stays, unless a removal may have seen it
+ *   removed     what a removal must have seen does not come back
+ *   decided     SET NX wins only on an absent key, and loses only to a value that later reads find
+ *
+ * "May have seen" follows the messages: a delete cannot remove what was written beyond a cut. The copy
+ * of a hedged or failed removal can arrive at any later time, so the clocks limit it instead: it spares
+ * the writes that began after its attempt had ended (docs/merging-buckets.md).
+ */
+import { type Clocks, HistoryViolation, roundingMs } from '../checkers/history.ts'
+
+/** By node: the latest time there of which a node may know. */
+export type Knowledge = ReadonlyMap<string, number>
+
+export type MergingAttempt = {
+  readonly node: string
+  readonly atMs: number
+  /** When its node responded, or else its deadline. The node sends it to no replica after that. */
+  endedMs: number
+  /** Becomes undefined if the attempt is known to have lacked a majority there. */
+  site: string | undefined
+}
+
+export type MergingWrite = {
+  readonly label: string
+  readonly key: string
+  /** Undefined: the whole key. */
+  readonly field: string | undefined
+  /** The number of an increment, or the value of a put. */
+  readonly digit?: number
+  readonly value?: string
+  /** It removes what it has seen of the field or the key. A put does, too. */
+  readonly removes: boolean
+  /** SET NX. Without a `value`, it puts the 0 at which a counter starts. */
+  readonly ifAbsent?: boolean
+  /** Set if it may give the key an expiry. */
+  readonly ttlMs?: number | undefined
+  readonly beganMs: number
+  /** The attempts that may have applied. */
+  readonly attempts: MergingAttempt[]
+  /** Set by the response. `site` is undefined unless a majority of that site took part. */
+  ack?: {
+    readonly atMs: number
+    readonly site: string | undefined
+    /** A fault may take the only disk that has it. */
+    readonly mayBeLost: boolean
+    /** Undefined if a duplicate may be applied later. */
+    readonly knowledge: Knowledge | undefined
+  }
+}
+
+export type MergingRead = {
+  readonly label: string
+  readonly key: string
+  /** The values of fields. With `only`, nothing is known of the others. */
+  readonly fields: ReadonlyMap<string, string>
+  readonly only?: string
+  readonly beganMs: number
+  readonly endedMs: number
+  /** The site of which it has read a majority. `all`: it has read every replica, or they have converged. */
+  readonly site: string | undefined
+}
+
+/** A SET NX that was refused because the key exists. */
+export type Loser = Omit<MergingRead, 'fields' | 'only'>
+
+export class MergingHistory {
+  readonly writes: MergingWrite[] = []
+  readonly reads: MergingRead[] = []
+  readonly losers: Loser[] = []
+
+  /** Without `isStrict`, a majority may miss acknowledged writes until the end. @throws HistoryViolation */
+  check(isStrict: boolean, clocks: Clocks): void {
+    const applied = this.writes.filter(({ attempts }) => attempts.length > 0)
+    const byKey = Map.groupBy(applied, ({ key }) => key)
+    for (const read of this.reads) {
+      const writes = byKey.get(read.key) ?? []
+      const names = new Set([...read.fields.keys(), ...writes.flatMap(({ field }) => field ?? [])])
+      for (const name of read.only === undefined ? names : [read.only]) {
+        const own = writes.filter(({ field }) => field === undefined || field === name)
+        const problem = problemOf(read, read.fields.get(name), own, isStrict, clocks)
+        if (problem === undefined) continue
+        const all = own.map(({ label, beganMs, ack }) => `\n  ${label} ${beganMs.toFixed(1)}..${ack?.atMs.toFixed(1)}`)
+        throw new HistoryViolation(
+          `${problem}: ${read.label} shows ${read.key} ${name} = ${read.fields.get(name)}${all.join('')}`,
+        )
+      }
+    }
+    for (const loser of this.losers) this.#checkLoser(loser, byKey.get(loser.key) ?? [], isStrict, clocks)
+  }
+
+  #checkLoser(loser: Loser, writes: readonly MergingWrite[], isStrict: boolean, clocks: Clocks): void {
+    const causes = writes.filter(
+      (write) =>
+        write.field !== undefined && write.beganMs <= loser.endedMs && !removalOf(write, loser, writes, isStrict),
+    )
+    if (causes.length === 0) throw new HistoryViolation(`lost to nothing: ${loser.label} of ${loser.key}`)
+    if (!isStrict || loser.site === undefined) return
+    for (const read of this.reads) {
+      if (read.key !== loser.key || read.fields.size > 0 || read.only !== undefined) continue
+      if (read.beganMs < loser.endedMs || (read.site !== loser.site && read.site !== 'all')) continue
+      const mayEnd = (write: MergingWrite): boolean =>
+        mayHaveExpired(write, read, clocks) ||
+        (write.removes && write.beganMs <= read.endedMs && causes.some((cause) => mayHaveSeen(write, cause, clocks)))
+      if (!writes.some(mayEnd))
+        throw new HistoryViolation(`the winner is missing: ${read.label} follows ${loser.label} of ${loser.key}`)
+    }
+  }
+
+  /** For runs in which no key changes its origin: two winners in a site need a delete between them. */
+  checkOneWinner(): void {
+    const winners = this.writes.filter(({ ifAbsent, value, ack }) => ifAbsent && value && ack?.site !== undefined)
+    for (const [index, first] of winners.entries()) {
+      for (const second of winners.slice(index + 1)) {
+        if (first.key !== second.key || first.ack!.site !== second.ack!.site) continue
+        const endedMs = Math.max(first.ack!.atMs, second.ack!.atMs)
+        const mayBeBetween = ({ key, removes, beganMs, ack }: MergingWrite): boolean =>
+          key === first.key &&
+          removes &&
+          beganMs <= endedMs &&
+          (ack?.knowledge === undefined || ack.atMs >= first.beganMs)
+        if (!this.writes.some(mayBeBetween))
+          throw new HistoryViolation(`two winners: ${first.label} and ${second.label} of ${first.key}`)
+      }
+    }
+  }
+}
+
+type Start = Pick<MergingRead, 'beganMs' | 'site'>
+
+/** Whether a request must see a write. */
+function follows(later: Start, { ack }: MergingWrite, isStrict: boolean): boolean {
+  if (ack === undefined || ack.mayBeLost) return false
+  if (later.site === 'all') return ack.atMs <= later.beganMs
+  return isStrict && later.site !== undefined && later.site === ack.site && ack.atMs < later.beganMs
+}
+
+/** Returns a removal that must have taken a write before a read. */
+function removalOf(
+  write: MergingWrite,
+  read: Start,
+  writes: readonly MergingWrite[],
+  isStrict: boolean,
+): MergingWrite | undefined {
+  // A repeat removes nothing if it finds an earlier attempt, so each attempt must have seen the write.
+  const isSeenBy = ({ beganMs, attempts }: MergingWrite): boolean =>
+    attempts.every(({ site }) => follows({ beganMs, site }, write, isStrict))
+  return writes.find((each) => each.removes && follows(read, each, isStrict) && isSeenBy(each))
+}
+
+function problemOf(
+  read: MergingRead,
+  text: string | undefined,
+  writes: readonly MergingWrite[],
+  isStrict: boolean,
+  clocks: Clocks,
+): string | undefined {
+  const zeros = writes.filter(({ ifAbsent, value }) => ifAbsent && value === undefined)
+  const isCounter = zeros.length > 0 || writes.some(({ digit }) => digit !== undefined)
+  const digits = isCounter ? [...BigInt(text ?? 0).toString(4)].reverse() : []
+  if (digits.some((digit) => digit !== '0' && digit !== '1')) return 'counted twice'
+  const isShown = ({ digit, value }: MergingWrite): boolean =>
+    digit === undefined ? value !== undefined && value === text : digits[digit] === '1'
+  const shown = writes.filter((write) => isShown(write) && write.beganMs <= read.endedMs)
+  const count = isCounter ? digits.filter((digit) => digit === '1').length : Number(text !== undefined)
+  const mayBeZero = zeros.some((zero) => zero.beganMs <= read.endedMs && !removalOf(zero, read, writes, isStrict))
+  if (shown.length !== count || (text !== undefined && count === 0 && !mayBeZero)) return 'not written'
+
+  const removals = writes.filter(({ removes, beganMs }) => removes && beganMs <= read.endedMs)
+  for (const write of shown) {
+    const removal = removalOf(write, read, removals, isStrict)
+    if (removal !== undefined) return `${write.label} is back after ${removal.label}`
+  }
+  if (writes.some((write) => mayHaveExpired(write, read, clocks))) return undefined
+  // A concurrent put may hide another one, but then the field has a value.
+  const mayRemove = removals.filter(({ value }) => value === undefined)
+  const mayBeRemoved = (write: MergingWrite): boolean =>
+    mayRemove.some((removal) => mayHaveSeen(removal, write, clocks))
+  // One attempt of a put may replace a value on one side of a cut. A removal of another attempt removes both.
+  const repeatedPuts = removals.filter((put) => put.value !== undefined && put.attempts.length > 1 && mayBeRemoved(put))
+  for (const write of writes) {
+    if ((write.digit ?? write.value) === undefined || !follows(read, write, isStrict)) continue
+    if (write.digit === undefined ? text !== undefined : isShown(write)) continue
+    const mayBeReplaced = repeatedPuts.some((put) => mayHaveSeen(put, write, clocks))
+    if (!mayBeRemoved(write) && !mayBeReplaced) return `${write.label} is lost`
+  }
+  return undefined
+}
+
+function mayHaveSeen(removal: MergingWrite, { attempts }: MergingWrite, { apartMs }: Clocks): boolean {
+  const knowledge = removal.ack?.knowledge
+  if (knowledge !== undefined) return attempts.some(({ node, atMs }) => (knowledge.get(node) ?? -1) >= atMs)
+  return removal.attempts.some(({ endedMs }) => attempts[0]!.atMs <= endedMs + apartMs + roundingMs)
+}
+
+/** An expiry can also end later writes, if their replica has not received it. A leap is longer than any TTL. */
+function mayHaveExpired({ beganMs, ttlMs }: MergingWrite, { endedMs }: MergingRead, clocks: Clocks): boolean {
+  if (ttlMs === undefined || beganMs > endedMs) return false
+  const { apartMs, leaps = [] } = clocks
+  return (
+    beganMs + ttlMs <= endedMs + apartMs + roundingMs || leaps.some(({ atMs }) => beganMs <= atMs && atMs <= endedMs)
+  )
+}

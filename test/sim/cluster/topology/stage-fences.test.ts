@@ -1,0 +1,110 @@
+/**
+ * A coordinator that is a stage behind must not use the old replicas alone, once the move counts on
+ * the new ones. In each case a partition moves from A, B and C to A, B and D. X holds no replica.
+ */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { partitionOfKey } from '../../../../src/cluster/slots.ts'
+import { nextOf, type Stage } from '../../../../src/cluster/topology/topology.ts'
+import { topologyLogCodec } from '../../../../src/cluster/topology/topology-log-messages.ts'
+import { RequestFlag } from '../../../../src/frames/request-frame.ts'
+import { bytesOf } from '../../../support/bytes.ts'
+import { ClusterSim } from '../cluster-sim.ts'
+import { Channel, tap, tapData } from '../message-tap.ts'
+import { partFromData, requestChange, SimClient } from '../sim-client.ts'
+import type { SimNode } from '../sim-node.ts'
+
+function beforeMove(seed: string) {
+  const sim = new ClusterSim({ seed, nodes: 5, operations: 0, faults: [], exchangePauseMs: 1e9 })
+  const client = new SimClient(sim).start()
+  // A drives the moves, so it is never behind.
+  const a = sim.nodes.find(({ nodeId }) => nodeId === sim.topology.voters[0])!
+  const key = Array.from({ length: 100 }, (_, index) => `key${index}`).find((each) => sim.replicasOf(each)[0] === a)!
+  const partition = partitionOfKey(bytesOf(key))
+  const [, b, c] = sim.replicasOf(key) as [SimNode, SimNode, SimNode]
+  const [d, x] = sim.nodes.filter((node) => ![a, b, c].includes(node)) as [SimNode, SimNode]
+  client.put(a, key, 'early', { w: 'all' })
+  const stageAt = ({ node }: SimNode) => node.topology!.partitions[partition]!.stage
+  /** These nodes learn of no stage after the given one. They still vote. */
+  const held = new Map<string, Stage>()
+  tap(sim, ({ to, channel, body }) => {
+    if (channel !== Channel.topologyLog || held.get(to) !== stageAt(sim.nodes.find(({ name }) => name === to)!))
+      return true
+    return !['delta', 'whole'].includes(topologyLogCodec.decode(body)!.type)
+  })
+  const moveUntil = (stage: Stage) =>
+    assert.ok(
+      sim.passUntil(() => stageAt(a) === stage, 30_000),
+      sim.explain(),
+    )
+  const added = [a, b, d].map(({ nodeId }) => nodeId)
+  requestChange(a, (before) =>
+    nextOf(before, { partitions: before.partitions.with(partition, { ...before.partitions[partition]!, new: added }) }),
+  )
+  return { sim, client, key, a, b, c, d, x, held, stageAt, moveUntil }
+}
+
+test('Fences: a read at streaming does not miss a write at cleanUp (slow)', () => {
+  const { sim, client, key, a, b, c, x, held, stageAt, moveUntil } = beforeMove('late reader')
+  held.set(x.name, 'streaming').set(b.name, 'writeBothReadNew').set(c.name, 'writeBothReadNew')
+  moveUntil('cleanUp')
+  const mend = partFromData(client, b)
+  client.put(a, key, 'later', { w: 'quorum' })
+  mend()
+  tapData(sim, ({ from, to }) => from === x.name || to === x.name)
+  assert.deepEqual([x, b, c].map(stageAt), ['streaming', 'writeBothReadNew', 'writeBothReadNew'])
+  assert.deepEqual(
+    [b, c].map((node) => client.held(node, key)),
+    ['early', 'early'],
+  )
+  let read: string | undefined
+  x.act(({ router }) =>
+    router.get(sim.bucket, bytesOf(key), { r: 'quorum', timeoutMs: 5000 }, (error, response) => {
+      read = error?.message ?? response!.values.map(({ value }) => Buffer.from(value)).join()
+    }),
+  )
+  sim.pass(300)
+  held.clear()
+  sim.passUntil(() => read !== undefined, 5000)
+  assert.equal(read, 'later')
+})
+
+test('Fences: a write from before the move does not miss a new replica that has its copy (slow)', () => {
+  const { sim, client, key, a, b, c, d, x, held, stageAt, moveUntil } = beforeMove('late writer')
+  held.set(x.name, 'stable').set(b.name, 'writeBothReadOld').set(c.name, 'writeBothReadOld')
+  moveUntil('streaming')
+  assert.ok(sim.passUntil(() => stageAt(d) === 'streaming' && d.node.repair.replicaManager.progress.isDone, 10_000))
+  assert.deepEqual([x, b, c].map(stageAt), ['stable', 'writeBothReadOld', 'writeBothReadOld'])
+  // A misses the write, and no exchange brings it.
+  const mend = tapData(sim, ({ to, message }) => to !== a.name && message === undefined)
+  const write = client.begin(x, key, 'later', { w: 'quorum' })
+  sim.pass(300)
+  held.clear()
+  assert.ok(
+    sim.passUntil(() => write.response !== undefined, 5000),
+    write.error?.message,
+  )
+  moveUntil('cleanUp')
+  mend()
+  partFromData(client, b, c, x)
+  assert.deepEqual(client.values(a, key), ['later'])
+})
+
+test('Moves: a write that a read has returned is on a majority of the new replicas (slow)', () => {
+  for (const isBSilent of [false, true]) {
+    const { sim, client, key, a, b, c, d, stageAt, moveUntil } = beforeMove('partial write')
+    // Without exchanges the move stays in its stage, and only the read can bring the write to B or D.
+    tapData(sim, ({ message, entry }) => message === undefined && entry?.has(RequestFlag.handoff) !== true)
+    moveUntil('streaming')
+    sim.pass(200)
+    const mend = partFromData(client, b, d)
+    client.put(a, key, 'partial', { w: 'one' })
+    sim.pass(50)
+    mend()
+    const heldBy = (...nodes: SimNode[]) => nodes.filter((node) => client.held(node, key) === 'partial').length
+    assert.deepEqual([heldBy(a, c), heldBy(b, d)], [2, 0])
+    if (isBSilent) partFromData(client, b)
+    assert.deepEqual(client.values(c, key), ['partial'])
+    assert.deepEqual([stageAt(c), heldBy(b, d)], ['streaming', 1])
+  }
+})
