@@ -157,6 +157,90 @@ test('Layers: the files that explain a degraded write are few, and mention neith
   for (const file of named) assert.doesNotMatch(readFileSync(join(root, file), 'utf8'), /leader|(?<!cr)edit/i, file)
 })
 
+/** The files that define a format. Most say so by their name or folder. */
+const formatName = /^(base|frames)\/|\/format\/|-(format|codec|messages)\.ts$/
+const otherFormatFiles = [
+  'cli/backup/backup-frame-reader.ts',
+  'os/catalog-file.ts',
+  'redis/command-sequence.ts',
+  'replication/cursor.ts',
+  'replication/receipts.ts',
+  'replication/replica/peer-network.ts',
+  'server/load/record-ring.ts',
+  'storage/log/log-control.ts',
+  'storage/log/log-group.ts',
+  'storage/page-entries.ts',
+  'storage/portable-record.ts',
+  'storage/record.ts',
+  'storage/record-cursor.ts',
+  'storage/record-versions.ts',
+  'storage/tables/reads/table-view.ts',
+  'storage/tables/table-catalog.ts',
+  'transport/frame.ts',
+  'transport/message-reader.ts',
+  'transport/send-queue.ts',
+  'versions/context.ts',
+  'versions/counter.ts',
+  'versions/dot-bounds.ts',
+  'versions/stability.ts',
+  'versions/strong/key-metadata.ts',
+]
+/** These read bytes that have no layout: those of a key, and random ones. */
+const plainByteReaders = ['notifications/topic-table.ts', 'data-directory/data-directory.ts']
+/** Ways to reach a field by its position. */
+const fieldAccess = [
+  /\b(u8|i32)\[[^\]]* \+ \d+\]/,
+  /\b(u(16|32|64)At|putU(16|32|64)|twoWordsAt|putTwoWords)\(/,
+  /\b[A-Z]\w+At\.[a-z]/,
+  /\bbodyStart [-+] /,
+  /\.readU?Int\w+\([1-9]/,
+]
+/** Storage manages memory in words, so only the other layers must do without these. */
+const rawAccess = [
+  /\bi32\[|\bu8\[(\d+|at|\w*[sS]tart)\b/,
+  /(\bat|[sS]tart|[bB]ytes|length|\)) (>>>?|<<) 2\b/,
+  /\b(record|request|response)HeaderBytes [-+] |[-+] (record|request|response)HeaderBytes/,
+  /\b(message|payload|response|row)(\[\d|\??\.subarray\([1-9])/,
+]
+
+function linesWithOffsets(file: string, text: string): string[] {
+  const patterns = top(file) === 'storage' ? fieldAccess : [...fieldAccess, ...rawAccess]
+  const anyOf = new RegExp(patterns.map(({ source }) => source).join('|'))
+  return codeOf(text)
+    .split('\n')
+    .filter((line) => anyOf.test(line))
+    .map((line) => `${file}: ${line.trim()}`)
+}
+
+test('Layers: only the file of a format knows its offsets (slow)', () => {
+  const offsetsIn = (file: string): string[] => linesWithOffsets(file, readFileSync(join(root, file), 'utf8'))
+  const listed = [...otherFormatFiles, ...plainByteReaders]
+  const others = files.filter((file) => !formatName.test(file) && !listed.includes(file))
+  assert.deepEqual(others.flatMap(offsetsIn), [])
+  assert.deepEqual(
+    listed.filter((file) => offsetsIn(file).length === 0),
+    [],
+    'These need no entry',
+  )
+})
+
+test('Layers: the search for offsets finds each kind of them, but no named function', () => {
+  const offsets = [
+    'u8[field + 9]',
+    'u32At(bytes, 1)',
+    'at + MutationAt.kind',
+    'frame.bodyStart + 8',
+    'head.readUInt32LE(1)',
+    'frame.i32[word]',
+    'u8[start]',
+    'start >>> 2',
+    'at + recordHeaderBytes',
+    'message.subarray(1)',
+  ]
+  for (const line of offsets) assert.equal(linesWithOffsets('shard/shard.ts', line).length, 1, line)
+  assert.deepEqual(linesWithOffsets('shard/shard.ts', 'isSuccessAt(frame.u8, frame.bodyStart) // u8[0]'), [])
+})
+
 test('Layers: no clock, timer, randomness or promise in the core', () => {
   const banned: [RegExp, string][] = [
     [/\bDate\b/, 'the wall clock'],
@@ -186,10 +270,10 @@ test('Layers: api/ imports no package, and no module of Node that does I/O', () 
 
 test('Layers: code on the thread of an application takes clocks and timers from os/real-time.ts', () => {
   const onThatThread =
-    /^(api\/|client\/|embedded\/(?!embedded-node)|adapters\/lock|os\/(clock|read-scheduler)|threads\/(thread-(loop|links|runtime|calls)|request-link)|server\/client-counters)/
+    /^(api\/|client\/|embedded\/(?!embedded-node)|adapters\/lock|os\/(clock|disk\/read-scheduler)|threads\/(thread-(loop|links|runtime|calls)|request-link)|server\/client-counters)/
   const globals = /(?<![.\w#])((set|clear)(Timeout|Interval|Immediate)|queueMicrotask|performance|Date|hrtime)\b/g
   const checked = files.filter((file) => onThatThread.test(file))
-  assert.ok(checked.includes('client/http-sender.ts'))
+  assert.ok(checked.includes('client/http-sender.ts') && checked.includes('os/disk/read-scheduler.ts'))
   const wrong = checked.flatMap((file) => {
     const text = readFileSync(join(root, file), 'utf8')
     const imported = /import \{([^}]*)\} from '[./a-z]*real-time\.ts'/.exec(text)?.[1]?.split(/\W+/) ?? []

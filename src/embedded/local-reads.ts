@@ -4,6 +4,8 @@
  * to its destination. Siblings, expiry, tombstones, Redis collections and merging values go through
  * the version set.
  */
+
+import { wordViewOf } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { type HashSeed, KeyHash } from '../base/hashing/key-hash.ts'
 import { mergedVersions } from '../buckets/merging/values.ts'
@@ -113,7 +115,7 @@ export class LocalReads {
     if (into !== this.#into) {
       this.#into = into
       const isAligned = (into.byteOffset & 3) === 0
-      this.#intoWords = isAligned ? new Int32Array(into.buffer, into.byteOffset, into.length >>> 2) : undefined
+      this.#intoWords = isAligned ? wordViewOf(into) : undefined
     }
     const result = this.#reader!.readValue(
       this.#partition,
@@ -151,7 +153,7 @@ export class LocalReads {
   }
 
   #getLarge(bucketId: number, key: Uint8Array, keyBytes: number, neededBytes: number): Uint8Array | undefined {
-    const words = new Int32Array((neededBytes + 3) >>> 2)
+    const words = new Int32Array(Math.ceil(neededBytes / 4))
     const bytes = new Uint8Array(words.buffer)
     const reader = this.#reader!
     const result = reader.readValue(this.#partition, this.#hash.low, bucketId, key, 0, keyBytes, bytes, words, 0)

@@ -2,7 +2,7 @@
  * Describes a call of the application to the counters of the load (server/load/load-recorder.ts).
  */
 import { noBytes } from '../base/bytes.ts'
-import type { RecordedRequest } from '../server/load/load-recorder.ts'
+import type { RecordedRequest } from '../server/load/load-format.ts'
 
 export type CallOperation = { readonly op: string; readonly key: Uint8Array; readonly value?: Uint8Array | undefined }
 type Operations = readonly CallOperation[]

@@ -48,6 +48,10 @@ export const FrameKind = {
 export const isKeyKind = (kind: number): boolean => kind < FrameKind.list
 export const isResponseKind = (kind: number): boolean => kind >= FrameKind.response
 
+/** These read one field of a frame at which no cursor points. */
+export const frameKindAt = (u8: Uint8Array, start: number): number => u8[start]!
+export const frameIdAt = (i32: Int32Array, start: number): number => i32[(start >>> 2) + 1]!
+
 export class Frame implements FrameTarget {
   u8: Uint8Array = noBytes
   i32: Int32Array = noWords

@@ -10,11 +10,12 @@
  *
  * The version covers the bodies of all kinds of requests, too.
  */
+
+import { putTwoWords, twoWordsAt } from '../base/bytes.ts'
 import { slotOfKey } from '../cluster/slots.ts'
 import { DurabilityNumber, hintBucketId, Limits } from '../config.ts'
 import type { FrameTarget } from '../env.ts'
 import { isU53 } from '../storage/portable-record.ts'
-import { putTwoWords, twoWordsAt } from '../storage/record.ts'
 import { Frame, FrameKind, isResponseKind } from './frame.ts'
 import { peerFlags, RequestFrame, requestHeaderBytes } from './request-frame.ts'
 import { ResponseFrame, responseHeaderBytes } from './response-frame.ts'

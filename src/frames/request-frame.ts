@@ -32,11 +32,10 @@
  * record follows the digest. With `byDots`, its dot bounds may follow.
  */
 
-import { copyBytes, copyWords, pad4 } from '../base/bytes.ts'
+import { copyBytes, copyWords, pad4, putTwoWords, twoWordsAt } from '../base/bytes.ts'
 import type { SunwiseError } from '../base/errors.ts'
 import { partitionOfSlot, slotOfKey } from '../cluster/slots.ts'
 import type { FrameTarget } from '../env.ts'
-import { putTwoWords, twoWordsAt } from '../storage/record.ts'
 import type { Span } from '../storage/record-cursor.ts'
 import type { EncodedBounds } from '../versions/dot-bounds.ts'
 import { Frame, FrameKind } from './frame.ts'
@@ -44,8 +43,10 @@ import type { ResponseFrame } from './response-frame.ts'
 
 export const requestHeaderBytes = 60
 export const digestBytes = 12
+/** Size of a digest with the term that follows it. */
+export const digestWithTermBytes = digestBytes + 8
 /** Position of `keyHash`, in words. */
-export const hashWord = 3
+const hashWord = 3
 
 export const RequestFlag = {
   /** The request belongs to a repair, or delivers a hint. With neither flag, it serves a client. */
@@ -133,6 +134,9 @@ export type Service = {
 
 /** Restores a time from its low 32 bits. The time must be within 24 days of `nowMs`. */
 const timeNear = (lowBits: number, nowMs: number): number => Math.floor(nowMs) + ((lowBits - Math.floor(nowMs)) | 0)
+
+/** Reads `keyHash` of a request at which no cursor points. */
+export const keyHashAt = (i32: Int32Array, start: number): number => i32[(start >>> 2) + hashWord]!
 
 export class RequestFrame extends Frame {
   /** How many replicas must respond (replication/quorum.ts: levelCodeOf). */
@@ -405,6 +409,62 @@ export class RequestFrame extends Frame {
     // Zero the padding, or it would leak bytes of an earlier request from the pooled buffer.
     if (bodyBytes & 3) this.i32[(this.bodyStart + bodyBytes) >>> 2] = 0
     return this
+  }
+
+  get bodyEnd(): number {
+    return this.bodyStart + this.bodyBytes
+  }
+
+  /** The halves of the digest with which the body begins, as signed numbers. */
+  get digestLow(): number {
+    return this.i32[this.bodyStart >>> 2]!
+  }
+
+  get digestHigh(): number {
+    return this.i32[(this.bodyStart >>> 2) + 1]!
+  }
+
+  /** Copies `span` into a body of the same size. */
+  fillBody(span: Span): this {
+    span.copyTo(this.i32, this.bodyStart >>> 2)
+    return this
+  }
+
+  setDigest(low: number, high: number): void {
+    const word = this.bodyStart >>> 2
+    this.i32[word] = low
+    this.i32[word + 1] = high
+  }
+
+  /** Read: the epoch in which the record of the digest was read. */
+  get digestEpoch(): number {
+    return this.i32[(this.bodyStart >>> 2) + 2]!
+  }
+
+  set digestEpoch(epoch: number) {
+    this.i32[(this.bodyStart >>> 2) + 2] = epoch
+  }
+
+  /** Read with `inTerm`, from a router: the term of the record of the digest. */
+  get digestTerm(): number {
+    return twoWordsAt(this.i32, (this.bodyStart + digestBytes) >>> 2)
+  }
+
+  set digestTerm(term: number) {
+    putTwoWords(this.i32, (this.bodyStart + digestBytes) >>> 2, term)
+  }
+
+  /** Replicate: fills the body with a record and a dot set, which may be empty. */
+  fillWithDotSet(record: Uint8Array, dotSet: Uint8Array): void {
+    this.u8.set(record, this.bodyStart)
+    this.u8.set(dotSet, this.bodyStart + record.length)
+  }
+
+  /** Replicate with `hint`: fills the body with a record and the id of the node that it is for. */
+  fillWithTarget(record: Uint8Array, target: string): void {
+    const { u8, bodyStart } = this
+    u8.set(record, bodyStart)
+    for (let at = 0; at < target.length; at++) u8[bodyStart + record.length + at] = target.charCodeAt(at)
   }
 
   /** Points `span` at the body. */

@@ -11,16 +11,20 @@
  * The body of a failure is the JSON of [code, outcome, message or null, extra or null], in ASCII.
  */
 
-import { copyBytes, copyWords, keyText, pad4 } from '../base/bytes.ts'
+import { copyBytes, copyWords, keyText, pad4, putTwoWords, twoWordsAt } from '../base/bytes.ts'
 import { type ErrorCode, ErrorTable, messageOf, type Outcome, SunwiseError } from '../base/errors.ts'
 import { tryParseJson } from '../base/json.ts'
 import type { FrameTarget } from '../env.ts'
-import { putTwoWords, twoWordsAt } from '../storage/record.ts'
 import type { Span } from '../storage/record-cursor.ts'
 import type { EncodedBounds } from '../versions/dot-bounds.ts'
 import { Frame, FrameKind } from './frame.ts'
 
 export const responseHeaderBytes = 36
+/** The digest in a response is u32 low, u32 high. */
+const digestBytes = 8
+
+/** Returns the size of a response without a receipt. */
+export const responseFrameBytes = (bodyBytes: number): number => responseHeaderBytes + pad4(bodyBytes)
 
 export const ResponseFlag = {
   /** The key's record is on stable storage. */
@@ -186,6 +190,43 @@ export class ResponseFrame extends Frame {
   /** Points `span` at the dot bounds. */
   boundsIn(span: Span): Span {
     return this.receiptIn(span)
+  }
+
+  get bodyEnd(): number {
+    return this.bodyStart + this.bodyBytes
+  }
+
+  /** The halves of the digest with which the body begins, as signed numbers. */
+  get digestLow(): number {
+    return this.i32[this.bodyStart >>> 2]!
+  }
+
+  get digestHigh(): number {
+    return this.i32[(this.bodyStart >>> 2) + 1]!
+  }
+
+  /** Copies `span` into a body of the same size. */
+  fillBody(span: Span): this {
+    span.copyTo(this.i32, this.bodyStart >>> 2)
+    return this
+  }
+
+  get hasDigestSize(): boolean {
+    return this.bodyBytes === digestBytes
+  }
+
+  /** Like `create`, with a digest as the body. */
+  createDigest(flags: number, low: number, high: number): this {
+    const { i32, bodyStart } = this.create(flags, digestBytes)
+    i32[bodyStart >>> 2] = low
+    i32[(bodyStart >>> 2) + 1] = high
+    return this
+  }
+
+  /** Copies a short body. Unlike `copyBytes`, it never makes a view. */
+  copyBodyTo(into: Uint8Array): void {
+    const { u8, bodyStart, bodyBytes } = this
+    for (let at = 0; at < bodyBytes; at++) into[at] = u8[bodyStart + at]!
   }
 
   /** Points `span` at the body. */

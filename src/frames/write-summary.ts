@@ -9,8 +9,7 @@
  * The body is empty if the key has no record. A time of 0 means none. The mac covers the key, which
  * the summary repeats so that a write need not keep its request while it waits.
  */
-import { copyBytes } from '../base/bytes.ts'
-import { putTwoWords } from '../storage/record.ts'
+import { copyBytes, putTwoWords, u32At, u64At } from '../base/bytes.ts'
 import type { RecordCursor } from '../storage/record-cursor.ts'
 import { ActorRegistry } from '../versions/actor-registry.ts'
 import { contextVectorOf, encodeSeen, seenBytes } from '../versions/context.ts'
@@ -20,6 +19,7 @@ import {
   type Digest,
   DigestSum,
   digest,
+  digestText,
   modifiedAtMsOf,
   type ReturnedSet,
   type Seen,
@@ -28,7 +28,7 @@ import {
 import type { RequestFrame } from './request-frame.ts'
 import type { ResponseFrame } from './response-frame.ts'
 
-export const SummaryAt = { siblings: 0, digest: 4, expiresAtMs: 12, modifiedAtMs: 20, context: 28 } as const
+const SummaryAt = { siblings: 0, digest: 4, expiresAtMs: 12, modifiedAtMs: 20, context: 28 } as const
 const sum = new DigestSum()
 const noActors = new ActorRegistry()
 
@@ -98,4 +98,23 @@ export function summarizeSet(
   const expiresAtMs = live.length === 1 ? live[0]!.expiresAtMs : 0
   putTwoWords(result.i32, putTwoWords(result.i32, word, expiresAtMs), modifiedAtMsOf(written) ?? 0)
   return result
+}
+
+// The readers take a summary that is not empty.
+
+export const summarySiblings = (summary: Uint8Array): number => u32At(summary, SummaryAt.siblings)
+export const summaryExpiresAtMs = (summary: Uint8Array): number => u64At(summary, SummaryAt.expiresAtMs)
+export const summaryModifiedAtMs = (summary: Uint8Array): number => u64At(summary, SummaryAt.modifiedAtMs)
+
+export function summaryEtag(summary: Uint8Array): string {
+  sum.low = u32At(summary, SummaryAt.digest) | 0
+  sum.high = u32At(summary, SummaryAt.digest + 4) | 0
+  return digestText(sum)
+}
+
+/** Returns the size of the context in a summary whose key begins at `keyStart`. */
+export const summaryContextBytes = (keyStart: number): number => keyStart - SummaryAt.context
+
+export function copySummaryContext(summary: Uint8Array, into: Uint8Array, bytes: number): void {
+  for (let at = 0; at < bytes; at++) into[at] = summary[SummaryAt.context + at]!
 }

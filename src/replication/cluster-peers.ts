@@ -20,7 +20,7 @@ import type { Catalog, Logger, Network } from '../env.ts'
 import type { ResyncList } from './repair/resync-list.ts'
 import { RollbackCheck, type RollbackCheckOptions } from './repair/rollback-check.ts'
 import { PeerCalls } from './replica/peer-calls.ts'
-import { Channel, type ChannelHandlers, framed, PeerNetwork } from './replica/peer-network.ts'
+import { afterChannel, Channel, type ChannelHandlers, framed, PeerNetwork } from './replica/peer-network.ts'
 import { PeerPackets, type PeerPacketsOptions } from './replica/peer-packets.ts'
 import type { Routing } from './replica/routing.ts'
 
@@ -133,10 +133,10 @@ export class ClusterPeers {
   readonly handlers: ChannelHandlers = {
     [Channel.membership]: (from, message, respond) => {
       const acknowledge = respond && ((ack: Uint8Array) => respond(framed(Channel.membership, ack)))
-      this.membership.receive(from.address, message.subarray(1), this.#options.clock.monotonicMs(), acknowledge)
+      this.membership.receive(from.address, afterChannel(message), this.#options.clock.monotonicMs(), acknowledge)
     },
-    [Channel.clock]: (from, message) => this.clockSync.receive(this.network.remember(from), message.subarray(1)),
-    [Channel.rollback]: (from, message) => this.rollback.receive(this.network.remember(from), message.subarray(1)),
+    [Channel.clock]: (from, message) => this.clockSync.receive(this.network.remember(from), afterChannel(message)),
+    [Channel.rollback]: (from, message) => this.rollback.receive(this.network.remember(from), afterChannel(message)),
     // The pong takes the same path as a response to a request, so `respond` is not used.
     [Channel.ping]: (from) => this.network.send(this.network.remember(from), Channel.pong, noBytes),
     [Channel.pong]: (from) => this.reachability.responded(from.nodeId),

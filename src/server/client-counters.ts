@@ -22,7 +22,8 @@ import { ConfigDefaults } from '../config.ts'
 import { performance } from '../os/real-time.ts'
 import type { DataOperationResult } from '../replication/requests.ts'
 import { BucketColumn, type CountedResult, durationBoundsMs, results } from './load/bucket-counters.ts'
-import { LoadRecorder, loadRecorderBytes, type RecordedRequest } from './load/load-recorder.ts'
+import { loadRecorderBytes, type RecordedRequest } from './load/load-format.ts'
+import { LoadRecorder } from './load/load-recorder.ts'
 
 /** The protocol name under which the calls of an application that embeds the store are counted. */
 export const embeddedProtocol = 'embedded'

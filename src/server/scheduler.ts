@@ -11,7 +11,7 @@
  * A user therefore gains no time by opening more connections, and short requests do not wait behind
  * long ones.
  *
- * Within a queue, a group of connections first start their requests, and then all write their
+ * Within a queue, the connections of a group start their requests, and then all write their
  * responses. This is faster than alternating the two, because each system call evicts much of the
  * processor's caches and branch history. Under low load, grouping only adds latency, so connections
  * are served immediately.

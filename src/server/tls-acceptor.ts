@@ -10,6 +10,7 @@ import type { Socket } from 'node:net'
 import type { SecureContextOptions, Server } from 'node:tls'
 import type { Permit } from './admission.ts'
 import type { Protocol, ProtocolConnection } from './protocol.ts'
+import { hasWholeRecord, startsWithHandshake } from './tls-record-format.ts'
 
 /** A certificate with its key, as PEM. It can be sent to another thread. */
 export type ServerCertificate = {
@@ -30,10 +31,6 @@ export type TlsProfile = {
 /** An accepted socket. It has a `connection` once its handshake is complete. */
 type Accepted = { readonly socket: Socket; readonly permit: Permit; connection: ProtocolConnection | undefined }
 
-/** The first byte of every TLS connection: the record type `handshake`. */
-const handshakeRecord = 0x16
-/** The header of a record: u8 type, u16 version, u16 length, big-endian (RFC 8446, section 5.1). */
-const recordHeaderBytes = 5
 /** A client needs about 2 KB for its handshake. */
 const handshakeBytesMax = 16 * 1024
 /** Approximate memory of OpenSSL for one connection. */
@@ -115,12 +112,12 @@ export class TlsAcceptor {
     const bytes = Buffer.concat([before, chunk])
     // The client does not speak TLS, so it gets a hint in plain text. Keep reading, because closing
     // a socket with unread bytes resets the connection, and the client could lose the hint.
-    if (bytes[0] !== handshakeRecord) return void socket.end(this.#profile.refusePlain()).resume()
+    if (!startsWithHandshake(bytes)) return void socket.end(this.#profile.refusePlain()).resume()
     if (bytes.length > handshakeBytesMax) return permit.close()
     if (before.length === 0) permit.addTls(sessionBytes)
     // Counting the session may have exceeded the budget, and closed this very connection.
     if (socket.destroyed) return
-    if (bytes.length < recordHeaderBytes || bytes.length < recordHeaderBytes + bytes.readUInt16BE(3)) {
+    if (!hasWholeRecord(bytes)) {
       return void socket.once('readable', () => this.#readHello(accepted, bytes))
     }
     socket.unshift(bytes)

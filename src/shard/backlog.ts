@@ -19,8 +19,8 @@
  */
 
 import { ConnectionLimits } from '../config.ts'
-import { FrameKind } from '../frames/frame.ts'
-import { hashWord, RequestFrame } from '../frames/request-frame.ts'
+import { FrameKind, frameKindAt } from '../frames/frame.ts'
+import { keyHashAt, RequestFrame } from '../frames/request-frame.ts'
 import type { ShardClock } from './shard-responses.ts'
 import { copyOfFrame, type WaitingCommand } from './waiting-commands.ts'
 
@@ -85,7 +85,7 @@ export class Backlog {
    * queue has no space, and the caller must refuse the command.
    */
   admit(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): 'runs' | 'waits' | 'full' {
-    if ((this.#bytes === 0 && this.#excessBytes < shardTurnBytes) || !takesTurns(u8[start]!)) return 'runs'
+    if ((this.#bytes === 0 && this.#excessBytes < shardTurnBytes) || !takesTurns(frameKindAt(u8, start))) return 'runs'
     const { keyHash: hash, user, bucketId } = new RequestFrame().moveTo(u8, i32, start)
     // `user` is a hash of the name, or 0. Bucket ids are negated, so that no bucket shares a queue
     // with a user.
@@ -132,13 +132,13 @@ export class Backlog {
    * arrives, however much work they cause.
    */
   #isReady({ commands: [first], hadExcess }: Queue): boolean {
-    if (first === undefined || this.#shard.isCold(first.i32[hashWord]!)) return false
+    if (first === undefined || this.#shard.isCold(keyHashAt(first.i32, 0))) return false
     return !hadExcess || this.#shard.unsentBytesOf(first.thread) < shardTurnBytes
   }
 
   #runFirst(queue: Queue): void {
     const command = queue.commands.shift()!
-    const hash = command.i32[hashWord]!
+    const hash = keyHashAt(command.i32, 0)
     queue.bytes -= command.u8.length
     this.#bytes -= command.u8.length
     if (this.#keys.get(hash)!.last === command) this.#keys.delete(hash)

@@ -1,7 +1,9 @@
-/** Encodes the track, drop and compare commands for a shard. command.ts has their layouts. */
-import { copyBytes, pad4 } from '../base/bytes.ts'
+/** Encodes and decodes the track, drop and compare commands. command.ts has their layouts. */
+import { copyBytes, pad4, u16At, u32At } from '../base/bytes.ts'
+import { SunwiseError } from '../base/errors.ts'
 import type { FrameTarget } from '../env.ts'
 import { FrameKind } from '../frames/frame.ts'
+import { EntryReader } from '../storage/page-entries.ts'
 import { compareCommandBytes, trackCommandBytes } from './command.ts'
 
 /** Returns the size of a track or drop command. */
@@ -39,6 +41,11 @@ export function readPartitions(u8: Uint8Array, i32: Int32Array, start: number): 
   })
 }
 
+/** Decodes the flag of a track command. Partitions that need a resync count as empty too. */
+export function readTrackFlag(u8: Uint8Array, start: number): { areEmpty: boolean; needResync: boolean } {
+  return { areEmpty: u8[start + 1] !== 0, needResync: u8[start + 1] === 2 }
+}
+
 /** Returns the size of a compare command. */
 export function compareCommandSize(payloadBytes: number): number {
   return compareCommandBytes + pad4(payloadBytes)
@@ -58,4 +65,38 @@ export function encodeCompareCommand(
   i32[word + 2] = payload.length
   i32[word + 3] = 0
   copyBytes(payload, 0, u8, start + compareCommandBytes, payload.length)
+}
+
+export const compareVerbAt = (u8: Uint8Array, start: number): number => u8[start + 1]!
+export const comparePartitionAt = (u8: Uint8Array, start: number): number => u16At(u8, start + 2)
+
+/** Returns a view of the payload of a compare command. */
+export function comparePayloadAt(u8: Uint8Array, start: number): Uint8Array {
+  return u8.subarray(start + compareCommandBytes, start + compareCommandBytes + u32At(u8, start + 8))
+}
+
+/** These read the payloads of `trace` and `isComplete`. */
+export const traceCountIn = (payload: Uint8Array): number => payload[0] ?? 1
+export const resyncActionIn = (payload: Uint8Array): number | undefined => payload[0]
+
+/** These read the responses to `buildTree` and `leafKeys`. */
+export const bytesReadIn = (response: Uint8Array): number => u32At(response, 0)
+export const afterBytesRead = (response: Uint8Array): Uint8Array => response.subarray(4)
+
+/** Reads the response to `resync`. */
+export const resyncGenerationIn = (response: Uint8Array): number => u32At(response, 0)
+
+/** These read the response to `unmerged`. */
+export const unmergedBucketIn = (response: Uint8Array): number => u32At(response, 0)
+export const unmergedEntriesIn = (response: Uint8Array): EntryReader => new EntryReader(response, 4)
+
+/** Decodes the payload of `children` or `leafKeys`. Each node must be below `bound`. */
+export function treeNodesIn(payload: Uint8Array, bound: number): number[] {
+  const numbers: number[] = []
+  for (let at = 0; at + 1 < payload.length; at += 2) {
+    const number = u16At(payload, at)
+    if (number >= bound) throw new SunwiseError('UNPROCESSABLE', `Hash tree node ${number} is out of range`)
+    numbers.push(number)
+  }
+  return numbers
 }

@@ -13,9 +13,9 @@
  * keys. It is **truncated** if only a part of it fitted into its memory budget.
  */
 
-import { compareBytes, copyWords, pad4 } from '../base/bytes.ts'
+import { compareBytes, copyAligned, wordViewOf } from '../base/bytes.ts'
 import { PoolingAllocator } from '../base/memory/buffer-allocator.ts'
-import { type Arena, slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
+import { type Arena, offsetInSlab } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
 import { compareRecords, compareTo, type SortedKeys } from '../storage/memory/sorted-keys.ts'
 import {
@@ -24,8 +24,9 @@ import {
   recordBucket,
   recordBytesAt,
   recordHasMetadata,
-  recordHeaderBytes,
-  recordKeyBytes,
+  recordHeadBytesMax,
+  recordKeyEnd,
+  recordKeyStart,
 } from '../storage/record.ts'
 import { compareRecordKey } from '../storage/tables/format/sstable.ts'
 import {
@@ -153,8 +154,7 @@ export class KeyLister {
     /** Address of the last key that can still be chosen, or 0 if there is no bound yet. */
     let bound = 0
     const visit = (address: number): void => {
-      const slab = address >>> wordsPerSlabBits
-      if (!isWithin(arena.u8[slab]!, arena.i32[slab]!, (address & slabWordMask) << 2, range)) return
+      if (!isWithin(arena.u8Of(address), arena.i32Of(address), offsetInSlab(address), range)) return
       if (bound !== 0 && compare(address, bound) > 0) return
       found.add(address)
       // Sorting at twice the limit bounds the memory, and needs only one sort per `limit` keys.
@@ -240,9 +240,8 @@ class ResidentCollector {
   }
 
   add(address: number): void {
-    const { u8, i32 } = this.#arena
-    const slab = address >>> wordsPerSlabBits
-    const listed = isListed(u8[slab]!, i32[slab]!, (address & slabWordMask) << 2, this.#search)
+    const arena = this.#arena
+    const listed = isListed(arena.u8Of(address), arena.i32Of(address), offsetInSlab(address), this.#search)
     if (listed) this.#listed++
     if (listed || this.#hasTables) this.#addresses.push(address)
     else this.#skipped++
@@ -265,8 +264,7 @@ class ResidentCollector {
 }
 
 function recordAt(arena: Arena, address: number): ListedRecord {
-  const slab = address >>> wordsPerSlabBits
-  return { u8: arena.u8[slab]!, i32: arena.i32[slab]!, at: (address & slabWordMask) << 2 }
+  return { u8: arena.u8Of(address), i32: arena.i32Of(address), at: offsetInSlab(address) }
 }
 
 /** Whether a page includes a record of its range, instead of skipping it. */
@@ -299,8 +297,8 @@ const signOf = ({ isReverse }: BucketRange): number => (isReverse ? -1 : 1)
 /** Whether the record's bucket and key are in the range. */
 function isWithin(u8: Uint8Array, i32: Int32Array, at: number, range: BucketRange): boolean {
   if (recordBucket(i32, at) !== range.bucketId) return false
-  const keyStart = at + recordHeaderBytes
-  return isInRange(range, u8, keyStart, keyStart + recordKeyBytes(u8, at))
+  const keyStart = recordKeyStart(at)
+  return isInRange(range, u8, keyStart, recordKeyEnd(u8, at))
 }
 
 /**
@@ -334,8 +332,8 @@ function mergePage(
     let order = own === undefined ? 1 : -1
     if (hasTable) {
       const { u8, at } = tables!
-      const keyStart = at + recordHeaderBytes
-      const keyEnd = keyStart + recordKeyBytes(u8, at)
+      const keyStart = recordKeyStart(at)
+      const keyEnd = recordKeyEnd(u8, at)
       if (own !== undefined)
         order = sign * compareRecordKey(own.u8, own.i32, own.at, range.bucketId, u8, keyStart, keyEnd - keyStart)
       // `resident` is complete only up to `through`. Beyond it, memory may have keys that the page
@@ -372,13 +370,13 @@ function mergePage(
  * it. Only the records of strong buckets have key metadata.
  */
 function isIdempotencyRecord(u8: Uint8Array, at: number): boolean {
-  const keyStart = at + recordHeaderBytes
-  return isIdempotencyRecordKey(u8, keyStart, keyStart + recordKeyBytes(u8, at)) && recordHasMetadata(u8, at)
+  const keyStart = recordKeyStart(at)
+  return isIdempotencyRecordKey(u8, keyStart, recordKeyEnd(u8, at)) && recordHasMetadata(u8, at)
 }
 
 /** Returns a copy of the record's key. */
 export function keyOf({ u8, at }: Pick<ListedRecord, 'u8' | 'at'>): Uint8Array {
-  return u8.slice(at + recordHeaderBytes, at + recordHeaderBytes + recordKeyBytes(u8, at))
+  return u8.slice(recordKeyStart(at), recordKeyEnd(u8, at))
 }
 
 /** Advances to the next record in the range. Returns false if there is none. */
@@ -386,7 +384,7 @@ function nextWithin(tables: MergingIterator, range: KeySearch): boolean {
   return tables.next() && isWithin(tables.u8, tables.i32, tables.at, range)
 }
 
-const headWords = new Int32Array(pad4(recordHeaderBytes + 0xffff) >>> 2)
+const headWords = wordViewOf(new Uint8Array(recordHeadBytesMax))
 const head = { u8: new Uint8Array(headWords.buffer), at: 0 }
 
 /**
@@ -394,7 +392,7 @@ const head = { u8: new Uint8Array(headWords.buffer), at: 0 }
  * end at a dead record, whose key must then outlive the iterator's buffer.
  */
 function headOf({ u8, i32, at }: MergingIterator): Pick<ListedRecord, 'u8' | 'at'> {
-  copyWords(i32, at >>> 2, headWords, 0, keyEndPadded(u8, at) >>> 2)
+  copyAligned(i32, at, headWords, 0, keyEndPadded(u8, at))
   return head
 }
 
@@ -417,7 +415,7 @@ class RecordCopies {
       this.#end = 0
     }
     const copy = { u8: this.#u8, i32: this.#i32, at: this.#end }
-    copyWords(i32, at >>> 2, this.#i32, this.#end >>> 2, bytes >>> 2)
+    copyAligned(i32, at, this.#i32, this.#end, bytes)
     this.#end += bytes
     return copy
   }

@@ -7,7 +7,7 @@ import { SunwiseError } from '../base/errors.ts'
 import { BucketLimits, DurabilityNumber } from '../config.ts'
 import { RequestFlag, RequestFrame } from '../frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../frames/response-frame.ts'
-import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
+import { offsetInSlab } from '../storage/memory/arena.ts'
 import { encodeRecord } from '../storage/record.ts'
 import { RecordCursor } from '../storage/record-cursor.ts'
 import type { ShardStore } from '../storage/store.ts'
@@ -123,9 +123,9 @@ export class KeyWriter {
     const { store, frame } = this
     const address = store.allocate(bytes, growth, frees ? 'delete' : 'grow')
     if (address === 0) return false
-    const u8 = store.arena.u8[address >>> wordsPerSlabBits]!
-    const i32 = store.arena.i32[address >>> wordsPerSlabBits]!
-    const at = (address & slabWordMask) << 2
+    const u8 = store.arena.u8Of(address)
+    const i32 = store.arena.i32Of(address)
+    const at = offsetInSlab(address)
     const { slot, bucketId, keyStart, keyBytes } = frame
     if (next instanceof RecordCursor) next.store(u8, i32, at, slot, bucketId, frame.u8, keyStart, keyBytes)
     else encodeRecord(u8, i32, at, slot, bucketId, frame.u8, keyStart, keyBytes, next)

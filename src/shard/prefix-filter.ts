@@ -9,9 +9,9 @@
  */
 import { KeyHash } from '../base/hashing/key-hash.ts'
 import { Limits } from '../config.ts'
-import { type Arena, slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
+import { type Arena, offsetInSlab } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
-import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../storage/record.ts'
+import { recordBucket, recordKeyEnd, recordKeyStart } from '../storage/record.ts'
 import {
   addToFilter,
   filterLineBytes,
@@ -68,12 +68,11 @@ export class PrefixFilter {
   add(partition: number, address: number): void {
     if (this.#isIncluded[partition] === 0) return
     this.#keysLeft--
-    const slab = address >>> wordsPerSlabBits
-    const at = (address & slabWordMask) << 2
-    const u8 = this.#arena.u8[slab]!
-    const bucketId = recordBucket(this.#arena.i32[slab]!, at)
-    const keyStart = at + recordHeaderBytes
-    const keyEnd = keyStart + recordKeyBytes(u8, at)
+    const at = offsetInSlab(address)
+    const u8 = this.#arena.u8Of(address)
+    const bucketId = recordBucket(this.#arena.i32Of(address), at)
+    const keyStart = recordKeyStart(at)
+    const keyEnd = recordKeyEnd(u8, at)
     const hash = this.#hash
     for (let byte = keyStart, delimiters = 0; byte < keyEnd && delimiters < delimitersMax; byte++) {
       if (!isDelimiter(u8[byte]!)) continue

@@ -12,8 +12,8 @@ import { noBytes, pad4 } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { RequestFlag } from '../frames/request-frame.ts'
 import { ResponseFlag } from '../frames/response-frame.ts'
-import { decodeSet, encodeSet, portableBytesAt } from '../storage/portable-record.ts'
-import { recordBytesOf, recordHeaderBytes } from '../storage/record.ts'
+import { decodeSet, encodeSet, portableEnd } from '../storage/portable-record.ts'
+import { recordBytesOf } from '../storage/record.ts'
 import { RecordCursor } from '../storage/record-cursor.ts'
 import { DotSet } from '../versions/dot-set.ts'
 import { isEmptyState } from '../versions/merging/state-codec.ts'
@@ -91,10 +91,8 @@ export class RecordMerges {
   #mergeDecoded(dotSet: DotSet): BlockReason {
     const writer = this.#writer
     const { store, frame } = writer
-    const { u8, bodyStart, bodyBytes, partition } = frame
-    const bodyEnd = bodyStart + bodyBytes
-    const recordEnd =
-      bodyBytes < recordHeaderBytes ? bodyEnd : Math.min(bodyEnd, bodyStart + portableBytesAt(u8, bodyStart))
+    const { u8, bodyStart, bodyEnd, partition } = frame
+    const recordEnd = portableEnd(u8, bodyStart, bodyEnd)
     const indexOf = (low: number, high: number): number => store.actors.indexOf(low, high)
     const incoming = decodeSet(u8, bodyStart, recordEnd, indexOf)
     if (typeof incoming === 'string') return incoming === 'actor' ? noActorIndex() : malformed('record')

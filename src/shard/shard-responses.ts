@@ -5,15 +5,22 @@
  * A record is **staged** when it is in the log's memory, and **published** to readers once it is as
  * durable as requested. **Ordinals** number the staged records in order.
  */
-import { copyWords } from '../base/bytes.ts'
 import { messageOf, type SunwiseError } from '../base/errors.ts'
 import type { FrameTarget } from '../env.ts'
 import { FrameKind } from '../frames/frame.ts'
 import { FrameWriter } from '../frames/packet.ts'
 import { ResponseFrame } from '../frames/response-frame.ts'
 import { frameBytesOf, writeNotificationFrame } from '../notifications/notification-messages.ts'
-import { putTwoWords, twoWordsAt } from '../storage/record.ts'
 import type { ShardStore } from '../storage/store.ts'
+import {
+  setWaitingOrdinal,
+  waitingBytesOf,
+  waitingFrameStart,
+  waitingHasStaged,
+  waitingOrdinal,
+  waitingThread,
+  writeWaiting,
+} from './waiting-response-format.ts'
 
 /**
  * Maximum size of the responses that wait for a sync. At the limit, the shard stops reading its
@@ -51,12 +58,6 @@ export type ShardClock = {
   storeTimeOffsetMsAt?(epochMs: number): number
   recordHorizon?(horizonMs: number): void
 }
-
-/**
- * Size of the header before each waiting response: u64 the ordinal up to which staged records must
- * be published, u32 thread, and u32 1 if the request has staged a record.
- */
-const waitingHeadBytes = 16
 
 export class ShardResponses {
   readonly #store: ShardStore
@@ -110,11 +111,9 @@ export class ShardResponses {
   whenPublished(thread: number, id: number, response: ResponseFrame, hasStaged: boolean): void {
     if (this.isEmpty && this.#store.isPublished) return this.send(thread, id, response)
     response.id = id
-    const { i32, start } = this.#waiting.append(waitingHeadBytes + response.bytes)
-    let word = putTwoWords(i32, start >>> 2, this.#store.nextOrdinal)
-    i32[word++] = thread
-    i32[word++] = hasStaged ? 1 : 0
-    copyWords(response.i32, response.start >>> 2, i32, word, response.bytes >>> 2)
+    const { i32, start } = this.#waiting.append(waitingBytesOf(response))
+    setWaitingOrdinal(i32, start, this.#store.nextOrdinal)
+    writeWaiting(i32, start, thread, hasStaged, response)
     response.trim()
   }
 
@@ -136,9 +135,9 @@ export class ShardResponses {
   published(through: number): void {
     const { u8, i32, length } = this.#waiting
     let at = 0
-    while (at < length && twoWordsAt(i32, at >>> 2) <= through) {
-      const response = this.#cursor.moveTo(u8, i32, at + waitingHeadBytes)
-      this.#copy(i32[(at >>> 2) + 2]!, response)
+    while (at < length && waitingOrdinal(i32, at) <= through) {
+      const response = this.#cursor.moveTo(u8, i32, waitingFrameStart(at))
+      this.#copy(waitingThread(i32, at), response)
       at = response.start + response.bytes
     }
     this.#waiting.removeFirst(at)
@@ -148,12 +147,12 @@ export class ShardResponses {
   failed(from: number, error: SunwiseError): void {
     const { u8, i32, length } = this.#waiting
     for (let at = 0; at < length; ) {
-      const response = this.#cursor.moveTo(u8, i32, at + waitingHeadBytes)
-      if (twoWordsAt(i32, at >>> 2) > from) {
+      const response = this.#cursor.moveTo(u8, i32, waitingFrameStart(at))
+      if (waitingOrdinal(i32, at) > from) {
         // The responses are in the order of their ordinals, so all from the first failed one on are
         // removed. The loop can still read them, because their bytes stay in the buffer.
         this.#waiting.length = Math.min(this.#waiting.length, at)
-        this.fail(i32[(at >>> 2) + 2]!, response.id, error, i32[(at >>> 2) + 3] === 1 ? error.outcome : 'none')
+        this.fail(waitingThread(i32, at), response.id, error, waitingHasStaged(i32, at) ? error.outcome : 'none')
       }
       at = response.start + response.bytes
     }

@@ -12,8 +12,8 @@
  * of keys that hash to the same number.
  */
 import { pad4 } from '../base/bytes.ts'
-import { isKeyKind } from '../frames/frame.ts'
-import { hashWord, RequestFrame } from '../frames/request-frame.ts'
+import { frameKindAt, isKeyKind } from '../frames/frame.ts'
+import { keyHashAt, RequestFrame } from '../frames/request-frame.ts'
 import type { ShardStore } from '../storage/store.ts'
 import { type LoadedBlock, noBlocks } from '../storage/tables/reads/loaded-blocks.ts'
 import { slotLockAt } from '../versions/strong/request-codec.ts'
@@ -117,8 +117,8 @@ export class WaitingCommands {
 
   /** Queues a new command if it must wait behind others. Returns true if it was queued. */
   takes(thread: number, u8: Uint8Array, i32: Int32Array, start: number): boolean {
-    if (this.#cold.size > 0 && isKeyKind(u8[start]!)) {
-      const cold = this.#cold.get(i32[(start >>> 2) + hashWord]!)
+    if (this.#cold.size > 0 && isKeyKind(frameKindAt(u8, start))) {
+      const cold = this.#cold.get(keyHashAt(i32, start))
       if (cold !== undefined && cold !== this.#resuming) {
         this.#join(cold, copyOfFrame(thread, u8, start, this.frameBytes))
         return true
@@ -166,7 +166,7 @@ export class WaitingCommands {
       this.#mustLoadMore = true
       return
     }
-    const hash = i32[(start >>> 2) + hashWord]!
+    const hash = keyHashAt(i32, start)
     const blockBytes = awaited === 'block' ? this.#store.tables.finder.wanted.bytes : 0
     const cold: ColdKey = { hash, blockBytes, commands: [], loaded: [], awaited }
     this.#cold.set(hash, cold)

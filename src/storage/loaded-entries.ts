@@ -5,7 +5,7 @@
  *
  *   range   u16 partition, u32 actorLow, u32 actorHigh, u64 first counter, u32 count
  */
-import { ByteReader, ByteWriter, noBytes, pad4, putU16, putU32 } from '../base/bytes.ts'
+import { ByteReader, ByteWriter, noBytes, pad4 } from '../base/bytes.ts'
 import { Limits } from '../config.ts'
 import { contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
 import { dotsAheadMax } from '../versions/dot-set.ts'
@@ -13,12 +13,13 @@ import { noId, type Stamp } from '../versions/stamp.ts'
 import { counterMax, type Version } from '../versions/version-set.ts'
 import type { ActorId } from './log/log-control.ts'
 import { EntryReader } from './page-entries.ts'
-import { actorIdBytes, portableRecordVersion } from './portable-record.ts'
+import { actorIdBytes, portableRecordVersion, setLastActorId } from './portable-record.ts'
 import {
   encodeHead,
   encodeSimpleFields,
   RecordFlag,
   recordHeaderBytes,
+  setSimpleCounter,
   simpleRecordBytes,
   stampFlagOf,
 } from './record.ts'
@@ -32,8 +33,6 @@ export type EntrySpan = { readonly partition: number; readonly start: number; re
 /** An entry needs at most this much beside its key, its type and its value. */
 export const loadedEntryOverheadMax = 72
 
-/** Position of the 48-bit counter in a simple record (record.ts). */
-const counterAt = 16
 const head = new Uint8Array(loadedEntryOverheadMax)
 const headWords = new Int32Array(head.buffer)
 const zeros = new Uint8Array(4 + actorIdBytes)
@@ -70,10 +69,8 @@ export function assignDots(bytes: Uint8Array, spans: readonly EntrySpan[], range
     for (const { start, end } of byPartition.get(partition) ?? []) {
       for (const entry = new EntryReader(bytes, start, end); entry.next(); counter++) {
         if (entry.end - entry.keyEnd < recordHeaderBytes + actorIdBytes) continue
-        putU32(bytes, entry.keyEnd + counterAt, counter >>> 0)
-        putU16(bytes, entry.keyEnd + counterAt + 4, Math.floor(counter / 0x1_0000_0000))
-        putU32(bytes, entry.end - actorIdBytes, low)
-        putU32(bytes, entry.end - 4, high)
+        setSimpleCounter(bytes, entry.keyEnd, counter)
+        setLastActorId(bytes, entry.end, low, high)
       }
     }
   }

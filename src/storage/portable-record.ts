@@ -11,7 +11,7 @@
  * allocating. The decoders never throw, because a peer's bytes are not trusted.
  */
 
-import { noBytes, pad4, u16At, u32At } from '../base/bytes.ts'
+import { noBytes, pad4, putU32, u16At, u32At } from '../base/bytes.ts'
 import { returnBuffer, takeBuffer } from '../base/memory/buffer-pool.ts'
 import { pooledBytes, pooledCopyOf } from '../base/memory/byte-pool.ts'
 import { Limits } from '../config.ts'
@@ -163,4 +163,15 @@ export function vectorOf(bytes: Uint8Array): readonly { low: number; high: numbe
   const ids: { low: number; high: number }[] = []
   const set = decodeSet(bytes, 0, bytes.length, (low, high) => ids.push({ low, high }) - 1)
   return typeof set === 'string' ? [] : set.vector.map(({ actor, counter }) => ({ ...ids[actor]!, counter }))
+}
+
+/** Returns where the record at `start` ends, but at most `end`. The bytes may be malformed. */
+export function portableEnd(u8: Uint8Array, start: number, end: number): number {
+  return end - start < recordHeaderBytes ? end : Math.min(end, start + portableBytesAt(u8, start))
+}
+
+/** Sets the last actor id of the record that ends at `end`. */
+export function setLastActorId(u8: Uint8Array, end: number, low: number, high: number): void {
+  putU32(u8, end - actorIdBytes, low)
+  putU32(u8, end - 4, high)
 }

@@ -5,21 +5,22 @@
  * metadata. The decision depends only on the record and on what is stable. Replicas that agree on
  * what is stable therefore purge the same records.
  */
-import { u16At, u32At, u64At } from '../base/bytes.ts'
 import { hintBucketId } from '../config.ts'
 import type { Stable } from '../versions/stability.ts'
-import { stampBytes } from '../versions/stamp.ts'
 import { keptUntilMsOf, metadataPurgeTimeMs } from '../versions/strong/key-metadata.ts'
 import { counterOf, descends, joinVectors, type Vector } from '../versions/version-set.ts'
 import {
-  firstVersionAt,
-  keyEndPadded,
+  dedupIdExpiresAtUs,
   purgeTimeMs,
   RecordFlag,
   recordBucket,
   recordDedupIdCount,
   recordFlags,
   recordHasMetadata,
+  recordVectorCount,
+  vectorActor,
+  vectorCounter,
+  vectorEntryAt,
 } from './record.ts'
 import { RecordVersions } from './record-versions.ts'
 
@@ -49,9 +50,9 @@ export function isDue(timeMs: number, horizonMs: number): boolean {
 export function isPurgeable(u8: Uint8Array, i32: Int32Array, at: number, stable: Stable): boolean {
   if (!isDue(purgeTimeMs(u8, i32, at), stable.horizonMs)) return false
   if (recordFlags(u8, at) & RecordFlag.simple) return isLeftOut(u8, i32, at, stable)
-  for (let left = u16At(u8, at + 16), field = at + keyEndPadded(u8, at); left > 0; left--, field += 8) {
-    const counter = u16At(u8, field + 2) * 0x1_0000_0000 + u32At(u8, field + 4)
-    if (counterOf(stable.vector, u16At(u8, field)) < counter) return false
+  for (let index = 0; index < recordVectorCount(u8, at); index++) {
+    const field = vectorEntryAt(u8, at, index)
+    if (counterOf(stable.vector, vectorActor(u8, field)) < vectorCounter(u8, field)) return false
   }
   return stable.vector.length > 0
 }
@@ -59,9 +60,8 @@ export function isPurgeable(u8: Uint8Array, i32: Int32Array, at: number, stable:
 /** Whether a record of a partition without other replicas may be purged at `nowMs`. */
 export function isPurgeableAlone(u8: Uint8Array, i32: Int32Array, at: number, nowMs: number): boolean {
   if ((recordFlags(u8, at) & RecordFlag.tombstone) === 0) return false
-  // The dedup ids are right before the versions, and start with their expiry.
   for (let id = recordDedupIdCount(u8, at); id > 0; id--) {
-    if (u64At(u8, firstVersionAt(u8, at) - id * stampBytes) >= 1000 * nowMs) return false
+    if (dedupIdExpiresAtUs(u8, at, id) >= 1000 * nowMs) return false
   }
   if (!recordHasMetadata(u8, at)) return true
   for (versions.start(u8, at); versions.next(i32); );

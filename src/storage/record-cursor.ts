@@ -9,7 +9,7 @@
  */
 
 import { AsciiStringCache } from '../base/ascii-string-cache.ts'
-import { copyWords, noBytes, noWords, pad4, u16At } from '../base/bytes.ts'
+import { copyWords, noBytes, noWords, pad4, putTwoWords, twoWordsAt, u16At } from '../base/bytes.ts'
 import { sequenceOfStamp, storeBallotIn, termOfStamp } from '../versions/ballot.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
 import { MutationAt } from '../versions/mutation-codec.ts'
@@ -29,7 +29,6 @@ import {
   encodeSimpleFields,
   isAlteredRecord,
   keyEndPadded,
-  putTwoWords,
   RecordFlag,
   recordBytesAt,
   recordHeaderBytes,
@@ -38,7 +37,6 @@ import {
   simpleTimeMs,
   simpleValueStart,
   stampFlagOf,
-  twoWordsAt,
   valuePadding,
   versionHeaderBytes,
 } from './record.ts'

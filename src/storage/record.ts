@@ -41,7 +41,19 @@
  * their group has: one call per record would cost more than the write.
  */
 import { assert } from '../base/assert.ts'
-import { copyBytes, copyWords, noBytes, pad4, u16At, u32At, u64At } from '../base/bytes.ts'
+import {
+  copyBytes,
+  copyWords,
+  noBytes,
+  pad4,
+  putTwoWords,
+  putU16,
+  putU32,
+  twoWordsAt,
+  u16At,
+  u32At,
+  u64At,
+} from '../base/bytes.ts'
 import { pooledBytes } from '../base/memory/byte-pool.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
 import { noId, type Stamp, stampBytes } from '../versions/stamp.ts'
@@ -308,17 +320,6 @@ function putStamp(i32: Int32Array, word: number, { timeUs, id }: Stamp): number 
 
 function stampAt(i32: Int32Array, word: number): Stamp {
   return { timeUs: twoWordsAt(i32, word), id: twoWordsAt(i32, word + 2) }
-}
-
-/** Writes a u64 at `word`, and returns the next word. */
-export function putTwoWords(i32: Int32Array, word: number, value: number): number {
-  i32[word] = value
-  i32[word + 1] = Math.floor(value / 0x1_0000_0000)
-  return word + 2
-}
-
-export function twoWordsAt(i32: Int32Array, word: number): number {
-  return (i32[word]! >>> 0) + i32[word + 1]! * 0x1_0000_0000
 }
 
 function versionFlags(version: Version): number {
@@ -668,4 +669,55 @@ export function translateActors(u8: Uint8Array, i32: Int32Array, at: number, ind
   const key = u8.slice(keyStart, keyStart + recordKeyBytes(u8, at))
   const bytes = encodeRecord(u8, i32, at, recordSlot(u8, at), recordBucket(i32, at), key, 0, key.length, set)
   assert(bytes === recordBytesAt(i32, at), 'Remapping actors must not change the length of a record')
+}
+
+export const recordKeyStart = (at: number): number => at + recordHeaderBytes
+export const recordKeyEnd = (u8: Uint8Array, at: number): number => at + recordHeaderBytes + recordKeyBytes(u8, at)
+/** Maximum size of a record's header and key. */
+export const recordHeadBytesMax = pad4(recordHeaderBytes + 0xffff)
+
+export const simpleTypeCode = (u8: Uint8Array, at: number): number => u8[at + 13]!
+/** `field` is from `firstVersionAt` or `versionEnd`, here and in the next two functions. */
+export const versionTypeCode = (u8: Uint8Array, field: number): number => u8[field + 9]!
+export const versionValueBytes = (i32: Int32Array, field: number): number => i32[(field >>> 2) + 3]!
+export const versionValueStart = (i32: Int32Array, field: number): number =>
+  versionEnd(i32, field) - pad4(versionValueBytes(i32, field))
+
+/** These read the vector of a record that is not simple. `field` is from `vectorEntryAt`. */
+export const recordVectorCount = (u8: Uint8Array, at: number): number => u16At(u8, at + 16)
+export const vectorEntryAt = (u8: Uint8Array, at: number, index: number): number =>
+  at + keyEndPadded(u8, at) + 8 * index
+export const vectorActor = (u8: Uint8Array, field: number): number => u16At(u8, field)
+export const vectorCounter = (u8: Uint8Array, field: number): number =>
+  u16At(u8, field + 2) * 0x1_0000_0000 + u32At(u8, field + 4)
+
+/** Returns the expiry of a dedup id. The last one has the number 1, and the first the highest. */
+export function dedupIdExpiresAtUs(u8: Uint8Array, at: number, fromEnd: number): number {
+  return u64At(u8, firstVersionAt(u8, at) - fromEnd * stampBytes)
+}
+
+export function setSimpleActor(u8: Uint8Array, at: number, actor: number): void {
+  putU16(u8, at + 14, actor)
+}
+
+/** The record need not be aligned. */
+export function setSimpleCounter(u8: Uint8Array, at: number, counter: number): void {
+  putU32(u8, at + 16, counter >>> 0)
+  putU16(u8, at + 20, Math.floor(counter / 0x1_0000_0000))
+}
+
+// These take the position of a record in words, for readers that have no view of its bytes.
+
+export function hasBucketAndKeyBytes(i32: Int32Array, word: number, bucketId: number, keyBytes: number): boolean {
+  return i32[word + 2]! >>> 0 === bucketId && i32[word + 1]! >>> 16 === keyBytes
+}
+
+export const flagsAtWord = (i32: Int32Array, word: number): number => i32[word + 3]! & 0xff
+export const typeCodeAtWord = (i32: Int32Array, word: number): number => (i32[word + 3]! >>> 8) & 0xff
+
+/** Returns the first word of the value of a simple record without the flags `expiry` and `stamp`. */
+export function plainValueWord(i32: Int32Array, word: number, keyBytes: number): number {
+  const sizes = i32[word + 5]!
+  const timeBytes = sizes >>> 24 === 0 ? 0 : 4
+  return word + ((recordHeaderBytes + pad4(keyBytes) + timeBytes + pad4((sizes >>> 16) & 0xff)) >>> 2)
 }

@@ -2,26 +2,30 @@
  * Carries broadcasts (server/broadcasts.ts) between threads and between members. The sender writes
  * to each thread of its node that listens. In a cluster, the node thread relays the message to all
  * other members, whose node threads pass it to their listening threads. Responses take the same way
- * back. An envelope is the same in a ring buffer and on the network:
- *
- *   0 u8 FrameKind.broadcast or Channel.broadcast   1 u8 type   2 u32 id   6 u32 number of parts
- *   10 { u32 bytes, part }
- *
- * The first part of a message is its kind, as one byte.
+ * back. Both travel in envelopes (envelope-format.ts).
  *
  * The id 0 asks for no response. Broadcasts share their queues with data, so they are dropped and
  * counted long before a queue is full. Between threads, an envelope that its sender waits for has more
  * space: senders limit those themselves, and other users' data must not displace them.
  */
 import { randomInt } from 'node:crypto'
-import { ByteReader, copyBytes, copyOf, pad4, putU32 } from '../base/bytes.ts'
+import { type ByteReader, copyOf, pad4 } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { pooledBytes } from '../base/memory/byte-pool.ts'
 import { ThreadLimits } from '../config.ts'
 import { FrameKind } from '../frames/frame.ts'
-import { Channel } from '../replication/replica/peer-network.ts'
 import type { Callback } from '../replication/requests.ts'
 import type { BroadcastKind, BroadcastListener, Broadcasts, Parts } from '../server/broadcasts.ts'
+import {
+  type BroadcastEnvelope,
+  EnvelopeType,
+  emptyEnvelopeBytes,
+  envelopeBytes,
+  envelopeReader,
+  peerMessageOf,
+  readEnvelope,
+  topicOf,
+  writeEnvelope,
+} from './envelope-format.ts'
 import { type ThreadLinks, threadOfShard } from './thread-links.ts'
 
 /** Maximum number of a thread's broadcasts that wait for responses. Further ones get OVERLOADED. */
@@ -47,10 +51,6 @@ export type ThreadBroadcastsOptions = {
   readonly links: Pick<ThreadLinks, 'beginTo' | 'commitTo' | 'beginResponse' | 'commitResponse' | 'queueBytesOf'>
 }
 
-/** `deliver` is for one thread, `spread` for all threads of a member, `relay` for all other members. */
-const EnvelopeType = { deliver: 1, spread: 2, relay: 3, response: 4, responseTooLarge: 5 } as const
-type Envelope = { readonly type: number; readonly id: number; readonly parts: Parts }
-
 /** Collects the responses to one message. */
 type Gathering = {
   readonly id: number
@@ -64,7 +64,6 @@ type Gathering = {
 }
 
 const nodeThread = 0
-const headBytes = 10
 const awaitedQueueBytesMax = ThreadLimits.ringOutboxBytesMax / 2
 const idMax = 2 ** 32 - 1
 /** The shared memory has the number of dropped envelopes, then for each thread a bit for each kind that it listens to. */
@@ -103,7 +102,7 @@ export class ThreadBroadcasts implements Broadcasts {
 
   send(kind: BroadcastKind, content: Parts, awaited: 'node' | 'cluster', done: Callback<Parts>): void {
     const message = [Uint8Array.of(kind), ...content]
-    if (bytesOf(message) > ThreadLimits.broadcastBytesMax)
+    if (envelopeBytes(message) > ThreadLimits.broadcastBytesMax)
       return done(tooLarge('REQUEST_TOO_LARGE', 'message'), undefined)
     const gathering = this.#begin((parts) =>
       parts === undefined ? done(tooLarge('RESPONSE_LIMIT', 'response'), undefined) : done(undefined, parts),
@@ -118,24 +117,24 @@ export class ThreadBroadcasts implements Broadcasts {
   /** Handles a frame of another thread. */
   readonly receive = (caller: number, u8: Uint8Array, start: number, bytes: number): void => {
     const { links } = this.#options
-    this.#handle(new ByteReader(u8, start + 1, start + bytes), (response) => {
-      const frameBytes = pad4(bytesOf(response.parts))
+    this.#handle(envelopeReader(u8, start, start + bytes), (response) => {
+      const frameBytes = pad4(envelopeBytes(response.parts))
       const target = this.#admits(links.queueBytesOf(caller), true)
         ? links.beginResponse(caller, frameBytes)
         : undefined
       if (target === undefined) return
-      write(target.u8, target.start, FrameKind.broadcast, response)
+      writeEnvelope(target.u8, target.start, FrameKind.broadcast, response)
       links.commitResponse(caller)
     })
   }
 
   /** Handles a message of another member, with its channel byte. */
   receivePeer(address: string, bytes: Uint8Array): void {
-    this.#handle(new ByteReader(bytes, 1), (response) => this.#toMember(address, peerMessageOf(response)))
+    this.#handle(envelopeReader(bytes, 0, bytes.length), (response) => this.#toMember(address, peerMessageOf(response)))
   }
 
-  #handle(reader: ByteReader, sendBack: (response: Envelope) => void): void {
-    const envelope = read(reader)
+  #handle(reader: ByteReader, sendBack: (response: BroadcastEnvelope) => void): void {
+    const envelope = readEnvelope(reader)
     if (envelope === undefined) return this.#countDrop()
     const { type, id, parts } = envelope
     if (type === EnvelopeType.response || type === EnvelopeType.responseTooLarge) return this.#take(envelope)
@@ -164,9 +163,9 @@ export class ThreadBroadcasts implements Broadcasts {
   #toThread(thread: number, type: number, parts: Parts, gathering: Gathering | undefined): void {
     const { links } = this.#options
     const hasSpace = this.#admits(links.queueBytesOf(thread), gathering !== undefined)
-    const target = hasSpace ? links.beginTo(thread, pad4(bytesOf(parts))) : undefined
+    const target = hasSpace ? links.beginTo(thread, pad4(envelopeBytes(parts))) : undefined
     if (target === undefined) return
-    write(target.u8, target.start, FrameKind.broadcast, { type, id: gathering?.id ?? 0, parts })
+    writeEnvelope(target.u8, target.start, FrameKind.broadcast, { type, id: gathering?.id ?? 0, parts })
     links.commitTo(thread)
     if (gathering !== undefined) gathering.missing++
   }
@@ -202,7 +201,7 @@ export class ThreadBroadcasts implements Broadcasts {
   #begin(done: Gathering['done']): Gathering | undefined {
     if (this.#gatherings.size >= broadcastsWaitingMax) return undefined
     this.#lastId = (this.#lastId % idMax) + 1
-    return { id: this.#lastId, parts: [], bytes: headBytes, missing: 0, timer: undefined, done }
+    return { id: this.#lastId, parts: [], bytes: emptyEnvelopeBytes, missing: 0, timer: undefined, done }
   }
 
   /**
@@ -215,7 +214,7 @@ export class ThreadBroadcasts implements Broadcasts {
     gathering.timer = setTimeout(() => this.#finish(gathering), hops * broadcastHopMs).unref()
   }
 
-  #take({ type, id, parts }: Envelope): void {
+  #take({ type, id, parts }: BroadcastEnvelope): void {
     const gathering = this.#gatherings.get(id)
     if (gathering === undefined) return
     if (type === EnvelopeType.responseTooLarge) gathering.bytes = Number.POSITIVE_INFINITY
@@ -231,51 +230,11 @@ export class ThreadBroadcasts implements Broadcasts {
   }
 }
 
-const topicOf = (message: Parts): number => message[0]?.[0] ?? -1
-
 function add(gathering: Gathering, response: Parts): void {
-  gathering.bytes += bytesOf(response) - headBytes
+  gathering.bytes += envelopeBytes(response) - emptyEnvelopeBytes
   if (gathering.bytes <= ThreadLimits.broadcastBytesMax) for (const part of response) gathering.parts.push(part)
 }
 
 function tooLarge(code: 'REQUEST_TOO_LARGE' | 'RESPONSE_LIMIT', what: string): SunwiseError {
   return new SunwiseError(code, `Cannot pass on a ${what} of more than ${ThreadLimits.broadcastBytesMax} bytes`)
-}
-
-/** Returns the size of an envelope with these parts. */
-function bytesOf(parts: Parts): number {
-  let bytes = headBytes
-  for (const part of parts) bytes += 4 + part.length
-  return bytes
-}
-
-function peerMessageOf(envelope: Envelope): Uint8Array {
-  const message = pooledBytes(bytesOf(envelope.parts))
-  write(message, 0, Channel.broadcast, envelope)
-  return message
-}
-
-function write(u8: Uint8Array, start: number, firstByte: number, { type, id, parts }: Envelope): void {
-  u8[start] = firstByte
-  u8[start + 1] = type
-  putU32(u8, start + 2, id)
-  putU32(u8, start + 6, parts.length)
-  let at = start + headBytes
-  for (const part of parts) {
-    putU32(u8, at, part.length)
-    copyBytes(part, 0, u8, at + 4, part.length)
-    at += 4 + part.length
-  }
-}
-
-/** Returns undefined for a malformed envelope. Its parts are views of the input. */
-function read(reader: ByteReader): Envelope | undefined {
-  if (reader.remaining > ThreadLimits.broadcastBytesMax) return undefined
-  const type = reader.u8()
-  const id = reader.u32()
-  const parts: Uint8Array[] = []
-  for (let count = reader.u32(); count > 0 && !reader.failed; count--) parts.push(reader.view())
-  return reader.failed || type < EnvelopeType.deliver || type > EnvelopeType.responseTooLarge
-    ? undefined
-    : { type, id, parts }
 }

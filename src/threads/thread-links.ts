@@ -26,12 +26,13 @@ import { RingConsumer, type RingHandler, stopDrain } from '../base/ring/ring-con
 import { RingProducer } from '../base/ring/ring-producer.ts'
 import { ThreadLimits } from '../config.ts'
 import type { FrameTarget, Shards } from '../env.ts'
-import { FrameKind, isResponseKind } from '../frames/frame.ts'
+import { FrameKind, frameKindAt, isResponseKind } from '../frames/frame.ts'
 import { RequestFrame } from '../frames/request-frame.ts'
 import { performance } from '../os/real-time.ts'
 import type { Responses } from '../shard/shard-responses.ts'
 import { MutationKinds } from '../versions/mutation.ts'
-import { isSingleRequest, RequestAt } from '../versions/strong/request-codec.ts'
+import { mutationCodeAt } from '../versions/mutation-codec.ts'
+import { firstMutationAt, isSingleRequest } from '../versions/strong/request-codec.ts'
 import type { Doorbell } from './doorbell.ts'
 
 /**
@@ -55,7 +56,7 @@ function isQuickRequest(u8: Uint8Array, i32: Int32Array, start: number): boolean
   const { bodyStart, bodyBytes } = frame.moveTo(u8, i32, start)
   return (
     isSingleRequest(u8, bodyStart, bodyBytes) &&
-    u8[bodyStart + RequestAt.mutation] !== MutationKinds.commandSequence.code
+    mutationCodeAt(u8, firstMutationAt(bodyStart)) !== MutationKinds.commandSequence.code
   )
 }
 
@@ -152,7 +153,7 @@ export class ThreadLinks implements Shards, Responses {
       }),
       consumer: new RingConsumer(link.incoming, { messageBytesMax: ThreadLimits.ringMessageBytesMax }),
       handle: (u8, i32, start, bytes) => {
-        const kind = u8[start]!
+        const kind = frameKindAt(u8, start)
         if (isResponseKind(kind)) this.#onResponse(u8, i32, start, thread)
         else if (kind === FrameKind.broadcast) this.onBroadcast(caller, u8, start, bytes)
         else this.#onCommand(caller, u8, i32, start, bytes)

@@ -184,3 +184,14 @@ function frameFault(bytes: Uint8Array, start: number, end: number, take: TakeFra
   if (crc32(bytes.subarray(start + 8, end)) !== u32At(bytes, start + 4)) return 'checksum'
   return take(bytes[start + 9]!, bytes, start + frameHeaderBytes, end)
 }
+
+/** Returns the unverified payload of the first frame, or undefined if it is incomplete. */
+export function firstPayloadIn(bytes: Uint8Array): Uint8Array | undefined {
+  if (bytes.length < frameHeaderBytes) return undefined
+  const end = frameHeaderBytes + u32At(bytes, 12)
+  return bytes.length < end ? undefined : bytes.subarray(frameHeaderBytes, end)
+}
+
+/** Returns the sequence number of a ping or a pong, or undefined if the payload is malformed. */
+export const pingSequenceIn = (payload: Uint8Array): number | undefined =>
+  payload.length === 4 ? u32At(payload, 0) : undefined

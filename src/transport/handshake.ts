@@ -96,3 +96,6 @@ export function identityMismatch(
   const areOfOne = self.clusterId === undefined || other.clusterId === undefined || self.clusterId === other.clusterId
   return areOfOne ? undefined : 'cluster'
 }
+
+/** Returns whether a hello is of another format than this node's. No format has the number 0. */
+export const hasOtherFormat = (hello: Uint8Array): boolean => (hello[0] ?? 0) !== 0 && hello[0] !== handshakeFormat

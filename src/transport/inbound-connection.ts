@@ -15,7 +15,7 @@ import {
   type HandshakeRefusal,
   type Hello,
   handshakeBytesMax,
-  handshakeFormat,
+  hasOtherFormat,
   helloCodec,
   identityMismatch,
   versionMismatch,
@@ -168,8 +168,7 @@ export class InboundConnection {
   #takeHello(payload: Uint8Array): FrameFault | undefined {
     const hello = helloCodec.decode(payload)
     if (hello === undefined) {
-      // No format has the number 0.
-      if (!payload[0] || payload[0] === handshakeFormat) return 'content'
+      if (!hasOtherFormat(payload)) return 'content'
       this.#refuse('version', 'its handshake has another format')
       return undefined
     }

@@ -29,10 +29,10 @@
 
 import type { Socket } from 'node:net'
 import { backoffDelay } from '../base/backoff.ts'
-import { plainBytes, u32At, u32Bytes } from '../base/bytes.ts'
+import { plainBytes, u32Bytes } from '../base/bytes.ts'
 import { PeerLimits } from '../config.ts'
 import type { Priority } from '../env.ts'
-import { encodeFrame, FrameDecoder, type FrameFault, FrameType, responseBytesMax } from './frame.ts'
+import { encodeFrame, FrameDecoder, type FrameFault, FrameType, pingSequenceIn, responseBytesMax } from './frame.ts'
 import {
   commonVersion,
   decodeRefused,
@@ -341,7 +341,7 @@ export class OutboundConnection {
 
   #takePong(payload: Uint8Array): FrameFault | undefined {
     const ping = this.#ping
-    if (payload.length !== 4 || ping === undefined || u32At(payload, 0) !== ping.sequence) return 'content'
+    if (ping === undefined || pingSequenceIn(payload) !== ping.sequence) return 'content'
     this.#ping = undefined
     this.#replaceAtMs = Number.POSITIVE_INFINITY
     this.#unheardSinceMs = Number.POSITIVE_INFINITY

@@ -20,14 +20,14 @@
  */
 
 import { AsciiStringCache } from '../base/ascii-string-cache.ts'
-import { ByteReader, ByteWriter, copyBytes, pad4, putU16, putU32, putU64, u32At } from '../base/bytes.ts'
+import { ByteReader, ByteWriter, copyBytes, pad4, putU16, putU32, putU64, twoWordsAt, u32At } from '../base/bytes.ts'
 import { sorted } from '../base/collections/sorted.ts'
 import { pooledBytes } from '../base/memory/byte-pool.ts'
 import { ballotBytes, readBallot, writeBallot } from './ballot.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from './content-types.ts'
 import type { Context, ContextEntry } from './context.ts'
 import { type Condition, type Mutation, type MutationKind, MutationKinds } from './mutation.ts'
-import { compareStamps, readStamp, stampBytes, writeStamp } from './stamp.ts'
+import { compareStamps, readStamp, type Stamp, stampBytes, writeStamp } from './stamp.ts'
 import { counterMax } from './version-set.ts'
 
 /** Offsets of the fixed fields. A shard reads common mutations in place. */
@@ -53,7 +53,7 @@ const Flag = {
   ifMatch: 256,
 } as const
 /** The flags of a first pass. */
-export const blindFlags = Flag.stamp | Flag.blind
+const blindFlags = Flag.stamp | Flag.blind
 const conditionFlags = Flag.ifNoneMatch | Flag.ifMatchAny | Flag.ifMatch
 const entryBytes = 16
 const typeBytesMax = 0xff
@@ -77,12 +77,46 @@ export function mutationBytes({ operand, contentType, stamp, context, condition 
 }
 
 /** Returns where the optional parts of a mutation of `bytes` begin, or -1 if that is beyond its end. */
-export function plainMutationBytes(u8: Uint8Array, at: number, bytes: number): number {
+function plainMutationBytes(u8: Uint8Array, at: number, bytes: number): number {
   if (bytes < MutationAt.type) return -1
   const typeBytes = u32At(u8, at + MutationAt.typeBytes)
   const operandBytes = u32At(u8, at + MutationAt.operandBytes)
   return typeBytes + operandBytes > bytes ? -1 : MutationAt.type + pad4(typeBytes) + pad4(operandBytes)
 }
+
+// These read a mutation of `bytes` in place. Those that take words need `at` to be a multiple of 4.
+
+/** Returns the `code` of one of the `MutationKinds`. */
+export const mutationCodeAt = (u8: Uint8Array, at: number): number => u8[at + MutationAt.kind]!
+const flagsAt = (i32: Int32Array, at: number): number => i32[at >>> 2]! >>> 16
+
+/** Returns whether a mutation has no optional part, and exactly this size. */
+export function isBareMutation(u8: Uint8Array, i32: Int32Array, at: number, bytes: number): boolean {
+  return flagsAt(i32, at) === 0 && plainMutationBytes(u8, at, bytes) === bytes
+}
+
+/** Returns whether a mutation is blind, has only a stamp, and exactly this size. */
+export function isFirstPass(u8: Uint8Array, i32: Int32Array, at: number, bytes: number): boolean {
+  const plainBytes = plainMutationBytes(u8, at, bytes)
+  return plainBytes >= 0 && flagsAt(i32, at) === blindFlags && plainBytes + stampBytes === bytes
+}
+
+/** These return the stamp of a first pass, given its end. */
+export const firstPassTimeUs = (i32: Int32Array, end: number): number => twoWordsAt(i32, (end - stampBytes) >>> 2)
+export const firstPassId = (i32: Int32Array, end: number): number => twoWordsAt(i32, (end - 8) >>> 2)
+
+/** Returns whether a well-formed mutation is a first pass with this stamp. */
+export function isFirstPassWith(stamp: Stamp, i32: Int32Array, at: number, end: number): boolean {
+  return (
+    flagsAt(i32, at) === blindFlags && stamp.timeUs === firstPassTimeUs(i32, end) && stamp.id === firstPassId(i32, end)
+  )
+}
+
+export function operandStartOf(u8: Uint8Array, at: number): number {
+  return at + MutationAt.type + pad4(u32At(u8, at + MutationAt.typeBytes))
+}
+
+export const operandBytesOf = (u8: Uint8Array, at: number): number => u32At(u8, at + MutationAt.operandBytes)
 
 /** Writes `mutationBytes` bytes to `into` at `at`. Only a context or a condition allocates. */
 export function writeMutation(into: Uint8Array, at: number, mutation: Mutation): void {

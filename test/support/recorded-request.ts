@@ -1,4 +1,4 @@
-import type { RecordedRequest } from '../../src/server/load/load-recorder.ts'
+import type { RecordedRequest } from '../../src/server/load/load-format.ts'
 
 type Fields = {
   bucketId?: number

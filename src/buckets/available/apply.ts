@@ -15,11 +15,18 @@ import { summarizeRecord, summarizeSet } from '../../frames/write-summary.ts'
 import type { Applier } from '../../shard/key-writer.ts'
 import { type BlockReason, type KeyWriter, malformed, noActorIndex, notInPlace } from '../../shard/key-writer.ts'
 import { encodeSet } from '../../storage/portable-record.ts'
-import { asViews, recordBytesOf, twoWordsAt } from '../../storage/record.ts'
+import { asViews, recordBytesOf } from '../../storage/record.ts'
 import type { ContextEntry } from '../../versions/context.ts'
 import { apply, hasApplied, type Mutation, MutationKinds, needsStrongBucket } from '../../versions/mutation.ts'
-import { blindFlags, decodeMutation, MutationAt, plainMutationBytes } from '../../versions/mutation-codec.ts'
-import { noId, stampBytes } from '../../versions/stamp.ts'
+import {
+  decodeMutation,
+  firstPassId,
+  firstPassTimeUs,
+  isBareMutation,
+  isFirstPass,
+  mutationCodeAt,
+} from '../../versions/mutation-codec.ts'
+import { noId } from '../../versions/stamp.ts'
 import {
   type ActorIndex,
   covers,
@@ -48,17 +55,13 @@ export class AvailableApplier implements Applier {
     // `replicated` is set in a cluster, where other replicas will get the record. Without it, this
     // is a single node.
     const isReplicated = writer.frame.has(RequestFlag.replicated)
-    const isDelete = u8[at + MutationAt.kind] === MutationKinds.delete.code
-    // The size of the mutation without its optional parts, such as the stamp and the context.
-    const plainBytes =
-      isDelete || u8[at + MutationAt.kind] === MutationKinds.put.code ? plainMutationBytes(u8, at, bodyBytes) : -1
-    const flags = i32[at >>> 2]! >>> 16
+    const code = mutationCodeAt(u8, at)
+    const isDelete = code === MutationKinds.delete.code
     // A plain write has no context. It is the first pass of a blind write (writes.ts), or a write
     // on a single node.
     const isPlain =
-      plainBytes >= 0 &&
-      flags === (isReplicated ? blindFlags : 0) &&
-      plainBytes + (isReplicated ? stampBytes : 0) === bodyBytes
+      (isDelete || code === MutationKinds.put.code) &&
+      (isReplicated ? isFirstPass(u8, i32, at, bodyBytes) : isBareMutation(u8, i32, at, bodyBytes))
     let isDamaged = false
     // On a single node, a plain put replaces whatever the key has. So it need not read an old
     // record from a table.
@@ -74,8 +77,7 @@ export class AvailableApplier implements Applier {
       }
     }
     const nowMs = writer.time.epochMs()
-    const blockReason =
-      isPlain && writer.loadOld() ? this.#overwrite(plainBytes, isDelete, isDamaged, nowMs) : notInPlace
+    const blockReason = isPlain && writer.loadOld() ? this.#overwrite(isDelete, isDamaged, nowMs) : notInPlace
     return blockReason === notInPlace ? this.#writeDecoded(nowMs) : blockReason
   }
 
@@ -83,12 +85,7 @@ export class AvailableApplier implements Applier {
    * Applies a plain write to a single-version record or an absent key. Returns `notInPlace` for
    * every special case, which `#writeDecoded` then handles.
    */
-  #overwrite(
-    plainBytes: number,
-    isDelete: boolean,
-    isDamaged: boolean,
-    nowMs: number,
-  ): BlockReason | typeof notInPlace {
+  #overwrite(isDelete: boolean, isDamaged: boolean, nowMs: number): BlockReason | typeof notInPlace {
     const writer = this.#writer
     const { store, frame, record, result } = writer
     const { u8, i32, bodyStart: at, partition } = frame
@@ -108,8 +105,9 @@ export class AvailableApplier implements Applier {
     const closedMs = writer.closedMs(nowMs)
     const { stamp } = record
     if (isReplicated) {
-      const timeUs = twoWordsAt(i32, (at + plainBytes) >>> 2)
-      const id = twoWordsAt(i32, ((at + plainBytes) >>> 2) + 2)
+      const { bodyEnd } = frame
+      const timeUs = firstPassTimeUs(i32, bodyEnd)
+      const id = firstPassId(i32, bodyEnd)
       // The write must not replace the version if its stamp is before the closed timestamp, or is
       // not later than the stored one. An equal stamp means a duplicate.
       if (timeUs < 1000 * closedMs || (exists && (timeUs - stamp.timeUs || id - stamp.id) <= 0)) return notInPlace

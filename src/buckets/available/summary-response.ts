@@ -2,16 +2,19 @@
  * Turns the response frame of a put or a delete (frames/write-summary.ts) into the client's
  * response.
  */
-import { u32At, u64At } from '../../base/bytes.ts'
 import { ResponseFlag, type ResponseFrame } from '../../frames/response-frame.ts'
-import { SummaryAt } from '../../frames/write-summary.ts'
+import {
+  copySummaryContext,
+  summaryContextBytes,
+  summaryEtag,
+  summaryExpiresAtMs,
+  summaryModifiedAtMs,
+  summarySiblings,
+} from '../../frames/write-summary.ts'
 import { type Confirmation, ReceiptUse } from '../../replication/receipts.ts'
 import type { ETag, Receipt, WriteResponse } from '../../replication/requests.ts'
 import type { ResponseBuilder } from '../../replication/router/response-builder.ts'
 import { signContext } from '../../versions/context.ts'
-import { DigestSum, digestText } from '../../versions/version-set.ts'
-
-const sum = new DigestSum()
 
 /**
  * The response to a write. It computes most fields on demand, since many writers read none.
@@ -45,10 +48,10 @@ export class SummaryResponse implements WriteResponse {
     isDelete: boolean,
     isBorrowed: boolean,
   ) {
-    const { bodyStart, bodyBytes } = result
+    const { bodyBytes } = result
     const bytes = responses.bytesFor(bodyBytes, isBorrowed)
-    for (let at = 0; at < bodyBytes; at++) bytes[at] = result.u8[bodyStart + at]!
-    this.siblings = bodyBytes === 0 ? 0 : u32At(bytes, SummaryAt.siblings)
+    result.copyBodyTo(bytes)
+    this.siblings = bodyBytes === 0 ? 0 : summarySiblings(bytes)
     this.existed = isDelete ? result.has(ResponseFlag.hadValue) : undefined
     this.receipt = confirmation.receiptFor(ReceiptUse.write, this.siblings)
     this.#responses = responses
@@ -59,25 +62,22 @@ export class SummaryResponse implements WriteResponse {
   }
 
   get expiresAtMs(): number | undefined {
-    return this.#keyStart === 0 ? undefined : this.#responses.wallMs(u64At(this.#bytes, SummaryAt.expiresAtMs))
+    return this.#keyStart === 0 ? undefined : this.#responses.wallMs(summaryExpiresAtMs(this.#bytes))
   }
 
   get modifiedAtMs(): number | undefined {
-    return this.#keyStart === 0 ? undefined : this.#responses.wallMs(u64At(this.#bytes, SummaryAt.modifiedAtMs))
+    return this.#keyStart === 0 ? undefined : this.#responses.wallMs(summaryModifiedAtMs(this.#bytes))
   }
 
   get etag(): ETag | undefined {
-    if (this.#keyStart === 0) return undefined
-    sum.low = u32At(this.#bytes, SummaryAt.digest) | 0
-    sum.high = u32At(this.#bytes, SummaryAt.digest + 4) | 0
-    return digestText(sum)
+    return this.#keyStart === 0 ? undefined : summaryEtag(this.#bytes)
   }
 
   get context(): Uint8Array | undefined {
     if (this.#keyStart === 0) return undefined
-    const bytes = this.#keyStart - SummaryAt.context
+    const bytes = summaryContextBytes(this.#keyStart)
     const token = this.#responses.tokenFor(bytes, this.#isBorrowed)
-    for (let at = 0; at < bytes; at++) token[at] = this.#bytes[SummaryAt.context + at]!
+    copySummaryContext(this.#bytes, token, bytes)
     signContext(this.#responses.mac, token, bytes, this.#bucketId, this.#bytes, this.#keyStart, this.#bytes.length)
     return token
   }

@@ -19,6 +19,7 @@
  * read, in one pass.
  */
 import { assert } from '../../base/assert.ts'
+import { wordViewOf } from '../../base/bytes.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { BucketLimits } from '../../config.ts'
 import { decodedSet } from '../../frames/key-record.ts'
@@ -32,11 +33,10 @@ import { countOf } from '../../replication/masks.ts'
 import { eachLevel } from '../../replication/quorum.ts'
 import { ResponseTimes } from '../../replication/response-times.ts'
 import { encodeSet } from '../../storage/portable-record.ts'
-import { twoWordsAt } from '../../storage/record.ts'
 import { RecordCursor, Span } from '../../storage/record-cursor.ts'
 import { hasApplied, type Mutation, MutationKinds, seenIn } from '../../versions/mutation.ts'
-import { blindFlags, decodeMutation, encodeMutation, MutationAt } from '../../versions/mutation-codec.ts'
-import { compareStamps, type Stamp, stampBytes } from '../../versions/stamp.ts'
+import { decodeMutation, encodeMutation, isFirstPassWith, mutationCodeAt } from '../../versions/mutation-codec.ts'
+import { compareStamps, type Stamp } from '../../versions/stamp.ts'
 import {
   addDedupId,
   covers,
@@ -135,15 +135,11 @@ class Write extends ReplicatedWrite {
     const { record, span } = this.#writes
     const { clock } = this.parts
     this.#hadValue ??= result.has(ResponseFlag.hadValue)
-    // Fast path: the write is a first pass, and its version is the only one of the key. The stamp
-    // is the last field of such a mutation.
-    const stampWord = (frame.bodyStart + frame.bodyBytes - stampBytes) >>> 2
+    // Fast path: the write is a first pass, and its version is the only one of the key.
     const isAlone =
-      frame.i32[frame.bodyStart >>> 2]! >>> 16 === blindFlags &&
       record.loadPortable(result.u8, result.i32, result.bodyStart, result.bodyBytes) &&
       record.isBlind &&
-      record.stamp.timeUs === twoWordsAt(frame.i32, stampWord) &&
-      record.stamp.id === twoWordsAt(frame.i32, stampWord + 2)
+      isFirstPassWith(record.stamp, frame.i32, frame.bodyStart, frame.bodyEnd)
     if (!isAlone) return this.#onDecodedDot(result, replica)
     this.outcome = 'partial'
     this.#incomplete = undefined
@@ -240,7 +236,7 @@ class Write extends ReplicatedWrite {
   #replicateSet(set: VersionSet): void {
     const record = encodeSet(set, this.parts.actors)
     const span = new Span()
-    span.set(record, new Int32Array(record.buffer, record.byteOffset, record.length >>> 2), 0, record.length)
+    span.set(record, wordViewOf(record), 0, record.length)
     this.#summarize(set)
     this.#incomplete = undefined
     // No replica counts as an ack in advance, and none is asked to report a conflict.
@@ -271,7 +267,7 @@ class Write extends ReplicatedWrite {
       return seen instanceof SunwiseError ? this.fail(seen) : this.#stampAgain(seen, result.closedMs)
     }
     if (this.#incomplete !== undefined) return this.#stampAgain(this.#incomplete, 0)
-    const isDelete = this.frame.u8[this.frame.bodyStart + MutationAt.kind] === MutationKinds.delete.code
+    const isDelete = mutationCodeAt(this.frame.u8, this.frame.bodyStart) === MutationKinds.delete.code
     this.#summary.flags = isDelete && this.#hadValue === true ? ResponseFlag.hadValue : 0
     this.finish(this.#summary.setReceipt(result.receiptIn(this.#writes.span)))
   }

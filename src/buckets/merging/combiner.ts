@@ -1,16 +1,15 @@
 /** Combines the edits of one key into one `edit` request (replication/router/write-queues.ts). */
-import { noBytes, u32At } from '../../base/bytes.ts'
+import { noBytes } from '../../base/bytes.ts'
 import { RequestFrame } from '../../frames/request-frame.ts'
 import type { Combiner } from '../../replication/router/write-queues.ts'
 import { noIdentity } from '../../versions/merging/edit.ts'
-import { editsStart, joinEdits, outcomeEnd } from '../../versions/merging/edit-codec.ts'
+import { editsInMutation, joinEdits, outcomeEnd, valueBytesMaxInMutation } from '../../versions/merging/edit-codec.ts'
 import { bareMutation } from '../../versions/mutation.ts'
-import { MutationAt, mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
+import { mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
 
 /** Returns a view of the encoded edits in a request of a router. */
 export function editsIn({ u8, bodyStart }: RequestFrame): Uint8Array {
-  const operandStart = bodyStart + MutationAt.type
-  return u8.subarray(operandStart + editsStart, operandStart + u32At(u8, bodyStart + MutationAt.operandBytes))
+  return editsInMutation(u8, bodyStart)
 }
 
 export const editCombiner: Combiner = {
@@ -19,7 +18,7 @@ export const editCombiner: Combiner = {
   combine(writes) {
     const first = writes[0]!
     const last = writes.at(-1)!
-    const valueBytesMax = u32At(last.u8, last.bodyStart + MutationAt.type)
+    const valueBytesMax = valueBytesMaxInMutation(last.u8, last.bodyStart)
     const mutation = bareMutation('edit', joinEdits(valueBytesMax, noIdentity, noBytes, writes.map(editsIn)))
     const frame = new RequestFrame().derive(first, first.kind, first.flags, mutationBytes(mutation))
     writeMutation(frame.u8, frame.bodyStart, mutation)

@@ -233,10 +233,10 @@ class EditBundle extends ReplicatedWrite {
       this.#flags |= ResponseFlag.hedged
       this.#number?.retireId()
     }
-    const { u8, i32, bodyStart, bodyBytes } = this.#assigned.copy(result)
+    const { u8, i32, bodyStart, bodyEnd } = this.#assigned.copy(result)
     // The response has one outcome for each write, and then the new record in whole 4-byte words.
     const recordStart = this.queue.sent.reduce((start, request) => request.outcomesEnd(u8, start), bodyStart)
-    const recordBytes = bodyStart + bodyBytes - recordStart
+    const recordBytes = bodyEnd - recordStart
     if (recordBytes < 0 || recordBytes & 3)
       return this.finish(new SunwiseError('INTERNAL', 'Cannot read the result of a replica', { outcome: 'unknown' }))
     // The replica has refused all writes.

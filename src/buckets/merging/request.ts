@@ -110,7 +110,7 @@ class KeyEdit extends ClientRequest<WriteResponse> {
     }
     const { responses, sharedRouting, onDegraded } = this.parts
     const isHedged = result.has(ResponseFlag.hedged)
-    const outcome = decodeOutcome(result.u8, result.bodyStart, result.bodyStart + result.bodyBytes)
+    const outcome = decodeOutcome(result.u8, result.bodyStart, result.bodyEnd)
     if (typeof outcome !== 'object') return this.deliver(this.#errorOf(outcome, isHedged), undefined)
     // `isPartial`: the replica has refused other edits that the coordinator sent together with this
     // one. If a second replica got them too, its duplicate may be the one that counts, and it may

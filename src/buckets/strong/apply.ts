@@ -34,7 +34,7 @@ import { type BlockReason, type KeyWriter, malformed, noActorIndex, notInPlace }
 import { needsMoreSpace } from '../../shard/record-growth.ts'
 import { intentKeyOf, isReservedKey } from '../../shard/reserved-keys.ts'
 import { type FoundRecord, KeptRecords } from '../../storage/found-record.ts'
-import { slabWordMask, wordsPerSlabBits } from '../../storage/memory/arena.ts'
+import { addressAfter, offsetInSlab } from '../../storage/memory/arena.ts'
 import { decodeSet, encodeSet } from '../../storage/portable-record.ts'
 import { asViews, encodeRecord, recordBytesOf } from '../../storage/record.ts'
 import { Span } from '../../storage/record-cursor.ts'
@@ -205,7 +205,7 @@ export class StrongApplier implements Applier {
     store.useCounter(partition, counter)
     const { response } = this.#inPlace
     const result = (term > 0 ? this.#response : writer.result).create(ResponseFlag.response, response.length)
-    response.copyTo(result.i32, result.bodyStart >>> 2)
+    result.fillBody(response)
     if (term === 0) return writer.respond(0, true, true)
     result.copyTo(this.#frames.append(result.bytes))
     const next = this.#record.derive(frame, FrameKind.replicate, 0, record.portableBytes)
@@ -224,7 +224,7 @@ export class StrongApplier implements Applier {
     const { parts, thread, frame, result } = this.#writer
     const { u8, i32, length } = this.#frames
     this.#span.set(u8, i32, 0, length)
-    this.#span.copyTo(result.create(flags | ResponseFlag.durable, length).i32, result.bodyStart >>> 2)
+    result.create(flags | ResponseFlag.durable, length).fillBody(this.#span)
     this.#frames.clear()
     this.#response.release()
     this.#record.release()
@@ -414,14 +414,14 @@ export class StrongApplier implements Applier {
     let address = store.allocate(bytes, grows ? growthBytes : 0, grows || isNew ? 'grow' : 'delete')
     if (address === 0) return 'space'
     for (const [index, { key, hash, old }] of loaded.entries()) {
-      const u8 = store.arena.u8[address >>> wordsPerSlabBits]!
-      const i32 = store.arena.i32[address >>> wordsPerSlabBits]!
-      const at = (address & slabWordMask) << 2
+      const u8 = store.arena.u8Of(address)
+      const i32 = store.arena.i32Of(address)
+      const at = offsetInSlab(address)
       const slot = slotOfKey(key, 0, key.length)
       const size = encodeRecord(u8, i32, at, slot, bucketId, key, 0, key.length, sets[index]!)
       store.useCounter(partition, counter + index)
       store.stage(address, hash, true, old)
-      address += size >>> 2
+      address = addressAfter(address, size)
     }
     return this.#respond(step, output, sets)
   }
@@ -452,7 +452,7 @@ export class StrongApplier implements Applier {
 
 /** Decodes an `apply` or `step` request. Returns undefined if a request is malformed. */
 function stepOf(frame: RequestFrame): Step | undefined {
-  const { term, partition, bucketId, start, bodyStart, bodyBytes } = frame
+  const { term, partition, bucketId, start, bodyStart, bodyEnd } = frame
   const isStep = frame.kind === FrameKind.step
   const kind = isStep ? frame.stepKind : StepKind.run
   const step: Step = {
@@ -466,14 +466,11 @@ function stepOf(frame: RequestFrame): Step | undefined {
     unanimous: new Map(),
     keys: new Map(),
   }
-  const parts = isStep
-    ? reader.open(frame, bodyStart, bodyStart + bodyBytes)
-    : reader.open(frame, start, start + frame.bytes)
+  const parts = isStep ? reader.open(frame, bodyStart, bodyEnd) : reader.open(frame, start, start + frame.bytes)
   for (let part = parts.next(); part instanceof RequestFrame; part = parts.next()) {
     if (part.kind === FrameKind.read) step.unconfirmed.add(keyText(part.key))
     else if (part.kind === FrameKind.prepare) {
-      const word = part.bodyStart >>> 2
-      step.unanimous.set(keyText(part.key), { low: part.i32[word]! >>> 0, high: part.i32[word + 1]! >>> 0 })
+      step.unanimous.set(keyText(part.key), { low: part.digestLow >>> 0, high: part.digestHigh >>> 0 })
     } else if (part.kind === FrameKind.replicate) step.known.push({ key: part.key, record: part.body })
     else {
       const request = decodeRequest(part.key, part.body)

@@ -2,10 +2,10 @@
  * Combines the writes of one key into one `apply` request (replication/router/write-queues.ts). Each
  * keeps its writer, so it may be repeated alone or with others, and still applies once.
  */
-import { pad4 } from '../../base/bytes.ts'
+import { copyAligned, pad4 } from '../../base/bytes.ts'
 import { RequestFrame } from '../../frames/request-frame.ts'
 import type { Combiner } from '../../replication/router/write-queues.ts'
-import { isSingleRequest, StepRequestFlag, splitResponses } from '../../versions/strong/request-codec.ts'
+import { isSingleRequest, markCombined, splitResponses } from '../../versions/strong/request-codec.ts'
 
 export const strongCombiner: Combiner = {
   takes: ({ u8, bodyStart, bodyBytes }) => isSingleRequest(u8, bodyStart, bodyBytes),
@@ -15,11 +15,11 @@ export const strongCombiner: Combiner = {
     const bytes = writes.reduce((sum, { bodyBytes }) => sum + pad4(bodyBytes), 0)
     const frame = new RequestFrame().derive(first, first.kind, first.flags, bytes)
     let at = frame.bodyStart
-    for (const { u8, bodyStart, bodyBytes } of writes) {
-      frame.u8.set(u8.subarray(bodyStart, bodyStart + pad4(bodyBytes)), at)
+    for (const { i32, bodyStart, bodyBytes } of writes) {
+      copyAligned(i32, bodyStart, frame.i32, at, bodyBytes)
       at += pad4(bodyBytes)
     }
-    frame.u8[frame.bodyStart]! |= StepRequestFlag.combined
+    markCombined(frame.u8, frame.bodyStart)
     return frame
   },
 

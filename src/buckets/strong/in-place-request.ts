@@ -3,18 +3,24 @@
  * condition, on a single-version record. It decodes neither the request nor the record, and must
  * produce the same record and response as versions/strong/step.ts does.
  */
-import { putU32, putU64 } from '../../base/bytes.ts'
+
+import { zeroPadding } from '../../base/bytes.ts'
 import { Frame } from '../../frames/frame.ts'
 import type { RequestFrame } from '../../frames/request-frame.ts'
-import { twoWordsAt } from '../../storage/record.ts'
 import { type RecordCursor, Span } from '../../storage/record-cursor.ts'
 import { contentTypeCodeOf, DefaultType } from '../../versions/content-types.ts'
 import { smallCounterAt, writeSmallCounter } from '../../versions/counter.ts'
 import { MutationKinds } from '../../versions/mutation.ts'
-import { MutationAt, plainMutationBytes } from '../../versions/mutation-codec.ts'
-import { timeMsMax } from '../../versions/strong/key-metadata.ts'
-import { RequestAt, ResultBit, StepRequestFlag } from '../../versions/strong/request-codec.ts'
-import { type NextChange, writeNextMetadata } from '../../versions/strong/responses.ts'
+import { mutationCodeAt } from '../../versions/mutation-codec.ts'
+import { type NextChange, writeNextMetadata } from '../../versions/strong/key-metadata.ts'
+import {
+  firstMutationAt,
+  isBareRequest,
+  loadWriter,
+  requestFlagsAt,
+  StepRequestFlag,
+  writeSingleResponse,
+} from '../../versions/strong/request-codec.ts'
 
 /** A key with larger metadata takes the general path. */
 const metadataBytesMax = 16 * 1024
@@ -50,45 +56,38 @@ export class InPlaceRequest {
     closedMs: number | undefined,
   ): boolean {
     const { u8, i32, bodyStart: start, bodyBytes } = frame
-    const at = start + RequestAt.mutation
-    const mutationBytes = bodyBytes - RequestAt.mutation
-    // The request must consist of one mutation, with no further operations after it.
-    if (mutationBytes < MutationAt.type || i32[(start >>> 2) + 1] !== mutationBytes) return false
-    // The request may have a writer, the id and number under which its response is cached. Any
-    // other flag, as for a retry or an idempotency key, needs the general path. So does any flag of
-    // the mutation, as for a condition.
-    if ((i32[start >>> 2]! & ~StepRequestFlag.writer) !== 0 || i32[at >>> 2]! >>> 16 !== 0) return false
-    if (plainMutationBytes(u8, at, mutationBytes) !== mutationBytes || record.metadata.length > metadataBytesMax)
-      return false
+    // A retry, an idempotency key, a condition or a second operation needs the general path.
+    if (!isBareRequest(u8, i32, start, bodyBytes) || record.metadata.length > metadataBytesMax) return false
+    const at = firstMutationAt(start)
     const existed = record.count > 0 && record.isLive(nowMs)
-    const kind = u8[at + MutationAt.kind]
+    const kind = mutationCodeAt(u8, at)
     if (kind === MutationKinds.put.code) record.setContentOfMutation(u8, i32, at)
     else if (kind === MutationKinds.delete.code && existed) record.setTombstone()
     else if (kind !== MutationKinds.increment.code || !this.#increment(record, existed, u8, i32, at)) return false
     // The value of a delayed write may have expired already. The general path then deletes the key.
     if (!record.isTombstone && !record.isLive(nowMs)) return false
     const change = this.#change
-    const { writer } = change
     change.term = term
     change.sequence = sequence
     change.nowMs = nowMs
     change.closedMs = closedMs
-    change.hasWriter = i32[start >>> 2] !== 0
-    writer.id = twoWordsAt(i32, (start + RequestAt.id) >>> 2)
-    writer.sequence = twoWordsAt(i32, (start + RequestAt.sequence) >>> 2)
-    writer.openFrom = twoWordsAt(i32, (start + RequestAt.openFrom) >>> 2)
-    writer.timeMs = twoWordsAt(i32, (start + RequestAt.timeMs) >>> 2)
+    change.hasWriter = (requestFlagsAt(u8, start) & StepRequestFlag.writer) !== 0
     // The numbers may come from a peer. Leave those that are out of range to the decoder.
-    const isWriter = Math.min(writer.id, writer.sequence, writer.openFrom, writer.timeMs) >= 0
-    if (!isWriter || Math.max(writer.id, writer.sequence, writer.openFrom) > Number.MAX_SAFE_INTEGER) return false
-    if (writer.timeMs > timeMsMax) return false
-    this.#encodeResponse(record, existed, kind === MutationKinds.increment.code)
+    if (!loadWriter(change.writer, i32, start)) return false
+    const response = this.#response
+    const responseBytes = writeSingleResponse(
+      response.u8,
+      change,
+      record,
+      existed,
+      kind === MutationKinds.increment.code,
+    )
+    this.response.set(response.u8, response.i32, 0, responseBytes)
     const into = this.#metadata
     const length = writeNextMetadata(record.metadata, change, this.response, into.u8)
     // The request may have run before, or the reply cache may be full or malformed.
     if (length < 0) return false
-    // Zero the padding, because the bytes are copied in whole words.
-    putU32(into.u8, length, 0)
+    zeroPadding(into.u8, length)
     record.metadata.set(into.u8, into.i32, 0, length)
     return true
   }
@@ -103,41 +102,10 @@ export class InPlaceRequest {
     if (Number.isNaN(total) || record.type.length > 0) return false
     const into = this.#counter
     const length = writeSmallCounter(into.u8, total)
-    putU32(into.u8, length, 0)
+    zeroPadding(into.u8, length)
     value.set(into.u8, into.i32, 0, length)
     record.typeCode = jsonCode
     if (existed) record.expiresAtMs = expiresAtMs
     return true
-  }
-
-  /** Writes the response in the format of versions/strong/request-codec.ts. */
-  #encodeResponse({ isTombstone, expiresAtMs, value }: RecordCursor, existed: boolean, returnsValue: boolean): void {
-    const { term, sequence, nowMs } = this.#change
-    const { u8, i32 } = this.#response
-    u8[0] = 0
-    u8[1] = ResultBit.etag | (existed ? ResultBit.existed : 0) | (isTombstone ? 0 : ResultBit.live)
-    putU64(u8, 2, term)
-    putU64(u8, 10, sequence)
-    let at = 18
-    if (!isTombstone) {
-      putU64(u8, at, nowMs)
-      at += 8
-    }
-    if (expiresAtMs > 0) {
-      u8[1] |= ResultBit.expiry
-      putU64(u8, at, expiresAtMs)
-      at += 8
-    }
-    if (returnsValue) {
-      u8[1] |= ResultBit.value
-      putU32(u8, at, DefaultType.json.length)
-      at += 4
-      for (let index = 0; index < DefaultType.json.length; index++) u8[at++] = DefaultType.json.charCodeAt(index)
-      putU32(u8, at, value.length)
-      at += 4
-      for (let index = 0; index < value.length; index++) u8[at++] = value.u8[index]!
-    }
-    putU32(u8, at, 0)
-    this.response.set(u8, i32, 0, at)
   }
 }

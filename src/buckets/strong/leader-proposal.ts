@@ -328,7 +328,7 @@ export class LeaderProposal extends Operation {
 
   /** Returns a reader of the responses and the records of a step. */
   #framesOf(result: ResponseFrame): FrameReader {
-    return this.#frames.open(result, result.bodyStart, result.bodyStart + result.bodyBytes)
+    return this.#frames.open(result, result.bodyStart, result.bodyEnd)
   }
 
   #onStepped(result: ResponseFrame | SunwiseError): void {
@@ -438,7 +438,7 @@ export class LeaderProposal extends Operation {
     if (result.has(ResponseFlag.unanimous) || !result.has(ResponseFlag.same)) {
       const known = this.#prepareRequest(index).resizeBody(result.bodyBytes)
       if (!result.has(ResponseFlag.unanimous)) known.kind = FrameKind.replicate
-      result.bodyIn(span).copyTo(known.i32, known.bodyStart >>> 2)
+      known.fillBody(result.bodyIn(span))
       known.copyTo(this.#known.append(known.bytes))
       this.hold(known.bytes)
     }

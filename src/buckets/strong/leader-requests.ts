@@ -32,9 +32,17 @@ import type { PartitionRoute } from '../../replication/replica/routes.ts'
 import { healthOf } from '../../replication/replica/routing.ts'
 import { concernsOneReplica, isTransient, lacksCapacity, tooLate } from '../../replication/request-errors.ts'
 import { WriteNumber, WriteNumbers } from '../../replication/write-numbers.ts'
-import { putTwoWords, twoWordsAt } from '../../storage/record.ts'
 import { idOfHash } from '../../versions/stamp.ts'
-import { decodeResponse, nextPartAt, RequestAt, StepRequestFlag } from '../../versions/strong/request-codec.ts'
+import {
+  decodeResponse,
+  isSuccessAt,
+  nextPartAt,
+  requestFlagsAt,
+  StepRequestFlag,
+  setWriter,
+  setWriterTimeMs,
+  writerTimeMsAt,
+} from '../../versions/strong/request-codec.ts'
 import { Backoff } from './backoff.ts'
 import { leaderOf } from './term.ts'
 
@@ -157,16 +165,17 @@ class LeaderRequest extends Operation {
   #countUnnumbered(): number {
     const { u8, bodyStart } = this.frame
     let count = 0
-    for (let at = bodyStart; at >= 0; at = this.#partAfter(at)) if ((u8[at]! & StepRequestFlag.writer) === 0) count++
+    for (let at = bodyStart; at >= 0; at = this.#partAfter(at))
+      if ((requestFlagsAt(u8, at) & StepRequestFlag.writer) === 0) count++
     return count
   }
 
   /** Returns where the part after the one at `at` begins, or -1. Only a combined write has several. */
   #partAfter(at: number): number {
-    const { u8, bodyStart, bodyBytes } = this.frame
-    if ((u8[bodyStart]! & StepRequestFlag.combined) === 0) return -1
+    const { u8, bodyStart } = this.frame
+    if ((requestFlagsAt(u8, bodyStart) & StepRequestFlag.combined) === 0) return -1
     const next = nextPartAt(u8, at)
-    return next < bodyStart + bodyBytes ? next : -1
+    return next < this.frame.bodyEnd ? next : -1
   }
 
   /** Numbers the parts that their clients have not numbered. */
@@ -177,12 +186,9 @@ class LeaderRequest extends Operation {
     const { writeId, sequence, openFrom } = this.#requests.numbers.open(this.#number, partition, this.#unnumbered)
     const timeMs = Math.floor(this.#parts.clock.epochMs())
     for (let at = bodyStart, next = sequence; at >= 0; at = this.#partAfter(at)) {
-      if (u8[at]! & StepRequestFlag.writer) continue
-      u8[at]! |= StepRequestFlag.writer
-      putTwoWords(i32, (at + RequestAt.id) >>> 2, writeId)
-      putTwoWords(i32, (at + RequestAt.sequence) >>> 2, next++)
-      putTwoWords(i32, (at + RequestAt.openFrom) >>> 2, openFrom)
-      putTwoWords(i32, (at + RequestAt.timeMs) >>> 2, timeMs)
+      if (requestFlagsAt(u8, at) & StepRequestFlag.writer) continue
+      setWriter(i32, at, writeId, next++, openFrom)
+      setWriterTimeMs(i32, at, timeMs)
     }
   }
 
@@ -351,8 +357,8 @@ class LeaderRequest extends Operation {
 
   #onResponse(result: ResponseFrame): void {
     const mayHaveApplied = this.frame.has(RequestFlag.changes) && this.#unknown > 0
-    // A response that starts with 0 is a success, and need not be decoded.
-    const failure = result.u8[result.bodyStart] === 0 || mayHaveApplied ? undefined : decodeResponse(result.body)
+    // A success need not be decoded.
+    const failure = isSuccessAt(result.u8, result.bodyStart) || mayHaveApplied ? undefined : decodeResponse(result.body)
     if (failure !== undefined && 'code' in failure && failure.closedMs > 0 && this.#takeTimeAfter(failure.closedMs)) {
       // The leader has refused the write, because the key may have evicted the cached replies from
       // its time, and so cannot tell whether it has run. That happens if this node's clock is
@@ -371,15 +377,14 @@ class LeaderRequest extends Operation {
     const { u8, i32, bodyStart } = this.frame
     let hasChanged = false
     for (let at = bodyStart; at >= 0; at = this.#partAfter(at)) {
-      const flags = u8[at]!
+      const flags = requestFlagsAt(u8, at)
       // A client's retry must keep its time, because its first attempt may have applied through
       // another node. A request with an idempotency key (`recordKey`) is exempt: its record remembers
       // the first attempt, and its time is only this node's.
       const mayTakeTime =
         flags & StepRequestFlag.writer && (flags & StepRequestFlag.recordKey || (flags & StepRequestFlag.repeat) === 0)
-      const timeWord = (at + RequestAt.timeMs) >>> 2
-      if (!mayTakeTime || twoWordsAt(i32, timeWord) > closedMs) continue
-      putTwoWords(i32, timeWord, closedMs + 1)
+      if (!mayTakeTime || writerTimeMsAt(i32, at) > closedMs) continue
+      setWriterTimeMs(i32, at, closedMs + 1)
       hasChanged = true
     }
     return hasChanged

@@ -61,8 +61,8 @@ class Prepare extends QuorumRead {
       this.hedgeAtMs = this.parts.clock.monotonicMs() + slowMs
       return void this.askAll(silent & ~this.waiting)
     }
-    const result = this.result.create(ResponseFlag.same | ResponseFlag.unanimous, 8)
-    result.i32.set(this.digestAt(firstPosition(acks)), result.bodyStart >>> 2)
+    const digest = this.digestAt(firstPosition(acks))
+    const result = this.result.createDigest(ResponseFlag.same | ResponseFlag.unanimous, digest[0]!, digest[1]!)
     this.finish(result)
   }
 

@@ -3,18 +3,14 @@
  * lower terms. Before the replica returns a record to a leader, it stores the promise of that
  * leader's term durably, as an acceptor does in Paxos (Lamport, "Paxos Made Simple", 2001).
  *
- *   catalog row `promises`: u8 version (2) | u64 term for each partition, little-endian
- *   No row: nothing was promised.
- *
- * Promises that wait at the same time share one commit.
+ * Promises that wait at the same time share one commit of their row (promises-format.ts).
  */
 import { assert } from '../../base/assert.ts'
-import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
-import type { Catalog, CatalogEdit, Done } from '../../env.ts'
+import type { Catalog, Done } from '../../env.ts'
 import type { Acceptor } from '../../replication/replica/acceptor.ts'
 import type { Routing } from '../../replication/replica/routing.ts'
+import { promisesEdit, readPromises } from './promises-format.ts'
 import { endOfRound, firstTerm } from './term.ts'
 
 export type PromisesOptions = {
@@ -27,9 +23,6 @@ export type PromisesOptions = {
    */
   readonly advance: (done: Done) => void
 }
-
-const rowKey = 'promises'
-const version = 2
 
 export class Promises implements Acceptor {
   readonly #options: PromisesOptions
@@ -46,7 +39,7 @@ export class Promises implements Acceptor {
   /** @throws CATALOG_CORRUPT */
   constructor(options: PromisesOptions) {
     this.#options = options
-    this.#stored = decodeRow(options.catalog.get(rowKey))
+    this.#stored = readPromises(options.catalog)
     this.#known = this.#stored.slice()
   }
 
@@ -113,7 +106,7 @@ export class Promises implements Acceptor {
         if (this.#waiting.length > 0) this.#store()
       }
       if (error !== undefined) end(error)
-      else this.#options.catalog.commit([editOf(terms)], end)
+      else this.#options.catalog.commit([promisesEdit(terms)], end)
     })
   }
 }
@@ -121,19 +114,4 @@ export class Promises implements Acceptor {
 export function notLeader(partition: number, term: number): SunwiseError {
   const message = `Partition ${partition} is changing its leader; try again`
   return new SunwiseError('NOT_LEADER', message, { extra: { term, partition } })
-}
-
-function editOf(terms: Float64Array): CatalogEdit {
-  const writer = new ByteWriter(1 + terms.byteLength)
-  writer.u8(version)
-  for (const term of terms) writer.u64(term)
-  return { op: 'put', key: rowKey, value: writer.written }
-}
-
-function decodeRow(row: Uint8Array | undefined): Float64Array {
-  if (row === undefined) return new Float64Array(Limits.partitions)
-  const reader = new ByteReader(row, 1)
-  const terms = Float64Array.from({ length: Limits.partitions }, () => reader.u64())
-  if (row[0] === version && !reader.failed && reader.remaining === 0) return terms
-  throw new SunwiseError('CATALOG_CORRUPT', `Cannot read row "${rowKey}" of the catalog; restore a backup`)
 }

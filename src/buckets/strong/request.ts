@@ -38,6 +38,7 @@ import type { ScanPage, ScanParts, ScanRequest } from '../../replication/router/
 import { intentKeyOf } from '../../shard/reserved-keys.ts'
 import { bareMutation, type Condition, type Mutation, MutationKinds } from '../../versions/mutation.ts'
 import {
+  isSuccessAt,
   requestBytes,
   type StepRequest,
   type StrongOperationResult,
@@ -138,8 +139,8 @@ class StrongRequest extends ClientRequest<unknown> {
     if (!(result instanceof ResponseFrame)) return this.deliver(result, undefined)
     const { responses, sharedRouting } = this.parts
     const setsExpiry = this.#expiries !== none
-    // A response that starts with 0 is a success, and need not be decoded if the caller ignores it.
-    if (this.build === undefined && !setsExpiry && result.u8[result.bodyStart] === 0)
+    // A success need not be decoded if the caller ignores it.
+    if (this.build === undefined && !setsExpiry && isSuccessAt(result.u8, result.bodyStart))
       return this.deliver(undefined, undefined)
     const results = resultsIn(result, this.#isRepeat, this.isSingle, this.#conditions)
     if (results instanceof SunwiseError) this.deliver(results, undefined)

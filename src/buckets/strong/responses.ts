@@ -1,5 +1,4 @@
 /** Builds the responses of strong buckets, from records and from what a leader returns. */
-import { u64At } from '../../base/bytes.ts'
 import type { KeyRecord } from '../../frames/key-record.ts'
 import type { FoundPage } from '../../replication/found.ts'
 import { type Confirmation, ReceiptUse } from '../../replication/receipts.ts'
@@ -7,7 +6,7 @@ import type { ETag, ListPage, ReadResponse, ResolvedBucket, WriteResponse } from
 import type { RecordFormat, ResponseBuilder, ValueForm } from '../../replication/router/response-builder.ts'
 import { noValues } from '../../replication/router/response-builder.ts'
 import { isReservedKey } from '../../shard/reserved-keys.ts'
-import { etagText, MetadataAt } from '../../versions/strong/key-metadata.ts'
+import { etagText, metadataEtag } from '../../versions/strong/key-metadata.ts'
 import type { StrongOperationResult } from '../../versions/strong/request-codec.ts'
 
 /** The ETag is the ballot of the key's last change. */
@@ -16,7 +15,7 @@ function etagOf({ set, cursor }: KeyRecord, hasValue: boolean): ETag | undefined
   const u8 = set === undefined ? cursor.metadata.u8 : set.metadata
   const at = set === undefined ? cursor.metadata.start : 0
   if (!hasValue || u8 === undefined) return undefined
-  return etagText({ term: u64At(u8, at + MetadataAt.term), sequence: u64At(u8, at + MetadataAt.sequence) })
+  return etagText(metadataEtag(u8, at))
 }
 
 /** For lists, and for reads that accept an old value. */

@@ -44,11 +44,10 @@ export function resultsIn(
   isSingle: boolean,
   conditions?: readonly (Condition | undefined)[],
 ): readonly StrongOperationResult[] | SunwiseError {
-  const { u8, bodyStart } = result
-  const end = bodyStart + result.bodyBytes
-  // Fast path without allocation: a success, whose first byte is 0, with exactly one result.
-  if (u8[bodyStart] === 0 && single[0].load(u8, bodyStart + 1, end) === end) return single
-  const response = decodeResponse(u8, bodyStart, end)
+  const { u8, bodyStart, bodyEnd } = result
+  // Fast path without allocation: a success with exactly one result.
+  if (single[0].loadSingle(u8, bodyStart, bodyEnd)) return single
+  const response = decodeResponse(u8, bodyStart, bodyEnd)
   if (response === undefined)
     return new SunwiseError('INTERNAL', 'Cannot read the response of the leader', { outcome: 'unknown' })
   if (!('code' in response)) return response

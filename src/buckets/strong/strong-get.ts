@@ -7,13 +7,12 @@
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { FrameKind } from '../../frames/frame.ts'
-import { digestBytes, RequestFlag, type RequestFrame } from '../../frames/request-frame.ts'
+import { digestWithTermBytes, RequestFlag, type RequestFrame } from '../../frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import { quorumLevel } from '../../replication/quorum.ts'
 import { isSoleHolder } from '../../replication/replica/shared-routing.ts'
 import type { RouterParts } from '../../replication/router/client-request.ts'
 import { KeyRead, KeyReads } from '../../replication/router/key-reads.ts'
-import { putTwoWords } from '../../storage/record.ts'
 import { bareMutation } from '../../versions/mutation.ts'
 import { requestBytes, writeRequest } from '../../versions/strong/request-codec.ts'
 import { linearizableFormat, strongReadResponse } from './responses.ts'
@@ -38,11 +37,7 @@ export class StrongGet extends KeyRead {
     // later leader can have replaced it (strong-read.ts).
     if (frame.has(RequestFlag.inTerm)) {
       frame.level = quorumLevel
-      putTwoWords(
-        frame.i32,
-        (frame.bodyStart + digestBytes) >>> 2,
-        frame.has(RequestFlag.hasDigest) ? this.reads.record.term : 0,
-      )
+      frame.digestTerm = frame.has(RequestFlag.hasDigest) ? this.reads.record.term : 0
     }
     // The read must keep its place among the writes of its client's batch. If it found a record
     // that is not settled, it would be sent again, and would then see later writes. So it is an
@@ -76,7 +71,7 @@ export class StrongGet extends KeyRead {
 
 export class LinearizableGets extends KeyReads {
   /** The term of this node's record follows its digest. */
-  override readonly bodyBytes = digestBytes + 8
+  override readonly bodyBytes = digestWithTermBytes
 
   constructor(parts: RouterParts) {
     super(parts, linearizableFormat, StrongGet)

@@ -20,7 +20,6 @@ import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf } from '../../replication/masks.ts'
 import type { RouteScope } from '../../replication/replica/routes.ts'
 import { isTransientForRead } from '../../replication/request-errors.ts'
-import { twoWordsAt } from '../../storage/record.ts'
 import { toStrongGet } from './strong-get.ts'
 import { epochOf } from './term.ts'
 
@@ -50,7 +49,7 @@ export class StrongRead extends QuorumRead {
   protected override begin(): void {
     const { frame } = this
     // The router appends the term of its record to the digest. Replicas get only the digest.
-    this.#preReadTerm = twoWordsAt(frame.i32, (frame.bodyStart + digestBytes) >>> 2)
+    this.#preReadTerm = frame.digestTerm
     frame.resizeBody(digestBytes)
     super.begin()
   }

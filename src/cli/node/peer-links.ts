@@ -11,8 +11,7 @@
 
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
-import { u32At } from '../../base/bytes.ts'
-import { frameHeaderBytes } from '../../transport/frame.ts'
+import { firstPayloadIn, frameHeaderBytes } from '../../transport/frame.ts'
 import { handshakeBytesMax, helloCodec } from '../../transport/handshake.ts'
 import { peerHost } from './dev-ports.ts'
 
@@ -203,11 +202,12 @@ export class PeerLinks implements Disposable {
     const refuse = (): void => void socket.destroy()
     const take = (bytes: Buffer): void => {
       head = Buffer.concat([head, bytes])
-      if (head.length < frameHeaderBytes || head.length < frameHeaderBytes + u32At(head, 12)) {
+      const payload = firstPayloadIn(head)
+      if (payload === undefined) {
         if (head.length > frameHeaderBytes + handshakeBytesMax) refuse()
         return
       }
-      const hello = helloCodec.decode(head.subarray(frameHeaderBytes, frameHeaderBytes + u32At(head, 12)))
+      const hello = helloCodec.decode(payload)
       const from = this.#endpoints.values().find(({ advertised }) => advertised === hello?.address)
       socket.off('data', take).off('end', refuse)
       if (from === undefined) refuse()

@@ -4,7 +4,7 @@
  * credits, and those without credit leave. So an item with more than 2 / `capacity` of all weight is
  * never lost, and its counts lack at most that much.
  */
-import type { LoadSample } from '../../server/load/load-recorder.ts'
+import type { LoadSample } from '../../server/load/load-format.ts'
 
 export type LoadTally = {
   /** The item's first sample. */

@@ -6,7 +6,7 @@ import { LoadLimits } from '../../config.ts'
 import { overlapMs } from '../../os/disk/disk-timeline.ts'
 import type { LoadReport, ReportedSlowRequest } from '../../replication/repair/load-report.ts'
 import type { Caller } from '../../server/auth/caller.ts'
-import { type RecordedKey, recordedKeyId } from '../../server/load/load-recorder.ts'
+import { type RecordedKey, recordedKeyId } from '../../server/load/load-format.ts'
 import { listOf } from '../status/problems.ts'
 import { causeOf, knownWaitsOf } from './wait-times.ts'
 

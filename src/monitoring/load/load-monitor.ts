@@ -13,7 +13,7 @@ import type { LoadReport, LoadScope, ReportedSlowRequest } from '../../replicati
 import type { ReplicaWaits } from '../../replication/replica-waits.ts'
 import { Caller } from '../../server/auth/caller.ts'
 import { type CounterMemory, type LoadRecorders, loadRecordersOf } from '../../server/client-counters.ts'
-import type { SlowRecord } from '../../server/load/load-recorder.ts'
+import type { SlowRecord } from '../../server/load/load-format.ts'
 import type { SlowLogEntry } from '../../server/services.ts'
 import { BucketLabels, type BucketSeries } from '../metrics/bucket-labels.ts'
 import { type LoadNode, type LoadView, loadDocument, slowRequestOf, userLabelOf } from './load-document.ts'

@@ -4,7 +4,7 @@
  */
 import { ClusterLimits, LoadLimits } from '../../config.ts'
 import type { LoadReport, LoadScope } from '../../replication/repair/load-report.ts'
-import { type LoadSample, recordedKeyId } from '../../server/load/load-recorder.ts'
+import { type LoadSample, recordedKeyId } from '../../server/load/load-format.ts'
 import { HeavyHitters, type LoadTally } from './heavy-hitters.ts'
 
 const windowMs = 10_000

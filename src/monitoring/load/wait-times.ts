@@ -11,7 +11,7 @@
 import { type SlowRequest, type WaitCause, waitCauses } from '../../cluster/load.ts'
 import { type DiskTimeline, overlapMs } from '../../os/disk/disk-timeline.ts'
 import type { ReplicaWaits } from '../../replication/replica-waits.ts'
-import type { SlowRecord } from '../../server/load/load-recorder.ts'
+import type { SlowRecord } from '../../server/load/load-format.ts'
 
 /** `replica` is the id of the node for which the request waited longest. */
 export type WaitTimes = Pick<SlowRequest, 'waitsMs'> & { readonly replica: string | undefined }

@@ -105,7 +105,6 @@ export abstract class QuorumRead extends QuorumCall {
 
   protected override onReachable(nowMs: number): void {
     const { frame, route } = this
-    const word = frame.bodyStart >>> 2
     this.#calledMs = nowMs
     this.#compared = this.#digestsOnly = this.#bounded = this.#held = 0
     // The router's record counts as this node's response only if it is still current: the read has
@@ -113,12 +112,12 @@ export abstract class QuorumRead extends QuorumCall {
     this.isPreRead =
       !this.hasWaited &&
       frame.has(RequestFlag.hasDigest) &&
-      frame.i32[word + 2] === route.epoch &&
+      frame.digestEpoch === route.epoch &&
       (route.self & route.readers) !== 0
     if (this.isPreRead) {
       const position = firstPosition(route.self)
-      this.#digests[2 * position] = frame.i32[word]!
-      this.#digests[2 * position + 1] = frame.i32[word + 1]!
+      this.#digests[2 * position] = frame.digestLow
+      this.#digests[2 * position + 1] = frame.digestHigh
       this.recordAck(position, frame.has(RequestFlag.durable) ? ResponseFlag.durable : 0)
       this.onPreRead()
     }
@@ -154,8 +153,9 @@ export abstract class QuorumRead extends QuorumCall {
     if (frame.bodyBytes > digestBytes && (!this.isPreRead || this.#held !== 0)) frame.truncateBody(digestBytes)
     if (known !== 0) {
       const from = 2 * firstPosition(known)
-      frame.i32[frame.bodyStart >>> 2] = this.#digests[2 * position] = this.#digests[from]!
-      frame.i32[(frame.bodyStart >>> 2) + 1] = this.#digests[2 * position + 1] = this.#digests[from + 1]!
+      this.#digests[2 * position] = this.#digests[from]!
+      this.#digests[2 * position + 1] = this.#digests[from + 1]!
+      frame.setDigest(this.#digests[from]!, this.#digests[from + 1]!)
     }
     super.send(position)
   }
@@ -176,9 +176,9 @@ export abstract class QuorumRead extends QuorumCall {
         this.#bounded |= bitOf(position)
         return void this.#keep(response, position)
       }
-      if (response.bodyBytes !== 8) return new SunwiseError('INTERNAL', 'Cannot read the digest that a replica sent')
-      this.#digests[2 * position] = response.i32[response.bodyStart >>> 2]!
-      this.#digests[2 * position + 1] = response.i32[(response.bodyStart >>> 2) + 1]!
+      if (!response.hasDigestSize) return new SunwiseError('INTERNAL', 'Cannot read the digest that a replica sent')
+      this.#digests[2 * position] = response.digestLow
+      this.#digests[2 * position + 1] = response.digestHigh
       return undefined
     }
     const { record } = this.parts

@@ -369,7 +369,7 @@ export class Replications {
     const replication = this.#replications.take()
     const flags = stampUs === 0 ? 0 : RequestFlag.checked
     const own = replication.frame.derive(frame, FrameKind.replicate, flags, record.length)
-    record.copyTo(own.i32, own.bodyStart >>> 2)
+    own.fillBody(record)
     replication.holder = holder
     replication.holderFlags = holderFlags
     replication.stampUs = stampUs

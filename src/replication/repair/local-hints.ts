@@ -4,7 +4,7 @@
  * which hints exist, and when they are delivered.
  */
 
-import { noBytes } from '../../base/bytes.ts'
+import { noBytes, wordViewOf } from '../../base/bytes.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import { slotOfKey } from '../../cluster/slots.ts'
@@ -145,8 +145,7 @@ function hintPageOf(firstPartition: number, { entries, covered, end }: ShardPage
     // `decodeRecord` reads 32-bit words, but an entry of a page may be unaligned. The copy is
     // aligned.
     const u8 = pooledCopyOf(reader.set)
-    const { stamp, value } = decodeRecord(u8, new Int32Array(u8.buffer, u8.byteOffset, u8.length >>> 2), 0, asViews)
-      .versions[0]!
+    const { stamp, value } = decodeRecord(u8, wordViewOf(u8), 0, asViews).versions[0]!
     // Key and stamp should never be missing: all keys here come from `encodeHintKey`, and the shard
     // stamps every hint that it stores. A hint without a stamp would count as too old.
     if (key !== undefined) hints.push({ ...key, storedAtMs: (stamp?.timeUs ?? 0) / 1000, set: value })

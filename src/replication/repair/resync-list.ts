@@ -5,21 +5,14 @@
  * the list once it has resynced (partition-replica.ts), has no other replicas, or is filled by a
  * move.
  *
- *   catalog row `lost`: u8 version (1) | one bit per partition, lowest bit of the first byte first
- *   No row: the list is empty.
- *
- * The row is committed before anything that depends on it, because nodes and shards read it when
- * they start (storage/partitions/shard-partitions.ts). If damaged blocks were removed first and the
- * node then crashed, it would restart with no sign of the loss, and serve the missing keys as
- * deleted.
+ * The list is a row of the catalog (resync-list-format.ts). It is committed before anything that
+ * depends on it, because nodes and shards read it when they start
+ * (storage/partitions/shard-partitions.ts). If damaged blocks were removed first and the node then
+ * crashed, it would restart with no sign of the loss, and serve the missing keys as deleted.
  */
-import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Catalog, CatalogEdit } from '../../env.ts'
-
-const rowKey = 'lost'
-const version = 1
-const rowBytes = 1 + Limits.partitions / 8
+import { readResyncList, resyncListEdit } from './resync-list-format.ts'
 
 export class ResyncList {
   readonly #catalog: Catalog
@@ -93,29 +86,6 @@ export class ResyncList {
       onStored?.()
     })
   }
-}
-
-/** Returns the partitions in the catalog's row. @throws CATALOG_CORRUPT */
-export function readResyncList(catalog: Catalog): number[] {
-  const row = catalog.get(rowKey)
-  if (row === undefined) return []
-  if (row.length !== rowBytes || row[0] !== version) {
-    throw new SunwiseError('CATALOG_CORRUPT', `Cannot read row "${rowKey}" of the catalog; restore a backup`)
-  }
-  const partitions: number[] = []
-  for (let partition = 0; partition < Limits.partitions; partition++) {
-    if ((row[1 + (partition >>> 3)]! & (1 << (partition & 7))) !== 0) partitions.push(partition)
-  }
-  return partitions
-}
-
-/** Returns the edit that stores these partitions in the row. */
-export function resyncListEdit(partitions: ReadonlySet<number>): CatalogEdit {
-  if (partitions.size === 0) return { op: 'delete', key: rowKey }
-  const value = new Uint8Array(rowBytes)
-  value[0] = version
-  for (const partition of partitions) value[1 + (partition >>> 3)]! |= 1 << (partition & 7)
-  return { op: 'put', key: rowKey, value }
 }
 
 /**

@@ -5,9 +5,10 @@
  * A hash tree is built in steps, and only while an exchange asks for it. The shard keeps the
  * progress. So no request takes long, and one that times out has still advanced the build.
  */
-import { noBytes, u32At } from '../../base/bytes.ts'
+import { noBytes } from '../../base/bytes.ts'
 import type { Clock } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
+import { afterBytesRead, bytesReadIn } from '../../shard/command-codec.ts'
 import { decodeSummary } from '../../shard/partition-summary.ts'
 import type { Callback } from '../requests.ts'
 import type { LocalShards } from './local-shards.ts'
@@ -147,8 +148,8 @@ export class OwnTrees {
       timeoutMs,
       (charge) =>
         this.#shards.compare(verb, partition, payload, timeoutMs, (error, response) => {
-          charge(response === undefined ? error! : u32At(response, 0))
-          done(error, response?.subarray(4))
+          charge(response === undefined ? error! : bytesReadIn(response))
+          done(error, response && afterBytesRead(response))
         }),
       (tooLate) => done(tooLate, undefined),
     )

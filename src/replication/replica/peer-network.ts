@@ -14,7 +14,7 @@
  *  10 epochs         cluster/topology/epoch-sync.ts
  *  11 ping           no body; cluster/membership/reachability.ts
  *  12 pong           no body; the response to a ping
- *  13 broadcast      threads/thread-broadcasts.ts
+ *  13 broadcast      threads/envelope-format.ts
  *  14 diskStall      no body; cluster/membership/stalled-disks.ts
  *  15 notifications  notifications/notification-messages.ts
  *
@@ -23,7 +23,7 @@
  *   0 u8 channel   1 u32 run   5 u64 position   13 body
  */
 
-import { putU32, putU64 } from '../../base/bytes.ts'
+import { putU32, putU64, u32At, u64At } from '../../base/bytes.ts'
 import { returnBuffer, takeBuffer } from '../../base/memory/buffer-pool.ts'
 import { pooledBytes } from '../../base/memory/byte-pool.ts'
 import type { Network, Priority } from '../../env.ts'
@@ -154,3 +154,12 @@ export function dataMessage(
 export function admissionMessage(bytes: Uint8Array): Uint8Array {
   return framed(Channel.admission, bytes)
 }
+
+/** Returns the `Channel` of a message, or 0 if it is empty. */
+export const channelOfMessage = (message: Uint8Array): number => message[0] ?? 0
+/** Returns a view of what follows the channel. */
+export const afterChannel = (message: Uint8Array): Uint8Array => message.subarray(1)
+
+/** These read the header of a data message. */
+export const senderRunIn = (message: Uint8Array): number => u32At(message, 1)
+export const senderPositionIn = (message: Uint8Array): number => u64At(message, 5)

@@ -3,10 +3,11 @@
  * replica. A request fails with WRONG_EPOCH, before anything is done, if the nodes disagree on the
  * replicas of the partition.
  */
-import { noBytes, u32At } from '../../base/bytes.ts'
+import { noBytes } from '../../base/bytes.ts'
 import { messageBytesMax } from '../../base/codec.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { CompareVerb } from '../../shard/command.ts'
+import { resyncGenerationIn } from '../../shard/command-codec.ts'
 import { wrongEpoch } from '../request-errors.ts'
 import type { Callback } from '../requests.ts'
 import type { Acceptor } from './acceptor.ts'
@@ -138,7 +139,7 @@ export class ReplicaServer {
     this.#options.localShards.compare(CompareVerb.resync, partition, noBytes, timeoutMs, (error, bytes) => {
       if (bytes === undefined) done(error, undefined)
       else if (this.#runOf(partition) !== run) done(notCompared(partition), undefined)
-      else done(undefined, (run + u32At(bytes, 0)) >>> 0)
+      else done(undefined, (run + resyncGenerationIn(bytes)) >>> 0)
     })
   }
 

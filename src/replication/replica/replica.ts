@@ -89,8 +89,7 @@ export abstract class Replica implements Service {
     const frame = new RequestFrame().create(FrameKind.replicate, bucketId, key, set.length + dotSet.length)
     frame.durability = DurabilityNumber[durability]
     if (isRelayed === true) frame.flags = RequestFlag.relay
-    frame.u8.set(set, frame.bodyStart)
-    frame.u8.set(dotSet, frame.bodyStart + set.length)
+    frame.fillWithDotSet(set, dotSet)
     this.call(frame, call, (result) =>
       result instanceof ResponseFrame
         ? done(undefined, { isDegraded: result.has(ResponseFlag.degraded) })
@@ -125,8 +124,7 @@ export function hintRequestOf(frame: RequestFrame, target: string): RequestFrame
   // The node only stores the record for another. With a term, it would check it like a replica that
   // accepts a leader's record.
   hint.term = 0
-  hint.u8.set(frame.body, hint.bodyStart)
-  for (let at = 0; at < target.length; at++) hint.u8[hint.bodyStart + frame.bodyBytes + at] = target.charCodeAt(at)
+  hint.fillWithTarget(frame.body, target)
   return hint
 }
 

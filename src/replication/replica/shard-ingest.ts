@@ -3,12 +3,12 @@
  * `add` its chunks, `commit` them as a table, and `drain` the entries that the table has left out. After
  * an error, `discard` it.
  */
-import { ByteWriter, noBytes, u32At, u32Bytes } from '../../base/bytes.ts'
+import { ByteWriter, noBytes, u32Bytes } from '../../base/bytes.ts'
 import { forAll } from '../../base/for-all.ts'
 import { RepairLimits } from '../../config.ts'
 import type { Done } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
-import { EntryReader } from '../../storage/page-entries.ts'
+import { unmergedBucketIn, unmergedEntriesIn } from '../../shard/command-codec.ts'
 import type { Callback } from '../requests.ts'
 import type { LocalShards } from './local-shards.ts'
 
@@ -63,8 +63,8 @@ export class ShardIngest {
     this.#send(CompareVerb.unmerged, noBytes, (error, bytes) => {
       if (bytes === undefined || bytes.length === 0) return done(error)
       const entries: UnmergedEntry[] = []
-      for (const entry = new EntryReader(bytes, 4); entry.next(); )
-        entries.push({ bucketId: u32At(bytes, 0), key: entry.key, set: entry.set })
+      for (const entry = unmergedEntriesIn(bytes); entry.next(); )
+        entries.push({ bucketId: unmergedBucketIn(bytes), key: entry.key, set: entry.set })
       forAll(entries, take, (failure) => (failure === undefined ? this.drain(take, done) : done(failure)))
     })
   }

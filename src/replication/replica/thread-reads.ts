@@ -169,14 +169,8 @@ export class ThreadReads {
     if (!frame.has(confirming) || frame.bodyBytes < 8) return undefined
     this.#record.readDigest(this.#digest, frame.has(RequestFlag.inTerm))
     const { low, high } = this.#digest
-    if (frame.has(RequestFlag.digestOnly)) {
-      const { i32, bodyStart } = this.#read.create(0, 8)
-      i32[bodyStart >>> 2] = low
-      i32[(bodyStart >>> 2) + 1] = high
-      return this.#read
-    }
-    const word = frame.bodyStart >>> 2
-    const isSame = (low | 0) === frame.i32[word] && (high | 0) === frame.i32[word + 1]
+    if (frame.has(RequestFlag.digestOnly)) return this.#read.createDigest(0, low | 0, high | 0)
+    const isSame = (low | 0) === frame.digestLow && (high | 0) === frame.digestHigh
     return isSame ? this.#read.create(ResponseFlag.same, 0) : undefined
   }
 
@@ -298,7 +292,7 @@ export class ThreadReads {
       if (isHead && record.loadHead(headBytes, head, reader.actors)) return 'found'
       if (reader.neededBytes <= this.#scratch.byteLength) continue
       // Grow to a power of two. The 0.01 makes it larger than the record, even if that is one too.
-      this.#scratch = new Int32Array(1 << Math.ceil(Math.log2(reader.neededBytes >>> 2) + 0.01))
+      this.#scratch = new Int32Array(1 << Math.ceil(Math.log2(reader.neededBytes / 4) + 0.01))
       this.#scratchBytes = new Uint8Array(this.#scratch.buffer)
     }
   }

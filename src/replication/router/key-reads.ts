@@ -81,12 +81,11 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     const { reads } = this
     const level = options.r ?? bucket.r
     const frame = this.frame.create(FrameKind.read, bucket.id, key, reads.bodyBytes)
-    const word = frame.bodyStart >>> 2
     frame.level = levelCodeOf(level)
     frame.flags = reads.flagsOf(routeWord, level) | (way === 'ordered' ? RequestFlag.afterWrites : 0)
-    frame.i32[word] = frame.i32[word + 1] = 0
+    frame.setDigest(0, 0)
     // The coordinator counts this node's record only if the epoch is still the same.
-    frame.i32[word + 2] = epochInRoute(routeWord)
+    frame.digestEpoch = epochInRoute(routeWord)
     this.options = options
     this.routeWord = routeWord
     this.#isEnough = reads.isEnough(routeWord, level)
@@ -106,8 +105,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     // The replicas compute their digests by the same flag. With another, equal records would differ.
     record.readDigest(digest, frame.has(RequestFlag.inTerm))
     record.toResult(this.#own, 0)
-    frame.i32[frame.bodyStart >>> 2] = digest.low
-    frame.i32[(frame.bodyStart >>> 2) + 1] = digest.high
+    frame.setDigest(digest.low | 0, digest.high | 0)
     if (bounds.length > 0) frame.setBounds(bounds)
     // The coordinator counts this record as a replica's response, so the receipt needs to know
     // whether it is on stable storage.

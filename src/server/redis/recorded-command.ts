@@ -3,7 +3,8 @@
  * values.
  */
 import { bytesOf } from '../../redis/binary-text.ts'
-import { clientAddressOf, type RecordedRequest } from '../load/load-recorder.ts'
+import type { RecordedRequest } from '../load/load-format.ts'
+import { clientAddressOf } from '../load/load-recorder.ts'
 import type { Command, CommandCall, RedisClient } from './client.ts'
 import { bucketNameOf } from './databases.ts'
 import type { KeyCall } from './key-call.ts'

@@ -197,3 +197,28 @@ export function endsInMarker(i32: Int32Array, start: number): boolean {
   const number = i32[(start >>> 2) + 3]!
   return [0, 8, 16, 24].some((bits) => number === (retiredMagic >>> bits) << bits)
 }
+
+export const magicAt = (i32: Int32Array, start: number): number => i32[start >>> 2]!
+
+/** Returns whether a group would be intact if it had this sequence, or else the number 0. */
+export function isGroupIfFirstOf(
+  sequence: number,
+  u8: Uint8Array,
+  i32: Int32Array,
+  start: number,
+  end: number,
+  seal: LogSeal,
+): boolean {
+  const word = start >>> 2
+  const claimed = i32[word + 2]!
+  const number = i32[word + 3]!
+  const isCompleteWith = (assumedSequence: number, assumedNumber: number): boolean => {
+    i32[word + 2] = assumedSequence
+    i32[word + 3] = assumedNumber
+    return isGroup(u8, i32, start, end, seal)
+  }
+  const isComplete = isCompleteWith(sequence, number) || isCompleteWith(claimed, 0)
+  i32[word + 2] = claimed
+  i32[word + 3] = number
+  return isComplete
+}

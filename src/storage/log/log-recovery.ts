@@ -38,9 +38,11 @@ import {
   headerSequences,
   isBefore,
   isGroup,
+  isGroupIfFirstOf,
   type LogPosition,
   type LogSeal,
   logFormatVersion,
+  magicAt,
   retiredMagic,
   retiredSequence,
   retiredSynced,
@@ -354,7 +356,7 @@ class Recovery {
         loaded.retired = retired
         continue
       }
-      if (i32[start >>> 2] === retiredMagic) {
+      if (magicAt(i32, start) === retiredMagic) {
         // A torn marker. The group header that it overwrote has the same sequence in the same
         // place.
         this.#scan(loaded, 0, -1)
@@ -362,7 +364,7 @@ class Recovery {
         loaded.isTorn = true
         continue
       }
-      if (i32[start >>> 2] === groupMagic) {
+      if (magicAt(i32, start) === groupMagic) {
         loaded.claimed = endsInMarker(i32, start) ? Number.POSITIVE_INFINITY : claimedSequence(i32, start)
       }
       this.#readHead(loaded)
@@ -536,18 +538,7 @@ class Recovery {
    * damaged, and no newer segment began here.
    */
   #isFirstGroupOf({ u8, i32, start, bytes }: LoadedFile, sequence: number): boolean {
-    const word = start >>> 2
-    const claimed = i32[word + 2]!
-    const number = i32[word + 3]!
-    const isCompleteWith = (assumedSequence: number, assumedNumber: number): boolean => {
-      i32[word + 2] = assumedSequence
-      i32[word + 3] = assumedNumber
-      return isGroup(u8, i32, start, start + bytes, this.#options.seal)
-    }
-    const isComplete = isCompleteWith(sequence, number) || isCompleteWith(claimed, 0)
-    i32[word + 2] = claimed
-    i32[word + 3] = number
-    return isComplete
+    return isGroupIfFirstOf(sequence, u8, i32, start, start + bytes, this.#options.seal)
   }
 
   /** Visits the records of a segment up to `limit`. Returns where the log ends in it. */
@@ -644,7 +635,7 @@ class Recovery {
     const { seal } = this.#options
     const end = start + bytes
     for (let at = start + from; at + groupHeaderBytes <= end; at += 4) {
-      if (i32[at >>> 2] !== groupMagic || !isGroup(u8, i32, at, end, seal)) continue
+      if (magicAt(i32, at) !== groupMagic || !isGroup(u8, i32, at, end, seal)) continue
       if (sequence < 0 || groupSequence(i32, at) === sequence) return at - start
     }
     return -1
@@ -656,7 +647,7 @@ class Recovery {
    */
   #usedBehind(loaded: LoadedFile, from: number): number {
     const { i32, start } = loaded
-    const isOwn = (at: number): boolean => i32[at >>> 2] === groupMagic && groupSequence(i32, at) === loaded.sequence
+    const isOwn = (at: number): boolean => magicAt(i32, at) === groupMagic && groupSequence(i32, at) === loaded.sequence
     let end = from
     if (from + groupHeaderBytes <= loaded.bytes && isOwn(start + from)) {
       end = Math.min(loaded.bytes, from + Math.max(groupHeaderBytes, groupBytes(i32, start + from)))

@@ -9,7 +9,6 @@
  * The new logs take effect only when the caller commits the new generation in its catalog. Then the
  * caller removes the old files. A crash before the commit leaves the old generation unchanged.
  */
-import { putU16 } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Disk, DiskFile, Done } from '../../env.ts'
@@ -22,9 +21,11 @@ import {
   recordBucket,
   recordBytesAt,
   recordBytesOf,
-  recordHeaderBytes,
+  recordFlags,
   recordKeyBytes,
+  recordKeyStart,
   recordSlot,
+  setSimpleActor,
   simpleActor,
   simpleCounter,
 } from '../record.ts'
@@ -213,20 +214,20 @@ class LogResharder {
     const partition = this.#options.partitionOfSlot(slot)
     const writer = this.#writers[this.#options.shardOfSlot(slot)]!
     this.#records++
-    if (u8[at + 12]! & RecordFlag.simple) {
+    if (recordFlags(u8, at) & RecordFlag.simple) {
       const actor = this.#mapped(actorMap, simpleActor(u8, at))
       raiseCounter(this.#counters, partition, actor, simpleCounter(u8, i32, at))
       const bytes = recordBytesAt(i32, at)
       const to = writer.allocate(bytes)
       writer.u8.set(u8.subarray(at, at + bytes), to)
-      putU16(writer.u8, to + 14, actor)
+      setSimpleActor(writer.u8, to, actor)
       return
     }
     const mapped = renameActors(decodeRecord(u8, i32, at), (actor) => this.#mapped(actorMap, actor))
     for (const entry of mapped.vector) raiseCounter(this.#counters, partition, entry.actor, entry.counter)
     const keyBytes = recordKeyBytes(u8, at)
     const to = writer.allocate(recordBytesOf(mapped, keyBytes))
-    encodeRecord(writer.u8, writer.i32, to, slot, recordBucket(i32, at), u8, at + recordHeaderBytes, keyBytes, mapped)
+    encodeRecord(writer.u8, writer.i32, to, slot, recordBucket(i32, at), u8, recordKeyStart(at), keyBytes, mapped)
   }
 
   #mapped(actorMap: readonly number[], actor: number): number {

@@ -15,7 +15,7 @@
 import { assert } from '../../base/assert.ts'
 import { equalBytes, noBytes } from '../../base/bytes.ts'
 import { StorageLimits } from '../../config.ts'
-import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
+import { recordBucket, recordKeyBytes, recordKeyStart } from '../record.ts'
 
 /** The shared memory of one arena; can be posted to any thread. */
 export type ArenaMemory = {
@@ -31,6 +31,10 @@ type RecordKey = { bucketId: number; u8: Uint8Array; start: number; end: number 
 
 export const wordsPerSlabBits = 28
 export const slabWordMask = (1 << wordsPerSlabBits) - 1
+
+/** Returns the byte at which an address lies in its slab. */
+export const offsetInSlab = (address: number): number => (address & slabWordMask) << 2
+export const addressAfter = (address: number, bytes: number): number => address + (bytes >>> 2)
 
 /** Reserves `segments` segments of `segmentBytes` bytes, a power of two from 4 KiB to 1 GiB. */
 export function createArenaMemory(segmentBytes: number, segments: number): ArenaMemory {
@@ -92,6 +96,15 @@ export class Arena {
     )
   }
 
+  /** Returns the slab that contains an address. */
+  u8Of(address: number): Uint8Array {
+    return this.u8[address >>> wordsPerSlabBits]!
+  }
+
+  i32Of(address: number): Int32Array {
+    return this.i32[address >>> wordsPerSlabBits]!
+  }
+
   /** Returns the key of the record at `address`. The next call reuses the result, so destructure it. */
   keyAt(address: number): Readonly<RecordKey> {
     const slab = address >>> wordsPerSlabBits
@@ -99,7 +112,7 @@ export class Arena {
     const key = this.#key
     key.bucketId = recordBucket(this.i32[slab]!, at)
     key.u8 = this.u8[slab]!
-    key.start = at + recordHeaderBytes
+    key.start = recordKeyStart(at)
     key.end = key.start + recordKeyBytes(key.u8, at)
     return key
   }
@@ -110,7 +123,7 @@ export class Arena {
     const at = (address & slabWordMask) << 2
     const u8 = this.u8[slab]!
     if (recordBucket(this.i32[slab]!, at) !== bucketId || recordKeyBytes(u8, at) !== keyBytes) return false
-    return equalBytes(u8, at + recordHeaderBytes, key, keyStart, keyBytes)
+    return equalBytes(u8, recordKeyStart(at), key, keyStart, keyBytes)
   }
 
   /**

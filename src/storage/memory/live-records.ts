@@ -5,7 +5,7 @@
  */
 
 import { ClusterLimits } from '../../config.ts'
-import { isClientValue, RecordFlag, recordBucket, recordBytesAt } from '../record.ts'
+import { isClientValue, RecordFlag, recordBucket, recordBytesAt, recordFlags } from '../record.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from './arena.ts'
 
 /** Counts the client values in one bucket, in total and for the values that expire. */
@@ -98,7 +98,7 @@ export class LiveRecords {
     const bytes = sign * recordBytesAt(this.#arena.i32[slab]!, at)
     this.bytes += bytes
     this.#bytesOf[segment]! += bytes
-    const flags = this.#arena.u8[slab]![at + 12]!
+    const flags = recordFlags(this.#arena.u8[slab]!, at)
     if (sign > 0 && flags & (RecordFlag.tombstone | RecordFlag.expiry)) this.transientAdded++
     if (isClientValue(this.#arena.u8[slab]!, at))
       this.#countValue(segment, recordBucket(this.#arena.i32[slab]!, at), sign, bytes, flags)

@@ -30,8 +30,8 @@ import {
   recordBucket,
   recordBytesOf,
   recordFlags,
-  recordHeaderBytes,
   recordKeyBytes,
+  recordKeyStart,
   recordSlot,
   recordVersionCount,
 } from '../record.ts'
@@ -200,7 +200,7 @@ export class Purger {
     // A sole replica first replaces the expired value with a tombstone in the log. Otherwise the
     // value could reappear after the node's clock is set back.
     if (hasValues && !partitions.isCompared(partition)) return this.#expire(partition, address, hash, epochMs)
-    const hidesTable = store.mayBeInTables(partition, bucketId, u8, at + recordHeaderBytes, recordKeyBytes(u8, at))
+    const hidesTable = store.mayBeInTables(partition, bucketId, u8, recordKeyStart(at), recordKeyBytes(u8, at))
     if ((hidesTable && !hasValues) || !this.isDead(partition, u8, i32, at, epochMs)) return
     if (hidesTable) return this.#expire(partition, address, hash, Number.POSITIVE_INFINITY)
     // A running flush may be writing an older version. And the delete of an absent key counts as
@@ -222,7 +222,7 @@ export class Purger {
     const set = expire(before, epochMs, Limits.expiryGraceMs)
     if (set === before || store.staged.isNearlyFull) return
     const keyBytes = recordKeyBytes(u8, at)
-    const keyStart = at + recordHeaderBytes
+    const keyStart = recordKeyStart(at)
     const bucketId = recordBucket(i32, at)
     if (store.find(partition, hash, bucketId, u8, keyStart, keyBytes) !== address) return
     const target = store.allocate(recordBytesOf(set, keyBytes), 0, 'delete')

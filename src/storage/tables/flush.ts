@@ -33,7 +33,7 @@ import {
 } from '../memory/hash-index.ts'
 import { compareRecords } from '../memory/sorted-keys.ts'
 import { isPurgeable, isPurgeableAlone } from '../purgeable.ts'
-import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
+import { recordBucket, recordKeyBytes, recordKeyStart } from '../record.ts'
 import { ControlWord, type ShardMemory } from '../shard-memory.ts'
 import type { BlockCodec, TableId } from './format/sstable.ts'
 import { TableWriter, type WrittenTable } from './format/sstable-writer.ts'
@@ -108,7 +108,7 @@ export function flush(input: FlushInput, world: JobWorld, tools: StorageTools): 
         writer.add(partition, u8, i32, at)
         if (writer.records % sampleEvery !== 1) continue
         sampled++
-        const keyStart = at + recordHeaderBytes
+        const keyStart = recordKeyStart(at)
         if (finder.mayHold(partition, recordBucket(i32, at), u8, keyStart, recordKeyBytes(u8, at))) known++
       }
     }
@@ -282,7 +282,7 @@ export class SegmentScanner {
       while (
         same < keyBytes &&
         4 + same < common &&
-        this.u8[this.at + recordHeaderBytes + same] === u8[at + recordHeaderBytes + same]
+        this.u8[recordKeyStart(this.at) + same] === u8[recordKeyStart(at) + same]
       ) {
         same++
       }
@@ -301,6 +301,6 @@ export class SegmentScanner {
 
   #sortByte(index: number): number {
     if (index < 4) return (recordBucket(this.i32, this.at) >>> (24 - 8 * index)) & 0xff
-    return index - 4 < recordKeyBytes(this.u8, this.at) ? this.u8[this.at + recordHeaderBytes + index - 4]! : 0
+    return index - 4 < recordKeyBytes(this.u8, this.at) ? this.u8[recordKeyStart(this.at) + index - 4]! : 0
   }
 }

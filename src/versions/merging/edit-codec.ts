@@ -1,5 +1,5 @@
 /**
- * The operand of the mutation `edit`, and the body of its response. The version of a packet covers
+ * The operand of the mutation `edit`, and the body of its response. The packet version covers
  * both. varint.ts has the forms of numbers and texts.
  *
  *     operand   u32 valueBytesMax | identity of the coordinator | u32 size, the portable record that
@@ -16,6 +16,7 @@
  */
 import { noBytes, pad4, putU32, u32At } from '../../base/bytes.ts'
 import { BucketLimits } from '../../config.ts'
+import { operandBytesOf, operandStartOf } from '../mutation-codec.ts'
 import type { Digest } from '../version-set.ts'
 import {
   type BundledEdits,
@@ -33,7 +34,7 @@ import { VarintReader, VarintWriter } from './varint.ts'
 const Flag = { clears: 1, setsExpiry: 2, needsSafeTotals: 4, isRepeat: 8, ifAbsent: 16 } as const
 const FieldFlag = { removes: 1, value: 2, amount: 4, isJson: 8 } as const
 /** Where the writes begin in an operand of `encodeEdit`. */
-export const editsStart = 11
+const editsStart = 11
 const writerBytesKept = 64 * 1024
 const writer = new VarintWriter()
 
@@ -211,3 +212,11 @@ export function decodeOutcome(
   }
   return reader.failed ? undefined : outcome
 }
+
+/** Returns a view of the writes in the mutation at `at`, whose operand is from `encodeEdit`. */
+export function editsInMutation(u8: Uint8Array, at: number): Uint8Array {
+  const start = operandStartOf(u8, at)
+  return u8.subarray(start + editsStart, start + operandBytesOf(u8, at))
+}
+
+export const valueBytesMaxInMutation = (u8: Uint8Array, at: number): number => u32At(u8, operandStartOf(u8, at))

@@ -14,7 +14,7 @@
  * `forgottenMs`, which a fast clock may have set to a future time.
  */
 
-import { ByteReader, ByteWriter, u64At } from '../../base/bytes.ts'
+import { ByteReader, ByteWriter, putU16, putU32, putU64, u16At, u32At, u64At } from '../../base/bytes.ts'
 import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import { BucketLimits, Limits } from '../../config.ts'
 import { type Ballot, readBallot, writeBallot } from '../ballot.ts'
@@ -58,7 +58,7 @@ export const emptyKeyMetadata: KeyMetadata = {
 }
 
 /** Offsets in the head, and in a writer of the reply cache. */
-export const MetadataAt = {
+const MetadataAt = {
   keptUntilMs: 0,
   term: 8,
   sequence: 16,
@@ -66,7 +66,7 @@ export const MetadataAt = {
   forgottenMs: 32,
   isInTransaction: 40,
 } as const
-export const WriterAt = { id: 0, isKeyed: 8, openFrom: 9, timeMs: 17, count: 25, responses: 27 } as const
+const WriterAt = { id: 0, isKeyed: 8, openFrom: 9, timeMs: 17, count: 25, responses: 27 } as const
 
 const writerBytesKept = 64 * 1024
 const writer = new ByteWriter()
@@ -181,4 +181,128 @@ function hexOf(value: number): string {
 export function etagOfText(text: string): Ballot | undefined {
   if (!/^(00[01][0-9a-f]{13}){2}$/.test(text)) return undefined
   return { term: Number.parseInt(text.slice(0, 16), 16), sequence: Number.parseInt(text.slice(16), 16) }
+}
+
+/** Reads the ETag of encoded metadata. */
+export function metadataEtag(u8: Uint8Array, at: number): Ballot {
+  return { term: u64At(u8, at + MetadataAt.term), sequence: u64At(u8, at + MetadataAt.sequence) }
+}
+
+export const metadataModifiedAtMs = (u8: Uint8Array, at: number): number => u64At(u8, at + MetadataAt.modifiedAtMs)
+
+/** A change of a key by a request that is no repeat and has no idempotency key. */
+export type NextChange = {
+  /** The ETag of the change. */
+  term: number
+  sequence: number
+  nowMs: number
+  closedMs: number | undefined
+  hasWriter: boolean
+  readonly writer: { id: number; sequence: number; openFrom: number; timeMs: number }
+}
+
+type Bytes = { readonly u8: Uint8Array; readonly start: number; readonly length: number }
+
+/**
+ * Writes the key metadata after a change to the start of `into`, and returns its size. The functions
+ * of responses.ts do the same, but must decode it. Returns -1 if they are needed: the request may
+ * have run before, the reply cache may be full, or `old` is malformed. Changes `change.writer`.
+ */
+export function writeNextMetadata(old: Bytes, change: NextChange, response: Bytes, into: Uint8Array): number {
+  let end = copyOtherWriters(old, change, into)
+  if (end >= 0 && change.hasWriter) end = writeOwnWriter(old.u8, change, response, into, end)
+  if (end >= 0) writeHead(change, into)
+  return end
+}
+
+/**
+ * What the parts of `writeNextMetadata` pass on. V8 would box the times as arguments or results.
+ * `own` is the position of the request's writer in the old metadata, or -1.
+ */
+const found = { forgottenMs: 0, keptUntilMs: 0, own: -1 }
+const keptMs = 2 * Limits.repeatMsMax
+
+function copyOtherWriters({ u8, start, length }: Bytes, change: NextChange, into: Uint8Array): number {
+  found.forgottenMs = length === 0 ? 0 : u64At(u8, start + MetadataAt.forgottenMs)
+  found.keptUntilMs = 0
+  found.own = -1
+  let to = metadataHeadBytes
+  for (let at = start + metadataHeadBytes, next = at, writers = 2; at < start + length; at = next, writers++) {
+    next = endOfWriter(u8, at, start + length)
+    const timeMs = u64At(u8, at + WriterAt.timeMs)
+    if (next < 0 || u8[at + WriterAt.isKeyed] !== 0 || timeMs > timeMsMax || writers > BucketLimits.recentWritersMax)
+      return -1
+    if (timeMs + keptMs < change.nowMs) {
+      if (timeMs > found.forgottenMs) found.forgottenMs = timeMs
+    } else if (change.hasWriter && u64At(u8, at) === change.writer.id) found.own = at
+    else {
+      if (timeMs + keptMs > found.keptUntilMs) found.keptUntilMs = timeMs + keptMs
+      for (let from = at; from < next; from++) into[to++] = u8[from]!
+    }
+  }
+  return to
+}
+
+function writeOwnWriter(
+  u8: Uint8Array,
+  { writer, closedMs }: NextChange,
+  response: Bytes,
+  into: Uint8Array,
+  head: number,
+): number {
+  const { own } = found
+  if (closedMs !== undefined && (writer.timeMs <= found.forgottenMs || writer.timeMs <= closedMs)) return -1
+  if (writer.openFrom > writer.sequence) writer.openFrom = writer.sequence
+  if (own >= 0 && !joinsWriter(u8, own, writer)) return -1
+  let count = 1
+  let to = head + WriterAt.responses
+  for (let left = own < 0 ? 0 : u16At(u8, own + WriterAt.count), at = own + WriterAt.responses; left > 0; left--) {
+    const sequence = u64At(u8, at)
+    const next = at + 12 + u32At(u8, at + 8)
+    if (sequence === writer.sequence) return -1
+    if (sequence >= writer.openFrom) count++
+    if (sequence >= writer.openFrom) while (at < next) into[to++] = u8[at++]!
+    at = next
+  }
+  writeWriter(writer, into, head, to)
+  putU16(into, head + WriterAt.count, count)
+  putU32(into, to + 8, response.length)
+  to += 12
+  for (let at = 0; at < response.length; at++) into[to++] = response.u8[response.start + at]!
+  return to
+}
+
+/** Raises a writer to what the cache knows of it. False: the writer has ended the request. */
+function joinsWriter(u8: Uint8Array, at: number, writer: NextChange['writer']): boolean {
+  const knownFrom = u64At(u8, at + WriterAt.openFrom)
+  const timeMs = u64At(u8, at + WriterAt.timeMs)
+  if (knownFrom > writer.openFrom) writer.openFrom = knownFrom
+  if (timeMs > writer.timeMs) writer.timeMs = timeMs
+  return writer.sequence >= knownFrom
+}
+
+function writeWriter(writer: NextChange['writer'], into: Uint8Array, head: number, responseAt: number): void {
+  putU64(into, head + WriterAt.id, writer.id)
+  into[head + WriterAt.isKeyed] = 0
+  putU64(into, head + WriterAt.openFrom, writer.openFrom)
+  putU64(into, head + WriterAt.timeMs, writer.timeMs)
+  putU64(into, responseAt, writer.sequence)
+  if (writer.timeMs + keptMs > found.keptUntilMs) found.keptUntilMs = writer.timeMs + keptMs
+}
+
+function writeHead(change: NextChange, into: Uint8Array): void {
+  const { forgottenMs, keptUntilMs } = found
+  putU64(into, MetadataAt.keptUntilMs, keptUntilMs > forgottenMs ? keptUntilMs : forgottenMs)
+  putU64(into, MetadataAt.term, change.term)
+  putU64(into, MetadataAt.sequence, change.sequence)
+  putU64(into, MetadataAt.modifiedAtMs, change.nowMs)
+  putU64(into, MetadataAt.forgottenMs, forgottenMs)
+  into[MetadataAt.isInTransaction] = 0
+}
+
+/** Returns where the writer at `at` of a reply cache ends, or -1 if that is beyond `end`. */
+function endOfWriter(u8: Uint8Array, at: number, end: number): number {
+  let next = at + WriterAt.responses
+  for (let left = u16At(u8, at + WriterAt.count); left > 0 && next <= end; left--) next += 12 + u32At(u8, next + 8)
+  return next <= end ? next : -1
 }

@@ -1,6 +1,6 @@
 /**
  * The requests to a strong bucket, their responses, and the intent of a transaction. Requests and
- * responses travel in packets (frames/request-frame.ts). Responses and intents are also stored, with the
+ * responses travel in packets (frames/packet.ts). Responses and intents are also stored, with the
  * version of the record. Little-endian; "bytes" is a u32 length and the bytes.
  *
  *   request    0 u32 StepRequestFlag   4 u32 mutationBytes
@@ -19,13 +19,25 @@
  * The decoders never throw. Their results are views of their input.
  */
 import { AsciiStringCache } from '../../base/ascii-string-cache.ts'
-import { ByteReader, ByteWriter, pad4, putU32, putU64, u32At, u64At } from '../../base/bytes.ts'
+import {
+  ByteReader,
+  ByteWriter,
+  pad4,
+  putTwoWords,
+  putU32,
+  putU64,
+  twoWordsAt,
+  u32At,
+  u64At,
+  zeroPadding,
+} from '../../base/bytes.ts'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import { BucketLimits, Limits } from '../../config.ts'
 import { type Ballot, ballotBytes, readBallot, writeBallot } from '../ballot.ts'
+import { DefaultType } from '../content-types.ts'
 import { type Content, type Mutation, MutationKinds } from '../mutation.ts'
-import { decodeMutation, mutationBytes, writeMutation } from '../mutation-codec.ts'
+import { decodeMutation, isBareMutation, mutationBytes, writeMutation } from '../mutation-codec.ts'
 import { metadataHeadBytes } from '../version-set.ts'
 import { decodeKeyMetadata, encodeKeyMetadata, type KeyMetadata, timeMsMax } from './key-metadata.ts'
 import type { SlotLock } from './slot-locks.ts'
@@ -91,9 +103,9 @@ export type KeyState = {
 }
 
 export const StepRequestFlag = { writer: 1, recordKey: 2, repeat: 4, slotLock: 8, endsLock: 16, combined: 32 } as const
-export const RequestAt = { mutationBytes: 4, id: 8, sequence: 16, openFrom: 24, timeMs: 32, mutation: 40 } as const
+const RequestAt = { mutationBytes: 4, id: 8, sequence: 16, openFrom: 24, timeMs: 32, mutation: 40 } as const
 /** The flags of a result in a response. */
-export const ResultBit = { existed: 1, etag: 2, live: 4, expiry: 8, value: 16 } as const
+const ResultBit = { existed: 1, etag: 2, live: 4, expiry: 8, value: 16 } as const
 
 const writerBytesKept = 64 * 1024
 const writer = new ByteWriter()
@@ -230,6 +242,107 @@ export function isSingleRequest(u8: Uint8Array, at: number, bytes: number): bool
   )
 }
 
+// These read and change an encoded request in place. It starts at a multiple of 4.
+
+/** Returns the bits of `StepRequestFlag`. */
+export const requestFlagsAt = (u8: Uint8Array, at: number): number => u8[at]!
+export const firstMutationAt = (at: number): number => at + RequestAt.mutation
+export const writerTimeMsAt = (i32: Int32Array, at: number): number => twoWordsAt(i32, (at + RequestAt.timeMs) >>> 2)
+
+export function setWriterTimeMs(i32: Int32Array, at: number, timeMs: number): void {
+  putTwoWords(i32, (at + RequestAt.timeMs) >>> 2, timeMs)
+}
+
+/** Gives a writer to a request that has none. The caller also sets its time. */
+export function setWriter(i32: Int32Array, at: number, id: number, sequence: number, openFrom: number): void {
+  i32[at >>> 2]! |= StepRequestFlag.writer
+  putTwoWords(i32, (at + RequestAt.id) >>> 2, id)
+  putTwoWords(i32, (at + RequestAt.sequence) >>> 2, sequence)
+  putTwoWords(i32, (at + RequestAt.openFrom) >>> 2, openFrom)
+}
+
+/** Copies the numbers of the writer. Returns whether they are in range. */
+export function loadWriter(
+  into: Record<'id' | 'sequence' | 'openFrom' | 'timeMs', number>,
+  i32: Int32Array,
+  at: number,
+): boolean {
+  into.id = twoWordsAt(i32, (at + RequestAt.id) >>> 2)
+  into.sequence = twoWordsAt(i32, (at + RequestAt.sequence) >>> 2)
+  into.openFrom = twoWordsAt(i32, (at + RequestAt.openFrom) >>> 2)
+  into.timeMs = twoWordsAt(i32, (at + RequestAt.timeMs) >>> 2)
+  const { id, sequence, openFrom, timeMs } = into
+  return (
+    Math.min(id, sequence, openFrom, timeMs) >= 0 &&
+    Math.max(id, sequence, openFrom) <= Number.MAX_SAFE_INTEGER &&
+    timeMs <= timeMsMax
+  )
+}
+
+/** Returns whether a request has one mutation without optional parts, and no flag but `writer`. */
+export function isBareRequest(u8: Uint8Array, i32: Int32Array, at: number, bytes: number): boolean {
+  const rest = bytes - RequestAt.mutation
+  return (
+    rest > 0 &&
+    i32[(at + RequestAt.mutationBytes) >>> 2] === rest &&
+    (i32[at >>> 2]! & ~StepRequestFlag.writer) === 0 &&
+    isBareMutation(u8, i32, firstMutationAt(at), rest)
+  )
+}
+
+/** Marks a request as the first part of a combined one. */
+export function markCombined(u8: Uint8Array, at: number): void {
+  u8[at]! |= StepRequestFlag.combined
+}
+
+/** Returns whether the response at `at` is no failure, without decoding it. */
+export const isSuccessAt = (u8: Uint8Array, at: number): boolean => u8[at] === 0
+
+/** What a response shows of the version that a request has written. */
+type Written = {
+  readonly isTombstone: boolean
+  readonly expiresAtMs: number
+  readonly value: { readonly u8: Uint8Array; readonly start: number; readonly length: number }
+}
+
+/**
+ * Like `encodeResponse` for one change, without allocating. Writes to the start of `u8`, zeroes the
+ * padding and returns the size. A returned value has the content type of JSON.
+ */
+export function writeSingleResponse(
+  u8: Uint8Array,
+  { term, sequence, nowMs }: Ballot & { readonly nowMs: number },
+  { isTombstone, expiresAtMs, value }: Written,
+  existed: boolean,
+  returnsValue: boolean,
+): number {
+  u8[0] = 0
+  u8[1] = ResultBit.etag | (existed ? ResultBit.existed : 0) | (isTombstone ? 0 : ResultBit.live)
+  putU64(u8, 2, term)
+  putU64(u8, 10, sequence)
+  let at = 18
+  if (!isTombstone) {
+    putU64(u8, at, nowMs)
+    at += 8
+  }
+  if (expiresAtMs > 0) {
+    u8[1] |= ResultBit.expiry
+    putU64(u8, at, expiresAtMs)
+    at += 8
+  }
+  if (returnsValue) {
+    u8[1] |= ResultBit.value
+    putU32(u8, at, DefaultType.json.length)
+    at += 4
+    for (let index = 0; index < DefaultType.json.length; index++) u8[at++] = DefaultType.json.charCodeAt(index)
+    putU32(u8, at, value.length)
+    at += 4
+    for (let index = 0; index < value.length; index++) u8[at++] = value.u8[value.start + index]!
+  }
+  zeroPadding(u8, at)
+  return at
+}
+
 function isValidWriter({ timeMs, recordKey }: Writer): boolean {
   return timeMs <= timeMsMax && (recordKey === undefined || isKey(recordKey))
 }
@@ -307,6 +420,11 @@ export class ResultCursor implements StrongOperationResult {
     const reader = new ByteReader(u8, valueAt, end)
     this.returned = { contentType: readType(reader), value: reader.view() }
     return reader.failed ? -1 : end - reader.remaining
+  }
+
+  /** Loads the result of a whole response. Returns false unless it is a success with one result. */
+  loadSingle(u8: Uint8Array, start: number, end: number): boolean {
+    return isSuccessAt(u8, start) && this.load(u8, start + 1, end) === end
   }
 
   get existed(): boolean {

@@ -1,12 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
-import {
-  ResyncList,
-  readResyncList,
-  resyncAllEdit,
-  resyncListEdit,
-} from '../../../src/replication/repair/resync-list.ts'
+import { ResyncList, resyncAllEdit } from '../../../src/replication/repair/resync-list.ts'
+import { readResyncList, resyncListEdit } from '../../../src/replication/repair/resync-list-format.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 
 test('ResyncList: committed deletions survive a restart', () => {

@@ -12,7 +12,7 @@ import { addTo, type SharedCounter } from '../../../base/memory/shared-counter.t
 import { StorageLimits } from '../../../config.ts'
 import type { DiskFile, JobWorld } from '../../../env.ts'
 import { withFile } from '../../files.ts'
-import { RecordFlag, recordBucket, recordHeaderBytes, recordKeyBytes } from '../../record.ts'
+import { RecordFlag, recordBucket, recordFlags, recordKeyBytes, recordKeyStart } from '../../record.ts'
 import type { StorageTools } from '../flush.ts'
 import { filterSeed } from '../format/bloom-filter.ts'
 import { hasLeafIndex } from '../format/leaf-index.ts'
@@ -115,7 +115,7 @@ export function checkTable({ file, tableId, readMeta, crc32, codec, throttle, me
       while (iterator.next()) {
         const { u8, i32, at, partition } = iterator
         const bucketId = recordBucket(i32, at)
-        const start = at + recordHeaderBytes
+        const start = recordKeyStart(at)
         const end = start + recordKeyBytes(u8, at)
         const order =
           partition - lastPartition || bucketId - lastBucket || compareBytes(u8, start, end, lastKey, 0, lastKeyBytes)
@@ -134,7 +134,7 @@ export function checkTable({ file, tableId, readMeta, crc32, codec, throttle, me
         copyBytes(u8, start, lastKey, 0, lastKeyBytes)
         leafIndex?.addRecord(partition, u8, i32, at)
         records++
-        if (u8[at + 12]! & RecordFlag.tombstone) tombstones++
+        if (recordFlags(u8, at) & RecordFlag.tombstone) tombstones++
       }
     } catch (error) {
       recordProblem(corruptionOf(error), iterator.nextPartition)

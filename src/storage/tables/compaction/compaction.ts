@@ -15,7 +15,7 @@ import { isRetired, type KnownBuckets } from '../../known-buckets.ts'
 import type { ActorId } from '../../log/log-control.ts'
 import type { ReplicatedPartitions } from '../../log/partition-dot-sets.ts'
 import { MemtableReader } from '../../memory/memtable-reader.ts'
-import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../../record.ts'
+import { recordBucket, recordKeyBytes, recordKeyStart } from '../../record.ts'
 import type { ShardMemory } from '../../shard-memory.ts'
 import type { StorageTools } from '../flush.ts'
 import type { TableId } from '../format/sstable.ts'
@@ -202,7 +202,7 @@ function deletedIn({
   const hash = new KeyHash(hashSeed)
   const reader = new MemtableReader(memory, true)
   return (partition, u8, i32, at) => {
-    const keyStart = at + recordHeaderBytes
+    const keyStart = recordKeyStart(at)
     const keyBytes = recordKeyBytes(u8, at)
     const bucketId = recordBucket(i32, at)
     hash.update(bucketId, u8, keyStart, keyStart + keyBytes)

@@ -316,3 +316,6 @@ export function isBlockInOrder(u8: Uint8Array, i32: Int32Array, start: number, e
   }
   return next === recordsEnd
 }
+
+/** Returns the size in the header of the block at `start`. */
+export const blockBytesAt = (i32: Int32Array, start: number): number => i32[(start >>> 2) + 1]!

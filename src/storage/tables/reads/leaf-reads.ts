@@ -59,7 +59,7 @@ export class LeafReads {
   }
 
   /**
-   * Returns a group of the first of these ascending leaves: as many as `bytesMax` of reads cover, but
+   * Groups the first of these ascending leaves: as many as `bytesMax` of reads cover, but
    * at least one. @throws TABLE_CORRUPT, NOT_READY
    */
   groupOf(partition: number, leaves: Uint16Array, bytesMax: number): LeafGroup {

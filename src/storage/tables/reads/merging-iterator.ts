@@ -21,8 +21,9 @@ import {
   recordBytesAt,
   recordBytesOf,
   recordDedupIdCount,
-  recordHeaderBytes,
+  recordFlags,
   recordKeyBytes,
+  recordKeyStart,
   recordSlot,
   simpleExpiry,
   translateActors,
@@ -199,14 +200,14 @@ export class MergingIterator {
     if (stable !== undefined) {
       if (!isPurgeable(u8, i32, at, stable)) return true
       if (dropsTombstones) this.counts.droppedTombstones++
-      else if ((u8[at + 12]! & RecordFlag.tombstone) === 0) {
+      else if ((recordFlags(u8, at) & RecordFlag.tombstone) === 0) {
         // The record may still hide an older version, but its values can go.
         this.counts.expired++
         this.#show(expire(decodeRecord(u8, i32, at, withoutValues), Number.POSITIVE_INFINITY, 0))
       }
       return !dropsTombstones
     }
-    if (u8[at + 12]! & RecordFlag.expiry && this.#mayBeExpired(u8, i32, at)) {
+    if (recordFlags(u8, at) & RecordFlag.expiry && this.#mayBeExpired(u8, i32, at)) {
       const set = decodeRecord(u8, i32, at)
       const after = expire(set, nowMs, graceMs)
       if (after !== set) {
@@ -223,8 +224,8 @@ export class MergingIterator {
   }
 
   #mayBeExpired(u8: Uint8Array, i32: Int32Array, at: number): boolean {
-    if ((u8[at + 12]! & RecordFlag.simple) === 0) return true
-    if (u8[at + 12]! & RecordFlag.tombstone) return false
+    if ((recordFlags(u8, at) & RecordFlag.simple) === 0) return true
+    if (recordFlags(u8, at) & RecordFlag.tombstone) return false
     return simpleExpiry(u8, i32, at) + this.#options.graceMs <= this.#options.nowMs
   }
 
@@ -285,7 +286,7 @@ export class MergingIterator {
   #show(set: VersionSet): void {
     const { u8, i32, at } = this
     const keyBytes = recordKeyBytes(u8, at)
-    const keyStart = at + recordHeaderBytes
+    const keyStart = recordKeyStart(at)
     const key = u8.slice(keyStart, keyStart + keyBytes)
     const slot = recordSlot(u8, at)
     const bucketId = recordBucket(i32, at)
@@ -311,6 +312,6 @@ export class MergingIterator {
 
 function compareSources(a: RecordSource, b: RecordSource): number {
   if (a.partition !== b.partition) return a.partition - b.partition
-  const keyStart = b.at + recordHeaderBytes
+  const keyStart = recordKeyStart(b.at)
   return compareRecordKey(a.u8, a.i32, a.at, recordBucket(b.i32, b.at), b.u8, keyStart, recordKeyBytes(b.u8, b.at))
 }

@@ -25,6 +25,7 @@ import { recordBytesAt, recordHeaderBytes, translateActors } from '../../record.
 import { filterSeed } from '../format/bloom-filter.ts'
 import {
   type BlockCodec,
+  blockBytesAt,
   blockHeaderBytes,
   blockRawBytes,
   blockRecords,
@@ -382,7 +383,7 @@ export class TableFinder {
     if (!blocks.find(opening, block)) return undefined
     const { u8, i32, start } = blocks
     const payload = start + blockHeaderBytes
-    const blockBytes = i32[(start >>> 2) + 1]!
+    const blockBytes = blockBytesAt(i32, start)
     if (blockBytes > blocks.frameBytes) {
       if (!blocks.isUnchanged()) return undefined
       // The block spans several frames, so copy all of it.
