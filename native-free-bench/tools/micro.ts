@@ -16,7 +16,8 @@ import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import { zstd } from '../../src/os/native-codecs.ts'
 import { decodeRecord, encodeRecord } from '../../src/storage/record.ts'
 import { decodeContext, encodeSeen, macBytes, seenBytes, signContext } from '../../src/versions/context.ts'
-import { digest, digestText, type VersionSet } from '../../src/versions/version-set.ts'
+import { digest, digestText } from '../../src/versions/digest.ts'
+import type { VersionSet } from '../../src/versions/version-set.ts'
 import { Dataset, defaultValueBytes, keyBuffer, keyBytes } from '../load/dataset.ts'
 
 const keyCount = 1024

@@ -13,7 +13,8 @@ import type { Replicas } from '../replication/replica/replicas.ts'
 import type { Routing } from '../replication/replica/routing.ts'
 import type { Callback, ResolvedBucket } from '../replication/requests.ts'
 import type { ActorRegistry } from '../versions/actor-registry.ts'
-import { digest, digestText, liveVersions } from '../versions/version-set.ts'
+import { digest, digestText } from '../versions/digest.ts'
+import { liveVersions } from '../versions/version-set.ts'
 import { mergedVersions } from './merging/values.ts'
 
 /** The response of one replica. With an `error`, the other fields are unknown. */

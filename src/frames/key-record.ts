@@ -9,13 +9,12 @@ import { decodeSet, emptyRecord, encodeSet } from '../storage/portable-record.ts
 import { type Allocate, asViews, decodeRecord } from '../storage/record.ts'
 import { RecordCursor, Span } from '../storage/record-cursor.ts'
 import { ActorRegistry } from '../versions/actor-registry.ts'
+import { type MutableDigest, readDigest } from '../versions/digest.ts'
 import { isInTransactionAt } from '../versions/strong/key-metadata.ts'
 import { isSettled, termOfRecord } from '../versions/strong/step.ts'
 import {
   type ActorTable,
   emptyVersionSet,
-  type MutableDigest,
-  readDigest,
   type Vector,
   type Version,
   type VersionSet,
@@ -111,7 +110,7 @@ export class KeyRecord {
     return result
   }
 
-  /** See versions/version-set.ts: readDigest. */
+  /** See versions/digest.ts: readDigest. */
   readDigest(into: MutableDigest, isInTerm: boolean): void {
     if (this.set === undefined) return this.cursor.digest(into, !isInTerm)
     const { low, high } = readDigest(this.set, this.actors, isInTerm)

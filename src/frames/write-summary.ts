@@ -13,18 +13,9 @@ import { copyBytes, putTwoWords, u32At, u64At } from '../base/bytes.ts'
 import type { RecordCursor } from '../storage/record-cursor.ts'
 import { ActorRegistry } from '../versions/actor-registry.ts'
 import { contextVectorOf, encodeSeen, seenBytes } from '../versions/context.ts'
+import { type Digest, DigestSum, digest, digestText } from '../versions/digest.ts'
 import type { Stamp } from '../versions/stamp.ts'
-import {
-  type ActorTable,
-  type Digest,
-  DigestSum,
-  digest,
-  digestText,
-  modifiedAtMsOf,
-  type ReturnedSet,
-  type Seen,
-  type Version,
-} from '../versions/version-set.ts'
+import { type ActorTable, modifiedAtMsOf, type ReturnedSet, type Seen, type Version } from '../versions/version-set.ts'
 import type { RequestFrame } from './request-frame.ts'
 import type { ResponseFrame } from './response-frame.ts'
 

@@ -7,7 +7,8 @@ import { decodedSet, KeyRecord } from '../frames/key-record.ts'
 import { ResponseFrame } from '../frames/response-frame.ts'
 import { encodeSet } from '../storage/portable-record.ts'
 import { ActorRegistry } from '../versions/actor-registry.ts'
-import { DigestSum, emptyVersionSet, isSameDigest, join, type VersionSet } from '../versions/version-set.ts'
+import { DigestSum, isSameDigest } from '../versions/digest.ts'
+import { emptyVersionSet, join, type VersionSet } from '../versions/version-set.ts'
 import type { MergedKey } from './replica/replica-pages.ts'
 
 const [firstDigest, digest] = [new DigestSum(), new DigestSum()]

@@ -12,17 +12,10 @@ import { AsciiStringCache } from '../base/ascii-string-cache.ts'
 import { copyWords, noBytes, noWords, pad4, putTwoWords, twoWordsAt, u16At } from '../base/bytes.ts'
 import { sequenceOfStamp, storeBallotIn, termOfStamp } from '../versions/ballot.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
+import { addDotDigest, keepFromZero, type MutableDigest } from '../versions/digest.ts'
 import { MutationAt } from '../versions/mutation-codec.ts'
 import { noId, type Stamp, stampBytes } from '../versions/stamp.ts'
-import {
-  type ActorTable,
-  addDotDigest,
-  keepFromZero,
-  type MutableDigest,
-  metadataHeadBytes,
-  type Seen,
-  type Vector,
-} from '../versions/version-set.ts'
+import { type ActorTable, metadataHeadBytes, type Seen, type Vector } from '../versions/version-set.ts'
 import { actorCountOf, actorIdBytes, isU53, portableRecordVersion } from './portable-record.ts'
 import {
   encodeHead,
@@ -312,7 +305,7 @@ export class RecordCursor implements ActorTable {
     return !this.isTombstone && (this.expiresAtMs === 0 || this.expiresAtMs > nowMs)
   }
 
-  /** Computes `digest` of versions/version-set.ts, or with `withVector` its `readDigest` outside of a term. */
+  /** Computes `digest` of versions/digest.ts, or with `withVector` its `readDigest` outside of a term. */
   digest(into: MutableDigest, withVector: boolean): void {
     const { lows, highs } = this
     into.low = into.high = 0

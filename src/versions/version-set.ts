@@ -6,8 +6,8 @@
  *
  *     { versions: { (a,3): 'x', (b,7): tombstone },  vector: { a: 3, b: 7, c: 2 } }
  *
- * The vector is the past, the dots are the present. A dot that the vector covers, but that is not
- * among the versions, was replaced. So a write replaces exactly what its context covers, and
+ * This set has seen the write (c,2), but no longer holds it. A dot that the vector covers, but that
+ * is not among the versions, was replaced. So a write replaces exactly what its context covers, and
  * merging two sets needs no clock and no coordination.
  *
  * **Blind versions.** A write without a context cannot name what it replaces. Such writes are
@@ -37,8 +37,7 @@
  * Actors are indices into this node's actor table. Functions whose order or digest must be equal on
  * every node take the table as an argument, and use the 64-bit ids.
  *
- * This file does not issue counters, and does not know which dots other keys hold: see
- * dot-set.ts.
+ * digest.ts hashes a set. dot-set.ts knows which dots the other keys of a partition hold.
  */
 
 import { assert } from '../base/assert.ts'
@@ -133,9 +132,6 @@ export type Seen = {
 /** Anything that knows which dots it covers, such as a partition's dot set. */
 export type DotCover = { covers(actor: ActorIndex, counter: number): boolean }
 
-/** A 64-bit digest as two u32 halves. Only the empty set has 0, 0. */
-export type Digest = { readonly low: number; readonly high: number }
-
 /** The encoded size of key metadata with an empty reply cache. */
 export const metadataHeadBytes = 41
 
@@ -199,7 +195,7 @@ export function joinVectors(a: Vector, b: Vector): Vector {
   return joined
 }
 
-// Version sets.
+// Dots and duplicates.
 
 /** The order of versions in a set. */
 export function compareDots(a: VectorEntry, b: VectorEntry): number {
@@ -214,11 +210,21 @@ export function renameActors(set: VersionSet, rename: (actor: ActorIndex) => Act
   return { ...set, versions: sorted(versions, compareDots), vector: sorted(vector, compareDots) }
 }
 
+/** Returns items in the order of their actors' 64-bit ids, which is the same on every node. */
+export function inIdOrder<Item extends { readonly actor: ActorIndex }>(
+  items: readonly Item[],
+  actors: ActorTable,
+): Item[] {
+  const compare = ({ actor: a }: Item, { actor: b }: Item): number =>
+    (actors.highOf(a) >>> 0) - (actors.highOf(b) >>> 0) || (actors.lowOf(a) >>> 0) - (actors.lowOf(b) >>> 0)
+  return sorted(items, compare)
+}
+
 /**
  * Whether two versions come from the same write. Their times may differ, because different nodes
  * may have stamped them.
  */
-export function areDuplicates(a: Version, b: Version): boolean {
+function areDuplicates(a: Version, b: Version): boolean {
   if (a.stamp === undefined || b.stamp === undefined) return a === b
   if (a.stamp.id !== b.stamp.id || a.isBlind !== b.isBlind) return false
   // A blind write may be stamped again. The later stamp then replaces the earlier one.
@@ -238,6 +244,8 @@ function hasReplaced(set: VersionSet, version: Version): boolean {
   const isKnown = version.isBlind ? compareStamps(set.lastBlindStamp, stamp) >= 0 : hasDedupId(set, stamp.id)
   return isKnown && !set.versions.some((current) => areDuplicates(current, version))
 }
+
+// Write to a set.
 
 /**
  * Returns the set without the writes that a context covers. The set's vector then covers them, even
@@ -346,9 +354,11 @@ export function returnedToWriter(set: VersionSet, written: Version | undefined, 
   const blind = others.find(({ isBlind }) => isBlind)?.stamp
   const below = blind === undefined ? set.lastBlindStamp : stampBefore(blind)
   const lastBlindStamp = compareStamps(below, replaced.lastBlindStamp) <= 0 ? below : replaced.lastBlindStamp
-  const isBeside = written !== undefined && !covers(vector, written.actor, written.counter)
-  return { versions: own, vector, lastBlindStamp, dot: isBeside ? written : undefined }
+  const isOutsideVector = written !== undefined && !covers(vector, written.actor, written.counter)
+  return { versions: own, vector, lastBlindStamp, dot: isOutsideVector ? written : undefined }
 }
+
+// Merge the sets of two replicas.
 
 /**
  * Merges the sets that two replicas hold for one key. Keeps the versions that both hold, and those
@@ -443,6 +453,8 @@ export function agreesWith(merged: VersionSet, sent: VersionSet): boolean {
   )
 }
 
+// Read a set.
+
 /** Whether a version has a value to return at `nowMs`. At `expiresAtMs` itself it has expired. */
 export function isLive(version: Pick<Version, 'tombstone' | 'expiresAtMs'>, nowMs: number): boolean {
   return !version.tombstone && (version.expiresAtMs === 0 || version.expiresAtMs > nowMs)
@@ -451,16 +463,6 @@ export function isLive(version: Pick<Version, 'tombstone' | 'expiresAtMs'>, nowM
 /** Returns when a version's value was written, in milliseconds since 1970. Not for strong buckets. */
 export function modifiedAtMsOf(version: Pick<Version, 'stamp' | 'tombstone'> | undefined): number | undefined {
   return version?.stamp === undefined || version.tombstone ? undefined : Math.floor(version.stamp.timeUs / 1000)
-}
-
-/** Returns items in the order of their actors' 64-bit ids, which is the same on every node. */
-export function inIdOrder<Item extends { readonly actor: ActorIndex }>(
-  items: readonly Item[],
-  actors: ActorTable,
-): Item[] {
-  const compare = ({ actor: a }: Item, { actor: b }: Item): number =>
-    (actors.highOf(a) >>> 0) - (actors.highOf(b) >>> 0) || (actors.lowOf(a) >>> 0) - (actors.lowOf(b) >>> 0)
-  return sorted(items, compare)
 }
 
 /** Whether a read of the set would return a value. */
@@ -542,121 +544,4 @@ export function returnedVersions(
   const ordered = winnerFirst(live, actors)
   const latest = ordered.find((version) => !hadContext(version))
   return ordered.filter((version) => version === latest || hadContext(version))
-}
-
-// Digests.
-
-/** A digest under construction. Start with 0, 0. Reusing the object avoids allocations. */
-export type MutableDigest = { low: number; high: number }
-
-/** Scrambles 32 bits invertibly (the finaliser of MurmurHash3, Appleby, public domain). */
-function scramble(value: number): number {
-  let mixed = value | 0
-  mixed = Math.imul(mixed ^ (mixed >>> 16), 0x85ebca6b)
-  mixed = Math.imul(mixed ^ (mixed >>> 13), 0xc2b2ae35)
-  return mixed ^ (mixed >>> 16)
-}
-
-/** A digest that hot paths reuse. Unlike a literal it has a shape of its own, so V8 stores its numbers in place. */
-export class DigestSum implements MutableDigest {
-  low = 0
-  high = 0
-}
-
-/**
- * Adds one dot to a digest, both halves modulo 2^32. The dot passes through a Feistel network over
- * (low, high), which is invertible. So two dots of one actor never have the same digest, nor do a
- * value and its tombstone. Feistel rounds need only 32-bit arithmetic.
- */
-export function addDotDigest(
-  into: MutableDigest,
-  actorLow: number,
-  actorHigh: number,
-  counter: number,
-  isTombstone: boolean,
-): void {
-  let low = actorLow | 0
-  let high = actorHigh | 0
-  high ^= scramble(low + 0x9e3779b9)
-  low ^= scramble(high + 0x3c6ef372)
-  high ^= scramble(low + 0xdaa66d2b)
-  low ^= counter | 0
-  high ^= Math.floor(counter / 0x1_0000_0000) | (isTombstone ? 0x8000_0000 : 0)
-  low ^= scramble(high + 0x78dde6e4)
-  high ^= scramble(low + 0x1715609d)
-  low ^= scramble(high + 0xb54cda56)
-  high ^= scramble(low + 0x5384540f)
-  into.low = (into.low + low) >>> 0
-  into.high = (into.high + high) >>> 0
-}
-
-/**
- * Returns a 64-bit digest of the dots and tombstone flags of a set. Equal sets have equal digests
- * on every node, whatever the indices of their actors are there. Different sets have equal digests
- * with a probability of 2^-64. Clients do not choose dots, so they cannot force a collision.
- *
- * The digest does not include the values, because a dot names one write. Nor does it include the
- * vector, the last blind stamp and the dedup ids, which no read returns. The digest is a sum over
- * the dots.
- */
-export function digest(set: Pick<VersionSet, 'versions'>, actors: ActorTable): Digest {
-  const sum = { low: 0, high: 0 }
-  for (const { actor, counter, tombstone } of set.versions) {
-    addDotDigest(sum, actors.lowOf(actor), actors.highOf(actor), counter, tombstone)
-  }
-  if (set.versions.length > 0) keepFromZero(sum)
-  return sum
-}
-
-/**
- * Returns the digest that quorum reads compare. It includes the vector, which may be a replica's only
- * trace that a version was replaced. A read in a term needs no such trace: terms order its versions.
- */
-export function readDigest(set: VersionSet, actors: ActorTable, isInTerm: boolean): Digest {
-  const sum: MutableDigest = digest(set, actors)
-  // A replica need not store a set without versions, so a repair could not make such vectors equal.
-  if (isInTerm || set.versions.length === 0) return sum
-  // The halves of the actor are swapped, so that an entry differs from a dot.
-  for (const { actor, counter } of set.vector)
-    addDotDigest(sum, actors.highOf(actor), actors.lowOf(actor), counter, false)
-  keepFromZero(sum)
-  return sum
-}
-
-export function isSameDigest(a: Digest, b: Digest): boolean {
-  return a.low === b.low && a.high === b.high
-}
-
-/** Only the empty set has the digest 0, 0. */
-export function keepFromZero(sum: MutableDigest): void {
-  if (sum.low === 0 && sum.high === 0) sum.low = 1
-}
-
-/** Character codes of the hexadecimal digits. */
-const digits = Uint8Array.from('0123456789abcdef', (digit) => digit.charCodeAt(0))
-
-/**
- * Returns a digest as 16 lower-case hexadecimal digits, the form of an ETag. Every response has
- * one. This takes a twentieth of the time of `toString(16)` with padding.
- */
-export function digestText(value: Digest): string {
-  const { high, low } = value
-  return String.fromCharCode(
-    digits[high >>> 28]!,
-    digits[(high >>> 24) & 15]!,
-    digits[(high >>> 20) & 15]!,
-    digits[(high >>> 16) & 15]!,
-    digits[(high >>> 12) & 15]!,
-    digits[(high >>> 8) & 15]!,
-    digits[(high >>> 4) & 15]!,
-    digits[high & 15]!,
-    digits[low >>> 28]!,
-    digits[(low >>> 24) & 15]!,
-    digits[(low >>> 20) & 15]!,
-    digits[(low >>> 16) & 15]!,
-    digits[(low >>> 12) & 15]!,
-    digits[(low >>> 8) & 15]!,
-    digits[(low >>> 4) & 15]!,
-    digits[low & 15]!,
-  )
 }

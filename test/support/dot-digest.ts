@@ -1,4 +1,4 @@
-import { addDotDigest, type Digest, keepFromZero } from '../../src/versions/version-set.ts'
+import { addDotDigest, type Digest, keepFromZero } from '../../src/versions/digest.ts'
 
 /** Returns the digest of a set with this single version, without building the set. */
 export function digestOfDot(actorLow: number, actorHigh: number, counter: number, isTombstone: boolean): Digest {

@@ -11,12 +11,11 @@
  */
 import { AssertionError } from '../../src/base/assert.ts'
 import { isSameBytes } from '../../src/base/bytes.ts'
+import { digest, digestText } from '../../src/versions/digest.ts'
 import { DotSet } from '../../src/versions/dot-set.ts'
 import {
   type ActorTable,
   covers,
-  digest,
-  digestText,
   emptyVersionSet,
   join,
   joinWithDotSet,

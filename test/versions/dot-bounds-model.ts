@@ -11,6 +11,7 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { encodeSet } from '../../src/storage/portable-record.ts'
 import { isKnownByDots } from '../../src/storage/record-versions.ts'
 import { mergingContentType } from '../../src/versions/content-types.ts'
+import { digest, isSameDigest, readDigest } from '../../src/versions/digest.ts'
 import { boundsAgree, DotBounds } from '../../src/versions/dot-bounds.ts'
 import { DotSet } from '../../src/versions/dot-set.ts'
 import { apply, type Mutation } from '../../src/versions/mutation.ts'
@@ -19,15 +20,12 @@ import {
   add,
   covers,
   descends,
-  digest,
   emptyVersionSet,
   expire,
   isDeleted,
-  isSameDigest,
   join,
   joinVectors,
   joinWithDotSet,
-  readDigest,
   replace,
   type Vector,
   type VersionSet,

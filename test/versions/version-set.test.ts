@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { digest, digestText } from '../../src/versions/digest.ts'
 import {
   type ActorTable,
   add,
@@ -8,8 +9,6 @@ import {
   counterOf,
   covers,
   descends,
-  digest,
-  digestText,
   emptyVersionSet,
   expire,
   isLive,

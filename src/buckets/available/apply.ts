@@ -17,6 +17,7 @@ import { type BlockReason, type KeyWriter, malformed, noActorIndex, notInPlace }
 import { encodeSet } from '../../storage/portable-record.ts'
 import { asViews, recordBytesOf } from '../../storage/record.ts'
 import type { ContextEntry } from '../../versions/context.ts'
+import { digest, digestText } from '../../versions/digest.ts'
 import { apply, hasApplied, type Mutation, MutationKinds, needsStrongBucket } from '../../versions/mutation.ts'
 import {
   decodeMutation,
@@ -30,8 +31,6 @@ import { noId } from '../../versions/stamp.ts'
 import {
   type ActorIndex,
   covers,
-  digest,
-  digestText,
   hasValue,
   isDeleted,
   liveVersions,

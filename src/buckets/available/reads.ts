@@ -26,8 +26,8 @@ import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { countOf, maskOfPositions, positionsIn } from '../../replication/masks.ts'
 import { acksOfGroups, acksOfLevel, meetsLevel, quorumLevel, shortGroups } from '../../replication/quorum.ts'
+import { digest, isSameDigest } from '../../versions/digest.ts'
 import { compareStamps, type Stamp } from '../../versions/stamp.ts'
-import { digest, isSameDigest } from '../../versions/version-set.ts'
 import { ReadRepair } from './read-repair.ts'
 
 /**

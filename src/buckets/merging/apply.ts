@@ -13,6 +13,7 @@ import { type Applier, type BlockReason, type KeyWriter, malformed, noActorIndex
 import { decodeSet, encodeSet } from '../../storage/portable-record.ts'
 import { asViews, recordBytesOf } from '../../storage/record.ts'
 import { mergingContentType } from '../../versions/content-types.ts'
+import { digest } from '../../versions/digest.ts'
 import { addsFields, removesValues } from '../../versions/merging/edit.ts'
 import { decodeEdits, type EditOperand, encodeOutcomes } from '../../versions/merging/edit-codec.ts'
 import { StateEditor } from '../../versions/merging/editor.ts'
@@ -20,7 +21,7 @@ import { actorNameOf, encodeState, stateOf } from '../../versions/merging/state-
 import { versionOf } from '../../versions/mutation.ts'
 import { decodeMutation } from '../../versions/mutation-codec.ts'
 import { noId } from '../../versions/stamp.ts'
-import { add, covers, digest, joinWithDotSet, type VersionSet } from '../../versions/version-set.ts'
+import { add, covers, joinWithDotSet, type VersionSet } from '../../versions/version-set.ts'
 
 /**
  * The edits of a request share the dot of their version. Within the state, each has a counter of

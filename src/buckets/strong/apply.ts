@@ -42,6 +42,7 @@ import type { ShardStore } from '../../storage/store.ts'
 import { Seek } from '../../storage/tables/reads/table-finder.ts'
 import { type Ballot, sequenceOfStamp, stampOfBallot, termOfStamp } from '../../versions/ballot.ts'
 import { ContentTypes } from '../../versions/content-types.ts'
+import { type Digest, digest, isSameDigest } from '../../versions/digest.ts'
 import { type Content, versionOf } from '../../versions/mutation.ts'
 import { laterStamp, type Stamp } from '../../versions/stamp.ts'
 import { decodeKeyMetadata, emptyKeyMetadata, encodeKeyMetadata } from '../../versions/strong/key-metadata.ts'
@@ -54,17 +55,7 @@ import {
   type StepRequest,
 } from '../../versions/strong/request-codec.ts'
 import { contentOf, runStep, type StepInput, type StepOutput } from '../../versions/strong/step.ts'
-import {
-  covers,
-  type Digest,
-  digest,
-  isSameDigest,
-  join,
-  joinVectors,
-  joinWithDotSet,
-  noDedupIds,
-  type VersionSet,
-} from '../../versions/version-set.ts'
+import { covers, join, joinVectors, joinWithDotSet, noDedupIds, type VersionSet } from '../../versions/version-set.ts'
 import { InPlaceRequest } from './in-place-request.ts'
 import { UndoLogs } from './undo-logs.ts'
 

@@ -20,8 +20,8 @@ import type { Allocate } from '../../storage/record.ts'
 import { Span } from '../../storage/record-cursor.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
 import { blockBufferBytes, type LoadedBlock, noBlocks } from '../../storage/tables/reads/loaded-blocks.ts'
+import { DigestSum } from '../../versions/digest.ts'
 import { boundsAgree, DotBounds } from '../../versions/dot-bounds.ts'
-import { DigestSum } from '../../versions/version-set.ts'
 import { exceedsAllowance, recovering } from '../request-errors.ts'
 
 /**

@@ -18,7 +18,8 @@ import { ByteReader, ByteWriter, putU16, putU32, putU64, u16At, u32At, u64At } f
 import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import { BucketLimits, Limits } from '../../config.ts'
 import { type Ballot, readBallot, writeBallot } from '../ballot.ts'
-import { DigestSum, digestText, metadataHeadBytes } from '../version-set.ts'
+import { DigestSum, digestText } from '../digest.ts'
+import { metadataHeadBytes } from '../version-set.ts'
 
 export type KeyMetadataHead = {
   /**

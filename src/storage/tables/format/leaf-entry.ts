@@ -15,8 +15,9 @@
  */
 import { compareBytes, copyBytes, noBytes } from '../../../base/bytes.ts'
 import { KeyHash } from '../../../base/hashing/key-hash.ts'
+import { addDotDigest, DigestSum, keepFromZero } from '../../../versions/digest.ts'
 import { treeLeaves } from '../../../versions/hash-tree.ts'
-import { type ActorTable, addDotDigest, DigestSum, keepFromZero } from '../../../versions/version-set.ts'
+import type { ActorTable } from '../../../versions/version-set.ts'
 import { type PurgeCondition, purgeConditionOf } from '../../purgeable.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes, recordVersionCount } from '../../record.ts'
 import { RecordVersions } from '../../record-versions.ts'

@@ -12,8 +12,8 @@ import type { ShardMemory } from '../../../../src/storage/shard-memory.ts'
 import { ShardReader } from '../../../../src/storage/shard-reader.ts'
 import { TableFinder, type TableFinderOptions } from '../../../../src/storage/tables/reads/table-finder.ts'
 import { createTableMemory, ViewWord } from '../../../../src/storage/tables/reads/table-view.ts'
+import { DigestSum } from '../../../../src/versions/digest.ts'
 import { boundsAgree, type DotBounds, type EncodedBounds } from '../../../../src/versions/dot-bounds.ts'
-import { DigestSum } from '../../../../src/versions/version-set.ts'
 import type { SimNode } from '../sim-node.ts'
 
 /** Bounds, and the record that their replica had. */
