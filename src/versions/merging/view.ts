@@ -1,4 +1,22 @@
-/** What readers see of a state (state.ts). */
+/**
+ * Computes the values that clients see from a state (state.ts), which also holds concurrent puts,
+ * removed increments and duplicates.
+ *
+ * For example, replica A adds 4 to a counter, and a put of "10" then removes that increment. Next a
+ * client adds 3. A applies this write but responds late, so the coordinator sends it to B as well.
+ * After the join, the field has:
+ *
+ *                          count   sum
+ *     item                          10    the base
+ *     subtotal of A   added    2     7
+ *                   removed   -1    -4    the put has seen this increment
+ *     subtotal of B   added    1     3
+ *     surplus                 -1    -3    the second duplicate (recent-writes.ts)
+ *     value                    1    13
+ *
+ * So a value is the latest item that has not expired, plus the increments that still count. The count
+ * tells a counter at 0 from a deleted one: with no item and no increment left, a field has no value.
+ */
 import { counterOf, encodeCounter } from '../counter.ts'
 import { forEachSurplus } from './recent-writes.ts'
 import {
@@ -18,28 +36,21 @@ import {
 /** The value of a field: an item as it was put, or the total of a counter. */
 export type FieldValue = Item | bigint
 
+/** Returns the bytes that a client reads. A total is decimal text. */
 export const bytesOfValue = (value: FieldValue): Uint8Array =>
   typeof value === 'bigint' ? encodeCounter(value) : value.value
 
-/** Returns undefined if a value is no counter. A missing one counts as 0. */
+/** Returns a value as an integer, or undefined if it is none. A missing value counts as 0. */
 export const totalOf = (value: FieldValue | undefined): bigint | undefined =>
   typeof value === 'bigint' ? value : counterOf(value?.value)
-
-/** Increments that are concurrent with a put can take a total beyond 64 bits, but not this far. */
-const highestTotal = 3n * 2n ** 62n
-const lowestTotal = -highestTotal
-
-/** The sum is known only modulo 2^64. It can exceed 64 bits if it has brought a huge base back. */
-function totalWith(base: bigint, sum: bigint): bigint {
-  const total = base + BigInt.asIntN(64, sum)
-  return total > highestTotal || total < lowestTotal ? BigInt.asIntN(64, total) : total
-}
 
 const noSurplus: ReadonlyMap<string, Tally> = new Map()
 
 /**
- * Hides what is marked as expired, but reads no clock. It stays valid while increments and items are
- * added, but not after a removal.
+ * Reads the fields of one state. It reads no clock, and hides only what expiry.ts has marked as expired.
+ *
+ * The view computes the surplus once. It stays valid while the caller adds increments and items to the
+ * state. A removal can change the surplus, so the caller must then create a new view.
  */
 export class StateView {
   readonly #state: MergingState
@@ -47,18 +58,14 @@ export class StateView {
   readonly #surplus: ReadonlyMap<string, Tally>
 
   constructor(state: MergingState) {
-    let surplus: Map<string, Tally> | undefined
-    const add = (key: string, _actor: string, amount: Tally): void => {
-      surplus ??= new Map()
-      surplus.set(key, addTallies(surplus.get(key) ?? noIncrements, amount))
-    }
-    // Each delete or put makes a new view, and must not visit the thousands of writes of a hot key.
-    if (hasIncrements(state)) for (const write of state.recentWrites) forEachSurplus(state, write, add)
     this.#state = state
-    this.#surplus = surplus ?? noSurplus
+    this.#surplus = surplusByField(state)
   }
 
-  /** Returns the latest item of a field. If that is an integer or missing, the increments are added to it. */
+  /**
+   * Returns the value of the field with this key (`fieldKeyOf`), or undefined if it has none. An item
+   * that is no integer, such as "abc", hides the increments that were concurrent with its put.
+   */
   valueOf(key: string): FieldValue | undefined {
     const { items, subtotals } = this.#state.fields.get(key) ?? emptyField
     let item: Item | undefined
@@ -76,14 +83,17 @@ export class StateView {
     return base === undefined ? item : totalWith(base, sum)
   }
 
-  /** The type that hides the others. Undefined if no field has a value. */
+  /**
+   * The type of the key, or undefined if no field has a value. If one site made the key a set while
+   * another made it a hash, the state has fields of both. The first in `mergingTypes` then wins.
+   */
   get type(): MergingType | undefined {
-    let rank = mergingTypes.length
+    let bestRank = mergingTypes.length
     for (const key of this.#state.fields.keys()) {
-      const own = mergingTypes.indexOf(typeOfField(key))
-      if (own < rank && this.valueOf(key) !== undefined) rank = own
+      const fieldRank = mergingTypes.indexOf(typeOfField(key))
+      if (fieldRank < bestRank && this.valueOf(key) !== undefined) bestRank = fieldRank
     }
-    return mergingTypes[rank]
+    return mergingTypes[bestRank]
   }
 
   /** Returns the names and values of the fields of a type, sorted by name. */
@@ -97,12 +107,43 @@ export class StateView {
   }
 }
 
+/** Sums up the increments that the subtotals include although they are duplicates. */
+function surplusByField(state: MergingState): ReadonlyMap<string, Tally> {
+  // Each delete or put makes a new view, and must not visit the thousands of writes of a hot key.
+  if (!hasIncrements(state)) return noSurplus
+  let surplus: Map<string, Tally> | undefined
+  const add = (key: string, _actor: string, amount: Tally): void => {
+    surplus ??= new Map()
+    surplus.set(key, addTallies(surplus.get(key) ?? noIncrements, amount))
+  }
+  for (const write of state.recentWrites) forEachSurplus(state, write, add)
+  return surplus ?? noSurplus
+}
+
+/** Whether any field has an increment that is neither removed nor expired. */
 function hasIncrements({ fields }: MergingState): boolean {
   for (const { subtotals } of fields.values())
     for (const subtotal of subtotals) if (watermarkOf(subtotal).upTo < subtotal.counter) return true
   return false
 }
 
+/** Returns the item with the later stamp. Dots break a tie, so that all replicas choose the same. */
 function laterItem(a: Item, b: Item): Item {
   return (a.stampUs - b.stampUs || compareEditDots(a, b)) >= 0 ? a : b
+}
+
+/** Increments that are concurrent with a put can take a total beyond 64 bits, but not this far. */
+const highestTotal = 3n * 2n ** 62n
+const lowestTotal = -highestTotal
+
+/**
+ * Adds a sum of increments, which is known only modulo 2^64, to a base.
+ *
+ * Say a counter was put as -2^63, and increments have raised it to 5. Their sum, 2^63 + 5, wraps to
+ * -2^63 + 5, which gives the total -2^64 + 5. A total so far out of range shows that the sum has
+ * wrapped, so it is wrapped back. A total just beyond 64 bits is real, and keeps its sign.
+ */
+function totalWith(base: bigint, sum: bigint): bigint {
+  const total = base + BigInt.asIntN(64, sum)
+  return total > highestTotal || total < lowestTotal ? BigInt.asIntN(64, total) : total
 }
