@@ -15,7 +15,7 @@
  *                 the end of each shard's log, from a clean stop or a checkpoint to the next start
  *   file/PATH     a file of the log: log-files.ts
  *   row/, table/, flushed/
- *                 tables: storage/tables/table-manifest.ts, storage/tables/table-catalog.ts
+ *                 tables: table-manifest.ts, table-stats.ts and table-catalog.ts in storage/tables/
  *   buckets/NAME  { id, consistency, r, w, ... }
  *                 on a cluster member a copy of the topology's buckets
  *   bucketId      { next }

@@ -15,9 +15,11 @@ import { settled } from '../os/settled.ts'
 import { checkTableFile, type TableCheck } from '../storage/tables/checks/table-check.ts'
 import { tableIdOf } from '../storage/tables/format/sstable.ts'
 import { journalBytesOf } from '../storage/tables/format/table-journal.ts'
+import { clip } from '../storage/tables/partition-range.ts'
 import { loadTables, tableFileName } from '../storage/tables/table-catalog.ts'
 import { damageEdit } from '../storage/tables/table-health.ts'
-import { clip, type RowPart, rowEdits, statsKey, type TableStats } from '../storage/tables/table-manifest.ts'
+import { type RowPart, rowEdits } from '../storage/tables/table-manifest.ts'
+import { statsKey, type TableStats } from '../storage/tables/table-stats.ts'
 import { partitionsOf, tablePathOf, tablesDirectory } from './reshard.ts'
 
 /** Suffix of an abandoned table's file. The program ignores such files. */

@@ -18,7 +18,7 @@ import { readKeySample } from '../storage/tables/format/key-sample.ts'
 import { hasLeafIndex, LeafIndex } from '../storage/tables/format/leaf-index.ts'
 import { MetaWord } from '../storage/tables/format/sstable.ts'
 import { blockOffset, firstBlockOf } from '../storage/tables/format/sstable-meta.ts'
-import { partitionsOf } from '../storage/tables/table-manifest.ts'
+import { partitionsOf } from '../storage/tables/partition-range.ts'
 
 /** The size of a partition in tables, including the records that compactions have yet to drop. */
 type PartitionSize = { bytes: number; keys: number }

@@ -10,16 +10,10 @@ import { withFile } from './files.ts'
 import { type CommitLog, segmentFileName } from './log/commit-log.ts'
 import type { LogPosition } from './log/log-group.ts'
 import { listSegments } from './log/log-recovery.ts'
+import type { PartitionRange } from './tables/partition-range.ts'
 import { flushedEdit } from './tables/table-catalog.ts'
-import {
-  encodeStats,
-  type PartitionRange,
-  rowEdits,
-  statsKey,
-  TableManifest,
-  type TableRow,
-  type TableStats,
-} from './tables/table-manifest.ts'
+import { rowEdits, TableManifest, type TableRow } from './tables/table-manifest.ts'
+import { encodeStats, statsKey, type TableStats } from './tables/table-stats.ts'
 import type { Tables } from './tables/tables.ts'
 
 /** A log file as the checkpoint must contain it. */

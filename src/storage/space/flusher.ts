@@ -26,7 +26,7 @@ import type { HashIndex } from '../memory/hash-index.ts'
 import type { LiveRecords } from '../memory/live-records.ts'
 import type { StagedRecords } from '../memory/staged-records.ts'
 import type { PartitionPasses } from '../partitions/partition-passes.ts'
-import { runsMax } from '../tables/compaction/compaction-policy.ts'
+import { runsMax } from '../tables/compaction/compaction-parameters.ts'
 import type { PreparedFlush, Tables } from '../tables/tables.ts'
 
 /** The part of the store that the flusher uses. */

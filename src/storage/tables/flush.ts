@@ -37,9 +37,9 @@ import { recordBucket, recordKeyBytes, recordKeyStart } from '../record.ts'
 import { ControlWord, type ShardMemory } from '../shard-memory.ts'
 import type { BlockCodec, TableId } from './format/sstable.ts'
 import { TableWriter, type WrittenTable } from './format/sstable-writer.ts'
+import type { PartitionRange } from './partition-range.ts'
 import { TableFinder } from './reads/table-finder.ts'
 import { flushReader } from './reads/table-view.ts'
-import type { PartitionRange } from './table-manifest.ts'
 
 export type FlushInput = PartitionRange & {
   readonly memory: ShardMemory

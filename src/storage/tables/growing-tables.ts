@@ -18,22 +18,18 @@
 import { SunwiseError } from '../../base/errors.ts'
 import type { Done, Jobs } from '../../env.ts'
 import { EntryReader } from '../page-entries.ts'
-import { type BusyRange, levelOfIngested, sequenceOfIngested } from './compaction/compaction-policy.ts'
+import type { BusyRange } from './compaction/compaction-policy.ts'
+import { levelOfIngested, sequenceOfIngested } from './compaction/run-placement.ts'
 import { MetaWord, tableFootBytes, tableHeadBytes, tableIdOf } from './format/sstable.ts'
 import { blockOffset } from './format/sstable-meta.ts'
 import type { WrittenTable } from './format/sstable-writer.ts'
 import { isAfterTable, journalBytesOf } from './format/table-journal.ts'
 import type { PieceStart, Received } from './ingest.ts'
+import type { PartitionRange } from './partition-range.ts'
 import type { ReadTables } from './reads/table-reads.ts'
 import type { SealInput } from './seal.ts'
-import {
-  bucketsCountedMax,
-  type PartitionRange,
-  type StatsById,
-  type TableEdit,
-  type TableRow,
-  type TableStats,
-} from './table-manifest.ts'
+import type { TableEdit, TableRow } from './table-manifest.ts'
+import { bucketsCountedMax, type StatsById, type TableStats } from './table-stats.ts'
 
 export type GrowingTablesOptions = Pick<ReadTables, 'rows' | 'open' | 'health'> & {
   readonly stats: StatsById

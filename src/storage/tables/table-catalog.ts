@@ -6,21 +6,11 @@ import { u32At, u32Bytes } from '../../base/bytes.ts'
 import { badRow, SunwiseError } from '../../base/errors.ts'
 import type { Catalog, CatalogEdit, Disk } from '../../env.ts'
 import { journalPathOf } from './format/table-journal.ts'
+import { clip, type PartitionRange } from './partition-range.ts'
 import { type Damage, type DamageById, damageEdit, damageKey, damageOf, damagePrefix } from './table-health.ts'
-import {
-  clip,
-  decodeRow,
-  decodeStats,
-  type PartitionRange,
-  rowEdits,
-  rowKey,
-  rowKeyPrefix,
-  statsKey,
-  TableManifest,
-  type TableRow,
-  type TableStats,
-} from './table-manifest.ts'
+import { decodeRow, rowEdits, rowKey, rowKeyPrefix, TableManifest, type TableRow } from './table-manifest.ts'
 import { indexBytesOf } from './table-memory.ts'
+import { decodeStats, statsKey, type TableStats } from './table-stats.ts'
 
 /** What the catalog holds for one shard. */
 export type CatalogTables = {

@@ -19,7 +19,8 @@ import { Limits } from '../../config.ts'
 import type { CatalogEdit, Random } from '../../env.ts'
 import type { TableCheck } from './checks/table-check.ts'
 import type { BusyRange } from './compaction/compaction-policy.ts'
-import { clip, type PartitionRange, type TableManifest } from './table-manifest.ts'
+import { clip, type PartitionRange } from './partition-range.ts'
+import type { TableManifest } from './table-manifest.ts'
 
 /** Damage of a table in a range of partitions. None of the table's data there is reliable. */
 export type Damage = PartitionRange & { readonly detail: string }

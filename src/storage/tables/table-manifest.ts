@@ -1,6 +1,14 @@
 /**
  * Records which tables hold the data of a shard, and in which order they are read.
  *
+ *     partition      0   1   2 3
+ *     sequence 9    [---- C ----]
+ *     sequence 8    [B] [D] [-B-]
+ *     sequence 7    [A]     [-A-]
+ *
+ * Here flushes wrote the tables A, B and C, and a compaction then replaced A and B with D in
+ * partition 1. A read in partition 1 tries C and D. A and B now have two rows each.
+ *
  * A row assigns a table to the partitions [firstPartition, endPartition) of one shard. Its
  * `sequence` orders it in time: larger is newer. The stack of a partition is the list of rows that
  * cover it, newest first. A read goes down the stack and stops at the first hit. A table may have
@@ -25,43 +33,21 @@
  *                                    five digits, so a scan returns the rows of a table in order.
  *      0 u8 formatVersion (1)    1 u8 level    2 u16 endPartition    4 u48 sequence
  *
- *   table/TABLEID                    the stats of one table
- *      0 u8  formatVersion (6)       1 u8 isGrowing
- *      2 u16 firstPartition          4 u16 endPartition
- *      6 u16 bands                   8 u48 fileBytes         14 u48 deadBytes
- *     20 u32 records                24 u32 tombstones        28 u32 retainedTombstones
- *     32 bands x u48 bandBytes
- *      then u16 count, count x u8 emptyBitmap
- *      then u8 buckets, and for each: u32 bucketId, u32 records
- *      then the purge times: u16 share, u8 count, count x u48 timeMs
- *
- * This module reads and writes no files and no catalog. compaction-policy.ts decides what to
- * compact.
+ * This module reads and writes no files and no catalog. table-stats.ts describes each table, and
+ * compaction/compaction-policy.ts decides what to compact.
  */
 import { assert } from '../../base/assert.ts'
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
 import type { CatalogEdit } from '../../env.ts'
-import { type PurgeTimes, purgeQuantilesMax, purgeShareUnit } from './purge-times.ts'
+import { clip, contains, isRange, isWithin, type PartitionRange } from './partition-range.ts'
+import { isCount, isTableId, statsProblem, type TableStats } from './table-stats.ts'
 
 export const rowFormatVersion = 1
-export const statsFormatVersion = 6
-/** Maximum number of buckets whose records are counted in a table's stats. */
-export const bucketsCountedMax = 32
-/** Maximum number of bands. A table with fewer partitions has one band per partition. */
-export const bandsMax = 64
 /** Maximum `level` of a row. */
 export const levelMax = 255
 /** Sequences are u48 on disk. A shard with a thousand flushes per second would need 8,900 years. */
 export const sequenceMax = 2 ** 48 - 1
-
-/** The partitions [firstPartition, endPartition). */
-export type PartitionRange = {
-  readonly firstPartition: number
-  /** The partition after the last. */
-  readonly endPartition: number
-}
 
 /** Part of a table that an edit removes or a compaction reads. */
 export type RowPart = PartitionRange & {
@@ -80,165 +66,11 @@ export type TableRow = RowPart & {
   readonly level: number
 }
 
-/** What is known about a table without opening it. Sizes are bytes of the file. */
-export type TableStats = PartitionRange & {
-  readonly tableId: string
-  readonly fileBytes: number
-  readonly records: number
-  /** Number of records without a live version. */
-  readonly tombstones: number
-  /**
-   * Tombstones that a compaction kept although nothing older was below them, because some replica
-   * may still lack them.
-   */
-  readonly retainedTombstones: number
-  /**
-   * Estimated bytes in older tables that this table's records replace or delete. A compaction with
-   * those tables would free them. If unknown, it is set to `fileBytes`, the maximum, which only
-   * causes some extra compactions.
-   */
-  readonly deadBytes: number
-  readonly purgeTimes: PurgeTimes
-  /**
-   * Bytes of records in equal bands of partitions. Partition p is in band `floor((p - first) x
-   * bands / partitions)`.
-   */
-  readonly bandBytes: readonly number[]
-  /** Bytes with one bit per partition, lowest bit first. A set bit: the partition has no record. */
-  readonly emptyBitmap: readonly number[]
-  /** Records per bucket, for the first buckets in the table. The other buckets are not counted. */
-  readonly buckets: readonly BucketCount[]
-  /** The table is not sealed (table-journal.ts). `fileBytes` counts its journal in place of the meta. */
-  readonly isGrowing?: true
-}
-
-export type BucketCount = { readonly bucketId: number; readonly records: number }
-
-/** Stats of tables by table id. */
-export type StatsById = ReadonlyMap<string, TableStats>
-
 /** An atomic change of a shard's rows. */
 export type TableEdit = {
   /** Rows or parts of rows to remove. Rows of the table must cover each part without a gap. */
   readonly remove: readonly RowPart[]
   readonly add: readonly { readonly row: TableRow; readonly stats: TableStats }[]
-}
-
-/** Whether `text` has the format of a table id. */
-export function isTableId(text: string): boolean {
-  return /^[0-9a-f]{16}$/.test(text)
-}
-
-/** Returns the number of bands of a table with this many partitions. */
-export function bandCountOf(partitions: number): number {
-  return Math.min(bandsMax, partitions)
-}
-
-/** Estimates the bytes of a table's records in one partition. 0 if the table does not cover it. */
-export function partitionBytes(stats: TableStats, partition: number): number {
-  const { firstPartition, endPartition, bandBytes } = stats
-  if (partition < firstPartition || partition >= endPartition) return 0
-  const partitions = endPartition - firstPartition
-  const bands = bandBytes.length
-  const band = Math.floor(((partition - firstPartition) * bands) / partitions)
-  return bandBytes[band]! / (bandStart(band + 1, bands, partitions) - bandStart(band, bands, partitions))
-}
-
-/** Returns the `emptyBitmap` of a table with these bytes in each of its partitions. */
-export function emptyBitmapOf(sizes: readonly number[]): number[] {
-  const bitmap = new Array<number>(Math.ceil((sizes.lastIndexOf(0) + 1) / 8)).fill(0)
-  for (const [index, bytes] of sizes.entries()) if (bytes === 0) bitmap[index >> 3]! |= 1 << (index & 7)
-  return bitmap
-}
-
-/** Whether a table has no record in a partition that it covers. Unlike `partitionBytes`, it is exact. */
-export function isEmptyIn({ firstPartition, emptyBitmap }: TableStats, partition: number): boolean {
-  const index = partition - firstPartition
-  return ((emptyBitmap[index >> 3] ?? 0) & (1 << (index & 7))) !== 0
-}
-
-/** Returns every partition of a range. */
-export function partitionsOf({ firstPartition, endPartition }: PartitionRange): number[] {
-  return Array.from({ length: endPartition - firstPartition }, (_, index) => firstPartition + index)
-}
-
-/**
- * Estimates how many bytes of the file belong to a range of partitions, in proportion to the bytes
- * of its bands. The results for ranges that divide up the whole table add up to `fileBytes`.
- */
-export function rangeBytes(stats: TableStats, firstPartition: number, endPartition: number): number {
-  const partitions = stats.endPartition - stats.firstPartition
-  const bands = stats.bandBytes.length
-  const first = Math.max(firstPartition - stats.firstPartition, 0)
-  const end = Math.min(endPartition - stats.firstPartition, partitions)
-  let inside = 0
-  let all = 0
-  for (let band = 0; band < bands; band++) {
-    const bytes = stats.bandBytes[band]!
-    const start = bandStart(band, bands, partitions)
-    const stop = bandStart(band + 1, bands, partitions)
-    inside += bytes * (Math.max(0, Math.min(end, stop) - Math.max(first, start)) / (stop - start))
-    all += bytes
-  }
-  return all === 0 ? 0 : stats.fileBytes * (inside / all)
-}
-
-/** Returns the first partition of a band, relative to the table's first. */
-function bandStart(band: number, bands: number, partitions: number): number {
-  return Math.ceil((band * partitions) / bands)
-}
-
-/** Returns what is wrong with stats, or undefined. */
-function statsProblem(stats: TableStats): string | undefined {
-  const { firstPartition, endPartition, fileBytes, records, tombstones } = stats
-  if (!isTableId(stats.tableId)) return 'its id is invalid'
-  if (!isRange(stats)) return 'it covers no partitions'
-  if (stats.isGrowing && endPartition > firstPartition + 1) return 'it grows in several partitions'
-  if (stats.bandBytes.length !== bandCountOf(endPartition - firstPartition)) return 'it has a wrong number of bands'
-  if (!isCount(fileBytes, sequenceMax) || fileBytes === 0 || !isCount(stats.deadBytes, sequenceMax))
-    return 'its bytes are invalid'
-  if (!isCount(records, 0xffff_ffff) || records === 0) return 'it has no records'
-  if (!isCount(tombstones, records) || !isCount(stats.retainedTombstones, tombstones))
-    return 'its tombstones are invalid'
-  const { share, timesMs } = stats.purgeTimes
-  const areInOrder = timesMs.every((timeMs, index) => isCount(timeMs, timesMs[index + 1] ?? sequenceMax))
-  if (!isCount(share, purgeShareUnit) || timesMs.length > purgeQuantilesMax || !areInOrder) {
-    return 'its purge times are invalid'
-  }
-  const ids = new Set(stats.buckets.map(({ bucketId }) => bucketId))
-  const counted = stats.buckets.reduce((sum, bucket) => sum + bucket.records, 0)
-  if (ids.size !== stats.buckets.length || ids.size > bucketsCountedMax || !isCount(counted, records))
-    return 'its buckets are invalid'
-  if (stats.buckets.some((bucket) => !isCount(bucket.bucketId, 0xffff_ffff) || !isCount(bucket.records, records))) {
-    return 'its buckets are invalid'
-  }
-  let bytes = 0
-  for (const each of stats.bandBytes) {
-    if (!isCount(each, fileBytes)) return 'its bands are invalid'
-    bytes += each
-  }
-  return bytes === 0 || bytes > fileBytes ? 'its bands are invalid' : undefined
-}
-
-/** Returns what is wrong with a single row, or undefined. */
-function rowProblem(row: TableRow): string | undefined {
-  if (!isTableId(row.tableId)) return 'its id is invalid'
-  if (!isRange(row)) return 'it covers no partitions'
-  if (!isCount(row.sequence, sequenceMax)) return 'its sequence is invalid'
-  return isCount(row.level, levelMax) ? undefined : 'its level is invalid'
-}
-
-function isCount(value: number, max: number): boolean {
-  return Number.isSafeInteger(value) && value >= 0 && value <= max
-}
-
-function isRange({ firstPartition, endPartition }: PartitionRange): boolean {
-  return isCount(firstPartition, Limits.slots) && isCount(endPartition, Limits.slots) && firstPartition < endPartition
-}
-
-/** Sorts by first partition, then newest first. */
-function compareRows(a: TableRow, b: TableRow): number {
-  return a.firstPartition - b.firstPartition || b.sequence - a.sequence
 }
 
 /**
@@ -320,11 +152,7 @@ export class TableManifest {
     return this.#tableIds
   }
 
-  /**
-   * Returns why `edit` cannot be applied, or undefined if it can. Query this after a compaction
-   * during which the shard may have lost partitions. If the edit no longer fits, discard the
-   * compaction's output.
-   */
+  /** Returns why `edit` would break an invariant, or undefined if it can be applied. */
   problemOf(edit: TableEdit): string | undefined {
     const made = this.#edited(edit)
     return typeof made === 'string' ? made : undefined
@@ -337,6 +165,7 @@ export class TableManifest {
     return made
   }
 
+  /** Returns the manifest after an edit, or the problem with that edit as text. */
   #edited(edit: TableEdit): TableManifest | string {
     const rest = subtract(this.rows, edit.remove)
     if (typeof rest === 'string') return rest
@@ -365,9 +194,9 @@ export class TableManifest {
       const stray = added.find((row) => !isWithin(row, { firstPartition: first, endPartition: end }))
       if (stray !== undefined) return `table "${stray.tableId}" covers partitions from which no table was removed`
     }
-    const isNear = (row: TableRow): boolean =>
+    const overlapsAdded = (row: TableRow): boolean =>
       added.some((other) => row.firstPartition < other.endPartition && other.firstPartition < row.endPartition)
-    const staying = TableManifest.#make(this, rest.filter(isNear))
+    const staying = TableManifest.#make(this, rest.filter(overlapsAdded))
     if (typeof staying === 'string') return staying
     for (const { sequence, firstPartition, endPartition, tableId } of added) {
       for (let partition = firstPartition; partition < endPartition; partition++) {
@@ -390,13 +219,14 @@ export class TableManifest {
   #oldestRemoved(remove: readonly RowPart[], partition: number, sequence: number): number | undefined {
     let oldest = sequence
     for (const row of this.rowsOf(partition)) {
-      const goes = remove.some((part) => part.tableId === row.tableId && contains(part, partition))
-      if (goes && row.sequence > sequence) return undefined
-      if (goes) oldest = Math.min(oldest, row.sequence)
+      const isRemoved = remove.some((part) => part.tableId === row.tableId && contains(part, partition))
+      if (isRemoved && row.sequence > sequence) return undefined
+      if (isRemoved) oldest = Math.min(oldest, row.sequence)
     }
     return oldest
   }
 
+  /** Builds the stacks. Returns the problem as text if the rows contradict each other. */
   static #make(range: PartitionRange, rows: readonly TableRow[]): TableManifest | string {
     const sorted = rows.toSorted(compareRows)
     const problem = tablesProblem(sorted)
@@ -413,10 +243,23 @@ export class TableManifest {
       }
     }
     for (let index = 1; index < partitions; index++) {
-      if (isSame(stacks[index]!, stacks[index - 1]!)) stacks[index] = stacks[index - 1]!
+      if (isSameStack(stacks[index]!, stacks[index - 1]!)) stacks[index] = stacks[index - 1]!
     }
     return new TableManifest(range, sorted, stacks)
   }
+}
+
+/** Returns what is wrong with a single row, or undefined. */
+function rowProblem(row: TableRow): string | undefined {
+  if (!isTableId(row.tableId)) return 'its id is invalid'
+  if (!isRange(row)) return 'it covers no partitions'
+  if (!isCount(row.sequence, sequenceMax)) return 'its sequence is invalid'
+  return isCount(row.level, levelMax) ? undefined : 'its level is invalid'
+}
+
+/** Sorts by first partition, then newest first. */
+function compareRows(a: TableRow, b: TableRow): number {
+  return a.firstPartition - b.firstPartition || b.sequence - a.sequence
 }
 
 /** Returns a problem if the rows of a table differ in sequence or level. */
@@ -431,31 +274,8 @@ function tablesProblem(rows: readonly TableRow[]): string | undefined {
   return undefined
 }
 
-function isSame(a: readonly TableRow[], b: readonly TableRow[]): boolean {
+function isSameStack(a: readonly TableRow[], b: readonly TableRow[]): boolean {
   return a.length === b.length && a.every((row, index) => row === b[index])
-}
-
-function isWithin(inner: PartitionRange, outer: PartitionRange): boolean {
-  return inner.firstPartition >= outer.firstPartition && inner.endPartition <= outer.endPartition
-}
-
-function contains(range: PartitionRange, partition: number): boolean {
-  return partition >= range.firstPartition && partition < range.endPartition
-}
-
-/**
- * Returns the parts of `rows` inside `range`. Rows that are completely inside stay the same
- * objects.
- */
-export function clip<Row extends PartitionRange>(rows: readonly Row[], range: PartitionRange): Row[] {
-  const clipped: Row[] = []
-  for (const row of rows) {
-    const firstPartition = Math.max(row.firstPartition, range.firstPartition)
-    const endPartition = Math.min(row.endPartition, range.endPartition)
-    if (firstPartition >= endPartition) continue
-    clipped.push(isWithin(row, range) ? row : { ...row, firstPartition, endPartition })
-  }
-  return clipped
 }
 
 /** Returns `rows` without `parts`, or an error text if a part is not covered. */
@@ -484,6 +304,8 @@ function subtract(rows: readonly TableRow[], parts: readonly RowPart[]): TableRo
   return rest
 }
 
+// Rows in the catalog.
+
 /** Returns the catalog key of a shard's row. */
 export function rowKey(shard: number, row: RowPart): string {
   return `${rowKeyPrefix(shard)}${row.tableId}/${String(row.firstPartition).padStart(5, '0')}`
@@ -492,11 +314,6 @@ export function rowKey(shard: number, row: RowPart): string {
 /** Returns the prefix of the keys of all rows of a shard. */
 export function rowKeyPrefix(shard: number): string {
   return `row/${shard}/`
-}
-
-/** Returns the catalog key of a table's stats. */
-export function statsKey(tableId: string): string {
-  return `table/${tableId}`
 }
 
 /**
@@ -527,7 +344,7 @@ export function encodeRow(row: TableRow): Uint8Array {
   writer.u8(rowFormatVersion)
   writer.u8(row.level)
   writer.u16(row.endPartition)
-  writeU48(writer, row.sequence)
+  writer.u48(row.sequence)
   return writer.toBytes()
 }
 
@@ -539,88 +356,10 @@ export function decodeRow(key: string, bytes: Uint8Array): { shard: number; row:
   if (reader.u8() !== rowFormatVersion) return undefined
   const level = reader.u8()
   const endPartition = reader.u16()
-  const sequence = readU48(reader)
+  const sequence = reader.u48()
   const row = { tableId: parts[2]!, sequence, level, firstPartition: Number(parts[3]), endPartition }
   if (reader.failed || reader.remaining > 0 || rowProblem(row) !== undefined) return undefined
   return { shard: Number(parts[1]), row }
-}
-
-/** Encodes stats for the catalog. The table id is in the key. */
-export function encodeStats(stats: TableStats): Uint8Array {
-  assert(statsProblem(stats) === undefined, 'Stats must be valid before they are written')
-  const writer = new ByteWriter(32 + 6 * stats.bandBytes.length)
-  writer.u8(statsFormatVersion)
-  writer.u8(stats.isGrowing ? 1 : 0)
-  writer.u16(stats.firstPartition)
-  writer.u16(stats.endPartition)
-  writer.u16(stats.bandBytes.length)
-  writeU48(writer, stats.fileBytes)
-  writeU48(writer, stats.deadBytes)
-  writer.u32(stats.records)
-  writer.u32(stats.tombstones)
-  writer.u32(stats.retainedTombstones)
-  for (const bytes of stats.bandBytes) writeU48(writer, bytes)
-  writer.u16(stats.emptyBitmap.length)
-  for (const byte of stats.emptyBitmap) writer.u8(byte)
-  writer.u8(stats.buckets.length)
-  for (const { bucketId, records } of stats.buckets) {
-    writer.u32(bucketId)
-    writer.u32(records)
-  }
-  writer.u16(stats.purgeTimes.share)
-  writer.u8(stats.purgeTimes.timesMs.length)
-  for (const timeMs of stats.purgeTimes.timesMs) writeU48(writer, timeMs)
-  return writer.toBytes()
-}
-
-/** Decodes the stats of a catalog row. Undefined if key or bytes are invalid. */
-export function decodeStats(key: string, bytes: Uint8Array): TableStats | undefined {
-  const tableId = /^table\/([0-9a-f]{16})$/.exec(key)?.[1]
-  const reader = new ByteReader(bytes)
-  if (tableId === undefined || reader.u8() !== statsFormatVersion) return undefined
-  const growing = reader.u8()
-  const firstPartition = reader.u16()
-  const endPartition = reader.u16()
-  const bands = reader.u16()
-  if (growing > 1 || bands > bandsMax) return undefined
-  const fileBytes = readU48(reader)
-  const deadBytes = readU48(reader)
-  const records = reader.u32()
-  const tombstones = reader.u32()
-  const retainedTombstones = reader.u32()
-  const bandBytes = Array.from({ length: bands }, () => readU48(reader))
-  const bitmapBytes = reader.u16()
-  if (bitmapBytes > Math.ceil((endPartition - firstPartition) / 8)) return undefined
-  const emptyBitmap = Array.from({ length: bitmapBytes }, () => reader.u8())
-  const counted = reader.u8()
-  if (counted > bucketsCountedMax) return undefined
-  const buckets = Array.from({ length: counted }, () => ({ bucketId: reader.u32(), records: reader.u32() }))
-  const stats: TableStats = {
-    tableId,
-    firstPartition,
-    endPartition,
-    fileBytes,
-    records,
-    tombstones,
-    retainedTombstones,
-    deadBytes,
-    bandBytes,
-    emptyBitmap,
-    buckets,
-    ...(growing === 1 && { isGrowing: true }),
-    purgeTimes: { share: reader.u16(), timesMs: Array.from({ length: reader.u8() }, () => readU48(reader)) },
-  }
-  return reader.failed || reader.remaining > 0 || statsProblem(stats) !== undefined ? undefined : stats
-}
-
-function writeU48(writer: ByteWriter, value: number): void {
-  writer.u32(value >>> 0)
-  writer.u16(Math.floor(value / 0x1_0000_0000))
-}
-
-function readU48(reader: ByteReader): number {
-  const low = reader.u32()
-  return low + reader.u16() * 0x1_0000_0000
 }
 
 function catalogCorrupt(what: string): SunwiseError {

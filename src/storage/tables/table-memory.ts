@@ -10,7 +10,7 @@
  */
 import { StorageLimits } from '../../config.ts'
 import { tableFootBytes, tableHeadBytes } from './format/sstable.ts'
-import type { TableStats } from './table-manifest.ts'
+import type { TableStats } from './table-stats.ts'
 
 const MiB = 1024 * 1024
 /** Minimum sizes, for small budgets. */

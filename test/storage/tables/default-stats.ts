@@ -1,4 +1,4 @@
-import type { TableStats } from '../../../src/storage/tables/table-manifest.ts'
+import type { TableStats } from '../../../src/storage/tables/table-stats.ts'
 
 /**
  * Stats of a complete table without deletions, expiry or dead data. Tests override what they need.

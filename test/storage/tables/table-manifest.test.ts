@@ -1,25 +1,27 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { AssertionError } from '../../../src/base/assert.ts'
+import { clip } from '../../../src/storage/tables/partition-range.ts'
+import {
+  decodeRow,
+  encodeRow,
+  rowEdits,
+  rowKey,
+  rowKeyPrefix,
+  type TableEdit,
+  TableManifest,
+  type TableRow,
+} from '../../../src/storage/tables/table-manifest.ts'
 import {
   bandCountOf,
-  clip,
-  decodeRow,
   decodeStats,
-  encodeRow,
   encodeStats,
   isTableId,
   partitionBytes,
   rangeBytes,
-  rowEdits,
-  rowKey,
-  rowKeyPrefix,
   statsKey,
-  type TableEdit,
-  TableManifest,
-  type TableRow,
   type TableStats,
-} from '../../../src/storage/tables/table-manifest.ts'
+} from '../../../src/storage/tables/table-stats.ts'
 import { hex, toHex } from '../../support/bytes.ts'
 import { hasCode } from '../../support/errors.ts'
 import { fc } from '../../support/property.ts'

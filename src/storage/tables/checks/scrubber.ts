@@ -5,7 +5,8 @@ import type { Jobs } from '../../../env.ts'
 import { journalBytesOf } from '../format/table-journal.ts'
 import type { ReadTables } from '../reads/table-reads.ts'
 import type { Damage } from '../table-health.ts'
-import type { StatsById, TableRow } from '../table-manifest.ts'
+import type { TableRow } from '../table-manifest.ts'
+import type { StatsById } from '../table-stats.ts'
 import { checkWithin, type TableCheck } from './table-check.ts'
 
 export type ScrubbedTables = Pick<ReadTables, 'rows' | 'open' | 'view' | 'health'> & {

@@ -20,7 +20,7 @@ import { MetaWord, type TableId, tableFootBytes, tableHeadBytes } from '../forma
 import { TableIterator } from '../format/sstable-iterator.ts'
 import { metaMayContain, readTableMeta } from '../format/sstable-meta.ts'
 import { readJoinedMeta } from '../format/table-journal.ts'
-import { clip, type PartitionRange } from '../table-manifest.ts'
+import { clip, type PartitionRange } from '../partition-range.ts'
 import { LeafIndexCheck } from './leaf-index-check.ts'
 
 export type TableCheckOptions = StorageTools & {

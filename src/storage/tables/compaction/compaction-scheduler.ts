@@ -17,15 +17,12 @@ import type { SunwiseError } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'
 import type { KnownBuckets } from '../../known-buckets.ts'
 import { ControlWord } from '../../shard-memory.ts'
+import { partitionsOf } from '../partition-range.ts'
 import { type PurgeTimes, postponed, purgeableShare } from '../purge-times.ts'
-import { partitionsOf, type StatsById, type TableManifest, type TableRow, type TableStats } from '../table-manifest.ts'
-import {
-  type BusyRange,
-  type Compaction,
-  type CompactionState,
-  compactionDefaults,
-  pickCompaction,
-} from './compaction-policy.ts'
+import type { TableManifest, TableRow } from '../table-manifest.ts'
+import type { StatsById, TableStats } from '../table-stats.ts'
+import { compactionDefaults } from './compaction-parameters.ts'
+import { type BusyRange, type Compaction, type CompactionState, pickCompaction } from './compaction-policy.ts'
 import { compactionSpaceBytes } from './compaction-space.ts'
 import type { MemoryDeletions } from './memory-deletions.ts'
 
@@ -45,7 +42,7 @@ export type CompactionSettings = {
   readonly idleThreads?: (() => number) | undefined
   /**
    * Input size below which neighbouring partitions are compacted together: see
-   * compaction-policy.ts. Undefined: the default.
+   * compaction-parameters.ts. Undefined: the default.
    */
   readonly sliceBytesMin?: number | undefined
   /** Maximum input of a compaction. With a low one, a small store is compacted in slices like a large one. */

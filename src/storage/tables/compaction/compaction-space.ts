@@ -8,7 +8,9 @@
  * replace an older record. Records deleted in memory were counted (memory-deletions.ts).
  */
 import { assert } from '../../../base/assert.ts'
-import { clip, rangeBytes, type StatsById, type TableManifest, type TableStats } from '../table-manifest.ts'
+import { clip } from '../partition-range.ts'
+import type { TableManifest } from '../table-manifest.ts'
+import { rangeBytes, type StatsById, type TableStats } from '../table-stats.ts'
 import type { Compaction } from './compaction-policy.ts'
 
 const hitShare = 0.5

@@ -10,7 +10,7 @@ import { Limits } from '../../../config.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../../memory/arena.ts'
 import type { HashIndex } from '../../memory/hash-index.ts'
 import { RecordFlag, recordBucket, recordFlags, recordKeyBytes, recordKeyStart } from '../../record.ts'
-import type { PartitionRange } from '../table-manifest.ts'
+import type { PartitionRange } from '../partition-range.ts'
 
 /** The part of the store that the counts come from. */
 export type DeletionsSource = {

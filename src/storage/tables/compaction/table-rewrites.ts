@@ -11,18 +11,13 @@ import type { SunwiseError } from '../../../base/errors.ts'
 import { hintBucketId } from '../../../config.ts'
 import { hasLeafIndex } from '../format/leaf-index.ts'
 import { RangeProbe } from '../format/range-filter.ts'
+import { clip, type PartitionRange, partitionsOf } from '../partition-range.ts'
 import type { ReadTables } from '../reads/table-reads.ts'
 import type { Damage } from '../table-health.ts'
-import {
-  clip,
-  type PartitionRange,
-  partitionsOf,
-  rangeBytes,
-  type StatsById,
-  type TableManifest,
-  type TableRow,
-} from '../table-manifest.ts'
-import { type Compaction, compactionDefaults, fullCompaction } from './compaction-policy.ts'
+import type { TableManifest, TableRow } from '../table-manifest.ts'
+import { rangeBytes, type StatsById } from '../table-stats.ts'
+import { compactionDefaults } from './compaction-parameters.ts'
+import { type Compaction, fullCompaction } from './compaction-policy.ts'
 import { compactionSpaceBytes } from './compaction-space.ts'
 
 /** What the shard knows about partitions that have moved away, or are damaged. */

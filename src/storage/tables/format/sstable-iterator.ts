@@ -8,7 +8,7 @@ import { assert } from '../../../base/assert.ts'
 import { SunwiseError } from '../../../base/errors.ts'
 import { type BufferAllocator, plainAllocator } from '../../../base/memory/buffer-allocator.ts'
 import type { Crc32, DiskFile } from '../../../env.ts'
-import type { PartitionRange } from '../table-manifest.ts'
+import type { PartitionRange } from '../partition-range.ts'
 import {
   type BlockCodec,
   blockHeaderBytes,

@@ -24,7 +24,7 @@ import {
   recordKeyBytes,
 } from '../../record.ts'
 import { PurgeTimeSampler } from '../purge-times.ts'
-import { bandCountOf, bucketsCountedMax, emptyBitmapOf, type TableStats } from '../table-manifest.ts'
+import { bandCountOf, bucketsCountedMax, emptyBitmapOf, type TableStats } from '../table-stats.ts'
 import { addToFilter, filterLineBytes, filterLines, filterProbes, filterSeed } from './bloom-filter.ts'
 import { KeySampler } from './key-sample.ts'
 import { LeafIndexWriter } from './leaf-index-writer.ts'

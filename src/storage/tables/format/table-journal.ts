@@ -24,8 +24,8 @@ import { type BufferAllocator, plainAllocator } from '../../../base/memory/buffe
 import { StorageLimits } from '../../../config.ts'
 import type { Crc32, Disk } from '../../../env.ts'
 import { withFile } from '../../files.ts'
-import type { TableStats } from '../table-manifest.ts'
 import { indexBytesOf } from '../table-memory.ts'
+import type { TableStats } from '../table-stats.ts'
 import { filterLineBytes, mayContain } from './bloom-filter.ts'
 import { joinKeySamples } from './key-sample.ts'
 import {

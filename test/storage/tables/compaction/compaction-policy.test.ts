@@ -6,31 +6,29 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
+import { debt } from '../../../../src/storage/tables/compaction/compaction-debt.ts'
+import {
+  type CompactionParameters,
+  compactionDefaults,
+  runsMax,
+} from '../../../../src/storage/tables/compaction/compaction-parameters.ts'
 import {
   type Compaction,
-  type CompactionParameters,
   type CompactionState,
-  compactionDefaults,
-  deadBytesAfter,
-  deadBytesOfFlush,
-  debt,
   pickCompaction,
-  runsMax,
 } from '../../../../src/storage/tables/compaction/compaction-policy.ts'
+import { deadBytesAfter, deadBytesOfFlush } from '../../../../src/storage/tables/compaction/dead-bytes.ts'
+import type { PartitionRange } from '../../../../src/storage/tables/partition-range.ts'
 import { type PurgeTimes, purgeShareUnit } from '../../../../src/storage/tables/purge-times.ts'
+import { decodeRow, rowEdits, TableManifest, type TableRow } from '../../../../src/storage/tables/table-manifest.ts'
 import {
   bandCountOf,
-  decodeRow,
   decodeStats,
   emptyBitmapOf,
   encodeStats,
-  type PartitionRange,
-  rowEdits,
   statsKey,
-  TableManifest,
-  type TableRow,
   type TableStats,
-} from '../../../../src/storage/tables/table-manifest.ts'
+} from '../../../../src/storage/tables/table-stats.ts'
 import { CompactionThrottle } from '../../../../src/threads/compaction-throttle.ts'
 import { fc } from '../../../support/property.ts'
 import { scale } from '../../../tier.ts'

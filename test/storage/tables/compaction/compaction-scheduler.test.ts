@@ -10,7 +10,8 @@ import { fullCompaction } from '../../../../src/storage/tables/compaction/compac
 import { CompactionScheduler } from '../../../../src/storage/tables/compaction/compaction-scheduler.ts'
 import type { MemoryDeletions } from '../../../../src/storage/tables/compaction/memory-deletions.ts'
 import { noPurgeTimes, type PurgeTimes, purgeShareUnit } from '../../../../src/storage/tables/purge-times.ts'
-import { TableManifest, type TableStats } from '../../../../src/storage/tables/table-manifest.ts'
+import { TableManifest } from '../../../../src/storage/tables/table-manifest.ts'
+import type { TableStats } from '../../../../src/storage/tables/table-stats.ts'
 import { defaultStats } from '../default-stats.ts'
 
 const partitions = { firstPartition: 0, endPartition: 4 }

@@ -2,7 +2,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Compaction } from '../../../../src/storage/tables/compaction/compaction-policy.ts'
 import { compactionSpaceBytes } from '../../../../src/storage/tables/compaction/compaction-space.ts'
-import { TableManifest, type TableRow, type TableStats } from '../../../../src/storage/tables/table-manifest.ts'
+import { TableManifest, type TableRow } from '../../../../src/storage/tables/table-manifest.ts'
+import type { TableStats } from '../../../../src/storage/tables/table-stats.ts'
 import { defaultStats } from '../default-stats.ts'
 
 const all = { firstPartition: 0, endPartition: 1024 }

@@ -11,7 +11,7 @@ import { Limits } from '../../../../src/config.ts'
 import { HostDisk } from '../../../../src/os/disk/disk.ts'
 import { nativeCrc32 } from '../../../../src/os/native-codecs.ts'
 import { decodeRecord } from '../../../../src/storage/record.ts'
-import { runsMax } from '../../../../src/storage/tables/compaction/compaction-policy.ts'
+import { runsMax } from '../../../../src/storage/tables/compaction/compaction-parameters.ts'
 import { TableWriter } from '../../../../src/storage/tables/format/sstable-writer.ts'
 import { Seek, TableFinder } from '../../../../src/storage/tables/reads/table-finder.ts'
 import {

@@ -1,0 +1,92 @@
+/**
+ * Measures how far compaction is behind, so that a shard can slow its writers down before reads get
+ * slow or the disk fills up. For example, with the defaults a partition with 8 runs has no debt, one
+ * with 15 has a debt of 0.5, and at 22 writers must wait.
+ */
+
+import { partitionsOf } from '../partition-range.ts'
+import type { TableManifest } from '../table-manifest.ts'
+import { deadPerByteOf, partitionBytes, rangeBytes, type StatsById, statsOf, type TableStats } from '../table-stats.ts'
+import { type CompactionParameters, compactionDefaults, runsMax } from './compaction-parameters.ts'
+
+/** `debt` is 1 at this many runs, since flushes in progress may still add some. */
+const runsStop = runsMax - 2
+/** `debt` treats a shard as at least this many flushes large, so that one flush cannot stop writers. */
+const flushesMin = 3
+/** `debt` is 1 when tables exceed the live data by this share. The rest up to 2x is for running jobs. */
+const excessShareMax = 7 / 8
+
+/**
+ * Measures how far compaction is behind, from 0 (not at all) to 1 (writers must wait for a
+ * compaction). Slow writers down in proportion well before 1, so that it is never reached. It is
+ * the greatest of three linear measures, each capped at 1:
+ *
+ *   runs       of the worst partition, from `runsWanted + runsLate` (0) to two below `runsMax` (1)
+ *   pending    bytes in runs beyond `runsWanted` of each partition, relative to `pendingBytesMax`
+ *   space      see `spaceDebt`
+ */
+export function debt(
+  rows: TableManifest,
+  stats: StatsById,
+  parameters: CompactionParameters = compactionDefaults,
+): number {
+  const { runsWanted, runsLate, pendingBytesMax } = parameters
+  let pendingBytes = 0
+  for (let partition = rows.firstPartition; partition < rows.endPartition; partition++) {
+    const pending = rows.rowsOf(partition).slice(0, -runsWanted)
+    for (const row of pending) pendingBytes += partitionBytes(statsOf(stats, row), partition)
+  }
+  const runsEasy = runsWanted + runsLate
+  const late = (rows.runs - runsEasy) / (runsStop - runsEasy)
+  return Math.min(1, Math.max(0, late, pendingBytes / pendingBytesMax, spaceDebt(rows, stats, parameters)))
+}
+
+/**
+ * Measures the bytes that were written over older data and are not compacted yet, against the live
+ * data. It is 0 where `dead` compactions begin, and 1 at `excessShareMax`. So compactions
+ * speed up with the bytes written, in a store of any size.
+ *
+ * A table counts with at most its own size: deletes do not fill the disk, so slowing them down would
+ * not help.
+ */
+function spaceDebt(
+  rows: TableManifest,
+  stats: StatsById,
+  { deadShareMax, liveBytesMin }: CompactionParameters,
+): number {
+  const deadShares = new Map<TableStats, number>()
+  let liveBytes = 0
+  let isDue = false
+  for (let partition = rows.firstPartition; partition < rows.endPartition; ) {
+    const stack = rows.rowsOf(partition)
+    const span = partitionsOf(rows.spanOf(partition))
+    partition += span.length
+    let all = 0
+    let dead = 0
+    for (const row of stack) {
+      const table = statsOf(stats, row)
+      const bytes = span.reduce((sum, at) => sum + partitionBytes(table, at), 0)
+      all += bytes
+      if (row === stack.at(-1)) continue
+      if (!deadShares.has(table)) deadShares.set(table, Math.min(1, deadPerByteOf(table)))
+      dead += bytes * deadShares.get(table)!
+    }
+    liveBytes += all - dead
+    isDue ||= dead > all * deadShareMax
+  }
+  // Writers must not wait for a compaction that the policy will not start.
+  if (!isDue) return 0
+  // A file keeps its whole size until its last partition is compacted.
+  let deadBytes = 0
+  for (const [table, share] of deadShares)
+    deadBytes += share * rangeBytes(table, rows.firstPartition, rows.endPartition)
+  let fileBytes = 0
+  for (const tableId of rows.tableIds())
+    fileBytes += rangeBytes(stats.get(tableId)!, rows.firstPartition, rows.endPartition)
+  // Other waste counts only in part: it may be of partitions that moved away, which no writer caused.
+  const excessBytes = Math.min(fileBytes - liveBytes, 1.5 * deadBytes)
+  const flushBytes = Math.max(0, ...rows.rows.map((row) => (row.level === 0 ? statsOf(stats, row).fileBytes : 0)))
+  const allowed = deadShareMax / (1 - deadShareMax)
+  const share = excessBytes / Math.max(liveBytes, liveBytesMin, flushesMin * flushBytes)
+  return (share - allowed) / (excessShareMax - allowed)
+}
