@@ -75,7 +75,7 @@ export class FilePin {
     store.commit()
     if (log.failure !== undefined) return done(log.failure, undefined)
     log.pin()
-    tables.pin()
+    tables.files.pin()
     let segments: readonly PinnedSegment[]
     try {
       segments = this.#segments()
@@ -98,7 +98,7 @@ export class FilePin {
   /** Ends the pin. */
   end(): void {
     this.releaseLog()
-    this.#store.tables.release()
+    this.#store.tables.files.release()
   }
 
   /** @throws DISK_FAILED */

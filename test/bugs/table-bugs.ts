@@ -12,6 +12,7 @@ import { addToFilter } from '../../src/storage/tables/format/bloom-filter.ts'
 import { isBlock } from '../../src/storage/tables/format/sstable.ts'
 import { TableWriter } from '../../src/storage/tables/format/sstable-writer.ts'
 import { MergingIterator } from '../../src/storage/tables/reads/merging-iterator.ts'
+import { TableFiles } from '../../src/storage/tables/table-files.ts'
 import { Tables } from '../../src/storage/tables/tables.ts'
 import type { Bug } from './bug.ts'
 import { beyondMemory, fullDisk, pinnedShards, tableFaults } from './catchers.ts'
@@ -149,7 +150,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'removes tables during a checkpoint',
-    plant: () => wrap(Tables, 'pin', () => {}),
+    plant: () => wrap(TableFiles, 'pin', () => {}),
     test: pinnedShards,
   },
 ]

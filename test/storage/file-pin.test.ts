@@ -203,7 +203,7 @@ class PinRun {
       put(image, path, disk.bytesOf(path))
       tally.tables++
     }
-    if (this.fixture.shards.some(({ store }) => store.tables.removalsDeferred > 0)) tally.removalsDeferred++
+    if (this.fixture.shards.some(({ store }) => store.tables.files.removalsDeferred > 0)) tally.removalsDeferred++
     for (const { store } of this.fixture.shards) store.pin.end()
     this.live(20)
     image.syncDirectoryNow('tables')

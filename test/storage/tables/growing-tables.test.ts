@@ -194,7 +194,7 @@ test('Growing tables: damage in a block or in the journal is found, and is not s
 test('Growing tables: the bytes that a checkpoint has pinned outlast later pages and the seal', () => {
   const fixture = withPages(2)
   const { tables, disk } = fixture
-  tables.pin()
+  tables.files.pin()
   const stats = tables.snapshot.stats[0]!
   const files = filesOf(`tables/${stats.tableId}.sst`, stats)
   const pinned = files.map(({ path }) => disk.bytesOf(path))
@@ -204,6 +204,6 @@ test('Growing tables: the bytes that a checkpoint has pinned outlast later pages
     files.map(({ path, bytes }) => disk.bytesOf(path).slice(0, bytes)),
     pinned,
   )
-  tables.release()
+  tables.files.release()
   checkToTheEnd(fixture)
 })
