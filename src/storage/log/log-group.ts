@@ -145,6 +145,11 @@ export function groupBytes(i32: Int32Array, start: number): number {
   return i32[(start >>> 2) + 4]! >>> 0
 }
 
+/** Returns the log's synced position at the time the valid group at `start` was written. */
+export function groupSynced(i32: Int32Array, start: number): LogPosition {
+  return { sequence: groupSyncedSequence(i32, start), bytes: groupSyncedBytes(i32, start) }
+}
+
 export function groupSyncedSequence(i32: Int32Array, start: number): number {
   return i32[(start >>> 2) + 5]! >>> 0
 }
@@ -198,16 +203,17 @@ export function endsInMarker(i32: Int32Array, start: number): boolean {
   return [0, 8, 16, 24].some((bits) => number === (retiredMagic >>> bits) << bits)
 }
 
-export const magicAt = (i32: Int32Array, start: number): number => i32[start >>> 2]!
-
-/** Returns whether a group would be intact if it had this sequence, or else the number 0. */
-export function isGroupIfFirstOf(
-  sequence: number,
+/**
+ * Whether the first group at `start` would be valid with this sequence, or with the group number 0.
+ * It tries both in place, and restores the header.
+ */
+export function isRepairableFirstGroup(
   u8: Uint8Array,
   i32: Int32Array,
   start: number,
   end: number,
   seal: LogSeal,
+  sequence: number,
 ): boolean {
   const word = start >>> 2
   const claimed = i32[word + 2]!

@@ -2,6 +2,9 @@
  * Reads a shard's commit log back: loads the files into the arena byte for byte, checks the groups,
  * and visits the records, oldest first.
  *
+ * Say a group at byte 900 of a segment has a wrong checksum. If a later header says that the log was
+ * synced up to byte 2000, the disk has damaged it. If no header says more than 900, a crash tore it.
+ *
  * The result is a prefix of what was written. At the first bad group there are two cases:
  * - No valid header or marker says that this place was on stable storage. It is a torn tail, and
  *   the log ends here. Everything after it is dropped, including later segments, and marked as
@@ -10,46 +13,27 @@
  *   nothing. With `salvage` it continues after the damage, and reports what was lost.
  */
 
-import { otherFormat, SunwiseError } from '../../base/errors.ts'
+import { SunwiseError } from '../../base/errors.ts'
 import { StorageLimits } from '../../config.ts'
 import type { Disk, DiskFile, Done } from '../../env.ts'
 import { Arena, createArenaMemory } from '../memory/arena.ts'
 import { recordBytesAt, recordHeaderBytes } from '../record.ts'
-import { type LogState, type RetiredSegment, segmentFileName } from './commit-log.ts'
-import {
-  ControlKind,
-  controlKind,
-  decodeSegmentHead,
-  isControl,
-  payloadReader,
-  type SegmentHead,
-} from './log-control.ts'
+import type { LogState, RetiredSegment } from './commit-log.ts'
 import {
   cancelGroup,
-  claimedSequence,
-  endsInMarker,
   groupBytes,
   groupHeaderBytes,
-  groupMagic,
   groupNumber,
   groupSequence,
-  groupSyncedBytes,
-  groupSyncedSequence,
+  groupSynced,
   headerSequences,
   isBefore,
   isGroup,
-  isGroupIfFirstOf,
   type LogPosition,
-  type LogSeal,
-  logFormatVersion,
-  magicAt,
-  retiredMagic,
-  retiredSequence,
-  retiredSynced,
   retirementMarker,
   retirementMarkerBytes,
-  secondMarkerOffset,
 } from './log-group.ts'
+import { SegmentFile, type SegmentFileOptions } from './segment-file.ts'
 
 /** A damaged range that salvage skipped. */
 export type LogDamage = { readonly path: string; readonly from: number; readonly to: number }
@@ -63,11 +47,8 @@ export type RecoveredLog = LogState & {
   readonly damages: readonly LogDamage[]
 }
 
-export type RecoveryOptions = {
-  readonly disk: Disk
-  readonly directory: string
-  readonly arena: Arena
-  readonly seal: LogSeal
+export type RecoveryOptions = SegmentFileOptions & {
+  /** Continues after damage, instead of failing. */
   readonly salvage: boolean
   /**
    * Where a clean stop ended the log. It is on stable storage up to here, whatever its headers say.
@@ -84,35 +65,6 @@ export type RecoveryOptions = {
 }
 
 export type Recovered = (error: SunwiseError | undefined, log: RecoveredLog | undefined) => void
-
-type LoadedFile = {
-  readonly segment: number
-  readonly path: string
-  readonly file: DiskFile
-  /** The file's content is in these views of the arena, from byte `start` on. */
-  readonly u8: Uint8Array
-  readonly i32: Int32Array
-  readonly start: number
-  readonly bytes: number
-  /** Sequence of the first group if it is valid, otherwise -1. */
-  sequence: number
-  head: SegmentHead | undefined
-  /** Length of the log in this file. */
-  logBytes: number
-  /** Highest sequence found anywhere in the file. */
-  sequenceSeen: number
-  /** Sequence of the file's retirement marker, or -1. */
-  retired: number
-  /** Sequence of the file's second retirement marker, or -1. */
-  retiredBefore: number
-  /**
-   * Sequence in the file's first header, whether or not the checksum is right. -1 if there is no
-   * header. Infinite if the header contains the rest of a marker: a newer segment began here.
-   */
-  claimed: number
-  /** Whether the file starts with a torn marker or a torn group. */
-  isTorn: boolean
-}
 
 /** A torn group or marker is ignored if its sequence exceeds all valid ones by more than this. */
 const sequenceLeadMax = 65_536
@@ -159,16 +111,18 @@ export function recoverLog(options: RecoveryOptions, done: Recovered): void {
     recovery.close()
     return done(undefined, log)
   }
-  recovery.settle((error) => done(error, error === undefined ? log : undefined))
+  recovery.persist((error) => done(error, error === undefined ? log : undefined))
 }
 
+/** One recovery. `run` loads the files, orders them and replays them. Only `persist` writes. */
 class Recovery {
   readonly #options: RecoveryOptions
-  readonly #files: LoadedFile[] = []
+  readonly #files: SegmentFile[] = []
   readonly #damages: LogDamage[] = []
   /** Files whose content is dropped. They must be marked before anything new is written. */
-  readonly #dropped: LoadedFile[] = []
-  readonly #kept: LoadedFile[] = []
+  readonly #dropped: SegmentFile[] = []
+  readonly #kept: SegmentFile[] = []
+  /** The highest position that a header, a marker or a clean stop proves to have been synced. */
   #synced: LogPosition = { sequence: 0, bytes: 0 }
   #sequenceMax = 0
   #records = 0
@@ -192,15 +146,15 @@ class Recovery {
       }
       const next = chain[index + 1]
       const limit = next?.head?.previousSequence === loaded.sequence ? next.head.previousBytes : loaded.bytes
-      const reached = this.#walk(loaded, limit, next === undefined)
+      const reached = this.#replaySegment(loaded, limit, next === undefined)
       end = { sequence: loaded.sequence, bytes: reached }
       loaded.logBytes = reached
       this.#kept.push(loaded)
       if (next !== undefined && reached < limit) ended = true
     }
     const wasRetired =
-      this.#isRetired(this.#synced.sequence) ||
-      this.#files.some((loaded) => loaded.sequenceSeen === this.#synced.sequence && this.#isTaken(loaded))
+      this.#hasMarker(this.#synced.sequence) ||
+      this.#files.some((loaded) => loaded.sequenceSeen === this.#synced.sequence && this.#isReused(loaded))
     if (chain.length === 0 && isBefore(end, this.#synced) && !wasRetired) {
       if (!this.#options.salvage) throw this.#corrupt(this.#options.directory, 0)
       this.#damages.push({ path: this.#options.directory, from: 0, to: this.#synced.bytes })
@@ -219,9 +173,263 @@ class Recovery {
     }
   }
 
+  close(): void {
+    for (const loaded of this.#files) loaded.file.close()
+  }
+
+  /** Reads every file into its arena segment. */
+  #load(): void {
+    const { disk, directory, alive } = this.#options
+    for (const segment of listSegments(disk, directory)) {
+      const loaded = new SegmentFile(this.#options, segment, (position) => this.#recordSyncedPosition(position))
+      this.#files.push(loaded)
+      loaded.load()
+      alive()
+    }
+  }
+
+  /** Raises the position up to which the log is known to have been on stable storage. */
+  #recordSyncedPosition(synced: LogPosition): void {
+    if (isBefore(this.#synced, synced)) this.#synced = synced
+  }
+
+  // Order the live segments.
+
+  /**
+   * Returns the live segments, oldest first, by following the links in their heads. If a segment is
+   * missing and was never synced, the log ended before it. If it was synced, it is damage.
+   */
+  #chain(): SegmentFile[] {
+    const headed = this.#files.filter(({ head }) => head !== undefined).sort((a, b) => a.sequence - b.sequence)
+    const newestSequence = headed.at(-1)?.sequence ?? 0
+    // Files without a readable head, but with newer groups than all others: the newest segment lost
+    // its head.
+    const newer = this.#files.filter(
+      ({ head, markerSequence, sequenceSeen }) =>
+        head === undefined && markerSequence < 0 && sequenceSeen > newestSequence,
+    )
+    for (const loaded of newer) {
+      if (this.#isReused(loaded)) continue
+      if (isBefore({ sequence: loaded.sequenceSeen, bytes: 0 }, this.#synced)) {
+        if (this.#options.salvage) return this.#salvageChain()
+        throw this.#corrupt(loaded.path, 0)
+      }
+    }
+    for (const loaded of newer) this.#drop(loaded)
+    const chain: SegmentFile[] = []
+    for (;;) {
+      const newest = headed.at(-1)
+      if (newest === undefined) break
+      const missing = this.#link(newest, headed, chain)
+      if (missing === 0) break
+      for (const loaded of chain) loaded.scan(0)
+      const headless = this.#files.find(({ head, sequenceSeen }) => head === undefined && sequenceSeen === missing)
+      if (isBefore({ sequence: missing, bytes: 0 }, this.#synced)) {
+        if (this.#options.salvage) return this.#salvageChain()
+        throw this.#corrupt(headless?.path ?? `${this.#options.directory} (segment ${missing})`, 0)
+      }
+      // Never synced: the log ended before the missing segment. Later segments are dropped too.
+      if (headless !== undefined) this.#drop(headless)
+      while (headed.length > 0 && headed.at(-1)!.sequence > missing) this.#drop(headed.pop()!)
+      chain.length = 0
+    }
+    for (const loaded of headed) if (!chain.includes(loaded)) this.#drop(loaded)
+    return chain
+  }
+
+  /**
+   * Fills `chain` with the segments that lead to `newest`. Returns the sequence of the first one
+   * that is missing, or 0.
+   */
+  #link(newest: SegmentFile, headed: readonly SegmentFile[], chain: SegmentFile[]): number {
+    chain.push(newest)
+    for (let first = newest; ; ) {
+      const { previousSequence } = first.head!
+      if (previousSequence < Math.max(1, newest.head!.oldestSequence)) return 0
+      const previous = headed.find(({ sequence }) => sequence === previousSequence)
+      if (previous === undefined) {
+        return this.#wasRetired(previousSequence, newest) ? 0 : previousSequence
+      }
+      chain.unshift(previous)
+      first = previous
+    }
+  }
+
+  /**
+   * Returns all segments that are neither retired nor older than the oldest live one, in log order.
+   * Segments without a head are included.
+   */
+  #salvageChain(): SegmentFile[] {
+    // Salvage decides anew about the files that `#chain` has dropped.
+    this.#dropped.length = 0
+    this.#droppedBytes = 0
+    const newest = this.#files.reduce(
+      (a, b) => (b.head !== undefined && b.sequence > a.sequence ? b : a),
+      this.#files[0]!,
+    )
+    const oldestSequence = newest.head?.oldestSequence ?? 0
+    const chain: SegmentFile[] = []
+    for (const loaded of this.#files) {
+      if (loaded.head === undefined) {
+        const { sequenceSeen, markerSequence, claimedSequence } = loaded
+        if (markerSequence >= 0 || sequenceSeen === 0 || loaded.secondMarkerSequence === sequenceSeen) continue
+        // A newer segment began in this file but has no complete group. The other groups belong to
+        // a retired segment.
+        if (claimedSequence > Math.max(newest.sequence, sequenceSeen) && !loaded.startsWithGroupOf(sequenceSeen))
+          continue
+        loaded.sequence = sequenceSeen
+      }
+      if (loaded.sequence >= oldestSequence) chain.push(loaded)
+      else this.#drop(loaded)
+    }
+    chain.sort((a, b) => a.sequence - b.sequence)
+    const last = chain.at(-1)
+    for (const [index, loaded] of chain.entries()) {
+      const previousSequence = loaded.head?.previousSequence ?? 0
+      const before = chain[index - 1]
+      if (previousSequence < Math.max(1, oldestSequence) || before?.sequence === previousSequence) continue
+      if (before?.sequence !== undefined && before.sequence > previousSequence) continue
+      if (this.#wasRetired(previousSequence, last!)) continue
+      const path = `${this.#options.directory} (segment ${previousSequence})`
+      this.#damages.push({ path, from: 0, to: loaded.head!.previousBytes })
+    }
+    return chain
+  }
+
+  #drop(loaded: SegmentFile): void {
+    if (this.#dropped.includes(loaded)) return
+    this.#dropped.push(loaded)
+    this.#droppedBytes += loaded.usedBytesFrom(0)
+  }
+
+  // Tell a segment that was retired from one that was lost.
+
+  /** Whether the segment has a retirement marker: neither its data nor anything older is needed. */
+  #hasMarker(sequence: number): boolean {
+    return this.#files.some(
+      (loaded) =>
+        loaded.markerSequence === sequence || (loaded.head === undefined && loaded.secondMarkerSequence === sequence),
+    )
+  }
+
+  /**
+   * Whether a newer segment began in this file, but has neither a head nor a complete group. The
+   * remaining groups then belong to a retired segment, because only those are overwritten.
+   */
+  #isReused(loaded: SegmentFile): boolean {
+    const { head, sequenceSeen, claimedSequence } = loaded
+    if (head !== undefined || claimedSequence <= sequenceSeen || loaded.startsWithGroupOf(sequenceSeen)) return false
+    // A new segment has the highest sequence of all. If another file has one as high, this header
+    // is damaged.
+    return this.#files.every((other) => Math.max(other.sequence, other.sequenceSeen) < claimedSequence)
+  }
+
+  /**
+   * Whether a missing segment was retired. Either its marker still exists, or a newer segment began
+   * in its file. Only durably retired segments are ever overwritten.
+   */
+  #wasRetired(sequence: number, newest: SegmentFile): boolean {
+    const headed = this.#files.filter(({ head }) => head !== undefined)
+    // Segments are retired in order. If an older one is still live, this one was lost.
+    const oldestSequence = newest.head?.oldestSequence ?? 0
+    if (headed.some((loaded) => loaded.sequence >= oldestSequence && loaded.sequence < sequence)) return false
+    if (this.#hasMarker(sequence)) return true
+    const headless = this.#files.filter(({ head }) => head === undefined)
+    // If a marker is newer than the newest segment, an earlier recovery wrote it over a segment
+    // that it dropped.
+    const isReused = (loaded: SegmentFile): boolean =>
+      loaded.markerSequence > newest.sequence ||
+      (loaded.claimedSequence > newest.sequence && !loaded.startsWithGroupOf(sequence))
+    const own = headless.find(({ sequenceSeen }) => sequenceSeen === sequence)
+    if (own !== undefined) return isReused(own)
+    // The newer segment may also be intact, but dropped because its predecessor was lost. Then its
+    // head says that `sequence` is retired.
+    return headless.some(isReused) || headed.some(({ head }) => head!.oldestSequence > sequence)
+  }
+
+  // Replay the records.
+
+  /** Visits the records of a segment up to `limit`. Returns where the log ends in it. */
+  #replaySegment(loaded: SegmentFile, limit: number, isNewest: boolean): number {
+    const reached = this.#replayGroups(loaded, 0, limit)
+    if (reached >= limit && !isNewest) return limit
+    // A later header may prove that the position at which the replay stopped was synced.
+    if (!isNewest || reached < loaded.bytes) loaded.scan(reached)
+    for (const other of this.#files) if (other.sequence > loaded.sequence) other.scan(0)
+    return this.#endAt(loaded, { sequence: loaded.sequence, bytes: reached }, limit)
+  }
+
+  /**
+   * Decides whether the first bad position is the end of the log or damage. Returns where the log
+   * ends in this segment.
+   */
+  #endAt(loaded: SegmentFile, position: LogPosition, limit: number): number {
+    if (!isBefore(position, this.#synced)) {
+      this.#droppedBytes += loaded.usedBytesFrom(position.bytes)
+      return position.bytes
+    }
+    if (!this.#options.salvage) throw this.#corrupt(loaded.path, position.bytes)
+    const next = loaded.nextGroup(position.bytes + 4)
+    this.#damages.push({ path: loaded.path, from: position.bytes, to: next < 0 ? limit : next })
+    if (next < 0 || next >= limit) return limit
+    const reached = this.#replayGroups(loaded, next, limit)
+    return reached >= limit ? limit : this.#endAt(loaded, { sequence: loaded.sequence, bytes: reached }, limit)
+  }
+
+  /** Visits consecutive valid groups from byte `from` on. Returns the offset after the last one. */
+  #replayGroups(loaded: SegmentFile, from: number, limit: number): number {
+    const { seal } = this.#options
+    const { u8, i32, start } = loaded
+    const end = start + Math.min(limit, loaded.bytes)
+    let at = start + from
+    let expected = -1
+    while (at < end && isGroup(u8, i32, at, end, seal) && groupSequence(i32, at) === loaded.sequence) {
+      if (expected >= 0 && groupNumber(i32, at) !== expected) break
+      if (!this.#visitGroup(loaded, at)) throw this.#corrupt(loaded.path, at - start)
+      this.#recordSyncedPosition(groupSynced(i32, at))
+      expected = groupNumber(i32, at) + 1
+      at += groupBytes(i32, at)
+    }
+    return at - start
+  }
+
+  /**
+   * Returns false if the records do not fill the group although its checksum is right. The cause is
+   * a bug in the writer, or a forged file.
+   */
+  #visitGroup(loaded: SegmentFile, at: number): boolean {
+    const { u8, i32, start } = loaded
+    const end = at + groupBytes(i32, at)
+    for (let record = at + groupHeaderBytes; record < end; ) {
+      const bytes = recordBytesAt(i32, record)
+      if (bytes < recordHeaderBytes || (bytes & 3) !== 0 || bytes > end - record) return false
+      const address = this.#options.arena.address(loaded.segment, record - start)
+      this.#options.visit(address, u8, i32, record, loaded.sequence)
+      this.#records++
+      record += bytes
+    }
+    this.#bytes += end - at
+    return true
+  }
+
+  #corrupt(path: string, offset: number): SunwiseError {
+    return new SunwiseError(
+      'LOG_CORRUPT',
+      `Cannot recover the commit log: "${path}" is damaged at byte ${offset}, ` +
+        `before its synced end (segment ${this.#synced.sequence}, byte ${this.#synced.bytes}); restore a backup, ` +
+        'or keep what is readable with "sunwise start --salvage". In a cluster, ' +
+        'start a node with an empty directory, --join and --replaces',
+      { extra: { path, offset } },
+    )
+  }
+
+  // Prepare the log for new writes.
+
   #newestRetired(): RetiredSegment | undefined {
-    const newest = this.#files.filter(({ retired }) => retired >= 0).sort((a, b) => b.retired - a.retired)[0]
-    return newest === undefined ? undefined : { segment: newest.segment, sequence: newest.retired }
+    const newest = this.#files
+      .filter(({ markerSequence }) => markerSequence >= 0)
+      .sort((a, b) => b.markerSequence - a.markerSequence)[0]
+    return newest === undefined ? undefined : { segment: newest.segment, sequence: newest.markerSequence }
   }
 
   /**
@@ -236,7 +444,7 @@ class Recovery {
     for (const loaded of this.#files) {
       if (this.#kept.includes(loaded)) continue
       const words = loaded.i32.subarray(loaded.start >>> 2, (loaded.start + loaded.bytes) >>> 2)
-      for (const sequence of [loaded.retired, loaded.claimed, ...headerSequences(words, seal)]) {
+      for (const sequence of [loaded.markerSequence, loaded.claimedSequence, ...headerSequences(words, seal)]) {
         if (sequence <= proved + sequenceLeadMax) highest = Math.max(highest, sequence)
       }
     }
@@ -247,14 +455,14 @@ class Recovery {
    * Makes the result of recovery durable, so that a later power cut cannot change it, and closes
    * the files.
    */
-  settle(done: Done): void {
+  persist(done: Done): void {
     const finish = (error: SunwiseError | undefined): void => {
       this.close()
       done(error)
     }
     const written: DiskFile[] = []
     try {
-      for (const loaded of this.#files) if (this.#settleFile(loaded)) written.push(loaded.file)
+      for (const loaded of this.#files) if (this.#persistFile(loaded)) written.push(loaded.file)
     } catch (error) {
       return finish(error as SunwiseError)
     }
@@ -276,7 +484,7 @@ class Recovery {
    * A sync alone is not enough. After a failed sync, the page cache may hold data that is not on
    * disk, and a later sync would succeed without writing it.
    */
-  #settleFile(loaded: LoadedFile): boolean {
+  #persistFile(loaded: SegmentFile): boolean {
     const { seal } = this.#options
     const { u8, i32, start } = loaded
     let from = 0
@@ -289,390 +497,18 @@ class Recovery {
       const { sequence, bytes } = this.#synced
       to = loaded.logBytes
       from = loaded.sequence > sequence ? 0 : loaded.sequence === sequence ? bytes : to
-    } else if (loaded.isTorn && loaded.retired >= 0) {
+    } else if (loaded.isTorn && loaded.markerSequence >= 0) {
       // A sequence beyond the highest is damage. The groups after the marker have the right one.
-      marker(loaded.retired <= this.#sequenceMax ? loaded.retired : loaded.sequenceSeen)
+      marker(loaded.markerSequence <= this.#sequenceMax ? loaded.markerSequence : loaded.sequenceSeen)
     } else if (loaded.isTorn) {
       cancelGroup(i32, start)
     } else {
       // Only the second marker proves that the first was synced. The file must not be reused before
       // that.
-      const hasUnsyncedMarker = loaded.retired >= 0 && loaded.retiredBefore !== loaded.retired
+      const hasUnsyncedMarker = loaded.markerSequence >= 0 && loaded.secondMarkerSequence !== loaded.markerSequence
       if (!hasUnsyncedMarker) return false
     }
     if (from < to) loaded.file.writeNow(u8, start + from, start + to, from)
     return true
-  }
-
-  close(): void {
-    for (const loaded of this.#files) loaded.file.close()
-  }
-
-  /** Reads every file into its arena segment. */
-  #load(): void {
-    const { disk, directory, arena, seal } = this.#options
-    for (const segment of listSegments(disk, directory)) {
-      const path = `${directory}/${segmentFileName(segment)}`
-      if (segment >= arena.segments) {
-        const message = `Cannot recover the commit log: "${path}" is not a valid segment name (numbers go up to ${arena.segments - 1}); move it away`
-        throw new SunwiseError('LOG_CORRUPT', message, { extra: { path } })
-      }
-      const file = disk.openNow(path)
-      const slab = arena.slabOfSegment(segment)
-      const start = arena.startOfSegment(segment)
-      const u8 = arena.u8[slab]!
-      const i32 = arena.i32[slab]!
-      const wanted = Math.min(file.sizeNow(), arena.segmentBytes)
-      const read = wanted === 0 ? 0 : file.readNow(u8, start, start + wanted, 0)
-      this.#options.alive()
-      const bytes = read - (read & 3)
-      const loaded: LoadedFile = {
-        segment,
-        path,
-        file,
-        u8,
-        i32,
-        start,
-        bytes,
-        sequence: -1,
-        head: undefined,
-        logBytes: 0,
-        sequenceSeen: 0,
-        retired: -1,
-        retiredBefore: -1,
-        claimed: -1,
-        isTorn: false,
-      }
-      this.#files.push(loaded)
-      if (bytes < groupHeaderBytes) continue
-      // If the first group is damaged, this marker may show that an earlier segment of the file was
-      // retired. Otherwise these bytes are data.
-      const hasSecondMarker = bytes >= secondMarkerOffset + retirementMarkerBytes
-      loaded.retiredBefore = hasSecondMarker ? retiredSequence(u8, i32, start + secondMarkerOffset, seal) : -1
-      const retired = retiredSequence(u8, i32, start, seal)
-      if (retired >= 0) {
-        this.#recordSyncedPosition(retiredSynced(i32, start))
-        loaded.sequenceSeen = retired
-        loaded.retired = retired
-        continue
-      }
-      if (magicAt(i32, start) === retiredMagic) {
-        // A torn marker. The group header that it overwrote has the same sequence in the same
-        // place.
-        this.#scan(loaded, 0, -1)
-        loaded.retired = groupSequence(i32, start)
-        loaded.isTorn = true
-        continue
-      }
-      if (magicAt(i32, start) === groupMagic) {
-        loaded.claimed = endsInMarker(i32, start) ? Number.POSITIVE_INFINITY : claimedSequence(i32, start)
-      }
-      this.#readHead(loaded)
-      loaded.isTorn = loaded.claimed >= 0 && loaded.head === undefined
-    }
-  }
-
-  #readHead(loaded: LoadedFile): void {
-    const { u8, i32, start } = loaded
-    const { seal, arena } = this.#options
-    const end = start + loaded.bytes
-    if (isGroup(u8, i32, start, end, seal) && groupNumber(i32, start) === 0) {
-      const at = start + groupHeaderBytes
-      if (at + recordHeaderBytes <= end && isControl(u8, at) && controlKind(u8, at) === ControlKind.segmentHead) {
-        const head = decodeSegmentHead(payloadReader(u8, i32, at))
-        if (head !== undefined && head.formatVersion !== logFormatVersion) {
-          throw otherFormat(`the log file "${loaded.path}"`, head.formatVersion, logFormatVersion)
-        }
-        if (head !== undefined && head.segmentBytes === arena.segmentBytes) {
-          loaded.head = head
-          loaded.sequence = groupSequence(i32, start)
-          return
-        }
-      }
-    }
-    this.#scan(loaded, 0, -1)
-  }
-
-  /**
-   * Returns the live segments, oldest first, by following the links in their heads. If a segment is
-   * missing and was never synced, the log ended before it. If it was synced, it is damage.
-   */
-  #chain(): LoadedFile[] {
-    const headed = this.#files.filter(({ head }) => head !== undefined).sort((a, b) => a.sequence - b.sequence)
-    const newestSequence = headed.at(-1)?.sequence ?? 0
-    // Files without a readable head, but with newer groups than all others: the newest segment lost
-    // its head.
-    const newer = this.#files.filter(
-      ({ head, retired, sequenceSeen }) => head === undefined && retired < 0 && sequenceSeen > newestSequence,
-    )
-    for (const loaded of newer) {
-      if (this.#isTaken(loaded)) continue
-      if (isBefore({ sequence: loaded.sequenceSeen, bytes: 0 }, this.#synced)) {
-        if (this.#options.salvage) return this.#salvageChain()
-        throw this.#corrupt(loaded.path, 0)
-      }
-    }
-    for (const loaded of newer) this.#drop(loaded)
-    const chain: LoadedFile[] = []
-    for (;;) {
-      const newest = headed.at(-1)
-      if (newest === undefined) break
-      const missing = this.#link(newest, headed, chain)
-      if (missing === 0) break
-      for (const loaded of chain) this.#onSynced(loaded)
-      const headless = this.#files.find(({ head, sequenceSeen }) => head === undefined && sequenceSeen === missing)
-      if (isBefore({ sequence: missing, bytes: 0 }, this.#synced)) {
-        if (this.#options.salvage) return this.#salvageChain()
-        throw this.#corrupt(headless?.path ?? `${this.#options.directory} (segment ${missing})`, 0)
-      }
-      // Never synced: the log ended before the missing segment. Later segments are dropped too.
-      if (headless !== undefined) this.#drop(headless)
-      while (headed.length > 0 && headed.at(-1)!.sequence > missing) this.#drop(headed.pop()!)
-      chain.length = 0
-    }
-    for (const loaded of headed) if (!chain.includes(loaded)) this.#drop(loaded)
-    return chain
-  }
-
-  /**
-   * Fills `chain` with the segments that lead to `newest`. Returns the sequence of the first one
-   * that is missing, or 0.
-   */
-  #link(newest: LoadedFile, headed: readonly LoadedFile[], chain: LoadedFile[]): number {
-    chain.push(newest)
-    for (let first = newest; ; ) {
-      const { previousSequence } = first.head!
-      if (previousSequence < Math.max(1, newest.head!.oldestSequence)) return 0
-      const previous = headed.find(({ sequence }) => sequence === previousSequence)
-      if (previous === undefined) {
-        return this.#wasRetired(previousSequence, newest) ? 0 : previousSequence
-      }
-      chain.unshift(previous)
-      first = previous
-    }
-  }
-
-  /**
-   * Returns all segments that are neither retired nor older than the oldest live one, in log order.
-   * Segments without a head are included.
-   */
-  #salvageChain(): LoadedFile[] {
-    // Salvage decides anew about the files that `#chain` has dropped.
-    this.#dropped.length = 0
-    this.#droppedBytes = 0
-    const newest = this.#files.reduce(
-      (a, b) => (b.head !== undefined && b.sequence > a.sequence ? b : a),
-      this.#files[0]!,
-    )
-    const oldestSequence = newest.head?.oldestSequence ?? 0
-    const chain: LoadedFile[] = []
-    for (const loaded of this.#files) {
-      if (loaded.head === undefined) {
-        const { sequenceSeen, retired, claimed } = loaded
-        if (retired >= 0 || sequenceSeen === 0 || loaded.retiredBefore === sequenceSeen) continue
-        // A newer segment began in this file but has no complete group. The other groups belong to
-        // a retired segment.
-        if (claimed > Math.max(newest.sequence, sequenceSeen) && !this.#isFirstGroupOf(loaded, sequenceSeen)) continue
-        loaded.sequence = sequenceSeen
-      }
-      if (loaded.sequence >= oldestSequence) chain.push(loaded)
-      else this.#drop(loaded)
-    }
-    chain.sort((a, b) => a.sequence - b.sequence)
-    const last = chain.at(-1)
-    for (const [index, loaded] of chain.entries()) {
-      const previousSequence = loaded.head?.previousSequence ?? 0
-      const before = chain[index - 1]
-      if (previousSequence < Math.max(1, oldestSequence) || before?.sequence === previousSequence) continue
-      if (before?.sequence !== undefined && before.sequence > previousSequence) continue
-      if (this.#wasRetired(previousSequence, last!)) continue
-      const path = `${this.#options.directory} (segment ${previousSequence})`
-      this.#damages.push({ path, from: 0, to: loaded.head!.previousBytes })
-    }
-    return chain
-  }
-
-  /** Whether the segment has a retirement marker: neither its data nor anything older is needed. */
-  #isRetired(sequence: number): boolean {
-    return this.#files.some(
-      (loaded) => loaded.retired === sequence || (loaded.head === undefined && loaded.retiredBefore === sequence),
-    )
-  }
-
-  /**
-   * Whether a newer segment began in this file, but has neither a head nor a complete group. The
-   * remaining groups then belong to a retired segment, because only those are overwritten.
-   */
-  #isTaken(loaded: LoadedFile): boolean {
-    const { head, sequenceSeen, claimed } = loaded
-    if (head !== undefined || claimed <= sequenceSeen || this.#isFirstGroupOf(loaded, sequenceSeen)) return false
-    // A new segment has the highest sequence of all. If another file has one as high, this header
-    // is damaged.
-    return this.#files.every((other) => Math.max(other.sequence, other.sequenceSeen) < claimed)
-  }
-
-  /**
-   * Whether a missing segment was retired. Either its marker still exists, or a newer segment began
-   * in its file. Only durably retired segments are ever overwritten.
-   */
-  #wasRetired(sequence: number, newest: LoadedFile): boolean {
-    const headed = this.#files.filter(({ head }) => head !== undefined)
-    // Segments are retired in order. If an older one is still live, this one was lost.
-    const oldestSequence = newest.head?.oldestSequence ?? 0
-    if (headed.some((loaded) => loaded.sequence >= oldestSequence && loaded.sequence < sequence)) return false
-    if (this.#isRetired(sequence)) return true
-    const headless = this.#files.filter(({ head }) => head === undefined)
-    // If a marker is newer than the newest segment, an earlier recovery wrote it over a segment
-    // that it dropped.
-    const isTaken = (loaded: LoadedFile): boolean =>
-      loaded.retired > newest.sequence || (loaded.claimed > newest.sequence && !this.#isFirstGroupOf(loaded, sequence))
-    const own = headless.find(({ sequenceSeen }) => sequenceSeen === sequence)
-    if (own !== undefined) return isTaken(own)
-    // The newer segment may also be intact, but dropped because its predecessor was lost. Then its
-    // head says that `sequence` is retired.
-    return headless.some(isTaken) || headed.some(({ head }) => head!.oldestSequence > sequence)
-  }
-
-  /**
-   * Whether the first group is intact except for its sequence or number. If so, that field is
-   * damaged, and no newer segment began here.
-   */
-  #isFirstGroupOf({ u8, i32, start, bytes }: LoadedFile, sequence: number): boolean {
-    return isGroupIfFirstOf(sequence, u8, i32, start, start + bytes, this.#options.seal)
-  }
-
-  /** Visits the records of a segment up to `limit`. Returns where the log ends in it. */
-  #walk(loaded: LoadedFile, limit: number, isNewest: boolean): number {
-    const reached = this.#walkFrom(loaded, 0, limit)
-    if (reached >= limit && !isNewest) return limit
-    if (!isNewest || reached < loaded.bytes) this.#scan(loaded, reached, loaded.sequence)
-    for (const other of this.#files) if (other.sequence > loaded.sequence) this.#onSynced(other)
-    return this.#endAt(loaded, { sequence: loaded.sequence, bytes: reached }, limit)
-  }
-
-  /**
-   * Decides whether the first bad position is the end of the log or damage. Returns where the log
-   * ends in this segment.
-   */
-  #endAt(loaded: LoadedFile, position: LogPosition, limit: number): number {
-    if (!isBefore(position, this.#synced)) {
-      this.#droppedBytes += this.#usedBehind(loaded, position.bytes)
-      return position.bytes
-    }
-    if (!this.#options.salvage) throw this.#corrupt(loaded.path, position.bytes)
-    const next = this.#nextGroup(loaded, position.bytes + 4, loaded.sequence)
-    this.#damages.push({ path: loaded.path, from: position.bytes, to: next < 0 ? limit : next })
-    if (next < 0 || next >= limit) return limit
-    const reached = this.#walkFrom(loaded, next, limit)
-    return reached >= limit ? limit : this.#endAt(loaded, { sequence: loaded.sequence, bytes: reached }, limit)
-  }
-
-  #walkFrom(loaded: LoadedFile, from: number, limit: number): number {
-    const { seal } = this.#options
-    const { u8, i32, start } = loaded
-    const end = start + Math.min(limit, loaded.bytes)
-    let at = start + from
-    let expected = -1
-    while (at < end && isGroup(u8, i32, at, end, seal) && groupSequence(i32, at) === loaded.sequence) {
-      if (expected >= 0 && groupNumber(i32, at) !== expected) break
-      if (!this.#visitGroup(loaded, u8, i32, start, at)) throw this.#corrupt(loaded.path, at - start)
-      this.#onHeader(i32, at)
-      expected = groupNumber(i32, at) + 1
-      at += groupBytes(i32, at)
-    }
-    return at - start
-  }
-
-  /**
-   * Returns false if the records do not fill the group although its checksum is right. The cause is
-   * a bug in the writer, or a forged file.
-   */
-  #visitGroup(loaded: LoadedFile, u8: Uint8Array, i32: Int32Array, start: number, at: number): boolean {
-    const end = at + groupBytes(i32, at)
-    for (let record = at + groupHeaderBytes; record < end; ) {
-      const bytes = recordBytesAt(i32, record)
-      if (bytes < recordHeaderBytes || (bytes & 3) !== 0 || bytes > end - record) return false
-      const address = this.#options.arena.address(loaded.segment, record - start)
-      this.#options.visit(address, u8, i32, record, loaded.sequence)
-      this.#records++
-      record += bytes
-    }
-    this.#bytes += end - at
-    return true
-  }
-
-  #onHeader(i32: Int32Array, at: number): void {
-    this.#recordSyncedPosition({ sequence: groupSyncedSequence(i32, at), bytes: groupSyncedBytes(i32, at) })
-  }
-
-  /** Raises the position up to which the log is known to have been on stable storage. */
-  #recordSyncedPosition(synced: LogPosition): void {
-    if (isBefore(this.#synced, synced)) this.#synced = synced
-  }
-
-  /** Collects the synced positions in all valid headers of a segment. */
-  #onSynced(loaded: LoadedFile): void {
-    this.#scan(loaded, 0, loaded.sequence)
-  }
-
-  /**
-   * Collects the synced positions of all valid groups from `from` on, and the highest sequence.
-   * `sequence` -1 accepts groups of any segment.
-   */
-  #scan(loaded: LoadedFile, from: number, sequence: number): void {
-    const { i32, start } = loaded
-    for (let at = from; ; ) {
-      at = this.#nextGroup(loaded, at, sequence)
-      if (at < 0) return
-      loaded.sequenceSeen = Math.max(loaded.sequenceSeen, groupSequence(i32, start + at))
-      this.#onHeader(i32, start + at)
-      at += groupBytes(i32, start + at)
-    }
-  }
-
-  /** Returns the offset of the first valid group at or after `from`, or -1. */
-  #nextGroup({ u8, i32, start, bytes }: LoadedFile, from: number, sequence: number): number {
-    const { seal } = this.#options
-    const end = start + bytes
-    for (let at = start + from; at + groupHeaderBytes <= end; at += 4) {
-      if (magicAt(i32, at) !== groupMagic || !isGroup(u8, i32, at, end, seal)) continue
-      if (sequence < 0 || groupSequence(i32, at) === sequence) return at - start
-    }
-    return -1
-  }
-
-  /**
-   * Returns how many bytes a torn tail loses: the groups of this segment after `from`. A torn group
-   * counts with the length in its header.
-   */
-  #usedBehind(loaded: LoadedFile, from: number): number {
-    const { i32, start } = loaded
-    const isOwn = (at: number): boolean => magicAt(i32, at) === groupMagic && groupSequence(i32, at) === loaded.sequence
-    let end = from
-    if (from + groupHeaderBytes <= loaded.bytes && isOwn(start + from)) {
-      end = Math.min(loaded.bytes, from + Math.max(groupHeaderBytes, groupBytes(i32, start + from)))
-    }
-    for (let at = this.#nextGroup(loaded, from, loaded.sequence); at >= 0; ) {
-      end = Math.max(end, at + groupBytes(i32, start + at))
-      at = this.#nextGroup(loaded, at + groupBytes(i32, start + at), loaded.sequence)
-    }
-    return end - from
-  }
-
-  #drop(loaded: LoadedFile): void {
-    if (this.#dropped.includes(loaded)) return
-    this.#dropped.push(loaded)
-    this.#droppedBytes += this.#usedBehind(loaded, 0)
-  }
-
-  #corrupt(path: string, offset: number): SunwiseError {
-    return new SunwiseError(
-      'LOG_CORRUPT',
-      `Cannot recover the commit log: "${path}" is damaged at byte ${offset}, ` +
-        `before its synced end (segment ${this.#synced.sequence}, byte ${this.#synced.bytes}); restore a backup, ` +
-        'or keep what is readable with "sunwise start --salvage". In a cluster, ' +
-        'start a node with an empty directory, --join and --replaces',
-      { extra: { path, offset } },
-    )
   }
 }
