@@ -1,7 +1,7 @@
 /**
  * Hinted handoff (Dynamo, section 4.6): stores the writes that a replica missed until they are
  * delivered. Each hint is a record in a shard of this node (shard/hint-record.ts), so it survives a
- * restart. Memory holds only its target and key.
+ * restart. Memory holds only its target and key (hint-queues.ts).
  *
  * There are two kinds. If this node is a replica of the key, its own hint names only the key, and
  * delivery sends the key's current versions. If this node is a **fallback**, which keeps a copy in
@@ -36,7 +36,6 @@
  * whenever a hint fails.
  */
 import { assert } from '../../base/assert.ts'
-import { copyOf, keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { type Durability, RepairLimits } from '../../config.ts'
@@ -51,11 +50,11 @@ import type { Routes, SiteReplicas } from '../replica/routes.ts'
 import { type Routing, siteOfTarget } from '../replica/routing.ts'
 import type { ResolvedBucket } from '../requests.ts'
 import { HintLoader } from './hint-loader.ts'
+import { type Hint, HintQueues, nextWaiting } from './hint-queues.ts'
 import { HintedCounters } from './hinted-counters.ts'
 import type { ListedHint, LocalHints } from './local-hints.ts'
 import type { RepairBudget } from './repair-budget.ts'
 import type { RepairTracker } from './repair-tracker.ts'
-import { RepairWindow } from './repair-window.ts'
 
 /**
  * A hint that could not be delivered for this long is dropped if another replica has the data.
@@ -85,8 +84,6 @@ export type HintStoreOptions = {
   readonly ageMsMax?: number
 }
 
-/** Memory per hint besides its key: two views, an object, and entries in three tables. */
-const hintHeadBytes = 512
 const responseTimeoutMs = 5000
 const ownCall: ReplicaCall = { purpose: 'handoff', timeoutMs: responseTimeoutMs }
 /** A hint without a response after this time counts as lost. */
@@ -105,59 +102,19 @@ const skipsMax = 64
 /** Hints checked per tick for age and assignment. */
 const sweptMax = 256
 
-type Hint = HintKey & {
-  /**
-   * Known size of the set in the record. It counts towards the size limit of all hints, although
-   * the set is not in memory.
-   */
-  setBytes: number
-  /** Incremented by each new write for the hint, because data read before is then incomplete. */
-  revision: number
-  /** The last revision whose data a replica, or the hints for all replicas, have stored. Or -1. */
-  ackedRevision: number
-  /** Whether the shard has the record. If not, `#sweep` writes it again. */
-  isStored: boolean
-  isStoring: boolean
-  /** Whether the hint is not being read, sent or dropped. */
-  isWaiting: boolean
-  notBeforeMs: number
-  /** Monotonic time of the latest write for this hint. May predate the start of the process. */
-  latestMs: number
-  /** Monotonic time of the oldest write for this hint that was not delivered. */
-  sinceMs: number
-  /** Number of times that a site's hint was sent. Each attempt uses another relay. */
-  attempts: number
-  /** The last epoch in which the target was known to own the key. */
-  epoch: number
-}
+/** The versions that a hint delivers. `isAllLocal`: they all come from this node's own replica. */
+type HintData = { readonly set: Uint8Array; readonly isAllLocal: boolean }
 
-/** The hints of one target. */
-type Queue = {
-  /** The site that the target names. Undefined if the target is a node. */
-  readonly site: string | undefined
-  readonly waiting: Set<Hint>
-  /** Position in `waiting`. A new iterator would pass the slots of all deleted hints again. */
-  cursor: Iterator<Hint, undefined> | undefined
-  readonly window: RepairWindow
-  /** Number of hints that are not waiting, and of all hints. */
-  busy: number
-  count: number
-}
-
-/** The versions that a hint delivers. `hasOwn`: they all come from this node's own replica. */
-type HintData = { readonly set: Uint8Array; readonly hasOwn: boolean }
+/** Why a hint is removed, named after the counter that it raises. */
+type DropReason = 'delivered' | 'droppedOld' | 'droppedMoved' | 'droppedDeleted'
 
 export class HintStore implements HintSink {
   readonly #options: HintStoreOptions
   readonly #loader: HintLoader
-  /** Keyed by target, bucket and key. */
-  readonly #hints = new Map<string, Hint>()
-  readonly #queues = new Map<string, Queue>()
-  readonly #bytesMax: number
+  readonly #hints: HintQueues
   readonly #ageMsMax: number
   readonly hinted = new HintedCounters()
   #sweepCursor: Iterator<Hint> | undefined
-  #bytes = 0
   readonly counters = {
     /** All hints stored, including those of earlier runs. */
     kept: 0,
@@ -174,14 +131,14 @@ export class HintStore implements HintSink {
 
   constructor(options: HintStoreOptions) {
     this.#options = options
-    this.#bytesMax = options.bytesMax ?? RepairLimits.hintBytesMax
+    this.#hints = new HintQueues(options.bytesMax ?? RepairLimits.hintBytesMax)
     this.#ageMsMax = options.ageMsMax ?? hintAgeMsMax
-    this.#loader = new HintLoader({ localHints: options.localHints, take: (listed) => this.#takeListed(listed) })
+    this.#loader = new HintLoader({ localHints: options.localHints, take: (listed) => this.#addLoaded(listed) })
   }
 
   /** Number of hints in memory. */
   get count(): number {
-    return this.#hints.size
+    return this.#hints.count
   }
 
   /** Whether the shards may hold hints that are not in memory yet. */
@@ -190,34 +147,40 @@ export class HintStore implements HintSink {
   }
 
   get bytes(): number {
-    return this.#bytes
+    return this.#hints.bytes
   }
 
   /** Returns the number of hints by target. */
   counts(): readonly (readonly [target: string, count: number])[] {
-    return [...this.#queues].map(([target, { count }]): [string, number] => [target, count])
+    return [...this.#hints.byTarget].map(([target, { count }]): [string, number] => [target, count])
   }
 
   /** Returns the monotonic time of the oldest write that waits for each target. */
   oldestMs(): ReadonlyMap<string, number> {
     const oldest = new Map<string, number>()
-    // The negated comparison is also true for a target that has no entry yet.
-    for (const { target, sinceMs } of this.#hints.values())
-      if (!(oldest.get(target)! <= sinceMs)) oldest.set(target, sinceMs)
+    for (const { target, sinceMs } of this.#hints.all())
+      oldest.set(target, Math.min(sinceMs, oldest.get(target) ?? sinceMs))
     return oldest
   }
 
   /**
-   * Returns the replicas of a partition in the site that a target names. Undefined if it has none.
+   * Loads hints of earlier runs without delivering any, while this node waits for its rollback
+   * check (rollback-check.ts). The checks of other nodes need the counters in these hints, so nodes
+   * that start together would otherwise wait for each other.
    */
-  #siteOf(target: string, partition: number): SiteReplicas | undefined {
-    return this.#options.routes.of(partition, 'site').otherSites.find((site) => site.target === target)
+  load(): void {
+    this.#loader.tick(this.#options.clock.monotonicMs())
   }
 
-  /** Returns the nodes that get a target's hints for a partition. */
-  #nodesOf(target: string, partition: number): readonly string[] {
-    return siteOfTarget(target) === undefined ? [target] : (this.#siteOf(target, partition)?.nodes ?? [])
+  /** Delivers hints and loads those of earlier runs. */
+  tick(): void {
+    const nowMs = this.#options.clock.monotonicMs()
+    this.#loader.tick(nowMs)
+    this.#sweep(nowMs)
+    for (const target of this.#hints.byTarget.keys()) this.#deliverTo(target, nowMs)
   }
+
+  // Store hints.
 
   /** Adds a hint that names only the key, because `target` missed a write that this node has. */
   missed(target: string, bucketId: number, key: Uint8Array): void {
@@ -225,7 +188,7 @@ export class HintStore implements HintSink {
     const partition = partitionOfKey(key)
     const nodes = this.#nodesOf(target, partition)
     for (const node of nodes) tracker.missed(partition, node)
-    const present = this.#hints.get(nameOf({ target, bucketId, key }))
+    const present = this.#hints.find({ target, bucketId, key })
     // The stored hint is enough: its delivery will read the key's state, which includes this write.
     if (present?.isWaiting && present.isStored) {
       present.latestMs = clock.monotonicMs()
@@ -249,6 +212,7 @@ export class HintStore implements HintSink {
     this.#options.tracker.markDirty(partitionOfKey(key), holder)
   }
 
+  /** Stores a hint with its version set, as a fallback or for a site. Calls `done` once the shard has it. */
   keep(
     target: string,
     bucketId: number,
@@ -275,10 +239,10 @@ export class HintStore implements HintSink {
     done: (error: SunwiseError | undefined, isDurable: boolean) => void,
   ): void {
     if (set !== undefined) this.hinted.record(partitionOfKey(about.key), set)
-    const present = this.#hints.get(nameOf(about))
+    const present = this.#hints.find(about)
     const hint = this.#put(present, about, set?.length ?? 0)
     if (hint === undefined) {
-      const message = `Cannot store a hint for ${about.target}: hints already use ${this.#bytes} bytes`
+      const message = `Cannot store a hint for ${about.target}: hints already use ${this.#hints.bytes} bytes`
       return done(new SunwiseError('OVERLOADED', message, { outcome: 'none' }), false)
     }
     const { revision } = hint
@@ -297,51 +261,45 @@ export class HintStore implements HintSink {
     })
   }
 
-  /**
-   * Handles a node's response to a hint. `revision` is the value of `hint.revision` when it was
-   * sent. If that has changed, the target lacks a newer write, and the hint is sent again. If
-   * `from` is not the target, `#expire` has passed the data to another replica.
-   */
-  #responded(hint: Hint, revision: number, from: string, failure?: SunwiseError): void {
-    const nowMs = this.#options.clock.monotonicMs()
-    if (failure !== undefined) this.#wait(hint, nowMs + retryMs)
-    else if (hint.revision !== revision) this.#wait(hint, nowMs)
-    else this.#drop(hint, hint.target === from ? 'delivered' : 'droppedOld')
-    this.#deliverTo(hint.target, nowMs)
+  /** Writes the record of a hint that names only its key. No request waits for this. */
+  #storeKey(hint: Hint): void {
+    const bucket = this.#options.bucketOf(hint.bucketId)
+    const durability = bucket?.durability ?? this.#options.durability
+    hint.isStoring = true
+    this.#options.localHints.keep(hint, undefined, durability, responseTimeoutMs, (_, held) => {
+      hint.isStoring = false
+      hint.isStored = held !== undefined
+    })
   }
 
-  /**
-   * Marks the hint's partition dirty for its target, so that an exchange soon repairs the write.
-   */
-  #markDirty({ target, key, sinceMs }: Hint): void {
-    const partition = partitionOfKey(key)
-    for (const node of this.#nodesOf(target, partition)) {
-      // The tracker is only in memory, so it has not recorded the missed writes of earlier runs.
-      this.#options.tracker.missed(partition, node)
-      this.#options.tracker.markDirty(partition, node, sinceMs)
+  /** Adds a hint of an earlier run. Returns false if there is no space for it now. */
+  #addLoaded({ target, bucketId, key, storedAtMs, set }: ListedHint): boolean {
+    const setBytes = set.length
+    if (setBytes > 0) this.hinted.record(partitionOfKey(key), set)
+    const present = this.#hints.find({ target, bucketId, key })
+    if (present !== undefined) {
+      // The hint was known by its key alone. Its record has a set that may exist nowhere else.
+      this.#hints.raiseSetBytes(present, setBytes)
+      return true
     }
+    const ageMs = Math.max(0, this.#options.clock.epochMs() - storedAtMs)
+    const hint = this.#put(undefined, { target, bucketId, key }, setBytes, ageMs)
+    if (hint !== undefined) hint.isStored = true
+    return hint !== undefined
   }
 
-  /**
-   * Loads hints of earlier runs without delivering any, while this node waits for its rollback
-   * check (rollback-check.ts). The checks of other nodes need the counters in these hints, so nodes
-   * that start together would otherwise wait for each other.
-   */
-  load(): void {
-    this.#loader.tick(this.#options.clock.monotonicMs())
+  /** Adds or updates a hint in memory. Returns undefined if there is no space. */
+  #put(present: Hint | undefined, about: HintKey, setBytes: number, ageMs = 0): Hint | undefined {
+    const hint = this.#hints.put(present, about, setBytes, this.#options.clock.monotonicMs() - ageMs)
+    if (present === undefined && hint !== undefined) this.counters.kept++
+    return hint
   }
 
-  /** Delivers hints and loads those of earlier runs. */
-  tick(): void {
-    const nowMs = this.#options.clock.monotonicMs()
-    this.#loader.tick(nowMs)
-    this.#sweep(nowMs)
-    for (const target of this.#queues.keys()) this.#deliverTo(target, nowMs)
-  }
+  // Deliver hints.
 
   /** Sends hints to a target, within its limit. */
   #deliverTo(target: string, nowMs: number): void {
-    const queue = this.#queues.get(target)
+    const queue = this.#hints.byTarget.get(target)
     if (queue === undefined) return
     const routing = this.#options.routing()
     if (!(queue.site === undefined ? routing.isAlive(target) : routing.isSiteAlive(queue.site))) {
@@ -358,9 +316,113 @@ export class HintStore implements HintSink {
     }
   }
 
+  /** Starts to deliver a hint to its target, or to the current replicas of the key. */
+  #deliver(hint: Hint, nowMs: number): void {
+    this.#hints.begin(hint)
+    const bucket = this.#options.bucketOf(hint.bucketId)
+    if (bucket === undefined) {
+      // This node may not know the bucket yet. Keep the hint until it is too old.
+      if (!this.#options.isRetiredBucket(hint.bucketId)) return this.#hints.wait(hint, nowMs + retryMs)
+      return this.#drop(hint, 'droppedDeleted')
+    }
+    const { revision } = hint
+    if (!this.#isTargetReplica(hint)) {
+      // The site was removed. The replicas in this site have the write, or hints of their own.
+      if (siteOfTarget(hint.target) !== undefined) return this.#drop(hint, 'droppedMoved')
+      return this.#readData(hint, (data) => {
+        if (data === undefined) this.#retryLater(hint)
+        else this.#reassign(hint, revision, bucket, data)
+      })
+    }
+    this.#send(hint, hint.target, bucket)
+  }
+
+  /** Sends the data of a hint that is marked as in flight. */
+  #send(hint: Hint, to: string, bucket: ResolvedBucket): void {
+    const { replicas, routes, budget, clock } = this.#options
+    const { revision } = hint
+    const readMs = clock.monotonicMs()
+    const isRelayed = siteOfTarget(to) !== undefined
+    const site = isRelayed ? this.#siteOf(to, partitionOfKey(hint.key)) : undefined
+    const node = isRelayed ? site && routes.relayOf(site, hint.attempts++) : to
+    if (node === undefined) return this.#retryLater(hint)
+    this.#readData(hint, (data) => {
+      if (data === undefined) return this.#retryLater(hint)
+      const call: ReplicaCall = { purpose: 'handoff', timeoutMs: deliveryTimeoutMs, throttle: budget.throttle('hints') }
+      const { window } = this.#hints.byTarget.get(hint.target)!
+      window.raise(data.set.length)
+      replicas.of(node).merge({ ...this.#mergeOf(hint, bucket, data.set), isRelayed }, call, (error, response) => {
+        if (response !== undefined) {
+          window.grow()
+          // The relay reached less than a majority of its site. If it failed now, the other replicas
+          // there would lack the write, and this hint would be gone. So an exchange must confirm it.
+          if (response.isDegraded === true) this.#markDirty(hint)
+          // If the hint stays because of a newer write, the target now lacks only writes from after
+          // the read. Without this, the reported lag of a busy key would grow forever.
+          if (to === hint.target) hint.sinceMs = readMs
+          hint.ackedRevision = revision
+          return this.#responded(hint, revision, to)
+        }
+        window.shrink()
+        if (!(error instanceof CallError)) this.#retryLater(hint)
+        // If a relay refused and its site has another, the next attempt uses that one. Any other
+        // refusal counts as a response: this hint is delayed, and the next ones start.
+        else if (error.reason === 'refused' && site !== undefined && routes.avoidRelay(site, node))
+          this.#retryLater(hint)
+        else if (error.reason === 'refused') this.#responded(hint, revision, to, error)
+        // A hint that timed out has waited long enough, so it may be sent again at once.
+        else if (error.reason === 'timeout') this.#hints.wait(hint, clock.monotonicMs())
+        else this.#retryLater(hint)
+      })
+    })
+  }
+
+  /**
+   * Handles a node's response to a hint. `revision` is the value of `hint.revision` when it was
+   * sent. If that has changed, the target lacks a newer write, and the hint is sent again. If
+   * `from` is not the target, `#expire` has passed the data to another replica.
+   */
+  #responded(hint: Hint, revision: number, from: string, failure?: SunwiseError): void {
+    const nowMs = this.#options.clock.monotonicMs()
+    if (failure !== undefined) this.#hints.wait(hint, nowMs + retryMs)
+    else if (hint.revision !== revision) this.#hints.wait(hint, nowMs)
+    else this.#drop(hint, hint.target === from ? 'delivered' : 'droppedOld')
+    this.#deliverTo(hint.target, nowMs)
+  }
+
+  #retryLater(hint: Hint): void {
+    this.#hints.wait(hint, this.#options.clock.monotonicMs() + retryMs)
+  }
+
+  #mergeOf({ bucketId, key }: Hint, bucket: ResolvedBucket, set: Uint8Array): MergeRequest {
+    return { bucketId, key, set, durability: bucket.durability ?? this.#options.durability }
+  }
+
+  /**
+   * Reads a hint's data: the set in its record, merged with that of this node's own replica.
+   * Undefined if it cannot be read now.
+   */
+  #readData(hint: Hint, done: (data: HintData | undefined) => void): void {
+    const { localHints, replicas } = this.#options
+    const { bucketId, key } = hint
+    localHints.read(hint, responseTimeoutMs, (_, read) => {
+      if (read === undefined) return done(undefined)
+      replicas.own.read({ bucketId, key }, ownCall, (_error, held) => {
+        if (held === undefined) return done(undefined)
+        const set = read.hint?.set
+        // An empty set adds nothing to a merge and needs no delivery.
+        const own = isEmptySet(held.set) ? undefined : held.set
+        const merged = set === undefined ? own : own === undefined ? set : mergeHintValues(set, own)
+        done({ set: merged ?? emptyRecord, isAllLocal: set === undefined })
+      })
+    })
+  }
+
+  // Handle hints that are old, or whose target has lost the key.
+
   /** Checks some hints. Drops old ones, and reassigns those whose target is no longer a replica. */
   #sweep(nowMs: number): void {
-    this.#sweepCursor ??= this.#hints.values()
+    this.#sweepCursor ??= this.#hints.all()
     for (let count = 0; count < sweptMax; count++) {
       const { value: hint, done } = this.#sweepCursor.next()
       if (done === true) {
@@ -371,10 +433,10 @@ export class HintStore implements HintSink {
       if (nowMs - hint.latestMs > this.#ageMsMax) {
         this.#expire(hint)
       } else if (!this.#isTargetReplica(hint)) {
-        if (this.#queues.get(hint.target)!.busy >= reassignedMax) continue
+        if (this.#hints.byTarget.get(hint.target)!.busy >= reassignedMax) continue
         // This hint is dropped only after the hints for the new replicas are stored. If there is no
         // space for those, a full store could never free any, so the data goes to one replica.
-        if (this.#hasCapacityFor(hint, this.#replicasOf(hint).length)) this.#deliver(hint, nowMs)
+        if (this.#hints.hasCapacityFor(hint, this.#replicasOf(hint).length)) this.#deliver(hint, nowMs)
         else this.#expire(hint)
       } else if (!hint.isStored && !hint.isStoring) this.#storeKey(hint)
     }
@@ -393,113 +455,31 @@ export class HintStore implements HintSink {
     if (hint.setBytes === 0 && this.isLoading) return
     // No replica can take the data now, and this may be its only copy, so the hint stays.
     if (bucket !== undefined && to === undefined && hint.setBytes > 0) return
-    this.#begin(hint)
+    this.#hints.begin(hint)
     // No data is lost if the bucket was deleted, or if the hint names only a key. In the latter
     // case this node's replica has the key's versions, or has handed them over.
     if (bucket === undefined || hint.setBytes === 0) return this.#drop(hint, 'droppedOld')
     this.#send(hint, to!, bucket)
   }
 
-  /** Starts to deliver a hint to its target, or to the current replicas of the key. */
-  #deliver(hint: Hint, nowMs: number): void {
-    this.#begin(hint)
-    const bucket = this.#options.bucketOf(hint.bucketId)
-    if (bucket === undefined) {
-      // This node may not know the bucket yet. Keep the hint until it is too old.
-      if (!this.#options.isRetiredBucket(hint.bucketId)) return this.#wait(hint, nowMs + retryMs)
-      return this.#drop(hint, 'droppedDeleted')
-    }
-    const { revision } = hint
-    if (!this.#isTargetReplica(hint)) {
-      // The site was removed. The replicas in this site have the write, or hints of their own.
-      if (siteOfTarget(hint.target) !== undefined) return this.#drop(hint, 'droppedMoved')
-      return this.#readState(hint, (state) => {
-        if (state === undefined) this.#wait(hint, this.#options.clock.monotonicMs() + retryMs)
-        else this.#reassign(hint, revision, bucket, state)
-      })
-    }
-    this.#send(hint, hint.target, bucket)
-  }
-
-  /** Sends the data of a hint that `#begin` has marked as in flight. */
-  #send(hint: Hint, to: string, bucket: ResolvedBucket): void {
-    const { replicas, routes, budget, clock } = this.#options
-    const { revision } = hint
-    const readMs = clock.monotonicMs()
-    const retry = (): void => this.#wait(hint, clock.monotonicMs() + retryMs)
-    const isRelayed = siteOfTarget(to) !== undefined
-    const site = isRelayed ? this.#siteOf(to, partitionOfKey(hint.key)) : undefined
-    const node = isRelayed ? site && routes.relayOf(site, hint.attempts++) : to
-    if (node === undefined) return retry()
-    this.#readState(hint, (state) => {
-      if (state === undefined) return retry()
-      const call: ReplicaCall = { purpose: 'handoff', timeoutMs: deliveryTimeoutMs, throttle: budget.throttle('hints') }
-      const { window } = this.#queues.get(hint.target)!
-      window.raise(state.set.length)
-      replicas.of(node).merge({ ...this.#mergeOf(hint, bucket, state.set), isRelayed }, call, (error, response) => {
-        if (response === undefined) window.shrink()
-        else window.grow()
-        // The relay reached less than a majority of its site. If it failed now, the other replicas
-        // there would lack the write, and this hint would be gone. So an exchange must confirm it.
-        if (response?.isDegraded === true) this.#markDirty(hint)
-        // If the hint stays because of a newer write, the target now lacks only writes from after
-        // the read. Without this, the reported lag of a busy key would grow forever.
-        if (response !== undefined && to === hint.target) hint.sinceMs = readMs
-        if (response !== undefined) hint.ackedRevision = revision
-        if (response !== undefined) this.#responded(hint, revision, to)
-        else if (!(error instanceof CallError)) retry()
-        // If a relay refused and its site has another, the next attempt uses that one. Any other
-        // refusal counts as a response: this hint is delayed, and the next ones start.
-        else if (error.reason === 'refused' && site !== undefined && routes.avoidRelay(site, node)) retry()
-        else if (error.reason === 'refused') this.#responded(hint, revision, to, error)
-        // A hint that timed out has waited long enough, so it may be sent again at once.
-        else if (error.reason === 'timeout') this.#wait(hint, clock.monotonicMs())
-        else retry()
-      })
-    })
-  }
-
-  #mergeOf({ bucketId, key }: Hint, bucket: ResolvedBucket, set: Uint8Array): MergeRequest {
-    return { bucketId, key, set, durability: bucket.durability ?? this.#options.durability }
-  }
-
-  /**
-   * Reads a hint's data: the set in its record, merged with that of this node's own replica.
-   * Undefined if it cannot be read now.
-   */
-  #readState(hint: Hint, done: (state: HintData | undefined) => void): void {
-    const { localHints, replicas } = this.#options
-    const { bucketId, key } = hint
-    localHints.read(hint, responseTimeoutMs, (_, read) => {
-      if (read === undefined) return done(undefined)
-      replicas.own.read({ bucketId, key }, ownCall, (_error, held) => {
-        if (held === undefined) return done(undefined)
-        const set = read.hint?.set
-        // An empty set adds nothing to a merge and needs no delivery.
-        const own = isEmptySet(held.set) ? undefined : held.set
-        const merged = set === undefined ? own : own === undefined ? set : mergeHintValues(set, own)
-        done({ set: merged ?? emptyRecord, hasOwn: set === undefined })
-      })
-    })
-  }
-
   /**
    * Passes the data to all current replicas of the key. Other nodes get hints of their own, this
    * node's replica merges it. The old hint is dropped once all of them have it.
    */
-  #reassign(hint: Hint, revision: number, bucket: ResolvedBucket, { set, hasOwn }: HintData): void {
+  #reassign(hint: Hint, revision: number, bucket: ResolvedBucket, { set, isAllLocal }: HintData): void {
     const { self, replicas } = this.#options
     const { bucketId, key } = hint
     const durability = bucket.durability ?? this.#options.durability
     const replicaNodes = this.#replicasOf(hint)
+    // The loop itself counts as one, because a callback may run before the loop has ended.
     let left = 1
     let failed = false
     const settle = (error: SunwiseError | undefined): void => {
       failed ||= error !== undefined
       if (--left > 0) return
       if (!failed) hint.ackedRevision = revision
-      if (failed) this.#wait(hint, this.#options.clock.monotonicMs() + retryMs)
-      else if (hint.revision !== revision) this.#wait(hint, this.#options.clock.monotonicMs())
+      if (failed) this.#retryLater(hint)
+      else if (hint.revision !== revision) this.#hints.wait(hint, this.#options.clock.monotonicMs())
       else this.#drop(hint, 'droppedMoved')
     }
     if (!isEmptySet(set)) {
@@ -507,14 +487,84 @@ export class HintStore implements HintSink {
         left++
         // A hint without a set is delivered from this node's replica. That works only if the
         // replica has all the data, and stays on this node.
-        const isKeyEnough = hasOwn && replicaNodes.includes(self)
+        const isKeyEnough = isAllLocal && replicaNodes.includes(self)
         const about = { target: replica, bucketId, key }
         if (replica !== self) this.#store(about, isKeyEnough ? undefined : set, durability, settle)
-        else if (hasOwn) settle(undefined)
+        else if (isAllLocal) settle(undefined)
         else replicas.own.merge(this.#mergeOf(hint, bucket, set), ownCall, settle)
       }
     }
     settle(undefined)
+  }
+
+  // Drop hints.
+
+  /** Whether the rules in the header allow dropping a hint. */
+  #mayDrop(hint: Hint, reason: DropReason): boolean {
+    if (hint.ackedRevision === hint.revision) return true
+    if (reason === 'droppedDeleted') return this.#options.isRetiredBucket(hint.bucketId)
+    if (reason === 'droppedMoved') return siteOfTarget(hint.target) !== undefined
+    if (reason !== 'droppedOld') return false
+    if (hint.setBytes === 0) return !this.isLoading
+    const ageMs = this.#options.clock.monotonicMs() - hint.latestMs
+    return ageMs > this.#ageMsMax && this.#options.bucketOf(hint.bucketId) === undefined
+  }
+
+  /** Removes a hint's record, then the hint itself unless a new write arrived meanwhile. */
+  #drop(hint: Hint, reason: DropReason): void {
+    assert(!hint.isWaiting, 'Only a hint in flight may be dropped')
+    assert(this.#mayDrop(hint, reason), 'A hint must stay until a replica has its data')
+    const { revision } = hint
+    this.#options.localHints.drop(hint, responseTimeoutMs, (error) => {
+      const nowMs = this.#options.clock.monotonicMs()
+      const isGone = error === undefined && hint.revision === revision
+      // The record may be gone despite the error. A new write then stores it again.
+      if (error !== undefined) hint.isStored = false
+      this.#hints.wait(hint, nowMs + retryMs)
+      if (isGone) {
+        this.counters[reason]++
+        // The target never got this write, so an exchange must bring it.
+        if (reason === 'droppedOld') this.#markDirty(hint)
+        this.#forget(hint)
+      }
+      // Start the next hint only after a success. If the shard refuses every request, each drop
+      // would fail synchronously and start the next, and thousands of hints would overflow the
+      // stack.
+      if (error === undefined) this.#deliverTo(hint.target, nowMs)
+    })
+  }
+
+  /** Removes a waiting hint from memory. */
+  #forget(hint: Hint): void {
+    this.#hints.remove(hint)
+    // If loading resumed as soon as one hint fits, the loader would read a whole page for each.
+    if (this.#hints.isHalfEmpty) this.#loader.resumeLoading()
+  }
+
+  /**
+   * Marks the hint's partition dirty for its target, so that an exchange soon repairs the write.
+   */
+  #markDirty({ target, key, sinceMs }: Hint): void {
+    const partition = partitionOfKey(key)
+    for (const node of this.#nodesOf(target, partition)) {
+      // The tracker is only in memory, so it has not recorded the missed writes of earlier runs.
+      this.#options.tracker.missed(partition, node)
+      this.#options.tracker.markDirty(partition, node, sinceMs)
+    }
+  }
+
+  // Find the nodes behind a target.
+
+  /**
+   * Returns the replicas of a partition in the site that a target names. Undefined if it has none.
+   */
+  #siteOf(target: string, partition: number): SiteReplicas | undefined {
+    return this.#options.routes.of(partition, 'site').otherSites.find((site) => site.target === target)
+  }
+
+  /** Returns the nodes that get a target's hints for a partition. */
+  #nodesOf(target: string, partition: number): readonly string[] {
+    return siteOfTarget(target) === undefined ? [target] : (this.#siteOf(target, partition)?.nodes ?? [])
   }
 
   #replicasOf({ bucketId, key }: HintKey): readonly string[] {
@@ -534,177 +584,8 @@ export class HintStore implements HintSink {
     if (isReplica) hint.epoch = epoch
     return isReplica
   }
-
-  /** Writes the record of a hint that names only its key. No request waits for this. */
-  #storeKey(hint: Hint): void {
-    const bucket = this.#options.bucketOf(hint.bucketId)
-    const durability = bucket?.durability ?? this.#options.durability
-    hint.isStoring = true
-    this.#options.localHints.keep(hint, undefined, durability, responseTimeoutMs, (_, held) => {
-      hint.isStoring = false
-      hint.isStored = held !== undefined
-    })
-  }
-
-  /** Adds a hint of an earlier run. Returns false if there is no space for it now. */
-  #takeListed({ target, bucketId, key, storedAtMs, set }: ListedHint): boolean {
-    const setBytes = set.length
-    if (setBytes > 0) this.hinted.record(partitionOfKey(key), set)
-    const present = this.#hints.get(nameOf({ target, bucketId, key }))
-    if (present !== undefined) {
-      // The hint was known by its key alone. Its record has a set that may exist nowhere else.
-      this.#bytes += Math.max(0, setBytes - present.setBytes)
-      present.setBytes = Math.max(present.setBytes, setBytes)
-      return true
-    }
-    const ageMs = Math.max(0, this.#options.clock.epochMs() - storedAtMs)
-    const hint = this.#put(undefined, { target, bucketId, key }, setBytes, ageMs)
-    if (hint !== undefined) hint.isStored = true
-    return hint !== undefined
-  }
-
-  #hasCapacityFor(hint: Hint, count: number): boolean {
-    // An unknown bucket has no replicas. Its hint must stay, even while hints exceed their limit.
-    return count === 0 || this.#bytes + count * hintBytes(hint, hint.setBytes) <= this.#bytesMax
-  }
-
-  /**
-   * Adds a hint, or updates the present one and advances its revision. Undefined: there is no
-   * space.
-   */
-  #put(present: Hint | undefined, about: HintKey, setBytes: number, ageMs = 0): Hint | undefined {
-    const growth = present === undefined ? hintBytes(about, setBytes) : Math.max(0, setBytes - present.setBytes)
-    // An empty store accepts a hint of any size. Otherwise one above `bytesMax` could never be
-    // loaded and delivered.
-    if (growth > 0 && this.#bytes > 0 && this.#bytes + growth > this.#bytesMax) return undefined
-    this.#bytes += growth
-    const latestMs = this.#options.clock.monotonicMs() - ageMs
-    if (present !== undefined) {
-      present.setBytes = Math.max(present.setBytes, setBytes)
-      present.revision++
-      present.latestMs = latestMs
-      return present
-    }
-    const { target, bucketId } = about
-    const hint: Hint = {
-      target,
-      bucketId,
-      key: copyOf(about.key),
-      setBytes,
-      revision: 0,
-      ackedRevision: -1,
-      isStored: false,
-      isStoring: false,
-      isWaiting: true,
-      notBeforeMs: 0,
-      latestMs,
-      sinceMs: latestMs,
-      attempts: 0,
-      epoch: -1,
-    }
-    this.#hints.set(nameOf(hint), hint)
-    this.counters.kept++
-    let queue = this.#queues.get(target)
-    if (queue === undefined) {
-      const site = siteOfTarget(target)
-      queue = {
-        site,
-        waiting: new Set(),
-        cursor: undefined,
-        window: new RepairWindow(site !== undefined),
-        busy: 0,
-        count: 0,
-      }
-      this.#queues.set(target, queue)
-    }
-    queue.waiting.add(hint)
-    queue.count++
-    return hint
-  }
-
-  #begin(hint: Hint): void {
-    assert(hint.isWaiting, 'A hint must have one delivery at a time')
-    const queue = this.#queues.get(hint.target)!
-    hint.isWaiting = false
-    queue.waiting.delete(hint)
-    queue.busy++
-  }
-
-  #wait(hint: Hint, notBeforeMs: number): void {
-    assert(!hint.isWaiting, 'The delivery of a hint must end once')
-    const queue = this.#queues.get(hint.target)!
-    hint.isWaiting = true
-    hint.notBeforeMs = notBeforeMs
-    queue.busy--
-    queue.waiting.add(hint)
-  }
-
-  /** Whether the rules in the header allow dropping a hint. */
-  #mayDrop(hint: Hint, reason: keyof HintStore['counters']): boolean {
-    if (hint.ackedRevision === hint.revision) return true
-    if (reason === 'droppedDeleted') return this.#options.isRetiredBucket(hint.bucketId)
-    if (reason === 'droppedMoved') return siteOfTarget(hint.target) !== undefined
-    if (reason !== 'droppedOld') return false
-    if (hint.setBytes === 0) return !this.isLoading
-    const ageMs = this.#options.clock.monotonicMs() - hint.latestMs
-    return ageMs > this.#ageMsMax && this.#options.bucketOf(hint.bucketId) === undefined
-  }
-
-  /** Removes a hint's record, then the hint itself unless a new write arrived meanwhile. */
-  #drop(hint: Hint, reason: keyof HintStore['counters']): void {
-    assert(!hint.isWaiting, 'Only a hint in flight may be dropped')
-    assert(this.#mayDrop(hint, reason), 'A hint must stay until a replica has its data')
-    const { revision } = hint
-    this.#options.localHints.drop(hint, responseTimeoutMs, (error) => {
-      const nowMs = this.#options.clock.monotonicMs()
-      const isGone = error === undefined && hint.revision === revision
-      // The record may be gone despite the error. A new write then stores it again.
-      if (error !== undefined) hint.isStored = false
-      this.#wait(hint, nowMs + retryMs)
-      if (isGone) {
-        this.counters[reason]++
-        // The target never got this write, so an exchange must bring it.
-        if (reason === 'droppedOld') this.#markDirty(hint)
-        this.#forget(hint)
-      }
-      // Start the next hint only after a success. If the shard refuses every request, each drop
-      // would fail synchronously and start the next, and thousands of hints would overflow the
-      // stack.
-      if (error === undefined) this.#deliverTo(hint.target, nowMs)
-    })
-  }
-
-  /** Removes a waiting hint from memory. */
-  #forget(hint: Hint): void {
-    assert(hint.isWaiting, 'A hint in flight must stay in memory')
-    const queue = this.#queues.get(hint.target)!
-    this.#hints.delete(nameOf(hint))
-    queue.waiting.delete(hint)
-    // The queue and its window exist only while the target has hints.
-    if (--queue.count === 0) this.#queues.delete(hint.target)
-    this.#bytes -= hintBytes(hint, hint.setBytes)
-    // If loading resumed as soon as one hint fits, the loader would read a whole page for each.
-    if (this.#bytes <= this.#bytesMax / 2) this.#loader.resumeLoading()
-  }
-}
-
-/** Returns the waiting hints in turn. Undefined if there are none. */
-function nextWaiting(queue: Queue): Hint | undefined {
-  const next = queue.cursor?.next().value
-  if (next !== undefined) return next
-  queue.cursor = queue.waiting.values()
-  return queue.cursor.next().value
-}
-
-/** The key counts twice, because it is also part of the hint's name in `#hints`. */
-function hintBytes({ key }: HintKey, setBytes: number): number {
-  return hintHeadBytes + 2 * key.length + setBytes
 }
 
 function isEmptySet(set: Uint8Array): boolean {
   return set.length === emptyRecord.length
-}
-
-function nameOf({ target, bucketId, key }: HintKey): string {
-  return `${target}/${bucketId}:${keyText(key)}`
 }
