@@ -20,6 +20,391 @@ import type { Durability } from '../config.ts'
 import type { QuorumLevel, Receipt } from '../replication/requests.ts'
 import type { BytesLike } from './to-bytes.ts'
 
+// Stores and buckets.
+
+/** A store. Its own methods use the keys of the bucket `default`. All its buckets also have `Extra`. */
+export interface Store<Extra = unknown> extends AvailableBucket, AsyncDisposable {
+  /** Returns the built-in bucket `strong`, with only the methods of a strong bucket. */
+  bucket<Content = unknown, Input = InputOf<Content>>(
+    name: 'strong',
+    options?: BucketOptions<Content, Input>,
+  ): StrongBucket<Content, Input> & Extra
+  /** Returns the built-in bucket `default`, with only the methods of an available bucket. */
+  bucket<Content = unknown, Input = InputOf<Content>>(
+    name: 'default',
+    options?: BucketOptions<Content, Input>,
+  ): AvailableBucket<Content, Input> & Extra
+  /**
+   * Returns a bucket that exists. A type argument gives its values a type. A schema does that too, and
+   * checks them. The compiler knows the kind of a built-in bucket, and allows all methods for any other.
+   *
+   * ```ts
+   * const users = store.bucket<User>('users')
+   * const checked = store.bucket('users', { schema: userSchema })
+   * ```
+   *
+   * It sends no request. If the bucket is missing, its calls fail with BUCKET_NOT_FOUND.
+   *
+   * @throws BAD_REQUEST if an option is unknown, or `schema` is no schema
+   */
+  bucket<Content = unknown, Input = InputOf<Content>>(
+    name: string,
+    options?: BucketOptions<Content, Input>,
+  ): Bucket<Content, Input> & Extra
+
+  /** Returns all buckets with their properties. */
+  buckets(): Promise<readonly BucketInfo[]>
+
+  /** Creates or changes a strong bucket, like the general form of `putBucket`. */
+  putBucket<Content = unknown, Input = InputOf<Content>>(
+    name: string,
+    properties: BucketProperties & { readonly consistency: 'strong' },
+    options?: BucketOptions<Content, Input>,
+  ): Promise<StrongBucket<Content, Input> & Extra>
+  /** Creates or changes a merging bucket, like the general form of `putBucket`. */
+  putBucket<Content = unknown, Input = InputOf<Content>>(
+    name: string,
+    properties: BucketProperties & { readonly conflict: 'merge' },
+    options?: BucketOptions<Content, Input>,
+  ): Promise<MergingBucket<Content, Input> & Extra>
+  /**
+   * Creates a bucket, or changes its properties. Returns it as `bucket` does, but with only the
+   * methods of the kind that `properties` names. A name has 1 to 128 of the characters `A-Z a-z 0-9
+   * . _ -`, and does not end in a dot.
+   *
+   * @throws BAD_BUCKET if the name or a property is invalid
+   * @throws CONFLICT if it would change `consistency` or `conflict` of an existing bucket
+   * @throws TOO_MANY_BUCKETS if there are 1,000 already
+   */
+  putBucket<Content = unknown, Input = InputOf<Content>>(
+    name: string,
+    properties?: BucketProperties,
+    options?: BucketOptions<Content, Input>,
+  ): Promise<AvailableBucket<Content, Input> & Extra>
+
+  /**
+   * Deletes a bucket with all its keys.
+   *
+   * @throws BUCKET_NOT_FOUND if it does not exist
+   * @throws CONFLICT for the built-in buckets `default` and `strong`
+   */
+  deleteBucket(name: string): Promise<void>
+
+  /** Closes the store. Later calls reject with CLOSED. */
+  close(): Promise<void>
+}
+
+/**
+ * The keys of one bucket, with the methods of all kinds of buckets. Reads give values of the type
+ * `Content`, and writes take `Input`.
+ *
+ * A call that fails rejects with a `SunwiseError`, whose `outcome` says whether anything was
+ * written. Each method lists its own codes. These are the usual ones that the methods share:
+ *
+ * - BAD_KEY, BAD_TTL, BAD_QUORUM, BAD_TIMEOUT, BAD_REQUEST: an argument or an option is invalid
+ * - BUCKET_NOT_FOUND: the bucket does not exist
+ * - UNAUTHENTICATED, FORBIDDEN: the server refuses the credentials, or the user lacks the role
+ * - QUORUM_NOT_MET, NOT_READY, OVERLOADED: the cluster cannot serve the call now
+ * - STORE_FULL, DISK_FULL: there is no space for a write
+ * - INVALID_VALUE, INVALID_STORED_VALUE: the schema refuses a value
+ * - TIMEOUT, ABORTED, CLOSED: the time limit, the signal or `close` has ended the call
+ */
+export interface Bucket<Content = unknown, Input = InputOf<Content>> {
+  /** The name of the bucket. */
+  readonly name: string
+
+  /** Returns the entry of a key, or undefined if it has no value. */
+  get(key: Key, options?: GetOptions): Promise<Entry<Content> | undefined>
+
+  /** Returns whether a key has a value. The client does not fetch the value. */
+  has(key: Key, options?: GetOptions): Promise<boolean>
+
+  /**
+   * Returns the entries of any number of keys, in their order, like a batch of gets. Rejects if one
+   * of them cannot be read.
+   */
+  getMany<const Keys extends readonly Key[]>(keys: Keys, options?: GetOptions): Promise<Entries<Content, Keys>>
+
+  /**
+   * Stores a value, and returns the new etag, context and expiry of the key. With the client, the
+   * bytes of the value must not change until the promise settles.
+   *
+   * @throws VALUE_TOO_LARGE if the value exceeds the limit of the bucket
+   * @throws PRECONDITION_FAILED if a condition does not hold
+   * @throws NEEDS_STRONG_BUCKET for a condition or an idempotency key in another kind of bucket
+   * @throws BAD_CONTEXT if the context is unreadable, or belongs to another key
+   * @throws TOO_MANY_SIBLINGS or VERSION_SET_TOO_LARGE if the key cannot take another sibling
+   */
+  put(key: Key, value: Input | StoredValue<Input>, options?: PutOptions): Promise<PutResult>
+
+  /**
+   * Deletes a key. Succeeds if it does not exist: `existed` of the result says whether it did.
+   *
+   * @throws PRECONDITION_FAILED if a condition does not hold
+   * @throws NEEDS_STRONG_BUCKET for a condition or an idempotency key in another kind of bucket
+   * @throws BAD_CONTEXT if the context is unreadable, or belongs to another key
+   */
+  delete(key: Key, options?: DeleteOptions): Promise<Deleted>
+
+  /**
+   * Deletes all keys with a prefix, or with `all: true` every key, and returns their number. It is not
+   * atomic: a key that is written meanwhile may stay. `timeoutMs` limits the whole call. Without it,
+   * each request has the default limit, and the call runs as long as it advances.
+   *
+   * If it fails after it has deleted some keys, the error has the outcome `partial`.
+   *
+   * @throws BAD_REQUEST if `options` has neither a prefix nor `all`
+   */
+  clear(options: ClearOptions): Promise<number>
+
+  /**
+   * Gives a key a new time to live, in milliseconds from now, and keeps its value. With Infinity it
+   * never expires. Returns undefined if the key has no value, and else its new etag and expiry.
+   *
+   * @throws NEEDS_STRONG_BUCKET unless the bucket is strong or merging
+   * @throws PRECONDITION_FAILED if a condition does not hold
+   */
+  touch(key: Key, ttlMs: number, options?: TouchOptions): Promise<PutResult | undefined>
+
+  /**
+   * Adds the safe integer `by` (default 1, may be negative) to a key. The result has the new
+   * `total`. A key without a value counts as 0. The value is decimal text, as `put(key, 5)` stores
+   * it. A refused increment changes nothing, and does not create the key.
+   *
+   * A merging bucket has no `min` and `max`, and its total lacks the increments that have not
+   * reached this site yet.
+   *
+   * @throws NEEDS_STRONG_BUCKET unless the bucket is strong or merging
+   * @throws NOT_AN_INTEGER if the key has any other value
+   * @throws INTEGER_OVERFLOW if the total would pass `Number.MAX_SAFE_INTEGER` in either direction
+   * @throws OUT_OF_BOUNDS if the total would pass `min` or `max`. A total that is already outside
+   *   the bounds may move towards them
+   * @throws PRECONDITION_FAILED if a condition does not hold
+   */
+  increment(this: BucketOfNumbers, key: Key, by?: number, options?: IncrementOptions): Promise<Incremented>
+
+  /**
+   * Changes members of a set or fields of a map, atomically. It needs a merging bucket. `get` returns a
+   * set as a JSON array of strings, and a map as a JSON object in which counters are numbers. A key that
+   * becomes empty is deleted.
+   *
+   * The result has the `totals` of the incremented fields. A refused edit changes nothing.
+   *
+   * ```ts
+   * await posts.edit('tags:7', { add: ['red'], remove: ['blue'] })
+   * await carts.edit('cart:ada', { set: { note: 'gift' }, increment: { pear: 2 } })
+   * ```
+   *
+   * @throws NEEDS_MERGING_BUCKET in any other kind of bucket
+   * @throws WRONG_TYPE if the key has another type
+   * @throws NOT_AN_INTEGER if an incremented field is no integer
+   * @throws VALUE_TOO_LARGE if the value would grow beyond 128 KiB
+   */
+  edit(key: Key, changes: Changes<Input>, options?: EditOptions): Promise<EditResult>
+
+  /**
+   * Changes a value exactly: reads it, calls `next`, and writes the result unless the key has changed
+   * meanwhile. If it has, the update starts again. It needs a strong bucket, also on one node.
+   *
+   * Returns the resulting entry, or undefined if the key has no value. The key keeps its expiry, and
+   * its content type if that fits the new value, unless `options` has others.
+   *
+   * `next` can run several times, and only the result of its last run is written. If it throws, the
+   * update rejects with that error and changes nothing. The updates and merges of one store on one
+   * key run one after another, so `next` must not wait for another of them. If other writers come
+   * first until the time limit, the update fails with PRECONDITION_FAILED and changes nothing.
+   *
+   * ```ts
+   * await strong.update<number>('stock', (left = 0) => {
+   *   if (left === 0) throw new Error('Sold out')
+   *   return left - 1
+   * })
+   * ```
+   *
+   * @throws NEEDS_STRONG_BUCKET in any other kind of bucket
+   */
+  update<Old extends Content = Content>(
+    key: Key,
+    next: Update<Old, PresentValue<Input>>,
+    options?: UpdateOptions,
+  ): Promise<Entry<Content>>
+  /**
+   * Like the other form of `update`, but `next` may return null to delete the key, or undefined to
+   * leave it unchanged. Returns undefined if the key then has no value.
+   */
+  update<Old extends Content = Content>(
+    key: Key,
+    next: Update<Old, NextValue<Input>>,
+    options?: UpdateOptions,
+  ): Promise<Entry<Content> | undefined>
+
+  /**
+   * Reads all values of a key, calls `next`, and replaces those values with its result. In a strong
+   * bucket there is at most one value, and it works like `update`.
+   *
+   * In an available bucket it is not exact. Merges of different processes leave siblings, which the
+   * next merge gets, and one that overlaps a delete keeps its value. With `conflict: 'lww'` they
+   * overwrite each other instead. `next` should not depend on the order of the values. A merging
+   * bucket refuses it: use `edit` there.
+   *
+   * ```ts
+   * await store.merge<string[]>('cart', (carts) => [...new Set([...carts.flat(), 'pear'])])
+   * ```
+   *
+   * @returns the resulting entry
+   * @throws NEEDS_STRONG_BUCKET in a merging bucket
+   */
+  merge<Old extends Content = Content>(
+    key: Key,
+    next: Merge<Old, PresentValue<Input>>,
+    options?: MergeOptions,
+  ): Promise<Entry<Content>>
+  /**
+   * Like the other form of `merge`, but `next` may return null to delete the key, or undefined to
+   * leave it unchanged. Returns undefined if the key then has no value.
+   */
+  merge<Old extends Content = Content>(
+    key: Key,
+    next: Merge<Old, NextValue<Input>>,
+    options?: MergeOptions,
+  ): Promise<Entry<Content> | undefined>
+
+  /**
+   * Runs any number of operations. The batch is not atomic. Operations on the same key apply in
+   * order. Results are in the order of `operations`.
+   *
+   * A long or large batch is sent in parts, so its operations and their bytes must not change until
+   * the promise settles. It ends early after `timeoutMs`, or without that option if no operation succeeds
+   * for the store's time limit. The operations that were not sent then have an error with the outcome `none`.
+   *
+   * An operation that fails does not reject the promise, so check the `error` of each result.
+   */
+  batch<const Kinds extends OperationKinds>(
+    operations: OperationsOf<Kinds, BatchOperation<Input>>,
+    options?: BatchOptions,
+  ): Promise<BatchResults<Content, Kinds>>
+
+  /**
+   * Runs `operations` in order and atomically, if all `checks` hold. All writes apply, or none.
+   * Returns one result for each operation. It needs a strong bucket, and all keys must have the
+   * same `{tag}`. Checks and operations together are limited to 256.
+   *
+   * A failed check rejects with PRECONDITION_FAILED. The error's `extra` has the `key`, its current
+   * `etag` if it has a value, and the index of the `check`, or of the `operation` that failed.
+   *
+   * ```ts
+   * const [a, b] = await bank.transaction([], [{ op: 'get', key: '{eur}a' }, { op: 'get', key: '{eur}b' }])
+   * if (a.entry === undefined || b.entry === undefined) throw new Error('No such account')
+   * await bank.transaction(
+   *   [{ key: '{eur}a', ifUnchanged: a.entry }, { key: '{eur}b', ifUnchanged: b.entry }],
+   *   [{ op: 'put', key: '{eur}a', value: 70 }, { op: 'put', key: '{eur}b', value: 30 }],
+   * )
+   * ```
+   *
+   * @throws NEEDS_STRONG_BUCKET in any other kind of bucket
+   * @throws CROSS_SLOT if the keys are not stored together, because their tags differ
+   * @throws REQUEST_TOO_LARGE if there are too many checks and operations
+   * @throws RESPONSE_LIMIT if the values that it reads exceed 8 MiB
+   */
+  transaction<const Kinds extends OperationKinds>(
+    checks: readonly Check[],
+    operations: OperationsOf<Kinds, TransactionOperation<Input>>,
+    options?: TransactionOptions,
+  ): Promise<TransactionResults<Content, Kinds>>
+
+  /** Lists only the keys, without fetching their values. */
+  list(options: ListOptions & { readonly values: false }): AsyncGenerator<ListedKey, void, undefined>
+  /**
+   * Yields all keys with a prefix. If it has a whole tag, such as `{user:42}`, they are sorted by
+   * their bytes. Otherwise they are in no particular order. `timeoutMs` limits each wait for the next
+   * key. Without it, each request has the default limit.
+   */
+  list(options?: ListOptions): AsyncGenerator<ListedEntry<Content>, void, undefined>
+
+  /** Returns one page of keys, without fetching their values. */
+  listPage(options: ListPageOptions & { readonly values: false }): Promise<EntryPage<ListedKey>>
+  /**
+   * Returns one page of a list, with at most `limit` keys, and never more than 1,000. Only a missing
+   * cursor marks the end: a page may be shorter. A cursor fails with BAD_CURSOR if it was changed, or
+   * belongs to another bucket, prefix, range or `values`. When the time limit ends, it returns the
+   * keys that it has, or fails with TIMEOUT if it has none.
+   */
+  listPage(options?: ListPageOptions): Promise<EntryPage<ListedEntry<Content>>>
+
+  /** Yields the changes of keys, without their entries. */
+  watch(options: WatchOptions & { readonly values: false }): AsyncGenerator<KeyEvent, void, undefined>
+  /**
+   * Yields the present values of a key or a prefix, and then each change. The events converge to the
+   * current state, also through failures, but may skip states that are already replaced. Each is a read
+   * at the bucket's level. The loop ends when the signal aborts or the store closes.
+   *
+   * Throws BUCKET_NOT_FOUND, UNAUTHENTICATED or FORBIDDEN at once, and other errors after `timeoutMs`.
+   *
+   * ```ts
+   * for await (const { key, entry } of bucket.watch({ prefix: 'flags/' })) flags.set(key, entry?.text())
+   * ```
+   */
+  watch(options?: WatchOptions): AsyncGenerator<WatchEvent<Content>, void, undefined>
+}
+
+/** A bucket that keeps siblings or the last write, such as `default`. */
+export interface AvailableBucket<Content = unknown, Input = InputOf<Content>>
+  extends Omit<Bucket<Content, Input>, 'touch' | 'increment' | 'edit' | 'update' | 'transaction'> {}
+
+/** A bucket with `consistency: 'strong'`, such as `strong`. */
+export interface StrongBucket<Content = unknown, Input = InputOf<Content>>
+  extends Omit<Bucket<Content, Input>, 'edit'> {}
+
+/** A bucket with `conflict: 'merge'`. */
+export interface MergingBucket<Content = unknown, Input = InputOf<Content>>
+  extends Omit<Bucket<Content, Input>, 'update' | 'merge' | 'transaction'> {}
+
+/**
+ * Properties of a bucket. Omitted ones stay unchanged. `consistency` and `conflict` cannot be
+ * changed later.
+ */
+export type BucketProperties = {
+  /**
+   * `available`, the default, accepts concurrent writes. `strong` orders all operations on a key, and
+   * needs a majority of its replicas. It refuses weaker properties, except `r: 'one'`.
+   */
+  readonly consistency?: 'available' | 'strong' | undefined
+  /** The default level of reads. Initially `prefer-quorum`, or `quorum` in a strong bucket. */
+  readonly r?: QuorumLevel | undefined
+  /** The default level of writes. Initially `prefer-quorum`, or `quorum` in a strong bucket. */
+  readonly w?: QuorumLevel | undefined
+  /**
+   * `siblings`, the default, keeps all concurrent values. `lww` ignores contexts, and keeps the
+   * last one. `merge` has counters, sets and maps, whose concurrent changes add up.
+   */
+  readonly conflict?: 'siblings' | 'lww' | 'merge' | undefined
+  /**
+   * The default durability of writes. Null uses the server's default, or `sync` in a strong bucket.
+   */
+  readonly durability?: Durability | null | undefined
+  /** Default time to live of values in milliseconds, or null for none. */
+  readonly ttlMs?: number | null | undefined
+  /** Maximum size of a value in bytes. The server's limit, by default 1 MiB, also applies. */
+  readonly valueBytesMax?: number | undefined
+  /**
+   * Lets a Redis `MULTI` that cannot be atomic, such as one across slots, run command by command.
+   * By default it is refused.
+   */
+  readonly nonAtomicMulti?: boolean | undefined
+  /**
+   * Allows Redis `SET NX` and `SETNX` in a merging bucket. They are no lock there: two clients can both
+   * win, in different sites or after a failover. Keep locks in a strong bucket.
+   */
+  readonly nonExclusiveNx?: boolean | undefined
+}
+
+/** The name and all properties of a bucket, as `buckets` returns them. */
+export type BucketInfo = { readonly name: string } & {
+  readonly [Name in keyof BucketProperties]-?: Exclude<BucketProperties[Name], undefined>
+}
+
+// Keys, values and schemas.
+
 /**
  * A key of 1 to 2,048 bytes. A string is encoded as UTF-8. A buffer or a view contributes the bytes
  * that it covers.
@@ -56,16 +441,22 @@ export type StandardSchema<Input = unknown, Output = Input> = {
   }
 }
 
+/** The result of a schema: its output, or the reasons why it refuses the value. */
 export type SchemaResult<Output> =
   | { readonly value: Output; readonly issues?: undefined }
   | { readonly issues: readonly SchemaIssue[] }
 
 /** A reason why a schema refuses a value. An error has them as `extra.issues`. */
 export type SchemaIssue = {
+  /** What is wrong, in the words of the schema. */
   readonly message: string
+  /** Where in the value the problem is, such as `['address', 'zip']`. */
   readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined
 }
 
+/**
+ * The options of `bucket` and `putBucket`. They apply only to the bucket object that is returned.
+ */
 export type BucketOptions<Content = unknown, Input = unknown> = {
   /**
    * Checks each value that this bucket object writes or reads. The server does not know the schema.
@@ -80,10 +471,14 @@ export type BucketOptions<Content = unknown, Input = unknown> = {
   readonly schema?: StandardSchema<Input, Content> | undefined
 }
 
+// The arguments and options of calls.
+
+/** The options that limit how long a call runs. */
 export type CallOptions = {
   /**
-   * Time limit of the call in milliseconds, including its wait behind other calls. Without it, a call may
-   * wait up to two minutes in a queue that advances, and then has 5,000.
+   * Time limit of the call in milliseconds, including its wait behind other calls. It must be above
+   * 0 and at most 600,000, or the call fails with BAD_TIMEOUT. If neither the call nor the client
+   * sets one, a call may wait up to two minutes in a queue that advances, and then has 5,000 ms.
    */
   readonly timeoutMs?: number | undefined
   /**
@@ -93,6 +488,7 @@ export type CallOptions = {
   readonly signal?: AbortSignal | undefined
 }
 
+/** The options of `get`, `has` and `getMany`. */
 export type GetOptions = CallOptions & {
   /** Replicas that must respond. Default: the bucket's setting. */
   readonly r?: QuorumLevel | undefined
@@ -103,17 +499,22 @@ export type GetOptions = CallOptions & {
   readonly onDegraded?: (() => void) | undefined
 }
 
+/** The options that say when a write is acknowledged. */
 export type WriteOptions = CallOptions & {
   /** Replicas that must have the write. Default: the bucket's setting. */
   readonly w?: QuorumLevel | undefined
-  /** How durable the write is on each replica when it is acknowledged. */
+  /**
+   * How durable the write is on each replica when it is acknowledged. Default: the bucket's
+   * setting.
+   */
   readonly durability?: Durability | undefined
 }
 
+/** The expiry and the content type that are stored with a value. */
 export type ValueOptions = {
   /**
-   * Time to live in milliseconds. With Infinity, the value never expires, even if the bucket has a
-   * time to live.
+   * Time to live in milliseconds. It must be above 0 and at most 100 years, or the call fails with
+   * BAD_TTL. With Infinity, the value never expires, even if the bucket has a time to live.
    */
   readonly ttlMs?: number | undefined
   /**
@@ -122,8 +523,8 @@ export type ValueOptions = {
    */
   readonly expiresAtMs?: number | undefined
   /**
-   * Stored with the value. Default: `application/json` for JSON, `text/plain; charset=utf-8` for a
-   * string, and `application/octet-stream` for bytes.
+   * The media type, of at most 255 bytes. Default: `application/json` for JSON, `text/plain;
+   * charset=utf-8` for a string, and `application/octet-stream` for bytes.
    */
   readonly contentType?: string | undefined
 }
@@ -165,13 +566,19 @@ export type Preconditions = {
   readonly idempotencyKey?: string
 }
 
+/** The options of `delete`. */
 export type DeleteOptions = WriteOptions & Preconditions
 
+/** The options of `put`. */
 export type PutOptions = DeleteOptions & ValueOptions
 
+/** The options of `touch`. */
 export type TouchOptions = WriteOptions & Omit<Preconditions, 'context'>
 
-/** The expiry applies only if the increment creates the key. Later increments keep it. */
+/**
+ * The options of `increment`. The expiry applies only if the increment creates the key. Later
+ * increments keep it.
+ */
 export type IncrementOptions = TouchOptions &
   Omit<ValueOptions, 'contentType'> & {
     /** A safe integer. An increment that would lower the total below it fails with OUT_OF_BOUNDS. */
@@ -195,25 +602,27 @@ export type Changes<Content = unknown> = {
   readonly increment?: CountersOf<FieldsOf<Content>> | undefined
 }
 
-/** The fields of the maps among the values of a bucket. Without a declared type, a map may have any. */
-type FieldsOf<Content> = unknown extends Content
-  ? Record<string, Value>
-  : object extends Content
-    ? Record<string, Value>
-    : Exclude<Extract<Content, object>, readonly unknown[] | BytesLike>
+/** The new value of a key. Null deletes the key, and undefined leaves it unchanged. */
+export type NextValue<Input = Value> = Input | null | undefined | Promise<Input | null | undefined>
 
-/** The fields that can hold a number. */
-type CountersOf<Fields> = Fields extends unknown
-  ? { readonly [Name in keyof Fields]?: number extends Fields[Name] ? number : never }
-  : never
+/** The function of `update`. It gets the `content` of the key, or undefined if there is no value. */
+export type Update<Content = unknown, Next = NextValue> = (value: Content | undefined) => Next
 
-/** An expiry applies to the whole key. Without one, the key keeps its own. */
+/** The function of `merge`. It gets the `content` of none, one or several values. */
+export type Merge<Content = unknown, Next = NextValue> = (values: Content[]) => Next
+
+/**
+ * The options of `edit`. An expiry applies to the whole key. Without one, the key keeps its own.
+ */
 export type EditOptions = WriteOptions & Omit<ValueOptions, 'contentType'>
 
+/** The options of `update`. The time limit covers all its attempts. */
 export type UpdateOptions = CallOptions & ValueOptions
 
+/** The options of `merge`. `r` applies to its read, and `w` to its write. */
 export type MergeOptions = GetOptions & WriteOptions & ValueOptions
 
+/** The options of `transaction`. */
 export type TransactionOptions = CallOptions & Pick<Preconditions, 'idempotencyKey'>
 
 /** Options for all operations of a batch. */
@@ -224,46 +633,69 @@ export type BatchOptions = GetOptions & WriteOptions
  * with a whole tag, such as `{user:42}`, because only the keys of one tag are sorted.
  */
 export type KeyRange = {
+  /** Only keys that begin with these bytes. Default: all keys. */
   readonly prefix?: Key | undefined
+  /** Only keys greater than this one. */
   readonly gt?: Key | undefined
+  /** Only keys greater than or equal to this one. */
   readonly gte?: Key | undefined
+  /** Only keys less than this one. */
   readonly lt?: Key | undefined
+  /** Only keys less than or equal to this one. */
   readonly lte?: Key | undefined
 }
 
-/** `r` counts the replicas of each partition. */
+/** The options of `list`. `r` counts the replicas of each partition. */
 export type ListOptions = GetOptions &
   KeyRange & {
     /** Lists the greatest key first. It needs a prefix with a whole tag. */
     readonly reverse?: boolean | undefined
-    /** Maximum number of keys. */
+    /**
+     * Maximum number of keys, a positive integer. Default: all for `list`, and 1,000 for
+     * `listPage`.
+     */
     readonly limit?: number | undefined
     /** Whether to include the values. Default true. */
     readonly values?: boolean | undefined
   }
 
+/** The options of `listPage`. */
 export type ListPageOptions = ListOptions & {
   /** The cursor of the previous page. Without one, the page is the first. */
   readonly cursor?: string | null | undefined
 }
 
-export type EntryPage<Listed = ListedEntry> = {
-  readonly entries: readonly Listed[]
-  /** Where the next page starts, as text that is safe in a URL. Undefined on the last page. */
-  readonly cursor: string | undefined
-}
-
 /**
- * Has either a prefix that is not empty, or `all`. A prefix or a bound that is undefined or null fails
- * with BAD_REQUEST. `r` is for the list that finds the keys.
+ * The options of `clear`: either a prefix that is not empty, or `all`. A prefix or a bound that is
+ * undefined or null fails with BAD_REQUEST. `r` is for the list that finds the keys.
  */
 export type ClearOptions = BatchOptions & { readonly [Name in keyof KeyRange]?: Key } & (
     | { readonly prefix: Key; readonly all?: never }
     | { readonly all: true; readonly prefix?: never }
   )
 
-/** Strings and bytes are not stored as JSON, so their type says nothing about the result of `json()`. */
-type JsonOf<Content> = Content extends string | BytesLike ? unknown : Content
+/** The options of `watch`. */
+export type WatchOptions = {
+  /** Watches the keys that begin with this. Default: all keys. */
+  readonly prefix?: Key | undefined
+  /** Watches one key, instead of a prefix. If it has no value, the first event is a delete. */
+  readonly key?: Key | undefined
+  /** Whether events have entries. Default: true. */
+  readonly values?: boolean | undefined
+  /** Called once, when the loop has handled the events of all present values. */
+  readonly onReady?: (() => void) | undefined
+  /** Called for each degraded read or list, also if it gives no event. The watcher may then miss changes. */
+  readonly onDegraded?: (() => void) | undefined
+  /** Ends the loop, without an error. */
+  readonly signal?: AbortSignal | undefined
+  /**
+   * How long the watcher tries to reach a node that can read, in milliseconds. May be Infinity. Default: 30,000,
+   * but a watcher that cannot even start fails like any other call.
+   */
+  readonly timeoutMs?: number | undefined
+}
+
+// Results.
 
 /**
  * One value of a key. `JSON.stringify` shows `content` as `value`, and bytes in base64 as `value64`.
@@ -279,8 +711,9 @@ export type StoredValue<Content = unknown> = {
   readonly content: Content
   /** The stored bytes. */
   readonly value: Uint8Array
+  /** The media type that was stored with the value, such as `application/json`. */
   readonly contentType: string
-  /** Milliseconds since 1970, or undefined if the value never expires. */
+  /** When the value expires, in milliseconds since 1970, or undefined if it never does. */
   readonly expiresAtMs: number | undefined
   /** When the value was written, in milliseconds since 1970, by the clock of a server. */
   readonly modifiedAtMs: number
@@ -294,9 +727,15 @@ export type StoredValue<Content = unknown> = {
   json<Result extends JsonOf<Content> = JsonOf<Content>>(): Result
 }
 
+/** A key without its value, as a list with `values: false` yields it. */
 export type ListedKey = {
-  /** The key as text. @throws BAD_KEY if it is not UTF-8; use `keyBytes` then */
+  /**
+   * The key as text.
+   *
+   * @throws BAD_KEY if it is not UTF-8; use `keyBytes` then
+   */
   readonly key: string
+  /** The key as bytes. */
   readonly keyBytes: Uint8Array
 }
 
@@ -325,8 +764,21 @@ export type ListedEntry<Content = unknown> = ListedKey &
 
 /** The result of `get`. */
 export type Entry<Content = unknown> = ListedEntry<Content> & {
-  /** The consistency of the result. */
+  /** How many replicas responded, and whether the read was degraded. */
   readonly receipt: Receipt
+}
+
+/** An entry or undefined for each key. If `Keys` is a tuple, so is this type. */
+export type Entries<Content, Keys extends readonly Key[]> = {
+  -readonly [Index in keyof Keys]: Entry<Content> | undefined
+}
+
+/** The result of `listPage`. */
+export type EntryPage<Listed = ListedEntry> = {
+  /** The keys of this page, with their values unless `values` was false. */
+  readonly entries: readonly Listed[]
+  /** Where the next page starts, as text that is safe in a URL. Undefined on the last page. */
+  readonly cursor: string | undefined
 }
 
 /** The state of a key after a write. */
@@ -336,10 +788,11 @@ export type Written = {
    * does not read the key.
    */
   readonly existed: boolean | undefined
-  /** Undefined if the deleted key did not exist. */
+  /** The new etag, as in an entry. Undefined if the deleted key did not exist. */
   readonly etag: string | undefined
   /** The context for the next write, as in an entry. */
   readonly context: string | undefined
+  /** When the value expires, in milliseconds since 1970, or undefined if it never does. */
   readonly expiresAtMs: number | undefined
   /** When the value was written, as in an entry. Undefined after a delete. */
   readonly modifiedAtMs: number | undefined
@@ -347,12 +800,14 @@ export type Written = {
    * Number of values that the key has now. It is above 1 if the write was concurrent with others.
    */
   readonly siblings: number
+  /** How many replicas have the write, and whether it was degraded. */
   readonly receipt: Receipt
 }
 
 /** The result of `put` and `touch`. */
 export type PutResult = Written & { readonly etag: string }
 
+/** The result of `delete`. */
 export type Deleted = Written & {
   /**
    * Whether the key had a value. It is exact in a strong bucket. In an available one, concurrent
@@ -361,12 +816,31 @@ export type Deleted = Written & {
   readonly existed: boolean
 }
 
-/** The result of `increment`. */
+/** The result of `increment`. `total` is the value of the counter after it. */
 export type Incremented = PutResult & { readonly total: number }
 
 /** The result of `edit`. `totals` has the new values of the fields that it has incremented. */
 export type EditResult = Written & { readonly totals: Readonly<Record<string, number>> }
 
+/** A change of a key. An expiry is a delete. */
+export type KeyEvent = ListedKey & {
+  /** `put` if the key has a value now, and `delete` if it has none. */
+  readonly type: 'put' | 'delete'
+  /** No quorum could be read, so the state may be old. The event is repeated when a quorum confirms it. */
+  readonly degraded: boolean
+}
+
+/** A change of a key, with the entry that `get` would return. */
+export type WatchEvent<Content = unknown> = KeyEvent &
+  ({ readonly type: 'put'; readonly entry: Entry<Content> } | { readonly type: 'delete'; readonly entry: undefined })
+
+// Batches and transactions.
+
+/**
+ * One operation of a batch. `op` names a method of `Bucket`, and the other fields are its arguments
+ * and options, as in `{ op: 'put', key: 'a', value: 1, ttlMs: 60_000 }`. Consistency levels,
+ * durability and the time limit belong to the whole batch.
+ */
 export type BatchOperation<Input = Value> =
   | { readonly op: 'get'; readonly key: Key }
   | ({ readonly op: 'put'; readonly key: Key; readonly value: Input | StoredValue<Input> } & Preconditions &
@@ -392,25 +866,6 @@ export type TransactionOperation<Input = Value> = Exclude<BatchOperation<Input>,
   readonly idempotencyKey?: never
 }
 
-/** The fields that the result of each kind of operation has. */
-type ResultFields<Content> = {
-  /** `entry` is undefined if the key has no value. */
-  get: { readonly entry: Entry<Content> | undefined }
-  put: { readonly written: PutResult }
-  delete: { readonly written: Deleted }
-  /** `written` is undefined if the key has no value. */
-  touch: { readonly written: PutResult | undefined }
-  increment: { readonly written: PutResult; readonly total: number }
-  edit: { readonly written: Written; readonly totals: EditResult['totals'] }
-}
-
-/** Adds the fields of other results as undefined, so that code can read any field of any result. */
-type WithAllFields<Fields> = Fields extends unknown
-  ? Fields & {
-      readonly [Name in Exclude<'error' | 'entry' | 'written' | 'total' | 'totals', keyof Fields>]?: undefined
-    }
-  : never
-
 /**
  * The result of an operation of the kind `Op`. A get has `entry`, and a write has `written`. An
  * increment also has its `total`, and an edit its `totals`.
@@ -433,23 +888,54 @@ export type OperationsOf<Kinds extends OperationKinds, Operation> = {
   readonly [Index in keyof Kinds]: Operation & { readonly op: Kinds[Index] }
 }
 
+/** The `op` of each operation of a batch or a transaction, such as `['get', 'put']`. */
 export type OperationKinds = readonly BatchOperation['op'][]
 
+/** The results of `batch`, one for each operation, in their order. */
 export type BatchResults<Content, Kinds extends OperationKinds> = {
   readonly [Index in keyof Kinds]: BatchResult<Content, Kinds[Index]>
 }
 
+/** The results of `transaction`, one for each operation, in their order. Checks have none. */
 export type TransactionResults<Content, Kinds extends OperationKinds> = {
   readonly [Index in keyof Kinds]: TransactionResult<Content, Kinds[Index]>
 }
 
-/** An entry or undefined for each key. If `Keys` is a tuple, so is this type. */
-export type Entries<Content, Keys extends readonly Key[]> = {
-  -readonly [Index in keyof Keys]: Entry<Content> | undefined
+// Types that only guide inference.
+
+/** The fields of the maps among the values of a bucket. Without a declared type, a map may have any. */
+type FieldsOf<Content> = unknown extends Content
+  ? Record<string, Value>
+  : object extends Content
+    ? Record<string, Value>
+    : Exclude<Extract<Content, object>, readonly unknown[] | BytesLike>
+
+/** The fields that can hold a number. */
+type CountersOf<Fields> = Fields extends unknown
+  ? { readonly [Name in keyof Fields]?: number extends Fields[Name] ? number : never }
+  : never
+
+/** Strings and bytes are not stored as JSON, so their type says nothing about the result of `json()`. */
+type JsonOf<Content> = Content extends string | BytesLike ? unknown : Content
+
+/** The fields that the result of each kind of operation has. */
+type ResultFields<Content> = {
+  /** `entry` is undefined if the key has no value. */
+  get: { readonly entry: Entry<Content> | undefined }
+  put: { readonly written: PutResult }
+  delete: { readonly written: Deleted }
+  /** `written` is undefined if the key has no value. */
+  touch: { readonly written: PutResult | undefined }
+  increment: { readonly written: PutResult; readonly total: number }
+  edit: { readonly written: Written; readonly totals: EditResult['totals'] }
 }
 
-/** The new value of a key. Null deletes the key, and undefined leaves it unchanged. */
-export type NextValue<Input = Value> = Input | null | undefined | Promise<Input | null | undefined>
+/** Adds the fields of other results as undefined, so that code can read any field of any result. */
+type WithAllFields<Fields> = Fields extends unknown
+  ? Fields & {
+      readonly [Name in Exclude<'error' | 'entry' | 'written' | 'total' | 'totals', keyof Fields>]?: undefined
+    }
+  : never
 
 /** A `NextValue` that leaves the key with a value. */
 export type PresentValue<Input = Value> = WithoutPromises<NonNullable<Input>> | Promise<NonNullable<Input>>
@@ -461,338 +947,5 @@ type WithoutPromises<Type> = Type extends unknown
     : Type
   : never
 
-/** The function of `update`. It gets the `content` of the key, or undefined if there is no value. */
-export type Update<Content = unknown, Next = NextValue> = (value: Content | undefined) => Next
-
-/** The function of `merge`. It gets the `content` of none, one or several values. */
-export type Merge<Content = unknown, Next = NextValue> = (values: Content[]) => Next
-
-/**
- * Properties of a bucket. Omitted ones stay unchanged. `consistency` and `conflict` cannot be
- * changed later.
- */
-export type BucketProperties = {
-  /**
-   * `available`, the default, accepts concurrent writes. `strong` orders all operations on a key, and
-   * needs a majority of its replicas. It refuses weaker properties, except `r: 'one'`.
-   */
-  readonly consistency?: 'available' | 'strong' | undefined
-  /** The default levels of requests: `prefer-quorum` in an available bucket, else `quorum`. */
-  readonly r?: QuorumLevel | undefined
-  readonly w?: QuorumLevel | undefined
-  /**
-   * `siblings` keeps all concurrent values. `lww` ignores contexts, and keeps the last one. `merge` has
-   * counters, sets and maps, whose concurrent changes add up.
-   */
-  readonly conflict?: 'siblings' | 'lww' | 'merge' | undefined
-  /** Null uses the server's default. */
-  readonly durability?: Durability | null | undefined
-  /** Default time to live of values in milliseconds, or null for none. */
-  readonly ttlMs?: number | null | undefined
-  readonly valueBytesMax?: number | undefined
-  /**
-   * Lets a Redis `MULTI` that cannot be atomic, such as one across slots, run command by command.
-   * By default it is refused.
-   */
-  readonly nonAtomicMulti?: boolean | undefined
-  /**
-   * Allows Redis `SET NX` and `SETNX` in a merging bucket. They are no lock there: two clients can both
-   * win, in different sites or after a failover. Keep locks in a strong bucket.
-   */
-  readonly nonExclusiveNx?: boolean | undefined
-}
-
-export type BucketInfo = { readonly name: string } & {
-  readonly [Name in keyof BucketProperties]-?: Exclude<BucketProperties[Name], undefined>
-}
-
 /** A bucket whose values have no declared type, or one that includes numbers. */
 type BucketOfNumbers = { put(key: Key, value: number): unknown }
-
-/**
- * The keys of one bucket, with the methods of all kinds of buckets. Reads give values of the type
- * `Content`, and writes take `Input`.
- */
-export interface Bucket<Content = unknown, Input = InputOf<Content>> {
-  readonly name: string
-
-  /** Returns the entry of a key, or undefined if it has no value. */
-  get(key: Key, options?: GetOptions): Promise<Entry<Content> | undefined>
-
-  /** Returns whether a key has a value. The client does not fetch the value. */
-  has(key: Key, options?: GetOptions): Promise<boolean>
-
-  /**
-   * Returns the entries of any number of keys, in their order, like a batch of gets. Rejects if one
-   * of them cannot be read.
-   */
-  getMany<const Keys extends readonly Key[]>(keys: Keys, options?: GetOptions): Promise<Entries<Content, Keys>>
-
-  /** Stores a value. With the client, its bytes must not change until the promise settles. */
-  put(key: Key, value: Input | StoredValue<Input>, options?: PutOptions): Promise<PutResult>
-
-  /** Deletes a key. Succeeds if it does not exist: `existed` of the result says whether it did. */
-  delete(key: Key, options?: DeleteOptions): Promise<Deleted>
-
-  /**
-   * Deletes all keys with a prefix, or with `all: true` every key, and returns their number. It is not
-   * atomic: a key that is written meanwhile may stay. `timeoutMs` limits the whole call. Without it,
-   * each request has the default limit, and the call runs as long as it advances.
-   */
-  clear(options: ClearOptions): Promise<number>
-
-  /**
-   * Gives a key a new time to live and keeps its value. With Infinity it never expires. Returns
-   * undefined if the key has no value, and else its new etag and expiry. It needs a strong or a
-   * merging bucket.
-   */
-  touch(key: Key, ttlMs: number, options?: TouchOptions): Promise<PutResult | undefined>
-
-  /**
-   * Adds the integer `by` (default 1, may be negative) to a key, and returns the total. A key without
-   * a value counts as 0. The value is decimal text, as `put(key, 5)` stores it. It needs a strong
-   * or a merging bucket. A merging one has no `min` and `max`, and its total lacks the increments that
-   * have not reached this site yet.
-   *
-   * Any other value fails with NOT_AN_INTEGER, and a total beyond `Number.MAX_SAFE_INTEGER` in
-   * either direction with INTEGER_OVERFLOW. With `min` or `max`, an increment that would pass that
-   * bound fails with OUT_OF_BOUNDS. A total that is already outside the bounds may move towards
-   * them. A failed increment changes nothing, and does not create the key.
-   */
-  increment(this: BucketOfNumbers, key: Key, by?: number, options?: IncrementOptions): Promise<Incremented>
-
-  /**
-   * Changes members of a set or fields of a map, atomically. It needs a merging bucket. `get` returns a
-   * set as a JSON array of strings, and a map as a JSON object in which counters are numbers. A key that
-   * becomes empty is deleted.
-   *
-   * A key of another type fails with WRONG_TYPE, a field that is no integer with NOT_AN_INTEGER, and a
-   * value that would grow beyond 128 KiB with VALUE_TOO_LARGE. A failed edit changes nothing.
-   *
-   * ```ts
-   * await posts.edit('tags:7', { add: ['red'], remove: ['blue'] })
-   * await carts.edit('cart:ada', { set: { note: 'gift' }, increment: { pear: 2 } })
-   * ```
-   */
-  edit(key: Key, changes: Changes<Input>, options?: EditOptions): Promise<EditResult>
-
-  /**
-   * Changes a value exactly: reads it, calls `next`, and writes the result unless the key has changed
-   * meanwhile. If it has, the update starts again. It needs a strong bucket, also on one node.
-   *
-   * Returns the resulting entry, or undefined if the key has no value. The key keeps its expiry, and
-   * its content type if that fits the new value, unless `options` has others.
-   *
-   * `next` can run several times, and only the result of its last run is written. If it throws, the
-   * update rejects with that error and changes nothing. The updates and merges of one store on one
-   * key run one after another, so `next` must not wait for another of them. If other writers come
-   * first until the time limit, the update fails with PRECONDITION_FAILED and changes nothing.
-   *
-   * ```ts
-   * await strong.update<number>('stock', (left = 0) => {
-   *   if (left === 0) throw new Error('Sold out')
-   *   return left - 1
-   * })
-   * ```
-   */
-  update<Old extends Content = Content>(
-    key: Key,
-    next: Update<Old, PresentValue<Input>>,
-    options?: UpdateOptions,
-  ): Promise<Entry<Content>>
-  update<Old extends Content = Content>(
-    key: Key,
-    next: Update<Old, NextValue<Input>>,
-    options?: UpdateOptions,
-  ): Promise<Entry<Content> | undefined>
-
-  /**
-   * Reads all values of a key, calls `next`, and replaces those values with its result. In a strong
-   * bucket there is at most one value, and it works like `update`.
-   *
-   * In an available bucket it is not exact. Merges of different processes leave siblings, which the
-   * next merge gets, and one that overlaps a delete keeps its value. With `conflict: 'lww'` they
-   * overwrite each other instead. `next` should not depend on the order of the values. A merging
-   * bucket refuses it: use `edit` there.
-   *
-   * ```ts
-   * await store.merge<string[]>('cart', (carts) => [...new Set([...carts.flat(), 'pear'])])
-   * ```
-   */
-  merge<Old extends Content = Content>(
-    key: Key,
-    next: Merge<Old, PresentValue<Input>>,
-    options?: MergeOptions,
-  ): Promise<Entry<Content>>
-  merge<Old extends Content = Content>(
-    key: Key,
-    next: Merge<Old, NextValue<Input>>,
-    options?: MergeOptions,
-  ): Promise<Entry<Content> | undefined>
-
-  /**
-   * Runs any number of operations. The batch is not atomic. Operations on the same key apply in
-   * order. Results are in the order of `operations`.
-   *
-   * A long or large batch is sent in parts, so its operations and their bytes must not change until
-   * the promise settles. It ends early after `timeoutMs`, or without that option if no operation succeeds
-   * for the store's time limit. The operations that were not sent then have an error with the outcome `none`.
-   */
-  batch<const Kinds extends OperationKinds>(
-    operations: OperationsOf<Kinds, BatchOperation<Input>>,
-    options?: BatchOptions,
-  ): Promise<BatchResults<Content, Kinds>>
-
-  /**
-   * Runs `operations` in order and atomically, if all `checks` hold. All writes apply, or none.
-   * Returns one result for each operation. It needs a strong bucket, and all keys must have the
-   * same `{tag}`. Checks and operations together are limited to 256.
-   *
-   * A failed check rejects with PRECONDITION_FAILED. The error's `extra` has the `key`, its current
-   * `etag` if it has a value, and the index of the `check`, or of the `operation` that failed.
-   *
-   * ```ts
-   * const [a, b] = await bank.transaction([], [{ op: 'get', key: '{eur}a' }, { op: 'get', key: '{eur}b' }])
-   * if (a.entry === undefined || b.entry === undefined) throw new Error('No such account')
-   * await bank.transaction(
-   *   [{ key: '{eur}a', ifUnchanged: a.entry }, { key: '{eur}b', ifUnchanged: b.entry }],
-   *   [{ op: 'put', key: '{eur}a', value: 70 }, { op: 'put', key: '{eur}b', value: 30 }],
-   * )
-   * ```
-   */
-  transaction<const Kinds extends OperationKinds>(
-    checks: readonly Check[],
-    operations: OperationsOf<Kinds, TransactionOperation<Input>>,
-    options?: TransactionOptions,
-  ): Promise<TransactionResults<Content, Kinds>>
-
-  /**
-   * Yields all keys with a prefix. If it has a whole tag, such as `{user:42}`, they are sorted by
-   * their bytes. Otherwise they are in no particular order. `timeoutMs` limits each wait for the next
-   * key. Without it, each request has the default limit.
-   */
-  list(options: ListOptions & { readonly values: false }): AsyncGenerator<ListedKey, void, undefined>
-  list(options?: ListOptions): AsyncGenerator<ListedEntry<Content>, void, undefined>
-
-  /**
-   * Returns one page of a list, with at most `limit` keys, and never more than 1,000. Only a missing
-   * cursor marks the end: a page may be shorter. A cursor fails with BAD_CURSOR if it was changed, or
-   * belongs to another bucket, prefix, range or `values`. When the time limit ends, it returns the
-   * keys that it has, or fails with TIMEOUT if it has none.
-   */
-  listPage(options: ListPageOptions & { readonly values: false }): Promise<EntryPage<ListedKey>>
-  listPage(options?: ListPageOptions): Promise<EntryPage<ListedEntry<Content>>>
-
-  /**
-   * Yields the present values of a key or a prefix, and then each change. The events converge to the
-   * current state, also through failures, but may skip states that are already replaced. Each is a read
-   * at the bucket's level. The loop ends when the signal aborts or the store closes.
-   *
-   * Throws BUCKET_NOT_FOUND, UNAUTHENTICATED or FORBIDDEN at once, and other errors after `timeoutMs`.
-   *
-   * ```ts
-   * for await (const { key, entry } of bucket.watch({ prefix: 'flags/' })) flags.set(key, entry?.text())
-   * ```
-   */
-  watch(options: WatchOptions & { readonly values: false }): AsyncGenerator<KeyEvent, void, undefined>
-  watch(options?: WatchOptions): AsyncGenerator<WatchEvent<Content>, void, undefined>
-}
-
-export type WatchOptions = {
-  /** Watches the keys that begin with this. Default: all keys. */
-  readonly prefix?: Key | undefined
-  /** Watches one key, instead of a prefix. If it has no value, the first event is a delete. */
-  readonly key?: Key | undefined
-  /** Whether events have entries. Default: true. */
-  readonly values?: boolean | undefined
-  /** Called once, when the loop has handled the events of all present values. */
-  readonly onReady?: (() => void) | undefined
-  /** Called for each degraded read or list, also if it gives no event. The watcher may then miss changes. */
-  readonly onDegraded?: (() => void) | undefined
-  /** Ends the loop, without an error. */
-  readonly signal?: AbortSignal | undefined
-  /**
-   * How long the watcher tries to reach a node that can read, in milliseconds. May be Infinity. Default: 30,000,
-   * but a watcher that cannot even start fails like any other call.
-   */
-  readonly timeoutMs?: number | undefined
-}
-
-/** A change of a key. An expiry is a delete. */
-export type KeyEvent = ListedKey & {
-  readonly type: 'put' | 'delete'
-  /** No quorum could be read, so the state may be old. The event is repeated when a quorum confirms it. */
-  readonly degraded: boolean
-}
-
-/** A change of a key, with the entry that `get` would return. */
-export type WatchEvent<Content = unknown> = KeyEvent &
-  ({ readonly type: 'put'; readonly entry: Entry<Content> } | { readonly type: 'delete'; readonly entry: undefined })
-
-/** A bucket that keeps siblings or the last write, such as `default`. */
-export interface AvailableBucket<Content = unknown, Input = InputOf<Content>>
-  extends Omit<Bucket<Content, Input>, 'touch' | 'increment' | 'edit' | 'update' | 'transaction'> {}
-
-/** A bucket with `consistency: 'strong'`, such as `strong`. */
-export interface StrongBucket<Content = unknown, Input = InputOf<Content>>
-  extends Omit<Bucket<Content, Input>, 'edit'> {}
-
-/** A bucket with `conflict: 'merge'`. */
-export interface MergingBucket<Content = unknown, Input = InputOf<Content>>
-  extends Omit<Bucket<Content, Input>, 'update' | 'merge' | 'transaction'> {}
-
-/** A store. Its own methods use the keys of the bucket `default`. All its buckets also have `Extra`. */
-export interface Store<Extra = unknown> extends AvailableBucket, AsyncDisposable {
-  /**
-   * Returns a bucket that exists. A type argument gives its values a type. A schema does that too, and
-   * checks them. The compiler knows the kind of a built-in bucket, and allows all methods for any other.
-   *
-   * ```ts
-   * const users = store.bucket<User>('users')
-   * const checked = store.bucket('users', { schema: userSchema })
-   * ```
-   *
-   * @throws BAD_REQUEST if an option is unknown, or `schema` is no schema
-   */
-  bucket<Content = unknown, Input = InputOf<Content>>(
-    name: 'strong',
-    options?: BucketOptions<Content, Input>,
-  ): StrongBucket<Content, Input> & Extra
-  bucket<Content = unknown, Input = InputOf<Content>>(
-    name: 'default',
-    options?: BucketOptions<Content, Input>,
-  ): AvailableBucket<Content, Input> & Extra
-  bucket<Content = unknown, Input = InputOf<Content>>(
-    name: string,
-    options?: BucketOptions<Content, Input>,
-  ): Bucket<Content, Input> & Extra
-
-  /** Returns all buckets with their properties. */
-  buckets(): Promise<readonly BucketInfo[]>
-
-  /**
-   * Creates a bucket, or changes its properties. Returns it as `bucket` does, but with only the methods
-   * of the kind that `properties` names.
-   */
-  putBucket<Content = unknown, Input = InputOf<Content>>(
-    name: string,
-    properties: BucketProperties & { readonly consistency: 'strong' },
-    options?: BucketOptions<Content, Input>,
-  ): Promise<StrongBucket<Content, Input> & Extra>
-  putBucket<Content = unknown, Input = InputOf<Content>>(
-    name: string,
-    properties: BucketProperties & { readonly conflict: 'merge' },
-    options?: BucketOptions<Content, Input>,
-  ): Promise<MergingBucket<Content, Input> & Extra>
-  putBucket<Content = unknown, Input = InputOf<Content>>(
-    name: string,
-    properties?: BucketProperties,
-    options?: BucketOptions<Content, Input>,
-  ): Promise<AvailableBucket<Content, Input> & Extra>
-
-  /** Deletes a bucket with all its keys. */
-  deleteBucket(name: string): Promise<void>
-
-  /** Closes the store. Later calls reject with CLOSED. */
-  close(): Promise<void>
-}
