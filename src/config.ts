@@ -1,6 +1,10 @@
 /**
- * The limits of the store, with their units, reasons and effects, grouped by the part that owns them. A limit
- * that only one file uses, and that no user meets, is a constant of that file. `Config` is what a user can set.
+ * The fixed limits of the store, the settings that a user can change (`Config`), and the limits that
+ * follow from those settings, in this order.
+ *
+ * Fixed limits are grouped by the part that owns them, each with its unit, reason and effect. The build
+ * replaces their uses with numbers (deploy/build-code.ts). A limit that only one file uses, and that no
+ * user meets, is a constant of that file.
  */
 
 const KiB = 1024
@@ -70,7 +74,9 @@ export const Limits = {
   listWholeKeysMax: 1000,
   /** List pages that a cluster member assembles at once. Further ones wait. */
   listsPendingMax: 32,
+  /** Time limit of a request that sets none. */
   timeoutMsDefault: 5_000,
+  /** A longer time limit is 400 BAD_TIMEOUT. */
   timeoutMsMax: 600_000,
   /** How long a call of the library or the client may wait for its turn, if it has no explicit time limit. */
   callWaitMsMax: 120_000,
@@ -140,12 +146,12 @@ export const BucketLimits = {
    * Size up to which edits may grow a value of a merging bucket. Each write sends the whole value. A
    * merge of concurrent writes can exceed it.
    */
-  mergingValueBytesMax: 128 * 1024,
+  mergingValueBytesMax: 128 * KiB,
   /**
    * Size of a value that a put may store in a merging bucket. It exceeds `mergingValueBytesMax`, so
    * that merged values can be restored.
    */
-  mergingPutBytesMax: 512 * 1024,
+  mergingPutBytesMax: 512 * KiB,
   /**
    * Size of the unconfirmed writes that a key of a merging bucket remembers, to count their repeats once.
    * An increment takes 32 bytes. Above it, the key refuses writes that a client has numbered.
@@ -170,6 +176,7 @@ export const ClusterLimits = {
    * hundred members.
    */
   clusterMembersMax: 1000,
+  /** Longest address, zone, site name and name of a member. */
   memberAddressBytesMax: 255,
   zoneBytesMax: 64,
   siteNameBytesMax: 32,
@@ -202,6 +209,7 @@ export const ClusterLimits = {
   ownTokensMax: 16,
   /** Buckets that one user can be limited to. */
   userBucketsMax: 16,
+  /** Longest name of a user, description of a token, and name of a bucket. */
   userNameBytesMax: 64,
   tokenDescriptionBytesMax: 100,
   bucketNameBytesMax: 128,
@@ -298,7 +306,7 @@ export const StorageLimits = {
   /**
    * How long a checkpoint may pin the logs, whose memory cannot be reused meanwhile. After that,
    * the checkpoint fails with OVERLOADED. For large logs, the limit is their size divided by
-   * `checkpointLogBytesPerSecond`.
+   * `checkpointLogBytesPerSecond` (data-directory/pin-lease.ts).
    */
   checkpointLogPinMs: 60_000,
   /**
@@ -563,32 +571,13 @@ export const PeerLimits = {
  */
 export const hintBucketId = 0xffff_fffe
 
+// Settings.
+
 /**
- * When a write is acknowledged: after fdatasync, after write(2) with an fdatasync every
- * `syncIntervalMs`, or after write(2).
+ * The settings of a node, after node/node-config.ts has checked them and filled in the defaults.
  */
-export type Durability = 'sync' | 'interval' | 'os'
-
-/** Numbers the durability levels for frames between threads. */
-export const DurabilityNumber = { os: 0, interval: 1, sync: 2 } as const satisfies Record<Durability, number>
-
-/** How table blocks are stored on disk. Data in memory, including caches, is never compressed. */
-export type Compression = 'none' | 'zstd'
-
-/** Days for which `sunwise cert` makes a certificate valid. */
-export const certificateDaysDefault = 365
-
-/** Paths of the PEM files of a certificate and its private key. */
-export type KeyPairFiles = {
-  /** The certificate, followed by the intermediate ones up to the authority. */
-  readonly certificate: string
-  readonly key: string
-}
-
-/** Paths of the PEM files with which nodes authenticate each other. */
-export type CertificateFiles = KeyPairFiles & { readonly authority: string }
-
 export type Config = {
+  /** Path of the data directory. */
   readonly directory: string
   /** Number of shard worker threads. It can be changed without losing data. */
   readonly shards: number
@@ -597,9 +586,11 @@ export type Config = {
    * it goes to tables.
    */
   readonly memoryBytes: number
+  /** Durability of a write, if neither the request nor its bucket sets one. */
   readonly durability: Durability
   /** Time between syncs with `interval` durability. */
   readonly syncIntervalMs: number
+  /** Maximum size of a value in bytes. A bucket may set a lower limit. */
   readonly valueBytesMax: number
   /**
    * Compression of tables that are written by compactions from now on. Existing tables stay readable.
@@ -624,6 +615,7 @@ export type Config = {
 }
 
 export const ConfigDefaults = {
+  /** 0 derives the number from the machine (node/node-config.ts). */
   shards: 0,
   memoryBytes: 1 * GiB,
   durability: 'sync',
@@ -634,10 +626,39 @@ export const ConfigDefaults = {
   repairBytesPerSecond: RepairLimits.repairBytesPerSecondDefault,
   slowRequestMs: 100,
   segmentBytes: 0,
-} as const satisfies Omit<Config, 'directory' | 'shards'> & { shards: number }
+} as const satisfies Omit<Config, 'directory'>
+
+/**
+ * When a replica acknowledges a write:
+ * - `sync`: once it is on stable storage (fdatasync), so that it survives a power cut
+ * - `interval`: once the operating system has it. A sync follows every `syncIntervalMs`
+ * - `os`: once the operating system has it, so that it survives a crash of the process
+ */
+export type Durability = 'sync' | 'interval' | 'os'
+
+/** Numbers the durability levels for frames between threads. */
+export const DurabilityNumber = { os: 0, interval: 1, sync: 2 } as const satisfies Record<Durability, number>
+
+/** How table blocks are stored on disk. Data in memory, including caches, is never compressed. */
+export type Compression = 'none' | 'zstd'
+
+/** Paths of the PEM files of a certificate and its private key. */
+export type KeyPairFiles = {
+  /** The certificate, followed by the intermediate ones up to the authority. */
+  readonly certificate: string
+  readonly key: string
+}
+
+/** Paths of the PEM files with which nodes authenticate each other. */
+export type CertificateFiles = KeyPairFiles & { readonly authority: string }
+
+/** Days for which `sunwise cert` makes a certificate valid. */
+export const certificateDaysDefault = 365
 
 /** Number of backups that a directory keeps by default. */
 export const backupsKeptDefault = 7
+
+// Limits that follow from the settings.
 
 /**
  * Returns how many bytes one of `shards` HTTP threads may hold in bodies or responses, if all of
@@ -683,6 +704,8 @@ const recordOverheadBytes = 64 * KiB
 /**
  * Returns the maximum combined size of one key's versions, in bytes. Client writes above it are
  * refused. Repair is exempt.
+ *
+ * With values of up to 1 MiB, a single node allows 4 MiB, and each of three replicas almost 2 MiB.
  *
  * Replicas that cannot reach each other can each accept this much. The merged set must still fit
  * into one record on every node, however little memory it has. So the replicas share the capacity
