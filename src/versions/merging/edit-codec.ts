@@ -16,8 +16,8 @@
  */
 import { noBytes, pad4, putU32, u32At } from '../../base/bytes.ts'
 import { BucketLimits } from '../../config.ts'
-import { operandBytesOf, operandStartOf } from '../mutation-codec.ts'
 import type { Digest } from '../digest.ts'
+import { operandBytesOf, operandStartOf } from '../mutation-codec.ts'
 import {
   type BundledEdits,
   type Edited,

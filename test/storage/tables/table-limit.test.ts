@@ -117,3 +117,23 @@ test('Tables: a compaction over the table size limit is reported once and retrie
   assert.equal(run.tables.runs, 1)
   run.check()
 })
+
+test('Tables: the wait after a failed compaction begins when it fails, however long it ran (slow)', (t) => {
+  const run = new LimitRun()
+  const begin = t.mock.method(run.tables.schedule, 'begin')
+  const failed = t.mock.method(run.tables.schedule, 'failed')
+  const runNext = run.jobs.runNext.bind(run.jobs)
+  let endedMs = 0
+  run.jobs.runNext = (random) => {
+    // Each compaction takes at least one tick.
+    for (let begun = -1; begun !== begin.mock.callCount(); run.fixture.tick()) {
+      begun = begin.mock.callCount()
+      run.clock.advance(100)
+    }
+    if (run.refused.length === 0) endedMs = run.clock.monotonicMs()
+    return runNext(random)
+  }
+  run.flush(6)
+  run.rest()
+  assert.equal(failed.mock.calls[0]!.arguments[2], endedMs)
+})
