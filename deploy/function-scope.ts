@@ -5,11 +5,16 @@
  * checks them at every use. The bundler turns all constants and classes into such variables, and has no
  * format with both function scopes and shared chunks. Within a function, V8 sees that they never change.
  *
- *     import { a } from "./x.js";        import { a } from "./x.js";
- *     var b = a + 1;                     const [$0] = ((a) => {
- *     export { b };                      var b = a + 1;
+ *     // Generated.                      const [$0] = ((a) => { // Generated.
+ *     import { a } from "./x.js";
+ *     var b = a + 1;                     var b = a + 1;
+ *     export { b };
  *                                        return [b] })(a);
+ *                                        import { a } from "./x.js";
  *                                        export { $0 as b };
+ *
+ * Below the first line, all code keeps its line and column, so the source map stays valid. The imports
+ * can stand last, because JavaScript loads them first in any case.
  *
  * Imports and exports become copies, so no source may export a variable that changes.
  */
@@ -23,6 +28,9 @@ function awaits(node: unknown): boolean {
   return type === 'AwaitExpression' || isForAwait === true || kind === 'await using' || Object.values(node).some(awaits)
 }
 
+/** Returns white space that ends in the same line and column as `text`. */
+const blanked = (text: string): string => text.replace(/.*\n/g, '\n').replace(/./g, ' ')
+
 /** Returns a module that does the same as `code`, which must export only by `export { ... }`. */
 export function inFunctionScope(code: string): string {
   const imports: string[] = []
@@ -31,7 +39,9 @@ export function inFunctionScope(code: string): string {
   const exports: string[] = []
   const body: string[] = []
   const program = parse(code, { ecmaVersion: 'latest', sourceType: 'module' })
-  let copied = 0
+  const hashbang = /^#!.*\n/.exec(code)?.[0] ?? ''
+  const mapComment = /\/\/# sourceMappingURL=\S+\n$/.exec(code)?.[0] ?? ''
+  let copied = hashbang.length
   for (const statement of program.body) {
     if (!/^(Import|Export)/.test(statement.type)) continue
     const text = code.slice(statement.start, statement.end)
@@ -44,17 +54,18 @@ export function inFunctionScope(code: string): string {
         locals.push((local as Identifier).name)
       }
     } else throw new Error(`Cannot move this export into a function: ${text.slice(0, 80)}`)
-    body.push(code.slice(copied, statement.start))
+    body.push(code.slice(copied, statement.start), blanked(text))
     copied = statement.end
   }
-  body.push(code.slice(copied))
+  body.push(code.slice(copied, code.length - mapComment.length))
   const results = locals.map((_, index) => `$${index}`)
+  const opening = `const [${results}] = ${awaits(program) ? 'await (async ' : '('}(${parameters}) => {`
   return [
-    ...imports,
-    `const [${results}] = ${awaits(program) ? 'await (async ' : '('}(${parameters}) => {`,
-    body.join('').trim(),
+    `${hashbang}${opening} ${body.join('')}`,
     `return [${locals}];`,
     `})(${parameters});`,
-    `export { ${exports.join(', ')} };\n`,
+    ...imports,
+    `export { ${exports.join(', ')} };`,
+    mapComment,
   ].join('\n')
 }

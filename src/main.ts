@@ -1,3 +1,4 @@
+#!/usr/bin/env node
 /**
  * The program `sunwise`. Checks Node first: an old one would end with a SyntaxError in the other
  * files.

@@ -44,5 +44,5 @@ async function contentOf(name: ConsoleFileName): Promise<Uint8Array> {
   // The node runs from the sources, so build the file now. The import's URL is computed, so that
   // the bundler does not include the build script in the package.
   const { buildConsoleFile } = await import(new URL('../../../../deploy/build-console.ts', here).href)
-  return buildConsoleFile(name)
+  return (await buildConsoleFile(name)).contents
 }
