@@ -10,6 +10,7 @@ import { execFile } from 'node:child_process'
 import {
   cpSync,
   existsSync,
+  globSync,
   mkdirSync,
   readdirSync,
   readFileSync,
@@ -38,11 +39,13 @@ const run = promisify(execFile)
 const root = join(import.meta.dirname, '..')
 const folder = temporaryDirectory()
 const app = join(folder, 'app')
+const installed = join(app, 'node_modules', 'sunwise')
 const program = join(app, 'node_modules', '.bin', 'sunwise')
 
 const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
   version: string
   engines: { node: string }
+  dependencies: Record<string, string>
   devDependencies: Record<string, string>
 }
 const installFlags = ['--ignore-scripts', '--prefer-offline', '--no-audit', '--no-fund', '--silent']
@@ -101,14 +104,17 @@ test('Package: it can be packed, and installed with the oldest Node (slow)', { t
   await run('npm', words, { cwd: app, env, timeout: 240_000 })
 })
 
-test('Package: the install has at most 70 packages and 45 MB (slow)', (t) => {
+test('Package: the install has at most 70 packages and 46 MB, and 7 MB of source maps (slow)', (t) => {
   const modules = join(app, 'node_modules')
   const { packages } = JSON.parse(readFileSync(join(modules, '.package-lock.json'), 'utf8'))
   const files = readdirSync(modules, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile())
-  const bytes = files.reduce((sum, file) => sum + statSync(join(file.parentPath, file.name)).size, 0)
-  const size = `${Object.keys(packages).length} packages, ${bytes} bytes`
+  const paths = files.map((file) => join(file.parentPath, file.name))
+  const bytesOf = (some: string[]): number => some.reduce((sum, path) => sum + statSync(path).size, 0)
+  const mapBytes = bytesOf(paths.filter((path) => path.startsWith(installed) && path.endsWith('.map')))
+  const bytes = bytesOf(paths) - mapBytes
+  const size = `${Object.keys(packages).length} packages, ${bytes} bytes, and ${mapBytes} of source maps`
   t.diagnostic(size)
-  assert.ok(Object.keys(packages).length <= 70 && bytes <= 45e6, size)
+  assert.ok(Object.keys(packages).length <= 70 && bytes <= 46e6 && mapBytes <= 7e6, size)
 })
 
 for (const [checker, ...flags] of [['publint', '--strict'], ['attw']] as const) {
@@ -128,7 +134,6 @@ test('Package: the installed program prints its version (slow)', async () => {
 })
 
 test('Package: contains the build, license and manifest, but no sources, tests or docs (slow)', () => {
-  const installed = join(app, 'node_modules', 'sunwise')
   const names = readdirSync(installed).sort()
   for (const name of ['LICENSE', 'dist', 'package.json']) assert.ok(names.includes(name), `${name} is missing`)
   for (const name of ['src', 'test', 'docs', 'deploy', 'native-free-bench'])
@@ -139,9 +144,75 @@ test('Package: contains the build, license and manifest, but no sources, tests o
     files.filter((name) => name.endsWith('.ts') && !name.endsWith('.d.ts')),
     [],
   )
-  const licenses = readFileSync(join(installed, 'dist', 'THIRD-PARTY-LICENSES.txt'), 'utf8')
-  for (const name of ['@msgpack/msgpack', '@peculiar/x509', 'commander', 'preact'])
-    assert.ok(licenses.includes(`==== ${name} ${manifest.devDependencies[name]} `), `The license of ${name} is missing`)
+})
+
+test('Package: the SBOM and the licenses list exactly what is bundled, and parsers are dependencies (slow)', () => {
+  const matchesIn = (cwd: string, files: string, pattern: RegExp): string[] =>
+    globSync(files, { cwd }).flatMap((file) =>
+      [...readFileSync(join(cwd, file), 'utf8').matchAll(pattern)].map(([, path]) => path!),
+    )
+  // esbuild names each source in a comment. The console is minified, so its imports count instead.
+  const folders = [
+    ...matchesIn(installed, 'dist/*.js', /^\/\/ \S*?node_modules\/((?:\S+node_modules\/)?(?:@[^/]+\/)?[^/]+)/gm),
+    ...matchesIn(root, 'src/console/**/*.{ts,tsx}', /^(?!import type).* from '((?:@[\w-]+\/)?[\w-]+)[\w/-]*'$/gm),
+  ]
+  const { packages } = JSON.parse(readFileSync(join(root, 'package-lock.json'), 'utf8'))
+  const idOf = (path: string) => `${path.split('node_modules/').at(-1)}@${packages[`node_modules/${path}`].version}`
+  const bundled = [...new Set(folders.map(idOf))].sort()
+  const sbom = JSON.parse(readFileSync(join(installed, 'dist', 'sbom.cdx.json'), 'utf8'))
+  const components: { name: string; version: string; purl: string }[] = sbom.components
+  assert.deepEqual([sbom.bomFormat, sbom.metadata.component.version], ['CycloneDX', manifest.version])
+  assert.deepEqual(components.map(({ name, version }) => `${name}@${version}`).sort(), bundled)
+  for (const { name, version, purl } of components) assert.equal(decodeURIComponent(purl), `pkg:npm/${name}@${version}`)
+  const licensed = matchesIn(installed, 'dist/THIRD-PARTY-LICENSES.txt', /^==== (\S+ \S+)/gm)
+  assert.deepEqual(licensed.map((heading) => heading.replace(' ', '@')).sort(), bundled)
+  for (const name of ['@peculiar/x509', 'preact']) assert.ok(folders.includes(name), name)
+  for (const name of ['@msgpack/msgpack', 'ajv', 'commander', 'fastify', 'lua-redis-wasm', 'valibot']) {
+    assert.match(manifest.dependencies[name]!, /^\d+\.\d+\.\d+$/, name)
+    assert.ok(!folders.includes(name), `${name} is bundled`)
+  }
+})
+
+const tracingFlags = ['--enable-source-maps', `--import=${import.meta.resolve('./package/call-sites.ts')}`]
+
+/** Checks the package's frames that call-sites.ts has recorded against src/, and returns their threads. */
+function threadsWithRightFrames(callSites: string): string[] {
+  const frames = readFileSync(callSites, 'utf8').matchAll(/^(\S+) .*node_modules\/sunwise\/(\S+):(\d+):(\d+)/gm)
+  const threads = [...frames].map(([frame, thread, file, line, column]) => {
+    assert.match(file!, /^src\//, frame)
+    const text = readFileSync(join(root, file!), 'utf8').split('\n')[Number(line) - 1]!
+    assert.ok(text.startsWith('load(', Number(column) - 1), `${frame} is ${text}`)
+    return thread!
+  })
+  return [...new Set(threads)].sort()
+}
+
+test('Package: with source maps, stack traces name the lines of src/ in all threads of a store (slow)', async () => {
+  const script = join(app, 'traced.js')
+  writeFileSync(
+    script,
+    `import { open } from 'sunwise'
+    await using store = await open({ temporary: true, shards: 1, memoryBytes: 64 * 2 ** 20 })
+    for (let key = 0; key < 70; key++) await store.put('key ' + key, new Uint8Array(1e6), { timeoutMs: 60_000 })`,
+  )
+  const env = { ...process.env, CALL_SITES: join(folder, 'store-calls') }
+  await run(process.execPath, [...tracingFlags, script], { env, timeout: 240_000 })
+  // A job thread starts from piscina's worker.js.
+  assert.deepEqual(threadsWithRightFrames(env.CALL_SITES), [
+    'embedded-node.js',
+    'shard-worker.js',
+    'traced.js',
+    'worker.js',
+  ])
+})
+
+test('Package: with source maps in NODE_OPTIONS, stack traces of a server name the lines of src/ (slow)', async () => {
+  const env = { NODE_OPTIONS: tracingFlags.join(' '), CALL_SITES: join(folder, 'server-calls') }
+  const flags = ['--http', '127.0.0.1:0', '--data-dir', join(folder, 'traced'), '--shards', '1']
+  await using server = new TestProcess([program, 'start', ...flags], { env })
+  await within('the installed server is ready', server.nextLine(), server.waiting())
+  assert.equal((await server.stop()).code, 0, server.stderr)
+  assert.deepEqual(threadsWithRightFrames(env.CALL_SITES), ['shard-worker.js', 'sunwise'])
 })
 
 test('Package: the installed library opens a store (slow)', async () => {

@@ -275,7 +275,13 @@ test('Every command, script, flag, variable and metric that the pages name exist
   const called = [...shell.matchAll(/^(?:\$ )?sunwise ([a-z]+)/gm)].map((match) => match[1]!)
   assert.ok(called.length > 20)
   for (const command of called) assert.ok(commands.includes(command), `There is no command ${command}`)
-  const programs = ['test/suite.ts', 'test/torture/torture.ts', 'test/sim/main.ts', 'test/sim/sweep.ts']
+  const programs = [
+    'test/suite.ts',
+    'test/torture/torture.ts',
+    'test/sim/main.ts',
+    'test/sim/sweep.ts',
+    ...['main', 'tools/compare', 'tools/profile'].map((name) => `native-free-bench/${name}.ts`),
+  ]
   const options = programs.map((path) => readFileSync(join(root, path), 'utf8')).join('\n')
   // Flags of docs/scripts/readme.ts, Node, curl, npm, tar, systemctl, docker, kubectl, helm, aws and esbuild.
   const foreign = [
@@ -303,6 +309,9 @@ test('Every command, script, flag, variable and metric that the pages name exist
     '--import',
     '--loader',
     '--inspect',
+    '--enable-source-maps',
+    '--cpu-prof',
+    '--cpu-prof-dir',
     '--bundle',
     '--platform',
     '--format',
@@ -311,7 +320,9 @@ test('Every command, script, flag, variable and metric that the pages name exist
   ]
   const flags = new Set([...(await commandFlags()).values()].flatMap((own) => [...own]))
   for (const [flag] of text.matchAll(/(?<![\w-])--[a-z][a-z0-9-]+/g)) {
-    const declared = new RegExp(`\\b${flag.slice(2)}'?: \\{|const names = \\[.*'${flag.slice(2)}'`)
+    const declared = new RegExp(
+      `\\b${flag.slice(2)}'?: \\{|[oO]ption\\('${flag}[ ']|const names = \\[.*'${flag.slice(2)}'`,
+    )
     const isKnown = flags.has(flag) || foreign.includes(flag) || declared.test(options)
     assert.ok(isKnown, `There is no flag ${flag}`)
   }

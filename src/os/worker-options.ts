@@ -4,7 +4,8 @@ import { SunwiseError } from '../base/errors.ts'
 import { compileCacheDirectory } from './compile-cache.ts'
 
 /** Flags of Node that the store's threads need to load their code, to connect, or to be debugged. */
-const inheritedFlag = /^--(preserve-symlinks|no-warnings|disable-warning|dns-result-order|(no-)?enable-source-maps|(cpu|heap)-prof.*)$/
+const inheritedFlag =
+  /^--(preserve-symlinks|no-warnings|disable-warning|dns-result-order|(no-)?enable-source-maps|(cpu|heap)-prof.*)$/
 const preloadFlag = /^(-r|--require|--import|--loader|--experimental-loader)$/
 /** With Yarn's Plug'n'Play, these preloads are the only way to find a dependency. */
 const yarnPreload = /\.pnp\.(cjs|loader\.mjs)$/

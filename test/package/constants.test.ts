@@ -6,7 +6,7 @@ import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { buildLibrary, buildThreads } from '../../deploy/build-code.ts'
+import { buildLibrary, buildThreads, withLimitsAsEnums } from '../../deploy/build-code.ts'
 import { inFunctionScope } from '../../deploy/function-scope.ts'
 import { projectFiles } from '../support/sources.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
@@ -76,6 +76,33 @@ test('inFunctionScope() keeps what a module imports, exports and awaits', async 
   assert.equal((await load('var a = { b: await 1 }; export { a }')).a.b, 1)
   assert.equal((await load('var a; for await (a of [2]); export { a }')).a, 2)
   assert.throws(() => inFunctionScope("export * from 'node:os'"), /Cannot move this export/)
+})
+
+test('inFunctionScope() keeps code in its line and column, between the hashbang and the source map', () => {
+  const lines = [
+    '#!/bin/node',
+    '// x',
+    'import {',
+    'a } from "a"; a(1)',
+    'export {',
+    'a }',
+    '  a(2)',
+    '//# sourceMappingURL=a.map',
+    '',
+  ]
+  const moved = inFunctionScope(lines.join('\n')).split('\n')
+  assert.deepEqual(
+    [moved[0], moved[3], moved[6], moved.at(-2)],
+    [lines[0], 'a(1)'.padStart(lines[3]!.length), lines[6], lines.at(-2)],
+  )
+})
+
+test('withLimitsAsEnums() keeps the other lines in place, and fails if it misses a group', () => {
+  const config = readFileSync(join(root, 'src', 'config.ts'), 'utf8')
+  const functionsOf = (text: string) => text.split('\n').map((line) => /^export function .*/.exec(line)?.[0])
+  assert.deepEqual(functionsOf(withLimitsAsEnums(config)), functionsOf(config))
+  assert.throws(() => withLimitsAsEnums(config.replace('PeerLimits =', 'PeerLimits: Group =')), /inline PeerLimits/)
+  assert.throws(() => withLimitsAsEnums(config.replace('\n} as const', '\n}')), /inline Limits/)
 })
 
 test('No source exports a variable that changes, because the build would export a copy', () => {
