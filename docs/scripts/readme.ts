@@ -19,7 +19,7 @@ import { parse } from 'yaml'
 import { type LimitName, limitGroups } from '../../deploy/limit-groups.ts'
 import { charts, drawChart } from '../../native-free-bench/report/charts.ts'
 import { movingDataTables } from '../../native-free-bench/report/moving-data.ts'
-import { questionSections, readmeSummary, setupTable } from '../../native-free-bench/report/pages.ts'
+import { microTable, questionSections, readmeSummary, setupTable } from '../../native-free-bench/report/pages.ts'
 import { readPublished } from '../../native-free-bench/report/published.ts'
 import { costTable, machinesTable, sizingTable } from '../../native-free-bench/report/sizing.ts'
 import { drawRunChart } from '../../native-free-bench/soak/chart.ts'
@@ -49,6 +49,7 @@ export function readPages(): ReadonlyMap<string, string> {
     'README.md',
     'CONTRIBUTING.md',
     'SECURITY.md',
+    'native-free-bench/README.md',
     ...globSync(['docs/**/*.md', 'examples/*/*.md'], { cwd: root }).sort(),
   ]
   return new Map(paths.map((path) => [path, readFileSync(join(root, path), 'utf8')]))
@@ -742,6 +743,7 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
   return {
     'bench-summary': readmeSummary(benchmarks),
     'bench-results': questionSections(benchmarks),
+    'bench-micro': microTable(benchmarks),
     'bench-setups': setupTable(benchmarks),
     cost: `${costTable(benchmarks)}\n\n${moderateNodeText(readLarge(root))}`,
     sizing: sizingTable(benchmarks),

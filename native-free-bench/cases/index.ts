@@ -11,6 +11,7 @@ import { httpGet, httpPut } from './http-get-put.ts'
 import { largeCluster, largeNode, soak } from './long-runs.ts'
 import { memoryGet } from './memory-get.ts'
 import { mergingCases } from './merging.ts'
+import { microCases } from './micro.ts'
 import { mixCpu, mixCpuUnpipelined, mixLatency } from './mix.ts'
 import { mixFiveNodes } from './mix-five-nodes.ts'
 import { movingData } from './moving-data.ts'
@@ -42,5 +43,6 @@ export const allCases: readonly Case[] = [
   ...sitesCases,
   ...redisCases,
   ...[mixCpu, mixCpuUnpipelined, mixFiveNodes, mixLatency],
+  ...microCases,
   ...[soak, largeCluster, largeNode],
 ]

@@ -2,6 +2,7 @@
 
 import type { RecordableHistogram } from 'node:perf_hooks'
 import { setTimeout as delay } from 'node:timers/promises'
+import { Bench } from 'tinybench'
 import type { Measurement, System } from '../harness/case.ts'
 import { deviceBytes } from '../harness/page-cache.ts'
 import { recordMs } from './latency.ts'
@@ -14,14 +15,16 @@ export type Throughput = { readonly calls: number; readonly perSecond: number }
 /** The rounds of a system that repeats one call. */
 export type Rounds = Required<Pick<System, 'run' | 'work'>>
 
-function repeatSync(durationMs: number, call: () => void): Throughput {
-  const startMs = performance.now()
-  let calls = 0
-  do {
+/** Repeats a synchronous call for `durationMs`. The rate is the mean, so it includes garbage collection. */
+export function repeatSync(durationMs: number, call: () => void): Throughput {
+  const sample = (): void => {
     for (let index = 0; index < callsPerClockRead; index++) call()
-    calls += callsPerClockRead
-  } while (performance.now() - startMs < durationMs)
-  return { calls, perSecond: (calls * 1000) / (performance.now() - startMs) }
+  }
+  // A case has its own round to warm up.
+  const bench = new Bench({ time: durationMs, iterations: 1, warmup: false, throws: true })
+  const { result, runs } = bench.add('calls', sample, { async: false }).runSync()[0]!
+  if (result.state !== 'completed') throw new Error(`The measurement is ${result.state}`)
+  return { calls: runs * callsPerClockRead, perSecond: (1000 * callsPerClockRead) / result.latency.mean }
 }
 
 /** Returns rounds that repeat a synchronous call, and measure the nanoseconds per call. */

@@ -1,4 +1,5 @@
-/** Formats the stored results for docs/benchmarks.md and the README. A row without a result is left out. */
+/** Formats the stored results for docs/benchmarks.md and the READMEs. A row without a result is left out. */
+import { microCases } from '../cases/micro.ts'
 import { markdownTable, numberText, wrapped } from '../format/text.ts'
 import type { CaseResult } from '../harness/run-case.ts'
 import { charts } from './charts.ts'
@@ -117,16 +118,36 @@ export function readmeSummary(results: readonly PublishedResult[]): string {
   ].join('\n\n')
 }
 
-/** Returns the setup of each case, and the commit and the machine that measured it. */
-export function setupTable(results: readonly PublishedResult[]): string {
+const isMicro = (result: CaseResult): boolean => microCases.some(({ name }) => name === result.name)
+
+const setupOf = ({ setup, warning }: CaseResult): string =>
+  warning === undefined ? setup : `${setup} Warning: ${warning}.`
+
+/** Returns the microbenchmarks, and the commits and the machines that measured them. */
+export function microTable(all: readonly PublishedResult[]): string {
+  const results = all.filter(isMicro)
+  const rows = results.map((each) => [
+    each.title,
+    valueText(each.sunwise.value, each.unit),
+    setupOf(each),
+    `\`${each.name}\``,
+  ])
+  const runs = results
+    .map(runOf)
+    .map(({ commit, machine, versions }) => `Commit ${commit}: ${machine}, ${versions.split(', ')[0]}.`)
+  return [markdownTable(['Work', 'Time', 'Setup', 'Case'], rows), ...new Set(runs.map(wrapped))].join('\n\n')
+}
+
+/** Returns the setup of each other case, and the commit and the machine that measured it. */
+export function setupTable(all: readonly PublishedResult[]): string {
+  const results = all.filter((result) => !isMicro(result))
   const machineOf = (result: PublishedResult): string => `${runOf(result).machine}. ${runOf(result).versions}.`
   const machines = [...new Set(results.map(machineOf))]
   const rows = results.map((result) => {
-    const { name, setup, warning } = result
     const { commit, rounds } = runOf(result)
     return [
-      `\`${name}\``,
-      warning === undefined ? setup : `${setup} Warning: ${warning}.`,
+      `\`${result.name}\``,
+      setupOf(result),
       commit,
       String(machines.indexOf(machineOf(result)) + 1),
       String(rounds),

@@ -2,6 +2,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { allCases } from '../cases/index.ts'
+import { microCases } from '../cases/micro.ts'
 import type { Case } from '../harness/case.ts'
 import { root } from '../harness/machine.ts'
 import type { CaseResult } from '../harness/run-case.ts'
@@ -13,7 +14,11 @@ export type PublishedResult = CaseResult & {
   readonly environment: string
 }
 
-const shown = [...questions.flatMap(({ rows }) => rows), ...sizingInputs]
+const shown = [
+  ...questions.flatMap(({ rows }) => rows),
+  ...sizingInputs,
+  ...microCases.map(({ name }) => ({ caseName: name, against: undefined })),
+]
 
 /** The cases that the pages show, with only the baselines that they show. They run by default. */
 export const publishedCases: readonly Case[] = [...Map.groupBy(shown, ({ caseName }) => caseName)].map(

@@ -11,6 +11,7 @@ import { profilerFlags } from './processes.ts'
 type Modules = {
   disk: typeof import('./disk.ts')
   lmdb: typeof import('./lmdb.ts')
+  micro: typeof import('./micro.ts')
   redis: typeof import('./redis.ts')
   'sunwise-client': typeof import('./sunwise-client.ts')
   'sunwise-library': typeof import('./sunwise-library.ts')

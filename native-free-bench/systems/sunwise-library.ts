@@ -8,7 +8,14 @@ import type { LocalStore, SyncReads } from '../../src/index.ts'
 import { open } from '../harness/build.ts'
 import type { Measurement, System } from '../harness/case.ts'
 import { bytesWritten } from '../harness/machine.ts'
-import { closedLoop, measureReads, nanosPerCall, operationsPerSecond, type Throughput } from '../load/calls.ts'
+import {
+  closedLoop,
+  measureReads,
+  nanosPerCall,
+  operationsPerSecond,
+  repeatSync,
+  type Throughput,
+} from '../load/calls.ts'
 import { Dataset, keyBuffer, keyBytes } from '../load/dataset.ts'
 import { keysOf, ycsbRounds } from '../load/ycsb.ts'
 import type {
@@ -85,10 +92,10 @@ export async function tableGet(options: TableOptions): Promise<System> {
   const nextKey = opened.data.binaryKeys()
   const value = new Uint8Array(opened.data.valueBytes)
   const readLength = (): number => opened.store.getInto(nextKey(), value)
-  const read = (durationMs: number): Promise<Throughput> => readRandom(opened, readLength, durationMs)
+  const read = (durationMs: number): Throughput => readRandom(opened, readLength, durationMs)
   return {
-    run: async () => ({ value: (await read(options.roundMs)).perSecond }),
-    work: async (durationMs) => (await read(durationMs)).calls,
+    run: () => ({ value: read(options.roundMs).perSecond }),
+    work: (durationMs) => read(durationMs).calls,
     close: () => opened.store.close(),
   }
 }
@@ -145,21 +152,18 @@ async function untilCompacted(): Promise<void> {
   throw new Error(`Compaction did not finish within ${compactionTimeoutMs / 1000} s`)
 }
 
-/** Reads random keys in groups, so that the loop adds little to the time of a read. */
-async function readRandom({ data }: Opened, readLength: () => number, durationMs: number): Promise<Throughput> {
-  const groupSize = 500
+/** Reads random keys, and checks how many have a value. */
+function readRandom({ data }: Opened, readLength: () => number, durationMs: number): Throughput {
   let found = 0
-  const { calls, perSecond } = await closedLoop({ durationMs }, 1, () => {
-    for (let read = 0; read < groupSize; read++) {
-      const length = readLength()
-      if (length === -1) continue
-      data.checkLength(length)
-      found++
-    }
+  const throughput = repeatSync(durationMs, () => {
+    const length = readLength()
+    if (length === -1) return
+    data.checkLength(length)
+    found++
   })
-  const share = found / (calls * groupSize)
+  const share = found / throughput.calls
   if (Math.abs(share - shareWritten) > 0.08) {
     throw new Error(`Sunwise found ${Math.round(100 * share)} % of the keys, but the fill wrote 63 %`)
   }
-  return { calls: calls * groupSize, perSecond: perSecond * groupSize }
+  return throughput
 }

@@ -46,8 +46,8 @@ const helpers = [
 
 test('Benchmarks: the library and the client come from the build, not from the sources', () => {
   const ofSources = imports.filter(({ to, isTypeOnly }) => to.startsWith('../src/') && !isTypeOnly)
-  // micro.ts measures single functions, which the build does not export.
-  const measured = ofSources.filter(({ from, to }) => from !== 'tools/micro.ts' && !helpers.includes(to))
+  // hot-paths.ts calls single functions, which the package does not export. It gets its own build.
+  const measured = ofSources.filter(({ from, to }) => from !== 'systems/hot-paths.ts' && !helpers.includes(to))
   assert.ok(ofSources.length > 0)
   assert.deepEqual(measured, [])
 })
