@@ -98,6 +98,12 @@ test('`sunwise get` loads neither a server nor other commands (slow)', async () 
   )
 })
 
+test('The command `start` loads no client (slow)', async () => {
+  const urls = await modulesOf(join(root, 'src', 'cli', 'node', 'start-command.ts'))
+  assert.ok(urls.some((url) => url.endsWith('/src/monitoring/event-log.ts')))
+  assert.ok(!urls.some((url) => url.endsWith('/src/client/http-client.ts')))
+})
+
 test('Only `sunwise cert` imports the library that creates certificates', () => {
   const importersOf = (pattern: RegExp): string[] =>
     globSync('src/**/*.ts', { cwd: root }).filter((file) => pattern.test(readFileSync(join(root, file), 'utf8')))

@@ -3,7 +3,7 @@ import { durationExpected, parseDurationMs } from '../base/duration.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { HttpClient } from '../client/http-client.ts'
 import { levelNames } from '../cluster/names.ts'
-import type { Durability, KeyPairFiles } from '../config.ts'
+import type { Durability } from '../config.ts'
 import type { QuorumLevel } from '../replication/requests.ts'
 import { directoryClient } from './directory-client.ts'
 import { flagOf, integerFrom, type OutputFormat, type ResolvedSettings, SettingTable } from './settings.ts'
@@ -59,13 +59,6 @@ export function onSignal({ terminal, cleanup }: CommandContext, listener: Parame
 /** Returns whether a request of `clientOf` may go to any of several nodes. */
 export function hasSeveralNodes(context: CommandContext): boolean {
   return textOption(context, 'dataDir') === undefined && context.settings.endpoint.length > 1
-}
-
-/** Returns the files for TLS with clients, if they are set. @throws SunwiseError `BAD_CONFIG` */
-export function tlsFilesOf({ tlsCert, tlsKey }: CommandContext['settings']): KeyPairFiles | undefined {
-  if (tlsCert === '' && tlsKey === '') return undefined
-  if (tlsCert !== '' && tlsKey !== '') return { certificate: tlsCert, key: tlsKey }
-  throw new SunwiseError('BAD_CONFIG', '--tls-cert and --tls-key must be used together: give both')
 }
 
 /** Returns the option `name` as text, or undefined if it was not given. */

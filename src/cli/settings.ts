@@ -20,7 +20,7 @@ import {
   siteNameRule,
   strongBucketName,
 } from '../cluster/names.ts'
-import { ClusterLimits, ConfigDefaults, Limits, ThreadLimits } from '../config.ts'
+import { ClusterLimits, ConfigDefaults, type KeyPairFiles, Limits, ThreadLimits } from '../config.ts'
 import { parsePeerAddress } from '../transport/peer-address.ts'
 import { parseAddress, parseBytes } from './quantity.ts'
 
@@ -511,4 +511,11 @@ export function resolveSettings(sources: SettingSources): ResolvedSettings {
     values[name] = value
   }
   return { values: values as ResolvedSettings['values'], warnings }
+}
+
+/** Returns the files for TLS with clients, if they are set. @throws SunwiseError `BAD_CONFIG` */
+export function tlsFilesOf({ tlsCert, tlsKey }: ResolvedSettings['values']): KeyPairFiles | undefined {
+  if (tlsCert === '' && tlsKey === '') return undefined
+  if (tlsCert !== '' && tlsKey !== '') return { certificate: tlsCert, key: tlsKey }
+  throw new SunwiseError('BAD_CONFIG', '--tls-cert and --tls-key must be used together: give both')
 }

@@ -13,8 +13,9 @@ import { EventLog } from '../../monitoring/event-log.ts'
 import type { RunningServer, ServerOptions } from '../../node/server.ts'
 import { version } from '../../os/version.ts'
 import { formatAddress } from '../../transport/peer-address.ts'
-import { type CommandContext, onSignal, tlsFilesOf } from '../command-context.ts'
+import type { CommandContext } from '../command-context.ts'
 import { type ExitCode, exitCodeOf, reportFailure } from '../failure.ts'
+import { tlsFilesOf } from '../settings.ts'
 import { note, printLine, styled } from '../terminal.ts'
 import { devNodeDirectories, devRedisAddresses } from './dev-ports.ts'
 import { logWriter } from './log-lines.ts'
@@ -117,7 +118,7 @@ export async function startCommand(
   }
   const { promise: stopped, resolve: stop } = Promise.withResolvers<ExitCode>()
   let signals = 0
-  onSignal(context, (signal) => {
+  const release = terminal.onSignal((signal) => {
     signals++
     if (signals > 1) terminal.exit(1)
     else {
@@ -125,6 +126,7 @@ export async function startCommand(
       stop(0)
     }
   })
+  context.cleanup.defer(release)
   const options: ServerOptions = {
     directory: dataDir,
     http: settings.http,
