@@ -66,9 +66,9 @@ function setOf(key: number, actor = 0): VersionSet {
 
 export function ring(): Call {
   const message = new Int32Array(40)
-  const region = createRing(MiB)
-  const producer = new RingProducer(region, { outboxBytesMax: 0, messageBytesMax: 2 ** 16 })
-  const consumer = new RingConsumer(region, { messageBytesMax: 2 ** 16 })
+  const region = createRing(2 ** 17)
+  const producer = new RingProducer(region, { outboxBytesMax: 0, messageBytesMax: message.byteLength })
+  const consumer = new RingConsumer(region, { messageBytesMax: message.byteLength })
   let received = -1
   const receive: RingHandler = (_u8, i32, start) => {
     received = i32[start >> 2]!
@@ -79,7 +79,8 @@ export function ring(): Call {
     producer.i32.set(message, start >> 2)
     producer.commit()
     producer.publish()
-    return consumer.drain(receive, 1) === 1 && received === key
+    // At the end of the ring, a frame of padding precedes the message.
+    return consumer.drain(receive, 2) === 1 && received === key
   }
 }
 
