@@ -133,6 +133,11 @@ export function isStarting(level: number, failure: { readonly code: ErrorCode } 
   return level === preferQuorumLevel && failure?.code === 'SHARD_UNAVAILABLE'
 }
 
+/** Whether a replica that refused a request at `level` will probably accept it in a moment. */
+export function passesSoon(failure: SunwiseError, level: number): boolean {
+  return isTransient(failure) || isStarting(level, failure)
+}
+
 const replicaErrors: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'TABLE_CORRUPT',
   'RESYNCING',

@@ -70,7 +70,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'ends a read that races a write without an agreeing quorum',
-    patch: { file: 'src/replication/coordinator/quorum-read.ts', find: 'this.suffice(same)', replace: 'true' },
+    patch: { file: 'src/replication/coordinator/quorum-read.ts', find: 'this.quorum.suffice(same)', replace: 'true' },
     test: median,
   },
   {
@@ -82,8 +82,8 @@ export const bugs: readonly Bug[] = [
     name: 'counts a failure as an ack',
     patch: {
       file: 'src/replication/coordinator/replications.ts',
-      find: 'return response }',
-      replace: 'return undefined }',
+      find: 'this.#countFailure(response, index)',
+      replace: 'this.#votes.ack(index, 0)',
     },
     test: scenario('refused.txt'),
   },
@@ -91,8 +91,8 @@ export const bugs: readonly Bug[] = [
     name: 'reports a partial write as not applied',
     patch: {
       file: 'src/replication/coordinator/replicated-write.ts',
-      find: 'withOutcome(error, this.outcome)',
-      replace: "withOutcome(error, this.outcome === 'partial' ? 'none' : this.outcome)",
+      find: 'withOutcome(error, this.#outcome)',
+      replace: "withOutcome(error, this.#outcome === 'partial' ? 'none' : this.#outcome)",
     },
     test: writesTest('a failure has the outcome none only if no replica can have the write'),
   },

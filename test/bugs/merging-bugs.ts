@@ -16,7 +16,7 @@ const patchOf = (file: string) => (find: string, replace: string) => ({ file: `s
 const inJoin = patchOf('versions/merging/join.ts')
 const inExpiry = patchOf('versions/merging/expiry.ts')
 const inEditor = patchOf('versions/merging/editor.ts')
-const inEdits = patchOf('buckets/merging/edits.ts')
+const inOrigin = patchOf('buckets/merging/origin.ts')
 const inShard = patchOf('buckets/merging/apply.ts')
 
 export const bugs: readonly Bug[] = [
@@ -115,12 +115,12 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'asks a second origin for SET NX if the first is busy',
-    patch: inEdits('this.#busy = isBusy ?', 'this.#busy = false ?'),
+    patch: inOrigin('this.#busy = isBusy ?', 'this.#busy = false ?'),
     test: nxTest('one of 500 wins and totals are distinct if the origin is overloaded'),
   },
   {
     name: 'asks a second origin for SET NX if the first is slow',
-    patch: inEdits('(this.waiting || this.#busy & this.asked)', '(this.#busy & this.asked)'),
+    patch: inOrigin('(waiting || this.#busy & asked)', '(this.#busy & asked)'),
     test: nxTest('no delay makes a second origin'),
   },
   {

@@ -189,7 +189,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'ends a strong read that races a write without an agreeing majority',
-    patch: { file: 'src/replication/coordinator/quorum-read.ts', find: 'this.suffice(same)', replace: 'true' },
+    patch: { file: 'src/replication/coordinator/quorum-read.ts', find: 'this.quorum.suffice(same)', replace: 'true' },
     test: strongFailover('a read of three different records returns a value that survives the leader'),
   },
 ]

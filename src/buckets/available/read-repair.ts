@@ -17,10 +17,11 @@ import { FrameKind } from '../../frames/frame.ts'
 import { type Handler, RequestFrame } from '../../frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import { QuorumCall } from '../../replication/coordinator/quorum-call.ts'
+import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf, countOf, hasPosition, nodesIn, positionsIn } from '../../replication/masks.ts'
 import { acksOfGroups } from '../../replication/quorum.ts'
 import type { PartitionRoute } from '../../replication/replica/routes.ts'
-import { lacksCapacity } from '../../replication/request-errors.ts'
+import { lacksCapacity, passesSoon } from '../../replication/request-errors.ts'
 
 /** What a read has found. Its masks refer to `route`. */
 export type Divergence = {
@@ -52,15 +53,21 @@ export type Divergence = {
 const slowMs = 200
 
 export class ReadRepair extends QuorumCall {
+  readonly #parts: CoordinatorParts
   #divergence: Divergence | undefined = undefined
   /** The replicas that have no space for the record, and the error of the last one. */
   #full = 0
   #fullCode = ''
   readonly #result = new ResponseFrame()
 
+  constructor(parts: CoordinatorParts) {
+    super(parts, passesSoon)
+    this.#parts = parts
+  }
+
   /** Repairs the stale replicas, and passes the response to `read` to the handler. */
   repair(divergence: Divergence, read: RequestFrame, handler: Handler, token: number): void {
-    const { bucketOf, durability } = this.parts
+    const { bucketOf, durability } = this.#parts
     const frame = this.frame.derive(read, FrameKind.replicate, 0, divergence.record.length)
     frame.u8.set(divergence.record, frame.bodyStart)
     frame.durability = DurabilityNumber[bucketOf(read.bucketId)?.durability ?? durability]
@@ -70,18 +77,18 @@ export class ReadRepair extends QuorumCall {
 
   protected begin(): void {
     const { route, groups, excluded, current, durable, stale } = this.#divergence!
-    const nowMs = this.parts.clock.monotonicMs()
+    const nowMs = this.#parts.clock.monotonicMs()
     assert((stale & current) === 0, 'A replica must not be both stale and current')
     this.#full = 0
-    this.excluded = excluded
     this.count()
-    // `false`: the read has already waited for silent replicas, so the repair does not wait again.
-    this.open(nowMs, false)
-    this.select(route, groups, this.frame.level)
+    this.timer.start(nowMs, this.frame.deadlineMs(nowMs))
+    this.timer.hedgeAt(nowMs + slowMs)
+    this.quorum.select(route, groups, this.frame.level, excluded)
     for (const position of positionsIn(current))
-      this.recordAck(position, hasPosition(durable, position) ? ResponseFlag.durable : 0)
-    this.refresh()
-    this.callReplicas(nowMs, stale)
+      this.votes.ackUnasked(position, hasPosition(durable, position) ? ResponseFlag.durable : 0)
+    // The read has already waited for silent replicas, so the repair skips `awaitQuorum`.
+    this.quorum.poll()
+    this.callReplicas(stale)
   }
 
   protected override clear(): void {
@@ -90,57 +97,61 @@ export class ReadRepair extends QuorumCall {
     this.#result.release()
   }
 
-  protected override get hedgeDelayMs(): number {
-    return slowMs
+  protected onSlow(nowMs: number): void {
+    this.timer.hedgeAt(nowMs + slowMs)
+    this.askNext()
   }
 
-  protected override interpret(response: ResponseFrame | SunwiseError, position: number): SunwiseError | undefined {
-    if (response instanceof ResponseFrame) return undefined
+  protected receive(response: ResponseFrame | SunwiseError, position: number): void {
+    if (response instanceof ResponseFrame) return this.countResponse(response, position)
     if (lacksCapacity(response.code)) {
       this.#full |= bitOf(position)
       this.#fullCode = response.code
     }
+    if (response.code !== 'VERSION_SET_TOO_LARGE') return this.countResponse(response, position)
     // A replica for which the merged record is too large counts as an ack. Otherwise no client
     // could read the siblings and resolve them.
-    return response.code === 'VERSION_SET_TOO_LARGE' ? undefined : response
+    this.votes.ack(position, 0)
+    this.callReplicas()
   }
 
   protected onQuorum(): void {
-    const { route } = this
+    const { route } = this.quorum
     // A replica that a move still fills may have got the record too, but serves no reads.
-    const acks = this.acks & route.readers
+    const acks = this.votes.acks & route.readers
     const { isDegraded, withOtherVersions } = this.#divergence!
     const repaired = countOf(acks & withOtherVersions & ~this.#full)
     const receipt = route.receiptOf(
       route.readers,
       acks,
-      this.durable,
-      isDegraded || this.isDegraded(this.acks),
+      this.votes.durable,
+      isDegraded || this.quorum.isDegraded(this.votes.acks),
       repaired,
     )
     this.finish(this.#result.createWith(0, this.frame.body).setReceipt(receipt))
   }
 
   /** Other replicas count now, and the read has not seen their records. So it starts again. */
-  protected override startOver(): void {
-    this.#readAgain(this.excluded)
+  protected startOver(): void {
+    this.#readAgain(this.#divergence!.excluded)
   }
 
   protected override onTooFew(): void {
-    const { refused, nodes } = this
-    const { stale } = this.#divergence!
+    const { refused } = this.votes
+    const { nodes } = this.quorum
+    const { stale, excluded } = this.#divergence!
     const full = this.#full & refused
     // Only a repeated read excludes replicas. It is not repeated for a refusal again, or reads and
     // repairs could alternate until the deadline.
-    const mayReadAgain = this.excluded.length === 0
+    const mayReadAgain = excluded.length === 0
     // Say A has the record, B is stale, and both B and C refuse the repair. C was not read, and may
     // have the record already. A second read without B can then succeed without any write.
-    const isUnreadLeft = (refused & ~full & ~stale) !== 0 && this.suffice(~(refused & stale))
+    const isUnreadLeft = (refused & ~full & ~stale) !== 0 && this.quorum.suffice(~(refused & stale))
     if (mayReadAgain && isUnreadLeft && (refused & stale) !== 0) this.#readAgain(nodesIn(nodes, refused & stale))
-    else if (full === 0) this.fail(this.notMet(this.acks))
+    else if (full === 0) this.fail(this.quorum.notMet(this.votes.acks))
     // The replicas that refused are a quorum, so the newer record cannot reach one. Read from them
     // alone, as the header explains.
-    else if (mayReadAgain && this.suffice(refused)) this.#readAgain(nodesIn(nodes, ~refused))
+    else if (mayReadAgain && this.quorum.suffice(refused)) this.#readAgain(nodesIn(nodes, ~refused))
     else this.fail(this.#tooFullToAgree(full))
   }
 
@@ -152,9 +163,10 @@ export class ReadRepair extends QuorumCall {
   }
 
   #tooFullToAgree(full: number): SunwiseError {
-    const needed = acksOfGroups(this.groups, this.level)
-    const [acks, replicas] = [countOf(this.acks), countOf(this.route.readers)]
-    const why = `they differ, and ${nodesIn(this.nodes, full).join(', ')} cannot store the newer version (${this.#fullCode})`
+    const { route, nodes, groups, level } = this.quorum
+    const needed = acksOfGroups(groups, level)
+    const [acks, replicas] = [countOf(this.votes.acks), countOf(route.readers)]
+    const why = `they differ, and ${nodesIn(nodes, full).join(', ')} cannot store the newer version (${this.#fullCode})`
     const { isForWrite } = this.#divergence!
     const [action, advice] = isForWrite ? ['write to', 'See "sunwise status"'] : ['read from', 'Read with a lower r']
     const message = `Cannot ${action} ${needed} of the key's ${replicas} replicas: ${why}. ${advice}`

@@ -21,8 +21,8 @@
 
 import type { OperationPool } from '../../frames/operation.ts'
 import type { Handler, RequestFrame, Service } from '../../frames/request-frame.ts'
-import { noNodes } from '../../replication/coordinator/quorum-call.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
+import { noNodes } from '../../replication/coordinator/quorum-tracker.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { countOf, maskOfPositions, positionsIn } from '../../replication/masks.ts'
 import { acksOfGroups, acksOfLevel, meetsLevel, quorumLevel, shortGroups } from '../../replication/quorum.ts'
@@ -37,30 +37,35 @@ import { ReadRepair } from './read-repair.ts'
 const raceMs = 1000
 
 class AvailableRead extends QuorumRead {
-  protected override readonly isRequest: boolean = true
   readonly #reads: AvailableReads
 
-  constructor(reads: AvailableReads, parts: CoordinatorParts) {
-    super(parts)
+  constructor(reads: AvailableReads, parts: CoordinatorParts, isRequest: boolean) {
+    // A write reads to find its earlier attempt, or the version that its context names. It needs
+    // the full records, because digests do not cover dedup ids.
+    super(parts, { isRequest, usesDigests: isRequest })
     this.#reads = reads
   }
 
-  protected onAgreement(acks: number): void {
+  protected override onAgreement(acks: number): void {
+    const { route } = this.quorum
     if (this.#outlastsMove(acks)) this.respondWith(this.agreedBy(acks), acks)
-    else if (shortGroups(this.route.groups, quorumLevel, acks) & this.route.readers & ~this.acks) this.awaitAnother()
+    else if (shortGroups(route.groups, quorumLevel, acks) & route.readers & ~this.votes.acks) this.awaitAnother()
     else this.reconcile()
   }
 
   /** Whether the partition moves, and the read promises that no later one goes back. */
   get #needsNewReplicas(): boolean {
-    const { route, wanted, level } = this
+    const { route, wanted, level } = this.quorum
     const isMajority = (group: number): boolean => 2 * acksOfLevel(level, countOf(group)) > countOf(group)
     return route.groups.length > wanted.length && this.isRequest && level !== 1 && wanted.every(isMajority)
   }
 
   /** Whether a record on these replicas is still on a quorum when the readers have changed. */
   #outlastsMove(holders: number): boolean {
-    return meetsLevel(this.route.groups, quorumLevel, holders) || !this.#needsNewReplicas || this.isDegraded(holders)
+    const { quorum } = this
+    return (
+      meetsLevel(quorum.route.groups, quorumLevel, holders) || !this.#needsNewReplicas || quorum.isDegraded(holders)
+    )
   }
 
   protected override onDifference(): void {
@@ -76,7 +81,7 @@ class AvailableRead extends QuorumRead {
       record.loadBody(this.recordAt(position)) === undefined && record.stampUs > sinceUs
     // The shortcuts for a race count the replicas of one group. A read that needs a quorum in each
     // of several sites has a group for each, and merges and repairs instead.
-    return this.groups.length === 1 && positionsIn(this.acks).some(isRecent)
+    return this.quorum.groups.length === 1 && positionsIn(this.votes.acks).some(isRecent)
   }
 
   /**
@@ -85,11 +90,11 @@ class AvailableRead extends QuorumRead {
    */
   #settleByMedian(): boolean {
     const { record, settledReads } = this.parts
-    const needed = acksOfGroups(this.groups, this.level)
+    const needed = acksOfGroups(this.quorum.groups, this.quorum.level)
     // The median needs R replicas at or after it, and R at or before it. It counts for both.
-    if (countOf(this.acks) < 2 * needed - 1) return false
+    if (countOf(this.votes.acks) < 2 * needed - 1) return false
     const responses: { readonly position: number; readonly stamp: Stamp }[] = []
-    for (const position of positionsIn(this.acks)) {
+    for (const position of positionsIn(this.votes.acks)) {
       record.loadBody(this.recordAt(position))
       if (record.set !== undefined || !record.cursor.isBlind) return false
       responses.push({ position, stamp: { ...record.cursor.stamp } })
@@ -102,28 +107,28 @@ class AvailableRead extends QuorumRead {
     return true
   }
 
-  protected reconcile(): void {
+  protected override reconcile(): void {
     const { actors } = this.parts
+    const { route, wanted, level } = this.quorum
+    const { acks, durable } = this.votes
     // Only the router has the record.
-    if (this.agreedBy(this.acks) === undefined) return this.askAgain(this.acks)
+    if (this.agreedBy(acks) === undefined) return this.askAgain(acks)
     const merged = this.merge()
     if (merged === undefined) return
     const { set, sets, stale } = merged
-    if (stale === 0 && this.#outlastsMove(this.acks)) return this.respondWith(this.result, this.acks)
+    if (stale === 0 && this.#outlastsMove(acks)) return this.respondWith(this.result, acks)
     // A stale replica may have the same versions, and lack only a part of the version vector. It
     // gets the record too, but the client's receipt does not count it as repaired.
     const differs = (position: number): boolean => !isSameDigest(digest(sets[position]!, actors), digest(set, actors))
     const divergence = {
       record: this.result.body,
-      route: this.route,
+      route,
       // A new group may have fewer replicas than a numeric level requires.
-      groups: this.#needsNewReplicas
-        ? this.route.groups.filter((group) => meetsLevel([group], this.level, group))
-        : this.wanted,
-      isDegraded: this.isDegraded(this.acks),
+      groups: this.#needsNewReplicas ? route.groups.filter((group) => meetsLevel([group], level, group)) : wanted,
+      isDegraded: this.quorum.isDegraded(acks),
       excluded: this.excluded,
-      current: this.acks & ~stale,
-      durable: this.durable,
+      current: acks & ~stale,
+      durable,
       stale,
       withOtherVersions: maskOfPositions(positionsIn(stale).filter(differs)),
       isForWrite: !this.isRequest,
@@ -134,26 +139,12 @@ class AvailableRead extends QuorumRead {
   }
 }
 
-/**
- * The read with which a write looks for its earlier attempt, or for the version that its context
- * names. It always fetches and merges the full records, because digests do not cover dedup ids.
- */
-class ReadBeforeWrite extends AvailableRead {
-  protected override readonly isRequest = false
-  protected override readonly usesDigests = false
-
-  protected override onQuorum(): void {
-    this.reconcile()
-  }
-}
-
 export class AvailableReads implements Service {
   readonly repairs: OperationPool<ReadRepair>
   readonly #reads: OperationPool<AvailableRead>
 
   constructor(parts: CoordinatorParts, use: 'forClients' | 'beforeWrites') {
-    const Read = use === 'forClients' ? AvailableRead : ReadBeforeWrite
-    this.#reads = parts.poolOf(() => new Read(this, parts))
+    this.#reads = parts.poolOf(() => new AvailableRead(this, parts, use === 'forClients'))
     this.repairs = parts.poolOf(() => new ReadRepair(parts))
   }
 

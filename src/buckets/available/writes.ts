@@ -27,10 +27,17 @@ import type { OperationPool } from '../../frames/operation.ts'
 import { type Handler, RequestFlag, type RequestFrame, type Service } from '../../frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import { summarizeRecord, summarizeSet } from '../../frames/write-summary.ts'
-import { ReplicatedWrite, type WriteServices } from '../../replication/coordinator/replicated-write.ts'
+import type { QuorumTracker } from '../../replication/coordinator/quorum-tracker.ts'
+import {
+  type AssignerPolicy,
+  ReplicatedWrite,
+  type WriteOwner,
+  type WriteServices,
+} from '../../replication/coordinator/replicated-write.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
-import { countOf } from '../../replication/masks.ts'
+import { countOf, hasPosition } from '../../replication/masks.ts'
 import { eachLevel } from '../../replication/quorum.ts'
+import type { PartitionRoute } from '../../replication/replica/routes.ts'
 import { ResponseTimes } from '../../replication/response-times.ts'
 import { encodeSet } from '../../storage/portable-record.ts'
 import { RecordCursor, Span } from '../../storage/record-cursor.ts'
@@ -53,12 +60,29 @@ import {
 
 type Stamped = Mutation & { readonly stamp: Stamp }
 
-class Write extends ReplicatedWrite {
+class NearestFirst implements AssignerPolicy {
   /**
    * A hedge may create a duplicate version, which stays on disk until the key's next write. So
    * writes wait longer than reads before they hedge.
    */
-  protected readonly hedgeMsMin = 100
+  readonly hedgeMsMin = 100
+  /** The replica that has assigned a dot. If the write needs another, it is asked first. */
+  primary: string | undefined = undefined
+
+  candidatesOf(route: PartitionRoute): number {
+    return route.writers
+  }
+
+  choose(mask: number, { route, health }: QuorumTracker): number {
+    const primary = this.primary === undefined ? -1 : route.nodes.indexOf(this.primary)
+    return primary >= 0 && hasPosition(mask, primary) ? primary : route.firstOf(mask, health.stalled)
+  }
+}
+
+class Write implements WriteOwner {
+  readonly write: ReplicatedWrite<Write>
+  readonly #assigners = new NearestFirst()
+  readonly #parts: CoordinatorParts
   readonly #writes: Writes
   /** Whether the key had a value before the write. Undefined until a replica has reported it. */
   #hadValue: boolean | undefined = undefined
@@ -70,31 +94,25 @@ class Write extends ReplicatedWrite {
   readonly #summary = new ResponseFrame()
 
   constructor(writes: Writes, parts: CoordinatorParts) {
-    super(writes, parts)
+    this.write = new ReplicatedWrite<Write>(this, this.#assigners, writes, parts)
+    this.#parts = parts
     this.#writes = writes
   }
 
-  protected override begin(): void {
-    this.count()
-    this.#hadValue = undefined
-    super.begin()
-  }
-
-  protected override clear(): void {
-    super.clear()
-    this.#incomplete = undefined
+  clear(): void {
+    this.#hadValue = this.#incomplete = this.#assigners.primary = undefined
     this.#summary.release()
   }
 
-  protected run(nowMs: number): void {
+  run(nowMs: number, route: PartitionRoute): void {
     // A single replica recognizes an earlier attempt by itself.
-    if (this.frame.has(RequestFlag.repeat) && countOf(this.route.writers) > 1) this.#findEarlierAttempt()
-    else this.assignDot(nowMs)
+    if (this.write.frame.has(RequestFlag.repeat) && countOf(route.writers) > 1) this.#findEarlierAttempt()
+    else this.write.assignDot(nowMs)
   }
 
   /** The mutation of the current pass. Its operand is a view of the request. */
   get #mutation(): Stamped {
-    const mutation = decodeMutation(this.frame.body)
+    const mutation = decodeMutation(this.write.frame.body)
     assert(mutation?.stamp !== undefined, 'A replicated write must have a stamp')
     return mutation as Stamped
   }
@@ -102,16 +120,16 @@ class Write extends ReplicatedWrite {
   // Reads before the write.
 
   #findEarlierAttempt(): void {
-    this.#readSet(this.deadlineMs, (set) => {
-      if (set instanceof SunwiseError) return this.fail(set)
-      const { clock } = this.parts
+    this.#readSet(this.write.deadlineMs, (set) => {
+      if (set instanceof SunwiseError) return this.write.fail(set)
+      const { clock } = this.#parts
       const mutation = this.#mutation
       this.#hadValue = hasValue(set, clock.epochMs())
       const isFound = mutation.isBlind ? isComplete(set, mutation.stamp.id) : hasApplied(set, mutation)
       // A blind retry skips the first pass, because the read has already shown what it must
       // replace. The 0 says that no replica has reported a closed timestamp.
-      if (!isFound) return mutation.isBlind ? this.#stampAgain(set, 0) : this.assignDot(clock.monotonicMs())
-      this.outcome = 'partial'
+      if (!isFound) return mutation.isBlind ? this.#stampAgain(set, 0) : this.write.assignDot(clock.monotonicMs())
+      this.write.markApplied()
       // The earlier attempt was applied, so any value that the key has now was written after it. A
       // repeated delete must not report that it has deleted that value.
       this.#hadValue = false
@@ -121,19 +139,20 @@ class Write extends ReplicatedWrite {
 
   #readSet(deadlineMs: number, done: (set: VersionSet | SunwiseError) => void): void {
     const decode = (found: ResponseFrame | SunwiseError): void =>
-      done(found instanceof ResponseFrame ? decodedSet(found.body, this.parts.actors) : found)
+      done(found instanceof ResponseFrame ? decodedSet(found.body, this.#parts.actors) : found)
     // A write to every site also reads every site, because the value that its context names may not
     // have reached this site yet.
-    if (this.frame.level >= eachLevel) this.readAt(eachLevel, deadlineMs, decode)
-    else this.read(deadlineMs, decode)
+    if (this.write.frame.level >= eachLevel) this.write.readAt(eachLevel, deadlineMs, decode)
+    else this.write.read(deadlineMs, decode)
   }
 
   // The dot.
 
-  protected onDotAssigned(result: ResponseFrame, replica: string): void {
-    const { frame } = this
+  onDotAssigned(result: ResponseFrame, replica: string): void {
+    const { frame } = this.write
     const { record, span } = this.#writes
-    const { clock } = this.parts
+    const { clock } = this.#parts
+    this.#assigners.primary = replica
     this.#hadValue ??= result.has(ResponseFlag.hadValue)
     // Fast path: the write is a first pass, and its version is the only one of the key.
     const isAlone =
@@ -141,19 +160,19 @@ class Write extends ReplicatedWrite {
       record.isBlind &&
       isFirstPassWith(record.stamp, frame.i32, frame.bodyStart, frame.bodyEnd)
     if (!isAlone) return this.#onDecodedDot(result, replica)
-    this.outcome = 'partial'
+    this.write.markApplied()
     this.#incomplete = undefined
     const isLive = record.isLive(record.expiresAtMs === 0 ? 0 : clock.epochMs())
     summarizeRecord(this.#summary, frame, record, isLive)
-    this.replicate(result.bodyIn(span), replica, result.flags, record.stamp.timeUs)
+    this.write.replicate(result.bodyIn(span), replica, result.flags, record.stamp.timeUs)
   }
 
   #onDecodedDot(result: ResponseFrame, replica: string): void {
-    const { actors } = this.parts
+    const { actors } = this.#parts
     const mutation = this.#mutation
     const { stamp, isBlind, context } = mutation
     const assigned = decodedSet(result.body, actors)
-    if (assigned instanceof SunwiseError) return this.finish(withOutcome(assigned, 'unknown'))
+    if (assigned instanceof SunwiseError) return this.write.complete(withOutcome(assigned, 'unknown'))
     const isApplied = hasApplied(assigned, mutation)
     const isFirstPass = isBlind && context === undefined
     const hasLost = isBlind && compareStamps(assigned.lastBlindStamp, stamp) >= 0
@@ -166,10 +185,10 @@ class Write extends ReplicatedWrite {
     }
     // A replica that did not respond may have applied the write too, under another dot. The dedup
     // id lets the key recognize that duplicate.
-    const set = this.outcome === 'unknown' ? withDedupId(assigned, mutation) : assigned
+    const set = this.write.outcome === 'unknown' ? withDedupId(assigned, mutation) : assigned
     // `partial` tells the client, if the write fails from now on, that it has taken effect on some
     // replica. A first pass that the replica did not store has had no effect yet.
-    if (isApplied || !isFirstPass) this.outcome = 'partial'
+    if (isApplied || !isFirstPass) this.write.markApplied()
     const dot = context?.dot && seenIn(context, actors)?.dot
     if (dot !== undefined && !covers(set.vector, dot.actor, dot.counter)) return this.#replaceUnseen(set, dot)
     // The replica's record lacks the dedup id that was just added, so it needs the set too.
@@ -178,7 +197,7 @@ class Write extends ReplicatedWrite {
     this.#incomplete = isFirstPass && !isComplete(set, stamp.id) ? set : undefined
     // With a stamp as the last argument, each replica reports a conflict if it has seen writes that
     // the record lacks. Only a first pass needs that check.
-    this.replicate(result.bodyIn(this.#writes.span), replica, result.flags, isFirstPass ? stamp.timeUs : 0)
+    this.write.replicate(result.bodyIn(this.#writes.span), replica, result.flags, isFirstPass ? stamp.timeUs : 0)
   }
 
   /**
@@ -186,10 +205,10 @@ class Write extends ReplicatedWrite {
    * replaces the versions in `seen`. Without `seen`, it keeps the context of the previous pass.
    */
   #stampAgain(seen: Seen | undefined, closedMs: number): void {
-    const { frame } = this
-    const { clock, actors, pauses } = this.parts
+    const { frame } = this.write
+    const { clock, actors, pauses } = this.#parts
     const nowMs = pauses.poll()
-    if (!this.mayTakeStamp(nowMs, () => this.#stampAgain(seen, closedMs))) return
+    if (!this.write.mayTakeStamp(nowMs, () => this.#stampAgain(seen, closedMs))) return
     const mutation = this.#mutation
     const { stamp, context } = mutation
     // The replica's closed timestamp advances while the write is on its way. Without a margin, the
@@ -210,8 +229,8 @@ class Write extends ReplicatedWrite {
     })
     frame.resizeBody(bytes.length).u8.set(bytes, frame.bodyStart)
     if (decodeMutation(bytes) === undefined)
-      return this.fail(new SunwiseError('INTERNAL', 'No later stamp is left for the key'))
-    this.assignDot(nowMs)
+      return this.write.fail(new SunwiseError('INTERNAL', 'No later stamp is left for the key'))
+    this.write.assignDot(nowMs)
   }
 
   /**
@@ -221,11 +240,11 @@ class Write extends ReplicatedWrite {
    */
   #replaceUnseen(set: VersionSet, dot: Seen['dot']): void {
     // Leave half of the time for the acks.
-    this.#readSet((this.parts.clock.monotonicMs() + this.deadlineMs) / 2, (found) => {
+    this.#readSet((this.#parts.clock.monotonicMs() + this.write.deadlineMs) / 2, (found) => {
       const isFound = !(found instanceof SunwiseError)
       // If the read fails, a put may continue, because the old value only stays as a sibling. A
       // delete must fail, because it would be acknowledged while the old value remains.
-      if (!isFound && set.versions.some(({ tombstone }) => tombstone)) return this.fail(found)
+      if (!isFound && set.versions.some(({ tombstone }) => tombstone)) return this.write.fail(found)
       this.#replicateSet(replace(isFound ? join(set, found) : set, { vector: [], lastBlindStamp: undefined, dot }))
     })
   }
@@ -234,42 +253,43 @@ class Write extends ReplicatedWrite {
 
   /** Replicates a set that no replica has yet. */
   #replicateSet(set: VersionSet): void {
-    const record = encodeSet(set, this.parts.actors)
+    const record = encodeSet(set, this.#parts.actors)
     const span = new Span()
     span.set(record, wordViewOf(record), 0, record.length)
     this.#summarize(set)
     this.#incomplete = undefined
     // No replica counts as an ack in advance, and none is asked to report a conflict.
-    this.replicate(span, undefined, 0, 0)
+    this.write.replicate(span, undefined, 0, 0)
   }
 
   #summarize(set: VersionSet): void {
-    const { actors, clock } = this.parts
+    const { actors, clock } = this.#parts
     const { stamp, context, isBlind } = this.#mutation
     const seen = (context && seenIn(context, actors)) ?? emptyVersionSet
     const replaced = { vector: seen.vector, lastBlindStamp: isBlind ? stamp : seen.lastBlindStamp }
-    const live = returnedVersions(set, clock.epochMs(), actors, this.bucket.conflict === 'lww')
+    const live = returnedVersions(set, clock.epochMs(), actors, this.write.bucket.conflict === 'lww')
     const isOwn = (version: VersionSet['versions'][number]): boolean => version.stamp?.id === stamp.id
     const written = set.versions.find(isOwn)
     const returned = returnedToWriter(set, written, replaced)
-    summarizeSet(this.#summary, this.frame, returned, actors, live, live.find(isOwn) ?? written)
+    summarizeSet(this.#summary, this.write.frame, returned, actors, live, live.find(isOwn) ?? written)
   }
 
-  protected onReplicated(result: ResponseFrame): void {
+  onReplicated(result: ResponseFrame): void {
     // One conflict forces a second pass, even if enough other replicas reported none. After a move,
     // those may have responded while they were still empty.
     if (result.has(ResponseFlag.conflict)) {
-      const seen = decodedSet(result.body, this.parts.actors)
+      const seen = decodedSet(result.body, this.#parts.actors)
       // With `same`, the only conflict is that the stamp is too old for a replica. Otherwise these
       // replicas have seen writes that the first replica has missed, so they know better whether
       // the key had a value.
       if (!result.has(ResponseFlag.same)) this.#hadValue = result.has(ResponseFlag.hadValue)
-      return seen instanceof SunwiseError ? this.fail(seen) : this.#stampAgain(seen, result.closedMs)
+      return seen instanceof SunwiseError ? this.write.fail(seen) : this.#stampAgain(seen, result.closedMs)
     }
     if (this.#incomplete !== undefined) return this.#stampAgain(this.#incomplete, 0)
-    const isDelete = mutationCodeAt(this.frame.u8, this.frame.bodyStart) === MutationKinds.delete.code
+    const { u8, bodyStart } = this.write.frame
+    const isDelete = mutationCodeAt(u8, bodyStart) === MutationKinds.delete.code
     this.#summary.flags = isDelete && this.#hadValue === true ? ResponseFlag.hadValue : 0
-    this.finish(this.#summary.setReceipt(result.receiptIn(this.#writes.span)))
+    this.write.complete(this.#summary.setReceipt(result.receiptIn(this.#writes.span)))
   }
 }
 
@@ -293,14 +313,15 @@ export class Writes implements Service, WriteServices {
   readonly reads: WriteServices['reads']
   readonly replications: WriteServices['replications']
   readonly times = new ResponseTimes()
+  readonly countsWrites = true
   readonly record = new RecordCursor()
   readonly span = new Span()
-  readonly #writes: OperationPool<Write>
+  readonly #writes: OperationPool<ReplicatedWrite<Write>>
 
   constructor(parts: CoordinatorParts, reads: Writes['reads'], replications: Writes['replications']) {
     this.reads = reads
     this.replications = replications
-    this.#writes = parts.poolOf(() => new Write(this, parts))
+    this.#writes = parts.poolOf(() => new Write(this, parts).write)
   }
 
   /** Runs a `write` request with a stamp, in a bucket that exists. The response is its summary. */

@@ -3,17 +3,18 @@
  * joins the siblings that it returns (values.ts). Edits of one key are sent in bundles (edits.ts).
  */
 import { FrameKind } from '../../frames/frame.ts'
+import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 import { Replications } from '../../replication/coordinator/replications.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { scopeOfLevelCode } from '../../replication/replica/routes.ts'
 import { AvailableReads } from '../available/reads.ts'
 import type { BucketCoordinator } from '../kind.ts'
 import { Edits } from './edits.ts'
-import { ReadBeforeEdit } from './read-before-edit.ts'
 
 export function mergingCoordinator(parts: CoordinatorParts): BucketCoordinator {
   const reads = new AvailableReads(parts, 'forClients')
-  const readsBeforeEdits = parts.poolOf(() => new ReadBeforeEdit(parts))
+  // These reads need no repair, because the edit replicates the merged state anyway.
+  const readsBeforeEdits = parts.poolOf(() => new QuorumRead(parts, { isRequest: false }))
   const edits = new Edits(parts, readsBeforeEdits, new Replications(parts))
   return {
     serviceOf: (frame) => (frame.isPlainRead ? reads : frame.kind === FrameKind.edit ? edits : undefined),

@@ -18,7 +18,6 @@ import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { firstPosition } from '../../replication/masks.ts'
-import type { RouteScope } from '../../replication/replica/routes.ts'
 import { epochOf } from './term.ts'
 
 /**
@@ -30,36 +29,31 @@ class Prepare extends QuorumRead {
   readonly group = [0]
   #hasFullReplica = false
 
-  protected override get scope(): RouteScope {
-    return 'strong'
+  constructor(parts: CoordinatorParts) {
+    super(parts, { isRequest: false, scope: 'strong', mayRetry: () => false })
   }
 
   protected override groupsOf(): readonly number[] {
     return this.group
   }
 
-  protected override onReachable(nowMs: number): void {
+  protected override beforeCalls(): void {
     assert(this.frame.hasTerm, 'A prepare must have a term')
     this.#hasFullReplica = false
-    super.onReachable(nowMs)
   }
 
-  protected override mayRetry(): boolean {
-    return false
-  }
-
-  protected override interpret(response: ResponseFrame | SunwiseError, position: number): SunwiseError | undefined {
+  protected override receive(response: ResponseFrame | SunwiseError, position: number): void {
     if (response instanceof ResponseFrame && response.has(ResponseFlag.full)) this.#hasFullReplica = true
-    return super.interpret(response, position)
+    super.receive(response, position)
   }
 
-  protected onAgreement(acks: number): void {
+  protected override onAgreement(acks: number): void {
     const agreed = this.agreedBy(acks)!
     const silent = this.group[0]! & ~acks
     if (!this.#mayBeUnanimous(agreed, silent)) return this.#respond(acks, agreed)
     if (silent !== 0) {
-      this.hedgeAtMs = this.parts.clock.monotonicMs() + slowMs
-      return void this.askAll(silent & ~this.waiting)
+      this.timer.hedgeAt(this.parts.clock.monotonicMs() + slowMs)
+      return void this.askAll(silent & ~this.votes.waiting)
     }
     const digest = this.digestAt(firstPosition(acks))
     const result = this.result.createDigest(ResponseFlag.same | ResponseFlag.unanimous, digest[0]!, digest[1]!)
@@ -68,23 +62,23 @@ class Prepare extends QuorumRead {
 
   #mayBeUnanimous(agreed: ResponseFrame, silent: number): boolean {
     // Do not wait for unanimity if a remaining replica has refused or cannot be reached.
-    if (!this.#hasFullReplica || (silent & ~(this.waiting | this.askable)) !== 0) return false
+    if (!this.#hasFullReplica || (silent & ~(this.votes.waiting | this.quorum.askable)) !== 0) return false
     const { record } = this.parts
     record.loadBody(agreed)
     // The partition must not have moved since the record was written. Otherwise a replica of
     // another stage (a phase of a move, or the time between moves) may have a later record that
     // none of the current replicas has seen.
-    return epochOf(record.term) === epochOf(this.frame.term) && this.route.groups.length === 1
+    return epochOf(record.term) === epochOf(this.frame.term) && this.quorum.route.groups.length === 1
   }
 
-  protected reconcile(): void {
+  protected override reconcile(): void {
     const merged = this.merge()
-    if (merged !== undefined) this.#respond(this.acks & ~merged.stale, this.result)
+    if (merged !== undefined) this.#respond(this.votes.acks & ~merged.stale, this.result)
   }
 
   /** `holders` are the replicas that have `latest`. */
   #respond(holders: number, latest: ResponseFrame): void {
-    this.finish((holders & this.route.self) === 0 ? latest : this.result.create(ResponseFlag.same, 0))
+    this.finish((holders & this.quorum.route.self) === 0 ? latest : this.result.create(ResponseFlag.same, 0))
   }
 }
 

@@ -18,13 +18,17 @@ import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf } from '../../replication/masks.ts'
-import type { RouteScope } from '../../replication/replica/routes.ts'
 import { isTransientForRead } from '../../replication/request-errors.ts'
 import { toStrongGet } from './strong-get.ts'
 import { epochOf } from './term.ts'
 
+/**
+ * The read goes to the leader instead of retrying. That path waits for replicas that are starting
+ * or not ready, and follows the topology meanwhile. Only a busy replica is asked again.
+ */
+const mayRetry = ({ code }: SunwiseError): boolean => code === 'OVERLOADED'
+
 export class StrongRead extends QuorumRead {
-  protected override readonly isRequest = true
   readonly #leaders: Service
   /**
    * The stage of the partition when the replicas were asked: the epoch in which its current phase
@@ -42,7 +46,7 @@ export class StrongRead extends QuorumRead {
 
   /** `leaders` takes an `apply` request to the leader of its partition. */
   constructor(parts: CoordinatorParts, leaders: Service) {
-    super(parts)
+    super(parts, { isRequest: true, scope: 'strong', mayRetry })
     this.#leaders = leaders
   }
 
@@ -54,27 +58,19 @@ export class StrongRead extends QuorumRead {
     super.begin()
   }
 
-  protected override get scope(): RouteScope {
-    return 'strong'
-  }
-
-  protected override onReachable(nowMs: number): void {
+  protected override beforeCalls(): void {
     const { frame } = this
     const { routing, promises } = this.parts
-    this.#isMoving = this.route.groups.length > 1
+    this.#isMoving = this.quorum.route.groups.length > 1
     this.#stage = routing().changedAt(frame.partition)
-    this.#promisedMax = this.#chosen = 0
+    this.#chosen = 0
     frame.term = promises.highestOf(frame.partition)
-    super.onReachable(nowMs)
-  }
-
-  protected override onPreRead(): void {
     // The router has read the record earlier. Promises only grow, so the current one is at least
     // the one that held then.
-    this.#promisedMax = this.parts.promises.of(this.frame.partition)
+    this.#promisedMax = this.isPreRead ? promises.of(frame.partition) : 0
   }
 
-  protected override interpret(response: ResponseFrame | SunwiseError, position: number): SunwiseError | undefined {
+  protected override receive(response: ResponseFrame | SunwiseError, position: number): void {
     if (response instanceof ResponseFrame) {
       // A replica that is asked again may return another record, for which its first proof does not
       // hold.
@@ -82,10 +78,10 @@ export class StrongRead extends QuorumRead {
       if (response.has(ResponseFlag.chosen)) this.#chosen |= bitOf(position)
       this.#promisedMax = Math.max(this.#promisedMax, response.term)
     }
-    return super.interpret(response, position)
+    super.receive(response, position)
   }
 
-  protected onAgreement(acks: number): void {
+  protected override onAgreement(acks: number): void {
     const { clock, routing, record, settledReads } = this.parts
     // Undefined: the replicas agree with the record that the router has read, and found settled. A
     // record is not settled if it belongs to a transaction or has expired. Only a leader decides
@@ -101,7 +97,7 @@ export class StrongRead extends QuorumRead {
     const isChosen = (isChosenByTerm || isProved) && routing().changedAt(this.frame.partition) === this.#stage
     // The router has read this node's replica without looking for a proof, and this node may have
     // the only one. So ask that replica again before turning to the leader.
-    if (!isChosen && this.isPreRead) return this.askAgain(this.route.self)
+    if (!isChosen && this.isPreRead) return this.askAgain(this.quorum.route.self)
     if (!isChosen || (agreed !== undefined && !record.isSettled(clock))) return this.#askLeader()
     if (!isChosenByTerm) settledReads.proof++
     this.respondWith(agreed, acks)
@@ -115,22 +111,14 @@ export class StrongRead extends QuorumRead {
     if (!this.settleByQuorum()) this.awaitAnother()
   }
 
-  protected reconcile(): void {
+  protected override reconcile(): void {
     this.#askLeader()
   }
 
-  /**
-   * The read goes to the leader instead of retrying. That path waits for replicas that are starting
-   * or not ready, and follows the topology meanwhile. Only a busy replica is asked again.
-   */
-  protected override mayRetry({ code }: SunwiseError): boolean {
-    return code === 'OVERLOADED'
-  }
-
-  protected override onTooFew(): void {
+  protected override onTooFew(failure: SunwiseError | undefined): void {
     // These errors mean that a replica is starting, resyncing or at another epoch (see `mayRetry`).
-    if (isTransientForRead(this.failure) || this.failure?.code === 'SHARD_UNAVAILABLE') this.#askLeader()
-    else super.onTooFew()
+    if (isTransientForRead(failure) || failure?.code === 'SHARD_UNAVAILABLE') this.#askLeader()
+    else super.onTooFew(failure)
   }
 
   #askLeader(): void {

@@ -1,257 +1,167 @@
 /**
- * Calls the replicas of a key until enough of them have acknowledged. This base class selects the
- * replicas, hedges, retries and counts the acks. Its subclasses for reads and writes interpret the
- * responses.
- *
- *     awaitQuorum ──▶ onReachable ──▶ callReplicas ──▶ onQuorum
- *       │     ▲                         │      ▲
- *       ▼     │                         ▼      │
- *      postponed                       onSlow, retry ──▶ onTooFew, onDeadline
+ * Asks as few replicas of a key as a level needs, and further ones if those fail or are slow.
  *
  * Say a call needs two of A, B and C. It asks A and B. If B fails, or takes longer than usual, it
  * asks C too (Dean, Barroso, "The Tail at Scale", CACM 2013). If B refused only because it is at
  * another epoch, it is asked again a moment later. If no replica is left to ask, ../quorum.ts:
  * planQuorum decides whether the call waits or fails.
  *
- * At `prefer-quorum`, the call **degrades** once B and C are gone: it no longer counts them, so the
- * ack of A is enough. That can happen before the first replica is asked, or at any time after it.
+ * A subclass starts the `timer`, takes these steps, and passes each response to `countResponse`:
  *
- * A replica may respond before the call to it returns. So any method that asks one may end the
- * operation.
+ *     quorum.select ──▶ awaitQuorum ──▶ callReplicas ──▶ onQuorum
+ *           ▲                │             │   │
+ *           └── startOver ◀──┴─────────────┘   └──▶ onTooFew, or the deadline ──▶ fail
+ *
+ * It writes no field of this class. It implements the first three hooks, and may replace the
+ * others:
+ *
+ *     onQuorum    the acks meet the level
+ *     onSlow      the time of `timer.hedgeAt` has come
+ *     startOver   the call has waited, or other replicas count now
+ *     nextOf      chooses the replica to ask
+ *     send        sends it the request
+ *     retry       a moment has passed since a transient failure
+ *     onTooFew    the level cannot be met, and waiting would not help
+ *     fail        ends the call with an error
+ *
+ * A replica may respond before the call to it returns (frames/operation.ts). So any method that
+ * asks one may end the operation.
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { Operation } from '../../frames/operation.ts'
-import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
+import { ResponseFrame } from '../../frames/response-frame.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
-import { bitOf, countOf, firstPosition, hasPosition, maskOf } from '../masks.ts'
-import {
-  acksOfGroups,
-  countedGroups,
-  meetsLevel,
-  planQuorum,
-  ReplicaHealth,
-  retryDelayMs,
-  shortGroups,
-  suspectWaitMs,
-} from '../quorum.ts'
-import { type PartitionRoute, type RouteScope, scopeOfLevelCode } from '../replica/routes.ts'
-import { healthOf } from '../replica/routing.ts'
-import { isStarting, isTransient, tooLate, wrongEpoch } from '../request-errors.ts'
+import { bitOf, countOf, firstPosition, hasPosition } from '../masks.ts'
+import { acksOfGroups, retryDelayMs, suspectWaitMs } from '../quorum.ts'
+import type { RouteScope } from '../replica/routes.ts'
+import { tooLate, wrongEpoch } from '../request-errors.ts'
 import type { ResponseTimes } from '../response-times.ts'
+import { CallTimer } from './call-timer.ts'
+import { QuorumTracker } from './quorum-tracker.ts'
+import { Votes } from './votes.ts'
 
-export const noNodes: readonly string[] = []
-const never = Number.POSITIVE_INFINITY
+/** Returns whether a replica that refused will probably accept the same request in a moment. */
+export type RetryRule = (failure: SunwiseError, level: number) => boolean
 
 export abstract class QuorumCall extends Operation {
-  protected readonly parts: CoordinatorParts
+  protected readonly votes = new Votes()
+  protected readonly quorum: QuorumTracker
+  protected readonly timer = new CallTimer()
+  readonly #parts: CoordinatorParts
+  readonly #mayRetry: RetryRule
   readonly #times: ResponseTimes | undefined
-  /**
-   * Replicas that the call must not use. When replicas refuse a read repair, the read is repeated
-   * without some of them (buckets/available/read-repair.ts).
-   */
-  excluded = noNodes
 
   /**
    * `postponed`: the call waits, and has no request in flight. `calling`: it waits for replicas.
    * `idle`: a subclass runs another step, which enforces the deadline itself.
    */
   #phase: 'postponed' | 'calling' | 'idle' = 'idle'
-  #afterWaiting: ((nowMs: number) => void) | undefined = undefined
-  #beganMs = 0
-  protected deadlineMs = 0
-  protected hedgeAtMs = 0
-  /** When to retry, or to end the waiting. */
-  #wakeAtMs = 0
-  /** Whether the call was delayed or repeated, so that what the router saw may be out of date. */
-  protected hasWaited = false
   /**
    * The error to report if the call fails: the most informative one that a replica has returned.
    */
-  protected failure: SunwiseError | undefined = undefined
-
-  protected route!: PartitionRoute
-  /** All masks refer to these nodes. */
-  protected nodes!: readonly string[]
-  protected level = 0
-  /** The groups that must meet the level, and what is left of them if the call degrades. */
-  protected wanted!: readonly number[]
-  protected groups!: readonly number[]
-  /** Whether `groups` has changed since the last tick. */
-  #hasRegrouped = false
-  protected readonly health = new ReplicaHealth()
-  /** Each replica that was asked is `waiting`, among the `acks`, `refused`, or to be retried. */
-  protected asked = 0
-  protected waiting = 0
-  protected acks = 0
-  protected refused = 0
-  protected toRetry = 0
-  protected durable = 0
+  #failure: SunwiseError | undefined = undefined
   /** By position: when the replica was asked. */
   readonly #askedMs: number[] = []
 
-  constructor(parts: CoordinatorParts, times?: ResponseTimes) {
+  /** `times` collects the response times. Without a `scope`, the request's level decides it. */
+  constructor(parts: CoordinatorParts, mayRetry: RetryRule, times?: ResponseTimes, scope?: RouteScope) {
     super()
-    this.parts = parts
+    this.quorum = new QuorumTracker(parts, this.frame, this.votes, scope)
+    this.#parts = parts
+    this.#mayRetry = mayRetry
     this.#times = times
   }
 
   /** Called whenever a response leaves the level met. */
   protected abstract onQuorum(): void
+  /** Called at each tick, until the subclass sets a later time for the next hedge. */
+  protected abstract onSlow(nowMs: number): void
+  /** Called with no request in flight. */
+  protected abstract startOver(nowMs: number): void
 
   protected override clear(): void {
-    this.#afterWaiting = this.failure = undefined
-  }
-
-  protected get scope(): RouteScope {
-    return scopeOfLevelCode(this.frame.level)
-  }
-
-  protected get currentRoute(): PartitionRoute {
-    return this.parts.routes.of(this.frame.partition, this.scope)
-  }
-
-  /** The acks that count towards the level. */
-  protected get counted(): number {
-    return this.acks
-  }
-
-  /** Whether the replicas of a mask are enough for the call. */
-  protected suffice(mask: number): boolean {
-    return meetsLevel(this.groups, this.level, mask)
-  }
-
-  /** Whether the replicas of a mask suffice only because the call has degraded. */
-  protected isDegraded(mask: number): boolean {
-    return this.groups !== this.wanted && !meetsLevel(this.wanted, this.level, mask)
+    this.stopCalling()
   }
 
   // Before the calls.
 
   /**
-   * Starts the deadline and the wait for suspect replicas. Only the first step of a request waits
-   * for suspects, so that a request with several steps does not wait in each.
+   * Returns whether enough of the selected replicas can be reached. If not, this method has failed
+   * or postponed the call. `hasWaited` says that the call is starting over.
    */
-  protected open(nowMs: number, isFirstStep: boolean): void {
-    this.deadlineMs = this.frame.deadlineMs(nowMs)
-    // A later step counts as having waited long enough.
-    this.#beganMs = isFirstStep ? nowMs : nowMs - suspectWaitMs
-    this.hasWaited = false
-  }
-
-  /** Calls `onReachable` once enough replicas can be reached, or fails. */
-  protected readonly awaitQuorum = (nowMs: number): void => {
-    const route = this.currentRoute
-    const waitedMs = nowMs - this.#beganMs
-    this.select(route, this.groupsOf(route), this.frame.level)
-    this.refresh()
-    const plan = planQuorum(this.wanted, this.level, this.health, waitedMs, this.deadlineMs - nowMs)
+  protected awaitQuorum(nowMs: number, hasWaited: boolean): boolean {
+    const { quorum } = this
+    const waitedMs = nowMs - this.timer.beganMs
+    quorum.poll()
+    const plan = quorum.plan(waitedMs, this.timer.deadlineMs - nowMs)
     // The replicas may have seemed silent because this node itself was isolated. Its buckets and
     // its topology may then be out of date, so the call also waits briefly for the node to catch
     // up.
-    const isBehind = this.hasWaited && waitedMs < suspectWaitMs && this.parts.isCatchingUp?.() === true
-    if ((plan === 'wait' || isBehind) && this.postpone(this.awaitQuorum)) return
-    if (plan === 'proceed' || plan === 'degrade') this.onReachable(nowMs)
-    else this.fail(this.notMet(this.health.up & ~this.refused))
+    const isBehind = hasWaited && waitedMs < suspectWaitMs && this.#parts.isCatchingUp?.() === true
+    if ((plan === 'wait' || isBehind) && this.postpone()) return false
+    if (plan === 'proceed' || plan === 'degrade') return true
+    this.fail(quorum.notMet(quorum.health.up & ~this.votes.refused))
+    return false
   }
 
-  protected groupsOf(route: PartitionRoute): readonly number[] {
-    return route.groups
-  }
-
-  protected onReachable(nowMs: number): void {
-    this.callReplicas(nowMs)
-  }
-
-  /** Calls `next` a moment later. Returns false if the deadline comes first. */
-  protected postpone(next: (nowMs: number) => void): boolean {
+  /** Calls `startOver` a moment later. Returns false if the deadline comes first. */
+  protected postpone(): boolean {
     assert(this.#phase !== 'calling', 'A call must not wait while replicas can respond to it')
-    this.#wakeAtMs = this.parts.clock.monotonicMs() + retryDelayMs
-    if (this.#wakeAtMs >= this.deadlineMs) return false
+    const nowMs = this.#parts.clock.monotonicMs()
+    if (nowMs + retryDelayMs >= this.timer.deadlineMs) return false
     this.#phase = 'postponed'
-    this.#afterWaiting = next
+    this.timer.retrySoon(nowMs)
     return true
-  }
-
-  /**
-   * Sets the groups and the level that the next calls must meet, and forgets all responses so far.
-   * Call `refresh` next.
-   */
-  protected select(route: PartitionRoute, groups: readonly number[], level: number): void {
-    this.stopCalling()
-    this.route = route
-    this.nodes = route.nodes
-    this.wanted = this.groups = groups
-    this.level = level
-    this.asked = this.refused = this.excluded.length === 0 ? 0 : maskOf(route.nodes, this.excluded)
-    this.acks = this.toRetry = this.durable = this.health.resyncing = 0
-    this.failure = undefined
-  }
-
-  /**
-   * Updates which replicas can be reached, and with that the groups that count. Returns whether the
-   * groups have changed.
-   */
-  protected refresh(): boolean {
-    const { health, acks, groups: before } = this
-    healthOf(this.parts.routing(), this.nodes, health)
-    // A replica that has acknowledged counts, whatever has happened to it since.
-    health.up |= acks
-    health.gone &= ~acks
-    // An ack that does not count is treated as a refusal, so that the plan does not rely on it.
-    health.refused = this.refused | (acks & ~this.counted)
-    this.groups = countedGroups(this.wanted, this.level, health)
-    const hasChanged = this.groups !== before && this.groups.join() !== before.join()
-    this.#hasRegrouped ||= hasChanged
-    return hasChanged
   }
 
   // The calls.
 
-  /** Asks the replicas of `atOnce`, and as many others as the level needs. */
-  protected callReplicas(nowMs: number, atOnce = 0): void {
-    assert(this.#phase === 'idle' && this.waiting === 0, 'A call must select its replicas before it asks them')
+  /**
+   * Asks the replicas of `atOnce`, and as many others as the level still needs. Calls `onQuorum` if
+   * the acks meet it already.
+   */
+  protected callReplicas(atOnce = 0): void {
+    assert(this.#phase !== 'postponed', 'A postponed call must ask no replica')
     this.#phase = 'calling'
-    this.#hasRegrouped = false
-    this.#wakeAtMs = never
-    this.hedgeAtMs = nowMs + this.hedgeDelayMs
-    if (this.askAll(atOnce)) this.advance()
+    if (atOnce === 0 || this.askAll(atOnce)) this.#advance()
   }
 
   /** Ignores the replicas that have not responded yet. */
   protected stopCalling(): void {
+    const { votes } = this
     this.nextAttempt()
     this.#phase = 'idle'
-    this.waiting = 0
+    this.#failure = undefined
+    this.timer.cancelRetry()
+    votes.abandon(votes.waiting)
   }
 
-  /** Calls `onQuorum`, or asks further replicas if those that may still acknowledge are too few. */
-  protected advance(): void {
-    if (this.suffice(this.counted)) return this.onQuorum()
+  #advance(): void {
+    const { quorum, votes } = this
+    if (quorum.suffice(votes.acks)) return this.onQuorum()
     // A synchronous response may end these calls, or start others. `attempt` then changes.
     for (const { attempt } = this; this.attempt === attempt && !this.hasResponded; ) {
-      const short = shortGroups(this.groups, this.level, this.counted | this.waiting)
+      const short = quorum.shortOf(votes.acks | votes.waiting)
       if (short === 0) return
       if (!this.askNext(short)) return this.#onNobodyLeft()
     }
   }
 
-  /** The replicas that can be reached, and were not asked yet. */
-  protected get askable(): number {
-    return this.health.up & ~this.asked
-  }
-
-  /** Returns the position of the replica among `mask` to ask next. */
+  /** Returns the position of the replica among `mask` to ask next, or -1 to ask none now. */
   protected nextOf(mask: number): number {
-    return this.route.firstOf(mask, this.health.stalled)
+    return this.quorum.route.firstOf(mask, this.quorum.health.stalled)
   }
 
-  /** Asks one more replica of a mask. Returns false if none is left, or the deadline has passed. */
-  protected askNext(mask: number): boolean {
-    const nowMs = this.parts.clock.monotonicMs()
-    if ((mask & this.askable) === 0 || nowMs >= this.deadlineMs) return false
-    const position = this.nextOf(mask & this.askable)
-    this.#markAsked(bitOf(position))
+  /**
+   * Asks one more replica of a mask, by default of the groups that lack acks. Returns false if none
+   * is left, or the deadline has passed.
+   */
+  protected askNext(mask = this.quorum.shortOf(this.votes.acks)): boolean {
+    const nowMs = this.#parts.clock.monotonicMs()
+    const position = this.nextOf(mask & this.quorum.askable)
+    if (position < 0 || nowMs >= this.timer.deadlineMs) return false
+    this.votes.ask(bitOf(position))
     this.#askedMs[position] = nowMs
     this.send(position)
     return true
@@ -260,190 +170,99 @@ export abstract class QuorumCall extends Operation {
   /** Asks all replicas of a mask. Returns false if their responses have ended the calls already. */
   protected askAll(mask: number): boolean {
     const { attempt } = this
-    // Mark all as waiting before the first is asked. If that one failed synchronously, `advance`
+    // Mark all as waiting before the first is asked. If that one failed synchronously, `#advance`
     // would otherwise ask the others, and this loop would ask them a second time.
-    this.#markAsked(mask)
+    this.votes.ask(mask)
     for (let left = mask; left !== 0 && this.attempt === attempt; left &= left - 1) {
-      if (this.#times !== undefined) this.#askedMs[firstPosition(left)] = this.parts.clock.monotonicMs()
+      if (this.#times !== undefined) this.#askedMs[firstPosition(left)] = this.#parts.clock.monotonicMs()
       this.send(firstPosition(left))
     }
     return this.attempt === attempt
   }
 
-  #markAsked(mask: number): void {
-    assert(this.#phase === 'calling' && (mask & this.asked) === 0, 'A replica must have one call at a time')
-    this.asked |= mask
-    this.waiting |= mask
-  }
-
   protected send(position: number): void {
-    // A request carries this node's current epoch, so the replica cannot tell that an outdated
-    // route has chosen it.
-    if (this.route.epoch < this.parts.routes.minEpochOf(this.frame.partition)) this.receive(wrongEpoch(), position)
-    else this.call(this.parts.replicas.of(this.nodes[position]!), this.frame, position)
-  }
-
-  /** Discards the acks of replicas, so that they can be asked again. */
-  protected forgetAcks(mask: number): void {
-    assert((mask & ~this.acks) === 0, 'Only an ack can be forgotten')
-    this.acks &= ~mask
-    this.asked &= ~mask
+    if (this.quorum.isOutdated) this.receive(wrongEpoch(), position)
+    else this.call(this.quorum.replicaAt(position), this.frame, position)
   }
 
   // The responses.
 
-  protected receive(response: ResponseFrame | SunwiseError, position: number): void {
-    const { attempt } = this
-    assert(
-      this.#phase === 'calling' && hasPosition(this.waiting, position),
-      'Only a replica that was asked can respond',
-    )
-    this.waiting &= ~bitOf(position)
-    const failure = this.interpret(response, position)
-    if (this.attempt !== attempt) return
-    if (failure !== undefined) this.#recordFailure(failure, position)
-    else {
-      this.recordAck(position, response instanceof ResponseFrame ? response.flags : 0)
+  /** Counts a frame as an ack and an error as a failure, and continues the call. */
+  protected countResponse(response: ResponseFrame | SunwiseError, position: number): void {
+    assert(this.#phase === 'calling', 'Only a call that asks replicas can get a response')
+    if (response instanceof ResponseFrame) {
+      const { near, self } = this.quorum.route
+      this.votes.ack(position, response.flags)
       // Sample only other nodes of this site. This node's own shard is much faster and other sites
       // are much slower, so both would distort the delay after which a call hedges.
-      if (hasPosition(this.route.near & ~this.route.self, position))
-        this.#times?.sample(this.#askedMs[position]!, this.parts.clock)
-    }
-    this.advance()
+      if (hasPosition(near & ~self, position)) this.#times?.sample(this.#askedMs[position]!, this.#parts.clock)
+    } else this.#countFailure(response, position)
+    this.#advance()
   }
 
-  /** Reads a response. Returns undefined if it is an ack. */
-  protected interpret(response: ResponseFrame | SunwiseError, _position: number): SunwiseError | undefined {
-    return response instanceof ResponseFrame ? undefined : response
-  }
-
-  /**
-   * Records the ack of a replica, which need not have been asked. `flags` are those of its
-   * response.
-   */
-  protected recordAck(position: number, flags: number): void {
-    const bit = bitOf(position)
-    assert(((this.waiting | this.refused) & bit) === 0, 'A replica must not both acknowledge and wait or refuse')
-    this.asked |= bit
-    this.acks |= bit
-    this.durable = flags & ResponseFlag.durable ? this.durable | bit : this.durable & ~bit
-    this.health.resyncing = flags & ResponseFlag.resyncing ? this.health.resyncing | bit : this.health.resyncing & ~bit
-  }
-
-  /** Whether a replica that refused will probably accept the same request in a moment. */
-  protected mayRetry(failure: SunwiseError): boolean {
-    return isTransient(failure) || isStarting(this.level, failure)
-  }
-
-  #recordFailure(failure: SunwiseError, position: number): void {
-    const bit = bitOf(position)
-    const mayRetry = this.mayRetry(failure)
+  #countFailure(failure: SunwiseError, position: number): void {
+    const mayRetry = this.#mayRetry(failure, this.quorum.level)
     // Prefer a transient error, which tells the client that a retry may succeed. QUORUM_NOT_MET
     // from one replica says only that the request could not be sent to it.
-    if (mayRetry || (this.toRetry === 0 && failure.code !== 'QUORUM_NOT_MET')) this.failure = failure
-    if (failure.code === 'RESYNCING') this.health.resyncing |= bit
-    // A replica whose connection was lost has refused nothing. It may be asked again if it returns.
-    if (!this.parts.routing().isAlive(this.nodes[position]!)) this.asked &= ~bit
-    else if (!mayRetry) this.refused |= bit
-    else {
-      this.toRetry |= bit
-      this.#retryLater()
-    }
-    this.refresh()
+    if (mayRetry || (this.votes.toRetry === 0 && failure.code !== 'QUORUM_NOT_MET')) this.#failure = failure
+    if (this.quorum.recordFailure(failure, position, mayRetry)) this.timer.retrySoon(this.#parts.clock.monotonicMs())
+    this.quorum.refresh()
   }
 
   #onNobodyLeft(): void {
-    const leftMs = this.deadlineMs - this.parts.clock.monotonicMs()
-    if (leftMs <= 0) return this.onDeadline()
-    if (this.refresh()) return this.advance()
-    // Passing `suspectWaitMs` rules out a wait for suspects, which only `awaitQuorum` does.
-    const plan = planQuorum(this.wanted, this.level, this.health, suspectWaitMs, leftMs)
-    if (plan === 'fail' || leftMs <= retryDelayMs) this.onTooFew()
-    else this.#retryLater()
-  }
-
-  #retryLater(): void {
-    this.#wakeAtMs = Math.min(this.#wakeAtMs, this.parts.clock.monotonicMs() + retryDelayMs)
+    const nowMs = this.#parts.clock.monotonicMs()
+    const leftMs = this.timer.deadlineMs - nowMs
+    if (leftMs <= 0) this.#onDeadline()
+    else if (this.quorum.refresh()) this.#advance()
+    else if (this.quorum.mayRecover(leftMs)) this.timer.retrySoon(nowMs)
+    else this.onTooFew(this.#failure)
   }
 
   // Time.
 
   protected override tick(nowMs: number): void {
     if (this.#phase === 'idle') return
-    if (this.tickedMs >= 0 && !this.hasResponded) this.#recordWaits(nowMs)
-    if (this.deadlineMs <= nowMs) return this.onDeadline()
-    const isDue = this.#wakeAtMs <= nowMs
-    if (isDue) this.hasWaited = true
-    if (this.#phase === 'postponed') {
-      if (!isDue) return
-      this.#phase = 'idle'
-      return this.#afterWaiting!(nowMs)
-    }
-    this.refresh()
-    if (this.#hasRegrouped) {
-      this.#hasRegrouped = false
+    const { quorum, timer } = this
+    if (this.tickedMs >= 0) quorum.recordWaits(this.tickedMs, nowMs)
+    if (timer.deadlineMs <= nowMs) this.#onDeadline()
+    else if (this.#phase === 'postponed') {
+      if (timer.takeRetry(nowMs)) this.#stopAndStartOver(nowMs)
+    } else if (quorum.poll()) {
       // The replicas that count have changed. One that was gone may have returned, and now be
       // needed, but the request to it may have been lost. So the call starts over instead of
       // waiting until its deadline.
-      if (this.suffice(this.counted)) this.advance()
-      else this.startOver(nowMs)
-    } else if (isDue) {
-      this.#wakeAtMs = never
-      this.retry(nowMs)
-    } else if (this.hedgeAtMs <= nowMs) this.onSlow(nowMs)
+      if (quorum.suffice(this.votes.acks)) this.onQuorum()
+      else this.#stopAndStartOver(nowMs)
+    } else if (timer.takeRetry(nowMs)) this.retry(nowMs)
+    else if (timer.isSlow(nowMs)) this.onSlow(nowMs)
   }
 
-  /** Records the replicas that the call still needs, and that were asked or cannot be reached. */
-  #recordWaits(nowMs: number): void {
-    const needed = shortGroups(this.groups, this.level, this.counted) & ~this.acks
-    const awaited = needed & (this.waiting === 0 ? this.toRetry | ~this.health.up : this.waiting)
-    for (let left = awaited; left !== 0; left &= left - 1)
-      this.parts.replicaWaits.record(this.frame, this.nodes[firstPosition(left)]!, this.tickedMs, nowMs)
-  }
-
-  /** Repeats the call with the replicas that count now. */
-  protected startOver(nowMs: number): void {
-    this.hasWaited = true
-    this.awaitQuorum(nowMs)
+  #stopAndStartOver(nowMs: number): void {
+    this.stopCalling()
+    this.startOver(nowMs)
   }
 
   /** Retries the replicas that failed transiently. Starts over if the topology has changed. */
   protected retry(nowMs: number): void {
-    if (this.route !== this.currentRoute) return this.startOver(nowMs)
-    const due = this.toRetry
-    this.toRetry = 0
-    this.asked &= ~due
-    if (this.askAll(due & this.askable & shortGroups(this.groups, this.level, this.counted))) this.advance()
-  }
-
-  protected get hedgeDelayMs(): number {
-    return this.#times!.hedgeMs
-  }
-
-  /** Called when the replicas take longer than usual. Asks one more. */
-  protected onSlow(nowMs: number): void {
-    this.hedgeAtMs = nowMs + this.hedgeDelayMs
-    this.askNext(shortGroups(this.groups, this.level, this.counted))
+    if (this.quorum.route !== this.quorum.currentRoute) this.#stopAndStartOver(nowMs)
+    else this.callReplicas(this.quorum.takeRetries())
   }
 
   // Failures.
 
-  /** Called when the level cannot be met, and waiting would not help. */
-  protected onTooFew(): void {
-    this.fail(this.failure ?? this.notMet(this.acks))
+  /** `failure` is the most informative error that a replica has returned. */
+  protected onTooFew(failure: SunwiseError | undefined): void {
+    this.fail(failure ?? this.quorum.notMet(this.votes.acks))
   }
 
-  protected onDeadline(): void {
+  #onDeadline(): void {
     // A postponed call has no request in flight, so the error must not blame the replicas.
     if (this.#phase === 'postponed') return this.fail(tooLate())
-    const needed = acksOfGroups(this.groups, this.level)
-    const message = `${countOf(this.acks)} of the ${needed} required replicas responded before the deadline`
+    const { acks, waiting } = this.votes
+    const needed = acksOfGroups(this.quorum.groups, this.quorum.level)
+    const message = `${countOf(acks)} of the ${needed} required replicas responded before the deadline`
     // If all replicas have responded, their error says more than a timeout.
-    this.fail((this.waiting === 0 && this.failure) || new SunwiseError('TIMEOUT', message, { outcome: 'none' }))
-  }
-
-  protected notMet(acks: number): SunwiseError {
-    return this.parts.routes.notMet(this.nodes, this.groups, this.level, acks, 'none')
+    this.fail((waiting === 0 && this.#failure) || new SunwiseError('TIMEOUT', message, { outcome: 'none' }))
   }
 
   protected fail(error: SunwiseError): void {

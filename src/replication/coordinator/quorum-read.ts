@@ -1,6 +1,8 @@
 /**
- * Collects the records of a key from a quorum of its replicas (quorum-call.ts), and tells a
- * subclass whether they agree.
+ * Collects the records of a key from a quorum of its replicas (quorum-call.ts), and responds with
+ * their join, which may have the flag `degraded`. It repairs nothing. A read that must do more
+ * replaces the hooks `onAgreement`, `onDifference` and `reconcile`, and may prepare its calls in
+ * `groupsOf` and `beforeCalls`.
  *
  * Replicas nearly always agree, so each is sent the digest of a record that this node has already,
  * and returns its own only if that differs. Usually the router has already read this node's replica
@@ -28,9 +30,11 @@ import type { VersionSet } from '../../versions/version-set.ts'
 import { emptyVersionSet, join } from '../../versions/version-set.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { bitOf, firstPosition, hasPosition, maskOfPositions, positionsIn, positionsMax } from '../masks.ts'
-import type { PartitionRoute } from '../replica/routes.ts'
-import { isTransientForRead, recordBytesIn } from '../request-errors.ts'
-import { QuorumCall } from './quorum-call.ts'
+import { suspectWaitMs } from '../quorum.ts'
+import type { PartitionRoute, RouteScope } from '../replica/routes.ts'
+import { isTransientForRead, passesSoon, recordBytesIn } from '../request-errors.ts'
+import { QuorumCall, type RetryRule } from './quorum-call.ts'
+import { noNodes } from './quorum-tracker.ts'
 
 /** The join of the records that a read has collected. */
 export type MergedRecords = {
@@ -44,20 +48,35 @@ export type MergedRecords = {
 const sum = new DigestSum()
 const [readBounds, unreadBounds] = [new Span(), new Span()]
 
-export abstract class QuorumRead extends QuorumCall {
+const mayRetryRead: RetryRule = (failure, level) =>
+  isTransientForRead(failure) || failure.code === 'OVERLOADED' || passesSoon(failure, level)
+
+type QuorumReadOptions = {
   /**
    * Whether a client asked for the read. Otherwise it is a step of a write. Only a client's read
    * waits for suspect replicas, because a write has done so already.
    */
-  protected readonly isRequest: boolean = false
+  readonly isRequest: boolean
   /**
    * Whether replicas may leave out a record that has the same digest. A read that needs the dedup
-   * ids turns this off, because digests do not cover them.
+   * ids turns this off, because digests do not cover them, and then always calls `reconcile`.
    */
-  protected readonly usesDigests: boolean = true
-  /** Whether this node's response is the record that the router holds. */
-  protected isPreRead = false
+  readonly usesDigests?: boolean
+  readonly scope?: RouteScope
+  readonly mayRetry?: RetryRule
+}
+
+export class QuorumRead extends QuorumCall {
+  /**
+   * Replicas that the read must not use. When replicas refuse a read repair, the read is repeated
+   * without some of them (buckets/available/read-repair.ts).
+   */
+  excluded = noNodes
+  protected readonly parts: CoordinatorParts
+  protected readonly isRequest: boolean
   protected readonly result = new ResponseFrame()
+  readonly #usesDigests: boolean
+  #isPreRead = false
   #calledMs = 0
   /** The replicas that were sent a digest. */
   #compared = 0
@@ -72,26 +91,44 @@ export abstract class QuorumRead extends QuorumCall {
   readonly #records: ResponseFrame[] = []
   readonly #digests = new Int32Array(2 * positionsMax)
 
-  constructor(parts: CoordinatorParts) {
-    super(parts, parts.readTimes)
+  constructor(parts: CoordinatorParts, options: QuorumReadOptions) {
+    super(parts, options.mayRetry ?? mayRetryRead, parts.readTimes, options.scope)
+    this.parts = parts
+    this.isRequest = options.isRequest
+    this.#usesDigests = options.usesDigests ?? true
   }
 
   /** Called when the replicas of `acks` are enough, and have the same record. */
-  protected abstract onAgreement(acks: number): void
-  /** Called when the records differ, and the read waits for no further one. */
-  protected abstract reconcile(): void
+  protected onAgreement(acks: number): void {
+    this.#finishWith(this.agreedBy(acks)!)
+  }
 
   /** Called when the records differ. */
   protected onDifference(): void {
     this.reconcile()
   }
 
+  /** Called when the records differ, and the read waits for no further one. */
+  protected reconcile(): void {
+    if (this.merge() !== undefined) this.#finishWith(this.result)
+  }
+
+  #finishWith(record: ResponseFrame): void {
+    record.flags = this.quorum.isDegraded(this.votes.acks) ? ResponseFlag.degraded : 0
+    this.finish(record)
+  }
+
   protected begin(): void {
     assert(this.frame.bodyBytes >= digestBytes, 'A read must have space for a digest')
     const nowMs = this.parts.clock.monotonicMs()
     this.count()
-    this.open(nowMs, this.isRequest)
-    this.awaitQuorum(nowMs)
+    // A step of a write counts as having waited long enough.
+    this.timer.start(this.isRequest ? nowMs : nowMs - suspectWaitMs, this.frame.deadlineMs(nowMs))
+    this.#read(nowMs, false)
+  }
+
+  protected startOver(nowMs: number): void {
+    this.#read(nowMs, true)
   }
 
   protected override clear(): void {
@@ -100,38 +137,47 @@ export abstract class QuorumRead extends QuorumCall {
     this.result.release()
   }
 
-  protected override groupsOf(route: PartitionRoute): readonly number[] {
+  protected groupsOf(route: PartitionRoute): readonly number[] {
     return route.readGroups
   }
 
-  protected override onReachable(nowMs: number): void {
-    const { frame, route } = this
+  #read(nowMs: number, hasWaited: boolean): void {
+    const { frame, quorum } = this
+    const route = quorum.currentRoute
+    quorum.select(route, this.groupsOf(route), frame.level, this.excluded)
+    if (!this.awaitQuorum(nowMs, hasWaited)) return
     this.#calledMs = nowMs
     this.#compared = this.#digestsOnly = this.#bounded = this.#held = 0
     // The router's record counts as this node's response only if it is still current: the read has
     // not waited, the epoch is the same, and this node serves reads of the partition.
-    this.isPreRead =
-      !this.hasWaited &&
+    this.#isPreRead =
+      !hasWaited &&
       frame.has(RequestFlag.hasDigest) &&
       frame.digestEpoch === route.epoch &&
       (route.self & route.readers) !== 0
-    if (this.isPreRead) {
+    if (this.#isPreRead) {
       const position = firstPosition(route.self)
       this.#digests[2 * position] = frame.digestLow
       this.#digests[2 * position + 1] = frame.digestHigh
-      this.recordAck(position, frame.has(RequestFlag.durable) ? ResponseFlag.durable : 0)
-      this.onPreRead()
+      this.votes.ackUnasked(position, frame.has(RequestFlag.durable) ? ResponseFlag.durable : 0)
     }
+    this.beforeCalls()
+    this.timer.hedgeAt(nowMs + this.parts.readTimes.hedgeMs)
     this.#isFirstCall = true
-    this.callReplicas(nowMs)
+    this.callReplicas()
     this.#isFirstCall = false
   }
 
-  /** Called when the record of the router counts as this node's response. */
-  protected onPreRead(): void {}
+  /** Called before the first replica is asked, and again if the read starts over. */
+  protected beforeCalls(): void {}
+
+  /** Whether this node's response is the record that the router holds. */
+  protected get isPreRead(): boolean {
+    return this.#isPreRead
+  }
 
   protected override nextOf(mask: number): number {
-    const slow = this.frame.has(RequestFlag.hedged) ? this.route.self : 0
+    const slow = this.frame.has(RequestFlag.hedged) ? this.quorum.route.self : 0
     return super.nextOf(mask & ~slow || mask)
   }
 
@@ -141,17 +187,17 @@ export abstract class QuorumRead extends QuorumCall {
     // The replicas whose digest can be sent: preferably those whose record this read holds, else
     // the pre-read. A digest that came without its record is useless, because `same` would then
     // leave the read without any record.
-    const known = this.usesDigests ? this.#held & this.acks || this.acks & ~this.#digestsOnly : 0
+    const known = this.#usesDigests ? this.#held & this.votes.acks || this.votes.acks & ~this.#digestsOnly : 0
     // Ask only for the digest if another replica is being asked for the record. A hedge or a retry
     // always asks for the record, because that other replica may be the one that is slow or has
     // failed.
-    const isRecordComing = this.#isFirstCall && (this.waiting & ~this.#digestsOnly & ~bit) !== 0
-    const flag = known !== 0 ? RequestFlag.hasDigest : this.usesDigests && isRecordComing ? RequestFlag.digestOnly : 0
+    const isRecordComing = this.#isFirstCall && (this.votes.waiting & ~this.#digestsOnly & ~bit) !== 0
+    const flag = known !== 0 ? RequestFlag.hasDigest : this.#usesDigests && isRecordComing ? RequestFlag.digestOnly : 0
     frame.flags = (frame.flags & ~(RequestFlag.hasDigest | RequestFlag.digestOnly)) | flag
     this.#compared = flag === RequestFlag.hasDigest ? this.#compared | bit : this.#compared & ~bit
     this.#digestsOnly = flag === RequestFlag.digestOnly ? this.#digestsOnly | bit : this.#digestsOnly & ~bit
     // The router's bounds are those of the pre-read, and must not go with the digest of another record.
-    if (frame.bodyBytes > digestBytes && (!this.isPreRead || this.#held !== 0)) frame.truncateBody(digestBytes)
+    if (frame.bodyBytes > digestBytes && (!this.#isPreRead || this.#held !== 0)) frame.truncateBody(digestBytes)
     if (known !== 0) {
       const from = 2 * firstPosition(known)
       this.#digests[2 * position] = this.#digests[from]!
@@ -161,16 +207,15 @@ export abstract class QuorumRead extends QuorumCall {
     super.send(position)
   }
 
-  protected override mayRetry(failure: SunwiseError): boolean {
-    return isTransientForRead(failure) || failure.code === 'OVERLOADED' || super.mayRetry(failure)
+  protected receive(response: ResponseFrame | SunwiseError, position: number): void {
+    if (response instanceof ResponseFrame) this.countResponse(this.#collect(response, position) ?? response, position)
+    // The router repeats the read once it has memory for the record.
+    else if (recordBytesIn(response) > 0) this.finish(response)
+    else this.countResponse(response, position)
   }
 
-  protected override interpret(response: ResponseFrame | SunwiseError, position: number): SunwiseError | undefined {
-    if (!(response instanceof ResponseFrame)) {
-      // The router repeats the read once it has memory for the record.
-      if (recordBytesIn(response) > 0) this.finish(response)
-      return response
-    }
+  /** Keeps the digest and the record of a response. Returns an error if it is malformed. */
+  #collect(response: ResponseFrame, position: number): SunwiseError | undefined {
     if (hasPosition(this.#compared, position) && response.has(ResponseFlag.same)) return undefined
     if (hasPosition(this.#digestsOnly, position)) {
       if (response.bodyBytes === 0 && this.frame.has(RequestFlag.byDots)) {
@@ -225,7 +270,7 @@ export abstract class QuorumRead extends QuorumCall {
   #sameAs(position: number): number {
     const digests = this.#digests
     let same = 0
-    for (let left = this.acks; left !== 0; left &= left - 1) {
+    for (let left = this.votes.acks; left !== 0; left &= left - 1) {
       const other = firstPosition(left)
       if (digests[2 * other] === digests[2 * position] && digests[2 * other + 1] === digests[2 * position + 1])
         same |= bitOf(other)
@@ -234,7 +279,8 @@ export abstract class QuorumRead extends QuorumCall {
   }
 
   protected onQuorum(): void {
-    const { acks } = this
+    if (!this.#usesDigests) return this.reconcile()
+    const { acks } = this.votes
     const unconfirmed = this.#compareBounds()
     if (unconfirmed !== 0) return this.askAgain(unconfirmed)
     const hasRecord = (acks & ~this.#digestsOnly) !== 0
@@ -242,16 +288,16 @@ export abstract class QuorumRead extends QuorumCall {
     // The read needs the records themselves. It lacks those of replicas that have sent only a
     // digest, or that agree with the record that only the router has.
     const lacking = positionsIn(this.#held).reduce((mask, position) => mask & ~this.#sameAs(position), acks)
-    this.isPreRead = false
+    this.#isPreRead = false
     if (lacking !== 0) this.askAgain(lacking)
     else this.onDifference()
   }
 
   protected askAgain(mask: number): void {
     assert((mask & this.#held) === 0, 'A read must not ask again for a record that it holds')
-    this.isPreRead = false
-    this.forgetAcks(mask)
-    this.advance()
+    this.#isPreRead = false
+    this.votes.forget(mask)
+    this.callReplicas()
   }
 
   /**
@@ -259,7 +305,7 @@ export abstract class QuorumRead extends QuorumCall {
    * it.
    */
   protected agreedBy(acks: number): ResponseFrame | undefined {
-    return this.isPreRead ? undefined : this.#records[firstPosition(this.#held & acks)]
+    return this.#isPreRead ? undefined : this.#records[firstPosition(this.#held & acks)]
   }
 
   /**
@@ -280,7 +326,8 @@ export abstract class QuorumRead extends QuorumCall {
    * has read itself.
    */
   protected respondWith(record: ResponseFrame | undefined, acks: number): void {
-    const receipt = this.route.receiptOf(this.route.readers, acks, this.durable, this.isDegraded(acks))
+    const { route } = this.quorum
+    const receipt = route.receiptOf(route.readers, acks, this.votes.durable, this.quorum.isDegraded(acks))
     this.finish((record ?? this.result.create(ResponseFlag.same, 0)).setReceipt(receipt))
   }
 
@@ -288,9 +335,9 @@ export abstract class QuorumRead extends QuorumCall {
 
   /** Calls `onAgreement` and returns true, if some of the responses agree and are enough. */
   protected settleByQuorum(): boolean {
-    const agreeing = positionsIn(this.acks)
+    const agreeing = positionsIn(this.votes.acks)
       .map((position) => this.#sameAs(position))
-      .find((same) => this.suffice(same))
+      .find((same) => this.quorum.suffice(same))
     if (agreeing === undefined) return false
     this.parts.settledReads.quorum++
     this.onAgreement(agreeing)
@@ -304,15 +351,17 @@ export abstract class QuorumRead extends QuorumCall {
     // Under load, the next response takes about as long as those so far. Wait for at most a quarter
     // of the remaining time, because `reconcile` may need further calls.
     const nowMs = this.parts.clock.monotonicMs()
-    const waitMs = Math.max(this.hedgeDelayMs, nowMs - this.#calledMs)
-    this.hedgeAtMs = nowMs + Math.min(waitMs, (this.deadlineMs - nowMs) / 4)
-    if (this.waiting === 0 && !this.askNext(this.groups[0]! & ~this.health.stalled)) this.reconcile()
+    const waitMs = Math.max(this.parts.readTimes.hedgeMs, nowMs - this.#calledMs)
+    this.timer.hedgeAt(nowMs + Math.min(waitMs, (this.timer.deadlineMs - nowMs) / 4))
+    const { groups, health } = this.quorum
+    if (this.votes.waiting === 0 && !this.askNext(groups[0]! & ~health.stalled)) this.reconcile()
   }
 
-  protected override onSlow(nowMs: number): void {
+  protected onSlow(nowMs: number): void {
     // With enough acks, the read was only waiting for one more record (`awaitAnother`).
-    if (this.suffice(this.acks)) this.reconcile()
-    else super.onSlow(nowMs)
+    if (this.quorum.suffice(this.votes.acks)) return this.reconcile()
+    this.timer.hedgeAt(nowMs + this.parts.readTimes.hedgeMs)
+    this.askNext()
   }
 
   /**
@@ -322,7 +371,7 @@ export abstract class QuorumRead extends QuorumCall {
   protected merge(): MergedRecords | undefined {
     const { actors } = this.parts
     const isInTerm = this.frame.has(RequestFlag.inTerm)
-    const positions = positionsIn(this.acks)
+    const positions = positionsIn(this.votes.acks)
     const sets: VersionSet[] = []
     let set = emptyVersionSet
     for (const position of positions) {

@@ -1,14 +1,19 @@
 /**
- * Sends a record to all replicas of its key at once, and responds when the level is met
- * (quorum-call.ts). Replicas that missed the record get a hint (../repair/hint-store.ts). A replica
- * with a stalled disk gets only the hint, unless the others fail or are slow. Sites that the level
- * does not count get the record in the background (../site-links.ts).
+ * Sends a record to all replicas of its key at once, and responds when the level is met. Replicas
+ * that missed the record get a hint (../repair/hint-store.ts). A replica with a stalled disk gets
+ * only the hint, unless the others fail or are slow. Sites that the level does not count get the
+ * record in the background (../site-links.ts).
  *
  * If the topology changes meanwhile, the response waits for the current replicas. If the write
  * degrades, it first waits briefly for other nodes to keep copies for the replicas that are gone
  * (fallbacks.ts).
  *
- * The operation continues after its response, until no ack is outstanding.
+ * Each response and each tick leads to `#advance`, and the replication ends in one of two ways:
+ *
+ * - The acks meet the level, and `#onQuorum` responds with a receipt. The operation continues until
+ *   no ack is outstanding, or until its deadline.
+ * - The deadline passes first, or all replicas have responded and no retry can help. `#end` then
+ *   responds with an error whose outcome is `partial`.
  *
  * The first pass of a blind write is **checked** (buckets/available/writes.ts). A replica reports a
  * conflict if it has seen more of the key than the record, or if the write's stamp is before its
@@ -22,7 +27,7 @@ import { ByteBudget } from '../../base/memory/byte-budget.ts'
 import { RepairLimits } from '../../config.ts'
 import { FrameKind } from '../../frames/frame.ts'
 import { decodedSet } from '../../frames/key-record.ts'
-import type { OperationPool } from '../../frames/operation.ts'
+import { Operation, type OperationPool } from '../../frames/operation.ts'
 import { type Handler, RequestFlag, type RequestFrame, type Service } from '../../frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import { emptyRecord, encodeSet } from '../../storage/portable-record.ts'
@@ -30,14 +35,16 @@ import type { Span } from '../../storage/record-cursor.ts'
 import { laterStamp } from '../../versions/stamp.ts'
 import { emptyVersionSet, joinVectors, type VersionSet } from '../../versions/version-set.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
-import { countOf, firstPosition, maskOf, nodesIn, positionsIn, positionsMax } from '../masks.ts'
+import { bitOf, countOf, firstPosition, maskOf, nodesIn, positionsIn, positionsMax } from '../masks.ts'
 import { acksOfLevel, bypassedReplicas, meetsLevel, preferQuorumLevel } from '../quorum.ts'
 import { encodeReceipt, receiptNodes } from '../receipts.ts'
 import type { RouteScope } from '../replica/routes.ts'
 import type { ScopeKind } from '../replica/routing.ts'
-import { lacksCapacity, type ReplicaRefusal } from '../request-errors.ts'
+import { lacksCapacity, passesSoon, type ReplicaRefusal, wrongEpoch } from '../request-errors.ts'
+import { CallTimer } from './call-timer.ts'
 import { Fallbacks } from './fallbacks.ts'
-import { QuorumCall } from './quorum-call.ts'
+import { QuorumTracker } from './quorum-tracker.ts'
+import { Votes } from './votes.ts'
 
 /**
  * Replicas that are silent for this long get hints, and are not waited for if the level is met
@@ -55,8 +62,12 @@ type Conflict = {
   closedMs: number
 }
 
-class Replication extends QuorumCall {
-  readonly #scope: RouteScope | undefined
+class Replication extends Operation {
+  readonly #parts: CoordinatorParts
+  readonly #isRelay: boolean
+  readonly #votes = new Votes()
+  readonly #quorum: QuorumTracker
+  readonly #timer = new CallTimer()
   /** A replica that has the record already, and the flags of its response. */
   holder: string | undefined = undefined
   holderFlags = 0
@@ -77,39 +88,34 @@ class Replication extends QuorumCall {
   readonly #result = new ResponseFrame()
 
   constructor(parts: CoordinatorParts, scope: RouteScope | undefined) {
-    super(parts)
-    this.#scope = scope
-  }
-
-  protected override get scope(): RouteScope {
-    return this.#scope ?? super.scope
+    super()
+    this.#parts = parts
+    this.#isRelay = scope === 'relay'
+    this.#quorum = new QuorumTracker(parts, this.frame, this.#votes, scope)
   }
 
   protected begin(): void {
     const { frame, holder } = this
-    const nowMs = this.parts.clock.monotonicMs()
-    const route = this.currentRoute
+    const nowMs = this.#parts.clock.monotonicMs()
+    const route = this.#quorum.currentRoute
     this.#writers = route.writers
     this.#hinted = 0
     this.#isLate = false
-    // This is never the first step of a request, so it does not wait for suspect replicas again.
-    this.open(nowMs, false)
-    this.select(route, route.groups, frame.level)
-    if (holder !== undefined) {
-      // The topology may have changed while the holder assigned the dot, so that it is no longer a
-      // replica. It still needs a position for its ack.
-      if (!this.nodes.includes(holder)) this.nodes = [...this.nodes, holder]
-      this.recordAck(this.nodes.indexOf(holder), this.holderFlags)
-    }
+    this.#timer.start(nowMs, frame.deadlineMs(nowMs))
+    this.#timer.hedgeAt(nowMs + lateMs)
+    this.#quorum.select(route, route.groups, frame.level)
+    // The topology may have changed while the holder assigned the dot, so that it is no longer a
+    // replica. It still needs a position for its ack.
+    if (holder !== undefined) this.#votes.ackUnasked(this.#quorum.include(holder), this.holderFlags)
     // An empty record only confirms a term, so other sites do not need it.
     for (let at = 0; at < route.relayed.length && frame.bodyBytes > emptyRecord.length; at++)
-      this.parts.siteLinks.send(frame, route.relayed[at]!, holder)
-    this.refresh()
-    this.callReplicas(nowMs)
+      this.#parts.siteLinks.send(frame, route.relayed[at]!, holder)
+    this.#quorum.poll(this.#counted)
+    this.#advance()
   }
 
   protected override clear(): void {
-    super.clear()
+    this.#votes.abandon(this.#votes.waiting)
     this.#conflict = this.#refusals = this.#fallbacks = undefined
     this.#result.release()
   }
@@ -118,35 +124,70 @@ class Replication extends QuorumCall {
    * Sends the record to each replica as soon as it can be reached, whether the level needs it or
    * not.
    */
-  protected override advance(): void {
+  #advance(): void {
+    const { wanted, level, health } = this.#quorum
     // Skip replicas with stalled disks while the others can meet the level. Otherwise every write
     // would keep its memory until its deadline, and the coordinator would soon refuse new requests.
-    const bypassed = this.#isLate ? 0 : bypassedReplicas(this.wanted, this.level, this.health)
-    if (!this.hasResponded) this.askAll(this.#writers & this.askable & ~bypassed)
-    if (!this.hasResponded) super.advance()
+    const bypassed = this.#isLate ? 0 : bypassedReplicas(wanted, level, health)
+    if (!this.hasResponded) this.#ask(this.#writers & this.#quorum.askable & ~bypassed)
+    if (!this.hasResponded) this.#meetLevel()
     if (!this.hasResponded || this.hasEnded) return
-    if (this.waiting === 0 && !this.#fallbacks?.waiting) this.#end()
+    if (this.#votes.waiting === 0 && !this.#fallbacks?.waiting) this.#end()
     // Store the hints now and not at the deadline, because this node may stop before then.
     else if (this.#isLate) this.#storeHints()
   }
 
-  protected override nextOf(mask: number): number {
-    return firstPosition(mask)
-  }
-
-  protected override receive(response: ResponseFrame | SunwiseError, index: number): void {
-    // The calls to fallbacks have the indices after the positions of the replicas.
-    if (index < positionsMax) return super.receive(response, index)
-    this.#fallbacks!.receive(response, index - positionsMax, !this.hasResponded)
-    this.advance()
-  }
-
-  protected override interpret(response: ResponseFrame | SunwiseError, position: number): SunwiseError | undefined {
-    if (!(response instanceof ResponseFrame)) {
-      const { code } = response
-      if (lacksCapacity(code)) this.#refusals = [...(this.#refusals ?? []), { node: this.nodes[position]!, code }]
-      return response
+  /** Responds if the level is met. Otherwise asks the bypassed replicas that it needs after all. */
+  #meetLevel(): void {
+    if (this.#quorum.suffice(this.#counted)) return this.#onQuorum()
+    while (!this.hasResponded) {
+      const short = this.#quorum.shortOf(this.#counted | this.#votes.waiting)
+      if (short === 0) return
+      const nowMs = this.#parts.clock.monotonicMs()
+      if (this.#timer.deadlineMs <= nowMs) return this.#end()
+      const position = firstPosition(short & this.#quorum.askable)
+      if (position < 0) return this.#onNobodyLeft(nowMs)
+      this.#ask(bitOf(position))
     }
+  }
+
+  #onNobodyLeft(nowMs: number): void {
+    if (this.#quorum.refresh(this.#counted)) this.#advance()
+    else if (this.#quorum.mayRecover(this.#timer.deadlineMs - nowMs)) this.#timer.retrySoon(nowMs)
+    // The write fails only when all replicas have responded, so that the error says how many have
+    // it.
+    else if ((this.#votes.waiting | this.#votes.toRetry) === 0) this.#end()
+  }
+
+  /** Sends the record. A replica may respond at once, which may end the operation. */
+  #ask(mask: number): void {
+    this.#votes.ask(mask)
+    for (let left = mask; left !== 0 && !this.hasEnded; left &= left - 1) {
+      const position = firstPosition(left)
+      if (this.#quorum.isOutdated) this.receive(wrongEpoch(), position)
+      else this.call(this.#quorum.replicaAt(position), this.frame, position)
+    }
+  }
+
+  protected receive(response: ResponseFrame | SunwiseError, index: number): void {
+    // The calls to fallbacks have the indices after the positions of the replicas.
+    if (index >= positionsMax) this.#fallbacks!.receive(response, index - positionsMax, !this.hasResponded)
+    else if (response instanceof ResponseFrame) this.#countAck(response, index)
+    else this.#countFailure(response, index)
+    this.#advance()
+  }
+
+  #countFailure(failure: SunwiseError, position: number): void {
+    const { code } = failure
+    const quorum = this.#quorum
+    if (lacksCapacity(code)) this.#refusals = [...(this.#refusals ?? []), { node: quorum.nodes[position]!, code }]
+    if (quorum.recordFailure(failure, position, passesSoon(failure, quorum.level)))
+      this.#timer.retrySoon(this.#parts.clock.monotonicMs())
+    quorum.refresh(this.#counted)
+  }
+
+  #countAck(response: ResponseFrame, position: number): void {
+    this.#votes.ack(position, response.flags)
     // The two kinds of conflict, see the header. A replica sends a body only if it has seen more
     // than the record.
     if (this.frame.has(RequestFlag.checked) && (response.bodyBytes > 0 || this.stampUs < 1000 * response.closedMs)) {
@@ -155,20 +196,22 @@ class Replication extends QuorumCall {
       this.#conflict.hadValue ||= response.has(ResponseFlag.hadValue)
       if (response.bodyBytes > 0) this.#conflict.contexts.push(response.body.slice())
     }
-    return undefined
   }
 
   /**
+   * The acks that count towards the level.
+   *
    * A resyncing replica has lost data, so it may report no conflict although it once acknowledged a
    * write that this one must replace. So a checked write does not count that ack while it needs the
    * response of a complete replica, or while one may come soon.
    */
-  protected override get counted(): number {
-    const { acks, wanted, level } = this
-    const complete = acks & ~this.health.resyncing
+  get #counted(): number {
+    const { acks, resyncing } = this.#votes
+    const complete = acks & ~resyncing
     if (complete === acks || !this.frame.has(RequestFlag.checked)) return acks
+    const { wanted, level } = this.#quorum
     if (!meetsLevel(wanted, level, acks) || meetsLevel(wanted, level, complete)) return acks
-    return this.#mayMissEarlier(complete) || (this.waiting !== 0 && !this.#isLate) ? complete : acks
+    return this.#mayMissEarlier(complete) || (this.#votes.waiting !== 0 && !this.#isLate) ? complete : acks
   }
 
   /**
@@ -177,25 +220,24 @@ class Replication extends QuorumCall {
    */
   #mayMissEarlier(complete: number): boolean {
     // An earlier write reached a majority of every group, so one group that shows it is enough.
-    return this.wanted.every((group) => {
+    return this.#quorum.wanted.every((group) => {
       const replicas = countOf(group)
-      const needsMajority = 2 * acksOfLevel(this.level, replicas) > replicas
-      return needsMajority && (group & ~this.acks) !== 0 && 2 * countOf(group & complete) <= replicas
+      const needsMajority = 2 * acksOfLevel(this.#quorum.level, replicas) > replicas
+      return needsMajority && (group & ~this.#votes.acks) !== 0 && 2 * countOf(group & complete) <= replicas
     })
   }
 
-  protected onQuorum(): void {
-    if (this.route.epoch !== this.parts.routing().epoch) return this.#followTopology()
-    const isDegraded = this.isDegraded(this.counted)
+  #onQuorum(): void {
+    if (this.#quorum.route.epoch !== this.#parts.routing().epoch) return this.#followTopology()
+    const isDegraded = this.#quorum.isDegraded(this.#counted)
     // A fallback may fail synchronously. That calls this method again, which may have responded
     // already.
     if (isDegraded && (this.#askFallbacks() === 'waits' || this.hasResponded)) return
-    const isRelay = this.#scope === 'relay'
     // A relay responds to a node in another site, which needs no receipt. It only needs to know
     // whether a majority here has the record, because it must otherwise keep a hint.
-    const flags = isDegraded && isRelay ? ResponseFlag.degraded : 0
+    const flags = isDegraded && this.#isRelay ? ResponseFlag.degraded : 0
     const result = this.#conflict === undefined ? this.#result.create(flags, 0) : this.#resultOf(this.#conflict)
-    if (result instanceof ResponseFrame && !isRelay) result.setReceipt(this.#receipt(isDegraded))
+    if (result instanceof ResponseFrame && !this.#isRelay) result.setReceipt(this.#receipt(isDegraded))
     this.respond(result)
     // The client's request has ended, but this operation may still wait for replicas. Count it as a
     // request, so that slow replicas cannot make such operations pile up without a limit.
@@ -207,17 +249,17 @@ class Replication extends QuorumCall {
    * one.
    */
   #askFallbacks(): 'waits' | 'done' {
-    const { clock, routing, replicas } = this.parts
+    const { clock, routing, replicas } = this.#parts
     const nowMs = clock.monotonicMs()
     if (this.#fallbacks === undefined) {
       // Wait for at most half of the remaining time. The level is met, so a slow fallback must not
       // make the write miss its deadline.
-      this.#fallbacksUntilMs = nowMs + Math.min(lateMs, (this.deadlineMs - nowMs) / 2)
+      this.#fallbacksUntilMs = nowMs + Math.min(lateMs, (this.#timer.deadlineMs - nowMs) / 2)
       this.#fallbacks = new Fallbacks(routing, this.frame, (node, hint, index) =>
         this.call(replicas.of(node), hint, positionsMax + index),
       )
     }
-    this.#fallbacks.replace(nodesIn(this.nodes, this.#writers & this.health.gone))
+    this.#fallbacks.replace(nodesIn(this.#quorum.nodes, this.#writers & this.#quorum.health.gone))
     return this.#fallbacks.waiting > 0 && nowMs < this.#fallbacksUntilMs ? 'waits' : 'done'
   }
 
@@ -226,21 +268,15 @@ class Replication extends QuorumCall {
    * because later reads do not ask them. Nodes that are replicas in both epochs keep their acks.
    */
   #followTopology(): void {
-    const route = this.currentRoute
-    const nodes = [...new Set([...this.nodes, ...route.nodes])]
-    // A mask cannot hold the replicas of both epochs, so the write fails, and leaves hints.
-    if (nodes.length > positionsMax) return this.#end()
-    const moved = (mask: number): number => maskOf(nodes, nodesIn(route.nodes, mask))
-    this.route = route
-    this.nodes = nodes
-    this.wanted = route.groups.map(moved)
-    this.#writers = moved(route.writers)
-    this.refresh()
-    this.advance()
+    // If the replicas of both epochs are too many, the write fails, and leaves hints.
+    if (!this.#quorum.followTopology()) return this.#end()
+    this.#writers = this.#quorum.fromRoute(this.#quorum.route.writers)
+    this.#quorum.refresh(this.#counted)
+    this.#advance()
   }
 
   #resultOf({ contexts, hadValue, closedMs }: Conflict): ResponseFrame | SunwiseError {
-    const { actors } = this.parts
+    const { actors } = this.#parts
     let seen: VersionSet = emptyVersionSet
     for (const bytes of [this.frame.body, ...contexts]) {
       const set = decodedSet(bytes, actors)
@@ -258,9 +294,10 @@ class Replication extends QuorumCall {
   }
 
   #receipt(isDegraded: boolean): Span {
-    const { route, nodes, durable } = this
+    const { route, nodes } = this.#quorum
+    const { durable } = this.#votes
     // Ignore acks from nodes that lost the key in a later epoch.
-    const acks = this.acks & this.#writers
+    const acks = this.#votes.acks & this.#writers
     if (nodes === route.nodes && this.#fallbacks === undefined)
       return route.receiptOf(this.#writers, acks, durable, isDegraded)
     const replicas = receiptNodes(nodes, positionsIn(acks), acks, durable)
@@ -268,72 +305,55 @@ class Replication extends QuorumCall {
     return encodeReceipt(route.epoch, countOf(this.#writers), 0, isDegraded, [...replicas, ...fallbacks])
   }
 
-  protected override get hedgeDelayMs(): number {
-    return lateMs
-  }
-
-  protected override onSlow(): void {
-    this.#isLate = true
-    this.hedgeAtMs = Number.POSITIVE_INFINITY
-    this.advance()
-  }
-
   protected override tick(nowMs: number): void {
-    super.tick(nowMs)
+    if (this.tickedMs >= 0 && !this.hasResponded) this.#quorum.recordWaits(this.tickedMs, nowMs, this.#counted)
+    if (this.#timer.deadlineMs <= nowMs) return this.#end()
+    // If other replicas count now, the acks so far stay valid, and a second copy of the record
+    // would not arrive sooner than the first. So a replication never starts over.
+    if (this.#quorum.poll(this.#counted)) this.#advance()
+    else if (this.#timer.takeRetry(nowMs)) this.#retry()
+    else if (!this.#isLate && this.#timer.isSlow(nowMs)) {
+      this.#isLate = true
+      this.#advance()
+    }
     // No response announces that a replica is reachable again, or that the time for fallbacks is
     // over. So each tick checks.
-    if (!this.hasResponded) this.advance()
+    if (!this.hasResponded) this.#advance()
   }
 
-  /**
-   * Continues instead of starting over. The acks so far stay valid, and a second copy of the record
-   * would not arrive sooner than the first.
-   */
-  protected override startOver(): void {
-    this.advance()
-  }
-
-  protected override retry(nowMs: number): void {
-    if (!this.hasResponded && this.route !== this.currentRoute) this.#followTopology()
-    if (!this.hasResponded) super.retry(nowMs)
-  }
-
-  /**
-   * The write fails only when all replicas have responded, so that the error says how many have it.
-   */
-  protected override onTooFew(): void {
-    if ((this.waiting | this.toRetry) === 0) this.#end()
-  }
-
-  protected override onDeadline(): void {
-    this.#end()
+  #retry(): void {
+    if (!this.hasResponded && this.#quorum.route !== this.#quorum.currentRoute) this.#followTopology()
+    if (this.hasResponded) return
+    this.#ask(this.#quorum.takeRetries(this.#counted))
+    this.#advance()
   }
 
   #end(): void {
     if (this.hasEnded) return
     this.end()
-    if ((this.#writers & ~this.acks) !== 0) this.#storeHints()
+    if ((this.#writers & ~this.#votes.acks) !== 0) this.#storeHints()
     if (!this.hasResponded) this.respond(this.#whyNotMet())
   }
 
   #whyNotMet(): SunwiseError {
-    const { nodes, wanted, level, acks } = this
-    if (this.counted === acks) return this.parts.routes.notMet(nodes, wanted, level, acks, 'partial', this.#refusals)
+    const { nodes, wanted, level } = this.#quorum
+    const { acks } = this.#votes
+    if (this.#counted === acks) return this.#parts.routes.notMet(nodes, wanted, level, acks, 'partial', this.#refusals)
     const message =
-      `Cannot replace the earlier writes of the key: ${nodesIn(nodes, acks & ~this.counted).join(', ')} may have ` +
+      `Cannot replace the earlier writes of the key: ${nodesIn(nodes, acks & ~this.#counted).join(', ')} may have ` +
       'lost them, and another replica does not respond. Start that replica, or write with w=one'
     return new SunwiseError('RESYNCING', message, { outcome: 'partial' })
   }
 
   /** Stores hints for the replicas that missed the record or are still silent. */
   #storeHints(): void {
-    const { self, hints } = this.parts
+    const { self, hints } = this.#parts
     const { bucketId, key, body } = this.frame
-    const covered = maskOf(this.nodes, this.#fallbacks?.covered ?? [])
-    const lacking = this.#writers & ~(this.acks | this.#hinted | covered)
-    const holders = nodesIn(this.nodes, this.acks)
+    const covered = maskOf(this.#quorum.nodes, this.#fallbacks?.covered ?? [])
+    const lacking = this.#writers & ~(this.#votes.acks | this.#hinted | covered)
+    const holders = nodesIn(this.#quorum.nodes, this.#votes.acks)
     this.#hinted |= lacking
-    for (const node of nodesIn(this.nodes, lacking)) {
+    for (const node of nodesIn(this.#quorum.nodes, lacking)) {
       // If this node has the record, the hint needs only the key, whose record is read at delivery.
       // Otherwise the hint contains the record. If this node's own replica missed the write, an
       // exchange with a holder repairs it.
