@@ -28,6 +28,7 @@ const coreMayImport: Record<string, readonly string[]> = {
   replication: [...basics, 'notifications', 'versions', 'cluster', 'storage', 'frames', 'redis', 'shard'],
   buckets: [...basics, 'versions', 'cluster', 'storage', 'frames', 'redis', 'shard', 'replication'],
   'member.ts': [...basics, 'cluster', 'storage', 'frames', 'replication', 'buckets'],
+  life: [...basics, 'cluster', 'frames', 'replication', 'member.ts'],
 }
 const core = Object.keys(coreMayImport)
 /** All layers from low to high. Every file and folder directly in src/ needs a row. */

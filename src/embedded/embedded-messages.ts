@@ -1,7 +1,7 @@
 /** Messages between an application's thread and the node thread of its embedded store. */
 import type { Config } from '../config.ts'
+import type { MemberSettings } from '../life/life-options.ts'
 import type { LoggedEvent } from '../monitoring/event-log.ts'
-import type { MemberSettings } from '../node/member/member-lifecycle.ts'
 import type { TcpPeersOptions } from '../node/member/tcp-peers.ts'
 import type { ServerOptions } from '../node/server.ts'
 import type { PinnedDirectory } from '../os/disk/pinned-directory.ts'

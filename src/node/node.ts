@@ -314,6 +314,11 @@ export class Node {
     return this.workers.all.reduce((sum, shard) => sum + shard.recoveredRecords, 0)
   }
 
+  /** Whether the node has no data: neither log records nor tables. */
+  get isEmpty(): boolean {
+    return this.recoveredRecords === 0 && this.catalog.scan('row/').length === 0
+  }
+
   get memories(): readonly ShardMemory[] {
     return this.workers.memories
   }
@@ -390,11 +395,6 @@ export class Node {
     return { previous, clusterVersion: version.active }
   }
 
-  /** Whether the node has no data: neither log records nor tables. */
-  get isEmpty(): boolean {
-    return this.recoveredRecords === 0 && this.catalog.scan('row/').length === 0
-  }
-
   /**
    * Identifies the data directory: a copy has another value. The device number is left out because
    * it can change when the machine restarts. So is the birth time, which some file systems do not
@@ -439,12 +439,7 @@ export class Node {
     return new SharedRouting(this.#member!.replicas)
   }
 
-  /** Adopts the id and the key of the cluster to join. Durable when the promise resolves. */
-  async joinCluster(clusterId: string, clusterKey: Uint8Array): Promise<void> {
-    const identity = { ...this.identity, clusterId, clusterKey: Buffer.from(clusterKey).toString('base64') }
-    await this.record.putJoining(identity)
-    this.identity = identity
-  }
+  // The control socket, and the checks of files that it offers.
 
   /** Returns the files that were deleted under the running node. */
   #missingFiles(): string[] {

@@ -2,7 +2,7 @@
  * An in-process double of the peer network, for tests. Messages arrive a little later, unless an
  * address is cut off.
  */
-import type { OpenPeers } from '../../src/node/member/member-runner.ts'
+import type { OpenPeers } from '../../src/node/member/peers.ts'
 import type { Peer, Respond } from '../../src/replication/replica/peer-network.ts'
 import { PeerCounters } from '../../src/transport/peer-counters.ts'
 

@@ -2,7 +2,7 @@
  * Runs many seeds of the simulated cluster on all cores:
  *
  *   node test/sim/sweep.ts [--seeds 10000] [--ops 2000] [--first 0] [--threads 2] [--minutes N]
- *                          [--only strong|available|sites|merging|nx|upgrade|watch|crowd|cold]
+ *                          [--only strong|available|sites|merging|nx|upgrade|watch|crowd|cold|life]
  *
  * Two seeds in eleven have strong buckets, and are named like `strong-42`. Two have several sites or requests
  * that degrade, and are named like `sites-42`. One has a merging bucket, and is named like `merging-42`.
@@ -11,6 +11,7 @@
  * One keeps the keys of a run of any kind in tables, and is named like `cold-42`.
  * `--only watch` adds watchers to runs of all these kinds, which are named like `watch-42`.
  * `--only crowd` has so many clients that nodes combine their writes, in runs named like `crowd-42`.
+ * `--only life` lets nodes found, join and leave clusters, in runs named like `life-42`. They ignore `--ops`.
  *
  * With `--minutes`, no seed starts after that time, and the summary says how many were run. Prints
  * each seed with a violation and the command to run it alone. The last line is JSON, which is also
@@ -27,6 +28,7 @@ import { isMainThread, parentPort, Worker, workerData } from 'node:worker_thread
 import { sourceUnderTest } from '../runner/source-under-test.ts'
 import { type Counts, sumOfCounts } from '../support/counts.ts'
 import { ClusterSim, type ClusterSimResult } from './cluster/cluster-sim.ts'
+import { lifePrefix, runLife } from './cluster/life/life-run.ts'
 import {
   coldPrefix,
   crowdPrefix,
@@ -65,6 +67,7 @@ const prefixes: Readonly<Record<string, string>> = {
   watch: watchPrefix,
   crowd: crowdPrefix,
   cold: coldPrefix,
+  life: lifePrefix,
   available: '',
 }
 
@@ -83,6 +86,14 @@ function seedOf(number: number, { only }: Plan): string {
   return (prefixes[kind!] ?? '') + number
 }
 
+function runSeed(seed: string, { operations }: Plan): ClusterSimResult {
+  if (seed.startsWith(lifePrefix)) return runLife(seed)
+  const sim = new ClusterSim(profileOf(seed, operations))
+  const result = sim.run()
+  sim.dispose()
+  return result
+}
+
 /** Runs portions of seeds on this thread until none are left. */
 function work(plan: Plan): void {
   // Nodes refuse requests often, and stack traces are expensive. To get the stack of a failing
@@ -92,9 +103,7 @@ function work(plan: Plan): void {
     for (let number = first; number < first + count; number++) {
       const seed = seedOf(number, plan)
       try {
-        const sim = new ClusterSim(profileOf(seed, plan.operations))
-        parentPort!.postMessage(sim.run())
-        sim.dispose()
+        parentPort!.postMessage(runSeed(seed, plan))
       } catch (error) {
         // This is a bug in the simulator, not a violation. Report the seed, too.
         parentPort!.postMessage({

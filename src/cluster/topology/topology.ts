@@ -85,6 +85,11 @@ export function placedMembers({ members }: Pick<Topology, 'members'>): readonly 
   return members.filter(({ state }) => state !== 'leaving')
 }
 
+/** Returns whether a site has a member that is not leaving. */
+export function hasSite(topology: Topology, site: string): boolean {
+  return placedMembers(topology).some((member) => member.site === site)
+}
+
 /**
  * Returns the members that can become voters. Joining and leaving members cannot, because a
  * majority must not depend on them. A member also needs an acceptor id, unless no member that has

@@ -35,6 +35,7 @@ import {
 } from '../../cluster/topology/transitions.ts'
 import { dropWaiting, isWaiting } from '../../cluster/topology/waiting-nodes.ts'
 import type { Logger } from '../../env.ts'
+import type { OwnEntry } from '../../life/life-options.ts'
 import type { ClusterMember } from '../../member.ts'
 import { describeChange, logChanges, requesterName } from '../../monitoring/change-events.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
@@ -49,7 +50,6 @@ import {
 } from './cluster-plan.ts'
 import { blockedPart, clusterDocument, keyDocument, ringDocument } from './cluster-report.ts'
 import { homeRefusalOf, memberChangesOf, membersToRemove } from './member-change.ts'
-import type { OwnEntry } from './member-lifecycle.ts'
 
 export type ClusterAdminOptions = {
   readonly nodeId: string

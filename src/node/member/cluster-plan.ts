@@ -18,9 +18,9 @@ import {
   withSpans,
 } from '../../cluster/topology/topology.ts'
 import { forceRemove, type MemberChange } from '../../cluster/topology/transitions.ts'
+import { explainedWithNames } from '../../life/member-names.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
 import { changeDocument } from './cluster-report.ts'
-import { explainedWithNames } from './member-names.ts'
 
 export type PlanContext = {
   readonly topology: Topology

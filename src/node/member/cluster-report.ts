@@ -11,8 +11,8 @@ import { ackGroups, acksNeeded, readGroups, scopeOfLevel } from '../../cluster/t
 import { siteLookupOf, siteNamesOf, strongScope } from '../../cluster/topology/sites.ts'
 import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
 import type { MemberChange } from '../../cluster/topology/transitions.ts'
+import { explainedWithNames } from '../../life/member-names.ts'
 import type { ResolvedBucket } from '../../replication/requests.ts'
-import { explainedWithNames } from './member-names.ts'
 
 type IsAlive = (nodeId: string) => boolean
 

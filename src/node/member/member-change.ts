@@ -5,6 +5,7 @@ import { defaultSiteName } from '../../cluster/names.ts'
 import { hasMajority, readGroups } from '../../cluster/topology/replica-sets.ts'
 import { siteLookupOf, siteNamesOf, strongScope } from '../../cluster/topology/sites.ts'
 import {
+  hasSite,
   isRefusal,
   type PartitionState,
   placedMembers,
@@ -20,11 +21,6 @@ export type IntentContext = {
   /** The member entry with which the node that received the request would join. */
   readonly own: NewMember
   readonly isAlive: (nodeId: string) => boolean
-}
-
-/** Returns whether a site has a member that is not leaving. */
-export function hasSite(topology: Topology, site: string): boolean {
-  return placedMembers(topology).some((member) => member.site === site)
 }
 
 /** Returns the members of a site that an operator wants to remove. */

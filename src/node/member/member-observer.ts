@@ -5,6 +5,8 @@ import { compareNames, defaultSiteName } from '../../cluster/names.ts'
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
 import type { Clock } from '../../env.ts'
+import type { MemberSettings } from '../../life/life-options.ts'
+import type { MemberLife } from '../../life/member-life.ts'
 import type { ClusterMember } from '../../member.ts'
 import type { MemberLoad } from '../../monitoring/load/load-monitor.ts'
 import { type ImpactInput, isImpaired, type NodeCondition, unimpaired } from '../../monitoring/status/impact.ts'
@@ -13,8 +15,6 @@ import type { MemberView, NodesView } from '../../monitoring/status/status-monit
 import type { LoadScope } from '../../replication/repair/load-report.ts'
 import type { GatheredReports, NodeReport, RepairBacklog, ReportRequest } from '../../replication/repair/reports.ts'
 import { partitionCountsOf } from './cluster-report.ts'
-import type { MemberSettings } from './member-lifecycle.ts'
-import type { MemberStatus } from './shared-status.ts'
 
 export type MemberObserverOptions = {
   readonly wanted: Pick<MemberSettings, 'name' | 'site'>
@@ -23,12 +23,7 @@ export type MemberObserverOptions = {
   readonly address: () => string | undefined
   /** Returns undefined until the node may show its cluster to clients. */
   readonly member: () => ClusterMember | undefined
-  readonly memberStatus: () => MemberStatus
-  readonly waitsFor: () => string
-  /** Whether a removed node has handed over all its data. */
-  readonly hasHandedOver: () => boolean
-  /** Whether another node has a different topology for the current epoch. */
-  readonly isForked: () => boolean
+  readonly life: Pick<MemberLife, 'state' | 'status' | 'waitsFor' | 'isForked'>
 }
 
 /**
@@ -73,7 +68,7 @@ export class MemberObserver implements MemberView, MemberLoad {
   get isStarting(): boolean {
     const own = this.#own
     const isRegistered = own?.acceptor !== undefined && own.name === (this.#options.wanted.name ?? own.name)
-    return own !== undefined && (!isRegistered || this.#options.memberStatus() !== 'member')
+    return own !== undefined && (!isRegistered || this.#options.life.status !== 'member')
   }
 
   get backlogs(): readonly RepairBacklog[] {
@@ -106,15 +101,15 @@ export class MemberObserver implements MemberView, MemberLoad {
 
   findings(): readonly Finding[] {
     const member = this.#options.member()
-    const memberStatus = this.#options.memberStatus()
+    const memberStatus = this.#options.life.status
     const { name } = this
     if (memberStatus === 'removed')
-      return [{ kind: 'removed', node: name, detail: this.#options.hasHandedOver() ? 'handedOver' : '' }]
+      return [{ kind: 'removed', node: name, detail: this.#options.life.state === 'removed' ? 'handedOver' : '' }]
     if (member === undefined || this.#own === undefined)
-      return [{ kind: 'waiting', node: name, detail: `it is ${this.#options.waitsFor()}` }]
+      return [{ kind: 'waiting', node: name, detail: `it is ${this.#options.life.waitsFor}` }]
     const { clockSync } = member.peers
     const own: readonly (Finding | false)[] = [
-      this.#options.isForked() && { kind: 'forked', node: name },
+      this.#options.life.isForked && { kind: 'forked', node: name },
       member.repair.oversized.countPartitions() > 0 && { kind: 'keyTooLarge', node: name },
       clockSync.isSkewed && { kind: 'clock', node: name, detail: offsetText(clockSync.offsetMs) },
     ]

@@ -7,15 +7,10 @@
  */
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import { Limits } from '../../config.ts'
+import type { MemberStatus } from '../../life/life-options.ts'
 import type { ClusterMember } from '../../member.ts'
 
-/**
- * Whether the node is a member of its cluster: not yet, now, or no longer. `noCluster`: it knows no
- * cluster yet.
- */
-export const memberStatuses = ['waiting', 'member', 'removed', 'noCluster'] as const
-export type MemberStatus = (typeof memberStatuses)[number]
-
+const memberStatuses: readonly MemberStatus[] = ['waiting', 'member', 'removed', 'noCluster']
 const valueCount = 4
 const noPartitions: readonly number[] = []
 

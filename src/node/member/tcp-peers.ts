@@ -6,7 +6,7 @@ import { HostRandom } from '../../os/random.ts'
 import { findAdvertisedAddress } from '../../transport/advertised-address.ts'
 import type { Address } from '../../transport/peer-address.ts'
 import { PeerTransport } from '../../transport/peer-transport.ts'
-import type { OpenPeers } from './member-runner.ts'
+import type { OpenPeers } from './peers.ts'
 
 export type TcpPeersOptions = {
   /**

@@ -55,8 +55,8 @@ import { WrongClocks, type wrongClockKinds } from './faults/wrong-clocks.ts'
 import { Listers } from './listers.ts'
 import { MergingWorkload } from './merging/merging-workload.ts'
 import { hasKind, splitPacket } from './packets.ts'
-import { bytesQueuedMax, noFaults, SimNetwork } from './sim-network.ts'
-import { SimNode } from './sim-node.ts'
+import { bytesQueuedMax, isOfLife, noFaults, SimNetwork } from './sim-network.ts'
+import { presetClusterId, SimNode } from './sim-node.ts'
 import { SimSites, type siteKinds } from './sim-sites.ts'
 import { StrongWorkload, strongKeysOf } from './strong/strong-workload.ts'
 import { SimWatchers } from './watchers.ts'
@@ -360,7 +360,7 @@ export class ClusterSim {
   constructor(options: ClusterSimOptions) {
     this.options = options
     this.random = new SeededRandom(options.seed)
-    this.network = new SimNetwork(this.events, this.random.fork('network'))
+    this.network = new SimNetwork(this.events, this.random.fork('network'), new SeededRandom(`${options.seed} life`))
     this.sites = new SimSites(this)
     const isStrong = options.consistency === 'strong'
     const level = options.degrades === true ? 'prefer-quorum' : 'quorum'
@@ -437,7 +437,7 @@ export class ClusterSim {
     // Otherwise the keys of a transaction would nearly always arrive together.
     if (options.faults.length > 0)
       this.network.split = (bytes) =>
-        options.faults.includes('tear') || this.random.chance(1, 2) ? splitPacket(bytes) : [bytes]
+        !isOfLife(bytes) && (options.faults.includes('tear') || this.random.chance(1, 2)) ? splitPacket(bytes) : [bytes]
     this.network.deliver = (from, to, bytes) => {
       this.note('m', from, to, bytes.length)
       this.#byName.get(to)?.receive({ nodeId: idOf(from), address: from }, bytes)
@@ -1714,7 +1714,7 @@ function topologyOf(
   const bySite = [...Map.groupBy(members, ({ site }) => site).values()]
   const home = members[0]!.site
   return {
-    clusterId: '00000000000000c1',
+    clusterId: presetClusterId,
     epoch: 1,
     clusterVersion: supportedVersions.oldest,
     members,

@@ -5,11 +5,13 @@
  */
 
 import assert from 'node:assert/strict'
+import { Limits } from '../../../src/config.ts'
 import { createArenaMemory } from '../../../src/storage/memory/arena.ts'
 import { chunkBytes, createIndexMemory } from '../../../src/storage/memory/hash-index.ts'
 import { SharedDots } from '../../../src/storage/partitions/shared-dots.ts'
 import { controlWords, type ShardMemory } from '../../../src/storage/shard-memory.ts'
 import { createTableMemory, ViewWord } from '../../../src/storage/tables/reads/table-view.ts'
+import { lowerLimits } from '../../support/limits.ts'
 
 export type MemoryPlan = {
   readonly segmentBytes: number
@@ -47,7 +49,11 @@ export function giveMemory(plan: MemoryPlan, memory: ShardMemory, chunksTaken: n
   else list.push(memory)
 }
 
+const { partitions } = Limits
+
 function create({ segmentBytes, segments, chunksMax, tableMetaBytes, tableCacheBytes }: MemoryPlan): ShardMemory {
+  // Offsets in this memory were fixed when the modules loaded, even if a run has fewer partitions.
+  using _ = lowerLimits({ partitions })
   return {
     // Simulated nodes estimate no sizes.
     usage: new SharedArrayBuffer(8),

@@ -6,6 +6,7 @@
  */
 import { crc32 } from 'node:zlib'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { Channel } from '../../../src/replication/replica/peer-network.ts'
 import type { EventQueue } from './event-queue.ts'
 
 export type NetworkFaults = {
@@ -38,9 +39,16 @@ export const noFaults: Readonly<NetworkFaults> = {
   lateOneIn: 0,
 }
 
+/** Whether a message is one of the queries for epochs that a node sends after a start or an absence. */
+export function isOfLife(bytes: Uint8Array): boolean {
+  return bytes[0] === Channel.epochs || bytes[0] === Channel.reports
+}
+
 export class SimNetwork {
   readonly #events: EventQueue
-  readonly #random: SeededRandom
+  readonly #randomOf: (bytes: Uint8Array) => SeededRandom
+  /** Decides the fate of the message that is being sent. */
+  #random: SeededRandom
   readonly #cut = new Set<string>()
   readonly #cloggedUntilMs = new Map<string, number>()
   readonly #lagsMs = new Map<string, number>()
@@ -68,7 +76,9 @@ export class SimNetwork {
   refused = 0
   bytesSent = 0
 
-  constructor(events: EventQueue, random: SeededRandom) {
+  /** With a separate `lifeRandom`, the messages of `isOfLife` do not change what a seed does to the others. */
+  constructor(events: EventQueue, random: SeededRandom, lifeRandom = random) {
+    this.#randomOf = (bytes) => (isOfLife(bytes) ? lifeRandom : random)
     this.#events = events
     this.#random = random
   }
@@ -82,6 +92,7 @@ export class SimNetwork {
   }
 
   #send(from: string, to: string, bytes: Uint8Array): void {
+    this.#random = this.#randomOf(bytes)
     this.sent++
     this.bytesSent += bytes.length
     const { lossOneIn, repeatOneIn, flipOneIn } = this.faults

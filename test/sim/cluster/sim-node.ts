@@ -1,14 +1,14 @@
 /**
- * One node of the simulated cluster: the real Node and Shard over a simulated disk, clock and
- * thread links. Tests can kill it, cut its power, pause it, or wipe its disk. It restarts from what
- * its disk kept.
+ * One node of the simulated cluster: the real `MemberLife` and `Shard` over a simulated disk, clock
+ * and thread links. Tests can kill it, cut its power, pause it, or wipe its disk. It restarts from
+ * what its disk kept.
  */
 
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import type { EventName } from '../../../src/base/events.ts'
 import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
-import type { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { appliersOf } from '../../../src/buckets/appliers.ts'
 import { Router } from '../../../src/buckets/router.ts'
 import {
@@ -25,13 +25,15 @@ import { acceptorCodec } from '../../../src/cluster/topology/topology-log-store.
 import { type Durability, Limits } from '../../../src/config.ts'
 import type { Catalog, Clock, JobWorld } from '../../../src/env.ts'
 import { FrameKind } from '../../../src/frames/frame.ts'
-import { ClusterMember } from '../../../src/member.ts'
+import type { LifeNetwork, LifeOptions, MemberResources, MemberSettings } from '../../../src/life/life-options.ts'
+import { MemberLife, topologyAtStart } from '../../../src/life/member-life.ts'
+import type { ClusterMember } from '../../../src/member.ts'
 import { zstd } from '../../../src/os/native-codecs.ts'
 import type { NodeDescription } from '../../../src/replication/repair/reports.ts'
 import { resyncAllEdit } from '../../../src/replication/repair/resync-list.ts'
 import { readResyncList } from '../../../src/replication/repair/resync-list-format.ts'
 import { LocalShards } from '../../../src/replication/replica/local-shards.ts'
-import type { Peer } from '../../../src/replication/replica/peer-network.ts'
+import type { Peer, Respond } from '../../../src/replication/replica/peer-network.ts'
 import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
 import { Shard } from '../../../src/shard/shard.ts'
 import { DiskHealth } from '../../../src/storage/disk-health.ts'
@@ -55,9 +57,22 @@ import type { BoundsOracle } from './checkers/bounds-oracle.ts'
 import { addFalsePositives, forceFlush } from './cold-keys.ts'
 import { DiskReads } from './disk-reads.ts'
 import type { EventQueue } from './event-queue.ts'
+import { simRecordOf } from './life/sim-record.ts'
 import { giveMemory, type MemoryPlan, takeMemory } from './shard-memories.ts'
+import { isOfLife } from './sim-network.ts'
 
 export const clusterKey = new Uint8Array(16).fill(7)
+
+/** The id of the cluster in runs that do not found one. */
+export const presetClusterId = '00000000000000c1'
+
+/** What a node needs to found or join a cluster by itself (life/life-cluster.ts). */
+export type SimHost = Pick<LifeOptions, 'findDuplicateAt' | 'failed'> &
+  Omit<LifeNetwork, 'send'> & {
+    readonly wanted: MemberSettings
+    /** Called when a commit to the catalog begins, and when it is durable. */
+    readonly commits: (key: string, isDurable: boolean) => void
+  }
 
 export type SimNodeOptions = {
   readonly nodeId: string
@@ -79,6 +94,11 @@ export type SimNodeOptions = {
   /** The id under which the node votes until it loses data. `founds` contains it. */
   readonly acceptor: string
   readonly seeds: readonly string[]
+  /**
+   * Without it, the node takes a shortcut. Its life begins at `opening`, in the cluster of `founds` or
+   * `seeds`, and it waits to be added like a former member.
+   */
+  readonly host?: SimHost
   readonly send: (to: string, bytes: Uint8Array) => boolean
   readonly repairBytesPerSecond: number
   readonly hintBytesMax: number
@@ -141,11 +161,12 @@ const noBuckets: KnownBuckets = { live: new Set(), below: 0 }
 
 /** State that lives as long as the process. */
 type Run = {
-  readonly node: ClusterMember
+  readonly life: MemberLife
   readonly pauses: PauseMonitor
   readonly time: TimeAgreement
   readonly clock: Clock
   readonly links: SimShards
+  readonly sharedRouting: SharedRouting
   /** Returns the coordinator of another thread. It drops what it cannot read by itself. */
   readonly ownReads: () => Router
   readonly thread: ShardThread
@@ -275,12 +296,12 @@ export class SimNode {
 
   /** Number of reads in all runs of the node that their first quorum could not settle, by what settled them. */
   get settledReads(): Counts {
-    return sumOfCounts([this.#settledBefore, this.#run?.node.coordinator.parts.settledReads ?? {}])
+    return sumOfCounts([this.#settledBefore, this.#run?.life.member?.coordinator.parts.settledReads ?? {}])
   }
 
   /** Number of keys in tables that were confirmed in all runs of the node: by `dots`, or by reading the `table`. */
   get confirmations(): Counts {
-    const node = this.#run?.node
+    const node = this.#run?.life.member
     if (node === undefined) return this.#confirmedBefore
     return sumOfCounts([
       this.#confirmedBefore,
@@ -303,10 +324,15 @@ export class SimNode {
     return this.pausedUntilMs > this.#options.events.nowMs
   }
 
-  /** The node. It must be up. */
-  get node(): ClusterMember {
+  /** The life of the node, which must be up. */
+  get life(): MemberLife {
     assert.ok(this.#run !== undefined, `${this.name} is up`)
-    return this.#run.node
+    return this.#run.life
+  }
+
+  /** The member. The node must be up, and know its cluster. */
+  get node(): ClusterMember {
+    return this.life.member ?? assert.fail(`${this.name} knows its cluster`)
   }
 
   /** The cluster version of the node's directory. */
@@ -342,6 +368,11 @@ export class SimNode {
     return this.#run.clock
   }
 
+  get sharedRouting(): SharedRouting {
+    assert.ok(this.#run !== undefined, `${this.name} is up`)
+    return this.#run.sharedRouting
+  }
+
   get ownReads(): Router {
     assert.ok(this.#run !== undefined, `${this.name} is up`)
     return this.#run.ownReads()
@@ -356,7 +387,7 @@ export class SimNode {
     this.#hasStarted = true
     if (mayLackWrites) this.#actor = this.#newActor()
     this.#mayMissWrites = false
-    const { events, seeds, send } = this.#options
+    const { events, host } = this.#options
     this.#buckets = noBuckets
     this.clock.advanceTo(events.nowMs)
     this.disk.makeDirectoryNow('log/0')
@@ -387,30 +418,20 @@ export class SimNode {
     }
     const { stabilityPauseMs = 2 * this.exchangePauseMs } = this
     const pauses = new PauseMonitor(clock)
-    const node: ClusterMember = new ClusterMember({
+    const resources = (): MemberResources => ({
       ...common,
       crc32,
-      nodeId: this.nodeId,
-      address: this.name,
       random: this.#random.fork(`node ${this.starts}`),
-      version,
       describe: () => ({ ...noDescription, clusterVersions: version.describe() }),
       isStalled: () => this.#diskHealth.isStalled,
-      catalog,
-      pauses,
       time,
-      network: { send },
-      founds: this.#founds,
       directoryId: this.#directoryId,
       actor: this.#actor,
       trustActor: () => {
         this.#needsNewActor = false
         Atomics.store(new Int32Array(thread.memory.control), ControlWord.needsNewActor, 0)
       },
-      logger,
       mayLackWrites,
-      seeds,
-      clusterKey,
       exchangePauseMs: this.exchangePauseMs,
       stabilityPauseMs: { busy: stabilityPauseMs, idle: stabilityPauseMs },
       repairBytesPerSecond: this.#options.repairBytesPerSecond,
@@ -422,19 +443,25 @@ export class SimNode {
       defer: (flush) => {
         const isAtOnce = this.#options.isSteady || (this.#options.hasFaults && this.#random.fraction() < 0.5)
         events.after(isAtOnce ? 0 : this.#random.fraction() * iterationMsMax, () => {
-          if (this.#run?.node === node) this.act(flush)
+          if (this.#run?.life === life) this.act(flush)
         })
       },
+    })
+    const options: LifeOptions = {
+      ...this.#surroundings(catalog),
+      ...{ catalog, version, clock, pauses, logger, resources },
+      nodeId: this.nodeId,
+      initCommand: 'sunwise cluster init',
+      random: new SeededRandom(`nonces ${this.nodeId} ${this.starts}`),
+      appliedEpoch: () => life.member!.topology!.epoch,
+      usersVersion: () => 0,
+      opened: (member) => this.#watch(member),
+      statusChanged: () => {},
       adopted: ({ buckets, nextBucketId }) =>
         this.#adoptBuckets({ live: new Set(buckets.map(({ id }) => id)), below: nextBucketId }),
-    })
-    this.oracle?.watchRequests(node.localShards.reads)
-    const keep = node.repair.hints.keep.bind(node.repair.hints)
-    node.repair.hints.keep = (target, bucketId, key, set, durability, done) =>
-      keep(target, bucketId, key, set, durability, (error, isDurable) => {
-        if (error !== undefined) this.refusedHints++
-        done(error, isDurable)
-      })
+    }
+    const life: MemberLife = new MemberLife(options)
+    if (host === undefined) life.open(this.#founds)
     let worker: Router | undefined
     const ownReads = (): Router => {
       worker ??= new Router({
@@ -448,7 +475,7 @@ export class SimNode {
       })
       return worker
     }
-    const run: Run = { node, pauses, time, clock, links, ownReads, thread }
+    const run: Run = { life, pauses, time, clock, links, sharedRouting, ownReads, thread }
     const failure = this.reads.as('background', () => this.#openShard(run))
     if (failure !== undefined) {
       giveMemory(this.#memoryPlan, memory, Number.POSITIVE_INFINITY)
@@ -456,16 +483,46 @@ export class SimNode {
       this.#couldNotOpen(failure)
       return
     }
-    links.listen(0, (u8, i32, start) => node.receiveResponse(u8, i32, start))
+    links.listen(0, (u8, i32, start) => life.member?.receiveResponse(u8, i32, start))
     this.#run = run
     this.#planIteration()
     this.#planTick(run)
+    if (host !== undefined) life.start(topologyAtStart(options), (error) => error && host.failed(error))
+  }
+
+  /** Returns the settings, the record and the network of one run's life. */
+  #surroundings(catalog: Catalog): Pick<LifeOptions, 'wanted' | 'record' | 'network' | 'findDuplicateAt' | 'failed'> {
+    const { host, seeds, send } = this.#options
+    const record = simRecordOf(catalog, { clusterId: host === undefined ? presetClusterId : this.nodeId, clusterKey })
+    if (host !== undefined) {
+      const { wanted, findDuplicateAt, failed, address, versionWith, setCluster } = host
+      return { wanted, record, network: () => ({ address, versionWith, setCluster, send }), findDuplicateAt, failed }
+    }
+    const network = { address: this.name, versionWith: () => undefined, setCluster: () => {}, send }
+    return {
+      wanted: { join: seeds, zone: '' },
+      record: { ...record, wasMember: () => true },
+      network: () => network,
+      findDuplicateAt: (_, done) => done(false),
+      failed: assert.ifError,
+    }
+  }
+
+  /** Lets the checkers see the reads and the refused hints of a member. */
+  #watch(node: ClusterMember): void {
+    this.oracle?.watchRequests(node.localShards.reads)
+    const keep = node.repair.hints.keep.bind(node.repair.hints)
+    node.repair.hints.keep = (target, bucketId, key, set, durability, done) =>
+      keep(target, bucketId, key, set, durability, (error, isDurable) => {
+        if (error !== undefined) this.refusedHints++
+        done(error, isDurable)
+      })
   }
 
   /** Returns the catalog for one run of the node. Commits that have not ended are lost with that run. */
   #nodeCatalog(): Catalog {
     const catalog = this.#catalog
-    const { events, commitMsMax } = this.#options
+    const { events, commitMsMax, host } = this.#options
     if (commitMsMax === undefined) return catalog
     const { starts } = this
     const commits: (() => void)[] = []
@@ -474,9 +531,13 @@ export class SimNode {
       scan: (prefix) => catalog.scan(prefix),
       commit: (edits, done) => {
         const copies = edits.map((edit) => (edit.op === 'put' ? { ...edit, value: edit.value.slice() } : edit))
-        commits.push(() => catalog.commit(copies, done))
+        host?.commits(edits[0]!.key, false)
+        commits.push(() => {
+          host?.commits(edits[0]!.key, true)
+          catalog.commit(copies, done)
+        })
         events.after(this.#random.fraction() * commitMsMax, () => {
-          if (this.starts === starts) this.act(commits.shift()!)
+          if (this.starts === starts) this.actOnLife(commits.shift()!)
         })
       },
     }
@@ -623,7 +684,7 @@ export class SimNode {
     const before = run?.thread.shard
     if (run === undefined || before === undefined || this.isPaused) return
     const { events } = this.#options
-    const { node, links, thread } = run
+    const { life, links, thread } = run
     this.#checkTrees(before)
     thread.shard = undefined
     thread.postponed = undefined
@@ -634,7 +695,7 @@ export class SimNode {
     Atomics.store(new Int32Array(thread.memory.control), ControlWord.state, ShardState.down)
     links.takeDown(0)
     this.disk.kill(this.#random)
-    node.shardDown(0)
+    life.member?.shardDown(0)
     const soon = (action: () => void): void =>
       events.after(this.#random.fraction() * this.#random.pick(shardStartsMs), () => {
         if (this.#run === run) this.#whenAwake(run, action)
@@ -644,7 +705,7 @@ export class SimNode {
       thread.memory = takeMemory(this.#memoryPlan)
       thread.reader = this.#readerOf(thread.memory)
       giveMemory(this.#memoryPlan, memory, before.store.index.chunksTaken)
-      node.shardRestarted()
+      life.member?.shardRestarted()
       soon(() => {
         if (isLosing) this.disk.crash(this.#random)
         if (isOther) this.#actor = this.#newActor()
@@ -715,21 +776,26 @@ export class SimNode {
   }
 
   /** Receives a message. A paused node reads it at the end of the pause. */
-  receive(from: Peer, bytes: Uint8Array): void {
+  receive(from: Peer, bytes: Uint8Array, respond?: Respond): void {
     const run = this.#run
     if (run === undefined) return
     this.#whenAwake(run, () => {
-      run.node.receive(from, bytes)
-      this.#planIteration()
+      run.life.receive(from, bytes, respond)
+      if (!isOfLife(bytes)) this.#planIteration()
     })
   }
 
   /** Runs an action on the node's thread, now or at the end of its pause. */
   act(action: (node: ClusterMember) => void): void {
+    this.actOnLife(() => action(this.node))
+  }
+
+  /** Like `act`, also for a node that knows no cluster yet. */
+  actOnLife(action: (life: MemberLife) => void): void {
     const run = this.#run
     if (run === undefined) return
     this.#whenAwake(run, () => {
-      action(run.node)
+      action(run.life)
       this.#planIteration()
     })
   }
@@ -856,7 +922,7 @@ export class SimNode {
    */
   inspect(bucketId: number, key: Uint8Array, done: (set: Uint8Array) => void): void {
     if (this.#run?.thread.shard === undefined || this.isPaused) return
-    const { localShards, replicas } = this.#run.node
+    const { localShards, replicas } = this.node
     // A refused read would speed up the resync.
     if (localShards.isResyncing(partitionOfKey(key))) return
     this.clock.advanceTo(this.#options.events.nowMs)
@@ -1075,8 +1141,7 @@ export class SimNode {
         this.clock.advanceTo(this.#options.events.nowMs)
         this.#onShard(this.#tickShard)
         this.#sampleDisk()
-        run.pauses.tick()
-        run.node.tick()
+        run.life.tick(run.pauses.tick())
         this.#planIteration()
       }
       this.#planTick(run)

@@ -2,8 +2,8 @@
  * Puts names into texts for operators. Replication and the rules of the topology know nodes only by
  * id, and so do the messages between nodes.
  */
-import { SunwiseError } from '../../base/errors.ts'
-import type { Topology } from '../../cluster/topology/topology.ts'
+import { SunwiseError } from '../base/errors.ts'
+import type { Topology } from '../cluster/topology/topology.ts'
 
 type Nodes = Pick<Topology, 'members' | 'waiting'>
 

@@ -1,5 +1,5 @@
 /** Messages of a node that waits for a cluster, for its log, `/readyz` and clients. */
-import { shellWord } from '../../base/suggestion.ts'
+import { shellWord } from '../base/suggestion.ts'
 
 /**
  * Says how to found a cluster. `command` is the command to run, `listed` the addresses in --join.

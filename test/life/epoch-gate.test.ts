@@ -1,19 +1,19 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SunwiseError } from '../../../src/base/errors.ts'
-import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
-import { catchUpMs } from '../../../src/cluster/topology/epoch-sync.ts'
-import { ThreadLimits } from '../../../src/config.ts'
-import type { Clock } from '../../../src/env.ts'
-import { FrameKind } from '../../../src/frames/frame.ts'
-import type { Handler, RequestFrame } from '../../../src/frames/request-frame.ts'
-import { ResponseFrame } from '../../../src/frames/response-frame.ts'
-import type { ClusterMember } from '../../../src/member.ts'
-import { EpochGate } from '../../../src/node/member/epoch-gate.ts'
-import type { ResolvedBucket } from '../../../src/replication/requests.ts'
-import { settingsHashOf } from '../../../src/replication/router/client-request.ts'
-import { created, idOf } from '../../cluster/topology/topology-fixture.ts'
-import { entryOf } from '../../support/request-frames.ts'
+import { SunwiseError } from '../../src/base/errors.ts'
+import { PauseMonitor } from '../../src/base/pause-monitor.ts'
+import { catchUpMs } from '../../src/cluster/topology/epoch-sync.ts'
+import { ThreadLimits } from '../../src/config.ts'
+import type { Clock } from '../../src/env.ts'
+import { FrameKind } from '../../src/frames/frame.ts'
+import type { Handler, RequestFrame } from '../../src/frames/request-frame.ts'
+import { ResponseFrame } from '../../src/frames/response-frame.ts'
+import { EpochGate } from '../../src/life/epoch-gate.ts'
+import type { ClusterMember } from '../../src/member.ts'
+import type { ResolvedBucket } from '../../src/replication/requests.ts'
+import { settingsHashOf } from '../../src/replication/router/client-request.ts'
+import { created, idOf } from '../cluster/topology/topology-fixture.ts'
+import { entryOf } from '../support/request-frames.ts'
 
 type Learned = { usersVersion: number; bucket: object | undefined }
 
@@ -51,8 +51,8 @@ async function outcomesOf(learned: Partial<Learned>, ttlMsOfThread = 1): Promise
   entry.settingsHash = settingsHashOf({ ttlMs: ttlMsOfThread } as ResolvedBucket)
   const write = new Promise((onResult) => gate.submit(entry, { onResult, isAborted: () => true }, 0))
   entry.u8.fill(0)
-  const list = new Promise((done) => gate.list({ op: 'list', bucketId: 1, options: { limit: 1, values: false } }, done))
-  const change = gate.change((before) => before).catch((error) => error)
+  const list = new Promise((done) => gate.list(1, { limit: 1, values: false }, done))
+  const change = new Promise((done) => gate.change((before) => before, done))
   assert.equal(gate.deferredCount, 3)
   Object.assign(state, learned)
   gate.tick(catchUpMs / 2)

@@ -3,21 +3,19 @@
  * and holds back requests while this member catches up with changes that it may have missed.
  */
 
-import { SunwiseError } from '../../base/errors.ts'
-import type { PauseMonitor } from '../../base/pause-monitor.ts'
-import { catchUpMs, EpochSync, fetchMsMax } from '../../cluster/topology/epoch-sync.ts'
-import type { ChangeOutcome, TopologyChange } from '../../cluster/topology/proposals.ts'
-import { memberLabel } from '../../cluster/topology/topology.ts'
-import { Limits, ThreadLimits } from '../../config.ts'
-import type { Clock } from '../../env.ts'
-import { type Handler, RequestFrame } from '../../frames/request-frame.ts'
-import type { ClusterMember } from '../../member.ts'
-import { Channel, framed } from '../../replication/replica/peer-network.ts'
-import { bucketsChanged, tooLate } from '../../replication/request-errors.ts'
-import type { Callback } from '../../replication/requests.ts'
-import { settingsHashOf } from '../../replication/router/client-request.ts'
-import { decodeMessage, encodeMessage } from '../../threads/request-codec.ts'
-import type { ListRequest } from '../../threads/request-link.ts'
+import { SunwiseError } from '../base/errors.ts'
+import type { PauseMonitor } from '../base/pause-monitor.ts'
+import { catchUpMs, EpochSync, fetchMsMax } from '../cluster/topology/epoch-sync.ts'
+import type { ChangeOutcome, TopologyChange } from '../cluster/topology/proposals.ts'
+import { memberLabel } from '../cluster/topology/topology.ts'
+import { Limits, ThreadLimits } from '../config.ts'
+import type { Clock } from '../env.ts'
+import { type Handler, RequestFrame } from '../frames/request-frame.ts'
+import type { ClusterMember } from '../member.ts'
+import { Channel, framed } from '../replication/replica/peer-network.ts'
+import { bucketsChanged, tooLate } from '../replication/request-errors.ts'
+import type { Callback, ListRequestOptions } from '../replication/requests.ts'
+import { settingsHashOf } from '../replication/router/client-request.ts'
 
 export type EpochGateOptions = {
   readonly nodeId: string
@@ -75,20 +73,23 @@ export class EpochGate {
   }
 
   /**
-   * Changes the topology. Resolves when every reachable member applies the change. A change that
-   * was made before waits too, because its first caller may still be waiting.
+   * Changes the topology. Calls `done` when every reachable member applies the change. A change
+   * that was made before waits too, because its first caller may still be waiting.
    */
-  async change(apply: TopologyChange): Promise<SpreadChange> {
-    const { member, clock } = this.#options
+  change(apply: TopologyChange, done: (change: SpreadChange) => void): void {
+    const request = (): void => this.#options.member.requestChange(apply, (outcome) => this.#spread(outcome, done))
     // A refusal would otherwise be based on an outdated topology.
-    if (this.isCatchingUp) await new Promise<void>((release) => this.#hold(catchUpMs + fetchMsMax, release))
-    const outcome = await new Promise<ChangeOutcome>((resolve) => member.requestChange(apply, resolve))
+    if (this.isCatchingUp) this.#hold(catchUpMs + fetchMsMax, request)
+    else request()
+  }
+
+  #spread(outcome: ChangeOutcome, done: (change: SpreadChange) => void): void {
+    const { member, clock } = this.#options
     const isMade = outcome.type === 'decided' || (outcome.type === 'refused' && outcome.refusal.refused === 'NO_CHANGE')
-    if (!isMade) return { outcome, unconfirmed: [] }
-    const others = await new Promise<readonly string[]>((resolve) =>
-      this.sync.waitForMembers(member.topology!.epoch, clock.monotonicMs(), resolve),
+    if (!isMade) return done({ outcome, unconfirmed: [] })
+    this.sync.waitForMembers(member.topology!.epoch, clock.monotonicMs(), (others) =>
+      done({ outcome, unconfirmed: others.map((nodeId) => memberLabel(member.topology!.members, nodeId)) }),
     )
-    return { outcome, unconfirmed: others.map((nodeId) => memberLabel(member.topology!.members, nodeId)) }
   }
 
   /** Passes a client's request to the coordinator. */
@@ -115,24 +116,22 @@ export class EpochGate {
   }
 
   /** Runs a list with the current settings of its bucket. */
-  list(request: ListRequest, done: Callback<unknown>): void {
+  list(bucketId: number, borrowed: ListRequestOptions, done: Callback<unknown>): void {
     const { member, clock } = this.#options
-    const run = ({ bucketId, options }: ListRequest): void => {
+    const run = (options: ListRequestOptions): void => {
       // The sender's copy of the bucket may be older or newer than the topology.
       const bucket = member.bucket(bucketId)
       if (bucket === undefined) done(new SunwiseError('BUCKET_NOT_FOUND', 'The bucket was deleted'), undefined)
       else member.router.list(bucket, options, done)
     }
-    if (!this.isCatchingUp) return run(request)
+    if (!this.isCatchingUp) return run(borrowed)
     // The caller may reuse the memory of the request.
-    const bytes = encodeMessage(request)
-    const { bucketId, options } = decodeMessage(bytes, 0, bytes.length) as ListRequest
+    const options = copyOf(borrowed)
     const { timeoutMs = Limits.timeoutMsDefault } = options
     const deadlineMs = clock.monotonicMs() + timeoutMs
-    this.#runLater(bucketId, bytes.length, timeoutMs, (error) => {
+    this.#runLater(bucketId, bytesIn(options), timeoutMs, (error) => {
       if (error !== undefined) done(error, undefined)
-      else
-        run({ op: 'list', bucketId, options: { ...options, timeoutMs: Math.ceil(deadlineMs - clock.monotonicMs()) } })
+      else run({ ...options, timeoutMs: Math.ceil(deadlineMs - clock.monotonicMs()) })
     })
   }
 
@@ -172,6 +171,17 @@ export class EpochGate {
     this.#deferred = this.#deferred.filter((deferred) => deferred.untilMs > untilMs)
     for (const { release } of due) release()
   }
+}
+
+/** Returns a deep copy of options, which are objects, bytes and primitives. */
+function copyOf<Value>(value: Value): Value {
+  if (value instanceof Uint8Array) return new Uint8Array(value) as Value
+  if (typeof value !== 'object' || value === null) return value
+  return Object.fromEntries(Object.entries(value).map(([name, each]) => [name, copyOf(each)])) as Value
+}
+
+function bytesIn(options: object): number {
+  return Object.values(options).reduce((sum, value) => sum + (value instanceof Uint8Array ? value.length : 0), 0)
 }
 
 /**

@@ -1,0 +1,109 @@
+/** Passes the requests of all threads to the member, or refuses them while it is not ready. */
+
+import { SunwiseError } from '../../base/errors.ts'
+import type { Requester } from '../../cluster/topology/requester.ts'
+import type { MetadataChange, Topology } from '../../cluster/topology/topology.ts'
+import { changeMetadata } from '../../cluster/topology/transitions.ts'
+import type { Handler, RequestFrame } from '../../frames/request-frame.ts'
+import { waitsForCluster } from '../../life/bootstrap-messages.ts'
+import type { EpochGate, SpreadChange } from '../../life/epoch-gate.ts'
+import type { MemberLife } from '../../life/member-life.ts'
+import { settled } from '../../os/settled.ts'
+import { type Upgrade, upgradeCluster } from '../../replication/cluster-upgrade.ts'
+import type { Callback } from '../../replication/requests.ts'
+import type { NodeThread, NodeThreadRequest } from '../../threads/request-link.ts'
+import type { Decision } from '../metadata-registry.ts'
+import type { Node } from '../node.ts'
+import type { AppliedMetadata } from './applied-metadata.ts'
+import { ClusterAdmin } from './cluster-admin.ts'
+import type { MemberObserver } from './member-observer.ts'
+
+export class MemberRequests implements NodeThread {
+  readonly #node: Node
+  readonly #life: MemberLife
+  readonly #metadata: AppliedMetadata
+  readonly #admin: ClusterAdmin
+  readonly #initCommand: string
+
+  constructor(node: Node, life: MemberLife, metadata: AppliedMetadata, observer: MemberObserver, initCommand: string) {
+    this.#node = node
+    this.#life = life
+    this.#metadata = metadata
+    this.#initCommand = initCommand
+    const { nodeId } = node.identity
+    this.#admin = new ClusterAdmin({
+      nodeId,
+      logger: node.logger,
+      check: (users, requester) => node.metadata.check(users, requester),
+      redisAddressOf: (other) => (other === nodeId ? node.status.redisAddress : observer.redisAddressOf(other)),
+      lastContactWith: (site) => ({
+        sinceMs: node.status.findings.find((each) => each.kind === 'siteDown' && each.site === site)?.sinceMs,
+        lagMs: observer.lastLagBehind(site),
+      }),
+      self: () => life.self,
+    })
+  }
+
+  /** Undefined until the node has a topology, and all its threads check requests against the cluster's users. */
+  get #gate(): EpochGate | undefined {
+    return this.#metadata.hasClusterUsers ? this.#life.gate : undefined
+  }
+
+  #notReady(): SunwiseError {
+    const why = this.#life.member === undefined ? waitsForCluster(this.#initCommand) : 'not yet a member of its cluster'
+    return new SunwiseError('NOT_READY', `This node is ${why}`)
+  }
+
+  /** Runs the request frame of a client. */
+  submit(frame: RequestFrame, handler: Handler, token: number): void {
+    const gate = this.#gate
+    if (gate === undefined) return handler.onResult(this.#notReady(), token)
+    this.#life.member!.wake()
+    gate.submit(frame, handler, token)
+  }
+
+  /** Runs a list or the request of an operator. */
+  request(request: NodeThreadRequest, done: Callback<unknown>): void {
+    if (request.op === 'change' && request.change.type === 'init')
+      return this.#life.found((error, first) =>
+        done(error, first && { clusterId: first.clusterId, epoch: first.epoch }),
+      )
+    const gate = this.#gate
+    if (gate === undefined) return done(this.#notReady(), undefined)
+    const member = this.#life.member!
+    if (request.op === 'query') return this.#admin.query(member, request.query, done)
+    if (request.op === 'change') return this.#admin.change(member, request.change, request.requester, done)
+    member.wake()
+    if (request.op === 'list') gate.list(request.bucketId, request.options, done)
+    else if (gate.isCatchingUp) done(new SunwiseError('NOT_READY', 'The node is catching up; try again'), undefined)
+    else if (request.op === 'scan') member.router.scan(request.bucket, request.options, done)
+    else member.confirm(request.options, done)
+  }
+
+  /** Resolves when every reachable member uses the new version. */
+  async raiseVersion(requester: Requester | undefined): Promise<Upgrade> {
+    const gate = this.#gate
+    if (gate === undefined) throw this.#notReady()
+    const member = this.#life.member!
+    const { identity, metadata } = this.#node
+    const request = { nodeId: identity.nodeId, check: (topology: Topology) => metadata.check(topology, requester) }
+    const upgrade = await settled<Upgrade>((done) => upgradeCluster(member, request, done))
+    const nowMs = this.#node.time.clock.monotonicMs()
+    await new Promise((resolve) => gate.sync.waitForMembers(member.topology!.epoch, nowMs, resolve))
+    return upgrade
+  }
+
+  /** Proposes a change of metadata. Resolves when every reachable member uses the result. */
+  async decideMetadata(change: MetadataChange): Promise<Decision> {
+    const gate = this.#gate
+    if (gate === undefined) throw this.#notReady()
+    const { outcome, unconfirmed } = await new Promise<SpreadChange>((resolve) =>
+      gate.change((before) => changeMetadata(before, change), resolve),
+    )
+    if (outcome.type === 'failed') throw outcome.error
+    await this.#metadata.adopted
+    if (outcome.type === 'decided' && unconfirmed.length > 0)
+      this.#node.logger.emit('change.unconfirmed', { members: unconfirmed.join(', ') })
+    return { refusal: outcome.type === 'refused' ? outcome.refusal : undefined, unconfirmed }
+  }
+}

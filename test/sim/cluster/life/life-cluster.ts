@@ -1,0 +1,346 @@
+/**
+ * Simulated nodes that start with empty directories, and found, join and leave a cluster as real ones
+ * do. The caller is their operator and their client. The cluster has few partitions, so that a join is
+ * cheap. After each event it checks what must always hold.
+ */
+import assert from 'node:assert/strict'
+import type { SunwiseError } from '../../../../src/base/errors.ts'
+import { SeededRandom } from '../../../../src/base/seeded-random.ts'
+import { Router } from '../../../../src/buckets/router.ts'
+import type { MemberIntent } from '../../../../src/cluster/admin-requests.ts'
+import { admissionCodec } from '../../../../src/cluster/membership/admission.ts'
+import type { Topology } from '../../../../src/cluster/topology/topology.ts'
+import { topologyLogCodec } from '../../../../src/cluster/topology/topology-log-messages.ts'
+import { Limits, RepairLimits } from '../../../../src/config.ts'
+import type { MemberSettings } from '../../../../src/life/life-options.ts'
+import type { LifeState } from '../../../../src/life/member-life.ts'
+import { ClusterAdmin } from '../../../../src/node/member/cluster-admin.ts'
+import { Channel } from '../../../../src/replication/replica/peer-network.ts'
+import type { Callback, ResolvedBucket } from '../../../../src/replication/requests.ts'
+import { isAtRest } from '../../../cluster/topology/transition-invariants.ts'
+import { bytesOf } from '../../../support/bytes.ts'
+import { lowerLimits } from '../../../support/limits.ts'
+import { acceptorOf, idOf } from '../cluster-sim.ts'
+import { EventQueue } from '../event-queue.ts'
+import { SimNetwork } from '../sim-network.ts'
+import { type SimHost, SimNode } from '../sim-node.ts'
+
+/** The fewest that work, because the replica manager checks this many at each tick. */
+const partitions = 64
+const slots = (partitions * Limits.slots) / Limits.partitions
+/** Long, since a node that all others consider dead is contacted only now and then. */
+const patienceMs = 400_000
+const pollMs = 50
+
+export type Flags = Partial<MemberSettings> & { readonly address?: string }
+/** The response to a request. It stays empty while there is none. */
+export type Reply<Result> = { isDone?: true; error?: SunwiseError | undefined; result?: Result | undefined }
+
+export function keyOf(index: number): string {
+  return `key${index}`
+}
+
+/** A node with its command line and its transport. */
+export class LifeNode implements SimHost {
+  readonly sim: SimNode
+  readonly #cluster: LifeCluster
+  address: string
+  wanted: MemberSettings = { join: [], zone: '' }
+  /** The cluster that the transport accepts. Undefined: any. */
+  clusterId: string | undefined
+  /** Why the process has stopped itself. */
+  failure: SunwiseError | undefined
+  /** Whether the operator has switched the node off for good. */
+  isRetired = false
+
+  constructor(cluster: LifeCluster, name: string) {
+    this.#cluster = cluster
+    this.address = name
+    this.sim = new SimNode({
+      nodeId: idOf(name),
+      name,
+      events: cluster.events,
+      random: cluster.random.fork(name),
+      host: this,
+      send: (to, bytes) => cluster.network.send(this.address, to, bytes),
+      died: () => assert.fail(`${name} died`),
+      founds: undefined,
+      seeds: [],
+      acceptor: acceptorOf(name),
+      commitMsMax: 20,
+      durability: 'sync',
+      sliceBytesMin: undefined,
+      hasMoreMemory: false,
+      repairBytesPerSecond: RepairLimits.repairBytesPerSecondDefault,
+      hintBytesMax: RepairLimits.hintBytesMax,
+      leadershipWaitMs: undefined,
+      syncIntervalMs: 100,
+      isSteady: false,
+      hasFaults: true,
+      usesStoreTime: true,
+    })
+    this.sim.exchangePauseMs = 500
+  }
+
+  get nodeId(): string {
+    return this.sim.nodeId
+  }
+
+  get state(): LifeState | 'down' {
+    return this.sim.isUp ? this.sim.life.state : 'down'
+  }
+
+  get topology(): Topology | undefined {
+    return this.sim.isUp ? this.sim.life.member?.topology : undefined
+  }
+
+  /** The lines that the node has logged, in all its runs. */
+  get log(): readonly string[] {
+    return this.sim.events.map(({ message }) => message)
+  }
+
+  isIn(topology: Topology | undefined): boolean {
+    return topology?.members.some(({ nodeId }) => nodeId === this.nodeId) === true
+  }
+
+  /** Starts or restarts the process. Flags that are not given stay as they were. */
+  start({ address = this.address, ...wanted }: Flags = {}): this {
+    if (this.sim.isUp) this.sim.kill()
+    this.address = address
+    this.wanted = { ...this.wanted, ...wanted }
+    this.clusterId = undefined
+    this.failure = undefined
+    this.sim.start()
+    return this
+  }
+
+  retire(): void {
+    this.isRetired = true
+    if (this.sim.isUp) this.sim.kill()
+  }
+
+  // For the life of the node.
+
+  readonly setCluster = (clusterId: string): void => {
+    this.clusterId = clusterId
+  }
+  readonly versionWith = (address: string): number | undefined => this.#peerAt(address)?.sim.build.newest
+  readonly findDuplicateAt: SimHost['findDuplicateAt'] = (address, done) =>
+    done(this.#peerAt(address)?.nodeId === this.nodeId)
+  readonly failed = (error: SunwiseError): void => {
+    this.failure = error
+    this.#cluster.events.after(0, () => this.failure === error && this.sim.isUp && this.sim.kill())
+  }
+  readonly commits = (key: string, isDurable: boolean): void =>
+    this.#cluster.onStep(this, `${this.state}: ${isDurable ? 'saved' : 'saves'} ${key}`)
+
+  #peerAt(address: string): LifeNode | undefined {
+    const peer = this.#cluster.nodeAt(address)
+    return peer?.sim.isUp && !this.#cluster.network.isCut(this.address, address) ? peer : undefined
+  }
+
+  // Requests. They do not advance time.
+
+  /** Runs `sunwise cluster init`. */
+  init(): Reply<Topology> {
+    return this.#request((done) => this.sim.life.found(done))
+  }
+
+  /** Requests a change of members. The node must have a topology. */
+  change(intent: MemberIntent): Reply<unknown> {
+    const admin = new ClusterAdmin({
+      nodeId: this.nodeId,
+      logger: { emit: () => {} },
+      check: () => undefined,
+      redisAddressOf: () => undefined,
+      lastContactWith: () => ({ sinceMs: undefined, lagMs: undefined }),
+      self: () => this.sim.life.self,
+    })
+    return this.#request((done) =>
+      admin.change(this.sim.node, { type: 'member', intent, mode: 'now' }, undefined, done),
+    )
+  }
+
+  /** Writes a key to a quorum. The key is its own value. */
+  put(key: string): Reply<unknown> {
+    const write = { op: 'put', key: bytesOf(key), value: bytesOf(key), options: { w: 'quorum' } } as const
+    return this.#request((done) => this.#router().mutate(this.#bucket, write, done))
+  }
+
+  /** Reads whether a key has its value. */
+  has(key: string, r: 'one' | 'quorum' | 'all' = 'quorum'): Reply<boolean> {
+    return this.#request((done) =>
+      this.#router().get(this.#bucket, bytesOf(key), { r }, (error, found) =>
+        done(
+          error,
+          found?.values.some(({ value }) => Buffer.from(value).toString() === key),
+        ),
+      ),
+    )
+  }
+
+  get #bucket(): ResolvedBucket {
+    return this.sim.node.bucket(this.topology!.buckets.find(({ name }) => name === 'default')!.id)!
+  }
+
+  /** Returns a router whose requests pass the epoch gate, as those of real clients do. */
+  #router(): Router {
+    const { node, life, runClock: clock } = this.sim
+    const parts = { clock, random: this.#cluster.random, localShards: node.localShards }
+    return new Router({
+      ...parts,
+      durability: 'sync',
+      member: this.nodeId,
+      sharedRouting: this.sim.sharedRouting,
+      service: life.gate!,
+      lists: node.router,
+    })
+  }
+
+  #request<Result>(send: (done: Callback<Result>) => void): Reply<Result> {
+    const reply: Reply<Result> = {}
+    this.sim.actOnLife(() => send((error, result) => Object.assign(reply, { isDone: true, error, result })))
+    return reply
+  }
+}
+
+export class LifeCluster implements Disposable {
+  readonly #limits = lowerLimits({ partitions, slots })
+  readonly events = new EventQueue()
+  readonly random: SeededRandom
+  readonly network: SimNetwork
+  readonly nodes: LifeNode[] = []
+  /** The latest epoch that any node has used. */
+  topology: Topology | undefined
+  /** Whether the test founds several clusters on purpose. */
+  allowsOtherClusters = false
+  /** Called at each change of state, save and message, with a text such as `seeking: gets vote`. */
+  onStep: (node: LifeNode, step: string) => void = () => {}
+  /** Returns whether a message of this type is lost. */
+  drops: (to: LifeNode, type: string) => boolean = () => false
+  readonly #seen = new Map<LifeNode, Pick<LifeNode, 'state' | 'topology'>>()
+  readonly #digests = new Map<number, string>()
+
+  constructor(seed: string) {
+    this.random = new SeededRandom(seed)
+    this.network = new SimNetwork(this.events, this.random.fork('network'))
+    this.network.deliver = (from, to, bytes) => this.#deliver(this.nodeAt(from), this.nodeAt(to), bytes)
+  }
+
+  [Symbol.dispose](): void {
+    using _ = this.#limits
+    for (const { sim } of this.nodes) sim.dispose()
+  }
+
+  nodeAt(address: string): LifeNode | undefined {
+    return this.nodes.findLast((node) => node.address === address)
+  }
+
+  /** Starts a node with an empty directory. The default addresses are `n0`, `n1` and so on. */
+  add(flags: Flags = {}): LifeNode {
+    const node = new LifeNode(this, `n${this.nodes.length}`)
+    this.nodes.push(node)
+    return node.start(flags)
+  }
+
+  /** Starts the first nodes, named `db0`, `db1` and so on. They list each other in --join. */
+  addFounders(count: number): LifeNode[] {
+    const join = Array.from({ length: count }, (_, index) => `n${index}`)
+    return join.map((_, index) => this.add({ join, name: `db${index}` }))
+  }
+
+  /** Founds a cluster, and waits until it is at rest. */
+  found(count: number): LifeNode[] {
+    const nodes = this.addFounders(count)
+    assert.ifError(this.wait(nodes[0]!.init()).error)
+    this.settle(nodes)
+    return nodes
+  }
+
+  /** Cuts the links between a node and others, by default all. */
+  isolate({ address }: LifeNode, others: readonly LifeNode[] = this.nodes): void {
+    for (const other of others) {
+      this.network.cut(address, other.address)
+      this.network.cut(other.address, address)
+    }
+  }
+
+  pass(durationMs: number): void {
+    const endMs = this.events.nowMs + durationMs
+    while (this.events.step(endMs)) for (const node of this.nodes) this.#check(node)
+    this.events.nowMs = endMs
+  }
+
+  /** Advances time until a condition holds. Fails if it never does. */
+  until(what: string, isSo: () => boolean, stepMs = pollMs): void {
+    const endMs = this.events.nowMs + patienceMs
+    while (!isSo()) {
+      if (this.events.nowMs > endMs) assert.fail(`stuck: expected that ${what}. ${this.#explain()}`)
+      this.pass(stepMs)
+    }
+  }
+
+  wait<Result>(reply: Reply<Result>): Reply<Result> {
+    this.until('a request ends', () => reply.isDone === true)
+    return reply
+  }
+
+  /** Waits until exactly these nodes are members, serve and can vote, and nothing moves. */
+  settle(members: readonly LifeNode[]): void {
+    const isSettled = ({ state, topology, nodeId, address, sim }: LifeNode): boolean => {
+      if (state !== 'serving' || topology!.epoch !== this.topology?.epoch) return false
+      const own = topology!.members.find((member) => member.nodeId === nodeId)!
+      return own.address === address && own.acceptor === sim.node.topologyLog.acceptor
+    }
+    this.until(
+      `the members are ${members.map(({ sim }) => sim.name)}`,
+      () => members.every(isSettled) && this.topology!.members.length === members.length && isAtRest(this.topology!),
+    )
+  }
+
+  #deliver(from: LifeNode | undefined, to: LifeNode | undefined, bytes: Uint8Array): void {
+    if (from === undefined || to === undefined || !to.sim.isUp) return
+    // Like the handshake of the transport.
+    if (from.clusterId !== undefined && to.clusterId !== undefined && from.clusterId !== to.clusterId)
+      return from.sim.actOnLife((life) => life.foundOtherCluster(to.address))
+    const type = typeOf(bytes)
+    if (type !== undefined && this.drops(to, type)) return
+    if (type !== undefined) this.onStep(to, `${to.state}: gets ${type}`)
+    const { nodeId, address } = from
+    to.sim.receive({ nodeId, address }, bytes, (response) => this.network.send(to.address, address, response))
+  }
+
+  #check(node: LifeNode): void {
+    const { state, topology, sim } = node
+    const before = this.#seen.get(node)
+    if (state === before?.state && topology === before.topology) return
+    this.#seen.set(node, { state, topology })
+    if (state !== before?.state && state !== 'down') this.onStep(node, `${state}: begins`)
+    if (state === 'serving') assert.ok(node.isIn(topology), `no member: ${sim.name} serves outside its topology`)
+    if (topology === undefined || this.allowsOtherClusters) return
+    const { clusterId, epoch } = topology
+    assert.ok(clusterId === (this.topology ?? topology).clusterId, `two clusters: ${sim.name} is in another`)
+    const { digest } = sim.node.topologyLog
+    assert.ok(digest === (this.#digests.get(epoch) ?? digest), `fork: ${sim.name} has another epoch ${epoch}`)
+    this.#digests.set(epoch, digest)
+    if (epoch > (this.topology?.epoch ?? 0)) this.topology = topology
+  }
+
+  #explain(): string {
+    const describe = ({ sim, state, topology, nodeId, failure, log }: LifeNode): string => {
+      const role = this.topology?.members.find((member) => member.nodeId === nodeId)?.state ?? 'no member'
+      return `\n  ${sim.name} (${role}) is ${state} at epoch ${topology?.epoch}: ${failure?.message ?? log.at(-1)}`
+    }
+    return this.nodes.map(describe).join('')
+  }
+}
+
+/** Returns the type of a message that is a step of a member's life. Undefined for all others. */
+function typeOf(bytes: Uint8Array): string | undefined {
+  if (bytes[0] === Channel.admission) return admissionCodec.decode(bytes.subarray(1))!.type
+  if (bytes[0] !== Channel.topologyLog)
+    return (['epochs', 'moves', 'reports'] as const).find((name) => Channel[name] === bytes[0])
+  const message = topologyLogCodec.decode(bytes.subarray(1))!
+  if (message.type === 'request') return message.request.type
+  return message.type === 'response' ? message.response.type : message.type
+}
