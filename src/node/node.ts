@@ -3,13 +3,11 @@
  * (shard-workers.ts). It runs jobs and catalog commits for the workers, and stops the node after a
  * fatal error. This file serves no data.
  *
- * Start: lock the directory, read the catalog, and keep or replace the actor. If the number of
- * shards changed, rewrite the log for the new shards. Then reserve all shared memory, start the
- * workers, and wait until each has recovered.
+ * Start: lock the directory and prepare it (prepare-directory.ts). Then reserve all shared memory,
+ * start the workers, and wait until each has recovered.
  */
 
 import { existsSync } from 'node:fs'
-import { hostname } from 'node:os'
 import { join } from 'node:path'
 import type { Worker } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
@@ -20,26 +18,13 @@ import { TimeAgreement } from '../cluster/time/time-agreement.ts'
 import { anonymous, type Requester } from '../cluster/topology/requester.ts'
 import { type Config, residentBytesMax, shardHeapBytesMax } from '../config.ts'
 import { type ControlSocket, openControlSocket } from '../data-directory/control-socket.ts'
-import {
-  loadActor,
-  loadIdentity,
-  makeDirectory,
-  missingLogParts,
-  prepareLog,
-  prepareTables,
-  randomWords,
-  refuseLostCatalog,
-  refuseMember,
-  refuseSalvage,
-} from '../data-directory/data-directory.ts'
+import { makeDirectory, missingLogParts, randomWords, refuseLostCatalog } from '../data-directory/data-directory.ts'
 import { acquireDirectoryLock, type DirectoryLock } from '../data-directory/directory-lock.ts'
 import { listedLogFiles, missingLog } from '../data-directory/log-files.ts'
-import { type ActorRow, type Identity, isCopiedRow, type LogRow, NodeRecord } from '../data-directory/node-record.ts'
+import { type Identity, isCopiedRow, type LogRow, type NodeRecord } from '../data-directory/node-record.ts'
 import { PinLease } from '../data-directory/pin-lease.ts'
 import { logDirectoryOf, partitionsOf, tablesDirectory } from '../data-directory/reshard.ts'
 import { RunActor } from '../data-directory/run-actor.ts'
-import { checkTableMemory } from '../data-directory/table-memory-check.ts'
-import { salvageTables } from '../data-directory/table-salvage.ts'
 import type { CatalogEdit } from '../env.ts'
 import { requesterName } from '../monitoring/change-events.ts'
 import type { EventLog } from '../monitoring/event-log.ts'
@@ -87,6 +72,7 @@ import { workerFailure } from '../threads/thread-errors.ts'
 import { applicationThread, type Link, threadOfShard } from '../threads/thread-links.ts'
 import { SharedStatus } from './member/shared-status.ts'
 import { MetadataRegistry } from './metadata-registry.ts'
+import { type PreparedDirectory, prepareDirectory } from './prepare-directory.ts'
 import type { Serving } from './serving.ts'
 import { ShardThreads } from './shard-threads.ts'
 
@@ -126,6 +112,7 @@ export class Node {
   readonly directory: PinnedDirectory
   readonly logger: EventLog
   readonly shards: number
+  /** Changes once, if the node joins a cluster (member/life-record.ts). */
   identity: Identity
   readonly #actor: RunActor
   readonly #logRow: LogRow
@@ -157,7 +144,7 @@ export class Node {
     onFatal: (cause) => this.#fatal(cause),
   })
   /** Shared memory of a cluster member, the same for all workers. */
-  readonly #member: Omit<MemberInit, 'nodeId'> | undefined
+  readonly #memberMemory: Omit<MemberInit, 'nodeId'> | undefined
   /** Resolves when all commits of table rows so far have ended. */
   #tablesCommitted: Promise<void> = Promise.resolve()
   #control: ControlSocket | undefined
@@ -169,20 +156,12 @@ export class Node {
    */
   readonly mayLackWrites: boolean
   /** Whether this run has created the directory. */
-  isNew = false
+  readonly isNew: boolean
   #supervisor: NodeJS.Timeout | undefined
 
-  private constructor(
-    options: NodeOptions,
-    lock: DirectoryLock,
-    catalog: HostCatalog,
-    record: NodeRecord,
-    identity: Identity,
-    actor: ActorRow,
-    previousActor: ActorRow | undefined,
-    logRow: LogRow,
-    threads: ShardThreads,
-  ) {
+  private constructor(options: NodeOptions, lock: DirectoryLock, prepared: PreparedDirectory, threads: ShardThreads) {
+    const { catalog, record, identity, actor, previousActor, logRow } = prepared
+    this.isNew = prepared.isNew
     this.#options = options
     this.#lock = lock
     this.directory = lock.directory
@@ -204,7 +183,7 @@ export class Node {
     this.time = new TimeAgreement(new StoreClock(new HostClock()), catalog, options.logger)
     if (options.isMember !== true) this.time.tick(true)
     this.#jobs = new JobPool(lock.directory)
-    this.#diskMonitor = this.#makeDiskWatch()
+    this.#diskMonitor = this.#newDiskMonitor()
     this.metadata = new MetadataRegistry(
       record,
       options.config.valueBytesMax,
@@ -246,7 +225,7 @@ export class Node {
     })
     const status = SharedStatus.create()
     const replicas = new SharedArrayBuffer(SharedRouting.bytes)
-    this.#member = options.isMember === true ? { status, replicas } : undefined
+    this.#memberMemory = options.isMember === true ? { status, replicas } : undefined
   }
 
   /**
@@ -268,32 +247,13 @@ export class Node {
       const disk = new HostDisk(lock.directory)
       if (!disk.listNow('').includes('catalog')) refuseLostCatalog(disk, config.directory, true)
       catalog = await HostCatalog.open(join(config.directory, 'catalog'))
-      const record = NodeRecord.open(catalog, config.directory)
-      if (record.log === undefined) refuseLostCatalog(disk, config.directory, false)
-      if (options.isMember !== true) refuseMember(record, config.directory)
-      else if (options.salvage) refuseSalvage(record, config.directory)
-      const isNew = record.identity === undefined
-      const identity = await loadIdentity(record, options.isMember === true)
-      // Members may share a host, so only a single node uses the host name as its name.
-      options.logger.identify(options.isMember === true ? identity.nodeId : hostname())
-      const before = record.actor
-      const wasInterrupted =
-        before !== undefined && record.log !== undefined && record.cleanEnds(record.log.generation) === undefined
-      const actor = await loadActor(record, config.directory, options.salvage, options.logger)
-      const shortage = checkTableMemory(catalog, record.log?.shards ?? 0, config, options)
-      if (shortage !== undefined) options.logger.emit('memory.low', { reason: shortage })
-      const logRow = await prepareLog(catalog, record, disk, config, options.salvage, options.logger)
-      prepareTables(catalog, disk)
-      if (options.salvage) {
-        await salvageTables(catalog, disk, logRow.shards, options.logger)
-      }
-      node = new Node(options, lock, catalog, record, identity, actor, before, logRow, threads)
-      node.isNew = isNew
+      const prepared = await prepareDirectory(options, catalog, disk)
+      node = new Node(options, lock, prepared, threads)
       await node.metadata.ensureBuiltInBuckets()
       if (config.durability !== 'sync') await node.#actor.recordUnsynced()
       await node.#startWorkers()
-      if (wasInterrupted) options.logger.emit('node.recovered', { records: node.recoveredRecords })
-      await record.clearEnds()
+      if (prepared.wasInterrupted) options.logger.emit('node.recovered', { records: node.recoveredRecords })
+      await node.record.clearEnds()
       node.#control = await node.#openControl()
       return node
     } catch (error) {
@@ -308,6 +268,21 @@ export class Node {
         ? error
         : new SunwiseError('INTERNAL', `Cannot start the node: ${String(error)}`, { cause: error })
     }
+  }
+
+  /** Stops cleanly: syncs all acknowledged writes, then records the clean stop in the catalog. */
+  async close(): Promise<void> {
+    this.workers.beginStop()
+    await this.#control?.close()
+    // Supervision continues. Otherwise a worker that hangs now would block the stop forever.
+    const ends = await this.workers.close()
+    await this.#terminateAll()
+    this.workers.failCalls(new SunwiseError('CLOSED', 'The node has stopped'))
+    await new Promise<void>((resolve) => this.time.save(resolve))
+    if (ends !== undefined) await this.record.recordCleanStop(this.#logRow.generation, ends)
+    await this.catalog.close()
+    await this.#lock.release()
+    if (this.workers.stopFailure !== undefined) throw this.workers.stopFailure
   }
 
   get recoveredRecords(): number {
@@ -354,7 +329,7 @@ export class Node {
    * which is the front end.
    */
   attachApplication(mailbox: Mailbox): Attachment {
-    assert(this.#member !== undefined, 'The node must be a member')
+    assert(this.#memberMemory !== undefined, 'The node must be a member')
     const application = this.workers.attachApplication(mailbox)
     return { init: this.#init(applicationThread, [application]), transfer: [application.port!] }
   }
@@ -388,7 +363,7 @@ export class Node {
 
   /** Activates the newest cluster version of this build. The cluster member replaces this, to ask all nodes. */
   raiseVersion: (requester: Requester | undefined) => Promise<Upgrade> = async () => {
-    if (this.#member !== undefined) throw new SunwiseError('NOT_READY', 'The node is starting; try again')
+    if (this.#memberMemory !== undefined) throw new SunwiseError('NOT_READY', 'The node is starting; try again')
     const { version } = this.record
     const previous = version.active
     await settled((done) => version.activate(version.supported.newest, done))
@@ -425,18 +400,18 @@ export class Node {
 
   /** Serves HTTP in the data directory. The cluster member replaces this, to serve on this thread. */
   serveApi = async (serving: ServingInit): Promise<void> => {
-    if (this.#member !== undefined) throw new SunwiseError('NOT_READY', 'The node is starting; try again')
+    if (this.#memberMemory !== undefined) throw new SunwiseError('NOT_READY', 'The node is starting; try again')
     await this.workers.serveApi(serving)
   }
 
   /** Where the member publishes its state for the workers (shared-status.ts). */
   get statusMemory(): SharedArrayBuffer {
-    return this.#member!.status
+    return this.#memberMemory!.status
   }
 
   /** Where the member publishes which reads the workers may serve themselves. */
   get sharedRouting(): SharedRouting {
-    return new SharedRouting(this.#member!.replicas)
+    return new SharedRouting(this.#memberMemory!.replicas)
   }
 
   // The control socket, and the checks of files that it offers.
@@ -470,7 +445,7 @@ export class Node {
       describe: () => ({
         identity: this.identity,
         log: this.#logRow,
-        isMember: this.#member !== undefined,
+        isMember: this.#memberMemory !== undefined,
         rows: this.catalog.scan('').filter(([key]) => isCopiedRow(key)),
       }),
     })
@@ -489,20 +464,7 @@ export class Node {
     })
   }
 
-  /** Stops cleanly: syncs all acknowledged writes, then records the clean stop in the catalog. */
-  async close(): Promise<void> {
-    this.workers.beginStop()
-    await this.#control?.close()
-    // Supervision continues. Otherwise a worker that hangs now would block the stop forever.
-    const ends = await this.workers.close()
-    await this.#terminateAll()
-    this.workers.failCalls(new SunwiseError('CLOSED', 'The node has stopped'))
-    await new Promise<void>((resolve) => this.time.save(resolve))
-    if (ends !== undefined) await this.record.recordCleanStop(this.#logRow.generation, ends)
-    await this.catalog.close()
-    await this.#lock.release()
-    if (this.workers.stopFailure !== undefined) throw this.workers.stopFailure
-  }
+  // What the shard workers get from this thread.
 
   async #startWorkers(): Promise<void> {
     await this.workers.start(this.shards)
@@ -524,7 +486,7 @@ export class Node {
     Atomics.store(new Int32Array(control), ControlWord.clusterVersion, this.record.version.active)
   }
 
-  #makeDiskWatch(): DiskMonitor {
+  #newDiskMonitor(): DiskMonitor {
     const { config, logger } = this.#options
     return new DiskMonitor({
       directory: this.directory,
@@ -555,7 +517,7 @@ export class Node {
       clusterKey: Buffer.from(this.identity.clusterKey, 'base64'),
       durability: this.#options.config.durability,
       unsyncedRecorded: this.#actor.isUnsyncedRecorded,
-      member: this.#member && { ...this.#member, nodeId: this.identity.nodeId },
+      member: this.#memberMemory && { ...this.#memberMemory, nodeId: this.identity.nodeId },
       ...this.metadata.inForce,
     }
   }
@@ -636,7 +598,7 @@ export class Node {
     const moved = checkPinned(this.directory)
     if (moved !== undefined) return this.#fatal(moved)
     const nowMs = performance.now()
-    if (this.#member === undefined) this.time.tick(true)
+    if (this.#memberMemory === undefined) this.time.tick(true)
     this.#throttleJobs()
     this.#diskMonitor.tick()
     this.metrics.tick(nowMs)
