@@ -19,6 +19,7 @@ import { digestOf, encodeDelta, encodeTopology } from '../src/cluster/topology/t
 import { topologyLogCodec } from '../src/cluster/topology/topology-log-messages.ts'
 import { acceptorCodec, counterCodec, voteCodec } from '../src/cluster/topology/topology-log-store.ts'
 import { ClusterLimits, Limits } from '../src/config.ts'
+import { founderCodec } from '../src/life/founder-vote.ts'
 import {
   decodeNotificationMessage,
   encodeNotificationMessage,
@@ -126,6 +127,7 @@ format('stored ballot counters', counterCodec, [0, 0x0102, 2 ** 40], [-1])
 
 format('stored acceptors', acceptorCodec, [{ id: a, directoryId: '7 8' }], [{ id: noId, directoryId: '' }])
 
+format('stored votes for founders', founderCodec, [{ nodeId: '000000000000000a', clusterId: '00000000000000c1' }])
 format('stored incarnations', incarnationCodec, [1, 70_000])
 
 format(

@@ -23,6 +23,7 @@
  * The state is not stored. After a crash the node begins at `starting`, and its catalog decides:
  *
  *   nothing            It seeks again. Without --join it founds a cluster of one, with its data.
+ *   the row `founder`  It seeks again, and its vote for that founder still binds it.
  *   the row `joining`  It seeks again, and refuses to found a cluster.
  *   a topology         It catches up with the members (epoch-gate.ts). If its proposal was decided
  *                      meanwhile, it passes through `joining`. Otherwise it proposes itself again.
@@ -42,10 +43,18 @@ import { decodeTopology } from '../cluster/topology/topology-codec.ts'
 import { isWaiting } from '../cluster/topology/waiting-nodes.ts'
 import type { Done } from '../env.ts'
 import { ClusterMember } from '../member.ts'
-import { admissionMessage, Channel, type Peer, type Respond } from '../replication/replica/peer-network.ts'
+import {
+  admissionMessage,
+  afterChannel,
+  Channel,
+  channelOfMessage,
+  type Peer,
+  type Respond,
+} from '../replication/replica/peer-network.ts'
 import type { Callback } from '../replication/requests.ts'
 import { waitsForCluster, waitsForResponse, waitsForSite } from './bootstrap-messages.ts'
 import { EpochGate } from './epoch-gate.ts'
+import { FounderVote } from './founder-vote.ts'
 import { foundedAlone, foundedTogether } from './founding.ts'
 import { LatestEpoch } from './latest-epoch.ts'
 import { LifeLog } from './life-log.ts'
@@ -98,12 +107,15 @@ export class MemberLife {
   readonly #options: LifeOptions
   readonly #registration: Registration
   readonly #log: LifeLog
+  readonly #vote: FounderVote
   #state: State = { name: 'starting' }
   #wasMember: boolean
   /** Queries the `--join` addresses, until a member responds. */
   #admission: MemberAdmission | undefined
   /** The `--join` addresses where nodes of another cluster respond. */
   readonly #foreignSeeds = new Set<string>()
+  /** Responds to the operator who founds the cluster. */
+  #initDone: Callback<Topology> | undefined
   /** This node in the current topology. */
   #own: TopologyMember | undefined
   status: MemberStatus = 'waiting'
@@ -117,6 +129,7 @@ export class MemberLife {
     this.#options = options
     this.#registration = new Registration(options, (error) => this.#fail(error))
     this.#log = new LifeLog(options)
+    this.#vote = new FounderVote(options.catalog)
     this.#wasMember = options.record.wasMember()
   }
 
@@ -152,7 +165,7 @@ export class MemberLife {
   /** Handles a message of another node. `respond` sends a response on the connection of the message. */
   receive(from: Peer, bytes: Uint8Array, respond?: Respond): void {
     if (this.member !== undefined) this.member.receive(from, bytes, respond)
-    else if (bytes[0] === Channel.admission) this.#receiveAdmission(from, bytes, respond)
+    else if (channelOfMessage(bytes) === Channel.admission) this.#receiveAdmission(from, bytes, respond)
   }
 
   /** Call this every 20 to 100 ms, with the time of the pause monitor's latest tick. */
@@ -182,8 +195,9 @@ export class MemberLife {
       if (error !== undefined) return done(error, undefined)
       const founded = foundedTogether(this.#options, this.#registration.namedSelf, others)
       logger.emit('cluster.founded', { clusterId, members: founded.members.length })
+      // A crash before the first epoch is stored leaves no cluster, so the response waits for that.
+      this.#initDone = done
       this.open(founded)
-      done(undefined, founded)
     })
   }
 
@@ -251,6 +265,9 @@ export class MemberLife {
     else this.open(foundedAlone(this.#options, this.#registration.namedSelf))
     // Even a member queries the addresses, because they may belong to another cluster.
     if (hasJoin) this.#admission = this.#newAdmission()
+    const { founder } = this.#vote
+    if (stored === undefined && founder !== undefined)
+      this.#admission?.restoreVote(founder, this.#options.clock.monotonicMs())
   }
 
   /** Waits for a member to respond (`#admitted`), or for an operator (`found`). */
@@ -325,7 +342,6 @@ export class MemberLife {
       latestEpoch.isReachedBy(member) && quorumsMissing(member.topology!, member.peers.isAlive, own.site).length === 0
     if (!canServe && nowMs < untilMs) return
     this.#registration.warnOfPlacement(own)
-    this.#recordMember()
     this.#become({ name: 'serving' })
   }
 
@@ -385,7 +401,7 @@ export class MemberLife {
         ...resources.handlers,
         [Channel.admission]: (from, message, respond) => this.#receiveAdmission(from, message, respond),
         [Channel.epochs]: (from, message) =>
-          this.gate?.sync.receive(from.nodeId, message.subarray(1), clock.monotonicMs()),
+          this.gate?.sync.receive(from.nodeId, afterChannel(message), clock.monotonicMs()),
       },
       adopted: (topology) => this.member && this.#adopt(this.member, topology),
       forked: (epoch, other) => this.#log.forked(epoch, other, this.member?.topology),
@@ -400,9 +416,13 @@ export class MemberLife {
     const { network, adopted } = this.#options
     this.gate ??= new EpochGate({ ...this.#options, member, send: (to, bytes) => network().send(to, bytes, 'bulk') })
     this.#own = this.#registration.ownIn(topology)
-    if (this.#own === undefined && this.state === 'serving') this.#leave()
+    // An operator may remove the node even before it serves.
+    if (this.#own !== undefined) this.#recordMember()
+    else if (this.state === 'serving') this.#leave()
     adopted(topology)
     this.#log.checkEvenness(topology, this.#own?.site)
+    this.#initDone?.(undefined, topology)
+    this.#initDone = undefined
   }
 
   #enter(nowMs: number): void {
@@ -475,10 +495,11 @@ export class MemberLife {
   /** Responds on the same connection, not at the address that the other node claims to have. */
   #receiveAdmission(from: Peer, bytes: Uint8Array, respond: Respond | undefined): void {
     const { clock, record } = this.#options
-    const body = bytes.subarray(1)
+    const body = afterChannel(bytes)
     const vote = this.#admission?.receive(from, body, clock.monotonicMs())
     // A node that is in a cluster does not vote for founders.
-    if (vote !== undefined && this.member === undefined) respond?.(admissionMessage(vote))
+    if (vote !== undefined && this.member === undefined)
+      this.#vote.save(this.#admission?.votedFor, () => respond?.(admissionMessage(vote)))
     // Instead it tells a node that wants to join which cluster this is.
     const message = admissionCodec.decode(body)
     const topology = this.member?.topology

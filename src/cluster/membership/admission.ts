@@ -8,7 +8,8 @@
  * If there is no cluster yet, `sunwise cluster init` founds one at one node. That node needs the
  * votes of a majority of the listed nodes, its own included. A node votes for one founder at a
  * time. So two nodes cannot both found a cluster at the same time. A node that lost its disk and
- * cannot reach its cluster cannot found a second one either.
+ * cannot reach its cluster cannot found a second one either. A vote binds for `voteMs`, and again
+ * after a restart, because the caller stores it (life/founder-vote.ts).
  *
  * The nodes that voted for the founder are members of its cluster from the first epoch on. No data
  * has to move to them. They learn of the cluster like any other node: by querying. Until then they
@@ -82,6 +83,9 @@ const claimMs = 3_000
 /** How long a vote is binding. By then the founder has founded its cluster, or has failed. */
 const voteMs = 10_000
 
+/** A node that founds a cluster, and that cluster. */
+export type Founder = { readonly nodeId: string; readonly clusterId: string }
+
 export type MemberAdmissionOptions = {
   /** The cluster that this node founds when an operator requests it. */
   readonly clusterId: string
@@ -117,12 +121,21 @@ export class MemberAdmission {
   #nextMs = 0
   #isOver = false
   #claim: Claim | undefined
-  /** The founder that this node voted for last. */
-  #vote: { readonly nodeId: string; readonly clusterId: string; readonly untilMs: number } | undefined
+  #vote: (Founder & { readonly untilMs: number; readonly isOfThisRun: boolean }) | undefined
 
   constructor(options: MemberAdmissionOptions) {
     this.#options = options
     options.random.fill(this.#nonce)
+  }
+
+  /** The founder that this node voted for last. */
+  get votedFor(): Founder | undefined {
+    return this.#vote
+  }
+
+  /** Binds this node to a vote from before its restart, whose age it cannot know. */
+  restoreVote(founder: Founder, nowMs: number): void {
+    this.#vote = { ...founder, untilMs: nowMs + voteMs, isOfThisRun: false }
   }
 
   /** Called every 20 to 100 ms. */
@@ -172,7 +185,7 @@ export class MemberAdmission {
   #handleClaim({ nodeId }: Sender, { nonce, clusterId }: ClaimMessage, nowMs: number): AdmissionMessage {
     const isOther = this.#isBound(nowMs) && this.#vote?.nodeId !== nodeId
     if (this.#claim !== undefined || isOther) return { type: 'vote', nonce, isGranted: false, placement: undefined }
-    this.#vote = { nodeId, clusterId, untilMs: nowMs + voteMs }
+    this.#vote = { nodeId, clusterId, untilMs: nowMs + voteMs, isOfThisRun: true }
     this.#nextMs = nowMs
     return { type: 'vote', nonce, isGranted: true, placement: this.#options.placement }
   }
@@ -203,9 +216,9 @@ export class MemberAdmission {
 
   #onWelcome({ address }: Sender, { clusterId, clusterKey, clusterVersion }: ClusterIdentity, nowMs: number): void {
     const isBound = this.#isBound(nowMs)
-    const isNew = isBound && this.#vote?.clusterId === clusterId
     // The founder counts on this node, so it joins no other cluster while its vote binds it.
-    if (isBound && !isNew) return
+    if (isBound && this.#vote!.clusterId !== clusterId) return
+    const isNew = isBound && this.#vote!.isOfThisRun
     this.#isOver = true
     this.#claim?.done(refused(`${address} is in cluster ${clusterId} already, and this node joins it`), [])
     this.#claim = undefined

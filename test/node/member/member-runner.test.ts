@@ -1,4 +1,7 @@
-/** Cluster members with their own threads and directories, on a test double of the network. */
+/**
+ * Cluster members with their own threads and directories, on a test double of the network. These tests
+ * check the wiring. The rules of a member's life are tested in test/sim/cluster/life/.
+ */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { cpSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
@@ -8,7 +11,6 @@ import { crc32 } from 'node:zlib'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import type { InspectedReplica } from '../../../src/buckets/key-inspector.ts'
 import { connect } from '../../../src/client/connect.ts'
-import { admissionCodec } from '../../../src/cluster/membership/admission.ts'
 import { topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
 import { ClusterMember } from '../../../src/member.ts'
 import type { OpenPeers } from '../../../src/node/member/peers.ts'
@@ -17,7 +19,6 @@ import type { Node } from '../../../src/node/node.ts'
 import { type RunningServer, startServer } from '../../../src/node/server.ts'
 import { HostCatalog } from '../../../src/os/catalog.ts'
 import { onIdleTicks, Ticker } from '../../../src/os/ticker.ts'
-import { Channel } from '../../../src/replication/replica/peer-network.ts'
 import type { Receipt } from '../../../src/replication/requests.ts'
 import { ClientCounters } from '../../../src/server/client-counters.ts'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
@@ -110,20 +111,6 @@ async function found(setup: Setup, names: readonly string[], shards: readonly nu
   )
   for (const { joined } of servers) await joined
   return servers
-}
-
-/** The same network for a node that never receives the welcome to a cluster. */
-function withoutWelcome(peers: PeersDouble): Setup['peers'] {
-  const isWelcome = (bytes: Uint8Array): boolean =>
-    bytes[0] === Channel.admission && admissionCodec.decode(bytes.subarray(1))?.type === 'welcome'
-  return {
-    at: (address) => (options) => {
-      const received: typeof options.received = (from, bytes, response) => {
-        if (!isWelcome(bytes)) options.received(from, bytes, response)
-      }
-      return peers.at(address)({ ...options, received })
-    },
-  }
 }
 
 /** Status, acks, context and value of a GET. Undefined if no response came in time. */
@@ -260,44 +247,6 @@ test('A member started from a copied directory serves nothing until it has resyn
     return both.status === 200
   })
   assert.equal(both?.body.toString(), 'value')
-})
-
-test('A founding node that crashes before it joins never returns 404 for acknowledged writes (slow)', async () => {
-  const peers = new PeersDouble()
-  await using started = new Started()
-  const names = ['alike-a', 'alike-b', 'alike-c']
-  const all = names.map((name) => `${name}:1`)
-  const [first, second] = await Promise.all(names.slice(0, 2).map((name) => begin({ started, peers }, name, all)))
-  const members = async (): Promise<readonly { readonly state: string }[]> =>
-    JSON.parse((await request(first!, 'GET', '/v1/cluster')).body.toString()).members
-  const keys = Array.from({ length: 20 }, (_, index) => pathOf(`key${index}`))
-  {
-    await using crashing = new Started()
-    const third = await begin({ started: crashing, peers: withoutWelcome(peers) }, names[2]!, all)
-    const founded = await request(first!, 'POST', '/v1/cluster/init')
-    assert.equal(founded.status, 200, founded.body.toString())
-    await Promise.all([first!.joined, second!.joined])
-    assert.deepEqual(
-      (await members()).map(({ state }) => state),
-      ['normal', 'normal', 'normal'],
-    )
-    for (const key of keys)
-      await until(
-        'two replicas take it',
-        async () => (await request(first!, 'PUT', `${key}?w=2`, 'value')).status === 204,
-      )
-    assert.equal(problemOf(await request(third, 'GET', keys[0]!)).code, 'NOT_READY')
-  }
-  const again = await begin({ started, peers }, names[2]!, all)
-  await again.joined
-  for (const key of keys) {
-    await until('it has the value', async () => {
-      const { status } = await request(again, 'GET', `${key}?r=1`)
-      assert.notEqual(status, 404)
-      return status === 200
-    })
-  }
-  assert.equal((await members()).length, 3)
 })
 
 test('A member cut off from the others stays ready and warns that some keys are unavailable (slow)', async () => {
@@ -453,48 +402,6 @@ test('A member told to join another cluster stops and says why (slow)', async ()
   const other = await begin({ started, peers }, 'foreign', [])
   await begin({ started, peers, log }, 'settled', [other.peerAddress!])
   await until('it ends', async () => log.some((line) => line.startsWith('fatal: Cannot join')))
-})
-
-test('Members that all restart under new addresses find each other and agree on the addresses (nightly)', async () => {
-  const overTcp = (): OpenPeers => tcpPeers({ listen: { host: '127.0.0.1', port: 0 } })
-  const peers = { at: overTcp }
-  const names = ['moves a', 'moves b', 'moves c']
-  type Cluster = { readonly members: readonly { readonly address: string }[]; readonly voters: readonly string[] }
-  const clusterOf = async (server: RunningServer): Promise<Cluster> =>
-    JSON.parse((await request(server, 'GET', '/v1/cluster')).body.toString())
-  const start = async (started: Started): Promise<RunningServer[]> => {
-    const servers: RunningServer[] = []
-    // Each node is given only the address of the first one. The first one is given none.
-    for (const name of names) servers.push(await begin({ started, peers }, name, servers.slice(0, 1).map(addressOf)))
-    for (const server of servers) await server.joined
-    return servers
-  }
-  const addressOf = ({ peerAddress }: RunningServer): string => peerAddress!
-  let before: string[] = []
-  {
-    await using started = new Started()
-    const servers = await start(started)
-    before = servers.map(addressOf)
-    await until(
-      'all hold it',
-      async () => (await request(servers[0]!, 'PUT', `${pathOf('all')}?w=3`, 'kept')).status === 204,
-    )
-    await until('all vote', async () => (await clusterOf(servers[0]!)).voters.length === 3)
-  }
-  await using started = new Started()
-  const servers = await start(started)
-  const now = servers.map(addressOf)
-  assert.equal(new Set([...before, ...now]).size, 6, 'Every node has a new address')
-  for (const server of servers) {
-    await until('all are queried', async () => {
-      const response = await request(server, 'GET', `${pathOf('all')}?r=3`)
-      return response.status === 200 && response.body.toString() === 'kept'
-    })
-    await until('the new addresses are agreed on', async () => {
-      const known = (await clusterOf(server)).members.map(({ address }) => address)
-      return known.length === 3 && now.every((address) => known.includes(address))
-    })
-  }
 })
 
 test('Members with certificates admit only nodes certified by the same authority (nightly)', async () => {

@@ -1,0 +1,239 @@
+/** The rules of a member's life (src/life/), one case at a time. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { keyOf, LifeCluster, type LifeNode } from './life-cluster.ts'
+
+type Three = [LifeNode, LifeNode, LifeNode]
+const join = ['n0', 'n1']
+
+function linesOf({ sim }: LifeNode, name = 'node.waiting'): string[] {
+  return sim.events.flatMap(({ event, message }) => (event === name ? message : []))
+}
+
+// Founding.
+
+test('A node outside any cluster logs how to found one after 5 seconds and then repeatedly (slow)', () => {
+  using cluster = new LifeCluster('waits')
+  const node = cluster.addFounders(2)[0]!
+  cluster.pass(4900)
+  assert.deepEqual(linesOf(node), [])
+  cluster.pass(10_000)
+  assert.match(linesOf(node).join('\n'), /^waiting for a cluster of n0, n1.*: sunwise cluster init$/)
+  cluster.pass(100)
+  assert.equal(linesOf(node).length, 2)
+})
+
+test('A node suggests founding a cluster only after a listed node responded and before it joins (slow)', () => {
+  using cluster = new LifeCluster('suggests')
+  const node = cluster.add({ join: ['n1'] })
+  cluster.pass(5000)
+  const other = cluster.add({ join: ['n1'] })
+  cluster.pass(18_000)
+  cluster.drops = (_, type) => type === 'prepare'
+  other.init()
+  cluster.pass(2000)
+  const said = linesOf(node)
+  assert.equal(said.length, 3, said.join('\n'))
+  assert.match(said[0]!, /^waiting for a cluster of n1: no other node responds yet/)
+  assert.doesNotMatch(said[0]!, /cluster init/)
+  assert.match(said[1]!, /sunwise cluster init$/)
+  assert.equal(said[2], 'waiting for n1 to let this node join the cluster')
+})
+
+test('A cluster survives a power cut right after its founding was acknowledged (slow)', () => {
+  using cluster = new LifeCluster('acknowledged')
+  const [founder] = cluster.addFounders(3) as Three
+  const reply = founder.init()
+  cluster.until('init returns', () => reply.result !== undefined, 0.1)
+  founder.sim.cutPower()
+  founder.start()
+  assert.equal(founder.state, 'opening')
+  cluster.settle(cluster.nodes)
+})
+
+test('A node that crashes after its vote does not vote for a second founder (slow)', () => {
+  using cluster = new LifeCluster('votes')
+  const [first, second, voter] = cluster.addFounders(3) as Three
+  cluster.isolate(first, [second])
+  const won = first.init()
+  cluster.pass(150)
+  cluster.isolate(first)
+  voter.start()
+  assert.match(cluster.wait(second.init()).error?.message ?? 'founded', /another node is founding one/)
+  assert.ifError(cluster.wait(won).error)
+  cluster.network.mend()
+  cluster.settle(cluster.nodes)
+})
+
+test('A founding node that crashes before it joins never misses acknowledged writes (slow)', () => {
+  using cluster = new LifeCluster('late founder')
+  const [first, second, third] = cluster.addFounders(3) as Three
+  cluster.drops = (to, type) => to === third && type === 'welcome'
+  const { result } = cluster.wait(first.init())
+  assert.deepEqual(
+    result?.members.map(({ state }) => state),
+    ['normal', 'normal', 'normal'],
+  )
+  cluster.until('two serve', () => first.state === 'serving' && second.state === 'serving')
+  const keys = Array.from({ length: 20 }, (_, index) => keyOf(index))
+  for (const key of keys) assert.ifError(cluster.wait(first.put(key)).error)
+  assert.deepEqual([third.sim.life.status, third.sim.life.gate], ['noCluster', undefined])
+  cluster.drops = () => false
+  third.start()
+  cluster.until('it takes requests', () => third.topology !== undefined, 1)
+  cluster.until('it has the values', () => {
+    const results = keys.map((key) => third.has(key, 'one')).map((reply) => cluster.wait(reply).result)
+    assert.ok(!results.includes(false))
+    return !results.includes(undefined)
+  })
+  cluster.settle(cluster.nodes)
+})
+
+// Joining and replacing.
+
+test('A node that crashes after its admission founds no cluster, and joins after all (slow)', () => {
+  using cluster = new LifeCluster('admitted')
+  cluster.found(1)
+  const node = cluster.add({ join })
+  cluster.until('it is admitted', () => node.state === 'opening', 1)
+  assert.throws(() => node.start({ join: [] }), /has not finished joining/)
+  assert.match(node.start({ join: [node.address] }).init().error?.message ?? '', /is in cluster \w+ already/)
+  node.start({ join })
+  cluster.settle(cluster.nodes)
+})
+
+test('A node does not join at the address of another member, and a lost replacement can be replaced (slow)', () => {
+  using cluster = new LifeCluster('address')
+  let lost = cluster.found(3)[2]!
+  for (let losses = 0; losses < 2; losses++) {
+    lost.retire()
+    cluster.pass(100)
+    const label = lost.wanted.name ?? lost.nodeId
+    const node = cluster.add({ join, address: 'n2' })
+    cluster.pass(5200)
+    assert.ok(!node.isIn(cluster.topology))
+    assert.match(linesOf(node).join('\n'), new RegExp(`${label}, already has this address.*--replaces ${label} `))
+    node.start({ replaces: lost.nodeId })
+    cluster.until('it has joined', () => node.isIn(cluster.topology), 1)
+    lost = node
+  }
+  cluster.settle(cluster.nodes.filter(({ isRetired }) => !isRetired))
+})
+
+test('A node does not join under the name of another member unless it replaces that member (slow)', () => {
+  using cluster = new LifeCluster('names')
+  const [first, second] = cluster.found(3) as Three
+  const twin = cluster.add({ join, name: 'db1' })
+  const mistyped = cluster.add({ join, replaces: 'db9' })
+  cluster.pass(5200)
+  assert.equal(cluster.topology!.members.length, 3)
+  assert.match(linesOf(twin)[0]!, /member, at n1, already has the name "db1".*--replaces db1 .*choose another --name/)
+  assert.match(mistyped.failure!.message, /Cannot replace "db9": .* no member/)
+  cluster.settle([
+    first,
+    twin.start({ replaces: second.nodeId }),
+    cluster.add({ join, name: 'db2', replaces: 'db2' }),
+    cluster.add({ join, name: 'db3' }),
+    // The same command serves for a node's first start.
+    mistyped.start({ name: 'db9' }),
+  ])
+})
+
+test('A refusal is logged once, however often the node queries again (slow)', (t) => {
+  using cluster = new LifeCluster('refusal')
+  cluster.found(2)[1]!.retire()
+  // Long enough for gossip to declare it down.
+  cluster.pass(10_000)
+  const node = cluster.add({ join, replaces: 'db1' })
+  cluster.until('it proposes itself', () => node.state === 'joining')
+  const changes = t.mock.method(node.sim.node, 'change').mock
+  cluster.until('it has tried three more times', () => changes.callCount() === 3)
+  assert.equal(linesOf(node).filter((line) => line.startsWith('Cannot remove db1 while it is down')).length, 1)
+})
+
+test('A node of a new site waits and says what to run, and joins once its --site is corrected (slow)', () => {
+  using cluster = new LifeCluster('site')
+  cluster.found(1)
+  const node = cluster.add({ join })
+  const startIn = (site: string | undefined): string[][] => {
+    node.start({ site })
+    cluster.until('it waits or serves', () => node.state === 'awaitingApproval' || node.state === 'serving')
+    cluster.pass(1500)
+    return [cluster.topology!.members, cluster.topology!.waiting].map((nodes) => nodes.map((each) => each.site))
+  }
+  assert.deepEqual(startIn('wset'), [['default'], ['wset']])
+  assert.match(linesOf(node).join('\n'), /"sunwise cluster add --site wset".*existing --site: default$/)
+  assert.deepEqual(startIn('west'), [['default'], ['west']])
+  assert.deepEqual(startIn(undefined), [['default', 'default'], []])
+  assert.deepEqual(startIn('west'), [['default', 'default'], []])
+  assert.match(node.log.join('\n'), /stays in the site "default".*To move it to "west"/)
+})
+
+// Serving and leaving.
+
+test('A member adopts its name, and fails if the name is taken (slow)', () => {
+  using cluster = new LifeCluster('rename')
+  const node = cluster.found(2)[1]!.start({ name: 'db2' })
+  cluster.until('it has the name', () => cluster.topology!.members[1]!.name === 'db2')
+  node.start({ name: 'db0' })
+  cluster.until('it stops', () => node.state === 'down')
+  assert.match(node.failure!.message, /Cannot use the name "db0": member 0000000000000001 at n0 has it/)
+})
+
+test('Members that all restart under new addresses find each other and agree on the addresses (slow)', () => {
+  using cluster = new LifeCluster('addresses')
+  const nodes = cluster.found(3)
+  assert.ifError(cluster.wait(nodes[0]!.put('kept')).error)
+  // Each node is given only the address of the first one. The first one is given none.
+  for (const [index, node] of nodes.entries()) node.start({ address: `new${index}`, join: index > 0 ? ['new0'] : [] })
+  cluster.settle(nodes)
+  for (const node of nodes) {
+    assert.deepEqual(node.topology!.members.map(({ address }) => address).sort(), ['new0', 'new1', 'new2'])
+    cluster.until('all are queried', () => cluster.wait(node.has('kept', 'all')).result === true)
+  }
+})
+
+test('A member stops only if all its --join addresses belong to another cluster (slow)', () => {
+  using cluster = new LifeCluster('foreign')
+  cluster.allowsOtherClusters = true
+  cluster.add()
+  const node = cluster.add()
+  cluster.pass(500)
+  node.start({ join: ['n0', 'silent'] })
+  cluster.pass(2000)
+  assert.equal(node.state, 'serving')
+  node.start({ join })
+  cluster.pass(500)
+  assert.match(node.failure!.message, /^Cannot join n0, n1: the data directory belongs to cluster/)
+})
+
+test('A node that is removed before it has served does not join again by itself (slow)', () => {
+  using cluster = new LifeCluster('cancelled')
+  const members = cluster.found(3)
+  const node = cluster.add({ join })
+  cluster.until('it knows that it has joined', () => node.isIn(node.topology), 1)
+  node.sim.kill()
+  assert.ifError(cluster.wait(members[0]!.change({ type: 'leave', nodeIds: [node.nodeId] })).error)
+  cluster.settle(members)
+  node.start()
+  cluster.until('it has decided', () => node.state === 'removed' || node.state === 'serving')
+  assert.equal(node.state, 'removed')
+})
+
+test('A member that was removed while it was down does not serve until an operator adds it (slow)', () => {
+  using cluster = new LifeCluster('removed')
+  const [node, ...others] = cluster.found(4) as Three
+  node.sim.kill()
+  assert.ifError(cluster.wait(others[0].change({ type: 'remove', nodeIds: [node.nodeId], force: false })).error)
+  cluster.settle(others)
+  // It reaches the others long before it gets their topology.
+  cluster.drops = (to, type) => to === node && (type === 'delta' || type === 'whole')
+  node.start()
+  cluster.pass(4000)
+  assert.equal(node.sim.life.status, 'waiting')
+  cluster.drops = () => false
+  cluster.until('it has decided', () => node.state === 'removed' || node.state === 'serving')
+  assert.equal(node.state, 'removed')
+  assert.ifError(cluster.wait(node.change({ type: 'join' })).error)
+  cluster.settle(cluster.nodes)
+})
