@@ -42,7 +42,7 @@ import { hasSite, type Topology, type TopologyMember } from '../cluster/topology
 import { decodeTopology } from '../cluster/topology/topology-codec.ts'
 import { isWaiting } from '../cluster/topology/waiting-nodes.ts'
 import type { Done } from '../env.ts'
-import { ClusterMember } from '../member.ts'
+import { ClusterMember, type ClusterMemberOptions } from '../member.ts'
 import {
   admissionMessage,
   afterChannel,
@@ -67,6 +67,8 @@ type State =
   | Entering
   | { readonly name: 'serving' | 'handingOver' | 'removed' | 'stopped' }
 export type LifeState = State['name']
+
+type Opening = Partial<Pick<ClusterMemberOptions, 'founds' | 'isClusterNew' | 'seeds'>>
 
 /** The states that change the status which clients see. */
 const statusFrom: Partial<Record<LifeState, MemberStatus>> = {
@@ -197,7 +199,7 @@ export class MemberLife {
       logger.emit('cluster.founded', { clusterId, members: founded.members.length })
       // A crash before the first epoch is stored leaves no cluster, so the response waits for that.
       this.#initDone = done
-      this.open(founded)
+      this.open({ founds: founded })
     })
   }
 
@@ -260,9 +262,9 @@ export class MemberLife {
 
   #starting(stored: Topology | undefined): void {
     const hasJoin = this.#options.wanted.join.length > 0
-    if (stored !== undefined) this.open(undefined)
+    if (stored !== undefined) this.open()
     else if (hasJoin) this.#become({ name: 'seeking' })
-    else this.open(foundedAlone(this.#options, this.#registration.namedSelf))
+    else this.open({ founds: foundedAlone(this.#options, this.#registration.namedSelf) })
     // Even a member queries the addresses, because they may belong to another cluster.
     if (hasJoin) this.#admission = this.#newAdmission()
     const { founder } = this.#vote
@@ -288,7 +290,7 @@ export class MemberLife {
     this.#become({ name: 'admitted' })
     record.putJoining(cluster, (error) => {
       if (error !== undefined) this.#fail(error)
-      else if (this.state === 'admitted') this.open(undefined, isClusterNew)
+      else if (this.state === 'admitted') this.open({ isClusterNew })
     })
   }
 
@@ -381,9 +383,9 @@ export class MemberLife {
 
   /**
    * Creates the member, in the cluster of the record. A caller that has set up that cluster itself
-   * calls this instead of `start`. See `ClusterMemberOptions` for the arguments.
+   * calls this instead of `start`.
    */
-  open(founds: Topology | undefined, isClusterNew = false): void {
+  open({ founds, isClusterNew = false, seeds = this.#seeds }: Opening = {}): void {
     const { nodeId, catalog, version, clock, pauses, logger, record } = this.#options
     const { clusterId, clusterKey } = record.cluster()
     const network = this.#options.network()
@@ -395,7 +397,7 @@ export class MemberLife {
       ...resources,
       ...{ nodeId, catalog, version, clock, pauses, logger, network, clusterKey, founds, isClusterNew },
       address: network.address,
-      seeds: this.#seeds,
+      seeds,
       isCatchingUp: () => this.gate?.isCatchingUp === true,
       handlers: {
         ...resources.handlers,

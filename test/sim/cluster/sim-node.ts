@@ -461,7 +461,7 @@ export class SimNode {
         this.#adoptBuckets({ live: new Set(buckets.map(({ id }) => id)), below: nextBucketId }),
     }
     const life: MemberLife = new MemberLife(options)
-    if (host === undefined) life.open(this.#founds)
+    if (host === undefined) life.open({ founds: this.#founds, seeds: this.#options.seeds })
     let worker: Router | undefined
     const ownReads = (): Router => {
       worker ??= new Router({
@@ -492,7 +492,7 @@ export class SimNode {
 
   /** Returns the settings, the record and the network of one run's life. */
   #surroundings(catalog: Catalog): Pick<LifeOptions, 'wanted' | 'record' | 'network' | 'findDuplicateAt' | 'failed'> {
-    const { host, seeds, send } = this.#options
+    const { host, send } = this.#options
     const record = simRecordOf(catalog, { clusterId: host === undefined ? presetClusterId : this.nodeId, clusterKey })
     if (host !== undefined) {
       const { wanted, findDuplicateAt, failed, address, versionWith, setCluster } = host
@@ -500,7 +500,7 @@ export class SimNode {
     }
     const network = { address: this.name, versionWith: () => undefined, setCluster: () => {}, send }
     return {
-      wanted: { join: seeds, zone: '' },
+      wanted: { join: [], zone: '' },
       record: { ...record, wasMember: () => true },
       network: () => network,
       findDuplicateAt: (_, done) => done(false),
