@@ -12,8 +12,8 @@ const suspectedMsMax = 3000
 const requestMsMax = 500
 const keys = Array.from({ length: 12 }, (_, index) => `key${index}`)
 
-function simCluster(seed: string, nodes: number): ClusterSim {
-  const sim = new ClusterSim({ seed, nodes, operations: 0, faults: [], keys, exchangePauseMs: 1e9 })
+function simCluster(seed: string, nodes: number, isSteady = false): ClusterSim {
+  const sim = new ClusterSim({ seed, isSteady, nodes, operations: 0, faults: [], keys, exchangePauseMs: 1e9 })
   const client = new SimClient(sim).start()
   sim.passUntilNoticed()
   for (const key of keys) client.put(sim.nodes[0]!, key, 'value', { w: 'all' })
@@ -178,7 +178,8 @@ test('Reachability: a healed node is not alive before its data connection works,
 })
 
 test('Reachability: requests wait briefly for a suspected node that they need (slow)', () => {
-  const sim = simCluster('needed', 3)
+  // The isolated node also catches up, which takes two ticks. Steady ones are nearer to those of a busy node.
+  const sim = simCluster('needed', 3, true)
   const [first, second, third] = sim.nodes as [SimNode, SimNode, SimNode]
   third.kill()
   sim.passUntilNoticed()
