@@ -161,6 +161,15 @@ export class EpochGate {
     this.#deferred.push({ untilMs: this.#options.clock.monotonicMs() + limitMs, release })
   }
 
+  /**
+   * Call this with each new epoch. After a network partition, one can arrive before this node notices
+   * that it must catch up. The change has not waited for this node's threads then.
+   */
+  adopt(): void {
+    const nowMs = this.#options.clock.monotonicMs()
+    if (this.sync.currentUntilMs < nowMs) this.#outdatedUntilMs = nowMs + applyMsMax
+  }
+
   /** Called every 20 to 100 ms. */
   tick(nowMs: number): void {
     if (this.isCatchingUp) this.#outdatedUntilMs = nowMs + applyMsMax

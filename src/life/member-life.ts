@@ -417,6 +417,7 @@ export class MemberLife {
   #adopt(member: ClusterMember, topology: Topology): void {
     const { network, adopted } = this.#options
     this.gate ??= new EpochGate({ ...this.#options, member, send: (to, bytes) => network().send(to, bytes, 'bulk') })
+    this.gate.adopt()
     this.#own = this.#registration.ownIn(topology)
     // An operator may remove the node even before it serves.
     if (this.#own !== undefined) this.#recordMember()

@@ -162,9 +162,9 @@ export class LifeNode implements SimHost {
   }
 
   /** Writes a key to a quorum. The key is its own value. */
-  put(key: string): Reply<unknown> {
+  put(key: string, bucket = this.#bucket): Reply<unknown> {
     const write = { op: 'put', key: bytesOf(key), value: bytesOf(key), options: { w: 'quorum' } } as const
-    return this.#request((done) => this.#router().mutate(this.#bucket, write, done))
+    return this.#request((done) => this.#router().mutate(bucket, write, done))
   }
 
   /** Reads whether a key has its value. */

@@ -1,6 +1,7 @@
 /** The rules of a member's life (src/life/), one case at a time. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { nextOf } from '../../../../src/cluster/topology/topology.ts'
 import { keyOf, LifeCluster, type LifeNode } from './life-cluster.ts'
 
 type Three = [LifeNode, LifeNode, LifeNode]
@@ -236,4 +237,24 @@ test('A member that was removed while it was down does not serve until an operat
   assert.equal(node.state, 'removed')
   assert.ifError(cluster.wait(node.change({ type: 'join' })).error)
   cluster.settle(cluster.nodes)
+})
+
+test('A member that gets an epoch while it seems isolated refuses writes with the old settings (slow)', (t) => {
+  using cluster = new LifeCluster('settings')
+  const [first, , node] = cluster.found(3) as Three
+  const member = node.sim.node
+  const old = member.bucket(node.topology!.buckets.find(({ name }) => name === 'default')!.id)
+  // After a network partition, an epoch can arrive before the first response to a ping.
+  t.mock.method(member, 'isAlive', () => false)
+  cluster.pass(3000)
+  const buckets = first.topology!.buckets.map((each) => (each.id === old!.id ? { ...each, ttlMs: 60_000 } : each))
+  first.sim.act((other) =>
+    other.change(
+      (before) => nextOf(before, { buckets }),
+      () => {},
+    ),
+  )
+  cluster.until('it has the change', () => member.bucket(old!.id)!.ttlMs === 60_000)
+  assert.equal(cluster.wait(node.put('key', old)).error?.code, 'NOT_READY')
+  assert.ifError(cluster.wait(node.put('key')).error)
 })
