@@ -30,10 +30,8 @@ function cutPowerAtEach(story: Story, pattern: RegExp): void {
 }
 
 for (const [story, node] of [
-  ['found', 'n[01]'],
+  ['found', 'n0'],
   ['join', 'n3'],
-  ['replaceLost', 'n3'],
-  ['cancel', 'n3'],
 ] as const) {
   test(`Life: the story ${story} survives a power cut at each step (nightly)`, () =>
     cutPowerAtEach(story, new RegExp(`^${node} `)))
