@@ -6,6 +6,9 @@ import type { Socket } from 'node:net'
 import { join } from 'node:path'
 import { SunwiseError } from '../base/errors.ts'
 import { HttpClient, type HttpClientOptions } from '../client/http-client.ts'
+import { ControlClient } from '../data-directory/control-socket.ts'
+import { shortPathOf } from '../data-directory/directory-lock.ts'
+import { socketNames } from '../data-directory/socket-file.ts'
 
 type Options = Pick<HttpClientOptions, 'bucket' | 'timeoutMs' | 'connectionsMax' | 'attemptsMax'>
 
@@ -17,8 +20,6 @@ export function directoryClient(directory: string, options: Options = {}): HttpC
       asking = undefined
     })
     await asking
-    const { shortPathOf } = await import('../data-directory/directory-lock.ts')
-    const { socketNames } = await import('../data-directory/socket-file.ts')
     if (socket.destroyed) return
     using short = shortPathOf(directory)
     // For a path, the system call is made before `connect` returns.
@@ -29,7 +30,6 @@ export function directoryClient(directory: string, options: Options = {}): HttpC
 }
 
 async function askForApi(directory: string): Promise<void> {
-  const { ControlClient } = await import('../data-directory/control-socket.ts')
   const node = await ControlClient.connect(directory).catch(() => undefined)
   if (node === undefined) {
     const advice = 'Check the path, start the node, and run this command as its user'

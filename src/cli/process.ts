@@ -1,5 +1,6 @@
 /** Connects the command line to the real process. */
 import { isatty } from 'node:tty'
+import { devLinkOfParent } from './node/dev-link.ts'
 import type { DeepCheck } from './node/doctor-command.ts'
 import type { StartServer } from './node/start-command.ts'
 import { runCommandLine } from './program.ts'
@@ -55,7 +56,6 @@ if (/--endpoint[= ]\S*@/.test(process.argv.join(' '))) process.title = 'sunwise'
 // Loaded only by the commands that need them.
 const startServer: StartServer = async (options) => {
   const { startServer: start } = await import('../node/server.ts')
-  const { devLinkOfParent } = await import('./node/dev-link.ts')
   return start({ ...options, devLink: devLinkOfParent() })
 }
 const deepCheck: DeepCheck = async (directory) => {

@@ -73,7 +73,7 @@ import { applicationThread, type Link, threadOfShard } from '../threads/thread-l
 import { SharedStatus } from './member/shared-status.ts'
 import { MetadataRegistry } from './metadata-registry.ts'
 import { type PreparedDirectory, prepareDirectory } from './prepare-directory.ts'
-import type { Serving } from './serving.ts'
+import { type Serving, servingOf } from './serving.ts'
 import { ShardThreads } from './shard-threads.ts'
 
 export type NodeOptions = {
@@ -455,7 +455,6 @@ export class Node {
       pin: () => lease.pin(),
       damage: () => [...this.#missingFiles().map((path) => `${path}: it is missing`), ...recordedDamage(this.catalog)],
       serveApi: async () => {
-        const { servingOf } = await import('./serving.ts')
         const { nodeId } = this.identity
         await this.serveApi(
           this.serving ?? { ...servingOf(this.#options.config), nodeId, warnings: this.status.warnings },

@@ -3,6 +3,8 @@
  * when one of them runs, because client commands do not need it.
  */
 import { SunwiseError } from '../../base/errors.ts'
+import { createCheckpoint } from '../../data-directory/checkpoint.ts'
+import { checkDirectory } from '../../data-directory/directory-check.ts'
 import type { FileProgress } from '../../data-directory/pinned-files.ts'
 import type { CommandContext } from '../command-context.ts'
 import { showDone } from '../document.ts'
@@ -36,7 +38,6 @@ function directoryOf({ settings }: CommandContext): string {
 export async function checkpointCommand(context: CommandContext, directory: string): Promise<void> {
   const { terminal } = context
   const dataDirectory = directoryOf(context)
-  const { createCheckpoint } = await import('../../data-directory/checkpoint.ts')
   const aborting = new AbortController()
   const release = terminal.onSignal(() => (aborting.signal.aborted ? terminal.exit(1) : aborting.abort()))
   const startedMs = performance.now()
@@ -51,7 +52,6 @@ export async function checkpointCommand(context: CommandContext, directory: stri
 export async function verifyCommand(context: CommandContext): Promise<ExitCode> {
   const { terminal, output } = context
   const dataDirectory = directoryOf(context)
-  const { checkDirectory } = await import('../../data-directory/directory-check.ts')
   const aborting = new AbortController()
   const release = terminal.onSignal(() => aborting.abort())
   const startedMs = performance.now()

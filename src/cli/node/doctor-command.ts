@@ -14,14 +14,17 @@ import { json } from 'node:stream/consumers'
 import { reasonOf, type SunwiseError } from '../../base/errors.ts'
 import { messageOf } from '../../base/events.ts'
 import { ConfigDefaults, ConnectionLimits, httpBytesMax, residentBytesMax } from '../../config.ts'
+import { ControlClient } from '../../data-directory/control-socket.ts'
 import { accessError, checkAccess } from '../../data-directory/directory-access.ts'
 import { holderOf } from '../../data-directory/directory-lock.ts'
 import { NodeRecord } from '../../data-directory/node-record.ts'
 import { type ClientSecurity, checkEncryption } from '../../node/client-security.ts'
 import { isLoopback, probeBind } from '../../os/address.ts'
+import { HostCatalog } from '../../os/catalog.ts'
 import { HostClock } from '../../os/clock.ts'
 import { existingParent } from '../../os/disk/make-directory.ts'
 import { machineMemoryBytes } from '../../os/machine-memory.ts'
+import { ReloadingCertificate } from '../../os/reloading-certificate.ts'
 import { listenersOf, type ProtocolName } from '../../server/protocols.ts'
 import { segmentBytesOf } from '../../threads/memory-plan.ts'
 import { type Address, formatAddress } from '../../transport/peer-address.ts'
@@ -82,7 +85,6 @@ function checkDirectory(directory: string): Finding {
 async function checkLock(directory: string): Promise<Finding> {
   const holder = existsSync(directory) ? await holderOf(directory) : undefined
   if (holder === undefined) return { state: 'ok', detail: lockIsFree }
-  const { ControlClient } = await import('../../data-directory/control-socket.ts')
   const client = await ControlClient.connect(directory)
   client?.close()
   if (client !== undefined) return { state: 'ok', detail: `held by a running node, process ${holder}` }
@@ -119,7 +121,6 @@ function checkContent(directory: string): Finding {
 
 /** Queries the running server for known damage. Its reads, compactions and scrubs record what they find. */
 async function checkRunning(directory: string): Promise<Finding> {
-  const { ControlClient } = await import('../../data-directory/control-socket.ts')
   const client = await ControlClient.connect(directory)
   if (client === undefined) return { state: 'ok', detail: 'not known: the server does not respond yet' }
   try {
@@ -137,8 +138,6 @@ async function checkRunning(directory: string): Promise<Finding> {
  * readers may.
  */
 async function checkFormat(directory: string): Promise<Finding> {
-  // Loaded only here, because no other client command needs the engine.
-  const { HostCatalog } = await import('../../os/catalog.ts')
   await using catalog = await HostCatalog.open(join(directory, 'catalog'))
   const { identity, log, version } = NodeRecord.open(catalog, directory)
   if (identity === undefined) return { state: 'ok', detail: 'no server has finished its first start here' }
@@ -209,7 +208,6 @@ async function checkTls(settings: Examined): Promise<Finding> {
     const advice = 'give --tls-cert and --tls-key from "sunwise cert"'
     return { state: 'warning', detail: 'off: data and passwords cross the network unencrypted', advice }
   }
-  const { ReloadingCertificate } = await import('../../os/reloading-certificate.ts')
   const warnings: string[] = []
   const { expiry } = await ReloadingCertificate.read({
     files: tls,
