@@ -59,6 +59,8 @@ export type LogSeal = LogSecret & { readonly crc32: Crc32 }
 export const logFormatVersion = 7
 export const groupMagic = 0x31475753
 export const retiredMagic = 0x31525753
+/** Returns the word that tells a group from a retirement marker. */
+export const magicAt = (i32: Int32Array, start: number): number => i32[start >>> 2]!
 export const groupHeaderBytes = 32
 export const retirementMarkerBytes = 24
 /** Offset of the second retirement marker. */

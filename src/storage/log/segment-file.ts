@@ -33,6 +33,7 @@ import {
   type LogPosition,
   type LogSeal,
   logFormatVersion,
+  magicAt,
   retiredMagic,
   retiredSequence,
   retiredSynced,
@@ -122,7 +123,7 @@ export class SegmentFile {
       this.markerSequence = markerSequence
       return
     }
-    if (i32[start >>> 2] === retiredMagic) {
+    if (magicAt(i32, start) === retiredMagic) {
       // A torn marker. The group header that it overwrote has the same sequence in the same
       // place.
       this.scan(0)
@@ -130,7 +131,7 @@ export class SegmentFile {
       this.isTorn = true
       return
     }
-    if (i32[start >>> 2] === groupMagic) {
+    if (magicAt(i32, start) === groupMagic) {
       this.claimedSequence = endsInMarker(i32, start) ? Number.POSITIVE_INFINITY : claimedSequence(i32, start)
     }
     this.#readHead()
@@ -180,7 +181,7 @@ export class SegmentFile {
     const { seal } = this.#options
     const end = start + bytes
     for (let at = start + from; at + groupHeaderBytes <= end; at += 4) {
-      if (i32[at >>> 2] !== groupMagic || !isGroup(u8, i32, at, end, seal)) continue
+      if (magicAt(i32, at) !== groupMagic || !isGroup(u8, i32, at, end, seal)) continue
       if (sequence < 0 || groupSequence(i32, at) === sequence) return at - start
     }
     return -1
@@ -192,7 +193,7 @@ export class SegmentFile {
    */
   usedBytesFrom(from: number): number {
     const { i32, start } = this
-    const isOwn = (at: number): boolean => i32[at >>> 2] === groupMagic && groupSequence(i32, at) === this.sequence
+    const isOwn = (at: number): boolean => magicAt(i32, at) === groupMagic && groupSequence(i32, at) === this.sequence
     let end = from
     if (from + groupHeaderBytes <= this.bytes && isOwn(start + from)) {
       end = Math.min(this.bytes, from + Math.max(groupHeaderBytes, groupBytes(i32, start + from)))
