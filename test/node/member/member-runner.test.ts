@@ -404,6 +404,48 @@ test('A member told to join another cluster stops and says why (slow)', async ()
   await until('it ends', async () => log.some((line) => line.startsWith('fatal: Cannot join')))
 })
 
+test('Members that all restart under new addresses find each other over TCP (nightly)', async () => {
+  const overTcp = (): OpenPeers => tcpPeers({ listen: { host: '127.0.0.1', port: 0 } })
+  const peers = { at: overTcp }
+  const names = ['moves a', 'moves b', 'moves c']
+  type Cluster = { readonly members: readonly { readonly address: string }[]; readonly voters: readonly string[] }
+  const clusterOf = async (server: RunningServer): Promise<Cluster> =>
+    JSON.parse((await request(server, 'GET', '/v1/cluster')).body.toString())
+  const start = async (started: Started): Promise<RunningServer[]> => {
+    const servers: RunningServer[] = []
+    // Each node is given only the address of the first one. The first one is given none.
+    for (const name of names) servers.push(await begin({ started, peers }, name, servers.slice(0, 1).map(addressOf)))
+    for (const server of servers) await server.joined
+    return servers
+  }
+  const addressOf = ({ peerAddress }: RunningServer): string => peerAddress!
+  let before: string[] = []
+  {
+    await using started = new Started()
+    const servers = await start(started)
+    before = servers.map(addressOf)
+    await until(
+      'all hold it',
+      async () => (await request(servers[0]!, 'PUT', `${pathOf('all')}?w=3`, 'kept')).status === 204,
+    )
+    await until('all vote', async () => (await clusterOf(servers[0]!)).voters.length === 3)
+  }
+  await using started = new Started()
+  const servers = await start(started)
+  const now = servers.map(addressOf)
+  assert.equal(new Set([...before, ...now]).size, 6, 'Every node has a new address')
+  for (const server of servers) {
+    await until('all are queried', async () => {
+      const response = await request(server, 'GET', `${pathOf('all')}?r=3`)
+      return response.status === 200 && response.body.toString() === 'kept'
+    })
+    await until('the new addresses are agreed on', async () => {
+      const known = (await clusterOf(server)).members.map(({ address }) => address)
+      return known.length === 3 && now.every((address) => known.includes(address))
+    })
+  }
+})
+
 test('Members with certificates admit only nodes certified by the same authority (nightly)', async () => {
   const authority = new Authority('cluster')
   const log: string[] = []
