@@ -166,6 +166,7 @@ format(
   [
     { type: 'request', nonce },
     { type: 'welcome', nonce, clusterId, clusterVersion: 1, clusterKey: new Uint8Array(16).fill(5) },
+    { type: 'noCluster', nonce },
     { type: 'claim', nonce, clusterId },
     { type: 'vote', nonce, isGranted: true, placement: undefined },
     { type: 'vote', nonce, isGranted: false, placement: undefined },

@@ -186,7 +186,7 @@ export class MemberLife {
 
   /** Founds a cluster for an operator, if most of the listed nodes agree. Fails with CONFLICT. */
   found(done: Callback<Topology>): void {
-    const { record, clock, logger } = this.#options
+    const { record, clock } = this.#options
     const { clusterId } = record.cluster()
     // A node that stopped while joining a cluster already has that cluster's identity.
     if (this.member !== undefined || this.#admission === undefined || record.isJoining()) {
@@ -196,7 +196,6 @@ export class MemberLife {
     this.#admission.claim(clock.monotonicMs(), (error, others) => {
       if (error !== undefined) return done(error, undefined)
       const founded = foundedTogether(this.#options, this.#registration.namedSelf, others)
-      logger.emit('cluster.founded', { clusterId, members: founded.members.length })
       // A crash before the first epoch is stored leaves no cluster, so the response waits for that.
       this.#initDone = done
       this.open({ founds: founded })
@@ -261,6 +260,7 @@ export class MemberLife {
   }
 
   #starting(stored: Topology | undefined): void {
+    if (this.state === 'stopped') return
     const hasJoin = this.#options.wanted.join.length > 0
     if (stored !== undefined) this.open()
     else if (hasJoin) this.#become({ name: 'seeking' })
@@ -415,7 +415,7 @@ export class MemberLife {
   }
 
   #adopt(member: ClusterMember, topology: Topology): void {
-    const { network, adopted } = this.#options
+    const { network, adopted, logger } = this.#options
     this.gate ??= new EpochGate({ ...this.#options, member, send: (to, bytes) => network().send(to, bytes, 'bulk') })
     this.gate.adopt()
     this.#own = this.#registration.ownIn(topology)
@@ -424,7 +424,9 @@ export class MemberLife {
     else if (this.state === 'serving') this.#leave()
     adopted(topology)
     this.#log.checkEvenness(topology, this.#own?.site)
-    this.#initDone?.(undefined, topology)
+    if (this.#initDone === undefined) return
+    logger.emit('cluster.founded', { clusterId: topology.clusterId, members: topology.members.length })
+    this.#initDone(undefined, topology)
     this.#initDone = undefined
   }
 
@@ -499,10 +501,10 @@ export class MemberLife {
   #receiveAdmission(from: Peer, bytes: Uint8Array, respond: Respond | undefined): void {
     const { clock, record } = this.#options
     const body = afterChannel(bytes)
-    const vote = this.#admission?.receive(from, body, clock.monotonicMs())
-    // A node that is in a cluster does not vote for founders.
-    if (vote !== undefined && this.member === undefined)
-      this.#vote.save(this.#admission?.votedFor, () => respond?.(admissionMessage(vote)))
+    const response = this.#admission?.receive(from, body, clock.monotonicMs())
+    // A node that is in a cluster neither votes for founders nor releases its voters.
+    if (response !== undefined && this.member === undefined)
+      this.#vote.save(this.#admission?.votedFor, () => respond?.(admissionMessage(response)))
     // Instead it tells a node that wants to join which cluster this is.
     const message = admissionCodec.decode(body)
     const topology = this.member?.topology

@@ -100,6 +100,8 @@ export class Registration {
   proposeJoin(member: ClusterMember): void {
     const joiner = { ...this.namedSelf, acceptor: member.topologyLog.acceptor }
     const leaver = this.#replacedIn(member.topology!)
+    // Gossip still calls a member alive that has just died, and the moves would then wait for its data.
+    if (leaver !== undefined && member.peers.reachability.isUnconfirmed(leaver)) return
     const change: JoinChange =
       leaver === undefined
         ? { type: 'join', ...joiner }
@@ -128,7 +130,6 @@ export class Registration {
     const { nodeId, address } = this.self
     if (known === undefined || known === address) return done(undefined)
     this.#options.findDuplicateAt(known, (isFound) => {
-      if (this.#isStopped) return
       if (!isFound) return done(undefined)
       const cause = `the node id ${nodeId} is in use by a member that responds at ${known}, so one of the two directories is a copy`
       const advice = `To add a node, start with an empty directory and --join. Add --replaces ${nodeId} to replace that member. To use this directory, stop that member first`
@@ -146,6 +147,7 @@ export class Registration {
   #updateAddress(member: ClusterMember, { nodeId, address: known }: TopologyMember): void {
     if (!this.#beginChange()) return
     this.refuseDuplicate(known, (error) => {
+      if (this.#isStopped) return
       if (error !== undefined) return this.#fail(error)
       const change: MemberChange = { type: 'adjust', nodeId, address: this.self.address }
       // If the address in the topology has changed meanwhile, do nothing. The next attempt checks the

@@ -8,11 +8,14 @@
  * If there is no cluster yet, `sunwise cluster init` founds one at one node. That node needs the
  * votes of a majority of the listed nodes, its own included. A node votes for one founder at a
  * time. So two nodes cannot both found a cluster at the same time. A node that lost its disk and
- * cannot reach its cluster cannot found a second one either. A vote binds for `voteMs`, and again
- * after a restart, because the caller stores it (life/founder-vote.ts).
+ * cannot reach its cluster cannot found a second one either.
+ *
+ * A silent founder may have succeeded. So a vote binds until the founder itself says that it has no
+ * cluster, also across a restart (life/founder-vote.ts). If it is lost before any node learns the
+ * outcome, its voters need empty directories. They have no data yet.
  *
  * The nodes that voted for the founder are members of its cluster from the first epoch on. No data
- * has to move to them. They learn of the cluster like any other node: by querying. Until then they
+ * has to move to them. They learn of the cluster like any other node: by querying. For `voteMs` they
  * join no other cluster. A node that restarts before it knows the cluster counts as a member that
  * lost its disk. The other nodes join later.
  *
@@ -44,7 +47,7 @@ export type FounderPlacement = Infer<typeof placementShape>
 
 /**
  * A random value that the response must repeat, so that only a node that was queried can admit this
- * one.
+ * one. It changes with each claim and each vote, because earlier responses may no longer hold.
  */
 const nonceShape = binary(nonceBytes, nonceBytes)
 
@@ -53,6 +56,8 @@ const messageShape = v.pipe(
     // Asks a node which cluster it belongs to.
     v.object({ type: v.literal('request'), nonce: nonceShape }),
     v.object({ type: v.literal('welcome'), nonce: nonceShape, ...identityShape.entries }),
+    // The sender has no cluster, and is not founding one.
+    v.object({ type: v.literal('noCluster'), nonce: nonceShape }),
     // Asks for a vote that lets the sender found this cluster.
     v.object({ type: v.literal('claim'), nonce: nonceShape, clusterId: hexId }),
     v.object({
@@ -73,14 +78,14 @@ export type AdmissionMessage = Infer<typeof messageShape>
 type ClaimMessage = Extract<AdmissionMessage, { readonly type: 'claim' }>
 type VoteMessage = Extract<AdmissionMessage, { readonly type: 'vote' }>
 
-export const admissionCodec = new Codec(6, messageShape)
+export const admissionCodec = new Codec(7, messageShape)
 
 const requestIntervalMs = 500
 /** Used while a cluster is being founded. */
 const retrySoonMs = 50
 /** How long the founder waits for votes. A node that is running responds within this time. */
 const claimMs = 3_000
-/** How long a vote is binding. By then the founder has founded its cluster, or has failed. */
+/** How long a voter expects its founder's cluster. By then the founder has succeeded or failed. */
 const voteMs = 10_000
 
 /** A node that founds a cluster, and that cluster. */
@@ -128,7 +133,7 @@ export class MemberAdmission {
     options.random.fill(this.#nonce)
   }
 
-  /** The founder that this node voted for last. */
+  /** The founder to which this node's vote binds it. */
   get votedFor(): Founder | undefined {
     return this.#vote
   }
@@ -143,7 +148,7 @@ export class MemberAdmission {
     if (this.#isOver) return
     if (this.#claim !== undefined && nowMs >= this.#claim.untilMs) this.#count(this.#claim, nowMs)
     if (this.#isOver || nowMs < this.#nextMs) return
-    this.#nextMs = nowMs + (this.#claim !== undefined || this.#isBound(nowMs) ? retrySoonMs : requestIntervalMs)
+    this.#nextMs = nowMs + (this.#claim !== undefined || this.#hasJustVoted(nowMs) ? retrySoonMs : requestIntervalMs)
     const { clusterId } = this.#options
     this.#sendRequest({ type: 'request', nonce: this.#nonce })
     if (this.#claim !== undefined) this.#sendRequest({ type: 'claim', nonce: this.#nonce, clusterId })
@@ -153,7 +158,8 @@ export class MemberAdmission {
   claim(nowMs: number, done: ClaimDone): void {
     if (this.#isOver) return done(refused('this node is joining a cluster'), [])
     if (this.#claim !== undefined) return done(refused('this node is founding one already'), [])
-    if (this.#isBound(nowMs)) return done(refused(otherFounds), [])
+    if (this.#vote !== undefined) return done(refused(otherFounds), [])
+    this.#options.random.fill(this.#nonce)
     this.#claim = { untilMs: nowMs + claimMs, done, votes: new Map() }
     this.#nextMs = 0
     if (this.#options.seeds.length === 0) this.#count(this.#claim, nowMs)
@@ -166,7 +172,10 @@ export class MemberAdmission {
     if (message === undefined || this.#isOver) return undefined
     const { nonce } = message
     if (message.type === 'claim') return admissionCodec.encode(this.#handleClaim(from, message, nowMs))
+    if (message.type === 'request' && this.#claim === undefined)
+      return admissionCodec.encode({ type: 'noCluster', nonce })
     if (!equalBytes(nonce, 0, this.#nonce, 0, nonceBytes)) return undefined
+    if (message.type === 'noCluster' && from.nodeId === this.#vote?.nodeId) this.#vote = undefined
     if (message.type === 'vote') this.#takeVote(from, message, nowMs)
     if (message.type === 'welcome') this.#onWelcome(from, message, nowMs)
     return undefined
@@ -177,15 +186,15 @@ export class MemberAdmission {
     for (const seed of this.#options.seeds) this.#options.send(seed, query)
   }
 
-  /** Whether this node's vote still binds it to a founder. */
-  #isBound(nowMs: number): boolean {
+  #hasJustVoted(nowMs: number): boolean {
     return this.#vote !== undefined && nowMs < this.#vote.untilMs
   }
 
   #handleClaim({ nodeId }: Sender, { nonce, clusterId }: ClaimMessage, nowMs: number): AdmissionMessage {
-    const isOther = this.#isBound(nowMs) && this.#vote?.nodeId !== nodeId
+    const isOther = this.#vote !== undefined && this.#vote.nodeId !== nodeId
     if (this.#claim !== undefined || isOther) return { type: 'vote', nonce, isGranted: false, placement: undefined }
     this.#vote = { nodeId, clusterId, untilMs: nowMs + voteMs, isOfThisRun: true }
+    this.#options.random.fill(this.#nonce)
     this.#nextMs = nowMs
     return { type: 'vote', nonce, isGranted: true, placement: this.#options.placement }
   }
@@ -200,7 +209,7 @@ export class MemberAdmission {
   #count({ untilMs, votes, done }: Claim, nowMs: number): void {
     const { seeds } = this.#options
     this.#claim = undefined
-    // After a pause of this node the others may have voted for another founder.
+    // After a pause of this node the others may have joined another cluster.
     if (nowMs >= untilMs + claimMs) return done(refused('this node was too slow to count the votes. Try again'), [])
     const granted = [...votes.values()].filter(({ isGranted }) => isGranted).length
     // This node votes for itself.
@@ -215,10 +224,10 @@ export class MemberAdmission {
   }
 
   #onWelcome({ address }: Sender, { clusterId, clusterKey, clusterVersion }: ClusterIdentity, nowMs: number): void {
-    const isBound = this.#isBound(nowMs)
-    // The founder counts on this node, so it joins no other cluster while its vote binds it.
-    if (isBound && this.#vote!.clusterId !== clusterId) return
-    const isNew = isBound && this.#vote!.isOfThisRun
+    const hasJustVoted = this.#hasJustVoted(nowMs)
+    // The founder counts on this node, so it joins no other cluster for now.
+    if (hasJustVoted && this.#vote!.clusterId !== clusterId) return
+    const isNew = hasJustVoted && this.#vote!.isOfThisRun
     this.#isOver = true
     this.#claim?.done(refused(`${address} is in cluster ${clusterId} already, and this node joins it`), [])
     this.#claim = undefined
@@ -229,7 +238,9 @@ export class MemberAdmission {
 /** The sender of a message, as the transport knows it. */
 type Sender = { readonly nodeId: string; readonly address: string }
 
-const otherFounds = 'another node is founding one. If "sunwise status" shows none in 10 seconds, try again'
+const otherFounds =
+  'another node is founding one, or has done so. If "sunwise status" shows none, check that this node and all in ' +
+  '--join reach that node, and try again. If it is lost for good, restart the waiting nodes with empty directories'
 
 function refused(why: string): SunwiseError {
   return new SunwiseError('CONFLICT', `Cannot found a cluster: ${why}`)

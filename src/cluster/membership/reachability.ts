@@ -113,6 +113,11 @@ export class Reachability {
     return this.stateOf(nodeId) === 'alive'
   }
 
+  /** Returns whether only gossip says that a member is alive. Its first ping will decide. */
+  isUnconfirmed(nodeId: string): boolean {
+    return this.isAlive(nodeId) && this.#peers.get(nodeId)?.respondedMs === Number.NEGATIVE_INFINITY
+  }
+
   /** Returns whether a node cannot be reached now, but is not known to be down. */
   isSuspect(nodeId: string): boolean {
     return this.stateOf(nodeId) === 'suspect'

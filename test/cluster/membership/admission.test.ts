@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import {
   admissionCodec,
   type ClusterIdentity,
@@ -81,15 +82,47 @@ class Waiting {
   }
 }
 
-test('MemberAdmission lets one node found a cluster, and blocks other founders for a while', () => {
+test('MemberAdmission lets one node found a cluster, and blocks other founders while it is silent', () => {
   const waiting = new Waiting('a', 'b', 'c')
   assert.equal(waiting.claim('a'), 'founded')
   assert.match(waiting.claim('b'), /^Cannot found a cluster: another node is founding one/)
   assert.deepEqual(waiting.admitted, [])
-  // The founder is gone for good, and no node became a member.
   waiting.nodes.delete('a:1')
   waiting.nowMs = 10_000
-  assert.equal(waiting.claim('b'), 'late: founded')
+  assert.match(waiting.claim('b'), /another node is founding one.*with empty directories$/)
+})
+
+test('Admission: late responses neither release a newer vote nor count for a newer claim', () => {
+  const nodeOf = (name: string, seed: string) => {
+    const sent: Uint8Array[] = []
+    const admission = new MemberAdmission({
+      clusterId: clusterOf(name),
+      placement: undefined,
+      seeds: [seed],
+      random: new SeededRandom(name),
+      send: (_, bytes) => sent.push(bytes),
+      admitted: () => assert.fail(),
+    })
+    const receive = (bytes: Uint8Array | undefined) => admission.receive({ nodeId: seed, address: seed }, bytes!, 3000)
+    return { admission, sent, receive }
+  }
+  const [founder, voter] = [nodeOf('a', 'b'), nodeOf('b', 'a')]
+  const outcomes: string[] = []
+  founder.admission.claim(0, (error) => outcomes.push(error?.code ?? 'founded'))
+  const lateVote = voter.receive(founder.sent.at(-1))
+  voter.admission.tick(3000)
+  assert.equal(founder.receive(voter.sent.at(-1)), undefined, 'It still counts votes')
+  founder.admission.tick(3000)
+  const release = founder.receive(voter.sent.at(-1))
+  voter.receive(release)
+  assert.equal(voter.admission.votedFor?.clusterId, undefined)
+
+  founder.admission.claim(3000, (error) => outcomes.push(error?.code ?? 'founded'))
+  founder.receive(lateVote)
+  assert.deepEqual(outcomes, ['CONFLICT'])
+  founder.receive(voter.receive(founder.sent.at(-1)))
+  voter.receive(release)
+  assert.deepEqual([outcomes, voter.admission.votedFor?.nodeId], [['CONFLICT', 'founded'], 'a'])
 })
 
 test('MemberAdmission requires a majority of the listed nodes to found a cluster', () => {

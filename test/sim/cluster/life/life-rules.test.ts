@@ -1,7 +1,8 @@
 /** The rules of a member's life (src/life/), one case at a time. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nextOf } from '../../../../src/cluster/topology/topology.ts'
+import { nextOf, type Topology } from '../../../../src/cluster/topology/topology.ts'
+import { MemberLife } from '../../../../src/life/member-life.ts'
 import { keyOf, LifeCluster, type LifeNode } from './life-cluster.ts'
 
 type Three = [LifeNode, LifeNode, LifeNode]
@@ -64,6 +65,33 @@ test('A node that crashes after its vote does not vote for a second founder (slo
   assert.ifError(cluster.wait(won).error)
   cluster.network.mend()
   cluster.settle(cluster.nodes)
+})
+
+test('No second cluster is founded, however long the first founder is cut off (slow)', () => {
+  using cluster = new LifeCluster('cut off')
+  const [first, second, voter] = cluster.addFounders(3) as Three
+  cluster.isolate(first, [second])
+  const won = first.init()
+  cluster.pass(150)
+  cluster.isolate(first)
+  assert.ifError(cluster.wait(won).error)
+  cluster.pass(30_000)
+  for (const node of [second, voter]) assert.equal(cluster.wait(node.init()).error?.code, 'CONFLICT')
+  cluster.network.mend()
+  cluster.settle(cluster.nodes)
+})
+
+test('A founder that crashes before it stores its cluster logs no success, and releases its voters (slow)', () => {
+  using cluster = new LifeCluster('released')
+  const [first, second] = cluster.addFounders(3) as Three
+  first.init()
+  cluster.until('it has won', () => first.state === 'opening', 0.1)
+  first.sim.cutPower()
+  assert.equal(first.start().state, 'seeking')
+  assert.deepEqual(linesOf(first, 'cluster.founded'), [])
+  cluster.pass(1000)
+  assert.ifError(cluster.wait(second.init()).error)
+  assert.equal(linesOf(second, 'cluster.founded').length, 1)
 })
 
 test('A founding node that crashes before it joins never misses acknowledged writes (slow)', () => {
@@ -140,6 +168,18 @@ test('A node does not join under the name of another member unless it replaces t
   ])
 })
 
+test('One of two members is not replaced right after its death, but once it is back (slow)', () => {
+  using cluster = new LifeCluster('just died')
+  const [first, old] = cluster.found(2) as Three
+  old.sim.kill()
+  const node = cluster.add({ join, replaces: 'db1' })
+  cluster.pass(6000)
+  assert.ok(!node.isIn(cluster.topology))
+  assert.match(linesOf(node).join('\n'), /Cannot remove db1 while it is down/)
+  old.start()
+  cluster.settle([first, node])
+})
+
 test('A refusal is logged once, however often the node queries again (slow)', (t) => {
   using cluster = new LifeCluster('refusal')
   cluster.found(2)[1]!.retire()
@@ -192,6 +232,22 @@ test('Members that all restart under new addresses find each other and agree on 
     assert.deepEqual(node.topology!.members.map(({ address }) => address).sort(), ['new0', 'new1', 'new2'])
     cluster.until('all are queried', () => cluster.wait(node.has('kept', 'all')).result === true)
   }
+})
+
+test('A start ends even if the node fails while it looks for its duplicate (slow)', (t) => {
+  using cluster = new LifeCluster('fails early')
+  const node = cluster.found(1)[0]!
+  const search = t.mock.method(node, 'findDuplicateAt', () => {}).mock
+  const ended = t.mock.fn()
+  const { start } = MemberLife.prototype
+  t.mock.method(MemberLife.prototype, 'start', function (this: MemberLife, stored: Topology | undefined) {
+    start.call(this, stored, ended)
+  })
+  const { life } = node.start({ address: 'elsewhere' }).sim
+  life.foundOtherVersion('n0', { oldest: 99, newest: 99 })
+  search.calls[0]!.arguments[1]!(false)
+  assert.match(node.failure!.message, /it has cluster version 99/)
+  assert.deepEqual([ended.mock.callCount(), life.member], [1, undefined])
 })
 
 test('A member stops only if all its --join addresses belong to another cluster (slow)', () => {

@@ -32,16 +32,15 @@ const stories = {
   twoInits(run) {
     const nodes = run.begin().addFounders(run.random.pick([3, 3, 4, 5]))
     const [first, second] = nodes as [LifeNode, LifeNode]
-    if (run.random.chance(2, 3)) run.cutFor(first, [second], 5000)
-    const replies = [first.init()]
+    if (run.random.chance(2, 3)) run.cutFor(first, [second], run.random.pick([5000, 20_000]))
+    first.init()
     run.pass(run.random.pick([0, 100, 2000]))
-    if (!second.sim.isPaused) replies.push(second.init())
-    // The operators wait for the outcome before they try again.
-    run.pass(4000)
-    run.until('both founders run', () =>
-      [first, second].every(({ state, sim }) => !['down', 'opening'].includes(state) && !sim.isPaused),
-    )
-    if (replies.every(({ result }) => result === undefined)) run.initUntilFounded(first)
+    // The second operator knows nothing of the first.
+    const isInCluster = (): boolean => {
+      second.init()
+      return second.topology !== undefined
+    }
+    run.until('the second founder is in a cluster', isInCluster, 1000)
     return nodes
   },
   grow(run) {
