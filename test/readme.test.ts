@@ -97,9 +97,9 @@ test('docs/README.md links to every page below docs/', () => {
 })
 
 test('Every guarantee links to a test file', () => {
-  const tables = pageOf('docs/guarantees.md').match(/^\| guarantee \| tests \|\n(\|.*\n)+/gm)!
+  const tables = pageOf('docs/reference/guarantees.md').match(/^\| guarantee \| tests \|\n(\|.*\n)+/gm)!
   for (const [guarantee, tests] of tables.flatMap(tableRows))
-    assert.ok(tests!.includes('](../test/'), `There is no test for: ${guarantee}`)
+    assert.ok(tests!.includes('](../../test/'), `There is no test for: ${guarantee}`)
 })
 
 test('Generated tables match the code', async () => {
@@ -146,7 +146,7 @@ test('The table of limits shows the values of the configuration', () => {
 
 for (const [path, page] of pages) {
   if (!page.includes('<!-- session:begin -->')) continue
-  const tier = path === 'docs/getting-started.md' ? '(slow)' : '(nightly)'
+  const tier = path === 'docs/tutorials/getting-started.md' ? '(slow)' : '(nightly)'
   test(`The terminals of ${path} print what the page shows ${tier}`, async (context) => {
     for (const tool of ['bash', 'curl']) {
       if (spawnSync(tool, ['--version']).error === undefined) continue
@@ -212,7 +212,9 @@ test('The TypeScript examples of each page compile and print the output that the
 
 test('The library pages document exactly the methods and properties of a store', async () => {
   await using store = await open({ temporary: true })
-  const tables = ['docs/library.md', 'docs/application-cluster.md'].flatMap((path) => pageOf(path).match(/^\|.*$/gm)!)
+  const tables = ['docs/guides/library.md', 'docs/guides/application-cluster.md'].flatMap(
+    (path) => pageOf(path).match(/^\|.*$/gm)!,
+  )
   const documented = [...tables.join('\n').matchAll(/`store\.(\w+)/g)].map((match) => match[1]!)
   const existing = [StoreBucket, LocalBucket, store.constructor].flatMap((type) =>
     Object.getOwnPropertyNames(type.prototype),
@@ -231,32 +233,32 @@ test('The option tables list options of open() and connect() that exist', async 
     const [, section] = pageOf(path).split(`\n## ${heading}\n`)
     return tableRows(section!.split('\n## ')[0]!).map(([name]) => name!.replaceAll('`', ''))
   }
-  assert.deepEqual(optionsIn('docs/client.md', 'Options of `connect`'), await knownOptions(connect))
+  assert.deepEqual(optionsIn('docs/guides/client.md', 'Options of `connect`'), await knownOptions(connect))
   const known = await knownOptions(open)
-  const documented = optionsIn('docs/library.md', 'Options of `open`')
+  const documented = optionsIn('docs/guides/library.md', 'Options of `open`')
   assert.ok(documented.length > 5)
   for (const name of documented) assert.ok(known.includes(name), `open() has no option ${name}`)
 })
 
-test('docs/errors.md shows an error as the server sends it', () => {
-  const shown = JSON.parse(blocksOf(pageOf('docs/errors.md'), 'json')[0]!)
+test('docs/reference/errors.md shows an error as the server sends it', () => {
+  const shown = JSON.parse(blocksOf(pageOf('docs/reference/errors.md'), 'json')[0]!)
   const { code, detail, requestId, instance } = shown
   assert.equal(JSON.stringify(shown), JSON.stringify(problemOf({ code, detail, requestId, target: instance })))
 })
 
-test('docs/client.md documents every client method that the library does not have', async () => {
+test('docs/guides/client.md documents every client method that the library does not have', async () => {
   await using store = await open({ temporary: true })
   await using client = connect({ endpoints: ['http://127.0.0.1:9'] })
   const extra = Object.getOwnPropertyNames(Object.getPrototypeOf(client)).filter((name) => !(name in store))
-  const page = pageOf('docs/client.md')
+  const page = pageOf('docs/guides/client.md')
   assert.deepEqual(
     extra.filter((name) => !page.includes(`store.${name}`)),
     [],
   )
 })
 
-test('The configuration files of docs/configuration.md are valid', () => {
-  const blocks = blocksOf(pageOf('docs/configuration.md'), 'json')
+test('The configuration files of docs/reference/configuration.md are valid', () => {
+  const blocks = blocksOf(pageOf('docs/reference/configuration.md'), 'json')
   assert.ok(blocks.length > 0)
   for (const block of blocks) {
     const content = JSON.parse(block) as Record<string, unknown>
@@ -371,7 +373,9 @@ test('Every documented error code and header exists, and no prose mentions reser
   const known = [...fields, 'Sunwise-Request-Id']
   for (const [field] of text.matchAll(/\bSunwise-[A-Z][A-Za-z-]+/g)) assert.ok(known.includes(field), field)
   // Some Redis commands look like codes.
-  const prose = text.replace(sectionOf(pageWith('errors'), 'errors'), '').replace(pageOf('docs/redis-commands.md'), '')
+  const prose = text
+    .replace(sectionOf(pageWith('errors'), 'errors'), '')
+    .replace(pageOf('docs/reference/redis-commands.md'), '')
   const reserved: readonly string[] = reservedErrorCodes()
   for (const [, code] of prose.matchAll(/`([A-Z]+_[A-Z_]+)`/g)) {
     if (code!.startsWith('SUNWISE_') || code!.startsWith('NODE_')) continue
@@ -412,7 +416,7 @@ test('Every ratio of the benchmarks is the quotient of the two figures beside it
   const figureOf = (cell: string): number => Number.parseFloat(cell.split(': ').at(-1)!.replaceAll(',', ''))
   const lines = [
     ...tableRows(sectionOf(pageOf('README.md'), 'bench-summary')).map((cells) => cells.slice(1)),
-    ...tableRows(sectionOf(pageOf('docs/benchmarks.md'), 'bench-results')).map((cells) => cells.slice(1)),
+    ...tableRows(sectionOf(pageOf('docs/reference/benchmarks.md'), 'bench-results')).map((cells) => cells.slice(1)),
   ].filter(([, , ratio]) => /^\d/.test(ratio!))
   assert.ok(lines.length > 15)
   for (const [ours, theirs, ratio] of lines) {

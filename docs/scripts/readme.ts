@@ -228,7 +228,7 @@ const limitTexts: { readonly [Name in LimitName]?: string } = {
   storedResponseBytesMax:
     'Response that the repeat of a transaction without an idempotency key can get. Above it: `RESPONSE_LIMIT`',
   recentWritersMax:
-    'Clients that count as recent writers of a strong key: see [retries](strong-buckets.md#retries-count-once)',
+    'Clients that count as recent writers of a strong key: see [retries](../guides/strong-buckets.md#retries-count-once)',
   recentResponsesBytesMax:
     'Responses that a strong key stores for its recent writers. Above it, for one client: `OVERLOADED`',
   olderResponsesBytesMax: 'Responses that a strong key stores for other clients. It forgets the oldest',
@@ -265,7 +265,7 @@ const limitTexts: { readonly [Name in LimitName]?: string } = {
   timeoutMsDefault: 'Time limit of a request that sets none. After it: `TIMEOUT`',
   timeoutMsMax: 'Highest time limit. Above it: `BAD_TIMEOUT`',
   callWaitMsMax:
-    'Wait of a call without `timeoutMs` [for its turn](library.md#many-calls-at-once). After it: `TIMEOUT`',
+    'Wait of a call without `timeoutMs` [for its turn](../guides/library.md#many-calls-at-once). After it: `TIMEOUT`',
   waitingCallsBytesMax: 'Calls that wait in one store or client, at 1 KiB each plus their data. Above it: `OVERLOADED`',
   arenaBytesMax: 'Memory for the records of one shard',
   shardsMax: 'Shards of a node. Above it: `BAD_CONFIG`',
@@ -333,7 +333,7 @@ const limitTexts: { readonly [Name in LimitName]?: string } = {
   requestBytesMax: 'Size of a Redis command, or of a transaction. Above it: an error',
   replyBytesMax: 'Size of what a Redis command reads or returns. Above it: an error',
   workerHangMs: 'Time after which a shard that makes no progress is restarted',
-  diskSlowMs: 'Time after which a write or a sync of the log counts as [slow](operations/slow-disk.md)',
+  diskSlowMs: 'Time after which a write or a sync of the log counts as [slow](../operations/slow-disk.md)',
   diskSlowBulkMs: 'The same for a large sync, a new file and a commit of the catalog',
   storageFailuresMax:
     'Disk errors of shards within `storageFailureWindowMs` that end the process with `WORKERS_FAILED`',

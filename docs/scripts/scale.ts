@@ -1,4 +1,4 @@
-/** Generates the tables and the chart of docs/simulator.md from the files in docs/evidence/. */
+/** Generates the tables and the chart of docs/contributing/simulator.md from the files in docs/evidence/. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { MembershipFigures } from '../../test/cluster/membership/membership-report.ts'
@@ -60,9 +60,9 @@ export const originOf = ({ at, commit, isModified }: Pick<ScaleEvidence, 'at' | 
 export function scaleTables(scale: ScaleEvidence): string {
   const { node, machine, membership, placement } = scale
   return [
-    `${originOf(scale)}, Node ${node}, ${machine}. All figures: [evidence/scale.json](evidence/scale.json).`,
+    `${originOf(scale)}, Node ${node}, ${machine}. All figures: [evidence/scale.json](../evidence/scale.json).`,
     '',
-    '![Detection time and traffic by number of nodes](evidence/scale.svg)',
+    '![Detection time and traffic by number of nodes](../evidence/scale.svg)',
     '',
     '**Failure detection.** Median times after a crash. `Wrong` counts live nodes that were declared',
     'down in 100 s with 5 % packet loss and stalls of 5 s. The simulation models TCP connections with',

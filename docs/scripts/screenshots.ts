@@ -1,5 +1,5 @@
 /**
- * Takes the pictures of the console for the README and docs/console.md, from a real cluster under a
+ * Takes the pictures of the console for the README and docs/operations/console.md, from a real cluster under a
  * light load. It needs `chromium`, and takes about three minutes, because the charts must fill.
  *
  *   node docs/scripts/screenshots.ts [DIRECTORY]

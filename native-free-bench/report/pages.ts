@@ -1,4 +1,4 @@
-/** Formats the stored results for docs/benchmarks.md and the READMEs. A row without a result is left out. */
+/** Formats the stored results for docs/reference/benchmarks.md and the READMEs. A row without a result is left out. */
 import { microCases } from '../cases/micro.ts'
 import { markdownTable, numberText, wrapped } from '../format/text.ts'
 import type { CaseResult } from '../harness/run-case.ts'
@@ -79,7 +79,7 @@ export function questionSections(results: readonly PublishedResult[]): string {
       `## ${question}`,
       wrapped(answer.join(' ')),
       markdownTable(['Work', 'Sunwise', 'Compared with', 'Ratio', 'Spread', 'Case'], cells),
-      ...chartParagraphs(ownResults, '../'),
+      ...chartParagraphs(ownResults, '../../'),
     ]
   })
   return paragraphs.join('\n\n')

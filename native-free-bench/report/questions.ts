@@ -1,5 +1,5 @@
 /**
- * The rows of docs/benchmarks.md and of the README, grouped by the question that they answer.
+ * The rows of docs/reference/benchmarks.md and of the README, grouped by the question that they answer.
  *
  * A sentence takes every figure and every verdict from `Figures`, so that it stays true after a new run.
  */

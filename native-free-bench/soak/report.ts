@@ -33,7 +33,7 @@ export function readPublishedRun(name: RunName): Recording | undefined {
 export function runSection(name: RunName): string {
   const recording = readPublishedRun(name)
   if (recording === undefined) return 'No run has been published yet.'
-  const chart = `![Rate, p99, and the work and size of each node over time](evidence/${name}.svg)`
+  const chart = `![Rate, p99, and the work and size of each node over time](../evidence/${name}.svg)`
   return `${chart}\n\n${runReport(recording)}`
 }
 

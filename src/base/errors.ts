@@ -7,7 +7,7 @@
  * - `partial`: some of it was written.
  * - `unknown`: the write may have been applied, or may still be.
  *
- * test/base/errors.test.ts checks the table in docs/errors.md against this one.
+ * test/base/errors.test.ts checks the table in docs/reference/errors.md against this one.
  */
 
 /** What a failed request did to the stored data. */

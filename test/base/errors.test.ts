@@ -5,14 +5,17 @@ import { type ErrorCode, ErrorTable, errorNumberOf, SunwiseError, withOutcome } 
 
 const codes = Object.keys(ErrorTable) as ErrorCode[]
 
-test('Errors: docs/errors.md lists exactly the codes of the program', () => {
+test('Errors: docs/reference/errors.md lists exactly the codes of the program', () => {
   const rows = tableRows(sectionOf(pageWith('errors'), 'errors'))
   const documented = new Map(rows.map(([code, ...cells]) => [code!.replaceAll('`', ''), cells]))
   assert.equal(documented.size, rows.length, 'A code appears twice in the table')
   const reserved = reservedErrorCodes()
   for (const code of codes) {
     const cells = documented.get(code)
-    assert.ok(cells !== undefined, `${code} is missing in docs/errors.md; node docs/scripts/readme.ts writes it`)
+    assert.ok(
+      cells !== undefined,
+      `${code} is missing in docs/reference/errors.md; node docs/scripts/readme.ts writes it`,
+    )
     const { status, outcome, retryable, exit, title } = ErrorTable[code]
     const [statusText, outcomeText, retryText, exitText, meaning] = cells
     assert.deepEqual([statusText, outcomeText, exitText], [String(status), outcome, String(exit)], code)
@@ -20,7 +23,8 @@ test('Errors: docs/errors.md lists exactly the codes of the program', () => {
     assert.ok(meaning!.startsWith(title), code)
     assert.equal(meaning!.endsWith('(reserved: never returned yet)'), reserved.includes(code), code)
   }
-  for (const code of documented.keys()) assert.ok(Object.hasOwn(ErrorTable, code), `${code} is only in docs/errors.md`)
+  for (const code of documented.keys())
+    assert.ok(Object.hasOwn(ErrorTable, code), `${code} is only in docs/reference/errors.md`)
   assert.equal(
     sectionOf(pageWith('errors'), 'errors'),
     errorTable(),

@@ -20,7 +20,7 @@ const reportsPerUser = 3
 type User = { readonly name: string; readonly browser: Browser; reports: number; attempts: number }
 
 test('Redis application: "Move from Redis" shows the configuration of its proxy', () => {
-  const page = readFileSync(join(root, 'docs', 'from-redis.md'), 'utf8')
+  const page = readFileSync(join(root, 'docs/guides/from-redis.md'), 'utf8')
   assert.equal(/^```haproxy\n([^`]*)```$/m.exec(page)?.[1], redisProxyConfiguration)
 })
 

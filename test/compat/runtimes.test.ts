@@ -1,4 +1,4 @@
-/** Runs the built package in each runtime that docs/library.md and docs/testing.md name. */
+/** Runs the built package in each runtime that docs/guides/library.md and docs/guides/testing.md name. */
 import assert from 'node:assert/strict'
 import { cpSync, globSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -110,7 +110,7 @@ describe('Runtimes (nightly)', { skip: compatSkip }, () => {
 
   test('Vite reloads a module that opens a store as the error and the page say', async () => {
     const [pattern] = /^export const store = .*globalThis.*$/m.exec(
-      readFileSync(join(root, 'docs/library.md'), 'utf8'),
+      readFileSync(join(root, 'docs/guides/library.md'), 'utf8'),
     )!
     writeFileSync(join(app, 'kept.js'), `import { open } from 'sunwise'\n${pattern}`)
     writeFileSync(join(app, 'plain.js'), `import { open } from 'sunwise'\nawait open({ dir: './data' })`)

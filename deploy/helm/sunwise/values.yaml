@@ -117,7 +117,7 @@ backup:
       limits:
         memory: 512Mi
 
-# Further settings of the nodes, such as `SUNWISE_COMPRESSION: zstd`. See docs/configuration.md.
+# Further settings of the nodes, such as `SUNWISE_COMPRESSION: zstd`. See docs/reference/configuration.md.
 env: {}
 
 podAnnotations: {}

@@ -1,11 +1,11 @@
-/** The table of docs/redis-two-regions.md, and a check for each of its rows. */
+/** The table of docs/tutorials/redis-two-regions.md, and a check for each of its rows. */
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Driver, node, php, python, ruby } from './driver.ts'
 
-export const guide = readFileSync(join(import.meta.dirname, '../../../docs/redis-two-regions.md'), 'utf8')
+export const guide = readFileSync(join(import.meta.dirname, '../../../docs/tutorials/redis-two-regions.md'), 'utf8')
 
 /** The rows of the table, without backticks. */
 export const table = /^\| package \| strong \| merging \|\n.*\n((?:\|.*\n)+)/m

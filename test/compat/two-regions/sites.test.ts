@@ -1,4 +1,4 @@
-/** Checks docs/redis-two-regions.md with unmodified libraries, which share one cluster of two sites. */
+/** Checks docs/tutorials/redis-two-regions.md with unmodified libraries, which share one cluster of two sites. */
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { type TestContext, test } from 'node:test'

@@ -1,4 +1,4 @@
-/** The two sites of docs/redis-two-regions.md, started with its command. */
+/** The two sites of docs/tutorials/redis-two-regions.md, started with its command. */
 import assert from 'node:assert/strict'
 import type { ClusterStatus } from '../../../src/cluster/status.ts'
 import { Dev, isRunning } from '../../process/dev-command.ts'

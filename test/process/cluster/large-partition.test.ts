@@ -50,7 +50,7 @@ const backgroundBytes = 5e6
 /** A start reads the program and the log, and a small share of the tables. */
 const startBytes = 40e6 + memoryMiB * MiB + 0.1 * partitionBytes
 
-/** The formula with a member's extra tenth, and what docs/limits.md adds for the compaction of a large partition. */
+/** The formula with a member's extra tenth, and what docs/reference/limits.md adds for the compaction of a large partition. */
 const peakBytesMax =
   1.1 * residentBytesMax(Math.max(256, memoryMiB) * MiB) + StorageLimits.compactionBytesPerKey * buckets.length * keys
 

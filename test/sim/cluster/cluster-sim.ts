@@ -95,7 +95,7 @@ export const losingKinds = ['lostWrites', 'lostPages', 'lostDisk', 'oldSnapshot'
 export const unnoticedKinds = ['lostWrites', 'lostPages', 'bitRot', 'oldImage'] as const
 /**
  * Restores an old image of the whole disk, like a VM snapshot. Only other nodes can show that.
- * `rollback` keeps within the limit in docs/guarantees.md: the node reaches them when it starts, so
+ * `rollback` keeps within the limit in docs/reference/guarantees.md: the node reaches them when it starts, so
  * no read may miss anything. `oldImage` strikes at any time.
  */
 export const imageKinds = ['oldImage', 'rollback'] as const

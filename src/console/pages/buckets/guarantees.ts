@@ -1,4 +1,4 @@
-/** Says in words what the properties of a bucket guarantee. docs/consistency.md is the reference. */
+/** Says in words what the properties of a bucket guarantee. docs/guides/consistency.md is the reference. */
 import type { levelNames } from '../../../cluster/names.ts'
 import { BucketLimits } from '../../../config.ts'
 

@@ -9,7 +9,7 @@
  *
  * "May have seen" follows the messages: a delete cannot remove what was written beyond a cut. The copy
  * of a hedged or failed removal can arrive at any later time, so the clocks limit it instead: it spares
- * the writes that began after its attempt had ended (docs/merging-buckets.md).
+ * the writes that began after its attempt had ended (docs/guides/merging-buckets.md).
  */
 import { type Clocks, HistoryViolation, roundingMs } from '../checkers/history.ts'
 

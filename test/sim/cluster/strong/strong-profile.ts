@@ -64,7 +64,7 @@ const replicas: Theme = (random) => ({
   faults: ['replicas', ...some(random, ['strand', 'tear', 'depose', 'kill', 'partition'], 2)],
 })
 
-/** One node loses its disk, or gets an old one, within the limits of docs/guarantees.md. */
+/** One node loses its disk, or gets an old one, within the limits of docs/reference/guarantees.md. */
 const disks: Theme = (random) => ({
   ...random.pick([
     { nodes: 3 },

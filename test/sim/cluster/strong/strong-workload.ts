@@ -274,7 +274,7 @@ export class StrongWorkload {
     return (identity ?? idempotencyKey) !== undefined && pending.attempts < attemptsMax && this.#isRemembered(pending)
   }
 
-  /** Whether a repeat is in time by the clocks of all nodes (docs/guarantees.md). */
+  /** Whether a repeat is in time by the clocks of all nodes (docs/reference/guarantees.md). */
   #isRemembered({ request, leaps }: Pending): boolean {
     const { events, clocks } = this.#sim
     return clocks.leaps.length === leaps && events.nowMs - request.startedAt + clocks.apartMs < Limits.repeatMsMax
