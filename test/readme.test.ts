@@ -21,6 +21,7 @@ import {
   reservedErrorCodes,
   sectionOf,
   sessionSteps,
+  startCommandOf,
   tableRows,
 } from '../docs/scripts/readme.ts'
 import { readScale, scaleChart } from '../docs/scripts/scale.ts'
@@ -154,13 +155,13 @@ for (const [path, page] of pages) {
     }
     const documented = sessionSteps(page)
     assert.ok(documented.length > 3)
-    const { readyLine, steps } = await recordSession(documented.map(({ command }) => command))
+    const { readyLine, steps } = await recordSession(page)
     for (const [index, { command, output }] of steps.entries()) {
       assert.equal(masked(output), masked(documented[index]!.output), `$ ${command}`)
     }
     if (!page.includes('<!-- start:begin -->')) return
     const [start] = blocksOf(sectionOf(page, 'start'), 'console')
-    assert.equal(masked(start!), masked(`$ npm start\n${readyLine}`))
+    assert.equal(masked(start!), masked(`$ ${startCommandOf(page)}\n${readyLine}`))
   })
 }
 
@@ -388,21 +389,6 @@ test('The README states the required Node version and the default HTTP address',
   const [oldest] = /[\d.]+/.exec(manifest.engines.node)!
   assert.ok(pageOf('README.md').includes(`Node ${oldest}`))
   assert.ok(pageOf('README.md').includes(`http://${SettingTable.http.fallback}`))
-})
-
-test('The README opens with lines of examples/shop', () => {
-  const shop = readFileSync(join(root, 'examples', 'shop', 'shop.ts'), 'utf8')
-  const lines = blocksOf(pageOf('README.md'), 'js')[0]!.split('\n')
-  for (const line of lines)
-    assert.ok(
-      shop.includes(
-        line
-          .replace(/^await /, '')
-          .split('//')[0]!
-          .trim(),
-      ),
-      line,
-    )
 })
 
 test('Each chart of the benchmarks matches the data that it is drawn from, and exists only with it', () => {

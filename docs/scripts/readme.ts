@@ -1,7 +1,7 @@
 /**
  * Generates the parts of README.md and docs/ that must match the code.
  *
- *     node docs/scripts/readme.ts [--tables]
+ *     node docs/scripts/readme.ts [--tables | PAGE...]
  *
  * A section is the text between `<!-- NAME:begin -->` and `<!-- NAME:end -->`. Most sections are
  * tables. A `session` section has shell commands: this script runs them against a new cluster and
@@ -557,7 +557,7 @@ const commonFields =
 const started = /^sunwise \S+ ready nodes=\d+ http=(\S+) .*\bpid=(\d+)$/m
 
 /** The ports on the pages. A recording replaces them with consecutive free ports. */
-const documentedPorts = [7070, 7071, 7072, 7073, 6379, 6380, 6381]
+const documentedPorts = [7070, 7071, 7072, 7073, 7074, 7075, 6379, 6380, 6381, 6382, 6383, 6384]
 const portsTried = 100
 
 async function freePorts(): Promise<readonly number[]> {
@@ -570,13 +570,18 @@ async function freePorts(): Promise<readonly number[]> {
   throw new Error(`There are no ${documentedPorts.length} free ports in a row`)
 }
 
-/** Starts the cluster of `npm start` in `directory`. */
+/** Returns the command that starts the cluster of a page. */
+export const startCommandOf = (page: string): string => /^\$ (npm start.*)$/m.exec(page)?.[1] ?? 'npm start'
+
+/** Starts the cluster of an `npm start` command in `directory`. */
 async function startCluster(
+  command: string,
   directory: string,
   ports: readonly number[],
 ): Promise<{ child: ChildProcess; line: string }> {
   const [http, redis] = [7070, 6379].map((port) => `127.0.0.1:${ports[documentedPorts.indexOf(port)]}`)
-  const words = [...npmStart(), `--http=${http}`, `--redis=${redis}`, '--memory=128mb']
+  const flags = command.split(' -- ')[1]?.split(' ') ?? []
+  const words = [...npmStart(), ...flags, `--http=${http}`, `--redis=${redis}`, '--memory=128mb']
   const child = spawn(process.execPath, [program, ...words], {
     cwd: directory,
     env: cleanEnvironment(),
@@ -599,7 +604,7 @@ async function untilAtRest(origin: string): Promise<void> {
   const deadlineMs = performance.now() + 180_000
   for (;;) {
     const state = (await (await fetch(`${origin}/v1/cluster`)).json()) as { isAtRest: boolean; members: unknown[] }
-    if (state.isAtRest && state.members.length === 3) return
+    if (state.isAtRest && state.members.length >= 3) return
     if (performance.now() > deadlineMs) throw new Error('The cluster did not finish moving data')
     await new Promise((resolve) => setTimeout(resolve, 200))
   }
@@ -653,8 +658,9 @@ function replaced(text: string, pairs: readonly (readonly [string, string])[]): 
   return pairs.reduce((changed, [from, to]) => changed.replaceAll(from, to), text)
 }
 
-/** Runs commands in one shell against a new cluster. Returns its ready line and their output. */
-export async function recordSession(commands: readonly string[]): Promise<{ readyLine: string; steps: Step[] }> {
+/** Runs the commands of a page in one shell against a new cluster. Returns its ready line and their output. */
+export async function recordSession(page: string): Promise<{ readyLine: string; steps: Step[] }> {
+  const commands = sessionSteps(page).map(({ command }) => command)
   const directory = mkdtempSync(join(tmpdir(), 'sunwise-readme-'))
   const ports = await freePorts()
   const toActual = [
@@ -666,7 +672,7 @@ export async function recordSession(commands: readonly string[]): Promise<{ read
   try {
     // curl prints a progress meter when its output is not a terminal.
     writeFileSync(join(directory, '.curlrc'), 'silent\nshow-error\n')
-    const { child, line } = await startCluster(directory, ports)
+    const { child, line } = await startCluster(startCommandOf(page), directory, ports)
     try {
       // The pages call the program by its name.
       const sunwise = `sunwise() { node ${program} "$@"; }`
@@ -768,8 +774,8 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
   }
 }
 
-/** Updates the charts and the tables. Also records the sessions, unless `tablesOnly` is set. */
-async function rewrite(tablesOnly: boolean): Promise<void> {
+/** Updates the charts and the tables. Also records the sessions of the pages that `words` name, by default all. */
+async function rewrite(words: readonly string[]): Promise<void> {
   for (const chart of charts) {
     const svg = drawChart(chart, readPublished())
     if (svg !== undefined) writeFileSync(join(root, chart.path), svg)
@@ -784,16 +790,17 @@ async function rewrite(tablesOnly: boolean): Promise<void> {
     for (const [name, text] of sections) {
       if (page.includes(`<!-- ${name}:begin -->`)) page = withSection(page, name, text)
     }
-    if (!tablesOnly && page.includes('<!-- session:begin -->')) page = await withNewRecording(page)
+    const isRecorded = words.length === 0 || words.includes(path)
+    if (isRecorded && page.includes('<!-- session:begin -->')) page = await withNewRecording(page)
     if (page !== before) writeFileSync(join(root, path), page)
   }
 }
 
 async function withNewRecording(page: string): Promise<string> {
-  const { readyLine, steps } = await recordSession(sessionSteps(page).map(({ command }) => command))
+  const { readyLine, steps } = await recordSession(page)
   const recorded = withSession(page, steps)
   if (!page.includes('<!-- start:begin -->')) return recorded
-  return withSection(recorded, 'start', `\`\`\`console\n$ npm start\n${readyLine}\n\`\`\``)
+  return withSection(recorded, 'start', `\`\`\`console\n$ ${startCommandOf(page)}\n${readyLine}\n\`\`\``)
 }
 
-if (import.meta.main) await rewrite(process.argv.includes('--tables'))
+if (import.meta.main) await rewrite(process.argv.slice(2))
