@@ -425,7 +425,10 @@ test('The recipes work with concurrent calls on three nodes (nightly)', async (t
   })
 
   const parts = ['unique-email.md', 'feed.md', 'metering.md', 'large-set.md'].map((name) => programOf(name))
-  const combined = await loadAtEachNode('combined', [...parts, programOf('../model-your-data.md', 'js')].join('\n'))
+  const combined = await loadAtEachNode(
+    'combined',
+    [...parts, programOf('../guides/model-your-data.md', 'js')].join('\n'),
+  )
   await t.test('Four recipes combine as model-your-data.md shows', async () => {
     const post = postAt(Date.now())
     await combined[0]!['signUp']!('author', 'Ada', 'author@x.org')
