@@ -126,8 +126,8 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
   getMany<const Keys extends readonly Key[]>(keys: Keys, options?: GetOptions): Promise<Entries<Content, Keys>>
 
   /**
-   * Stores a value, and returns the new etag, context and expiry of the key. With the client, the
-   * bytes of the value must not change until the promise settles.
+   * Stores a value, and returns the new etag, context and expiry of the key. You may reuse the
+   * value's buffer as soon as the call returns, unless an asynchronous schema is still checking it.
    *
    * @throws VALUE_TOO_LARGE if the value exceeds the limit of the bucket
    * @throws PRECONDITION_FAILED if a condition does not hold
