@@ -492,16 +492,16 @@ export async function commandFlags(): Promise<ReadonlyMap<string, ReadonlySet<st
 
 // Routes.
 
-/** Returns one row per route: its summary, role, query parameters and status codes. */
-export function routeTable(): string {
-  const rows = routes.map(({ method, path, access, summary, query = [], responses }) => [
-    `\`${method} ${path}\``,
-    summary,
-    access === 'public' ? 'none' : `\`${access}\``,
-    query.map((name) => `\`${name}\``).join(' '),
-    Object.keys(responses).join(' '),
+/** Returns the routes of each role. The OpenAPI document has their details. */
+function routeTable(): string {
+  const rows = ['public', 'monitor', 'read', 'write', 'admin'].map((role) => [
+    role === 'public' ? 'none' : `\`${role}\``,
+    routes
+      .filter(({ access }) => access === role)
+      .map(({ method, path }) => `\`${method} ${path}\``)
+      .join(', '),
   ])
-  return table(['Route', 'What', 'Role', 'Query', 'Responses'], rows)
+  return table(['Role', 'Routes'], rows)
 }
 
 // Metrics.
