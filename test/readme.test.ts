@@ -302,6 +302,7 @@ test('Every command, script, flag, variable and metric that the pages name exist
     '--cacert',
     '--oauth2-bearer',
     '--omit',
+    '--sbom-format',
     '--ignore-scripts',
     '--strip-components',
     '--now',

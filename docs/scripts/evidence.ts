@@ -1,4 +1,4 @@
-/** Summarizes the long test runs of docs/evidence/runs.jsonl in a table, for docs/reference/guarantees.md. */
+/** Summarizes the long test runs of docs/evidence/runs.jsonl, for docs/contributing/test-reports.md. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 

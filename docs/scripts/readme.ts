@@ -156,19 +156,42 @@ const groupTitles: Readonly<Record<CommandGroup, string>> = {
 
 const typedName = (name: string): string => name.replace('|', ' ').toUpperCase()
 
+type RedisCommand = NonNullable<ReturnType<typeof redisCommands.get>>
+
+/** Groups whose commands mean what they mean in Redis, so the page describes only the differences. */
+const dataGroups: readonly string[] = ['string', 'generic', 'hash', 'set']
+
+const mergingOf = (command: RedisCommand) => ('merging' in command ? command.merging : undefined)
+
+function kindOf(command: RedisCommand): string {
+  if (command.role === 'read') return 'Reads'
+  return mergingOf(command) === undefined ? 'Other writes' : 'Writes that merge'
+}
+
+/** Describes a command if it differs from Redis. A summary says that in a second sentence. */
+function differencesOf(command: RedisCommand): string {
+  const merging = mergingOf(command)
+  const notes: string[] = []
+  if (merging?.except !== undefined) notes.push(`It does not merge with ${merging.except.options}.`)
+  if (merging?.ifAbsent !== undefined) notes.push('In a merging bucket, NX needs `nonExclusiveNx`, and is no lock.')
+  return notes.length > 0 || command.summary.includes('. ') ? [command.summary, ...notes].join(' ') : ''
+}
+
+function dataCommandText(commands: readonly RedisCommand[]): string {
+  const names = (some: readonly RedisCommand[]): string => some.map(({ name }) => `\`${typedName(name)}\``).join(', ')
+  const kinds = ['Reads', 'Writes that merge', 'Other writes'].map(
+    (kind) => `- **${kind}:** ${names(commands.filter((command) => kindOf(command) === kind))}`,
+  )
+  const rows = commands.map((command) => [names([command]), differencesOf(command)]).filter(([, note]) => note !== '')
+  return `${kinds.join('\n')}\n\n${table(['Command', 'Note'], rows)}`
+}
+
 function redisCommandTables(): string {
   const sorted = [...redisCommands.values()].sort((a, b) => (a.name < b.name ? -1 : 1))
   const sections = Object.entries(groupTitles).map(([group, title]) => {
-    const rows = sorted
-      .filter((command) => command.group === group)
-      .map((command) => {
-        const { name, syntax, role, summary } = command
-        const merging = 'merging' in command ? command.merging : undefined
-        const except = merging?.except === undefined ? '' : `, except with ${merging.except.options}`
-        const optIn = merging?.ifAbsent === undefined ? '' : ' There, NX needs `nonExclusiveNx`, and is no lock.'
-        const meaning = merging === undefined ? summary : `${summary} It merges${except}.${optIn}`
-        return [`\`${`${typedName(name)} ${syntax}`.trim()}\``, role, meaning]
-      })
+    const commands = sorted.filter((command) => command.group === group)
+    if (dataGroups.includes(group)) return `## ${title}\n\n${dataCommandText(commands)}`
+    const rows = commands.map(({ name, role, summary }) => [`\`${typedName(name)}\``, role, summary])
     return `## ${title}\n\n${table(['Command', 'Role', 'Meaning'], rows)}`
   })
   return sections.join('\n\n')
@@ -188,156 +211,98 @@ function unsupportedTable(): string {
 const limitTexts: { readonly [Name in LimitName]?: string } = {
   replicasMax: 'Replicas of a key in one site: the highest number for `sunwise cluster replicas`',
   bucketLabelsMax: 'Buckets with their own label in the metrics of a node. Further ones count as `(other)`',
-  loadPeriodMs: 'Time over which `sunwise top` sums up',
-  shownRowsMax: 'Buckets, users, keys and slow requests that `sunwise top` shows',
-  trackedKeysMax: 'Keys that a node counts in each 10 s. At it, the node forgets the rarer half',
   shownKeyBytesMax: 'The part of a key that `sunwise top` and `SLOWLOG` show',
   slowRequestsKeptMax: 'Slow requests that a node keeps. A further one replaces the oldest',
   slowRequestsPerTickMax:
     'Slow requests that a thread keeps per protocol and half second. Further ones are only counted',
-  slowEventPauseMs: 'Least time between two `request.slow` events of a node',
-  slowCallMs: 'A disk counts as slow during a call that takes this long',
-  replicasInAllSitesMax:
-    'Replicas of a key in all sites. A site or a number of replicas that would exceed it is refused',
-  siteNameBytesMax: 'Length of the name of a site. A longer one is refused',
-  clusterMembersMax: 'Members of a cluster. A further one cannot join',
-  memberAddressBytesMax: 'Length of the address of a node. A longer one is refused',
-  zoneBytesMax: 'Length of the name of a zone. A longer one is refused',
-  memberNameBytesMax: 'Length of the name of a node. A longer one is refused',
-  clockOffsetMsMax: 'Clock difference between nodes. Above it, a node warns and uses the time of the others',
+  replicasInAllSitesMax: 'Replicas of a key in all sites',
+  siteNameBytesMax: 'Length of the name of a site',
+  clusterMembersMax: 'Members of a cluster',
+  zoneBytesMax: 'Length of the name of a zone',
+  memberNameBytesMax: 'Length of the name of a node',
   countedKeysMax: 'Keys that `DBSIZE` counts exactly. For a larger database, it returns an estimate',
-  patternBytesMax: 'Pattern of a Redis scan. A longer one is refused',
-  lightWorkUnitsMax: 'Work of a Redis command that runs at once. The heavier commands of one user take turns',
+  patternBytesMax: 'Pattern of a Redis scan',
   workUnitsMax:
     'Work of one Redis command, transaction or script. A byte is 1 to 5 units, a member 50 to 250. Beyond it: an error, and nothing changes',
   keyBytesMax: 'Length of a key. An empty or longer key: `BAD_KEY`',
-  hintBytesMax: 'Memory for the hints of a node, which has only their keys. Beyond it, comparisons find the rest',
-  valueBytesDefault: 'Size of a value, unless `--value-max` or the bucket sets another. Above it: `VALUE_TOO_LARGE`',
+  valueBytesDefault: 'Size of a value, unless `--value-max` or the bucket sets another (`VALUE_TOO_LARGE`)',
   valueBytesMax: 'Highest `--value-max`',
-  contentTypeBytesMax: 'Length of a content type. Above it: `BAD_REQUEST`',
-  ifMatchETagsMax: 'ETags in one `If-Match` header. Above it: `BAD_REQUEST`',
-  siblingsWarn: 'Siblings of a key at which each write counts in `sunwise_shard_sibling_warnings_total`',
+  contentTypeBytesMax: 'Length of a content type (`BAD_REQUEST`)',
+  ifMatchETagsMax: 'ETags in one `If-Match` header (`BAD_REQUEST`)',
   idempotencyMs: 'Time for which a strong bucket remembers an idempotency key and its response',
   repeatMsMax: 'Time after its first attempt in which a client may repeat a numbered write',
-  transactionOperationsMax: 'Checks and operations of a transaction. Above it: `REQUEST_TOO_LARGE`',
+  transactionOperationsMax: 'Checks and operations of a transaction (`REQUEST_TOO_LARGE`)',
   transactionBytesDefault:
-    'Keys and values that one transaction, Redis command or script writes. With values above 1 MiB: four times the largest value of the bucket, up to 16 MiB. Above it: `REQUEST_TOO_LARGE`',
-  transactionResponseBytesMax: 'Values that one transaction reads. Above it: `RESPONSE_LIMIT`',
-  undoBytesMax:
-    'Values that transactions replace in a shard while a backup reads their partition. Above it: `LIST_INTERRUPTED`',
+    'Keys and values that one transaction, Redis command or script writes. With values above 1 MiB: four times the largest value of the bucket, up to 16 MiB (`REQUEST_TOO_LARGE`)',
+  transactionResponseBytesMax: 'Values that one transaction reads (`RESPONSE_LIMIT`)',
   storedResponseBytesMax:
-    'Response that the repeat of a transaction without an idempotency key can get. Above it: `RESPONSE_LIMIT`',
+    'Response that the repeat of a transaction without an idempotency key can get (`RESPONSE_LIMIT`)',
   recentWritersMax:
     'Clients that count as recent writers of a strong key: see [retries](../guides/strong-buckets.md#retries-count-once)',
   recentResponsesBytesMax:
     'Responses that a strong key stores for its recent writers. Above it, for one client: `OVERLOADED`',
   olderResponsesBytesMax: 'Responses that a strong key stores for other clients. It forgets the oldest',
   siblingsMax: 'Siblings of a key. A write that would add one more: `TOO_MANY_SIBLINGS`',
-  contextBytesMax: 'Length of a context. Above it: `BAD_CONTEXT`',
-  ttlMsMax: 'Time to live. Above it: `BAD_TTL`',
+  contextBytesMax: 'Length of a context (`BAD_CONTEXT`)',
+  ttlMsMax: 'Time to live (`BAD_TTL`)',
   dedupIdsMax:
     'Writes with a context that were sent twice, and that a key still remembers. At it, a write with a context: `TOO_MANY_WRITERS`',
   mergingValueBytesMax:
-    'Size to which edits may grow a value of a merging bucket: its names and values, and 16 bytes for each field. Above it: `VALUE_TOO_LARGE`',
+    'Size to which edits may grow a value of a merging bucket: its names and values, and 16 bytes for each field (`VALUE_TOO_LARGE`)',
   mergingPutBytesMax: 'The same for a put, so that values which merges have made larger can be restored',
   recentWritesBytesMax:
     'Unconfirmed writes that a key of a merging bucket remembers, at 32 bytes for an increment. Above it, a write with a `writeId`: `TOO_MANY_WRITERS`',
   mergingWritersMax: 'Writers of those writes. At it, a write with a further `writeId`: `TOO_MANY_WRITERS`',
-  hedgedWritesBytesMax:
-    'Above this size of those writes, a node no longer asks a second replica if the first is silent',
-  expiryGraceMs: 'Time after which an expired value becomes a deletion. It is invisible at once',
-  bucketsMax: 'Buckets of a cluster. Above it: `TOO_MANY_BUCKETS`',
-  usersMax: 'Users of a cluster. Above it: `CONFLICT`',
-  tokensMax: 'Tokens of all users together. Above it: `CONFLICT`',
-  ownTokensMax: 'Tokens up to which a user without the role `admin` can create its own. Above it: `CONFLICT`',
-  userBucketsMax: 'Buckets that one user is limited to. Above it: `BAD_USER`',
-  userNameBytesMax: 'Length of a user name. Above it: `BAD_USER`',
-  tokenDescriptionBytesMax: 'Length of the description of a token. Above it: `BAD_USER`',
-  bucketNameBytesMax: 'Length of a bucket name. Above it: `BAD_BUCKET`',
-  batchOperationsMax: 'Operations in one batch. Above it: `REQUEST_TOO_LARGE`',
-  batchBytesMax: 'Size of the body of a batch or a transaction. Above it: `REQUEST_TOO_LARGE`',
+  bucketsMax: 'Buckets of a cluster (`TOO_MANY_BUCKETS`)',
+  usersMax: 'Users of a cluster (`CONFLICT`)',
+  tokensMax: 'Tokens of all users together (`CONFLICT`)',
+  ownTokensMax: 'Tokens up to which a user without the role `admin` can create its own (`CONFLICT`)',
+  userBucketsMax: 'Buckets that one user is limited to (`BAD_USER`)',
+  userNameBytesMax: 'Length of a user name (`BAD_USER`)',
+  tokenDescriptionBytesMax: 'Length of the description of a token (`BAD_USER`)',
+  bucketNameBytesMax: 'Length of a bucket name (`BAD_BUCKET`)',
+  batchOperationsMax: 'Operations in one batch (`REQUEST_TOO_LARGE`)',
+  batchBytesMax: 'Size of the body of a batch or a transaction (`REQUEST_TOO_LARGE`)',
   responseBytesMax:
     'Size of all values in the response to a batch. Reads beyond it, except the first: `RESPONSE_LIMIT` each',
   listLimitDefault: 'Keys per page of a list, unless `limit` says otherwise',
-  listLimitMax: 'Highest `limit` of a list. Above it: `BAD_REQUEST`',
+  listLimitMax: 'Highest `limit` of a list (`BAD_REQUEST`)',
   listWholeKeysMax: 'Keys per partition that a streamed list of a single node shows as of one moment',
-  listsPendingMax: 'Pages of lists that a member of a cluster prepares at a time. Further ones wait',
   timeoutMsDefault: 'Time limit of a request that sets none. After it: `TIMEOUT`',
-  timeoutMsMax: 'Highest time limit. Above it: `BAD_TIMEOUT`',
+  timeoutMsMax: 'Highest time limit (`BAD_TIMEOUT`)',
   callWaitMsMax:
     'Wait of a call without `timeoutMs` [for its turn](../guides/library.md#many-calls-at-once). After it: `TIMEOUT`',
-  waitingCallsBytesMax: 'Calls that wait in one store or client, at 1 KiB each plus their data. Above it: `OVERLOADED`',
+  waitingCallsBytesMax: 'Calls that wait in one store or client, at 1 KiB each plus their data (`OVERLOADED`)',
   arenaBytesMax: 'Memory for the records of one shard',
-  shardsMax: 'Shards of a node. Above it: `BAD_CONFIG`',
+  shardsMax: 'Shards of a node (`BAD_CONFIG`)',
   pendingRequestsMax: 'Requests that a thread runs, and that a member coordinates. Further ones wait',
-  pendingBytesMax: 'Size of all unfinished requests that a member of a cluster coordinates. As much again may wait',
-  jobMemoryShare:
-    'Share of `--memory` that the compaction of one partition may need. Above it, the status reports `partitionLarge`',
   tableIndexShare:
     'Share of `--memory` for the indexes and filters of tables. Above it, writes that add data: `STORE_FULL`',
-  tableIndexWarnShare: 'Part of that share from which the status reports `memoryLow`',
   partitionBytesWarn: 'Size of [a partition](#size-of-a-partition) above which the status reports `partitionLarge`',
   compactionBytesPerKey: 'Memory that a compaction needs for each key of its partition, in addition to `--memory`',
-  ringOutboxBytesMax: 'Bytes of one thread that wait for one shard. Above it: `OVERLOADED`',
   watchBytesMax:
     'Memory of the watchers of one thread. Near it they reset more often, and a further one gets `OVERLOADED`',
   watchChangedKeysMax: 'Changed keys that wait for a slow watcher. Beyond that, it lists its keys again',
-  broadcastBytesMax: 'Size of a message of pub/sub with its channel. Above it: `REQUEST_TOO_LARGE`',
-  broadcastQueueBytesMax: 'Data that waits for another node. Above it, messages of pub/sub to it are dropped',
-  channelBytesMax: 'Length of a Redis channel, or of a pattern for channels. A longer one is refused',
-  slotLockMs: 'Time for which a Lua script makes other requests for its slot wait, even if its node dies',
+  broadcastBytesMax: 'Size of a message of pub/sub with its channel (`REQUEST_TOO_LARGE`)',
+  channelBytesMax: 'Length of a Redis channel, or of a pattern for channels',
   scriptMsMax: 'Time of a Lua script. A slower one is stopped, and changes nothing',
-  scriptBytesMax: 'Size of a Lua script. A larger one is refused',
+  scriptBytesMax: 'Size of a Lua script',
   scriptCacheBytesMax:
     'Lua scripts that a node keeps for `EVALSHA`. Above it, the user with the most loses its least recently used',
-  scriptMessagesBytesMax: 'Messages that one Lua script publishes. Above it: an error',
-  subscriptionBytesMax: 'Memory for the subscriptions of a Redis connection. Further ones are refused',
-  subscriptionBytesAllMax: 'Memory for the subscriptions of a thread. Further ones are refused',
-  diskReserveBytesMax: 'Size of the reserve for a full disk. The smallest of these three values applies',
-  diskReserveMemoryShare: 'The same, as a share of `--memory`',
-  diskReserveDiskShare: 'The same, as a share of the disk',
-  diskSlackShare: 'Share of the disk that must be free beside the reserve. Below it, writes that add data: `DISK_FULL`',
-  checkpointLogPinMs:
-    'Time for a checkpoint to copy the logs of a running node; large logs get more. After it: `OVERLOADED`',
-  descriptorsKeptShare: "Share of the file descriptors (`ulimit -n`) that is reserved for the store's files",
-  turnMs: 'Time for which the connections of a thread start work, before its shard and its timers run',
-  userShare: 'The part of [a shared limit](#limits-that-users-share) that one user can get',
+  scriptMessagesBytesMax: 'Messages that one Lua script publishes',
+  subscriptionBytesMax: 'Memory for the subscriptions of a Redis connection',
   connectionsMax: 'Connections of one thread. A further one replaces the oldest without a login, or is closed at once',
-  loginMs: 'Time from the start of a connection to its login, including the TLS handshake. Then it is closed',
-  unauthenticatedRequestsMax: 'Requests or commands of a connection without a login. Then it is closed',
-  unauthenticatedBytesMax: 'Memory for all connections of a thread without a login. Above it, the oldest is closed',
-  emptyLinesMax: 'Empty lines before a request or a command. One more closes the connection',
-  connectionBuffersShare:
-    'Share of `--memory` for unparsed input and small unsent responses. Above it, a connection is closed',
-  connectionBuffersBytesMin: 'Lower bound of that memory for each thread',
-  requestBodiesShare:
-    'Share of `--memory` for request bodies, in addition to the data. Further ones wait in their sockets',
-  responsesWaitingShare: 'Share of `--memory` for responses that slow clients have not read. Further large reads wait',
-  targetCharactersMax: 'Length of the path and query of a request. Above it: `URI_TOO_LONG`',
-  headerBytesMax: 'Size of the request line and headers. Above it: `HEADERS_TOO_LARGE`',
+  targetCharactersMax: 'Length of the path and query of a request (`URI_TOO_LONG`)',
+  headerBytesMax: 'Size of the request line and headers (`HEADERS_TOO_LARGE`)',
   passwordCharactersMin: 'Shortest password, in characters. Below it: `BAD_USER`',
-  passwordBytesMax: 'Longest password. Above it: `BAD_USER`',
-  authorizationCharactersMax: 'Length of the `Authorization` header. Above it: `UNAUTHENTICATED`',
+  passwordBytesMax: 'Longest password (`BAD_USER`)',
   sessionMs: 'Lifetime of a session, such as a login to the console. After it: `UNAUTHENTICATED`',
-  loginsWaitingMax: 'Different passwords that wait for a check on one thread. Above it: `TOO_MANY_LOGINS`',
   loginWaitMsMax: 'Time that a password waits for its check. After it: `TOO_MANY_LOGINS`',
-  loginDelayMsMin: 'Delay of the response to wrong credentials. It doubles with each failure of the address',
-  loginDelayMsMax: 'The longest such delay',
-  loginFailuresKeptMs: 'Time without a failure after which the delay of an address is reset',
-  jsonDepthMax: 'Nesting of JSON. Above it: `BAD_REQUEST`',
-  propertiesBytesMax: 'Size of the properties of a bucket. Above it: `REQUEST_TOO_LARGE`',
+  jsonDepthMax: 'Nesting of JSON (`BAD_REQUEST`)',
   execMsMax: 'Time in which an `EXEC` that is not atomic starts commands. The rest fail with `TRYAGAIN`',
-  nameBytesMax: 'Length of the name of a Redis connection. A longer one is refused',
-  cursorsBytesMax:
-    'Positions of `SCAN` that one thread keeps. Above it, old scans of the user with the most repeat some keys',
-  requestBytesMax: 'Size of a Redis command, or of a transaction. Above it: an error',
-  replyBytesMax: 'Size of what a Redis command reads or returns. Above it: an error',
-  workerHangMs: 'Time after which a shard that makes no progress is restarted',
-  diskSlowMs: 'Time after which a write or a sync of the log counts as [slow](../operations/slow-disk.md)',
-  diskSlowBulkMs: 'The same for a large sync, a new file and a commit of the catalog',
-  storageFailuresMax:
-    'Disk errors of shards within `storageFailureWindowMs` that end the process with `WORKERS_FAILED`',
-  storageFailureWindowMs: 'See `storageFailuresMax`',
+  nameBytesMax: 'Length of the name of a Redis connection',
+  requestBytesMax: 'Size of a Redis command, or of a transaction',
+  replyBytesMax: 'Size of what a Redis command reads or returns',
 }
 
 function durationText(ms: number): string {
@@ -458,22 +423,37 @@ export async function commandNames(): Promise<string[]> {
   return names.filter((name) => name !== 'help')
 }
 
-/** Returns one row per command: its usage, its description and its own options. */
+/** Returns one row per command, with its options. Repeated options get a second table. */
 export async function commandTable(): Promise<string> {
-  return table(['Command', 'What'], await commandRows())
+  const commands = await commandRows()
+  const uses = Map.groupBy(
+    commands.flatMap(({ options }) => options),
+    (option) => option.join(' '),
+  )
+  const isRepeated = (option: Option): boolean => uses.get(option.join(' '))!.length > 2
+  const rows = commands.map(({ usage, text, options }) => {
+    const own = options.filter((option) => !isRepeated(option)).map(([term, what]) => `\`${term}\` ${what}`)
+    const flags = options.filter(isRepeated).map(([term]) => `\`${flagOf(term)}\``)
+    return [`\`${usage}\``, [text, ...own, flags.join(', ')].filter(Boolean).join('<br>')]
+  })
+  const repeated = [...uses.values()].map(([option]) => option!).filter(isRepeated)
+  const optionRows = repeated.map(([term, what]) => [`\`${term}\``, what])
+  return `${table(['Command', 'What'], rows)}\n\n${table(['Option', 'What'], optionRows)}`
 }
 
+type Option = readonly [term: string, what: string]
+type CommandRow = { readonly usage: string; readonly text: string; readonly options: readonly Option[] }
+
 /** Returns the rows of the subcommands of `parents`. A group such as `cluster` gets no row. */
-async function commandRows(...parents: string[]): Promise<string[][]> {
-  const rows: string[][] = []
+async function commandRows(...parents: string[]): Promise<CommandRow[]> {
+  const rows: CommandRow[] = []
   for (const [term, text] of helpEntries(await helpText(...parents), 'Commands')) {
     const [name, ...operands] = term.replace(' [options]', '').replace(/\|\S+/, '').split(' ')
     if (name === 'help') continue
     const words = [...parents, name!]
     const below = await commandRows(...words)
     const options = helpEntries(await helpText(...words), 'Options').filter((entry) => !isShared(entry))
-    const own = options.map(([option, what]) => `\`${option}\` ${what}`)
-    if (below.length === 0) rows.push([`\`${[...words, ...operands].join(' ')}\``, [text, ...own].join('<br>')])
+    if (below.length === 0) rows.push({ usage: [...words, ...operands].join(' '), text, options })
     rows.push(...below)
   }
   return rows
@@ -482,7 +462,7 @@ async function commandRows(...parents: string[]): Promise<string[][]> {
 /** Returns the flags of each command, such as `cluster add`. The key '' is the program itself. */
 export async function commandFlags(): Promise<ReadonlyMap<string, ReadonlySet<string>>> {
   const flags = new Map<string, ReadonlySet<string>>()
-  const commands = (await commandRows()).map(([shown]) => shown!.replaceAll('`', '').replace(/ [<[].*/, ''))
+  const commands = (await commandRows()).map(({ usage }) => usage.replace(/ [<[].*/, ''))
   for (const command of ['', ...commands]) {
     const options = helpEntries(await helpText(...command.split(' ').filter(Boolean)), 'Options')
     flags.set(command, new Set(options.map(([term]) => flagOf(term))))
@@ -509,12 +489,11 @@ function routeTable(): string {
 function metricTables(): string {
   const sections = Object.entries(metricTable).map(([section, metrics]) => {
     const rows = metrics.map(({ name, type, labelNames, help }) => [
-      `\`${name}\``,
+      labelNames.length === 0 ? `\`${name}\`` : `\`${name}{${labelNames.join(',')}}\``,
       type,
-      labelNames.map((label) => `\`${label}\``).join(' '),
       help.replace(/--[a-z-]+/g, '`$&`'),
     ])
-    return `## ${section}\n\n${table(['Metric', 'Type', 'Labels', 'What'], rows)}`
+    return `## ${section}\n\n${table(['Metric', 'Type', 'What'], rows)}`
   })
   return sections.join('\n\n')
 }

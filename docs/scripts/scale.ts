@@ -1,4 +1,4 @@
-/** Generates the tables and the chart of docs/contributing/simulator.md from the files in docs/evidence/. */
+/** Generates the tables and the chart of docs/contributing/test-reports.md from the files in docs/evidence/. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { MembershipFigures } from '../../test/cluster/membership/membership-report.ts'

@@ -3,7 +3,7 @@
  * sources give the same figures.
  *
  * `node test/sim/scale.ts` writes docs/evidence/scale.json and the chart docs/evidence/scale.svg.
- * `node docs/scripts/readme.ts --tables` then updates docs/contributing/simulator.md.
+ * `node docs/scripts/readme.ts --tables` then updates docs/contributing/test-reports.md.
  */
 import { writeFileSync } from 'node:fs'
 import { availableParallelism, cpus } from 'node:os'

@@ -3,7 +3,7 @@
  * keys differ. The result is the number of bytes sent until the replicas are equal.
  *
  * `node test/sim/cluster/repair/repair-cost.ts` writes docs/evidence/repair.json.
- * `node docs/scripts/readme.ts --tables` then updates docs/contributing/simulator.md.
+ * `node docs/scripts/readme.ts --tables` then updates docs/contributing/test-reports.md.
  */
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
