@@ -201,7 +201,8 @@ export class OutboundConnection {
    */
   heard(): void {
     this.#backoffUntilMs = 0
-    if (this.#state === 'dialing' && this.#context.nowMs() - this.#sinceMs > peerRedialMs) this.#dialAgain()
+    // Only the TCP connect is repeated. A busy peer may need longer than this for each TLS handshake.
+    if (this.#socket?.connecting === true && this.#context.nowMs() - this.#sinceMs > peerRedialMs) this.#dialAgain()
     const sinceMs = this.#unheardSinceMs
     if (sinceMs === Number.POSITIVE_INFINITY) return
     this.#unheardSinceMs = Number.POSITIVE_INFINITY

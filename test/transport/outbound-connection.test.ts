@@ -14,6 +14,7 @@ import { SimClock } from '../sim/sim-clock.ts'
 /** A socket that never connects. Everything written to it is lost. */
 class LostSocket extends EventEmitter {
   isDestroyed = false
+  connecting = true
   setNoDelay(): void {}
   destroy(): void {
     this.isDestroyed = true
@@ -79,4 +80,14 @@ test('OutboundConnection redials when the peer is heard again after a cut, and k
   )
   assert.deepEqual(returned, [])
   assert.ok(link.queueBytes > 0)
+})
+
+test('OutboundConnection lets a slow TLS handshake finish while the peer is heard', () => {
+  const { link, clock, dialed } = hangingLink('bulk')
+  assert.ok(link.send(Uint8Array.of(1)))
+  dialed[0]!.connecting = false
+  dialed[0]!.emit('connect')
+  clock.advance(2 * peerRedialMs)
+  link.heard()
+  assert.equal(dialed.length, 1)
 })
