@@ -2,7 +2,7 @@
 import type { Logger } from '../env.ts'
 import type { MemberState } from './membership/member-state.ts'
 import type { Reachability } from './membership/reachability.ts'
-import type { TopologyMember } from './topology/topology.ts'
+import { isReplaced, nodeLabel, type TopologyMember } from './topology/topology.ts'
 
 export type MemberEventsOptions = {
   readonly self: string
@@ -25,8 +25,6 @@ const unheardMsMax = 10_000
 const warmUp = { periodMs: 10_000, suspicionMsMax: 2_000 }
 /** The shortest pause of this process that is logged. */
 const pauseMsMin = 5_000
-
-const labelOf = ({ name, nodeId }: TopologyMember): string => name ?? nodeId
 
 export class MemberEvents {
   readonly #options: MemberEventsOptions
@@ -53,7 +51,7 @@ export class MemberEvents {
     }
     for (const member of old.values()) {
       this.#absent.delete(member.nodeId)
-      this.#options.logger.emit('member.left', { member: labelOf(member) })
+      this.#options.logger.emit('member.left', { member: nodeLabel(before, member) })
     }
   }
 
@@ -62,13 +60,17 @@ export class MemberEvents {
     if (pausedMs >= pauseMsMin) this.#options.logger.emit('node.paused', { pausedMs: Math.round(pausedMs) })
     if (nowMs - this.#checkedMs < checkIntervalMs) return
     this.#checkedMs = nowMs
-    for (const member of this.#members ?? []) if (member.nodeId !== this.#options.self) this.#check(member, nowMs)
+    const { self } = this.#options
+    const members = this.#members ?? []
+    // A node that has not joined yet would advise to remove the member that it is about to replace.
+    if (this.#beganMs === undefined && !members.some(({ nodeId }) => nodeId === self)) return
+    for (const member of members) if (member.nodeId !== self) this.#check(member, nowMs)
   }
 
   #check(entry: TopologyMember, nowMs: number): void {
     const { reachability, logger } = this.#options
     const { nodeId, address, site } = entry
-    const member = labelOf(entry)
+    const member = nodeLabel(this.#members!, entry)
     const logged = this.#absent.get(nodeId)
     const sinceMs = logged?.sinceMs ?? nowMs
     this.#beganMs ??= nowMs
@@ -85,7 +87,9 @@ export class MemberEvents {
     if (logged !== undefined && logged.state === state) return
     this.#absent.set(nodeId, { state, sinceMs })
     if (state === 'suspect') logger.emit('member.suspected', { member })
-    if (state === 'dead')
+    if (state === 'dead' && isReplaced(this.#members!, entry))
+      logger.emit('member.changed', { member, change: 'is down, and its replacement has begun' })
+    else if (state === 'dead')
       logger.emit('member.down', { member, address, ...(!this.#reachesSite(site) && { unreachableSite: site }) })
     if (state === 'left') logger.emit('member.stopped', { member })
   }
@@ -98,8 +102,9 @@ export class MemberEvents {
   #logChange(old: TopologyMember | undefined, entry: TopologyMember): void {
     const { logger } = this.#options
     const { state, address, name, zone, weight } = entry
-    const member = labelOf(entry)
-    const changed = (change: string): void => logger.emit('member.changed', { member: labelOf(old!), change })
+    const member = nodeLabel(this.#members!, entry)
+    const changed = (change: string): void =>
+      logger.emit('member.changed', { member: nodeLabel(this.#members!, old!), change })
     if (old !== undefined) {
       if (name !== old.name && name !== undefined) changed(`is now named ${name}`)
       if (address !== old.address) changed(`has moved from ${old.address} to ${address}`)

@@ -3,15 +3,13 @@
  * id, and so do the messages between nodes.
  */
 import { SunwiseError } from '../base/errors.ts'
-import type { Topology } from '../cluster/topology/topology.ts'
+import { memberOperand, type Topology } from '../cluster/topology/topology.ts'
 
 type Nodes = Pick<Topology, 'members' | 'waiting'>
 
-/** Replaces the id of each member or waiting node that has a name. */
+/** Replaces the id of each member or waiting node that has a name of its own. The text may suggest a command. */
 export function withNames(text: string, { members, waiting }: Nodes): string {
-  return text.replace(/\b[0-9a-f]{16}\b/g, (id) => {
-    return [...members, ...waiting].find(({ nodeId }) => nodeId === id)?.name ?? id
-  })
+  return text.replace(/\b[0-9a-f]{16}\b/g, (id) => memberOperand([...members, ...waiting], id))
 }
 
 /** Returns a part of a document, such as a risk, with names in its explanation. */

@@ -12,7 +12,7 @@ function loggedFor(fromMs: number, toMs: number): string[] {
     reachability: { stateOf: () => (nowMs >= fromMs && nowMs < toMs ? 'suspect' : 'alive') },
     logger: { emit: (event) => void logged.push(event) },
   })
-  events.adopt([{ nodeId: 'b' } as TopologyMember])
+  events.adopt([{ nodeId: 'a' }, { nodeId: 'b' }] as TopologyMember[])
   for (; nowMs < 20_000; nowMs += 200) events.tick(nowMs, 0)
   return logged
 }

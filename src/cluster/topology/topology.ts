@@ -70,9 +70,39 @@ export function memberNamed(members: readonly TopologyMember[], name: string): T
   return members.find((member) => member.name === name && member.state !== 'leaving')
 }
 
-/** Returns the name of a member for people, or its id if it has none. */
-export function memberLabel(members: readonly (TopologyMember | WaitingNode)[], nodeId: string): string {
-  return members.find((member) => member.nodeId === nodeId)?.name ?? nodeId
+type Nodes = readonly (TopologyMember | WaitingNode)[]
+
+const isLeaving = (node: Nodes[number]): boolean => 'state' in node && node.state === 'leaving'
+
+/** Returns whether a member is leaving, and another node has taken its name. */
+function hasLostName(nodes: Nodes, node: Nodes[number]): boolean {
+  if (!isLeaving(node) || node.name === undefined) return false
+  return nodes.some((other) => other.name === node.name && !isLeaving(other))
+}
+
+/** Returns whether another member takes the place or the name of this one. */
+export function isReplaced(members: readonly TopologyMember[], member: TopologyMember): boolean {
+  return hasLostName(members, member) || members.some(({ replaces }) => replaces === member.nodeId)
+}
+
+/**
+ * Returns the name of a node for people, or its id if it has none. While a new db3 replaces db3, the
+ * one that leaves is "db3 (old)".
+ */
+export function nodeLabel(nodes: Nodes, node: Nodes[number]): string {
+  return hasLostName(nodes, node) ? `${node.name} (old)` : (node.name ?? node.nodeId)
+}
+
+/** Like `nodeLabel`, for an id. */
+export function memberLabel(nodes: Nodes, nodeId: string): string {
+  const node = nodes.find((each) => each.nodeId === nodeId)
+  return node === undefined ? nodeId : nodeLabel(nodes, node)
+}
+
+/** Returns the word that selects a node in a command: its name if that is still its own, or else its id. */
+export function memberOperand(nodes: Nodes, nodeId: string): string {
+  const node = nodes.find((each) => each.nodeId === nodeId)
+  return node?.name === undefined || hasLostName(nodes, node) ? nodeId : node.name
 }
 
 /** Orders members by the epoch in which they joined, then by id. */

@@ -21,7 +21,7 @@ import { whyNoMajority } from '../../cluster/topology/silent-voters.ts'
 import {
   errorOfRefusal,
   isRefusal,
-  memberLabel,
+  memberOperand,
   refusal,
   type Topology,
   type TopologyRefusal,
@@ -211,7 +211,7 @@ export class ClusterAdmin {
       const nodeIds = nodeIdsIn(topology)
       if (isRefusal(nodeIds)) return done(errorOfRefusal(nodeIds), undefined)
       const bypassesVoters = lacksMajority(member, nodeIds)
-      const operand = site === undefined ? memberLabel(topology.members, nodeIds[0]!) : `--site ${site}`
+      const operand = site === undefined ? memberOperand(topology.members, nodeIds[0]!) : `--site ${site}`
       if (bypassesVoters && hasCredentials(requester)) return done(bypassRefused(operand), undefined)
       if (mode === 'preview') {
         if (site === undefined) return done(undefined, forcePlanDocument(topology, nodeIds, isAlive))

@@ -3,7 +3,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { RedisAddress } from '../../cluster/admin-requests.ts'
 import { compareNames, defaultSiteName } from '../../cluster/names.ts'
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
-import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
+import { isReplaced, nodeLabel, type Topology, type TopologyMember } from '../../cluster/topology/topology.ts'
 import type { Clock } from '../../env.ts'
 import type { MemberSettings } from '../../life/life-options.ts'
 import type { MemberLife } from '../../life/member-life.ts'
@@ -53,8 +53,15 @@ export class MemberObserver implements MemberView, MemberLoad {
     return this.#options.member()?.topology?.members.find(({ nodeId }) => nodeId === this.#options.nodeId)
   }
 
+  /** Differs from the names of the other members, because findings identify their node by it. */
   get name(): string {
-    return this.#own?.name ?? this.#options.wanted.name ?? this.#options.nodeId
+    const { member, wanted, nodeId, life } = this.#options
+    const members = member()?.topology?.members ?? []
+    const own = this.#own
+    if (own?.name !== undefined) return nodeLabel(members, own)
+    const name = wanted.name ?? nodeId
+    if (!members.some((other) => other.name === name)) return name
+    return `${name} (${life.status === 'removed' ? 'old' : 'new'})`
   }
 
   get site(): string {
@@ -157,7 +164,9 @@ export class MemberObserver implements MemberView, MemberLoad {
     )
     this.#shown = { atMs, findings }
     const held = partitionCountsOf(topology)
-    const nodes = members.map(({ nodeId, name = nodeId, state, address, site, zone }) => {
+    const nodes = members.map((node) => {
+      const { nodeId, state, address, site, zone } = node
+      const name = nodeLabel(members, node)
       const [report, lastReport] = [reports.get(nodeId), this.#lastReports.get(nodeId)]
       return { name, nodeId, state, address, site, zone, partitions: held.get(nodeId) ?? 0, report, lastReport }
     })
@@ -182,7 +191,7 @@ export class MemberObserver implements MemberView, MemberLoad {
 
   get members(): MemberLoad['members'] {
     const members = this.#options.member()?.topology?.members ?? []
-    return members.map(({ nodeId, name = nodeId, site }) => ({ nodeId, name, site }))
+    return members.map((node) => ({ nodeId: node.nodeId, name: nodeLabel(members, node), site: node.site }))
   }
 
   async gatherLoad(load: LoadScope): Promise<MemberLoad['members']> {
@@ -224,8 +233,8 @@ export class MemberObserver implements MemberView, MemberLoad {
   ): Finding[] {
     const down = downFindings(topology, isUp)
     const missing = down.length === 0 ? 0 : quorumsMissing(topology, isUp, this.site).length
-    const names = topology.members.flatMap(({ nodeId, name = nodeId, site }) =>
-      site === this.site && !isUp(nodeId) ? name : [],
+    const names = topology.members.flatMap((node) =>
+      node.site === this.site && !isUp(node.nodeId) ? nodeLabel(topology.members, node) : [],
     )
     const keys =
       missing === topology.partitions.length ? 'all keys' : `${missing} of ${topology.partitions.length} partitions`
@@ -247,15 +256,14 @@ export class MemberObserver implements MemberView, MemberLoad {
  * A site whose members are all down gets one finding instead.
  */
 export function downFindings({ members }: Topology, isUp: (nodeId: string) => boolean): Finding[] {
-  const replaced = new Set(members.map(({ replaces }) => replaces))
   const sites = Map.groupBy(members, ({ site }) => site)
   return [...sites].flatMap(([site, inSite]): Finding[] => {
     const down = inSite.filter(({ nodeId }) => !isUp(nodeId))
     if (sites.size > 1 && down.length === inSite.length) return [{ kind: 'siteDown', site }]
-    return down.map(({ nodeId, name = nodeId }) => ({
+    return down.map((node) => ({
       kind: 'down',
-      node: name,
-      detail: replaced.has(nodeId) ? 'replaced' : '',
+      node: nodeLabel(members, node),
+      detail: isReplaced(members, node) ? 'replaced' : '',
     }))
   })
 }

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
+import { withNames } from '../../../src/life/member-names.ts'
 import { problemOf } from '../../../src/monitoring/status/problems.ts'
 import { downFindings } from '../../../src/node/member/member-observer.ts'
 import { clusterOf, idOf, memberOf } from '../../cluster/topology/topology-fixture.ts'
@@ -16,6 +17,16 @@ test('The status stops suggesting the removal of a lost node once its replacemen
   assert.match(adviceIn(before), /sunwise cluster remove/)
   const after = changeMembers(before, [{ type: 'replace', leaver: idOf(1), isDown: true, joiner: memberOf(5) }])
   assert.match(adviceIn(after as Topology), /^The replacement has begun/)
+})
+
+test('Neither a finding nor a command about a lost member names the node that has taken its name', () => {
+  const topology = changeMembers(clusterOf(3), [
+    { type: 'adjust', nodeId: idOf(1), name: 'db1' },
+    { type: 'replace', leaver: idOf(1), isDown: true, joiner: { ...memberOf(5), name: 'db1' } },
+  ]) as Topology
+  const findings = downFindings(topology, (nodeId) => nodeId !== idOf(1))
+  assert.deepEqual(findings, [{ kind: 'down', node: 'db1 (old)', detail: 'replaced' }])
+  assert.equal(withNames(`${idOf(1)} ${idOf(5)}`, topology), `${idOf(1)} db1`)
 })
 
 test('A site whose nodes are all down is one finding', () => {

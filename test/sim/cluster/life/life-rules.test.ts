@@ -168,6 +168,20 @@ test('A node does not join under the name of another member unless it replaces t
   ])
 })
 
+test('The logs tell a lost member from the node that takes its name and address (slow)', () => {
+  using cluster = new LifeCluster('same name')
+  const [first, second, old] = cluster.found(3) as Three
+  old.retire()
+  cluster.pass(12_000)
+  const node = cluster.add({ join, name: 'db2', replaces: 'db2', address: old.address })
+  cluster.settle([first, second, node])
+  assert.doesNotMatch(node.log.join('\n'), /db2 is down|cluster remove/)
+  for (const each of [first, node]) {
+    assert.deepEqual(linesOf(each, 'member.joined'), ['db2 has joined the cluster'])
+    assert.deepEqual(linesOf(each, 'member.left'), ['db2 (old) has left the cluster'])
+  }
+})
+
 test('One of two members is not replaced right after its death, but once it is back (slow)', () => {
   using cluster = new LifeCluster('just died')
   const [first, old] = cluster.found(2) as Three
