@@ -252,6 +252,8 @@ const load: NodeReport['load'] = {
   slowDisk: [[-200, -100]],
 }
 
+const refusedJoin = { name: 'db2', site: 'east', zone: '', reason: 'Cannot', replaces: b }
+
 format('report messages', reportCodec, [
   { type: 'request', requestId: 5, request: { sinceMs: 4 } },
   { type: 'request', requestId: 0xffff_ffff, request: { startsRepair: true } },
@@ -259,6 +261,7 @@ format('report messages', reportCodec, [
   { type: 'response', requestId: 7, report },
   { type: 'request', requestId: 8, request: { load: { bucketIds: [1], user: 'ada' } } },
   { type: 'response', requestId: 8, report: { ...report, load } },
+  { type: 'response', requestId: 9, report: { ...report, refusedJoin } },
 ])
 
 const update = { nodeId: b, state: 'suspect', incarnation: 7, from: a, address: 'a:1' } as const

@@ -213,7 +213,7 @@ export const EventTable = {
   'member.leaving': info('a member hands over its data', (f: Member) => `${f.member} is leaving the cluster`),
   'member.left': info('a member left, or was removed', (f: Member) => `${f.member} has left the cluster`),
   'member.changed': info(
-    'a member has another name, address, zone or weight, or stays after all',
+    'a member has another name, address, zone or weight, is replaced, or stays after all',
     (f: Member & { change: string }) => `${f.member} ${f.change}`,
   ),
 

@@ -215,7 +215,7 @@ export type ClusterStatus = {
   readonly tasks: readonly Task[]
   /** Sorted by name. Empty outside a cluster. */
   readonly sites: readonly SiteStatus[]
-  /** Sorted by name. */
+  /** Sorted by name. Other nodes that cannot join come last. */
   readonly nodes: readonly NodeStatus[]
   /** The buckets that the user may see. Empty on a node that waits for a cluster. */
   readonly buckets: readonly BucketSize[]

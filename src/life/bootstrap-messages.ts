@@ -20,6 +20,11 @@ export function waitsForSite(site: string, sites: readonly string[]): string {
   return `waiting for approval of the new site "${site}". ${add}. Or restart with an existing --site: ${sites.join(', ')}`
 }
 
+/** Says that the cluster does not let a node join. `reason` includes the advice. */
+export function waitsToJoin(name: string, reason: string): string {
+  return `waiting to join the cluster as ${name}. ${reason}`
+}
+
 /** Says that a node accepts nobody, because its address needs users (client-security.ts). */
 export const lacksUsers =
   'the cluster has no users, so this node refuses all requests. Add an admin: sunwise user add NAME --role admin --data-dir DIR'

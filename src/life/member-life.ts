@@ -52,14 +52,14 @@ import {
   type Respond,
 } from '../replication/replica/peer-network.ts'
 import type { Callback } from '../replication/requests.ts'
-import { waitsForCluster, waitsForResponse, waitsForSite } from './bootstrap-messages.ts'
+import { waitsForCluster, waitsForResponse, waitsForSite, waitsToJoin } from './bootstrap-messages.ts'
 import { EpochGate } from './epoch-gate.ts'
 import { FounderVote } from './founder-vote.ts'
 import { foundedAlone, foundedTogether } from './founding.ts'
 import { LatestEpoch } from './latest-epoch.ts'
 import { LifeLog } from './life-log.ts'
 import type { LifeOptions, MemberStatus, OwnEntry } from './life-options.ts'
-import { Registration } from './registration.ts'
+import { type JoinRefusal, Registration } from './registration.ts'
 
 type Entering = { readonly name: 'entering'; readonly untilMs: number; readonly latestEpoch: LatestEpoch }
 type State =
@@ -147,6 +147,11 @@ export class MemberLife {
   /** What the node last had to wait for, with advice. */
   get waitsFor(): string {
     return this.#log.waitsFor
+  }
+
+  /** Set while the node tries to join in vain. */
+  get refusal(): JoinRefusal | undefined {
+    return this.state === 'joining' ? this.#registration.refusalIn(this.member!.topology!) : undefined
   }
 
   /** Whether another node has a different topology for the current epoch. */
@@ -314,10 +319,10 @@ export class MemberLife {
       logger.emit('node.waiting', { reason: this.#approvalAdvice(topology) })
       return this.#become({ name: 'awaitingApproval' })
     }
-    const conflict = registration.conflictIn(topology)
-    if (conflict !== undefined) return this.#log.waiting(`cannot join the cluster yet: ${conflict}`)
-    this.#log.waiting(`waiting for ${wanted.join.join(', ')} to let this node join the cluster`)
-    registration.proposeJoin(member)
+    const { refusal } = this
+    if (refusal !== undefined) this.#log.waiting(waitsToJoin(wanted.name ?? nodeId, refusal.reason))
+    else this.#log.waiting(`waiting for ${wanted.join.join(', ')} to let this node join the cluster`)
+    if (registration.conflictIn(topology) === undefined) registration.proposeJoin(member)
   }
 
   /** Waits for an operator. A node that was taken off the list does not ask again until it restarts. */

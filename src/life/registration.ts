@@ -12,7 +12,7 @@
 
 import { SunwiseError } from '../base/errors.ts'
 import { defaultSiteName, isNodeId } from '../cluster/names.ts'
-import type { TopologyChange } from '../cluster/topology/proposals.ts'
+import type { ChangeOutcome, TopologyChange } from '../cluster/topology/proposals.ts'
 import { hasSite, memberNamed, type Topology, type TopologyMember } from '../cluster/topology/topology.ts'
 import { changeMembers, type MemberChange } from '../cluster/topology/transitions.ts'
 import { addWaiting, dropWaiting, type JoinChange } from '../cluster/topology/waiting-nodes.ts'
@@ -24,13 +24,18 @@ import { withNames } from './member-names.ts'
 /** Minimum time between two attempts to change the topology. */
 const retryMs = 1000
 
+/** Why a node cannot join now, with advice. `replaces` is the id of the member whose place it wants. */
+export type JoinRefusal = { readonly reason: string; readonly replaces: string | undefined }
+
 export class Registration {
   readonly #options: LifeOptions
   readonly #fail: (error: SunwiseError) => void
   /** When the next change may begin. Infinite while one is under way. */
   #nextChangeMs = 0
-  /** Why the latest change was refused or failed. The node logs each reason once. */
-  #refusal = ''
+  /** Why the latest change was refused or failed. */
+  #refusal: string | undefined
+  /** Whether --replaces has named a member. If an operator then removes that member, the node simply joins. */
+  #hasFoundReplaced = false
   #isStopped = false
 
   constructor(options: LifeOptions, fail: (error: SunwiseError) => void) {
@@ -71,7 +76,8 @@ export class Registration {
     // A node may pass its own name even if no member has it. So the same command works for its
     // first start and for its replacement.
     if (replaces === undefined || isNodeId(replaces) || replaces === name) return undefined
-    if (this.#replacedIn(topology) !== undefined) return undefined
+    this.#hasFoundReplaced ||= this.#replacedIn(topology) !== undefined
+    if (this.#hasFoundReplaced) return undefined
     const message = `Cannot replace "${replaces}": the cluster has no member of this name. See "sunwise cluster members"`
     return new SunwiseError('BAD_CONFIG', message)
   }
@@ -87,13 +93,18 @@ export class Registration {
     const others = topology.members.filter(({ state, nodeId }) => state !== 'leaving' && nodeId !== replaced)
     const describe = ({ nodeId }: TopologyMember, problem: string, otherwise: string): string => {
       const advice = `if its disk is lost, start with --replaces ${nodeId} to take its place; if not, ${otherwise}`
-      return withNames(`another member, ${problem}; ${advice}`, topology)
+      return withNames(`Another member, ${problem}; ${advice}`, topology)
     }
     const here = others.find((member) => member.address === address)
     if (here !== undefined)
       return describe(here, `${here.nodeId}, already has this address`, 'start that member at its new address')
     const named = name === undefined ? undefined : memberNamed(others, name)
     return named && describe(named, `at ${named.address}, already has the name "${name}"`, 'choose another --name')
+  }
+
+  refusalIn(topology: Topology): JoinRefusal | undefined {
+    const reason = this.conflictIn(topology) ?? this.#refusal
+    return reason === undefined ? undefined : { reason, replaces: this.#replacedIn(topology) }
   }
 
   /** Proposes this node as a member, or as a waiting node if it needs approval. */
@@ -106,8 +117,10 @@ export class Registration {
       leaver === undefined
         ? { type: 'join', ...joiner }
         : { type: 'replace', leaver, isDown: !member.isAlive(leaver), joiner }
-    this.#propose(member, (before) =>
-      this.needsApproval(before) ? addWaiting(before, change) : changeMembers(before, [change]),
+    if (!this.#beginChange()) return
+    member.requestChange(
+      (before) => (this.needsApproval(before) ? addWaiting(before, change) : changeMembers(before, [change])),
+      (outcome) => this.#endChange(member, outcome),
     )
   }
 
@@ -194,18 +207,28 @@ export class Registration {
     return true
   }
 
+  /** Logs each reason for a refusal once. */
   #change(member: ClusterMember, apply: TopologyChange): void {
-    const { logger, clock } = this.#options
     member.change(apply, (outcome) => {
-      this.#nextChangeMs = clock.monotonicMs() + retryMs
-      if (outcome.type === 'decided') return
-      if (outcome.type === 'refused' && ['MEMBER_EXISTS', 'NO_CHANGE'].includes(outcome.refusal.refused)) return
-      const why =
-        outcome.type === 'failed'
-          ? `cannot join the cluster yet: ${outcome.error.message}`
-          : withNames(outcome.refusal.why, member.topology!)
-      if (why !== this.#refusal) logger.emit('node.waiting', { reason: why })
-      this.#refusal = why
+      const before = this.#refusal
+      this.#endChange(member, outcome)
+      const reason = this.#refusal
+      if (reason !== undefined && reason !== before) this.#options.logger.emit('node.waiting', { reason })
     })
   }
+
+  #endChange(member: ClusterMember, outcome: ChangeOutcome): void {
+    this.#nextChangeMs = this.#options.clock.monotonicMs() + retryMs
+    const reason = reasonOf(outcome)
+    this.#refusal = reason && withNames(reason, member.topology!)
+  }
+}
+
+/** Returns undefined if the topology has the change, now or from an earlier attempt. */
+function reasonOf(outcome: ChangeOutcome): string | undefined {
+  if (outcome.type === 'decided') return undefined
+  if (outcome.type === 'failed') return outcome.error.message
+  const { refused, why } = outcome.refusal
+  if (refused === 'MEMBER_EXISTS' || refused === 'NO_CHANGE') return undefined
+  return refused === 'MEMBER_LEAVING' ? `${why}. Wait until it has left, or start the new node without --replaces` : why
 }

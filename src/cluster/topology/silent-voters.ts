@@ -1,6 +1,6 @@
 /** Explains to operators why a change gets no majority, and how to fix that. */
 import { majorityOf } from './paxos.ts'
-import { memberLabel, type Topology } from './topology.ts'
+import { memberLabel, memberOperand, type Topology } from './topology.ts'
 
 /** Returns undefined while a majority of the voters is up. */
 export function whyNoMajority(
@@ -13,7 +13,8 @@ export function whyNoMajority(
   const names = silent.map((voter) => memberLabel(members, voter)).join(', ')
   const reached = new Set(members.flatMap(({ nodeId, site }) => (isAlive(nodeId) ? site : [])))
   const lost = members.find(({ nodeId, site }) => silent.includes(nodeId) && !reached.has(site))
-  const operand = lost === undefined || reached.size === 0 ? 'NODE' : `--site ${lost.site}`
+  const nodes = silent.map((voter) => memberOperand(members, voter)).join(' ')
+  const operand = lost === undefined || reached.size === 0 ? nodes : `--site ${lost.site}`
   return (
     `Cannot make the change: it needs ${majority} of ${voters.length} voters, and this node cannot reach ${names}. ` +
     `Start them, or use a node that reaches them. If they are lost for good, run "sunwise cluster remove ${operand} --force"`

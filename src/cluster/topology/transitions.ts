@@ -234,7 +234,8 @@ function left(topology: Topology, members: Members, nodeId: string, isDown: bool
     return refusal(
       'FORCE_NEEDED',
       `Cannot remove ${nodeId} while it is down: ` +
-        'it may hold the only copy of some writes. Start it, or use force and lose them',
+        'it may hold the only copy of some writes. Start it. ' +
+        `Only if it is lost for good, use force and lose them: sunwise cluster remove ${nodeId} --force`,
     )
   }
   // If this node was replacing another member, that member still leaves.

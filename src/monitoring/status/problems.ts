@@ -13,6 +13,12 @@ type Wording = {
   readonly advice?: string | ((node: string, detail: string) => string)
 }
 
+/** The advice for a member that is down, by the detail of its finding. */
+const replacementAdvice = new Map([
+  ['replaced', 'The replacement has begun. A replaced node leaves the cluster once the new one has its data'],
+  ['replacementRefused', 'A replacement is waiting'],
+])
+
 /** Causes come before their effects, because the summary names the first problem. */
 const wordings = {
   waiting: { severity: 'critical', message: ({ who }) => `${who} serves no requests yet` },
@@ -46,6 +52,7 @@ const wordings = {
     message: ({ who, are }) => `${who} ${are} in conflict with another node about the members of the cluster`,
     advice: 'Follow the advice of the event cluster.forked in the log',
   },
+  joinRefused: { severity: 'warning', message: ({ who }) => `${who} cannot join the cluster` },
   // Its impacts say whether requests fail. At the default level they are only degraded.
   noQuorum: {
     severity: 'warning',
@@ -66,9 +73,8 @@ const wordings = {
     severity: 'warning',
     message: ({ who, are }) => `${who} ${are} down`,
     advice: (node, detail) =>
-      detail === 'replaced'
-        ? 'The replacement has begun. A replaced node leaves the cluster once the new one has its data'
-        : `Check the process and the network. Only if a node is lost for good: sunwise cluster remove ${node}`,
+      replacementAdvice.get(detail) ??
+      `Check the process and the network. Only if a node is lost for good: sunwise cluster remove ${node}`,
   },
   siteLags: {
     severity: 'warning',

@@ -40,6 +40,8 @@ export type ClusterView = Pick<ImpactInput, 'partitions' | 'buckets'> & {
   /** The home site of strong buckets. Undefined outside a cluster. */
   readonly home: string | undefined
   readonly nodes: readonly NodeView[]
+  /** Other nodes that try to join in vain. They are listed, but count for nothing else. */
+  readonly refused?: readonly NodeView[]
   /** The problems that no node reports about itself. */
   readonly findings: readonly DatedFinding[]
   /** The nodes that moves bring data to, and the number of nodes that wait to be added. */
@@ -69,6 +71,7 @@ const impactCauses: readonly ProblemKind[] = [
 /** The problems that make no request fail. */
 const harmless: readonly ProblemKind[] = [
   'stalled',
+  'joinRefused',
   'barred',
   'siteLags',
   'certificateExpires',
@@ -141,7 +144,7 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
     problems,
     tasks,
     sites,
-    nodes: view.nodes.map((node) => nodeStatusOf(node, findings, atMs)),
+    nodes: [...view.nodes, ...(view.refused ?? [])].map((node) => nodeStatusOf(node, findings, atMs)),
     buckets: bucketSizesOf(view),
   }
 }
@@ -337,15 +340,20 @@ function impactSummary(
   const problems = [...Map.groupBy(causes, ({ kind }) => kind)].flatMap(([kind, same]) => {
     const names = nodesWith(same)
     if (kind !== 'down' || noQuorum === undefined) return kind === 'noQuorum' ? [] : problemOf(same[0]!, names)
+    const isLost = same.every(({ detail }) => detail === 'replacementRefused')
     // The serving node may be the one that is cut off.
-    return { ...problemOf(noQuorum), message: `${view.node} cannot reach ${listOf(names)}` }
+    return { ...problemOf(isLost ? same[0]! : noQuorum), message: `${view.node} cannot reach ${listOf(names)}` }
   })
   // The impact began when the last of its causes did.
   const times = causes.flatMap(({ kind, sinceMs }) => (kind === 'levelTooHigh' ? [] : sinceMs))
   const why = problems.map(({ message }) => message).join(', and ')
   const cause = times.length > 0 ? `Since ${timeOf(Math.max(...times), atMs)}, ${why}` : capitalized(why)
   const sentences = [...failures, cause, ...problems.map(({ advice }) => advice)].filter((text) => text !== '')
-  return `${sentences.join('. ')}.${alsoText(findings.filter((each) => !causes.includes(each) && each.kind !== 'stalled'))}`
+  // The refused node may be the operator's attempt to end the impact.
+  const refused = findings.find(({ kind }) => kind === 'joinRefused')
+  if (refused !== undefined) sentences.push(`But ${problemOf(refused).message}`, problemOf(refused).advice)
+  const others = findings.filter((each) => !causes.includes(each) && each !== refused && each.kind !== 'stalled')
+  return `${sentences.join('. ')}.${alsoText(others)}`
 }
 
 /** Says whether requests fail, names the worst problem with all its nodes, and counts the other problems. */

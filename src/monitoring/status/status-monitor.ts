@@ -67,6 +67,7 @@ export type MemberView = {
    */
   readonly clock: Clock
   readonly isStarting: boolean
+  readonly refusedJoin: NodeDescription['refusedJoin']
   readonly ledPartitions: number
   /** The partitions in which this node may lack data. */
   readonly resyncing: readonly number[]
@@ -159,6 +160,7 @@ export class StatusMonitor {
       startedMs: 1000 * Math.floor((this.#nowMs - this.#hostClock.monotonicMs() + this.#startedMs) / 1000),
     }
     const own = this.#findings.filter(({ node }) => node === this.name)
+    const refusedJoin = this.member?.refusedJoin
     return {
       version,
       clusterVersions: this.#options.version.describe(),
@@ -168,6 +170,7 @@ export class StatusMonitor {
       impaired: this.#impaired(),
       usage: [...sumUsage(this.#options.memories().flatMap(({ usage }) => readUsage(usage))).values()],
       isStarting: this.member?.isStarting ?? false,
+      ...(refusedJoin && { refusedJoin }),
       findings: own.map(({ kind, detail = '', tag, sinceMs }) => ({ kind, detail, tag, sinceMs })),
       ...(sinceMs === undefined ? { samples: undefined, events: undefined } : this.#historySince(sinceMs)),
     }
@@ -181,7 +184,8 @@ export class StatusMonitor {
     const devLink = this.devLink && { devLink: await this.devLink() }
     const isAdmin = requester === undefined || (requester.role === 'admin' && requester.buckets === undefined)
     const nodes = isAdmin ? view.nodes : view.nodes.map(withoutSecrets)
-    return { ...statusDocument({ ...view, nodes, buckets }, this.#nowMs), ...devLink }
+    const refused = (view.refused ?? []).map((node) => (isAdmin ? node : withoutSecrets(node)))
+    return { ...statusDocument({ ...view, nodes, refused, buckets }, this.#nowMs), ...devLink }
   }
 
   /** Returns the impacts on the clients of this site, as far as this node knows without asking. */

@@ -4,6 +4,7 @@ import type { RedisAddress } from '../../cluster/admin-requests.ts'
 import { compareNames, defaultSiteName } from '../../cluster/names.ts'
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import { isReplaced, nodeLabel, type Topology, type TopologyMember } from '../../cluster/topology/topology.ts'
+import { ClusterLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { MemberSettings } from '../../life/life-options.ts'
 import type { MemberLife } from '../../life/member-life.ts'
@@ -11,19 +12,21 @@ import type { ClusterMember } from '../../member.ts'
 import type { MemberLoad } from '../../monitoring/load/load-monitor.ts'
 import { type ImpactInput, isImpaired, type NodeCondition, unimpaired } from '../../monitoring/status/impact.ts'
 import { type DatedFinding, dated, type Finding, listOf } from '../../monitoring/status/problems.ts'
+import type { NodeView } from '../../monitoring/status/status-document.ts'
 import type { MemberView, NodesView } from '../../monitoring/status/status-monitor.ts'
 import type { LoadScope } from '../../replication/repair/load-report.ts'
 import type { GatheredReports, NodeReport, RepairBacklog, ReportRequest } from '../../replication/repair/reports.ts'
+import type { Peer } from '../../replication/replica/peer-network.ts'
 import { partitionCountsOf } from './cluster-report.ts'
 
 export type MemberObserverOptions = {
-  readonly wanted: Pick<MemberSettings, 'name' | 'site'>
+  readonly wanted: Pick<MemberSettings, 'name' | 'site' | 'zone'>
   readonly nodeId: string
   readonly clock: Clock
   readonly address: () => string | undefined
   /** Returns undefined until the node may show its cluster to clients. */
   readonly member: () => ClusterMember | undefined
-  readonly life: Pick<MemberLife, 'state' | 'status' | 'waitsFor' | 'isForked'>
+  readonly life: Pick<MemberLife, 'state' | 'status' | 'waitsFor' | 'refusal' | 'isForked'>
 }
 
 /**
@@ -76,6 +79,11 @@ export class MemberObserver implements MemberView, MemberLoad {
     const own = this.#own
     const isRegistered = own?.acceptor !== undefined && own.name === (this.#options.wanted.name ?? own.name)
     return own !== undefined && (!isRegistered || this.#options.life.status !== 'member')
+  }
+
+  get refusedJoin(): MemberView['refusedJoin'] {
+    const { refusal } = this.#options.life
+    return refusal && { name: this.name, site: this.site, zone: this.#options.wanted.zone, ...refusal }
   }
 
   get backlogs(): readonly RepairBacklog[] {
@@ -153,12 +161,15 @@ export class MemberObserver implements MemberView, MemberLoad {
     // not count as down.
     const topology = member.topology!
     const { members, partitions, epoch, waiting } = topology
-    const reports = await gatherAt(member, { sinceMs })
+    const nonMembers = nonMembersOf(member)
+    const reports = await gatherAt(member, { sinceMs }, nonMembers)
+    const refused = nonMembers.flatMap((peer) => refusedViewOf(peer, reports.get(peer.nodeId)) ?? [])
+    const toReplace = refused.flatMap(({ report }) => report!.refusedJoin!.replaces ?? [])
     this.#remember(reports)
     const atMs = this.clock.epochMs()
     const earlier = atMs - this.#shown.atMs < continuityMs ? [...known, ...this.#shown.findings] : known
     const findings = dated(
-      this.#clusterFindings(member, (nodeId) => reports.has(nodeId), topology),
+      this.#clusterFindings(member, (nodeId) => reports.has(nodeId), topology, toReplace),
       earlier,
       atMs,
     )
@@ -179,7 +190,8 @@ export class MemberObserver implements MemberView, MemberLoad {
       home: topology.home,
       partitions,
       nodes: members.some(({ nodeId }) => nodeId === this.#options.nodeId) ? nodes : [...nodes, ...alone().nodes],
-      findings,
+      refused: refused.filter(({ nodeId }) => nodeId !== this.#options.nodeId),
+      findings: [...findings, ...refused.map((node) => refusalFindingOf(node, atMs))],
       receivers: new Set(moving.flatMap(({ old, new: added }) => added.filter((nodeId) => !old.includes(nodeId)))),
       waiting: waiting.length,
     }
@@ -230,8 +242,9 @@ export class MemberObserver implements MemberView, MemberLoad {
     member: ClusterMember,
     isUp: (nodeId: string) => boolean,
     topology: Topology = member.topology!,
+    toReplace: readonly string[] = [],
   ): Finding[] {
-    const down = downFindings(topology, isUp)
+    const down = downFindings(topology, isUp, toReplace)
     const missing = down.length === 0 ? 0 : quorumsMissing(topology, isUp, this.site).length
     const names = topology.members.flatMap((node) =>
       node.site === this.site && !isUp(node.nodeId) ? nodeLabel(topology.members, node) : [],
@@ -253,9 +266,14 @@ export class MemberObserver implements MemberView, MemberLoad {
 
 /**
  * Returns a finding for each member that is down. Its detail says whether another node replaces it.
- * A site whose members are all down gets one finding instead.
+ * A site whose members are all down gets one finding instead. `toReplace` are the members whose
+ * replacement is refused.
  */
-export function downFindings({ members }: Topology, isUp: (nodeId: string) => boolean): Finding[] {
+export function downFindings(
+  { members }: Topology,
+  isUp: (nodeId: string) => boolean,
+  toReplace: readonly string[] = [],
+): Finding[] {
   const sites = Map.groupBy(members, ({ site }) => site)
   return [...sites].flatMap(([site, inSite]): Finding[] => {
     const down = inSite.filter(({ nodeId }) => !isUp(nodeId))
@@ -263,17 +281,43 @@ export function downFindings({ members }: Topology, isUp: (nodeId: string) => bo
     return down.map((node) => ({
       kind: 'down',
       node: nodeLabel(members, node),
-      detail: isReplaced(members, node) ? 'replaced' : '',
+      detail: isReplaced(members, node) ? 'replaced' : toReplace.includes(node.nodeId) ? 'replacementRefused' : '',
     }))
   })
 }
 
+/**
+ * Returns the running nodes that only gossip knows. The topology cannot list a node that is refused,
+ * because the cause may be that the voters can decide nothing.
+ */
+function nonMembersOf({ peers, topology }: ClusterMember): Peer[] {
+  const listed = new Set([...topology!.members, ...topology!.waiting].map(({ nodeId }) => nodeId))
+  const others = peers.membership.members.filter(({ nodeId, state }) => state === 'alive' && !listed.has(nodeId))
+  return others.slice(0, ClusterLimits.waitingNodesMax)
+}
+
+/** Returns undefined unless the node reports that it cannot join. */
+function refusedViewOf({ nodeId, address }: Peer, report: NodeReport | undefined): NodeView | undefined {
+  if (report?.refusedJoin === undefined) return undefined
+  const { name, site, zone } = report.refusedJoin
+  return { name, nodeId, state: 'waiting', address, site, zone, partitions: 0, report }
+}
+
+function refusalFindingOf({ name, report }: NodeView, atMs: number): DatedFinding {
+  const sinceMs = report!.figures['startedMs'] ?? atMs
+  return { kind: 'joinRefused', node: name, detail: report!.refusedJoin!.reason, sinceMs }
+}
+
 /** Rejects if the node stops meanwhile, because its requests then never time out. */
-function gatherAt(member: ClusterMember, request: ReportRequest): Promise<GatheredReports> {
+function gatherAt(
+  member: ClusterMember,
+  request: ReportRequest,
+  nonMembers?: readonly Peer[],
+): Promise<GatheredReports> {
   const { promise, resolve, reject } = Promise.withResolvers<GatheredReports>()
   const stopped = (): void => reject(new SunwiseError('NOT_READY', 'Cannot gather the status: the node is stopping'))
   const timer = setTimeout(stopped, continuityMs).unref()
-  member.gather(request, resolve)
+  member.gather(request, resolve, nonMembers)
   return promise.finally(() => clearTimeout(timer))
 }
 

@@ -52,6 +52,8 @@ const descriptionShape = v.object({
   figures,
   /** The topology still lacks the node's name or its vote. */
   isStarting: flag,
+  /** Set by a node that tries to join in vain (life/registration.ts). No topology describes it. */
+  refusedJoin: v.optional(v.object({ name: text, site: text, zone: text, reason: text, replaces: maybe(hex64) })),
   findings: v.array(v.object({ kind: text, detail: text, tag: maybe(text), sinceMs: uint })),
   /** The partitions whose shard is down, refuses to grow, or may lack data. */
   impaired: v.object({ offline: v.array(u32), full: v.array(u32), resyncing: v.array(u32) }),
@@ -88,7 +90,7 @@ const requestShape = v.object({
 export type ReportRequest = Infer<typeof requestShape>
 
 export const reportCodec = new Codec(
-  12,
+  13,
   v.variant('type', [
     v.object({ type: v.literal('request'), requestId: u32, request: requestShape }),
     v.object({ type: v.literal('response'), requestId: u32, report: reportShape }),

@@ -50,3 +50,21 @@ test('The status says that a node waits for a cluster, and is ok only when all v
   const metrics = String((await fixture.request('a', 'GET', '/metrics')).body)
   assert.match(metrics, /^sunwise_led_partitions 34[12]$/m)
 })
+
+test('The status of a member names a refused replacement, the reason and the command (slow)', async () => {
+  await using fixture = new MemberFixture()
+  const named = (name: string, replaces?: string) => ({
+    cluster: { openPeers: fixture.peers.at(`${name}:1`), join: ['a:1', 'b:1'], zone: '', name, replaces },
+  })
+  await fixture.found(['a', 'b'], { a: named('a'), b: named('b') })
+  await fixture.stop('b')
+  await fixture.start('empty', [], named('b', 'b'))
+  await until('the node is listed', async () => (await statusAt(fixture, 'a')).nodes.length === 3)
+  for (const server of ['a', 'empty']) {
+    const { summary, nodes } = await statusAt(fixture, server)
+    assert.match(summary, /b \(new\) cannot join the cluster.*only copy.*: sunwise cluster remove b --force\./)
+    assert.doesNotMatch(summary, /the network/)
+    const rows = nodes.map(({ name, state, liveness }) => `${name}: ${state}, ${liveness}`)
+    assert.deepEqual(rows, ['a: normal, up', 'b: normal, down', 'b (new): waiting, up'])
+  }
+})

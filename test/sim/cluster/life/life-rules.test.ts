@@ -194,17 +194,26 @@ test('One of two members is not replaced right after its death, but once it is b
   cluster.settle([first, node])
 })
 
-test('A refusal is logged once, however often the node queries again (slow)', (t) => {
-  using cluster = new LifeCluster('refusal')
-  cluster.found(2)[1]!.retire()
-  // Long enough for gossip to declare it down.
-  cluster.pass(10_000)
-  const node = cluster.add({ join, replaces: 'db1' })
-  cluster.until('it proposes itself', () => node.state === 'joining')
-  const changes = t.mock.method(node.sim.node, 'change').mock
-  cluster.until('it has tried three more times', () => changes.callCount() === 3)
-  assert.equal(linesOf(node).filter((line) => line.startsWith('Cannot remove db1 while it is down')).length, 1)
-})
+for (const [what, flags, reason] of [
+  ['replacement', { replaces: 'db0' }, 'only copy of some writes'],
+  ['join', {}, 'cannot reach db0'],
+] as const) {
+  test(`Each reminder of a refused ${what} has the reason, and a command that lets the node join (slow)`, () => {
+    using cluster = new LifeCluster('refusal')
+    // The lost member is the only voter.
+    const [old, survivor] = cluster.found(2) as Three
+    old.retire()
+    // Long enough for gossip to declare it down.
+    cluster.pass(10_000)
+    const node = cluster.add({ join, name: 'db2', ...flags })
+    cluster.pass(16_000)
+    assert.equal(linesOf(node).length, 2)
+    for (const line of linesOf(node))
+      assert.match(line, new RegExp(`as db2\\. .*${reason}.*sunwise cluster remove db0 --force`))
+    assert.ifError(cluster.wait(survivor.change({ type: 'remove', nodeIds: [old.nodeId], force: true })).error)
+    cluster.settle([survivor, node])
+  })
+}
 
 test('A node of a new site waits and says what to run, and joins once its --site is corrected (slow)', () => {
   using cluster = new LifeCluster('site')
