@@ -25,7 +25,6 @@ import {
   tableRows,
 } from '../docs/scripts/readme.ts'
 import { readScale, scaleChart } from '../docs/scripts/scale.ts'
-import { numberText } from '../native-free-bench/format/text.ts'
 import { charts, drawChart } from '../native-free-bench/report/charts.ts'
 import { readPublished } from '../native-free-bench/report/published.ts'
 import { StoreBucket } from '../src/api/bucket.ts'
@@ -401,15 +400,15 @@ test('Each chart of the benchmarks matches the data that it is drawn from, and e
 
 test('Every ratio of the benchmarks is the quotient of the two figures beside it', () => {
   const figureOf = (cell: string): number => Number.parseFloat(cell.split(': ').at(-1)!.replaceAll(',', ''))
-  const lines = [
-    ...tableRows(sectionOf(pageOf('README.md'), 'bench-summary')).map((cells) => cells.slice(1)),
-    ...tableRows(sectionOf(pageOf('docs/reference/benchmarks.md'), 'bench-results')).map((cells) => cells.slice(1)),
-  ].filter(([, , ratio]) => /^\d/.test(ratio!))
-  assert.ok(lines.length > 15)
-  for (const [ours, theirs, ratio] of lines) {
-    const isInverted = !ours!.endsWith('/s')
-    const quotient = isInverted ? figureOf(theirs!) / figureOf(ours!) : figureOf(ours!) / figureOf(theirs!)
-    assert.equal(ratio!.replace(', noisy', ''), `${numberText(quotient)}x`, `${ours} against ${theirs}`)
+  const rows = tableRows(sectionOf(pageOf('docs/reference/benchmarks.md'), 'bench-results'))
+  const compared = rows.filter((cells) => /fast|slower/.test(cells[3]!))
+  assert.ok(compared.length >= 15)
+  for (const [work, ours, theirs, verdict, spread] of compared) {
+    const quotient = (figureOf(ours!) / figureOf(theirs!)) ** (ours!.endsWith('per second') ? 1 : -1)
+    const factor = Math.max(quotient, 1 / quotient)
+    // The spread is rounded to a whole percent.
+    if (verdict === 'about as fast') assert.ok(factor <= 1 + Math.max(10, figureOf(spread!) + 0.5) / 100, work)
+    else assert.equal(verdict, `${Number(factor.toPrecision(2))} times ${quotient > 1 ? 'as fast' : 'slower'}`, work)
   }
 })
 

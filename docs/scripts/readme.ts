@@ -21,7 +21,7 @@ import { charts, drawChart } from '../../native-free-bench/report/charts.ts'
 import { movingDataTables } from '../../native-free-bench/report/moving-data.ts'
 import { microTable, questionSections, readmeSummary, setupTable } from '../../native-free-bench/report/pages.ts'
 import { readPublished } from '../../native-free-bench/report/published.ts'
-import { costTable, machinesTable, sizingTable } from '../../native-free-bench/report/sizing.ts'
+import { ifRatesMeasured, machinesTable, sizingTable } from '../../native-free-bench/report/sizing.ts'
 import { drawRunChart } from '../../native-free-bench/soak/chart.ts'
 import { evidencePath, readPublishedRun, runNames, runSection } from '../../native-free-bench/soak/report.ts'
 import { type ErrorCode, ErrorTable } from '../../src/base/errors.ts'
@@ -39,7 +39,7 @@ import { unsupportedCommands } from '../../src/server/redis/commands/unsupported
 import { program } from '../../test/support/test-process.ts'
 import { evidenceTable, readEvidence } from './evidence.ts'
 import { readRepair, readScale, repairTable, scaleTables } from './scale.ts'
-import { billionTable, largeTable, moderateNodeText, readLarge } from './storage-sizing.ts'
+import { billionTable, costList, deploymentTable, largeTable, memoryText, readLarge } from './storage-sizing.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 
@@ -730,8 +730,10 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
     'bench-results': questionSections(benchmarks),
     'bench-micro': microTable(benchmarks),
     'bench-setups': setupTable(benchmarks),
-    cost: `${costTable(benchmarks)}\n\n${moderateNodeText(readLarge(root))}`,
-    sizing: sizingTable(benchmarks),
+    cost: ifRatesMeasured(benchmarks, () => costList(benchmarks, readLarge(root))),
+    deployments: ifRatesMeasured(benchmarks, () => deploymentTable(benchmarks, readLarge(root))),
+    memory: memoryText(),
+    sizing: ifRatesMeasured(benchmarks, () => sizingTable(benchmarks)),
     machines: machinesTable(benchmarks),
     'moving-data': movingDataTables(benchmarks),
     large: largeTable(readLarge(root)),

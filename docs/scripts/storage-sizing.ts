@@ -1,7 +1,11 @@
-/** Generates the storage figures of docs/operations/sizing.md from docs/evidence/large.json. */
+/** Generates the example deployments and the storage figures of docs/operations/sizing.md from docs/evidence/. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import type { CaseResult } from '../../native-free-bench/harness/run-case.ts'
+import { machinesFor } from '../../native-free-bench/report/sizing.ts'
 import type { LargeEvidence, LargeSize } from '../../native-free-bench/soak/large-node-run.ts'
+import { nodeSamplesOf } from '../../native-free-bench/soak/recording.ts'
+import { readPublishedRun, runNames } from '../../native-free-bench/soak/report.ts'
 import { residentBytesMax, StorageLimits } from '../../src/config.ts'
 import { originOf, tableLines } from './scale.ts'
 
@@ -12,12 +16,12 @@ const replicas = 3
 const clusterBytesPerRecord = 52
 /** Under sustained overwrites, tables and their indexes grow up to this multiple of the live data. */
 const overwriteFactor = 2
-/** Machines for which the page computes the fewest nodes that hold the data. */
-const exampleMachines = [
-  { diskTB: 0.5, memoryGiB: 8 },
-  { diskTB: 2, memoryGiB: 16 },
-  { diskTB: 4, memoryGiB: 64 },
-]
+/** The example deployments, which the README shows too. */
+const examples = [
+  { name: 'Small', perSecond: 1100, keys: 100e3, readsFrom: 'memory' },
+  { name: 'Busy', perSecond: 10_000, keys: 1e6, readsFrom: 'memory' },
+  { name: 'Large', perSecond: 10_000, keys: 100e6, readsFrom: 'disk' },
+] as const
 
 export function readLarge(root: string): LargeEvidence {
   return JSON.parse(readFileSync(join(root, 'docs', 'evidence', 'large.json'), 'utf8')) as LargeEvidence
@@ -43,7 +47,7 @@ export function largeTable(evidence: LargeEvidence): string {
   const { sizes, machine, memoryBytes, keyBytes, valueBytes, halfDeleted } = evidence
   const row = (title: string, cell: (size: LargeSize) => string): string[] => [title, ...sizes.map(cell)]
   const costRow = (title: string, name: 'list' | 'emptyList' | 'unfilteredList' | 'firstList'): string[] =>
-    row(`${title}: CPU ms / reads`, ({ read }) => `${text(read[name].cpuMs)} / ${text(read[name].reads)}`)
+    row(`${title}, CPU ms`, ({ read }) => text(read[name].cpuMs))
   const lines = [
     `${originOf(evidence)}, on ${machine.cores} cores, with ${evidence.shards} shards and ${text(memoryBytes / 2 ** 20)} MiB of \`--memory\`.`,
     `Keys have ${keyBytes} bytes, and values ${text(valueBytes)}. All figures: [large.json](../evidence/large.json).`,
@@ -56,24 +60,17 @@ export function largeTable(evidence: LargeEvidence): string {
       [
         row('CPU per put, µs', (size) => text(1000 * perPut(size, 'cpuMs'))),
         row('Bytes written per byte put', (size) => text(perPut(size, 'writtenBytes') / (keyBytes + valueBytes), 1)),
-        row('Tables when the load ends, bytes per key', (size) => text(perKey(size, 'load', 'tableBytes'))),
         row('Tables at rest, bytes per key', (size) => text(perKey(size, 'read', 'tableBytes'))),
         row('Index and filter at rest, bytes per key', (size) => text(perKey(size, 'read', 'indexBytes'), 1)),
         row('Peak resident memory, MB', ({ load, read }) =>
           text(Math.max(load.residentBytes, read.residentBytes) / 1e6),
         ),
-        row(
-          'Start after a kill: CPU s / elapsed s',
-          ({ read: { start } }) => `${text(start.cpuMs / 1000, 1)} / ${text(start.ms / 1000, 1)}`,
-        ),
-        row('Get: CPU µs / elapsed µs', ({ read: { get } }) => `${text(1000 * get.cpuMs)} / ${text(1000 * get.ms)}`),
+        row('Start after a kill, CPU s', ({ read }) => text(read.start.cpuMs / 1000, 1)),
+        row('Get, CPU µs', ({ read }) => text(1000 * read.get.cpuMs)),
         costRow('First list after the start', 'firstList'),
         costRow('List `user:ID:`, ten matches', 'list'),
         costRow('List `user:ID:`, no match', 'emptyList'),
         costRow('List `user:ID`, no match', 'unfilteredList'),
-        row('Slowest batch of puts, elapsed s', ({ load }) => text(load.puts.slowestBatchMs / 1000, 1)),
-        row('Puts repeated after an overload or a timeout', ({ load }) => text(load.puts.retries)),
-        row('Load average of the machine', ({ loadAverage }) => text(loadAverage, 1)),
       ],
     ),
   ]
@@ -82,56 +79,107 @@ export function largeTable(evidence: LargeEvidence): string {
     lines.push(
       '',
       `Deleting every second key shrank the tables from ${gigabytes(sizes.at(-1)!.read.space.tableBytes)} to ${gigabytes(space.tableBytes)}. The deletes and their`,
-      `compactions took ${text((deletes.ms + settle.ms) / 1000)} s, and wrote ${gigabytes(deletes.writtenBytes + settle.writtenBytes)}. Resident memory peaked at ${text(halfDeleted.residentBytes / 1e6)} MB.`,
+      `compactions took ${text((deletes.ms + settle.ms) / 1000)} s, and wrote ${gigabytes(deletes.writtenBytes + settle.writtenBytes)}. Resident memory, with the test's own, peaked at`,
+      `${text(halfDeleted.residentBytes / 1e6)} MB, against a plan of ${text(residentBytesMax(memoryBytes) / 1e6)} MB.`,
     )
   }
   return lines.join('\n')
 }
 
-/** A member of a cluster needs a tenth more memory than a single node. */
-const memberFactor = 1.1
+/** A member needs a tenth more than a single node. A small budget does not cover its node thread and hash trees. */
+const memberBytes = (memoryBytes: number): number => 1.1 * residentBytesMax(Math.max(GiB / 4, memoryBytes))
 
-/** The README's example. */
-const moderateKeys = 10e6
+/** Compares the planned memory of a member with the peaks of the long runs. */
+export function memoryText(): string {
+  const sentences = runNames
+    .flatMap((name) => readPublishedRun(name) ?? [])
+    .map(({ setup, samples }) => {
+      const peak = Math.max(...nodeSamplesOf(samples).map((node) => node.residentBytesPeak))
+      return `With \`--memory ${setup.memoryBytes / 2 ** 20}mb\`, a member's plan is ${text(memberBytes(setup.memoryBytes) / 1e6)} MB, and a long run peaked at ${text(peak / 1e6)} MB.`
+    })
+  return sentences.join('\n')
+}
 
-/** Returns a sentence with the memory and the disk of a node that holds `moderateKeys`. */
-export function moderateNodeText({ sizes, valueBytes }: LargeEvidence): string {
-  const bytesOf = (part: 'tableBytes' | 'indexBytes'): number => moderateKeys * perKey(sizes.at(-1)!, 'read', part)
-  const budget = GiB * Math.ceil((overwriteFactor * bytesOf('indexBytes')) / StorageLimits.tableIndexShare / GiB)
-  const disk = overwriteFactor * (bytesOf('tableBytes') + moderateKeys * clusterBytesPerRecord) + budget
-  return (
-    `A node with ${text(moderateKeys / 1e6)} million values of ${text(valueBytes / 1024)} KB needs at least ` +
-    `${Math.ceil((memberFactor * residentBytesMax(budget)) / GiB)} GiB of memory and ${text(disk / 1e9)} GB of disk.`
+/** Returns the tables, the least `--memory` and the disk of each node. */
+function storageFor(
+  allKeys: number,
+  nodes: number,
+  readsFrom: 'memory' | 'disk',
+  { sizes, memoryBytes }: LargeEvidence,
+) {
+  const largest = sizes.at(-1)!
+  // The others must be able to take over the data of a node that is removed.
+  const keys = (allKeys * replicas) / Math.max(replicas, nodes - 1)
+  const liveBytes = keys * (perKey(largest, 'read', 'tableBytes') + clusterBytesPerRecord)
+  const memoryPerKey =
+    readsFrom === 'memory'
+      ? memoryBytes / Math.min(...sizes.map(({ load }) => load.space.keysInMemory))
+      : (overwriteFactor * perKey(largest, 'read', 'indexBytes')) / StorageLimits.tableIndexShare
+  const memoryGiB = Math.ceil((keys * memoryPerKey) / GiB)
+  return {
+    ...{ keys, liveBytes, memoryPerKey, memoryGiB },
+    processGiB: Math.ceil(memberBytes(memoryGiB * GiB) / GiB),
+    diskGB: Math.ceil((overwriteFactor * liveBytes + memoryGiB * GiB) / 1e9),
+  }
+}
+
+function deploymentsOf(results: readonly CaseResult[], evidence: LargeEvidence) {
+  return examples.map((example) => {
+    const machines = machinesFor(example, results)
+    return { ...example, ...machines, storage: storageFor(example.keys, machines.nodes, example.readsFrom, evidence) }
+  })
+}
+
+export function deploymentTable(results: readonly CaseResult[], evidence: LargeEvidence): string {
+  const all = deploymentsOf(results, evidence)
+  const row = (title: string, cell: (each: (typeof all)[number]) => string): string[] => [title, ...all.map(cell)]
+  return tableLines(
+    row('Deployment', ({ name }) => name),
+    [
+      row('Requests per second', ({ perSecond }) => text(perSecond)),
+      row('Keys', ({ keys }) => text(keys)),
+      row('Reads come from', ({ readsFrom }) => readsFrom),
+      row('Busy cores of all nodes', ({ busyCores }) => text(busyCores, 1)),
+      row('**Nodes**', ({ nodes }) => text(nodes)),
+      row('**Cores per node**', ({ coresPerNode }) => text(coresPerNode)),
+      row('**Memory per node, GiB**', ({ storage }) => text(storage.processGiB)),
+      row('Of this, `--memory`', ({ storage }) => text(storage.memoryGiB)),
+      row('**Disk per node, GB**', ({ storage }) => text(storage.diskGB)),
+    ],
+  ).join('\n')
+}
+
+/** Returns the README's short form of the deployments. */
+export function costList(results: readonly CaseResult[], evidence: LargeEvidence): string {
+  const lines = deploymentsOf(results, evidence).map(
+    ({ perSecond, keys, readsFrom, nodes, coresPerNode, storage }) =>
+      `- ${text(perSecond)} requests/second, ${text(keys)} keys ${readsFrom === 'disk' ? 'on' : 'in'} ${readsFrom}: ` +
+      `${nodes} nodes, each ${coresPerNode} ${coresPerNode === 1 ? 'core' : 'cores'} and ${storage.processGiB} GiB`,
   )
+  return [
+    '[Estimates](docs/operations/sizing.md) for one region, 1 KB values and ten reads per write:',
+    '',
+    ...lines,
+  ].join('\n')
 }
 
 /** Returns what each node needs in clusters that hold a billion keys. */
-export function billionTable({ sizes, keyBytes, valueBytes }: LargeEvidence): string {
+export function billionTable(evidence: LargeEvidence): string {
+  const { sizes, keyBytes, valueBytes } = evidence
   const largest = sizes.at(-1)!
   const tableBytes = perKey(largest, 'read', 'tableBytes')
   const indexBytes = perKey(largest, 'read', 'indexBytes')
-  const memoryPerKey = (overwriteFactor * indexBytes) / StorageLimits.tableIndexShare
+  const { memoryPerKey } = storageFor(clusterKeys, replicas, 'disk', evidence)
   const rows = [6, 12, 24].map((nodes) => {
-    // The others must be able to take over the data of a node that is removed.
-    const keys = (clusterKeys * replicas) / (nodes - 1)
-    const liveBytes = keys * (tableBytes + clusterBytesPerRecord)
-    const memoryGiB = Math.ceil((keys * memoryPerKey) / GiB)
+    const { keys, liveBytes, diskGB, memoryGiB, processGiB } = storageFor(clusterKeys, nodes, 'disk', evidence)
     return [
       text(nodes),
       `${text(keys / 1e6)} million`,
       `${text(liveBytes / 1e9)} GB`,
-      `${text((overwriteFactor * liveBytes + memoryGiB * GiB) / 1e9)} GB`,
+      `${text(diskGB)} GB`,
       `${memoryGiB} GiB`,
-      `${Math.ceil((memberFactor * residentBytesMax(memoryGiB * GiB)) / GiB)} GiB`,
+      `${processGiB} GiB`,
     ]
-  })
-  const nodesFor = (keysPerNode: number): number =>
-    Math.max(replicas, Math.ceil((clusterKeys * replicas) / keysPerNode)) + 1
-  const machineRows = exampleMachines.map(({ diskTB, memoryGiB }) => {
-    const diskPerKey = overwriteFactor * (tableBytes + clusterBytesPerRecord)
-    const byDisk = nodesFor((diskTB * 1e12 - memoryGiB * GiB) / diskPerKey)
-    const byMemory = nodesFor((memoryGiB * GiB) / memoryPerKey)
-    return [`${diskTB} TB`, `${memoryGiB} GiB`, text(byDisk), text(byMemory), `**${Math.max(byDisk, byMemory)}**`]
   })
   return [
     `- **Disk:** a record takes ${text(tableBytes - keyBytes - valueBytes)} bytes more than its key and value, and up to ${clusterBytesPerRecord} more in a cluster.`,
@@ -143,9 +191,5 @@ export function billionTable({ sizes, keyBytes, valueBytes }: LargeEvidence): st
       ['Nodes', 'Keys per node', 'Tables at rest', 'Disk to plan', '`--memory`', 'Memory of the process'],
       rows,
     ),
-    '',
-    'Conversely, these are the fewest nodes of a given size that hold the data:',
-    '',
-    ...tableLines(['Disk', '`--memory`', 'Nodes for the disk', 'Nodes for the memory', 'Nodes'], machineRows),
   ].join('\n')
 }

@@ -45,7 +45,7 @@ function etcd(usage: string, grpcMethod: string, requestOf: typeof putRequest): 
       ...nativeTimingOf(settings),
       ...unpipelined,
       requests,
-      grpcMethod,
+      grpcMethodOf: () => grpcMethod,
     })
   }
   return { name: 'etcd', usage, program: 'etcd', start }

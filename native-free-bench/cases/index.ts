@@ -14,6 +14,7 @@ import { mergingCases } from './merging.ts'
 import { microCases } from './micro.ts'
 import { mixCpu, mixCpuUnpipelined, mixLatency } from './mix.ts'
 import { mixFiveNodes } from './mix-five-nodes.ts'
+import { mixRates } from './mix-rates.ts'
 import { movingData } from './moving-data.ts'
 import { redisCases } from './redis.ts'
 import { sitesCases } from './sites.ts'
@@ -42,7 +43,7 @@ export const allCases: readonly Case[] = [
   ...mergingCases,
   ...sitesCases,
   ...redisCases,
-  ...[mixCpu, mixCpuUnpipelined, mixFiveNodes, mixLatency],
+  ...[mixCpu, mixCpuUnpipelined, mixRates, mixFiveNodes, mixLatency],
   ...microCases,
   ...[soak, largeCluster, largeNode],
 ]

@@ -29,7 +29,7 @@ export const peerBytes = 'peer bytes/op'
 export const deviceReads = 'device reads/op'
 export const atLowRate = (metric: string): string => `${metric} at the low rate`
 /** With more nodes than replicas, a node may receive requests for keys that it does not hold. */
-export const sizingNodes = 5
+const sizingNodes = 5
 
 const keysOfBucket = { default: 220_000, strong: 110_000 }
 

@@ -3,11 +3,12 @@ import { type Case, type Settings, type Start, scaled } from '../harness/case.ts
 import { inChild } from '../systems/child-process.ts'
 
 const inFlight = 64
+export const scannedKeys = 100_000
 
 const optionsOf = (settings: Settings) => ({
   ...settings,
   roundMs: 2 * settings.roundMs,
-  keys: scaled(100_000, settings),
+  keys: scaled(scannedKeys, settings),
   valueBytes: 1000,
   inFlight,
 })

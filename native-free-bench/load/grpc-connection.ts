@@ -4,8 +4,8 @@
  *
  * A gRPC library for Node would spend more processor time on a call than the HTTP generator does.
  * On a small machine the server would lose that time. So this class writes the HTTP/2 frames
- * (RFC 9113) itself, and never decodes a header. It supports unary calls of one method, with
- * messages that fit into one frame.
+ * (RFC 9113) itself, and never decodes a header. It supports unary calls with messages
+ * that fit into one frame.
  */
 const preface = Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n')
 const frameHeaderBytes = 9
@@ -19,6 +19,11 @@ const windowStepBytes = 1 << 20
 const staticHeaders = [0x83, 0x86]
 /** The headers of later calls refer to the four entries that the first call has added. */
 const indexedHeaders = Buffer.from([...staticHeaders, 0xc1, 0xc0, 0xbf, 0xbe])
+
+const literal = (text: string): number[] => [text.length, ...Buffer.from(text)]
+
+/** Returns the path of the method that a message is for. */
+export type MethodOf = (message: Uint8Array) => string
 
 /** Returns a message with the prefix that gRPC puts before it: not compressed, and its length. */
 export function grpcMessage(message: Uint8Array): Uint8Array {
@@ -37,24 +42,18 @@ export class GrpcConnection {
   readonly #calls = new Map<number, Call>()
   /** Calls that wait until the server's flow control admits them. */
   readonly #waiting: { readonly slot: number; readonly message: Uint8Array }[] = []
-  #headers: Buffer
+  readonly #methodOf: MethodOf
+  #firstMethod: string | undefined
   #nextStream = 1
   #sendWindow = windowBytesInitial
   #receivedBytes = 0
   #partialFrame: Buffer | undefined
 
-  /** `method` is the path of the calls. `onResponse` receives each finished call. */
-  constructor(method: string, write: (bytes: Buffer) => void, onResponse: (slot: number) => void) {
+  /** `onResponse` receives each finished call. */
+  constructor(methodOf: MethodOf, write: (bytes: Buffer) => void, onResponse: (slot: number) => void) {
     this.#write = write
     this.#onResponse = onResponse
-    const literal = (text: string): number[] => [text.length, ...Buffer.from(text)]
-    this.#headers = Buffer.from([
-      ...staticHeaders,
-      ...[0x44, ...literal(method)], // :path
-      ...[0x41, ...literal('127.0.0.1')], // :authority
-      ...[0x5f, ...literal('application/grpc')], // content-type
-      ...[0x40, ...literal('te'), ...literal('trailers')],
-    ])
+    this.#methodOf = methodOf
     write(Buffer.concat([preface, frame(Frame.settings, 0, 0, Buffer.alloc(0)), windowUpdate(4 * windowStepBytes)]))
   }
 
@@ -68,8 +67,7 @@ export class GrpcConnection {
     const stream = this.#nextStream
     this.#nextStream += 2
     this.#calls.set(stream, { slot, hasMessage: false })
-    const headers = frame(Frame.headers, Flag.endHeaders, stream, this.#headers)
-    this.#headers = indexedHeaders
+    const headers = frame(Frame.headers, Flag.endHeaders, stream, this.#headersFor(this.#methodOf(message)))
     this.#write(Buffer.concat([headers, frame(Frame.data, Flag.endStream, stream, message)]))
   }
 
@@ -85,6 +83,21 @@ export class GrpcConnection {
       at = end
     }
     this.#partialFrame = at < bytes.length ? bytes.subarray(at) : undefined
+  }
+
+  #headersFor(method: string): Buffer {
+    if (method === this.#firstMethod) return indexedHeaders
+    // Another path is not added to the table, because that would shift the four entries.
+    if (this.#firstMethod !== undefined)
+      return Buffer.from([...staticHeaders, 0x04, ...literal(method), 0xc0, 0xbf, 0xbe])
+    this.#firstMethod = method
+    return Buffer.from([
+      ...staticHeaders,
+      ...[0x44, ...literal(method)], // :path
+      ...[0x41, ...literal('127.0.0.1')], // :authority
+      ...[0x5f, ...literal('application/grpc')], // content-type
+      ...[0x40, ...literal('te'), ...literal('trailers')],
+    ])
   }
 
   #handle(type: number, flags: number, stream: number, payload: Buffer): void {

@@ -10,7 +10,7 @@ import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import { createHistogram, type RecordableHistogram } from 'node:perf_hooks'
 import { connect as connectTls } from 'node:tls'
-import { GrpcConnection } from './grpc-connection.ts'
+import { GrpcConnection, type MethodOf } from './grpc-connection.ts'
 import { recordMs } from './latency.ts'
 import { ResponseCounter } from './response-counter.ts'
 
@@ -33,8 +33,8 @@ export type LoadOptions = {
   readonly requests: readonly Uint8Array[] | RequestSource
   /** For requests in another protocol than HTTP/1.1. */
   readonly createCounter?: (() => Counter) | undefined
-  /** Sends the requests as gRPC messages to this method, over one connection per port. */
-  readonly grpcMethod?: string | undefined
+  /** Sends the requests as gRPC messages to their methods, over one connection per port. */
+  readonly grpcMethodOf?: MethodOf | undefined
 }
 
 export type LoadResult = {
@@ -92,7 +92,7 @@ class LoadRun {
   #isClosed = false
 
   constructor(options: LoadOptions, durationMs: number, perSecond?: number) {
-    const { ports, inFlight, connections = inFlight, requests, grpcMethod } = options
+    const { ports, inFlight, connections = inFlight, requests, grpcMethodOf } = options
     const { createCounter = () => new ResponseCounter() } = options
     this.#ca = options.ca
     this.#source = typeof requests === 'function' ? requests : () => requests[this.#sent % requests.length]!
@@ -101,11 +101,11 @@ class LoadRun {
     this.#freeSlots = Array.from({ length: inFlight }, (_, slot) => slot)
     this.#sinceMs = new Float64Array(inFlight)
     this.#connections =
-      grpcMethod === undefined
+      grpcMethodOf === undefined
         ? Array.from({ length: connections }, (_, index) =>
             this.#connectInOrder(ports[index % ports.length]!, createCounter()),
           )
-        : ports.map((port) => this.#connectGrpc(port, grpcMethod))
+        : ports.map((port) => this.#connectGrpc(port, grpcMethodOf))
   }
 
   start(): Promise<LoadResult> {
@@ -144,7 +144,7 @@ class LoadRun {
     return { socket, counter, send }
   }
 
-  #connectGrpc(port: number, method: string): Connection {
+  #connectGrpc(port: number, methodOf: MethodOf): Connection {
     const socket = this.#connect(port, (chunk) => {
       // The calls that follow one read leave in one write, as they do in etcd's own client.
       socket.cork()
@@ -152,7 +152,7 @@ class LoadRun {
       socket.uncork()
     })
     const grpc = new GrpcConnection(
-      method,
+      methodOf,
       (bytes) => socket.write(bytes),
       (slot) => this.#onResponse(slot),
     )

@@ -8,7 +8,6 @@ export type Chart = {
   /** From the project's root. */
   readonly path: string
   readonly description: string
-  readonly isInReadme?: boolean
   draw(result: CaseResult): string
 }
 
@@ -17,7 +16,6 @@ export const charts: readonly Chart[] = [
     caseName: 'sites-partition',
     path: 'docs/evidence/partition.svg',
     description: 'Latency and failed writes in two regions, before, during and after a network partition',
-    isInReadme: true,
     draw: ({ timeline }) => drawPartitionChart(timeline!),
   },
   {

@@ -1,11 +1,12 @@
 /** Formats the stored results for docs/reference/benchmarks.md and the READMEs. A row without a result is left out. */
 import { microCases } from '../cases/micro.ts'
 import { markdownTable, numberText, wrapped } from '../format/text.ts'
+import type { Unit } from '../harness/case.ts'
 import type { CaseResult } from '../harness/run-case.ts'
 import { charts } from './charts.ts'
 import type { PublishedResult } from './published.ts'
 import { type Figures, questions, type Row } from './questions.ts'
-import { type Comparison, comparisonsOf, isNoisy, labelOf, spreadText, valueText } from './terminal.ts'
+import { type Comparison, comparisonsOf, labelOf, spreadText, valueText } from './terminal.ts'
 
 /** Rounds can agree by chance, so a smaller difference never counts. */
 const differenceMin = 0.1
@@ -26,12 +27,19 @@ function measuredRows(rows: readonly Row[], results: readonly PublishedResult[])
 }
 
 /** Names a winner only if the difference is larger than the spread of the rounds. */
-function verdictOf({ baseline, ratio }: Comparison, other = baseline.name): string {
+function speedOf({ baseline, ratio }: Comparison): string {
   const factor = Math.max(ratio, 1 / ratio)
-  if (factor <= 1 + Math.max(baseline.spread ?? 0, differenceMin)) return `about as fast as ${other}`
-  const times = `${numberText(Number(factor.toPrecision(2)))} times`
-  return ratio > 1 ? `${times} as fast as ${other}` : `${times} slower than ${other}`
+  if (factor <= 1 + Math.max(baseline.spread ?? 0, differenceMin)) return 'about as fast'
+  return `${numberText(Number(factor.toPrecision(2)))} times ${ratio > 1 ? 'as fast' : 'slower'}`
 }
+
+function verdictOf(comparison: Comparison, other = comparison.baseline.name): string {
+  const speed = speedOf(comparison)
+  return `${speed} ${speed.endsWith('slower') ? 'than' : 'as'} ${other}`
+}
+
+const plainText = (value: number, unit: Unit): string =>
+  valueText(value, unit).replace('op/s', 'per second').replace('/op', '')
 
 function figuresOf({ result: { name, sunwise }, comparison }: MeasuredRow): Figures {
   return {
@@ -49,17 +57,17 @@ function figuresOf({ result: { name, sunwise }, comparison }: MeasuredRow): Figu
 function cellsOf(measured: MeasuredRow): [string, string, string] {
   const { row, result, comparison } = measured
   if (row.cells !== undefined) return [...row.cells(figuresOf(measured)), '']
-  const own = valueText(result.sunwise.value, result.unit)
+  const own = plainText(result.sunwise.value, result.unit)
   if (comparison === undefined) return [own, '', '']
-  const { baseline, value, ratio } = comparison
-  return [own, `${labelOf(baseline)}: ${valueText(value, result.unit)}`, `${numberText(ratio)}x`]
+  const { baseline, value } = comparison
+  return [own, `${labelOf(baseline)}: ${plainText(value, result.unit)}`, speedOf(comparison)]
 }
 
-/** Returns a paragraph for each chart of the results. `root` leads from the page to the project's root. */
-function chartParagraphs(results: readonly CaseResult[], root: string): string[] {
+/** Returns a paragraph for each chart of the results. */
+function chartParagraphs(results: readonly CaseResult[]): string[] {
   return charts
     .filter(({ caseName }) => results.some(({ name }) => name === caseName))
-    .map(({ description, path }) => `![${description}](${root}${path})`)
+    .map(({ description, path }) => `![${description}](../../${path})`)
 }
 
 /** Returns each question as a heading, with its answer and its table. */
@@ -78,8 +86,8 @@ export function questionSections(results: readonly PublishedResult[]): string {
     return [
       `## ${question}`,
       wrapped(answer.join(' ')),
-      markdownTable(['Work', 'Sunwise', 'Compared with', 'Ratio', 'Spread', 'Case'], cells),
-      ...chartParagraphs(ownResults, '../../'),
+      markdownTable(['Work', 'Sunwise', 'Compared with', 'Sunwise is', 'Spread', 'Case'], cells),
+      ...chartParagraphs(ownResults),
     ]
   })
   return paragraphs.join('\n\n')
@@ -96,26 +104,20 @@ function runOf({ environment }: PublishedResult) {
   }
 }
 
-/** Returns the README's chart, its table, and the machines that measured them. */
+/** Returns the README's figures, each beside another store. */
 export function readmeSummary(results: readonly PublishedResult[]): string {
-  const measured = questions.flatMap(({ place, rows }) =>
-    measuredRows(rows, results).flatMap((each) => (each.row.isInReadme ? [{ ...each, place }] : [])),
-  )
-  const cells = measured.map((each) => {
-    const [own, other, ratio] = cellsOf(each)
-    const noise = each.comparison !== undefined && isNoisy(each.comparison.baseline) ? ', noisy' : ''
-    return [`${each.place}: ${each.row.work}`, own, other, `${ratio}${noise}`]
+  const rows = questions.flatMap((question) => question.rows).filter(({ readmeLabel }) => readmeLabel !== undefined)
+  const measured = measuredRows(rows, results)
+  const lines = measured.map(({ row, result: { sunwise, unit }, comparison }) => {
+    const perSecond = unit === 'ns/op' ? 1e9 / sunwise.value : sunwise.value
+    return `- ${row.readmeLabel}: ${numberText(perSecond)} per second, **${verdictOf(comparison!)}**`
   })
-  const charted = results.filter(({ name }) =>
-    charts.some(({ caseName, isInReadme }) => isInReadme && caseName === name),
-  )
-  const shown = [...measured.map(({ result }) => result), ...charted]
-  const machines = new Set(shown.map((result) => runOf(result).machine))
-  return [
-    ...chartParagraphs(charted, ''),
-    markdownTable(['Work', 'Sunwise', 'Compared with', 'Ratio'], cells),
-    wrapped(`The load and all nodes shared one machine: ${[...machines].join(', or ')}.`),
-  ].join('\n\n')
+  const cores = new Set(measured.map(({ result }) => Number.parseInt(runOf(result).machine, 10)))
+  const spread = Math.max(...measured.map(({ comparison }) => comparison!.baseline.spread ?? 0))
+  const note =
+    `Servers and clients shared ${[...cores].join(' or ')} cores. These [comparisons](docs/reference/benchmarks.md) ` +
+    `are rough: the noisiest typically varied by ${Math.round(100 * spread)} % between rounds.`
+  return `${lines.join('\n')}\n\n${wrapped(note)}`
 }
 
 const isMicro = (result: CaseResult): boolean => microCases.some(({ name }) => name === result.name)

@@ -7,11 +7,11 @@ import { numberText } from '../format/text.ts'
 import type { Step, Timeline } from '../harness/case.ts'
 
 const width = 720
-const headerHeight = 116
+const headerHeight = 140
 const plotWidth = 300
 const plotHeight = 84
 const columnLefts = [76, 400]
-const panelHeight = 116
+const panelHeight = 140
 const gray = '#8c959f'
 const latencyColor = '#3b82f6'
 const failureColor = '#e5484d'
@@ -22,8 +22,15 @@ const paint = {
   partition: `fill="${gray}" fill-opacity="0.2"`,
 }
 
+/** The chart opens the README, so it cannot assume that the reader knows the kinds of buckets. */
+const headings: Readonly<Record<string, string>> = {
+  available: 'Plain values (available bucket): each region accepts writes by itself',
+  merging: 'Counters (merging bucket): each region counts, and the counts add up afterwards',
+  strong: 'Strongly consistent values (strong bucket): the west must ask the east',
+}
+
 export function drawPartitionChart(timeline: Timeline): string {
-  const { series, stepMs, callsPerStep } = timeline
+  const { series, fault, stepMs, callsPerStep } = timeline
   const sites = [...new Set(series.map(({ site }) => site))]
   const kinds = [...new Set(series.map(({ kind }) => kind))]
   const slowestMs = Math.max(...series.flatMap(({ steps }) => steps.map(({ latencyMs }) => latencyMs?.max ?? 0)))
@@ -32,17 +39,19 @@ export function drawPartitionChart(timeline: Timeline): string {
     const [column, row] = [sites.indexOf(site), kinds.indexOf(kind)]
     const [left, top] = [columnLefts[column]!, headerHeight + row * panelHeight]
     const failures = steps.reduce((sum, step) => sum + step.failures, 0)
-    const outcome = `${numberText(failures)} of ${numberText(steps.length * callsPerStep)} failed`
+    const outcome = `${numberText(failures)} of ${numberText(steps.length * callsPerStep)} writes failed`
     return [
-      text(left, top - 7, `${kind}, ${site}`, 'font-weight="bold"'),
+      ...(column === 0 ? [text(margin, top - 27, headings[kind]!, 'font-weight="bold"')] : []),
+      text(left, top - 7, `In the ${site}`, 'font-size="12"'),
       text(left + plotWidth, top - 7, outcome, 'text-anchor="end" font-size="12"'),
       ...panel(timeline, steps, { left, top, decades }, column === 0),
       ...(row === kinds.length - 1 ? timeLabels(timeline, steps.length, left, top + plotHeight + 17) : []),
     ]
   })
-  const load = `${numberText((1000 * callsPerStep) / stepMs)} synced writes per second in each panel.`
-  return svgDocument(width, headerHeight + kinds.length * panelHeight + 4, 'Write latency around a network partition', [
-    text(margin, 54, `${load} The east is the home of the strong buckets.`),
+  const title = `Two regions lose their connection for ${numberText(((fault.to - fault.from) * stepMs) / 1000)} seconds`
+  const load = `${numberText((1000 * callsPerStep) / stepMs)} writes per second in each panel`
+  return svgDocument(width, headerHeight + kinds.length * panelHeight - 24, title, [
+    text(margin, 54, `How long a write takes, at ${load}. The regions are simulated on one machine.`, 'font-size="12"'),
     ...legend(),
     ...panels,
   ])
@@ -50,10 +59,10 @@ export function drawPartitionChart(timeline: Timeline): string {
 
 function legend(): string[] {
   const entries = [
-    [margin, box(margin, 74, 14, 3, paint.median), 'median'],
-    [120, box(120, 69, 14, 12, paint.slowest), 'up to the slowest'],
-    [280, box(280, 69, 14, 12, paint.failed), 'share of failed writes'],
-    [470, box(470, 69, 14, 12, paint.partition), 'network partition'],
+    [margin, box(margin, 74, 14, 3, paint.median), 'median write'],
+    [160, box(160, 69, 14, 12, paint.slowest), 'slowest write'],
+    [300, box(300, 69, 14, 12, paint.failed), 'share of failed writes'],
+    [490, box(490, 69, 14, 12, paint.partition), 'network partition'],
   ] as const
   return entries.flatMap(([x, sample, label]) => [sample, text(x + 20, 80, label)])
 }
@@ -92,7 +101,8 @@ function panel({ fault, callsPerStep }: Timeline, steps: readonly Step[], plot: 
     plotHeight,
     paint.partition,
   )
-  return [partition, ...grid, ...marks]
+  const middle = rounded(left + ((fault.from + fault.to) / 2) * stepWidth)
+  return [partition, ...grid, ...marks, text(middle, top + 14, 'disconnected', 'text-anchor="middle" font-size="11"')]
 }
 
 function timeLabels({ fault, stepMs }: Timeline, steps: number, left: number, y: number): string[] {

@@ -3,6 +3,7 @@
  *
  * A sentence takes every figure and every verdict from `Figures`, so that it stays true after a new run.
  */
+import { scannedKeys } from '../cases/ycsb.ts'
 import { numberText } from '../format/text.ts'
 import { overloadFactor, peakMetric, rateMetric } from '../systems/sunwise-overload.ts'
 import { roundTripMs } from '../systems/sunwise-sites.ts'
@@ -25,13 +26,12 @@ export type Row = {
   readonly cells?: (figures: Figures) => readonly [string, string]
   /** The row's part of the answer. */
   readonly answer?: (figures: Figures) => string
-  readonly isInReadme?: boolean
+  /** Puts the row into the README, in words that need no other page. The row must have a baseline. */
+  readonly readmeLabel?: string
 }
 
 export type Question = {
   readonly question: string
-  /** Precedes the work in the README, which has no groups. */
-  readonly place: string
   readonly rows: readonly Row[]
 }
 
@@ -50,14 +50,13 @@ const nodeFaultCells: Row['cells'] = ({ metric }) => [
 export const questions: readonly Question[] = [
   {
     question: 'How fast is it in my process?',
-    place: 'In your process',
     rows: [
       {
         caseName: 'memory-get',
         work: 'read from memory',
+        readmeLabel: 'Reads inside your process',
         against: /lmdb/,
         answer: ({ value, verdict }) => `A read from memory takes ${numberText(value)} ns, which is ${verdict()}.`,
-        isInReadme: true,
       },
       {
         caseName: 'synced-put',
@@ -75,13 +74,14 @@ export const questions: readonly Question[] = [
         caseName: 'ycsb-e-untagged',
         work: 'the same scan without a tag',
         against: /Sunwise/,
-        answer: ({ verdict }) => `A scan without a tag is ${verdict('with one')}.`,
+        answer: ({ verdict }) =>
+          `With ${numberText(scannedKeys)} keys in memory, a scan without a tag is ${verdict('with one')}. ` +
+          'With millions on disk, it takes [far longer](../operations/sizing.md#see-how-one-node-grows).',
       },
     ],
   },
   {
     question: 'How fast is it as a server?',
-    place: 'One server',
     rows: [
       {
         caseName: 'http-get',
@@ -93,9 +93,9 @@ export const questions: readonly Question[] = [
       {
         caseName: 'client-get',
         work: 'read with the Node client',
+        readmeLabel: 'Reads from one server',
         against: /Redis/,
         answer: ({ verdict }) => `From a Node client, reads are ${verdict()}.`,
-        isInReadme: true,
       },
       { caseName: 'client-put', work: 'synced write with the Node client', against: /Redis/ },
       {
@@ -108,20 +108,20 @@ export const questions: readonly Question[] = [
   },
   {
     question: 'How fast is it in a cluster?',
-    place: 'Three nodes',
     rows: [
       {
         caseName: 'strong-get',
         work: 'read in a strong bucket',
+        readmeLabel: 'Strongly consistent reads, three nodes',
         against: /etcd/,
         answer: ({ value, verdict }) => `On three nodes, strong reads reach ${perSecond(value)}, ${verdict()}.`,
       },
       {
         caseName: 'strong-put',
         work: 'synced write in a strong bucket',
+        readmeLabel: 'Strongly consistent writes, three nodes',
         against: /etcd/,
         answer: ({ value, verdict }) => `Strong writes reach ${perSecond(value)}, ${verdict()}.`,
-        isInReadme: true,
       },
       // An available bucket promises less than etcd, so this row has no baseline.
       { caseName: 'cluster-put', work: 'synced write in an available bucket' },
@@ -130,7 +130,6 @@ export const questions: readonly Question[] = [
         work: 'synced increment in a merging bucket, pipelined',
         against: /Sunwise/,
         answer: ({ verdict }) => `Increments of merging counters are ${verdict('plain puts')}.`,
-        isInReadme: true,
       },
       {
         caseName: 'merging-hot-key',
@@ -143,28 +142,26 @@ export const questions: readonly Question[] = [
   },
   {
     question: 'What happens under overload?',
-    place: 'Three nodes',
     rows: [
       {
         caseName: 'cluster-overload',
         work: 'successful writes under overload',
         cells: ({ metric }) => [
-          `${numberText(metric(rateMetric('successes', overloadFactor)))} op/s of ` +
+          `${numberText(metric(rateMetric('successes', overloadFactor)))} per second of ` +
             `${numberText(metric(rateMetric('offered', overloadFactor)))} offered`,
-          `peak: ${numberText(metric(peakMetric))} op/s`,
+          `peak: ${numberText(metric(peakMetric))} per second`,
         ],
-        answer: ({ value, metric }) =>
+        answer: ({ metric }) =>
           `Three nodes serve one client up to ${numberText(metric(peakMetric))} writes per second. When it offers ` +
-          `${perSecond(metric(rateMetric('offered', overloadFactor)))}, writes succeed at ${Math.round(100 * value)} % of ` +
+          `${perSecond(metric(rateMetric('offered', overloadFactor)))}, writes succeed at ` +
+          `${Math.round((100 * metric(rateMetric('successes', overloadFactor))) / metric(peakMetric))} % of ` +
           `that peak. Of the others, ${perSecond(metric(rateMetric('none', overloadFactor)))} fail without writing, ` +
           `and ${perSecond(metric(rateMetric('unknown', overloadFactor)))} have an unknown outcome.`,
-        isInReadme: true,
       },
     ],
   },
   {
     question: 'How fast is it across regions?',
-    place: 'Two regions',
     rows: [
       {
         caseName: 'sites-latency',
@@ -173,7 +170,6 @@ export const questions: readonly Question[] = [
         answer: ({ metric }) =>
           `With round trips of ${roundTripMs} ms between two sites, 99 % of the writes to an available bucket take ` +
           `at most ${numberText(metric('put p99 ms'))} ms.`,
-        isInReadme: true,
       },
       {
         caseName: 'sites-strong',
@@ -192,7 +188,6 @@ export const questions: readonly Question[] = [
         answer: ({ value, metric }) =>
           'Around a network partition and the loss of a site, ' +
           `${numberText(value)} of ${numberText(metric('requests'))} requests to an available bucket failed.`,
-        isInReadme: true,
       },
       {
         caseName: 'sites-partition',
@@ -206,7 +201,6 @@ export const questions: readonly Question[] = [
   },
   {
     question: 'What happens when a node fails?',
-    place: 'A node fails',
     rows: [
       {
         caseName: 'cluster-kill',
@@ -215,7 +209,6 @@ export const questions: readonly Question[] = [
         answer: ({ metric }) =>
           `While one of three nodes was killed and restarted, ${numberText(metric('failed requests'))} requests to an ` +
           `available bucket failed in all rounds together, and the p99 went ${p99Change(metric)}.`,
-        isInReadme: true,
       },
       {
         caseName: 'cluster-slow-node',
@@ -232,15 +225,14 @@ export const questions: readonly Question[] = [
   },
   {
     question: 'How fast is it with more data than memory?',
-    place: 'More data than memory',
     rows: [
       {
         caseName: 'cold-get-concurrent',
         work: 'read 1 KB from the disk, 64 at a time',
+        readmeLabel: 'In-process reads from disk',
         against: /RocksDB/,
         answer: ({ value, verdict }) =>
           `In your process, reads that need the disk reach ${perSecond(value)}, ${verdict()}.`,
-        isInReadme: true,
       },
       {
         caseName: 'cold-get-concurrent',

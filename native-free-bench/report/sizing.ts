@@ -8,22 +8,18 @@ import {
   mixSettings,
   nodeThreadsCpu,
   peerBytes,
-  sizingNodes,
 } from '../cases/mix-five-nodes.ts'
-import { markdownTable, numberText } from '../format/text.ts'
+import { coresAt, fixedRates, mixRates, strongUsage } from '../cases/mix-rates.ts'
+import { markdownTable, numberText, wrapped } from '../format/text.ts'
 import type { Metrics } from '../harness/case.ts'
 import { deviceBytes } from '../harness/page-cache.ts'
-import type { CaseResult } from '../harness/run-case.ts'
-import { defaultValueBytes, mixValueBytes } from '../load/dataset.ts'
-import { serverCpu } from '../systems/server-under-load.ts'
+import type { CaseResult, Medians } from '../harness/run-case.ts'
+import { pipelined, serverCpu, unpipelined } from '../systems/server-under-load.ts'
 import type { Row } from './questions.ts'
 
 /** The results that these tables and those of moving-data.ts need. */
 export const sizingInputs: readonly Pick<Row, 'caseName' | 'against'>[] = [
-  { caseName: 'cluster-get' },
-  { caseName: 'cluster-put' },
-  { caseName: 'strong-get' },
-  { caseName: 'strong-put' },
+  { caseName: mixRates.name, against: /Sunwise|etcd/ },
   { caseName: mixFiveNodes.name, against: /Sunwise/ },
   { caseName: mixLatency.name },
   { caseName: 'moving-data' },
@@ -34,133 +30,141 @@ const headroom = 2
 const replicas = 3
 /** Requests per second of the large load. It has the proportions of the mix. */
 const large = { reads: 120_000, writes: 12_000 }
-/** Requests per second of the README's load, in the same proportions. */
-const moderatePerSecond = 10_000
 
-/** Reads and writes per second, for the sizing table. */
-const exampleLoads = [
-  [1000, 100],
-  [10_000, 1000],
-  [10_000, 10_000],
-] as const
+const resultOf = (results: readonly CaseResult[], name: string): CaseResult =>
+  results.find((each) => each.name === name)!
 
-const metricsOf = (results: readonly CaseResult[], name: string): Metrics =>
-  results.find((each) => each.name === name)!.sunwise.metrics
+/** Returns a text that needs the result of `mix-rates`, or says that there is none. */
+export function ifRatesMeasured(results: readonly CaseResult[], textOf: () => string): string {
+  const isMeasured = results.some(({ name }) => name === mixRates.name)
+  return isMeasured ? textOf() : `The benchmark \`${mixRates.name}\` has no published result yet.`
+}
 
-/** Returns the CPU time in µs that three nodes need for a read and for a write of a small value. */
-const smallValueMicros = (results: readonly CaseResult[], group: 'cluster' | 'strong'): [number, number] => [
-  metricsOf(results, `${group}-get`)[serverCpu]!,
-  metricsOf(results, `${group}-put`)[serverCpu]!,
-]
+function rateCostsOf(results: readonly CaseResult[]): Record<'available' | 'strong' | 'etcd', Medians> {
+  const { sunwise, baselines } = resultOf(results, mixRates.name)
+  return {
+    available: sunwise,
+    strong: baselines.find(({ usage }) => usage === strongUsage)!.medians!,
+    etcd: baselines.find(({ name }) => name === 'etcd')!.medians!,
+  }
+}
 
-/** Extrapolates from the CPU time of a cluster's requests to the cores that a load needs. */
+/** Shows what three nodes and three etcd members need at each measured rate. */
 export function sizingTable(results: readonly CaseResult[]): string {
-  const [read, write] = smallValueMicros(results, 'cluster')
-  const rows = exampleLoads.map(([reads, writes]) => {
-    const cores = (reads * read + writes * write) / 1e6
-    return [numberText(reads), numberText(writes), cores.toFixed(1), String(Math.ceil(headroom * cores))]
+  const { available, strong, etcd } = rateCostsOf(results)
+  const row = (title: string, cellOf: (medians: Medians) => string) => [title, ...[available, strong, etcd].map(cellOf)]
+  const rows = [
+    ...fixedRates.map((rate) =>
+      row(`Busy cores at ${numberText(rate)} requests per second`, ({ metrics }) => metrics[coresAt(rate)]!.toFixed(2)),
+    ),
+    row('Peak, requests per second', ({ metrics }) => numberText(metrics['op/s']!)),
+    row('CPU µs per request at the peak', ({ value }) => numberText(value)),
+  ]
+  const table = markdownTable(['Measured', 'Available bucket', 'Strong bucket', 'etcd'], rows)
+  const { warning } = resultOf(results, mixRates.name)
+  return warning === undefined ? table : `${table}\n\n**These figures are unreliable, because ${warning}.**`
+}
+
+/** Interpolates between the measured rates. Beyond them, each further request costs what it does at the peak. */
+function busyCoresAt(perSecond: number, { value: peakMicros, metrics }: Medians): number {
+  const points = [
+    ...fixedRates.map((rate) => ({ rate, cores: metrics[coresAt(rate)]! })),
+    { rate: metrics['op/s']!, cores: (metrics['op/s']! * peakMicros) / 1e6 },
+  ].sort((left, right) => left.rate - right.rate)
+  const below = points.findLast(({ rate }) => rate <= perSecond)!
+  const above = points.find(({ rate }) => rate > perSecond)
+  const slope = above === undefined ? peakMicros / 1e6 : (above.cores - below.cores) / (above.rate - below.rate)
+  return below.cores + slope * (perSecond - below.rate)
+}
+
+/** The CPU time of one request in all threads, and in the node threads. */
+type Cost = { readonly micros: number; readonly nodeThreadMicros: number }
+
+/** Returns the costs in `mix-five-nodes` with and without pipelining. Adds the share of V8's helpers to both. */
+function diskCostsOf(metrics: Metrics): [Cost, Cost] {
+  const costOf = (nameOf: (metric: string) => string): Cost => ({
+    micros: (metrics[nameOf(serverCpu)]! * (100 + metrics[compilerShare]!)) / 100,
+    nodeThreadMicros: metrics[nameOf(nodeThreadsCpu)]!,
   })
-  return [
-    `Measured CPU time of all nodes together: ${numberText(read)} µs per read, ${numberText(write)} µs per write.`,
-    markdownTable(['Reads per second', 'Writes per second', 'Busy cores', 'Cores to plan'], rows),
-  ].join('\n\n')
+  return [costOf((metric) => metric), costOf(atLowRate)]
 }
 
 /** Returns the cores to plan for a rate of requests that each take this CPU time. */
 const coresFor = (perSecond: number, micros: number): number => Math.ceil((headroom * perSecond * micros) / 1e6)
 
-/** Returns the nodes to plan for this CPU time of the node threads, each of which can use only one core. */
-const nodesFor = (perSecond: number, micros: number): number => Math.max(replicas, coresFor(perSecond, micros))
+/** Returns the nodes to plan for the CPU time of the node threads, each of which can use only one core. */
+const nodesFor = (perSecond: number, cost: Cost): number =>
+  Math.max(replicas, coresFor(perSecond, cost.nodeThreadMicros))
 
-/** Formats the figures for pipelined requests and for the low rate as a range. */
-function rangeText(metrics: Metrics, metric: string, figureOf: (measured: number) => number): string {
-  const ends = [metric, atLowRate(metric)].map((name) => figureOf(metrics[name]!)).sort((left, right) => left - right)
-  return [...new Set(ends.map(numberText))].join(' to ')
+export type Load = { readonly perSecond: number; readonly readsFrom: 'memory' | 'disk' }
+
+/** Plans for the mix in an available bucket, with default settings and without pipelining. */
+export function machinesFor({ perSecond, readsFrom }: Load, results: readonly CaseResult[]) {
+  const planOf = (nodes: number, busyCores: number) => ({
+    nodes,
+    busyCores,
+    coresPerNode: Math.ceil((headroom * busyCores) / nodes),
+  })
+  if (readsFrom === 'memory') return planOf(replicas, busyCoresAt(perSecond, rateCostsOf(results).available))
+  const [, cost] = diskCostsOf(resultOf(results, mixFiveNodes.name).sunwise.metrics)
+  return planOf(nodesFor(perSecond, cost), (perSecond * cost.micros) / 1e6)
 }
 
-/** Returns the ranges of nodes and of cores to plan for the mix at a rate. */
-function machinesFor(perSecond: number, metrics: Metrics): { nodes: string; cores: string } {
-  return {
-    nodes: rangeText(metrics, nodeThreadsCpu, (micros) => nodesFor(perSecond, micros)),
-    cores: rangeText(metrics, serverCpu, (micros) => coresFor(perSecond, micros)),
+function settingRow(perSecond: number, metrics: Metrics): string[] {
+  const range = (figureOf: (cost: Cost) => number): string => {
+    const ends = diskCostsOf(metrics)
+      .map(figureOf)
+      .sort((left, right) => left - right)
+    return [...new Set(ends.map(numberText))].join(' to ')
   }
-}
-
-function measuredRow(metrics: Metrics): string[] {
-  const costs = (nameOf: (metric: string) => string): string[] =>
-    [metrics[nameOf('op/s')]! / sizingNodes, metrics[nameOf(serverCpu)]!, metrics[nameOf(nodeThreadsCpu)]!].map(
-      numberText,
-    )
-  return [...costs((metric) => metric), ...costs(atLowRate), numberText(metrics[deviceReads]!)]
-}
-
-function computedRow(metrics: Metrics): string[] {
-  const perSecond = large.reads + large.writes
-  const { nodes, cores } = machinesFor(perSecond, metrics)
-  const rates = [metrics[peerBytes]! / 1e6, metrics[deviceReads]!, metrics[deviceBytes]! / 1e6]
-  return [`**${nodes}**`, cores, ...rates.map((perRequest) => numberText(perSecond * perRequest))]
-}
-
-/** Shows the machines for the README's load with default settings, for small values and for the mix. */
-export function costTable(results: readonly CaseResult[]): string {
-  const readsPerWrite = large.reads / large.writes
-  const planOf = (micros: number, nodes = replicas): string => {
-    const cores = Math.ceil(coresFor(moderatePerSecond, micros) / nodes)
-    return `${nodes} nodes with ${cores} ${cores === 1 ? 'core' : 'cores'} each`
-  }
-  const smallPlanOf = (group: 'cluster' | 'strong'): string => {
-    const [read, write] = smallValueMicros(results, group)
-    return planOf((readsPerWrite * read + write) / (readsPerWrite + 1))
-  }
-  const mix = metricsOf(results, mixFiveNodes.name)
-  const mixPlanOf = (nameOf: (metric: string) => string): string =>
-    planOf(mix[nameOf(serverCpu)]!, nodesFor(moderatePerSecond, mix[nameOf(nodeThreadsCpu)]!))
-  const rows = [
-    [`${numberText(defaultValueBytes)} bytes, in memory`, smallPlanOf('cluster')],
-    ['the same, in a strong bucket', smallPlanOf('strong')],
-    [`${numberText(mixValueBytes)} bytes, read from the disk, pipelined`, mixPlanOf((metric) => metric)],
-    ['the same, without pipelining', `up to ${mixPlanOf(atLowRate)}`],
-  ]
+  const traffic = [metrics[peerBytes]! / 1e6, metrics[deviceReads]!, metrics[deviceBytes]! / 1e6]
   return [
-    `For ${numberText(moderatePerSecond)} requests per second, with ${readsPerWrite} reads for each synced write, plan:`,
-    markdownTable(['Values', 'Machines'], rows),
-  ].join('\n\n')
+    range(({ micros }) => micros),
+    range(({ nodeThreadMicros }) => nodeThreadMicros),
+    `**${range((cost) => nodesFor(perSecond, cost))}**`,
+    range(({ micros }) => coresFor(perSecond, micros)),
+    ...traffic.map((perRequest) => numberText(perSecond * perRequest)),
+  ]
+}
+
+function etcdComparison(perSecond: number, results: readonly CaseResult[]): string {
+  const { available, strong, etcd } = rateCostsOf(results)
+  const costText = ({ value }: Medians): string =>
+    `${numberText(value)} µs (${numberText(coresFor(perSecond, value))} cores)`
+  return wrapped(
+    `**To judge these cores, compare etcd.** With three members and its data in memory, it needs ${costText(etcd)} ` +
+      `for these requests. Sunwise then needs ${costText(available)}, or ${costText(strong)} in a strong bucket. ` +
+      'etcd was not measured with reads from disk.',
+  )
 }
 
 /** Shows what the mix costs with each setting, and the machines that follow from it for the large load. */
 export function machinesTable(results: readonly CaseResult[]): string {
-  const [costs, latency] = [mixFiveNodes, mixLatency].map(({ name }) => results.find((each) => each.name === name))
-  if (costs === undefined || latency === undefined) return 'These benchmarks have no published results yet.'
+  const perSecond = large.reads + large.writes
+  const costs = resultOf(results, mixFiveNodes.name)
   const settings = [
     { usage: mixSettings[0]!.usage, metrics: costs.sunwise.metrics },
     ...costs.baselines.flatMap(({ name, usage, medians }) => (name === 'Sunwise' ? [{ usage, ...medians! }] : [])),
   ]
-  const rowsOf = (cellsOf: (metrics: Metrics) => string[]) =>
-    settings.map(({ usage, metrics }) => [usage, ...cellsOf(metrics)])
-  const costColumns = (load: string) => [`${load}: requests per second and node`, 'All threads, µs', 'Node threads, µs']
-  const compilerPercent = Math.max(...settings.map(({ metrics }) => metrics[compilerShare]!))
+  const highest = (metric: string): number => Math.max(...settings.map(({ metrics }) => metrics[metric]!))
   return [
-    `Measured: the CPU time of all ${sizingNodes} nodes for one request. V8's helper threads are left out. With pipelined\n` +
-      `requests they added at most ${Math.ceil(compilerPercent)} %.`,
-    markdownTable(
-      ['Setting', ...costColumns('Pipelined'), ...costColumns('Low rate'), 'Device reads per request'],
-      rowsOf(measuredRow),
+    wrapped(
+      `This estimate is for **${numberText(perSecond)} requests per second**: ${numberText(large.reads)} reads and ` +
+        `${numberText(large.writes)} writes. No cluster has been run at that load. The CPU times were measured at up ` +
+        `to ${numberText(highest('op/s'))} per second, and range from ${pipelined.inFlight} requests in flight to at most ` +
+        `${unpipelined.inFlight}. They include up to ${Math.ceil(highest(compilerShare))} % for V8's helper threads.`,
     ),
-    `Computed: ${numberText(large.reads)} reads and ${numberText(large.writes)} writes per second. ` +
-      `Their values are ${numberText(((large.reads + large.writes) * mixValueBytes) / 1e6)} MB/s between clients and\n` +
-      `nodes, and ${numberText((replicas * large.writes * mixValueBytes) / 1e6)} MB/s in the logs of all nodes.`,
     markdownTable(
       [
-        'Setting',
-        'Nodes',
-        'Cores of all nodes',
-        'Between nodes, MB/s',
-        'Device reads per second',
-        'From devices, MB/s',
+        ...['Setting', 'CPU µs per request', 'Of this, node threads', 'Nodes', 'Cores of all nodes'],
+        ...['Between nodes, MB/s', 'Device reads per second', 'From devices, MB/s'],
       ],
-      rowsOf(computedRow),
+      settings.map(({ usage, metrics }) => [usage, ...settingRow(perSecond, metrics)]),
     ),
-    `Latency was measured only on three nodes, at ${numberText(latencyPerSecond)} requests per second: ` +
-      `${numberText(latency.sunwise.value)} % took less than 1 ms.`,
+    ifRatesMeasured(results, () => etcdComparison(perSecond, results)),
+    wrapped(
+      `From memory, at ${numberText(latencyPerSecond)} requests per second on three nodes, ` +
+        `${numberText(resultOf(results, mixLatency.name).sunwise.value)} % took less than 1 ms.`,
+    ),
   ].join('\n\n')
 }

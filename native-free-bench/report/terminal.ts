@@ -29,7 +29,7 @@ function speedText(ratio: number): string {
 
 export const labelOf = ({ name, usage }: BaselineResult): string => `${name} (${usage})`
 
-export const isNoisy = ({ spread = 0 }: BaselineResult): boolean => spread > spreadMax
+const isNoisy = ({ spread = 0 }: BaselineResult): boolean => spread > spreadMax
 
 export function spreadText(baseline: BaselineResult): string {
   if (baseline.spread === undefined) return ''

@@ -79,7 +79,7 @@ export function soakGoalsOf(recording: Recording) {
       ratioMax: 1.1,
     },
     memory: {
-      what: 'Highest resident memory of a node since its start, against the formula',
+      what: 'Highest resident memory of a node since its start, against the formula for a single node',
       value: highest(nodeSamplesOf(samples).map((node) => node.residentBytesPeak)) / 1e6,
       against: setup.residentBytesMax / 1e6,
       unit: 'MB',

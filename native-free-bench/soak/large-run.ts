@@ -1,4 +1,4 @@
-/** The steps of a large cluster: nodes restart, fail, join and leave under load. See docs/contributing/large-cluster.md. */
+/** The steps of a large cluster: nodes restart, fail, join and leave under load. */
 import { on } from 'node:events'
 import { statfsSync } from 'node:fs'
 import { createInterface } from 'node:readline'

@@ -29,19 +29,39 @@ export function readPublishedRun(name: RunName): Recording | undefined {
   return existsSync(path) ? readRecording(path) : undefined
 }
 
-/** Returns the generated part of a run's page. */
+/** Returns a run's part of docs/contributing/long-runs.md. The tables of work are only in `runReport`. */
 export function runSection(name: RunName): string {
   const recording = readPublishedRun(name)
   if (recording === undefined) return 'No run has been published yet.'
   const chart = `![Rate, p99, and the work and size of each node over time](../evidence/${name}.svg)`
-  return `${chart}\n\n${runReport(recording)}`
+  const loaded = new Set(
+    samplesAtFixedRate(recording)
+      .filter(({ successes }) => successes > 0)
+      .map(({ step }) => step),
+  )
+  const steps = recording.steps.filter(({ name }) => loaded.has(name))
+  const table = markdownTable(
+    ['Step', ...steps.map(({ name }) => name)],
+    [
+      ['Seconds', ...steps.map(({ seconds }) => numberText(seconds))],
+      ['p99, ms', ...steps.map(({ samples }) => numberText(samples.at(-1)!.stepP99Ms))],
+      ['Busy cores of the machine', ...steps.map(busyCoresText)],
+    ],
+  )
+  const duration = `The fixed rate lasted ${Math.round(sumOf(steps, ({ seconds }) => seconds) / 60)} minutes:`
+  return [setupList(recording), goalTable(recording), ...failureTable(recording), duration, table, chart].join('\n\n')
 }
+
+const goalTable = (recording: Recording): string =>
+  markdownTable(['What', 'Measured', 'Against', 'Ratio', 'Goal'], Object.values(goalsOf(recording)).map(goalRow))
+
+const busyCoresText = ({ samples, seconds }: Step): string =>
+  quotientText(sumOf(samples, (sample) => sample.machineCpuSeconds) / seconds)
 
 /** Returns the goals, the setup, the steps, the nodes and the failed requests as Markdown. */
 export function runReport(recording: Recording): string {
-  const goals = Object.values(goalsOf(recording)).map(goalRow)
   return [
-    markdownTable(['What', 'Measured', 'Against', 'Ratio', 'Goal'], goals),
+    goalTable(recording),
     setupList(recording),
     ...stepTable(recording),
     ...confirmationTable(recording),
@@ -84,7 +104,7 @@ function setupList({ setup, rate, samples, steps, isInterrupted }: Recording): s
       ({ name, end }) => end?.note && `${end.hasFailed ? `**\`${name}\` failed.**` : `\`${name}\`:`} ${end.note}`,
     ),
     silent > 0 && `In ${silent} of ${samples.length} samples, a running node did not report its figures.`,
-    `Run: ${setup.environment}.`,
+    `Run: ${setup.environment.split('; ', 2).join('; ')}.`,
   ]
   return lines.flatMap((line) => (line ? `- ${line}` : [])).join('\n')
 }
@@ -103,7 +123,7 @@ function stepTable({ steps }: Recording): string[] {
       numberText(workOf(step, 'cpuSeconds')),
       ...(['readBytes', 'compactedBytes', 'repairBytes'] as const).map((bytes) => megabytesText(workOf(step, bytes))),
       quotientText(workOf(step, 'recordsWritten') / (mixReadShare * successes)),
-      quotientText(sumOf(samples, ({ machineCpuSeconds }) => machineCpuSeconds) / seconds),
+      busyCoresText(step),
     ]
   })
   const head = [

@@ -1,4 +1,4 @@
-/** The steps of the soak: a fixed rate on three nodes, and a fourth that joins halfway. See docs/contributing/soak.md. */
+/** The steps of the soak: a fixed rate on three nodes, and a fourth that joins halfway. */
 import { setTimeout as delay } from 'node:timers/promises'
 import { SocketSender } from '../load/socket-sender.ts'
 import { LongRun, type LongRunOptions } from './long-run.ts'

@@ -96,7 +96,7 @@ test('sendLoad() multiplexes gRPC calls on one connection, and counts errors (sl
   server.on('request', async (request, response) => {
     const message = await buffer(request)
     const { method, url, headers } = request
-    headersSeen.add([method, url, headers['content-type'], headers.te].join(' '))
+    headersSeen.add([method, url, headers['content-type'], headers.te, message.length].join(' '))
     seen.calls++
     if (message.equals(good)) {
       response.addTrailers({ 'grpc-status': '0' })
@@ -106,11 +106,15 @@ test('sendLoad() multiplexes gRPC calls on one connection, and counts errors (sl
       response.stream.respond({ ':status': 200, 'grpc-status': '3' }, { endStream: true })
     }
   })
-  const options = { inFlight: 16, requests: [good, good, good, bad], grpcMethod: '/test.Service/Call' }
+  const grpcMethodOf = (message: Uint8Array): string => `/test.Service/${message === good ? 'Good' : 'Bad'}`
+  const options = { inFlight: 16, requests: [good, good, good, bad], grpcMethodOf }
   const { responses, failures } = await sendLoad({ ...options, ports: [await listen(server)] }, 75, 8000)
   assert.deepEqual(seen, { connections: 1, calls: 600, errors: 150 })
   assert.deepEqual([responses, failures], [600, 150])
-  assert.deepEqual([...headersSeen], ['POST /test.Service/Call application/grpc trailers'])
+  assert.deepEqual([...headersSeen].sort(), [
+    'POST /test.Service/Bad application/grpc trailers 8',
+    'POST /test.Service/Good application/grpc trailers 12005',
+  ])
 })
 
 test('offerLoad() waits for no call, and counts only the outcomes of the measured time', async (t) => {

@@ -17,7 +17,7 @@ import {
   withNewResults,
 } from '../../native-free-bench/report/published.ts'
 import { questions } from '../../native-free-bench/report/questions.ts'
-import { costTable, machinesTable } from '../../native-free-bench/report/sizing.ts'
+import { machinesFor, machinesTable, sizingTable } from '../../native-free-bench/report/sizing.ts'
 import { terminalTable } from '../../native-free-bench/report/terminal.ts'
 import { measurementOf } from '../../native-free-bench/systems/rocksdb.ts'
 
@@ -79,8 +79,8 @@ function memoryGet(unit: Unit, value: number, spread: number, ...others: [string
 test('A row shows the fastest of its own baselines, with a ratio in the direction of the unit', () => {
   const summaryOf = (unit: Unit, spread: number): string =>
     readmeSummary([memoryGet(unit, 100, spread, ['lmdb', 50], ['lmdb', 400], ['other', 1], ['other', 900])])
-  assert.match(summaryOf('op/s', 0), /\| 100 op\/s \| lmdb \(get\): 400 op\/s \| 0\.25x \|/)
-  assert.match(summaryOf('ns/op', 0.2), /\| 100 ns\/op \| lmdb \(get\): 50 ns\/op \| 0\.5x, noisy \|/)
+  assert.match(summaryOf('op/s', 0), /: 100 per second, \*\*4 times slower than lmdb/)
+  assert.match(summaryOf('ns/op', 0.2), /: 10,000,000 per second, \*\*2 times slower than lmdb.*\s20 %/s)
 })
 
 test('An answer follows its result, and names no winner within the noise', () => {
@@ -125,7 +125,7 @@ test('Failed calls count in the step in which they were due, and the chart shows
     series: [{ site: 'west', kind: 'strong', steps }],
   }
   const chart = drawPartitionChart(timeline)
-  assert.match(chart, />3 of 6 failed</)
+  assert.match(chart, />3 of 6 writes failed</)
   const barHeights = [...chart.matchAll(/width="100" height="(\d+)" fill="#e5484d"/g)].map(([, height]) => height)
   assert.deepEqual(barHeights, ['84', '42'])
 })
@@ -140,7 +140,10 @@ test('A collapse under overload is a result that misses its goal, and the pages 
   const measured = await run('x the peak', 1, async () => ({ run: () => ({ value: 0, metrics }), close() {} }))
   const results = [{ ...measured, name: 'cluster-overload', limit: 0.8, environment }]
   assert.match(terminalTable(results), /at least 0\.8x, missed/)
-  assert.match(readmeSummary(results), /\| 0 op\/s of 280 offered \| peak: 100 op\/s \|/)
+  assert.match(questionSections(results), /\| 0 per second of 280 offered \| peak: 100 per second \|/)
+  // The median of the rounds' quotients can differ from the quotient of the medians, which the row shows.
+  const sunwise = { value: 0.97, metrics: { ...metrics, 'successes/s at 3x': 90 } }
+  assert.match(questionSections([{ ...results[0]!, sunwise }]), /\s90 %/)
   assert.match(
     questionSections(results).replaceAll('\n', ' '),
     /at 0 % .* 200 per second fail .* 80 per .*overload\.svg/,
@@ -171,6 +174,19 @@ test('Each published result describes its case as it is now', () => {
   }
 })
 
+const rateCosts = (peakMicros: number) => ({
+  value: peakMicros,
+  metrics: { 'busy cores at 0/s': 0.04, 'busy cores at 400/s': 0.4, 'busy cores at 1100/s': 0.7, 'op/s': 5000 },
+})
+const rates: CaseResult = {
+  ...{ name: 'mix-rates', title: '', setup: '', sunwise: rateCosts(300) },
+  unit: 'µs/op',
+  baselines: [
+    { name: 'Sunwise', usage: 'strong bucket', medians: rateCosts(400) },
+    { name: 'etcd', usage: '', medians: rateCosts(500) },
+  ],
+}
+
 test('machinesTable() computes ranges of nodes and cores from the measured CPU times', () => {
   const mediansOf = (nodeThreadMicros: number) => ({
     value: nodeThreadMicros,
@@ -190,19 +206,24 @@ test('machinesTable() computes ranges of nodes and cores from the measured CPU t
   const costs: CaseResult = { ...common, name: 'mix-five-nodes', unit: 'µs/op', sunwise: mediansOf(50), baselines }
   const sunwise = { value: 75, metrics: {} }
   const latency: CaseResult = { ...common, name: 'mix-latency', unit: '% below 1 ms', limit: 80, sunwise }
-  const table = machinesTable([costs, latency])
+  const table = machinesTable([costs, latency, rates]).replaceAll('\n', ' ')
   for (const text of [
-    'added at most 6 %',
-    '| any node, defaults | 2,000 | 100 | 50 | 400 | 300 | 100 | 1.5 |',
-    '| any node, defaults | **14 to 27** | 27 to 80 | 66 | 198,000 | 660 |',
-    '| client, strong bucket | **16 to 32** |',
-    '| client, defaults | **11 to 22** |',
-    '| client, R=1, W=all | **3 to 6** |',
-    '| client, R=1, W=quorum | **3** |',
+    'include up to 6 %',
+    '| any node, defaults | 105 to 315 | 50 to 100 | **14 to 27** | 28 to 84 | 66 | 198,000 | 660 |',
+    '| client, strong bucket | 106 to 318 | 60 to 120 | **16 to 32** |',
+    '| client, defaults | 104 to 312 | 40 to 80 | **11 to 22** |',
+    '| client, R=1, W=all | 101 to 303 | 10 to 20 | **3 to 6** |',
+    '| client, R=1, W=quorum | 100 to 300 | 1 to 2 | **3** |',
+    'it needs 500 µs (132 cores) for these requests. Sunwise then needs 300 µs (80 cores), or 400 µs',
     '75 % took less than 1 ms',
   ])
     assert.ok(table.includes(text), `${text} in\n${table}`)
   assert.match(terminalTable([latency]), /missed/)
+  assert.deepEqual(machinesFor({ perSecond: 20_000, readsFrom: 'disk' }, [costs]), {
+    nodes: 4,
+    busyCores: 6.3,
+    coresPerNode: 4,
+  })
 })
 
 test('checkCold() refuses reads that a cache has served, or whose bytes are unknown', () => {
@@ -211,26 +232,21 @@ test('checkCold() refuses reads that a cache has served, or whose bytes are unkn
     assert.throws(() => checkCold(metrics, { isSmoke: false }), /not cold/)
 })
 
-test('costTable() plans twice the busy cores for 10,000 requests per second, on at least three nodes', () => {
-  const resultOf = (name: string, metrics: Record<string, number>): CaseResult => ({
-    ...{ name, title: '', setup: '', baselines: [] },
-    unit: 'op/s',
-    sunwise: { value: 1, metrics },
-  })
-  const table = costTable([
-    resultOf('cluster-get', { 'server CPU µs/op': 100 }),
-    resultOf('cluster-put', { 'server CPU µs/op': 1200 }),
-    resultOf('strong-get', { 'server CPU µs/op': 100 }),
-    resultOf('strong-put', { 'server CPU µs/op': 100 }),
-    resultOf('mix-five-nodes', {
-      ...{ 'server CPU µs/op': 300, 'server CPU µs/op at the low rate': 810 },
-      ...{ 'node threads CPU µs/op': 50, 'node threads CPU µs/op at the low rate': 250 },
-    }),
-  ])
-  assert.match(table, /in memory \| 3 nodes with 2 cores each/)
-  assert.match(table, /strong bucket \| 3 nodes with 1 core each/)
-  assert.match(table, /pipelined \| 3 nodes with 2 cores each/)
-  assert.match(table, /without pipelining \| up to 5 nodes with 4 cores each/)
+test('machinesFor() uses the cost of low rates below the peak, and plans twice the busy cores', () => {
+  const plans = [0, 400, 750, 3050, 11_000].map((perSecond) => machinesFor({ perSecond, readsFrom: 'memory' }, [rates]))
+  assert.deepEqual(
+    plans.map(({ busyCores }) => busyCores.toFixed(2)),
+    ['0.04', '0.40', '0.55', '1.10', '3.30'],
+  )
+  assert.deepEqual(
+    plans.map(({ coresPerNode }) => coresPerNode),
+    [1, 1, 1, 1, 3],
+  )
+})
+
+test('sizingTable() shows each system, and repeats the warning of a disturbed run', () => {
+  assert.match(sizingTable([rates]), /\| 300 \| 400 \| 500 \|$/)
+  assert.match(sizingTable([{ ...rates, warning: 'it was busy' }]), /unreliable, because it was busy/)
 })
 
 test("measurementOf() reads the rate of one benchmark from db_bench's output", () => {
