@@ -398,8 +398,6 @@ export const LoadLimits = {
    * only counted.
    */
   slowRequestsPerTickMax: 8,
-  /** Minimum time between two events about slow requests. */
-  slowEventPauseMs: 5_000,
   /** A disk is slow during a call that takes at least this long. */
   slowCallMs: 10,
 } as const

@@ -249,7 +249,10 @@ const load: NodeReport['load'] = {
       replica: b,
     },
   ],
+  tags: [{ bucketId: 1, key: loadKey, ...rates }],
   slowDisk: [[-200, -100]],
+  starved: [[-900, -400]],
+  threads: { nodeThreadShare: 0.5, shardShare: 0.25, coreWaitShare: 0.125 },
 }
 
 const refusedJoin = { name: 'db2', site: 'east', zone: '', reason: 'Cannot', replaces: b }

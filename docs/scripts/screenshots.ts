@@ -1,6 +1,6 @@
 /**
  * Takes the pictures of the console for the README and docs/operations/console.md, from a real cluster under a
- * light load. It needs `chromium`, and takes about three minutes, because the charts must fill.
+ * light load. It needs `chromium`, and takes about four minutes, because the charts must fill.
  *
  *   node docs/scripts/screenshots.ts [DIRECTORY]
  *
@@ -50,23 +50,27 @@ await takePicture('siblings', 'keys?bucket=carts&key=cart:ada', 'light', 'Merged
 
 // An open console keeps the lines of a node that dies.
 const sessions = store.bucket('sessions')
+let hasHotKey = false
 await using load = new Load(8, async (client, count) => {
-  const key = `session:${client}:${count >> 2}`
+  const key = hasHotKey && count % 4 > 1 ? 'session:crawler' : `session:${client}:${count >> 2}`
   const session = { visits: count, padding: 'x'.repeat(1000) }
   const request = count % 4 === 0 ? sessions.put(key, session, { ttlMs: 3_600_000 }) : sessions.get(key)
   // A write that the killed node had received has an unknown outcome.
   await request.catch((error) => console.error(`${key}: ${error}`))
-  await sleep(20)
+  await sleep(70)
 })
 // The shortest time axis of the charts is two minutes.
 await sleep(Math.max(0, startMs + 100_000 - performance.now()))
 await victim!.process.kill()
 await sleep(15_000)
 await takePicture('overview', 'overview', 'light', `${victim!.name} is down`)
-await load.stop()
 
 await victim!.restart()
+hasHotKey = true
 await cluster.untilHealthy()
+await sleep(45_000)
+await takePicture('load', 'load', 'light', 'Hot key')
+await load.stop()
 const joiner = await cluster.addNode(zoneFlags(3))
 await until('a third of the data has moved', async () => {
   const { tasks } = await node!.json<ClusterStatus>('GET', '/v1/status')

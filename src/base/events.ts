@@ -69,9 +69,25 @@ type Task = { about: string; unit: string; left: number }
 
 /** See cluster/load.ts. `count`: the slow requests since the previous event. */
 type SlowRequestFields = Record<'user' | 'bucket' | 'operation' | 'cause', string> &
-  Record<'bytes' | 'durationMs' | 'queueMs' | 'diskMs' | 'replicaMs' | 'count', number> & {
-    replica: string | undefined
-  }
+  Record<'queueMs' | 'diskMs' | 'replicaMs' | 'leaderMs' | 'cpuMs' | 'pauseMs' | 'otherMs', number> &
+  Record<'bytes' | 'durationMs' | 'count', number> & { replica: string | undefined }
+
+/** Lists the waits of a slow request, the longest first. */
+function waitsText(f: SlowRequestFields): string {
+  const waits: [number, string][] = [
+    [f.queueMs, 'in queues'],
+    [f.diskMs, "for this node's disk"],
+    [f.replicaMs, `for ${f.replica ?? 'other nodes'}`],
+    [f.leaderMs, 'for a new leader'],
+    [f.cpuMs, 'for a core'],
+    [f.pauseMs, 'while this node was paused'],
+    [f.otherMs, 'for something else'],
+  ]
+  return waits
+    .sort(([a], [b]) => b - a)
+    .flatMap(([ms, words]) => (ms > 0 ? `${ms} ms ${words}` : []))
+    .join(', ')
+}
 
 /** Returns a duration in the largest unit that keeps it above 2. */
 function duration(ms: number): string {
@@ -410,10 +426,10 @@ export const EventTable = {
     { ...summed, ...forAdmins },
   ),
   'request.slow': info(
-    'requests were slow. The line describes the slowest since the previous line',
+    'requests were slow. At most one line per minute describes the slowest since the previous line',
     (f: SlowRequestFields) =>
       `A slow request took ${f.durationMs} ms: ${f.operation} of ${f.bytes} bytes by ${f.user} in the bucket "${f.bucket}". ` +
-      `It waited ${f.queueMs} ms in queues, ${f.diskMs} ms for this node's disk, and ${f.replicaMs} ms for ${f.replica ?? 'other nodes'}` +
+      `It waited ${waitsText(f)}` +
       `${f.count > 1 ? `. It was the slowest of ${f.count}` : ''}. See "sunwise top"`,
     { ...summed, ...forAdmins },
   ),

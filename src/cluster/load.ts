@@ -10,9 +10,12 @@
  *   queue    behind other requests: on its connection, for capacity, or in a shard of the node
  *   disk     the disk of the node that got the request
  *   replica  another node
- *   other    none of these, such as the request's own work, a busy processor or a slow client
+ *   leader   a new leader for its key in a strong bucket
+ *   cpu      the threads of the node waited for a core
+ *   pause    the node's process did not run
+ *   other    none of these, such as the request's own work or a slow client
  */
-export const waitCauses = ['queue', 'disk', 'replica', 'other'] as const
+export const waitCauses = ['queue', 'disk', 'replica', 'leader', 'cpu', 'pause', 'other'] as const
 export type WaitCause = (typeof waitCauses)[number]
 
 /**
@@ -68,14 +71,44 @@ export type SlowRequest = Partial<ShownKey> & {
   readonly waitedFor: string
 }
 
+/** Shares of the time, from 0 to 1. Only Linux counts them. */
+export type ThreadShares = {
+  /** The node thread ran. */
+  readonly nodeThreadShare: number
+  /** The busiest shard ran. */
+  readonly shardShare: number
+  /** A thread was ready to run, but had no core. It is the figure of the thread that waited longest. */
+  readonly coreWaitShare: number
+}
+
+/** From these shares on, a figure is trouble. `hot` is a share of all operations, the others of the time. */
+export const troubleShares = { coreWait: 0.3, busy: 0.8, slowDisk: 0.2, hot: 0.2 } as const
+/** From this lag on, a site is behind. A healthy site needs one round trip and one sync. */
+export const troubleLagMs = 2000
+
+export const operationsPerSecondOf = ({ readsPerSecond = 0, writesPerSecond = 0 }: Partial<LoadRates>): number =>
+  readsPerSecond + writesPerSecond
+
+export const percentText = (share: number): string => `${Math.round(100 * share)} %`
+
+/** A reason why the cluster is slow, or may soon be (monitoring/load/causes.ts). */
+export type LoadCause = {
+  readonly kind: 'noResponse' | 'cpu' | 'disk' | 'busyThread' | 'siteLag' | 'hotKey' | 'hotTag' | 'slowRequests'
+  /** Both are whole sentences. */
+  readonly message: string
+  readonly advice: string
+}
+
 /** The figures are missing if the node did not respond. */
-export type NodeLoad = Partial<LoadRates> & {
+export type NodeLoad = Partial<LoadRates & ThreadShares> & {
   readonly name: string
   readonly site: string
   readonly hasResponded: boolean
+  /** The time that the figures cover. */
+  readonly periodMs?: number | undefined
   /** Number of the slow requests of its clients. */
   readonly slowRequests?: number | undefined
-  /** The share of the time in which its disk was slow, from 0 to 1. */
+  /** Of the time in which it had enough CPU, the share in which its disk was slow, from 0 to 1. */
   readonly slowDiskShare?: number | undefined
 }
 
@@ -87,10 +120,9 @@ export type ClusterLoad = {
   readonly atMs: number
   /** Name of the serving node. */
   readonly node: string
-  /**
-   * Sentences about the slow requests and their main cause, slow disks, and nodes that did not
-   * respond.
-   */
+  /** The worst first. Empty in a healthy cluster. */
+  readonly causes: readonly LoadCause[]
+  /** Sentences about the number of slow requests, and their most frequent wait. */
   readonly summary: string
   /** Sorted by name. */
   readonly nodes: readonly NodeLoad[]
@@ -98,6 +130,8 @@ export type ClusterLoad = {
   readonly buckets: readonly NamedLoad[]
   readonly users: readonly NamedLoad[]
   readonly keys: readonly KeyLoad[]
+  /** The sums of all keys with the same tag. `key` is the tag in its braces. */
+  readonly tags: readonly KeyLoad[]
   /** The latest first. */
   readonly slowRequests: readonly SlowRequest[]
 }

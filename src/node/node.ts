@@ -220,6 +220,7 @@ export class Node {
       clock: wallClockOf(this.time.clock),
       counterMemory: this.metrics.counterMemory,
       diskTimeline: () => this.#diskMonitor.currentTimeline(this.time.clock.monotonicMs()),
+      threadTimes: () => this.workers.threadTimes(),
       buckets: () => this.metadata.stored.buckets,
       logger: options.logger,
     })

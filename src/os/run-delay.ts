@@ -1,6 +1,6 @@
 /**
- * Measures how long a thread waited for a CPU. Only Linux counts this per thread
- * (Documentation/scheduler/sched-stats).
+ * Measures how long a thread ran, and how long it waited for a CPU. Only Linux counts this per thread
+ * (Documentation/scheduler/sched-stats). The wait includes the time in which a cgroup was throttled.
  */
 import { openSync, readSync } from 'node:fs'
 
@@ -23,12 +23,21 @@ export function runDelayFile(): number {
  * microseconds.
  */
 export function runDelayMs(file: number): number {
-  if (file < 0) return 0
+  return threadTimesOf(file)?.waitMs ?? 0
+}
+
+export type ThreadTimes = { readonly runMs: number; readonly waitMs: number }
+
+/** Returns the totals of the thread that owns `file`. Undefined if they are not available. */
+export function threadTimesOf(file: number): ThreadTimes | undefined {
+  if (file <= 0) return undefined
   try {
-    const bytes = readSync(file, buffer, 0, buffer.length, 0)
-    return secondNumber(bytes) / 1e6
+    const [runNs, waitNs] = buffer.toString('latin1', 0, readSync(file, buffer, 0, buffer.length, 0)).split(' ')
+    const times = { runMs: Number(runNs) / 1e6, waitMs: Number(waitNs) / 1e6 }
+    // If the thread has just ended, its descriptor may already belong to another file.
+    return Number.isFinite(times.runMs + times.waitMs) ? times : undefined
   } catch {
-    return 0
+    return undefined
   }
 }
 
@@ -40,15 +49,4 @@ function opened(): number {
     // Some kernels do not count this, and some sandboxes hide the file.
     return -1
   }
-}
-
-/**
- * Returns the second of three numbers separated by spaces: nanoseconds running, nanoseconds
- * waiting, time slices.
- */
-function secondNumber(bytes: number): number {
-  let at = buffer.indexOf(0x20) + 1
-  let number = 0
-  for (; at > 0 && at < bytes && buffer[at] !== 0x20; at++) number = number * 10 + buffer[at]! - 0x30
-  return number
 }

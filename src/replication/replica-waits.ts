@@ -11,6 +11,9 @@ import { Limits } from '../config.ts'
 /** The requests of a bucket: for one partition, or for any. */
 export type WaitingRequests = { readonly bucketId: number; readonly partition?: number | undefined }
 
+/** Recorded in place of a node while a strong request has no leader to ask. No node has this id. */
+export const newLeader = '(leader)'
+
 /** A wait is a time in which requests for one partition of a bucket waited for a node. */
 const Field = { bucketId: 0, fromMs: 1, toMs: 2, count: 3 } as const
 /** The waits that are kept for each partition. A further one replaces the one that ended first. */
@@ -65,8 +68,13 @@ export class ReplicaWaits {
     fields[oldest * Field.count + Field.toMs] = nowMs + marginMs
   }
 
-  /** Returns how many milliseconds of a period the requests have waited for each node. */
-  during({ bucketId, partition }: WaitingRequests, fromMs: number, toMs: number): Map<string, number> {
+  /** Returns how many milliseconds of a period the requests have waited for each node, or group of nodes. */
+  during(
+    { bucketId, partition }: WaitingRequests,
+    fromMs: number,
+    toMs: number,
+    groupOf = (node: string): string => node,
+  ): Map<string, number> {
     const fieldOf = (wait: number, field: number): number => this.#fields[wait * Field.count + field]!
     const end = Math.min(this.#nodes.length, ((partition ?? Limits.partitions) + 1) * waitsMax)
     const waits: number[] = []
@@ -78,7 +86,7 @@ export class ReplicaWaits {
     // The waits of different partitions overlap, and a moment must count only once.
     const countedUntilMs = new Map<string, number>()
     for (const wait of waits.sort((a, b) => fieldOf(a, Field.fromMs) - fieldOf(b, Field.fromMs))) {
-      const node = this.#nodes[wait]!
+      const node = groupOf(this.#nodes[wait]!)
       const startMs = Math.max(fieldOf(wait, Field.fromMs), countedUntilMs.get(node) ?? fromMs)
       const endMs = Math.max(startMs, Math.min(fieldOf(wait, Field.toMs), toMs))
       totalsMs.set(node, (totalsMs.get(node) ?? 0) + endMs - startMs)

@@ -18,7 +18,7 @@ import { StorageLimits, ThreadLimits } from '../config.ts'
 import type { Logger } from '../env.ts'
 import { diskTimerWordsOf, isBlockedOnDisk } from '../os/disk/disk-timer.ts'
 import { isShortage } from '../os/resource-limits.ts'
-import { runDelayMs } from '../os/run-delay.ts'
+import { runDelayFile, runDelayMs, type ThreadTimes, threadTimesOf } from '../os/run-delay.ts'
 import { threadPauses } from '../os/ticker.ts'
 import type { ServerCertificate } from '../server/tls-acceptor.ts'
 import type { PinnedShard } from '../storage/file-pin.ts'
@@ -251,6 +251,14 @@ export class ShardWorkers {
     for (const shard of this.all) this.#post(shard, { type: 'certificate', certificate })
   }
 
+  /** Returns the times of the calling thread, and then those of each shard. */
+  threadTimes(): (ThreadTimes | undefined)[] {
+    const files = this.all.map(({ worker, memory }) =>
+      worker === undefined ? -1 : Atomics.load(new Int32Array(memory.control), ControlWord.runDelayFile),
+    )
+    return [runDelayFile(), ...files].map(threadTimesOf)
+  }
+
   /** Finds and restarts workers that hang. Call this regularly from a timer. */
   checkHangs(nowMs: number): void {
     const pausedMs = threadPauses.pausedMs(threadPauses.tick()) - this.#pausedMs
@@ -258,15 +266,15 @@ export class ShardWorkers {
     this.isStalled = false
     for (const shard of this.all) {
       const control = new Int32Array(shard.memory.control)
-      const runDelayFile = Atomics.load(control, ControlWord.runDelayFile)
+      const file = Atomics.load(control, ControlWord.runDelayFile)
       // A thread cannot be ended inside a disk call, and its successor would wait for the same disk.
       const waitsForDisk = !this.isStopping && isBlockedOnDisk(diskTimerWordsOf(shard.memory.control))
-      if (pausedMs > ownPauseMs || waitsForDisk || shard.worker === undefined || runDelayFile === 0) {
+      if (pausedMs > ownPauseMs || waitsForDisk || shard.worker === undefined || file === 0) {
         shard.hangWatch = new HangDetector()
         continue
       }
       const heartbeat = Atomics.load(control, ControlWord.heartbeat)
-      const stuckMs = shard.hangWatch.stuckMs(heartbeat, nowMs, runDelayMs(runDelayFile))
+      const stuckMs = shard.hangWatch.stuckMs(heartbeat, nowMs, runDelayMs(file))
       this.isStalled ||= stuckMs > ThreadLimits.workerStallMs
       if (stuckMs > ThreadLimits.workerHangMs)
         this.#crashed(shard, shard.worker, new Error(`it was unresponsive for ${Math.round(stuckMs / 1000)} s`))

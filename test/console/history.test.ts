@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ClusterStatus } from '../../src/cluster/status.ts'
-import { mergeEvents } from '../../src/console/pages/overview/merged-events.ts'
+import { chooseEvents, mergeEvents } from '../../src/console/pages/overview/merged-events.ts'
 import { axisTicks, stretchesOf, sumOf, valueAt } from '../../src/console/pages/overview/series.ts'
 import { type ClusterHistory, extendHistory, sinceMsOf } from '../../src/console/state/history.ts'
 
@@ -79,4 +79,19 @@ test('Charts: an axis has a few round ticks that cover the highest value', () =>
       assert.ok(ticks.length >= 3 && ticks.length <= 5 && ticks.at(-1)! >= max, `${max}: ${ticks}`)
     }
   }
+})
+
+test('Console: slow requests and other news do not push the death of a node off the recent events', () => {
+  const names = ['member.down', ...new Array(20).fill('task.done'), ...new Array(20).fill('request.slow')]
+  const events = names.map((event, atMs) => ({
+    atMs,
+    event,
+    level: atMs === 0 ? 'error' : 'info',
+    node: 'db1',
+    message: `${atMs}`,
+  }))
+  assert.deepEqual(
+    chooseEvents(mergeEvents(events), 4).map(({ atMs }) => atMs),
+    [40, 20, 19, 0],
+  )
 })

@@ -30,6 +30,7 @@ import { holdsBack } from '../../replication/pause-guard.ts'
 import { bypassedReplicas, planQuorum, quorumLevel, ReplicaHealth, retryDelayMs } from '../../replication/quorum.ts'
 import type { PartitionRoute } from '../../replication/replica/routes.ts'
 import { healthOf } from '../../replication/replica/routing.ts'
+import { newLeader } from '../../replication/replica-waits.ts'
 import { concernsOneReplica, isTransient, lacksCapacity, tooLate } from '../../replication/request-errors.ts'
 import { WriteNumber, WriteNumbers } from '../../replication/write-numbers.ts'
 import { idOfHash } from '../../versions/stamp.ts'
@@ -304,11 +305,11 @@ class LeaderRequest extends Operation {
   }
 
   protected override tick(nowMs: number): void {
-    const { promises, routes, reachability, replicaWaits } = this.#parts
+    const { promises, routes, reachability } = this.#parts
     const { partition } = this.frame
     const { nodes } = this.#refresh()
     const position = this.#position
-    if (position >= 0 && this.tickedMs >= 0) replicaWaits.record(this.frame, nodes[position]!, this.tickedMs, nowMs)
+    if (this.tickedMs >= 0) this.#recordWait(nowMs)
     // Keep expecting responses from the leader. Otherwise a leader that has responded to other
     // calls since, and then stopped, would not be detected as slow.
     if (position >= 0) reachability.requested(nodes[position]!)
@@ -318,6 +319,20 @@ class LeaderRequest extends Operation {
     else if (position >= 0 && hasPosition(this.#avoided, position) && !this.#isProtected(position, nowMs))
       this.#tryAnother(nowMs)
     else if (this.#retryAtMs <= nowMs || isOvertaken) this.#send(nowMs)
+  }
+
+  #recordWait(nowMs: number): void {
+    // A write that waits for its number is explained by the open writes of its partition.
+    if (this.#retryAtMs === Number.POSITIVE_INFINITY) return
+    const { routes, replicaWaits } = this.#parts
+    const { nodes, candidates } = this.#route
+    const missing = candidates & ~this.#health.up
+    let position = this.#position
+    // Between two attempts, the request waits for a majority, for a busy leader, or else for a new one.
+    if (position < 0 && 2 * countOf(missing) >= countOf(candidates)) position = firstPosition(missing)
+    if (position < 0 && this.#failure?.code === 'OVERLOADED')
+      position = leaderOf(routes, this.frame.partition, this.#term)
+    replicaWaits.record(this.frame, position < 0 ? newLeader : nodes[position]!, this.tickedMs, nowMs)
   }
 
   protected receive(result: ResponseFrame | SunwiseError, attempt: number): void {

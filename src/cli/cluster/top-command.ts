@@ -1,15 +1,17 @@
 /**
- * `top`: shows the busiest buckets, users and keys of the last minute, and the latest slow
- * requests.
+ * `top`: names why the cluster is slow. Then shows the nodes, the latest slow requests, and the
+ * busiest keys, tags, buckets and users of the last minute.
  */
 import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import {
   type ClusterLoad,
+  type KeyLoad,
   type LoadRates,
   type NodeLoad,
   operationTextOf,
+  percentText,
   type SlowRequest,
 } from '../../cluster/load.ts'
 import { type CommandContext, clientOf, onSignal } from '../command-context.ts'
@@ -22,6 +24,9 @@ import { textTable } from '../text-table.ts'
 const pollMs = 2000
 /** Characters of a key in a table. `-o json` has more of it. */
 const keyWidth = 48
+const proseWidth = 100
+/** On a small screen, the other tables shrink before that of the nodes has fewer rows. */
+const nodeRowsMin = 6
 const rateHeads = ['reads/s', 'writes/s', 'traffic/s']
 
 async function readLoad(client: HttpClient): Promise<ClusterLoad> {
@@ -36,7 +41,7 @@ export async function topCommand(context: CommandContext): Promise<void> {
   const client = clientOf(context)
   if (output === 'json' || !isScreen(terminal)) {
     const load = await readLoad(client)
-    await print(terminal.stdout, output === 'json' ? `${jsonText(load)}\n` : loadText(load))
+    await print(terminal.stdout, output === 'json' ? `${jsonText(load)}\n` : sectionsOf(load).join('\n'))
     return
   }
   const stopped = new AbortController()
@@ -62,28 +67,60 @@ export async function topCommand(context: CommandContext): Promise<void> {
 }
 
 /**
- * Shortens all tables alike until they fit on the screen, so that the summary does not scroll away.
+ * Shortens all tables alike until they fit on the screen, and then leaves out the last ones, so that
+ * the causes never scroll away.
  */
 function screenText(load: ClusterLoad, columns = 0, rows = 0): string {
-  const heightOf = (text: string): number =>
-    text.split('\n').reduce((sum, { length }) => sum + Math.max(1, Math.ceil(length / (columns || length))), 0)
-  const tables = [load.nodes, load.buckets, load.users, load.keys, load.slowRequests]
-  for (let rowsMax = Math.max(1, ...tables.map(({ length }) => length)); ; rowsMax--) {
-    const text = loadText(load, rowsMax)
-    if (rowsMax === 1 || !rows || heightOf(text) <= rows) return text
-  }
+  const width = columns || undefined
+  const fits = (sections: readonly string[]): boolean => !rows || sections.join('\n').split('\n').length <= rows
+  let sections = sectionsOf(load, width)
+  for (let rowsMax = rows; rowsMax > 0 && !fits(sections); rowsMax--) sections = sectionsOf(load, width, rowsMax)
+  while (sections.length > 1 && !fits(sections)) sections.pop()
+  const lines = sections.join('\n').split('\n', rows || undefined)
+  return lines.map((line) => [...line].slice(0, width).join('')).join('\n')
 }
 
-function loadText({ summary, nodes, buckets, users, keys, slowRequests }: ClusterLoad, rowsMax?: number): string {
+/** Breaks a text at spaces, and indents its further lines. */
+function wrapped(text: string, width: number): string {
+  const lines = text.match(new RegExp(`\\S.{0,${Math.max(1, width - 3)}}(?= |$)|\\S+`, 'g')) ?? []
+  return `${lines.join('\n  ')}\n`
+}
+
+/** Leaves out the last columns of a table until it fits. */
+function narrowTable(heads: readonly string[], rows: readonly (readonly unknown[])[], width: number): string {
+  const text = textTable(
+    heads,
+    rows.map((row) => row.slice(0, heads.length)),
+  )
+  const fits = heads.length === 1 || text.split('\n').every(({ length }) => length <= width)
+  return fits ? text : narrowTable(heads.slice(0, -1), rows, width)
+}
+
+/** Returns the causes and the tables, the most important first. */
+function sectionsOf(
+  load: ClusterLoad,
+  columns = Number.POSITIVE_INFINITY,
+  rowsMax = Number.POSITIVE_INFINITY,
+): string[] {
+  const { causes, summary, nodes, buckets, users, keys, tags, slowRequests } = load
+  const width = Math.min(columns, proseWidth)
   const hasSites = nodes.some(({ site }) => site !== nodes[0]!.site)
-  const table = (heads: readonly string[], rows: readonly (readonly unknown[])[]): string[] =>
-    rows.length === 0 ? [] : [textTable(heads, rows.slice(0, rowsMax))]
-  const sections = [
-    `${summary.replaceAll('. ', '.\n')}\n`,
+  const table = (heads: readonly string[], rows: readonly (readonly unknown[])[], count = rowsMax): string[] =>
+    rows.length === 0 ? [] : [narrowTable(heads, rows.slice(0, count), columns)]
+  const verdict = causes.map(({ message, advice }) => `${wrapped(message, width)}  ${wrapped(advice, width)}`).join('')
+  return [
+    (verdict || 'No cause of slowness stands out.\n') + wrapped(summary, width),
     ...table(
-      ['node', ...(hasSites ? ['site'] : []), ...rateHeads, 'slow requests', 'disk slow'],
+      ['node', ...(hasSites ? ['site'] : []), 'node thread', 'shard', 'core wait', 'disk slow', 'slow', ...rateHeads],
       nodes.map((node) => [node.name, ...(hasSites ? [node.site] : []), ...cellsOfNode(node)]),
+      Math.max(rowsMax, nodeRowsMin),
     ),
+    ...table(
+      ['slow at', 'node', 'took', 'waited for', 'operation', 'bucket', 'key', 'user', 'size'],
+      slowRequests.map(cellsOfSlowRequest),
+    ),
+    ...table(['key', 'bucket', ...rateHeads], keys.map(cellsOfKey)),
+    ...table(['tag', 'bucket', ...rateHeads], tags.map(cellsOfKey)),
     ...table(
       ['bucket', ...rateHeads],
       buckets.map((row) => [row.name, ...cellsOfRates(row)]),
@@ -92,17 +129,10 @@ function loadText({ summary, nodes, buckets, users, keys, slowRequests }: Cluste
       ['user', ...rateHeads],
       users.map((row) => [row.name, ...cellsOfRates(row)]),
     ),
-    ...table(
-      ['key', 'bucket', ...rateHeads],
-      keys.map((row) => [keyText(row.key), row.bucket, ...cellsOfRates(row)]),
-    ),
-    ...table(
-      ['slow at', 'node', 'took', 'waited for', 'user', 'operation', 'size', 'bucket', 'key'],
-      slowRequests.map(cellsOfSlowRequest),
-    ),
-  ]
-  return escapeCommands(sections.join('\n'))
+  ].map((section) => escapeCommands(section))
 }
+
+const cellsOfKey = (row: KeyLoad): string[] => [keyText(row.key), row.bucket, ...cellsOfRates(row)]
 
 function keyText(key: string): string {
   const characters = [...key]
@@ -115,13 +145,14 @@ function cellsOfRates({ readsPerSecond = 0, writesPerSecond = 0, bytesPerSecond 
 }
 
 function cellsOfNode(node: NodeLoad): unknown[] {
-  if (!node.hasResponded) return ['-', '-', '-', '-', '-']
-  return [...cellsOfRates(node), formatCount(node.slowRequests!), `${Math.round(100 * node.slowDiskShare!)} %`]
+  const counts = node.hasResponded ? [formatCount(node.slowRequests!), ...cellsOfRates(node)] : ['-', '-', '-', '-']
+  const shares = [node.nodeThreadShare, node.shardShare, node.coreWaitShare, node.slowDiskShare]
+  return [...shares.map((share) => (share === undefined ? '-' : percentText(share))), ...counts]
 }
 
 function cellsOfSlowRequest(request: SlowRequest): unknown[] {
   const { atMs, node, durationMs, waitedFor, user, bytes, bucket, key } = request
   const operation = operationTextOf(request)
   const time = new Date(atMs).toISOString().slice(11, 19)
-  return [time, node, `${durationMs} ms`, waitedFor, user, operation, formatBytes(bytes), bucket, key && keyText(key)]
+  return [time, node, `${durationMs} ms`, waitedFor, operation, bucket, key && keyText(key), user, formatBytes(bytes)]
 }

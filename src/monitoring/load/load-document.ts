@@ -1,13 +1,22 @@
 /** Builds the document of `GET /v1/load` (cluster/load.ts) from the reports of the nodes. */
 import { escapeLine } from '../../base/control-characters.ts'
-import type { ClusterLoad, LoadRates, NodeLoad, ShownKey, SlowRequest } from '../../cluster/load.ts'
+import {
+  type ClusterLoad,
+  type KeyLoad,
+  type LoadRates,
+  type NodeLoad,
+  type ShownKey,
+  type SlowRequest,
+  troubleShares,
+} from '../../cluster/load.ts'
 import { compareNames } from '../../cluster/names.ts'
 import { LoadLimits } from '../../config.ts'
 import { overlapMs } from '../../os/disk/disk-timeline.ts'
 import type { LoadReport, ReportedSlowRequest } from '../../replication/repair/load-report.ts'
+import type { SiteLag } from '../../replication/repair/reports.ts'
 import type { Caller } from '../../server/auth/caller.ts'
 import { type RecordedKey, recordedKeyId } from '../../server/load/load-format.ts'
-import { listOf } from '../status/problems.ts'
+import { causesOf, mainWaitOf, slowCountOf } from './causes.ts'
 import { causeOf, knownWaitsOf } from './wait-times.ts'
 
 /** `report` is undefined if the node did not respond. */
@@ -16,6 +25,7 @@ export type LoadNode = {
   readonly name: string
   readonly site: string
   readonly report?: LoadReport | undefined
+  readonly lags?: readonly SiteLag[] | undefined
 }
 
 export type LoadView = {
@@ -25,9 +35,6 @@ export type LoadView = {
   readonly buckets: ReadonlyMap<number, string>
   readonly caller: Caller
 }
-
-/** The summary names a disk that was slow for this share of the time. */
-const slowDiskShareMin = 0.1
 
 export const userLabelOf = (user: string): string => user || '(anonymous)'
 
@@ -39,24 +46,26 @@ export function loadDocument(view: LoadView, servingNode: string): ClusterLoad {
     .flatMap((node) => node.report?.slowRequests.flatMap((request) => slowRequestOf(request, node, view) ?? []) ?? [])
     .sort((a, b) => b.atMs - a.atMs)
   const isShown = ({ bucketId }: { bucketId: number }): boolean => buckets.has(bucketId)
-  const keys = reports
-    .flatMap((report) => report.keys)
-    .filter((row) => isShown(row) && caller.may('read', buckets.get(row.bucketId)))
+  const mayRead = (bucket: string): boolean => caller.may('read', bucket)
+  const keysIn = (list: 'keys' | 'tags'): KeyLoad[] =>
+    busiest(reports.flatMap((report) => report[list]).filter(isShown), ({ bucketId, key }) =>
+      recordedKeyId(bucketId, key),
+    ).map(([{ bucketId, key }, rates]) => ({ bucket: buckets.get(bucketId)!, ...shownKeyOf(key), ...rates }))
+  const [keys, tags] = [keysIn('keys'), keysIn('tags')]
+  const lags = view.nodes.flatMap((node) => node.lags ?? [])
   const users = reports.flatMap((report) => report.users).filter(({ user }) => maySee(caller, user))
   return {
     atMs,
     node: servingNode,
+    causes: causesOf({ nodes, keys, tags, slowRequests, lags, mayRead }),
     summary: summaryOf(nodes, slowRequests),
     nodes,
     buckets: busiest(reports.flatMap((report) => report.buckets).filter(isShown), (row) => row.bucketId).map(
       ([{ bucketId }, rates]) => ({ name: buckets.get(bucketId)!, ...rates }),
     ),
     users: busiest(users, (row) => row.user).map(([{ user }, rates]) => ({ name: userLabelOf(user), ...rates })),
-    keys: busiest(keys, ({ bucketId, key }) => recordedKeyId(bucketId, key)).map(([{ bucketId, key }, rates]) => ({
-      bucket: buckets.get(bucketId)!,
-      ...shownKeyOf(key),
-      ...rates,
-    })),
+    keys: keys.filter(({ bucket }) => mayRead(bucket)),
+    tags: tags.filter(({ bucket }) => mayRead(bucket)),
     slowRequests: slowRequests.slice(0, LoadLimits.shownRowsMax),
   }
 }
@@ -76,15 +85,21 @@ export function slowRequestOf(request: ReportedSlowRequest, node: LoadNode, view
   const cause = causeOf({ waitsMs })
   const other = view.nodes.find(({ nodeId }) => nodeId === request.replica)
   const replica = other?.name ?? request.replica
-  // The replica cannot know which requests its disk has delayed. But if its disk was slow for most
-  // of this wait, that is the cause.
-  const replicaDiskMs = overlapMs(other?.report?.slowDisk ?? [], -agoMs - durationMs + waitsMs.queue, -agoMs)
+  // The replica cannot know which requests it has delayed. But if it lacked CPU or its disk was slow
+  // for most of this wait, that is the cause.
+  const explains = (periods: LoadReport['slowDisk'] = []): boolean =>
+    2 * overlapMs(periods, -agoMs - durationMs + waitsMs.queue, -agoMs) > waitsMs.replica
+  const replicaLacksCpu = lacksCpu(other) || explains(other?.report?.starved)
+  const part = replicaLacksCpu ? 'a core on' : explains(other?.report?.slowDisk) ? 'the disk of' : 'the replica'
   const waitedFor = {
     queue: `a queue on ${node.name}`,
     disk: `the disk of ${node.name}`,
-    replica: `${2 * replicaDiskMs > waitsMs.replica ? 'the disk of' : 'the replica'} ${replica}`,
+    replica: `${part} ${replica}`,
+    leader: 'a new leader',
+    cpu: `a core on ${node.name}`,
+    pause: `the paused node ${node.name}`,
     other: `something else on ${node.name}`,
-  }[cause]
+  }[(cause === 'disk' || cause === 'other') && lacksCpu(node) ? 'cpu' : cause]
   return {
     atMs: view.atMs - agoMs,
     node: node.name,
@@ -102,40 +117,42 @@ export function slowRequestOf(request: ReportedSlowRequest, node: LoadNode, view
   }
 }
 
+/**
+ * The thread pool and the kernel are not measured. On a node that lacks CPU over the whole minute,
+ * they also wait in moments in which the measured threads do not.
+ */
+const lacksCpu = (node: LoadNode | undefined): boolean =>
+  (node?.report?.threads?.coreWaitShare ?? 0) >= troubleShares.coreWait
+
 function nodeLoadOf({ name, site, report }: LoadNode): NodeLoad {
   if (report === undefined) return { name, site, hasResponded: false }
-  const { total, slowCount, slowDisk, periodMs } = report
-  const slowDiskShare = rounded(overlapMs(slowDisk, -periodMs, 0) / Math.max(1, periodMs))
-  return { name, site, hasResponded: true, ...sumOf([total]), slowRequests: slowCount, slowDiskShare }
+  const { total, slowCount, slowDisk, starved, threads, periodMs } = report
+  // A thread without a core notices the end of a disk call late, so such times say nothing about the disk.
+  const unknownMs = starved.reduce(
+    (sum, [fromMs, toMs]) => sum + overlapMs(slowDisk, Math.max(-periodMs, fromMs), toMs),
+    0,
+  )
+  // The lower limit keeps a few moments from standing for the whole period.
+  const knownMs = Math.max(1, periodMs / 4, periodMs - overlapMs(starved, -periodMs, 0))
+  const slowDiskShare = rounded((overlapMs(slowDisk, -periodMs, 0) - unknownMs) / knownMs)
+  return {
+    name,
+    site,
+    hasResponded: true,
+    periodMs,
+    ...sumOf([total]),
+    ...threads,
+    slowRequests: slowCount,
+    slowDiskShare,
+  }
 }
 
 function summaryOf(nodes: readonly NodeLoad[], slowRequests: readonly SlowRequest[]): string {
-  const count = nodes.reduce((sum, { slowRequests = 0 }) => sum + slowRequests, 0)
-  const groups = [...Map.groupBy(slowRequests, ({ waitedFor }) => waitedFor)].sort((a, b) => b[1].length - a[1].length)
-  const silent = nodes.flatMap(({ name, hasResponded }) => (hasResponded ? [] : name))
+  const count = slowCountOf(nodes)
+  const main = count === 0 ? undefined : mainWaitOf(slowRequests)
   const slow = count === 0 ? 'No request was' : count === 1 ? '1 request was' : `${count} requests were`
-  return [
-    `${slow} slow in the last minute.`,
-    ...groups
-      .slice(0, count === 0 ? 0 : 1)
-      .map(([cause, { length }]) => `Of ${slowRequests.length} in the log, ${length} waited for ${cause}.`),
-    ...slowDiskSentences(nodes),
-    ...(silent.length === 0 ? [] : [`The figures lack ${listOf(silent)}, which did not respond.`]),
-  ].join(' ')
-}
-
-/**
- * A node that is short of CPU measures slow disk calls too. So a disk is named only if it is about as
- * slow as the worst one, and the summary points to the CPU if that is true of all.
- */
-function slowDiskSentences(nodes: readonly NodeLoad[]): string[] {
-  const worst = Math.max(...nodes.map(({ slowDiskShare = 0 }) => slowDiskShare))
-  const slow = nodes.filter(({ slowDiskShare = 0 }) => slowDiskShare >= Math.max(slowDiskShareMin, worst / 2))
-  const named = slow.map(
-    ({ name, slowDiskShare }) => `The disk of ${name} was slow ${Math.round(100 * slowDiskShare!)} % of the time.`,
-  )
-  const areAllSlow = slow.length > 1 && slow.length === nodes.length
-  return areAllSlow ? [...named, 'That holds for all nodes, so check their CPU too.'] : named
+  const wait = main ? ` Of ${slowRequests.length} in the log, ${main.count} waited for ${main.waitedFor}.` : ''
+  return `${slow} slow in the last minute.${wait}`
 }
 
 const rounded = (value: number): number => Math.round(100 * value) / 100

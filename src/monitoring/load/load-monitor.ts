@@ -6,7 +6,7 @@
 import type { ClusterLoad } from '../../cluster/load.ts'
 import { defaultSiteName } from '../../cluster/names.ts'
 import type { Requester } from '../../cluster/topology/requester.ts'
-import { LoadLimits } from '../../config.ts'
+import { LoadLimits, ThreadLimits } from '../../config.ts'
 import type { Clock, Logger } from '../../env.ts'
 import type { DiskTimeline } from '../../os/disk/disk-timeline.ts'
 import type { LoadReport, LoadScope, ReportedSlowRequest } from '../../replication/repair/load-report.ts'
@@ -18,6 +18,7 @@ import type { SlowLogEntry } from '../../server/services.ts'
 import { BucketLabels, type BucketSeries } from '../metrics/bucket-labels.ts'
 import { type LoadNode, type LoadView, loadDocument, slowRequestOf, userLabelOf } from './load-document.ts'
 import { RecentLoad } from './recent-load.ts'
+import { type NodeThreadTimes, ThreadUsage } from './thread-usage.ts'
 import { causeOf, type WaitTimes, waitTimesOf } from './wait-times.ts'
 
 /** What a cluster member adds (node/member/member-observer.ts). */
@@ -36,6 +37,7 @@ export type LoadMonitorOptions = {
   readonly counterMemory: CounterMemory
   /** Returns the timeline, including the calls that block a thread right now. */
   readonly diskTimeline: () => DiskTimeline
+  readonly threadTimes: () => NodeThreadTimes
   readonly buckets: () => readonly { readonly id: number; readonly name: string }[]
   readonly logger: Logger
 }
@@ -48,6 +50,7 @@ export class LoadMonitor {
   readonly #options: LoadMonitorOptions
   readonly #recorders: LoadRecorders
   readonly #recent: RecentLoad
+  readonly #threads = new ThreadUsage()
   readonly #labels = new BucketLabels()
   /** The list of buckets when rows were last freed. */
   #knownBuckets: unknown
@@ -84,14 +87,18 @@ export class LoadMonitor {
   report(scope: LoadScope): LoadReport {
     this.#collect()
     const nowMs = Math.ceil(this.#options.clock.monotonicMs())
-    const fromMs = nowMs - LoadLimits.loadPeriodMs
+    const recent = this.#recent.report(scope, nowMs)
+    const fromMs = nowMs - recent.periodMs
     const isWanted = ({ endedMs, bucketId }: SlowEntry): boolean =>
       endedMs > fromMs && (scope.bucketIds?.includes(bucketId) ?? true)
-    const periods = this.#options.diskTimeline().periods(fromMs, nowMs)
+    const relative = (periods: readonly [number, number][]): [number, number][] =>
+      periods.map(([startMs, endMs]) => [startMs - nowMs, Math.min(0, endMs - nowMs)])
     return {
-      ...this.#recent.report(scope, nowMs),
+      ...recent,
       slowRequests: this.#slowLog.filter(isWanted).map((entry) => reportedOf(entry, nowMs)),
-      slowDisk: periods.map(([startMs, endMs]) => [startMs - nowMs, Math.min(0, endMs - nowMs)]),
+      slowDisk: relative(this.#options.diskTimeline().periods(fromMs, nowMs)),
+      starved: relative(this.#threads.periods('starved')),
+      threads: this.#threads.shares(),
     }
   }
 
@@ -150,7 +157,8 @@ export class LoadMonitor {
   }
 
   #collect(): void {
-    const { nodeId, clock, diskTimeline } = this.#options
+    const { nodeId, clock, diskTimeline, threadTimes } = this.#options
+    this.#threads.sample(threadTimes(), Math.floor(clock.monotonicMs()))
     const recorders = this.#recorders.inUse()
     const records = recorders.flatMap((recorder) => recorder.readSlowRequests()).sort((a, b) => a.endedMs - b.endedMs)
     const slowCount = this.#recorders.slowCount()
@@ -158,7 +166,7 @@ export class LoadMonitor {
     this.#recent.add(samples, slowCount - this.#slowCount, clock.monotonicMs())
     this.#slowCount = slowCount
     for (const record of records) {
-      const waits = waitTimesOf(record, nodeId, diskTimeline(), this.member?.replicaWaits)
+      const waits = waitTimesOf(record, nodeId, diskTimeline(), this.member?.replicaWaits, this.#threads)
       const entry = { ...record, ...waits, id: this.#nextId++ }
       if (this.#slowLog.push(entry) > LoadLimits.slowRequestsKeptMax) this.#slowLog.shift()
       if (entry.durationMs >= (this.#unlogged?.durationMs ?? 0)) this.#unlogged = entry
@@ -179,12 +187,16 @@ export class LoadMonitor {
       queueMs: waitsMs.queue,
       diskMs: waitsMs.disk,
       replicaMs: waitsMs.replica,
+      leaderMs: waitsMs.leader,
+      cpuMs: waitsMs.cpu,
+      pauseMs: waitsMs.pause,
+      otherMs: waitsMs.other,
       replica: this.member?.members.find(({ nodeId }) => nodeId === entry.replica)?.name ?? entry.replica,
       count: Math.max(1, this.#slowCount - this.#loggedCount),
     })
     this.#unlogged = undefined
     this.#loggedCount = this.#slowCount
-    this.#nextEventMs = clock.monotonicMs() + LoadLimits.slowEventPauseMs
+    this.#nextEventMs = clock.monotonicMs() + ThreadLimits.eventPeriodMs
   }
 }
 

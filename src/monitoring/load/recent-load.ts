@@ -1,10 +1,11 @@
 /**
- * Sums up the samples of a node's last minute, by bucket, user and key. The minute consists of
- * windows, so that old samples can be forgotten together. Times are monotonic.
+ * Sums up the samples of a node's last minute, by bucket, user, key and tag. The minute consists
+ * of windows, so that old samples can be forgotten together. Times are monotonic.
  */
+import { tagOrKeyOf } from '../../cluster/slots.ts'
 import { ClusterLimits, LoadLimits } from '../../config.ts'
 import type { LoadReport, LoadScope } from '../../replication/repair/load-report.ts'
-import { type LoadSample, recordedKeyId } from '../../server/load/load-format.ts'
+import { type LoadSample, type RecordedKey, recordedKeyId, recordedKeyOf } from '../../server/load/load-format.ts'
 import { HeavyHitters, type LoadTally } from './heavy-hitters.ts'
 
 const windowMs = 10_000
@@ -14,6 +15,7 @@ type Window = {
   readonly buckets: HeavyHitters
   readonly users: HeavyHitters
   readonly keys: HeavyHitters
+  readonly tags: HeavyHitters
   slowCount: number
 }
 
@@ -26,6 +28,14 @@ const operationsOf = ({ reads, writes }: LoadTally): number => reads + writes
  */
 const isSignificant = (tally: LoadTally, isExact: boolean): boolean =>
   isExact || (operationsOf(tally) > 1 && operationsOf(tally) ** 2 >= 4 * tally.variance)
+
+/** Returns the tag in its braces, if the recorded start of the key has one. */
+function tagOf({ start64 }: RecordedKey): RecordedKey | undefined {
+  const start = Buffer.from(start64, 'base64url')
+  const tag = tagOrKeyOf(start)
+  const at = tag.byteOffset - start.byteOffset
+  return tag === start ? undefined : recordedKeyOf(start.subarray(at - 1, at + tag.length + 1))
+}
 
 export class RecentLoad {
   readonly #startedMs: number
@@ -46,11 +56,13 @@ export class RecentLoad {
       window.buckets.add(`${bucketId}`, sample)
       window.users.add(user, sample)
       if (key !== undefined) window.keys.add(recordedKeyId(bucketId, key), sample)
+      const tag = key && tagOf(key)
+      if (tag !== undefined) window.tags.add(recordedKeyId(bucketId, tag), { ...sample, key: tag })
     }
   }
 
   /** Returns the rates per second. The lists have the busiest entries within `scope`. */
-  report(scope: LoadScope, nowMs: number): Omit<LoadReport, 'slowRequests' | 'slowDisk'> {
+  report(scope: LoadScope, nowMs: number): Omit<LoadReport, 'slowRequests' | 'slowDisk' | 'starved' | 'threads'> {
     this.#forget(nowMs)
     // At least a second, so that the first request of a node does not show as a high rate.
     const periodMs = Math.max(1000, Math.round(nowMs - this.#oldestStartMs(nowMs)))
@@ -66,14 +78,20 @@ export class RecentLoad {
     const totalOf = (field: 'reads' | 'writes' | 'bytes'): number => buckets.reduce((sum, each) => sum + each[field], 0)
     const users = this.#sum('users').filter(({ sample }) => sample.user === (scope.user ?? sample.user))
     const isExact = buckets.every(({ variance }) => variance === 0)
-    const keys = this.#sum('keys').filter((tally) => isInScope(tally) && isSignificant(tally, isExact))
+    const keysIn = (list: 'keys' | 'tags'): LoadReport['keys'] =>
+      busiest(this.#sum(list).filter((tally) => isInScope(tally) && isSignificant(tally, isExact))).map((each) => ({
+        bucketId: each.sample.bucketId,
+        key: each.sample.key!,
+        ...ratesOf(each),
+      }))
     return {
       periodMs,
       total: ratesOf({ reads: totalOf('reads'), writes: totalOf('writes'), bytes: totalOf('bytes') }),
       slowCount: this.#windows.reduce((sum, { slowCount }) => sum + slowCount, 0),
       buckets: busiest(buckets.filter(isInScope)).map((each) => ({ bucketId: each.sample.bucketId, ...ratesOf(each) })),
       users: busiest(users).map((each) => ({ user: each.sample.user, ...ratesOf(each) })),
-      keys: busiest(keys).map((each) => ({ bucketId: each.sample.bucketId, key: each.sample.key!, ...ratesOf(each) })),
+      keys: keysIn('keys'),
+      tags: keysIn('tags'),
     }
   }
 
@@ -98,13 +116,14 @@ export class RecentLoad {
         buckets: new HeavyHitters(ClusterLimits.bucketsMax),
         users: new HeavyHitters(2 * ClusterLimits.usersMax),
         keys: new HeavyHitters(LoadLimits.trackedKeysMax),
+        tags: new HeavyHitters(LoadLimits.trackedKeysMax),
         slowCount: 0,
       })
     }
     return this.#windows.at(-1)!
   }
 
-  #sum(list: 'buckets' | 'users' | 'keys'): LoadTally[] {
+  #sum(list: 'buckets' | 'users' | 'keys' | 'tags'): LoadTally[] {
     const sums = new Map<string, LoadTally>()
     for (const window of this.#windows) {
       for (const [item, { sample, reads, writes, bytes, variance }] of window[list].tallies) {

@@ -1,8 +1,8 @@
 /**
  * Decides which buckets have their own series in the metrics. A bucket gets a label once it has had
- * requests, and keeps it until it is deleted. While `LoadLimits.bucketLabelsMax` labels are taken,
- * further buckets count under `otherBuckets`. A free label goes to the bucket with the most requests
- * since the previous update.
+ * requests. While `LoadLimits.bucketLabelsMax` labels are taken, further buckets count under
+ * `otherBuckets`. But a bucket takes the label of the quietest one if it is clearly busier, because
+ * otherwise a backup would give all labels to idle buckets.
  *
  * Each series sums up what was counted while it applied. If `otherBuckets` were the plain total of
  * its buckets, it would fall when one of them left, and Prometheus would take that for a restart.
@@ -19,8 +19,15 @@ export type BucketSeries = { readonly label: string; readonly values: Float64Arr
 const requestsIn = (row: Float64Array): number =>
   results.reduce((sum, _, result) => sum + row[BucketColumn.requests + result]!, 0)
 
+/** The weight that earlier requests keep at each update. */
+const decay = 0.75
+/** The margin keeps buckets with a similar load from taking a label from each other in turn. */
+const isClearlyBusier = (activity: number, other: number): boolean => activity > 2 * other + 2
+
 export class BucketLabels {
   readonly #labelled = new Map<number, BucketSeries>()
+  /** The recent requests of each bucket, with less weight for older ones. */
+  #activity: ReadonlyMap<number, number> = new Map()
   #others: BucketSeries | undefined
   #previous: ReadonlyMap<number, Float64Array> = new Map()
 
@@ -31,10 +38,14 @@ export class BucketLabels {
     const changes = [...totals]
       .filter(([id]) => names.has(id))
       .map(([id, row]) => ({ id, added: row.map((value, at) => value - (this.#previous.get(id)?.[at] ?? 0)) }))
-      .sort((a, b) => requestsIn(b.added) - requestsIn(a.added))
+    this.#activity = new Map(
+      changes.map(({ id, added }) => [id, decay * (this.#activity.get(id) ?? 0) + requestsIn(added)]),
+    )
+    this.#assign(
+      changes.flatMap(({ id, added }) => (!labelled.has(id) && requestsIn(added) > 0 ? id : [])),
+      names,
+    )
     for (const { id, added } of changes) {
-      if (!labelled.has(id) && requestsIn(added) > 0 && labelled.size < LoadLimits.bucketLabelsMax)
-        labelled.set(id, { label: names.get(id)!, values: new Float64Array(bucketRowLength) })
       if (!labelled.has(id) && added.every((value) => value === 0)) continue
       if (!labelled.has(id)) this.#others ??= { label: otherBuckets, values: new Float64Array(bucketRowLength) }
       const { values } = labelled.get(id) ?? this.#others!
@@ -42,5 +53,20 @@ export class BucketLabels {
     }
     this.#previous = totals
     return [...labelled.values(), ...(this.#others === undefined ? [] : [this.#others])]
+  }
+
+  #assign(candidates: readonly number[], names: ReadonlyMap<number, string>): void {
+    const labelled = this.#labelled
+    const activityOf = (id: number): number => this.#activity.get(id) ?? 0
+    const busiestFirst = (a: number, b: number): number => activityOf(b) - activityOf(a)
+    const holders = [...labelled.keys()].sort(busiestFirst)
+    for (const id of candidates.toSorted(busiestFirst)) {
+      if (labelled.size >= LoadLimits.bucketLabelsMax) {
+        const quietest = holders.pop()
+        if (quietest === undefined || !isClearlyBusier(activityOf(id), activityOf(quietest))) return
+        labelled.delete(quietest)
+      }
+      labelled.set(id, { label: names.get(id)!, values: new Float64Array(bucketRowLength) })
+    }
   }
 }

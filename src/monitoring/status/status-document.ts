@@ -365,18 +365,15 @@ function problemSummary({ nodes }: ClusterView, all: readonly DatedFinding[], at
   // Nothing is known of the clients of a site that cannot be reached.
   const reached = new Set(nodes.flatMap(({ site, report }) => (report === undefined ? [] : site)))
   const where = nodes.every(({ site }) => reached.has(site)) ? '' : ` in ${namedList('site', [...reached].sort())}`
-  const impact = failure
-    ? `${capitalized(failure.message)}. `
-    : isServed
-      ? `All keys have enough replicas for reads and writes${where}. `
-      : ''
+  const impact = failure ? `${capitalized(failure.message)}. ` : ''
+  const reassurance = !failure && isServed ? `All keys have enough replicas for reads and writes${where}. ` : ''
   const worst = findings[0]
   if (worst === undefined) return `${impact}${failure!.advice}.`
   const same = findings.filter(({ kind, detail = '' }) => kind === worst.kind && detail === (worst.detail ?? ''))
   const { message, advice } = problemOf(worst, nodesWith(same))
   // A missing quorum already names the nodes that are down.
   const others = findings.filter((each) => !same.includes(each) && !(worst.kind === 'noQuorum' && each.kind === 'down'))
-  return `${impact}Since ${timeOf(worst.sinceMs, atMs)}, ${message}. ${advice}.${alsoText(others)}`
+  return `${impact}Since ${timeOf(worst.sinceMs, atMs)}, ${message}. ${reassurance}${advice}.${alsoText(others)}`
 }
 
 function subjectOf({ node, site }: DatedFinding): string {

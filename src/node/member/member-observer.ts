@@ -211,7 +211,10 @@ export class MemberObserver implements MemberView, MemberLoad {
     if (member === undefined) return []
     const { members } = this
     const reports = await gatherAt(member, { load })
-    return members.map((node) => ({ ...node, report: reports.get(node.nodeId)?.load }))
+    return members.map((node) => {
+      const report = reports.get(node.nodeId)
+      return { ...node, report: report?.load, lags: report?.lags }
+    })
   }
 
   /** Returns where Redis clients reach another member, if that is known. */

@@ -11,6 +11,8 @@ import { type Infer, maybe, textWhere, u32, uint } from '../../base/shape.ts'
 const rate = v.pipe(v.number(), v.finite(), v.minValue(0))
 const rates = { readsPerSecond: rate, writesPerSecond: rate, bytesPerSecond: rate }
 const name = v.string()
+/** Each as its start and its end. The times are 0 or negative. */
+const periods = v.array(v.tuple([v.number(), v.number()]))
 
 /** See `RecordedKey` in server/load/load-recorder.ts. */
 const key = v.object({
@@ -48,11 +50,12 @@ export const loadReportShape = v.object({
   buckets: v.array(v.object({ bucketId: u32, ...rates })),
   users: v.array(v.object({ user: name, ...rates })),
   keys: v.array(v.object({ bucketId: u32, key, ...rates })),
+  tags: v.array(v.object({ bucketId: u32, key, ...rates })),
   slowRequests: v.array(slowRequestShape),
-  /**
-   * The periods in which the disk was slow, each as its start and its end. The times are 0 or
-   * negative.
-   */
-  slowDisk: v.array(v.tuple([v.number(), v.number()])),
+  /** When the disk was slow, and when threads often waited for a core. */
+  slowDisk: periods,
+  starved: periods,
+  /** See `ThreadShares` in cluster/load.ts. */
+  threads: maybe(v.object({ nodeThreadShare: rate, shardShare: rate, coreWaitShare: rate })),
 })
 export type LoadReport = Infer<typeof loadReportShape>

@@ -90,7 +90,7 @@ const requestShape = v.object({
 export type ReportRequest = Infer<typeof requestShape>
 
 export const reportCodec = new Codec(
-  13,
+  14,
   v.variant('type', [
     v.object({ type: v.literal('request'), requestId: u32, request: requestShape }),
     v.object({ type: v.literal('response'), requestId: u32, report: reportShape }),

@@ -7,7 +7,7 @@ import { FakeServer } from './fake-server.ts'
 
 test('top shows as many rows as fit on the screen', async () => {
   const buckets = Array.from({ length: 20 }, (_, index) => ({ name: `b${index}` }))
-  const load = { summary: 'Well.', nodes: [], buckets, users: [], keys: [], slowRequests: [] }
+  const load = { causes: [], tags: [], summary: 'Well.', nodes: [], buckets, users: [], keys: [], slowRequests: [] }
   await using server = new FakeServer({ 'GET /v1/load': load })
   const lastBucketOn = async (rows: number): Promise<string | undefined> => {
     const terminal = new FakeTerminal({ isTTY: true, columns: 80, rows })
@@ -17,5 +17,32 @@ test('top shows as many rows as fit on the screen', async () => {
     await running
     return terminal.output.match(/^b\d+/gm)!.at(-1)
   }
-  assert.deepEqual([await lastBucketOn(50), await lastBucketOn(10)], ['b19', 'b5'])
+  assert.deepEqual([await lastBucketOn(50), await lastBucketOn(10)], ['b19', 'b4'])
+})
+
+test('top keeps the causes on a screen that is too small for all tables', async () => {
+  const causes = ['First', 'Second', 'Third'].map((word) => ({
+    message: `${word} ${'long '.repeat(20)}end.`,
+    advice: 'Act.',
+  }))
+  const rows = new Array(20).fill({ name: 'n', key: 'k'.repeat(100), bucket: 'b'.repeat(100) })
+  const load = {
+    causes,
+    summary: '',
+    nodes: rows,
+    buckets: rows,
+    users: rows,
+    keys: rows,
+    tags: rows,
+    slowRequests: [],
+  }
+  await using server = new FakeServer({ 'GET /v1/load': load })
+  const terminal = new FakeTerminal({ isTTY: true, columns: 80, rows: 24 })
+  const running = server.run(['top'], terminal)
+  await until('the screen is drawn', () => terminal.output !== '')
+  terminal.signal('SIGINT')
+  await running
+  const screen = terminal.output.split('\x1b[2J')[1]!
+  assert.match(screen, /^First.*end\..*Second.*end\..*Third.*end\..*core wait/s)
+  assert.ok(screen.split('\n').length <= 24 && !/.{81}/.test(screen), screen)
 })

@@ -3,27 +3,34 @@ import { test } from 'node:test'
 import { type LoadView, loadDocument } from '../../../src/monitoring/load/load-document.ts'
 import type { LoadReport } from '../../../src/replication/repair/load-report.ts'
 
-/** Returns the summary of nodes whose disks were slow for these percentages of the time. */
-function summaryOf(...percents: readonly number[]): string {
-  const nodes = percents.map((percent, index) => {
-    const report: LoadReport = {
-      periodMs: 100,
-      total: { readsPerSecond: 0, writesPerSecond: 0, bytesPerSecond: 0 },
-      buckets: [],
-      users: [],
-      keys: [],
-      slowCount: 0,
-      slowRequests: [],
-      slowDisk: [[-percent, 0]],
-    }
-    return { nodeId: `${index}`, name: `db${index + 1}`, site: 'east', report }
-  })
+/** Describes a request that waited for db2, whose disk has seemed slow for half a minute. */
+function verdictWith(starved: LoadReport['starved'], coreWaitShare = 0): unknown[] {
+  const quiet: LoadReport = {
+    periodMs: 60_000,
+    total: { readsPerSecond: 0, writesPerSecond: 0, bytesPerSecond: 0 },
+    buckets: [],
+    users: [],
+    keys: [],
+    tags: [],
+    slowCount: 0,
+    slowRequests: [],
+    slowDisk: [],
+    starved: [],
+    threads: undefined,
+  }
+  const request = { agoMs: 0, bucketId: 1, user: '', client: undefined, operation: 'put', key: undefined, bytes: 1 }
+  const reports: LoadReport[] = [
+    { ...quiet, slowRequests: [{ ...request, durationMs: 300, waitsMs: { replica: 300 }, replica: '1' }] },
+    { ...quiet, slowDisk: [[-30_000, 0]], starved, threads: { nodeThreadShare: 0, shardShare: 0, coreWaitShare } },
+  ]
+  const nodes = reports.map((report, index) => ({ nodeId: `${index}`, name: `db${index + 1}`, site: 'east', report }))
   const caller = { name: 'ada', may: () => true } as unknown as LoadView['caller']
-  return loadDocument({ atMs: 0, nodes, buckets: new Map(), caller }, 'db1').summary
+  const load = loadDocument({ atMs: 0, nodes, buckets: new Map([[1, 'carts']]), caller }, 'db1')
+  return [load.slowRequests[0]!.waitedFor, load.nodes[1]!.slowDiskShare, ...load.causes.map(({ kind }) => kind)]
 }
 
-test('Load: the summary names only the disks that stand out, and suspects the CPU if none does', () => {
-  assert.match(summaryOf(15, 76, 19), /minute\. The disk of db2 was slow 76 % of the time\.$/)
-  assert.match(summaryOf(15, 17, 19), /db1 .* db2 .* db3 .* check their CPU too\.$/)
-  assert.match(summaryOf(0, 5, 0), /minute\.$/)
+test('Load: the disk of a replica is not blamed for the time in which that replica lacked CPU', () => {
+  assert.deepEqual(verdictWith([]), ['the disk of db2', 0.5, 'disk'])
+  assert.deepEqual(verdictWith([[-27_000, 0]]), ['a core on db2', 0.09])
+  assert.deepEqual(verdictWith([[-60_000, -500]], 0.4), ['a core on db2', 0.03, 'cpu'])
 })

@@ -10,6 +10,7 @@ import { LoadMonitor } from '../../../src/monitoring/load/load-monitor.ts'
 import { HostClock } from '../../../src/os/clock.ts'
 import { DiskTimeline } from '../../../src/os/disk/disk-timeline.ts'
 import { reportCodec } from '../../../src/replication/repair/reports.ts'
+import { newLeader, ReplicaWaits } from '../../../src/replication/replica-waits.ts'
 import { ClientCounters, createCounterMemory, Operation } from '../../../src/server/client-counters.ts'
 import { BucketColumn } from '../../../src/server/load/bucket-counters.ts'
 import { reportWith } from '../../support/node-report.ts'
@@ -31,6 +32,7 @@ class Fixture {
     clock: { monotonicMs: () => this.#nowMs as MonotonicMs, epochMs: () => this.#nowMs as EpochMs },
     counterMemory: this.#memory,
     diskTimeline: () => new DiskTimeline(),
+    threadTimes: () => [],
     buckets: () => this.buckets,
     logger: new EventLog((event) => this.events.push(event), 'db1'),
   })
@@ -169,24 +171,25 @@ test('Load: only readers of a bucket see its keys, and only admins see other use
   assert.equal(await seenBy('monitor'), 'ada carts secrets')
 })
 
-test('Load: a flood of slow requests is counted, but keeps few entries and logs few lines, without keys', async () => {
+test('Load: a flood of slow requests is counted, but keeps few entries and logs a line per minute, without keys', async () => {
   const fixture = new Fixture()
   fixture.request({ keys: ['private'] }, { durationMs: 99 })
   assert.deepEqual(fixture.monitor.slowLog(anonymous), [])
-  for (let tick = 0; tick < 21; tick++) {
-    for (let index = 0; index < 100; index++)
+  for (let tick = 0; tick < 121; tick++) {
+    for (let index = 0; index < 10; index++)
       fixture.request({ keys: ['private'], user: 'ada', queueMs: 90 }, { durationMs: tick === 5 ? 170 : 100 })
     fixture.pass(500)
+    if (tick === 20)
+      assert.match((await fixture.monitor.gather(anonymous)).summary, /^210 requests were slow.* a queue on db1\.$/)
   }
   const log = fixture.monitor.slowLog(anonymous)
   assert.deepEqual(
     [log.length, log[0]!.id],
-    [LoadLimits.slowRequestsKeptMax, 21 * LoadLimits.slowRequestsPerTickMax - 1],
+    [LoadLimits.slowRequestsKeptMax, 121 * LoadLimits.slowRequestsPerTickMax - 1],
   )
-  assert.match((await fixture.monitor.gather(anonymous)).summary, /^2100 requests were slow.* a queue on db1\.$/)
   assert.deepEqual(
     fixture.events.map(({ fields }) => [fields['count'], fields['durationMs'], fields['cause']].join()),
-    ['100,100,queue', '1000,170,queue', '1000,100,queue'],
+    ['10,100,queue', '1200,170,queue'],
   )
   assert.match(fixture.events[0]!.message, /get of 100 bytes by ada in the bucket "carts"\. It waited 90 ms in queues/)
   assert.doesNotMatch(JSON.stringify(fixture.events), /private|cHJpdmF0Z/)
@@ -211,6 +214,59 @@ test('Load: the report of a later release may have more rows, longer keys, and o
   const [shown] = (await fixture.monitor.gather(anonymous)).slowRequests
   assert.deepEqual(
     [shown!.operation, shown!.key, shown!.waitsMs, shown!.waitedFor],
-    ['rename', 'a'.repeat(300), { queue: 0, disk: 80, replica: 0, other: 120 }, 'something else on db2'],
+    [
+      'rename',
+      'a'.repeat(300),
+      { queue: 0, disk: 80, replica: 0, leader: 0, cpu: 0, pause: 0, other: 120 },
+      'something else on db2',
+    ],
   )
+})
+
+test('Load: a busy bucket takes the label of an idle one that a backup has read', () => {
+  const fixture = new Fixture()
+  fixture.buckets = Array.from({ length: 101 }, (_, id) => ({ id, name: `b${id}` }))
+  for (let bucketId = 0; bucketId < 100; bucketId++) fixture.request({ bucketId })
+  const others = fixture.counts['(other)']
+  for (let count = 0; count < 10; count++) fixture.request({ bucketId: 100 })
+  const { counts } = fixture
+  assert.deepEqual(
+    [counts['b100'], counts['(other)'], Object.keys(counts).length],
+    [10, others, LoadLimits.bucketLabelsMax + 1],
+  )
+})
+
+test('Load: new keys of one tag add up, and only readers of the bucket see the tag', async () => {
+  const fixture = new Fixture()
+  for (let index = 0; index < 50; index++) {
+    fixture.request({ keys: [index % 5 < 3 ? `order:{acme}:${index}` : `{}${index}`] })
+    fixture.pass(10)
+  }
+  const { tags, causes } = await fixture.monitor.gather(anonymous)
+  assert.deepEqual(
+    tags.map(({ key, readsPerSecond }) => `${key} ${readsPerSecond}`),
+    ['{acme} 30'],
+  )
+  assert.match(causes[0]!.message, /^Hot tag: "\{acme\}" .* 60 %/)
+  const hidden = await fixture.monitor.gather({ name: 'eye', role: 'monitor', buckets: undefined })
+  assert.doesNotMatch(JSON.stringify(hidden), /acme/)
+})
+
+test('Load: the line about a slow request names all its waits, the longest first', (t) => {
+  const fixture = new Fixture()
+  const replicaWaits = new ReplicaWaits()
+  const nowMs = new HostClock().monotonicMs()
+  t.mock.method(HostClock.prototype, 'monotonicMs', () => nowMs)
+  for (let agoMs = 900; agoMs >= 0; agoMs -= 25)
+    replicaWaits.record(
+      { bucketId: 1, partition: 0 },
+      agoMs > 700 ? 'bb' : newLeader,
+      nowMs - agoMs - 25,
+      nowMs - agoMs,
+    )
+  const members = [{ nodeId: 'bb', name: 'db2', site: 'east' }]
+  fixture.monitor.member = { replicaWaits, members, gatherLoad: async () => members }
+  fixture.request({ keys: ['a', 'b'] }, { durationMs: 1020 })
+  fixture.pass(500)
+  assert.match(fixture.events[0]!.message, /waited 7.. ms for a new leader, 2.. ms for db2, .. ms for something else\./)
 })

@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { UsageState } from '../../../src/monitoring/load/thread-usage.ts'
 import { causeOf, waitTimesOf } from '../../../src/monitoring/load/wait-times.ts'
 import { DiskTimeline } from '../../../src/os/disk/disk-timeline.ts'
-import { ReplicaWaits } from '../../../src/replication/replica-waits.ts'
+import { newLeader, ReplicaWaits } from '../../../src/replication/replica-waits.ts'
 
 type Situation = {
   readonly queueMs?: number
@@ -10,18 +11,26 @@ type Situation = {
   /** A node, the times of its first and its last tick, and the partition. */
   readonly waits?: readonly (readonly [string, number, number, number?])[]
   readonly hasManyKeys?: boolean
+  readonly state?: UsageState
 }
 
 /** Explains a request of node a for partition 7, from 1000 to 1400. */
-function explain({ queueMs = 0, disk = [0, 0], waits = [], hasManyKeys }: Situation): string {
+function explain({ queueMs = 0, disk = [0, 0], waits = [], hasManyKeys, state }: Situation): string {
   const [timeline, replicas] = [new DiskTimeline(), new ReplicaWaits()]
   timeline.mark(...disk)
   for (const [node, fromMs, toMs, partition = 7] of waits)
     for (let nowMs = fromMs + 25; nowMs <= toMs; nowMs += 25)
       replicas.record({ bucketId: 1, partition }, node, nowMs - 25, nowMs)
   const request = { bucketId: 1, partition: hasManyKeys ? undefined : 7, endedMs: 1400, durationMs: 400, queueMs }
-  const times = waitTimesOf(request, 'a', timeline, replicas)
-  return `${causeOf(times)} ${Object.values(times.waitsMs).join('+')} ${times.replica ?? '-'}`
+  const times = waitTimesOf(request, 'a', timeline, replicas, {
+    periods: (wanted) => (wanted === state ? [[0, 2000]] : []),
+  })
+  const { waitsMs } = times
+  assert.equal(
+    Object.values(waitsMs).reduce((sum, ms) => sum + ms),
+    request.durationMs,
+  )
+  return `${causeOf(times)} ${[waitsMs.queue, waitsMs.disk, waitsMs.replica, waitsMs.other].join('+')} ${times.replica ?? '-'}`
 }
 
 test('Wait times: each cause gets the time that was measured for it', () => {
@@ -71,4 +80,23 @@ test('Wait times: a tick that is late does not blame the replica for all that ti
   const replicas = new ReplicaWaits()
   replicas.record({ bucketId: 1, partition: 7 }, 'b', 1000, 1400)
   assert.ok(replicas.during({ bucketId: 1 }, 1000, 1400).get('b')! < 60)
+})
+
+test('Wait times: a lack of cores, a busy thread and a pause are named', () => {
+  assert.equal(explain({ state: 'starved', disk: [1000, 1400], waits: [['b', 1000, 1200]] }), 'cpu 0+0+0+0 b')
+  assert.equal(explain({ state: 'busy' }), 'queue 400+0+0+0 -')
+  assert.equal(explain({ state: 'paused', disk: [1000, 1400] }), 'pause 0+0+0+0 -')
+})
+
+test('Wait times: the waits for an old leader, a change of leader and the new one explain the whole time', () => {
+  assert.equal(
+    explain({
+      waits: [
+        ['b', 1000, 1100],
+        [newLeader, 1100, 1325],
+        ['c', 1325, 1400],
+      ],
+    }),
+    'leader 0+0+151+0 b',
+  )
 })

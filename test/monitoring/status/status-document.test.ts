@@ -65,19 +65,19 @@ test('A node that is down is named with the time and a remedy, and keeps its las
   assert.equal(health, 'warning')
   assert.match(
     summary,
-    /^All keys have enough replicas .*\. Since 11:58:30 UTC, db2 is down\. Check the process .* sunwise cluster remove db2\.$/,
+    /^Since 11:58:30 UTC, db2 is down\. All keys have enough replicas .*\. Check the process .* sunwise cluster remove db2\.$/,
   )
   assert.match(statusOf({ db2: 'down', db3: 'down' }).summary, /db2 and db3 are down.* cluster remove NODE\.$/)
   const { liveness, url, problems, sinceMs: downMs } = nodes[1]!
   assert.deepEqual([liveness, url, problems, downMs], ['down', 'http://db2:7070', ['down'], sinceMs])
   const findings = [{ kind: 'down', node: 'db2', sinceMs: nowMs - 86_400_000 }] as const
-  assert.match(statusOf({ db2: 'down' }, { findings }).summary, / Since 2030-05-05 12:00:00 UTC/)
+  assert.match(statusOf({ db2: 'down' }, { findings }).summary, /^Since 2030-05-05 12:00:00 UTC/)
 })
 
 test('The summary names all nodes with the worst problem, and counts the other problems', () => {
   const { health, summary, problems } = statusOf({ db1: 'down', db2: having('diskFull'), db3: having('diskFull') })
   assert.equal(health, 'critical')
-  assert.match(summary, / Since 11:58:30 UTC, the disk is full on db2 and db3\. Free some .* Also, db1 is down\.$/)
+  assert.match(summary, /^Since 11:58:30 UTC, the disk is full on db2 and db3\. .* Free some .* Also, db1 is down\.$/)
   assert.deepEqual(
     problems.map(({ kind, node }) => `${kind} ${node}`),
     ['diskFull db2', 'diskFull db3', 'down db1'],
@@ -142,7 +142,7 @@ test('A problem that only a newer version knows is still a warning', () => {
 test('A report with absurd times and figures neither breaks the status nor renames its node', () => {
   const findings = [{ kind: 'diskFull', detail: '', tag: undefined, sinceMs: Number.MAX_SAFE_INTEGER }]
   const { summary, nodes } = statusOf({ db2: { findings, figures: { name: 1, liveness: 2, url: 3 } } })
-  assert.match(summary, / Since 12:00:00 UTC, the disk is full on db2/)
+  assert.match(summary, /^Since 12:00:00 UTC, the disk is full on db2/)
   assert.deepEqual([nodes[1]!.name, nodes[1]!.liveness, nodes[1]!.url === (3 as unknown)], ['db2', 'up', false])
 })
 
@@ -154,7 +154,7 @@ test('A node that is back and receives the writes that it missed is catching up'
 test('A missing quorum never advises a removal, because one missed probe can cause it', () => {
   const findings = [{ kind: 'noQuorum', detail: 'db1 cannot reach db2', sinceMs }] as const
   const { summary } = statusOf({ db2: 'down' }, { findings })
-  assert.match(summary, /db1 cannot reach db2\. Start the missing nodes/)
+  assert.match(summary, /db1 cannot reach db2\. .* Start the missing nodes/)
   assert.doesNotMatch(summary, /remove|--force/)
 })
 
@@ -271,5 +271,5 @@ test('The summary says nothing about the requests in a site that cannot be reach
   const findings = [{ kind: 'siteDown', site: 'west', sinceMs }] as const
   const { health, impacts, summary } = statusOf({ db3: 'down' }, { findings }, twoSites)
   assert.deepEqual([health, impacts], ['warning', []])
-  assert.match(summary, /^All keys have enough replicas for reads and writes in the site "east"\. Since /)
+  assert.match(summary, /^Since .*\. All keys have enough replicas for reads and writes in the site "east"\. /)
 })

@@ -40,7 +40,7 @@ test('Commands operate a cluster of applications through --data-dir, and show no
 
   await two.close()
   await until('it is missed', async () => / down /.test((await succeed(`cluster members ${local}`)).output))
-  assert.match(await shown('status', 7), /\. Since .*\btwo\b/)
+  assert.match(await shown('status', 7), /\bSince .*\btwo\b/)
   assert.match(await shown('cluster remove two', 4), /Cannot remove two while it is down/)
   assert.match(await shown('cluster remove two --force --yes'), /two will be removed/)
 })

@@ -84,15 +84,12 @@ test('Load: any node names the hot key, and the queue, disk or replica that make
     await once(socket, 'data')
     socket.destroy()
   })
-  await until('the log names the replica', async () => {
-    await put(db1, 'far')
-    return /request\.slow.*in the bucket \\?"default.*ms for db3/.test(db1.stderr)
-  })
+  assert.match(db1.stderr, /request\.slow.*in the bucket \\?"default.*It waited [1-9]/)
   assert.doesNotMatch(db1.stderr, /my-value|busy[12]|piped/)
-  await until('the summary names the disk', async () => {
+  await until('a cause names the disk', async () => {
     // These writes do not wait for db3, but keep its disk busy.
     await db1.request('PUT', '/v1/kv/default/quorum', 'my-value')
-    return /The disk of db3 was slow \d+ % of the time/.test((await loadAt(db2)).summary)
+    return (await loadAt(db2)).causes.some(({ message }) => /disk of db3 was slow \d+ % of the time/.test(message))
   })
 
   await db3.kill()
@@ -101,7 +98,7 @@ test('Load: any node names the hot key, and the queue, disk or replica that make
     load.nodes.map(({ name, hasResponded }) => `${name} ${hasResponded}`),
     ['db1 true', 'db2 true', 'db3 false'],
   )
-  assert.match(load.summary, /lack db3, which did not respond/)
+  assert.match(load.causes[0]!.message, /^No response: db3 /)
 })
 
 test('Load: SLOWLOG and the metrics have all threads and protocols, no values, and respect rights (nightly)', async (t) => {

@@ -21,7 +21,7 @@ test('The next status after a node pauses or dies names it, and so does a lost q
 
   process.kill(db2.process.pid, 'SIGSTOP')
   const paused = await status().finally(() => process.kill(db2.process.pid, 'SIGCONT'))
-  assert.match(paused.summary, /^All keys have enough replicas .* Since \S+ UTC, db2 is down\./)
+  assert.match(paused.summary, /^Since \S+ UTC, db2 is down\. All keys have enough replicas /)
   await until('all is well again', isWell)
 
   await db3.process.kill()

@@ -131,6 +131,8 @@ export class Harness {
             users: [],
             keys: [],
             slowRequests: [],
+            tags: [],
+            causes: [],
           }),
         slowLog: (_, done) => done(undefined, []),
         resetSlowLog: (done) => done(undefined, undefined),

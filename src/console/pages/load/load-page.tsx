@@ -1,23 +1,26 @@
-import { useEffect } from 'preact/hooks'
+import { useState } from 'preact/hooks'
 import {
   type ClusterLoad,
   type KeyLoad,
   type LoadRates,
   type NamedLoad,
   type NodeLoad,
+  operationsPerSecondOf,
   operationTextOf,
+  percentText,
   type SlowRequest,
+  troubleShares,
 } from '../../../cluster/load.ts'
-import { getJson } from '../../api.ts'
+import { Button } from '../../components/button.tsx'
+import { CauseList } from '../../components/cause-list.tsx'
 import { Meter } from '../../components/meter.tsx'
 import { Notice } from '../../components/notice.tsx'
 import { Card, Page } from '../../components/page.tsx'
-import { Empty, Loaded } from '../../components/states.tsx'
+import { Loaded } from '../../components/states.tsx'
 import { type Column, Table } from '../../components/table.tsx'
 import { formatBytes, formatCompact, formatCount, formatLatency, formatTime } from '../../format.ts'
-import { useLoad } from '../../state/requests.ts'
+import { useClusterLoad } from '../../state/cluster-load.ts'
 import { currentUser } from '../../state/session.ts'
-import { useStatus } from '../../state/status.ts'
 
 const unknown = <span class="muted">–</span>
 
@@ -35,33 +38,65 @@ const rateColumns = [
 const keyCell = ({ key }: { readonly key?: string }) =>
   key === undefined ? unknown : <code class="load-key">{key}</code>
 
+const shareColumn = (
+  title: string,
+  field: keyof NodeLoad & `${string}Share`,
+  troubleShare: number,
+): Column<NodeLoad> => ({
+  title,
+  cell: ({ [field]: share }) =>
+    share === undefined ? (
+      unknown
+    ) : (
+      <div class="usage figures">
+        {percentText(share)} <Meter share={share} tone={share >= troubleShare ? 'warning' : 'busy'} />
+      </div>
+    ),
+})
+
 const nodeColumns: readonly Column<NodeLoad>[] = [
-  { title: 'Node', cell: ({ name, hasResponded }) => (hasResponded ? name : `${name} (no response)`) },
-  { title: 'Site', cell: ({ site }) => site },
+  {
+    title: 'Node',
+    cell: ({ name, site, hasResponded }) => (
+      <>
+        <strong>{name}</strong> <small class="muted">{hasResponded ? site : `${site}, no response`}</small>
+      </>
+    ),
+  },
+  shareColumn('Node thread', 'nodeThreadShare', troubleShares.busy),
+  shareColumn('Shard', 'shardShare', troubleShares.busy),
+  shareColumn('Core wait', 'coreWaitShare', troubleShares.coreWait),
+  shareColumn('Disk slow', 'slowDiskShare', troubleShares.slowDisk),
   ...rateColumns,
   {
-    title: 'Slow requests',
+    title: 'Slow',
     isRight: true,
     cell: ({ slowRequests }) => (slowRequests === undefined ? unknown : formatCount(slowRequests)),
   },
-  {
-    title: 'Disk slow',
-    cell: ({ slowDiskShare: share }) =>
-      share === undefined ? (
-        unknown
-      ) : (
-        <div class="usage figures">
-          {Math.round(100 * share)} % <Meter share={share} tone="warning" />
-        </div>
-      ),
-  },
 ]
 
-const keyColumns: readonly Column<KeyLoad>[] = [
-  { title: 'Key', cell: keyCell },
-  { title: 'Bucket', cell: ({ bucket }) => bucket },
-  ...rateColumns,
-]
+/** Returns columns whose first has a bar: the row's share of `total` operations per second. */
+function busiestColumns(title: string, total: number, hasHotRows = false): Column<KeyLoad | NamedLoad>[] {
+  const cell = (row: KeyLoad | NamedLoad) => {
+    const share = Math.min(1, operationsPerSecondOf(row) / (total || 1))
+    return (
+      <div class="usage load-share">
+        <span>
+          {'key' in row ? (
+            <>
+              {keyCell(row)} <small class="muted">{row.bucket}</small>
+            </>
+          ) : (
+            row.name
+          )}
+        </span>
+        <small class="figures">{percentText(share)}</small>
+        <Meter share={share} tone={hasHotRows && share >= troubleShares.hot ? 'warning' : 'busy'} />
+      </div>
+    )
+  }
+  return [{ title, cell }, ...rateColumns]
+}
 
 const slowColumns: readonly Column<SlowRequest>[] = [
   { title: 'Time (UTC)', cell: ({ atMs }) => formatTime(atMs) },
@@ -77,48 +112,64 @@ const slowColumns: readonly Column<SlowRequest>[] = [
 
 type ListProps<Row> = { title: string; columns: readonly Column<Row>[]; rows: readonly Row[]; empty: string }
 
+const firstRowCount = 5
+
 function List<Row>({ title, columns, rows, empty }: ListProps<Row>) {
+  const [showsAll, setShowsAll] = useState(false)
+  const toggle = rows.length > firstRowCount && (
+    <Button kind="quiet" isSmall onClick={() => setShowsAll(!showsAll)}>
+      {showsAll ? 'Show fewer' : `Show all ${rows.length}`}
+    </Button>
+  )
   return (
-    <Card title={title} isFlush>
+    <Card title={title} actions={toggle} isFlush>
       <Table
         label={title}
         columns={columns}
-        rows={rows}
+        rows={showsAll ? rows : rows.slice(0, firstRowCount)}
         keyOf={(row) => `${rows.indexOf(row)}`}
-        empty={<Empty title={empty} />}
+        empty={<p class="muted load-empty">{empty}</p>}
       />
     </Card>
   )
 }
 
-const namedColumns = (title: string): Column<NamedLoad>[] => [{ title, cell: ({ name }) => name }, ...rateColumns]
+function Figures({
+  load: { causes, summary, nodes, buckets, users, keys, tags, slowRequests },
+}: {
+  load: ClusterLoad
+}) {
+  const total = nodes.reduce((sum, node) => sum + operationsPerSecondOf(node), 0)
+  const isHot = causes.some(({ kind }) => kind === 'hotKey' || kind === 'hotTag')
+  const none = (noun: string): string =>
+    currentUser()?.role === 'monitor' ? `Your role may not see ${noun}s` : `No ${noun} stands out`
+  return (
+    <>
+      <CauseList causes={causes} />
+      {causes.length === 0 && <Notice tone="ok" title="No cause of slowness stands out." />}
+      <div class="load-nodes">
+        <Card title="Nodes" description={summary} isFlush>
+          <Table label="Nodes" columns={nodeColumns} rows={nodes} keyOf={({ name }) => name} />
+        </Card>
+      </div>
+      <div class="load-pair">
+        <List title="Busiest keys" columns={busiestColumns('Key', total, isHot)} rows={keys} empty={none('key')} />
+        <List title="Busiest tags" columns={busiestColumns('Tag', total, isHot)} rows={tags} empty={none('tag')} />
+      </div>
+      <List title="Slow requests" columns={slowColumns} rows={slowRequests} empty="No slow requests" />
+      <div class="load-pair">
+        <List title="Busiest buckets" columns={busiestColumns('Bucket', total)} rows={buckets} empty="No requests" />
+        <List title="Busiest users" columns={busiestColumns('User', total)} rows={users} empty="No requests" />
+      </div>
+    </>
+  )
+}
 
 export function LoadPage() {
-  const load = useLoad((signal) => getJson<ClusterLoad>('/v1/load', { signal, timeoutMs: 10_000 }), [])
-  // The status arrives once a second, and only while the tab is visible.
-  const round = Math.floor((useStatus()?.atMs ?? 0) / 2000)
-  useEffect(() => {
-    if (!load.isLoading) load.reload()
-  }, [round])
-  const noKeys = currentUser()?.role === 'monitor' ? 'Your role may not see keys' : 'No key stands out'
+  const load = useClusterLoad()
   return (
-    <Page title="Load" description="Who has caused the load of the last minute, estimated from samples.">
-      <Loaded load={load}>
-        {({ summary, nodes, buckets, users, keys, slowRequests }) => (
-          <>
-            <Notice tone={nodes.some(({ slowRequests }) => slowRequests !== 0) ? 'warning' : 'neutral'}>
-              {summary}
-            </Notice>
-            <List title="Nodes" columns={nodeColumns} rows={nodes} empty="No nodes" />
-            <div class="load-pair">
-              <List title="Busiest buckets" columns={namedColumns('Bucket')} rows={buckets} empty="No requests" />
-              <List title="Busiest users" columns={namedColumns('User')} rows={users} empty="No requests" />
-            </div>
-            <List title="Busiest keys" columns={keyColumns} rows={keys} empty={noKeys} />
-            <List title="Slow requests" columns={slowColumns} rows={slowRequests} empty="No slow requests" />
-          </>
-        )}
-      </Loaded>
+    <Page title="Load" description="The last minute, estimated from samples.">
+      <Loaded load={load}>{(value) => <Figures load={value} />}</Loaded>
     </Page>
   )
 }

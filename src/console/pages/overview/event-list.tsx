@@ -10,7 +10,7 @@ import { formatDateTime, formatTime } from '../../format.ts'
 import type { ClusterHistory } from '../../state/history.ts'
 import { linkTo, navigate, useRoute } from '../../state/router.ts'
 import { currentUser } from '../../state/session.ts'
-import { type MergedEvent, mergeEvents } from './merged-events.ts'
+import { chooseEvents, type MergedEvent, mergeEvents } from './merged-events.ts'
 
 const filters = { all: 'All', problems: 'Warnings and errors' }
 const levelTones: Readonly<Record<string, Tone>> = { warn: 'warning', error: 'critical' }
@@ -32,13 +32,13 @@ export function EventList({ history, nowMs }: { history: ClusterHistory; nowMs: 
     >
       {events.length === 0 && <NoEvents isFiltered={all.length > 0} />}
       <ul class="list">
-        {events.slice(0, count).map((event, index) => (
+        {chooseEvents(events, count).map((event, index) => (
           <EventItem key={events.length - index} event={event} nowMs={nowMs} />
         ))}
         {events.length > count && (
           <li>
             <Button kind="quiet" isSmall onClick={() => setCount(count + moreCount)}>
-              Show older events
+              Show more events
             </Button>
           </li>
         )}

@@ -19,3 +19,16 @@ export function mergeEvents(events: readonly StatusEvent[]): MergedEvent[] {
   }
   return merged.reverse()
 }
+
+/**
+ * Chooses `count` of the merged events, in their order. Half of the places go to the latest warnings
+ * and errors, so that the consequences of a fault do not hide it. Of the events about slow requests,
+ * all but the latest are chosen last.
+ */
+export function chooseEvents(events: readonly MergedEvent[], count: number): MergedEvent[] {
+  const problems = events.filter(({ level }) => level !== 'info').slice(0, count / 2)
+  const repeats = new Set(events.filter(({ event }) => event === 'request.slow').slice(1))
+  const ranked = new Set([...problems, ...events.filter((event) => !repeats.has(event)), ...repeats])
+  const chosen = new Set([...ranked].slice(0, count))
+  return events.filter((event) => chosen.has(event))
+}

@@ -1,17 +1,24 @@
+import { CauseList } from '../../components/cause-list.tsx'
 import { Page } from '../../components/page.tsx'
 import { TaskList } from '../../components/task-list.tsx'
 import { WithStatus } from '../../components/with-status.tsx'
 import { formatTime } from '../../format.ts'
+import { useClusterLoad } from '../../state/cluster-load.ts'
+import { linkTo } from '../../state/router.ts'
 import { useStatus } from '../../state/status.ts'
 import { Charts } from './charts.tsx'
 import { DevLinkPanel } from './dev-link.tsx'
 import { EventList } from './event-list.tsx'
 import { NodeTable } from './node-table.tsx'
-import { SiteTable } from './site-table.tsx'
+import { SiteMap } from './site-map.tsx'
 import { Verdict } from './verdict.tsx'
 
 export function OverviewPage() {
   const last = useStatus()
+  // The status says more about a node that does not respond.
+  const causes = useClusterLoad().value?.causes.filter(({ kind }) => kind !== 'noResponse') ?? []
+  const causeList = <CauseList causes={causes} href={linkTo('load')} />
+  const hasFault = last?.health === 'warning' || last?.health === 'critical'
   const source = last && (
     <small class="muted figures">
       As seen by {last.node} at {formatTime(last.atMs)} UTC
@@ -23,9 +30,11 @@ export function OverviewPage() {
         {(status, history) => (
           <>
             {status.devLink && <DevLinkPanel link={status.devLink} />}
-            <Verdict status={status} />
+            {!hasFault && causeList}
+            <Verdict status={status} isSlow={causes.length > 0} />
+            {hasFault && causeList}
             <TaskList tasks={status.tasks} />
-            <SiteTable status={status} />
+            <SiteMap status={status} />
             <Charts status={status} history={history} />
             <NodeTable status={status} />
             <EventList history={history} nowMs={status.atMs} />

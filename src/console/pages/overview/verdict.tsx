@@ -6,7 +6,10 @@ import { capitalized, formatDuration, formatTime, sentence } from '../../format.
 const severityOf = { fail: 'critical', degrade: 'warning' } as const
 
 /** The summary of the status, and then the impacts and problems that it leaves out. */
-export function Verdict({ status: { health, summary, impacts, problems, nodes, atMs } }: { status: ClusterStatus }) {
+export function Verdict({ status, isSlow }: { status: ClusterStatus; isSlow?: boolean }) {
+  const { health, impacts, problems, nodes, atMs } = status
+  // The status knows only faults, and must not contradict the causes of slowness above it.
+  const summary = isSlow ? status.summary.replace(/^All is well/, 'Nothing has failed') : status.summary
   const sentences = summary.split(/(?<=\.) /)
   // The headline has the impact and its cause. The remaining sentences are advice.
   const causeAt = sentences.findIndex((text) => text.startsWith('Since '))

@@ -165,14 +165,24 @@ const load = named(
   whole({
     atMs: integer,
     node: text,
+    causes: rows({ kind: text, message: text, advice: text }),
     summary: text,
     nodes: rows(
       { name: text, site: text, hasResponded: { type: 'boolean' } },
-      { ...rates, slowRequests: integer, slowDiskShare: number },
+      {
+        ...rates,
+        slowRequests: integer,
+        periodMs: integer,
+        slowDiskShare: number,
+        nodeThreadShare: number,
+        shardShare: number,
+        coreWaitShare: number,
+      },
     ),
     buckets: rows({ name: text, ...rates }),
     users: rows({ name: text, ...rates }),
     keys: rows({ bucket: text, ...shownKey, ...rates }),
+    tags: rows({ bucket: text, ...shownKey, ...rates }),
     slowRequests: rows(
       {
         atMs: integer,

@@ -400,3 +400,20 @@ test('Strong buckets: replicas send no idempotency records for a list (slow)', (
   assert.ok(before > 0 && listedBytes() < before + 500)
   sim.dispose()
 })
+
+test('Strong buckets: while nodes fail, the recorded waits explain the time of a write (slow)', () => {
+  const { sim, client, leader, second, third } = simCluster('waits')
+  const request = { bucketId: sim.bucket.id, partition: partitionOfKey(Buffer.from(key)) }
+  const { clock, replicaWaits } = second.node.coordinator.parts
+  // Waits are sampled at ticks, and a real node ticks more often than a simulated one.
+  for (let ms = 0; ms < 20_000; ms += 25)
+    sim.events.after(ms, () => second.act(({ coordinator }) => coordinator.tick()))
+  for (const lost of [leader, third]) {
+    isolate(sim, lost)
+    const fromMs = clock.monotonicMs()
+    client.attempt(second, key, 'next')
+    const toMs = clock.monotonicMs()
+    const explainedMs = replicaWaits.during(request, fromMs, toMs, () => 'any').get('any')!
+    assert.ok(explainedMs > 0.8 * (toMs - fromMs), `${explainedMs} of ${toMs - fromMs} ms`)
+  }
+})
