@@ -75,6 +75,43 @@ describe('Helm chart (slow)', needsHelm, () => {
     assert.throws(() => helm('template', 'x'.repeat(38), chart, ...setFlags(withBackup)), /more than 52 characters/)
   })
 
+  test('env replaces any variable of the chart, in its place', () => {
+    const variablesOf = (release: Release) => list(release.podOf('StatefulSet'), 'containers', 0, 'env')
+    const names = variablesOf(render(...otherValues)).map((variable) => word(variable, 'name'))
+    assert.ok(names.includes('SUNWISE_MEMORY'))
+    assert.deepEqual(
+      variablesOf(render(...otherValues, ...names.map((name) => `env.${name}=mine`))),
+      names.map((name) => ({ name, value: 'mine' })),
+    )
+    const valueFrom = { secretKeyRef: { name: 'a', key: 'b' } }
+    const env = JSON.stringify({ A: 800_000_000, B: false, C: { valueFrom } })
+    assert.deepEqual(variablesOf(new Release(helm('template', chart, '--set-json', `env=${env}`))).slice(-3), [
+      { name: 'A', value: '800000000' },
+      { name: 'B', value: 'false' },
+      { name: 'C', valueFrom },
+    ])
+  })
+
+  test('all pods take further labels and another user', () => {
+    const labels = ['podLabels.team=shop', 'podLabels.app\\.kubernetes\\.io/name=other']
+    const release = render(
+      ...withBackup,
+      ...labels,
+      'podSecurityContext.runAsUser=1000680000',
+      'podSecurityContext.fsGroup=null',
+    )
+    for (const kind of ['StatefulSet', 'Job', 'CronJob'] as const) {
+      const label = (name: string) => word(release.templateOf(kind), 'metadata', 'labels', name)
+      assert.deepEqual([label('team'), label('app.kubernetes.io/name')], ['shop', 'sunwise'])
+      const context = at(release.podOf(kind), 'securityContext')
+      assert.deepEqual(
+        [word(context, 'runAsUser'), word(context, 'runAsNonRoot'), at(context, 'fsGroup')],
+        ['1000680000', 'true', undefined],
+      )
+    }
+    assert.equal(at(release.one('StatefulSet'), 'spec', 'selector', 'matchLabels', 'team'), undefined)
+  })
+
   test('nodes have TLS, an admin, time to stop, and memory within their limit', () => {
     const release = render()
     const pod = release.podOf('StatefulSet')

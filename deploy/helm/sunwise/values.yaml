@@ -105,7 +105,7 @@ backup:
     limits:
       memory: 512Mi
   upload:
-    # An image with `sh` and your tools. It runs as user 1000, and can write only to /tmp.
+    # An image with `sh` and your tools. It runs as the user of the pod, and can write only to /tmp.
     image: ""
     # A script for `sh` that stores its standard input, such as `rclone rcat s3:backups/$(date +%F)`.
     command: ""
@@ -118,8 +118,21 @@ backup:
         memory: 512Mi
 
 # Further settings of the nodes, such as `SUNWISE_COMPRESSION: zstd`. See docs/reference/configuration.md.
+# Each replaces the chart's own variable of that name. A value may also be `valueFrom: ...`.
 env: {}
 
+# Of the nodes and the jobs. If the platform assigns the user, as OpenShift does, set the ids to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+
+# Of the nodes and the jobs. They cannot replace the labels by which the chart selects its pods.
+podLabels: {}
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []

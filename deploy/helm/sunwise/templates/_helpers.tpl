@@ -24,6 +24,22 @@ app.kubernetes.io/version: {{ (first .).Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
 {{- end -}}
 
+{{/* Takes the root context and a component. The selector wins, because services depend on it. */}}
+{{- define "sunwise.podLabels" -}}
+{{ merge (include "sunwise.selector" . | fromYaml) (first .).Values.podLabels | toYaml }}
+{{- end -}}
+
+{{/* Takes a name and a value of `env`. Without toJson, 800000000 from a file would become 8e+08. */}}
+{{- define "sunwise.variable" -}}
+{{- $value := last . -}}
+- name: {{ first . | quote }}
+  {{- if kindIs "map" $value }}
+  valueFrom: {{ toJson $value.valueFrom }}
+  {{- else }}
+  value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
+  {{- end }}
+{{- end -}}
+
 {{/* The DNS name of a pod is its name, a dot, and this domain. */}}
 {{- define "sunwise.domain" -}}
 {{ include "sunwise.name" . }}-peers.{{ .Release.Namespace }}.svc
@@ -59,14 +75,7 @@ app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
 {{- define "sunwise.pod" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 1000
-  runAsGroup: 1000
-  fsGroup: 1000
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile:
-    type: RuntimeDefault
+securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
 {{- with .Values.image.pullSecrets }}
 imagePullSecrets:
   {{- range . }}

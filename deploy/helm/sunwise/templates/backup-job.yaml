@@ -25,7 +25,7 @@ spec:
       activeDeadlineSeconds: {{ int $backup.deadlineSeconds }}
       template:
         metadata:
-          labels: {{- include "sunwise.selector" (list . "backup") | nindent 12 }}
+          labels: {{- include "sunwise.podLabels" (list . "backup") | nindent 12 }}
         spec:
           {{- include "sunwise.pod" . | nindent 10 }}
           {{- with $backup.serviceAccountName }}

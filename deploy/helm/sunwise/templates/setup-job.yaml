@@ -4,7 +4,7 @@
 {{- $pods = append $pods (printf "%s-%d.%s:7070" (include "sunwise.name" $) . (include "sunwise.domain" $)) -}}
 {{- end -}}
 metadata:
-  labels: {{- include "sunwise.selector" (list . "setup") | nindent 4 }}
+  labels: {{- include "sunwise.podLabels" (list . "setup") | nindent 4 }}
 spec:
   {{- include "sunwise.pod" . | nindent 2 }}
   restartPolicy: Never

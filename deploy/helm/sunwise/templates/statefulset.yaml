@@ -1,5 +1,61 @@
+{{- /* The variables that the chart sets for a node. */ -}}
+{{- define "sunwise.variables" -}}
 {{- $name := include "sunwise.name" . }}
 {{- $peerDomain := .Values.peerDomain | default (include "sunwise.domain" .) }}
+- name: POD_NAME
+  valueFrom:
+    fieldRef:
+      fieldPath: metadata.name
+# Pods of two sites may have the same name. Their nodes must not, or one would replace the other.
+- name: SUNWISE_NAME
+  value: {{ with .Values.site }}{{ . }}-{{ end }}$(POD_NAME)
+{{- with .Values.site }}
+- name: SUNWISE_SITE
+  value: {{ quote . }}
+{{- end }}
+{{- if .Values.zones.enabled }}
+# Kubernetes 1.35 and later copies this label from the machine to the pod, by default.
+# Without it the zone is empty.
+- name: SUNWISE_ZONE
+  valueFrom:
+    fieldRef:
+      fieldPath: metadata.labels['topology.kubernetes.io/zone']
+{{- end }}
+# A StatefulSet runs one pod of each name. If that pod has lost its volume, it takes the
+# place of the member that it was.
+- name: SUNWISE_REPLACES
+  value: $(SUNWISE_NAME)
+- name: SUNWISE_PEER
+  value: 0.0.0.0:7071
+- name: SUNWISE_ADVERTISE
+  value: $(POD_NAME).{{ $peerDomain }}:7071
+# Always the first three pods, so that a change of `replicas` restarts no pod.
+- name: SUNWISE_JOIN
+  value: {{ $name }}-0.{{ $peerDomain }}:7071,{{ $name }}-1.{{ $peerDomain }}:7071,{{ $name }}-2.{{ $peerDomain }}:7071{{ range .Values.join }},{{ . }}{{ end }}
+- name: SUNWISE_TLS_CERT
+  value: /etc/sunwise/tls/tls.crt
+- name: SUNWISE_TLS_KEY
+  value: /etc/sunwise/tls/tls.key
+- name: SUNWISE_PEER_CERT
+  value: /etc/sunwise/peer/tls.crt
+- name: SUNWISE_PEER_KEY
+  value: /etc/sunwise/peer/tls.key
+- name: SUNWISE_PEER_CA
+  value: /etc/sunwise/peer/ca.crt
+- name: SUNWISE_ADMIN_FILE
+  value: /etc/sunwise/admin/admin.txt
+- name: SUNWISE_MEMORY
+  value: {{ include "sunwise.memory" . }}
+- name: SUNWISE_SHARDS
+  value: {{ quote .Values.shards }}
+- name: SUNWISE_DRAIN_TIMEOUT
+  value: 20s
+{{- if .Values.redis.enabled }}
+- name: SUNWISE_REDIS
+  value: 0.0.0.0:6379
+{{- end }}
+{{- end }}
+{{- $name := include "sunwise.name" . }}
 {{- if and .Values.join (not .Values.site) }}
 {{- fail "join is for a release in another site. Set site, too" }}
 {{- end }}
@@ -22,7 +78,7 @@ spec:
     matchLabels: {{- include "sunwise.nodes" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "sunwise.nodes" . | nindent 8 }}
+      labels: {{- include "sunwise.podLabels" (list . "node") | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -57,61 +113,18 @@ spec:
         - name: sunwise
           {{- include "sunwise.container" . | nindent 10 }}
           env:
-            - name: POD_NAME
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.name
-            # Pods of two sites may have the same name. Their nodes must not, or one would replace the other.
-            - name: SUNWISE_NAME
-              value: {{ with .Values.site }}{{ . }}-{{ end }}$(POD_NAME)
-            {{- with .Values.site }}
-            - name: SUNWISE_SITE
-              value: {{ quote . }}
+            {{- /* A replaced variable keeps its place, because $(NAME) sees only earlier variables. */}}
+            {{- $others := .Values.env }}
+            {{- range include "sunwise.variables" . | fromYamlArray }}
+            {{- if kindIs "invalid" (index $others .name) }}
+            {{- list . | toYaml | nindent 12 }}
+            {{- else }}
+            {{- include "sunwise.variable" (list .name (index $others .name)) | nindent 12 }}
             {{- end }}
-            {{- if .Values.zones.enabled }}
-            # Kubernetes 1.35 and later copies this label from the machine to the pod, by default.
-            # Without it the zone is empty.
-            - name: SUNWISE_ZONE
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
+            {{- $others = omit $others .name }}
             {{- end }}
-            # A StatefulSet runs one pod of each name. If that pod has lost its volume, it takes the
-            # place of the member that it was.
-            - name: SUNWISE_REPLACES
-              value: $(SUNWISE_NAME)
-            - name: SUNWISE_PEER
-              value: 0.0.0.0:7071
-            - name: SUNWISE_ADVERTISE
-              value: $(POD_NAME).{{ $peerDomain }}:7071
-            # Always the first three pods, so that a change of `replicas` restarts no pod.
-            - name: SUNWISE_JOIN
-              value: {{ $name }}-0.{{ $peerDomain }}:7071,{{ $name }}-1.{{ $peerDomain }}:7071,{{ $name }}-2.{{ $peerDomain }}:7071{{ range .Values.join }},{{ . }}{{ end }}
-            - name: SUNWISE_TLS_CERT
-              value: /etc/sunwise/tls/tls.crt
-            - name: SUNWISE_TLS_KEY
-              value: /etc/sunwise/tls/tls.key
-            - name: SUNWISE_PEER_CERT
-              value: /etc/sunwise/peer/tls.crt
-            - name: SUNWISE_PEER_KEY
-              value: /etc/sunwise/peer/tls.key
-            - name: SUNWISE_PEER_CA
-              value: /etc/sunwise/peer/ca.crt
-            - name: SUNWISE_ADMIN_FILE
-              value: /etc/sunwise/admin/admin.txt
-            - name: SUNWISE_MEMORY
-              value: {{ include "sunwise.memory" . }}
-            - name: SUNWISE_SHARDS
-              value: {{ quote .Values.shards }}
-            - name: SUNWISE_DRAIN_TIMEOUT
-              value: 20s
-            {{- if .Values.redis.enabled }}
-            - name: SUNWISE_REDIS
-              value: 0.0.0.0:6379
-            {{- end }}
-            {{- range $variable, $value := .Values.env }}
-            - name: {{ quote $variable }}
-              value: {{ quote $value }}
+            {{- range $variable, $value := $others }}
+            {{- include "sunwise.variable" (list $variable $value) | nindent 12 }}
             {{- end }}
           ports:
             - name: https
