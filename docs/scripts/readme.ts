@@ -24,7 +24,7 @@ import { readPublished } from '../../native-free-bench/report/published.ts'
 import { ifRatesMeasured, machinesTable, sizingTable } from '../../native-free-bench/report/sizing.ts'
 import { drawRunChart } from '../../native-free-bench/soak/chart.ts'
 import { evidencePath, readPublishedRun, runNames, runSection } from '../../native-free-bench/soak/report.ts'
-import { type ErrorCode, ErrorTable } from '../../src/base/errors.ts'
+import { type ErrorCode, ErrorTable, ErrorTitles } from '../../src/base/errors.ts'
 import { EventTable } from '../../src/base/events.ts'
 import { freePort } from '../../src/cli/node/dev-ports.ts'
 import { runCommandLine } from '../../src/cli/program.ts'
@@ -121,7 +121,8 @@ export function errorTable(): string {
   return table(
     ['Code', 'Status', 'Outcome', 'Retry', 'Exit', 'Meaning'],
     codes.map((code) => {
-      const { status, title, outcome, retryable, exit } = ErrorTable[code]
+      const { status, outcome, retryable, exit } = ErrorTable[code]
+      const title = ErrorTitles[code]
       const meaning = unused.includes(code) ? `${title} (reserved: never returned yet)` : title
       return [`\`${code}\``, String(status), outcome, retryable ? 'yes' : 'no', String(exit), meaning]
     }),

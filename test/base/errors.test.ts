@@ -1,7 +1,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { errorTable, pageWith, reservedErrorCodes, sectionOf, tableRows } from '../../docs/scripts/readme.ts'
-import { type ErrorCode, ErrorTable, errorNumberOf, SunwiseError, withOutcome } from '../../src/base/errors.ts'
+import {
+  type ErrorCode,
+  ErrorTable,
+  ErrorTitles,
+  errorNumberOf,
+  SunwiseError,
+  withOutcome,
+} from '../../src/base/errors.ts'
 
 const codes = Object.keys(ErrorTable) as ErrorCode[]
 
@@ -16,7 +23,8 @@ test('Errors: docs/reference/errors.md lists exactly the codes of the program', 
       cells !== undefined,
       `${code} is missing in docs/reference/errors.md; node docs/scripts/readme.ts writes it`,
     )
-    const { status, outcome, retryable, exit, title } = ErrorTable[code]
+    const { status, outcome, retryable, exit } = ErrorTable[code]
+    const title = ErrorTitles[code]
     const [statusText, outcomeText, retryText, exitText, meaning] = cells
     assert.deepEqual([statusText, outcomeText, exitText], [String(status), outcome, String(exit)], code)
     assert.equal(retryText, retryable ? 'yes' : 'no', code)
@@ -34,7 +42,8 @@ test('Errors: docs/reference/errors.md lists exactly the codes of the program', 
 
 test('Errors: HTTP status, outcome and exit code of every row are consistent', () => {
   for (const code of codes) {
-    const { status, outcome, retryable, exit, title } = ErrorTable[code]
+    const { status, outcome, retryable, exit } = ErrorTable[code]
+    const title = ErrorTitles[code]
     assert.match(code, /^[A-Z]+(_[A-Z]+)*$/)
     assert.ok(status >= 400 && status <= 599, code)
     assert.match(title, /^[A-Z].*[^.]$/, `${code}: a title is a sentence without its full stop`)

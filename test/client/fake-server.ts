@@ -5,7 +5,7 @@
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { type ErrorCode, ErrorTable } from '../../src/base/errors.ts'
+import { type ErrorCode, ErrorTable, ErrorTitles } from '../../src/base/errors.ts'
 import { listen } from '../support/listen.ts'
 import { isOtherSegment, respondToScan, respondWithRows } from './fake-scan.ts'
 
@@ -98,7 +98,8 @@ export class FakeServer {
   }
 
   static problemOf(code: ErrorCode, extra: Row = {}): Row {
-    const { status, title, outcome, retryable } = ErrorTable[code]
+    const { status, outcome, retryable } = ErrorTable[code]
+    const title = ErrorTitles[code]
     return { type: 'about:blank', title, status, code, detail: `fake ${code}`, outcome, retryable, ...extra }
   }
 

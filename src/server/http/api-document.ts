@@ -1,5 +1,5 @@
 /** Builds the OpenAPI document from the declarations of the routes. */
-import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
+import { type ErrorCode, ErrorTable, ErrorTitles } from '../../base/errors.ts'
 import { problemSchema, problemType } from './responses/problem.ts'
 import type { Route, RouteResponse } from './route.ts'
 import { requestSchemaOf } from './route-schema.ts'
@@ -24,7 +24,7 @@ function errorsOf({ errors = [], access, isProbe, path, body }: Route): Set<Erro
 function problemsOf(route: Route): Record<number, RouteResponse> {
   const byStatus = Map.groupBy(errorsOf(route), (code) => ErrorTable[code].status)
   const problems = [...byStatus].map(([status, codes]) => {
-    const description = codes.map((code) => `${code}: ${ErrorTable[code].title}`).join('; ')
+    const description = codes.map((code) => `${code}: ${ErrorTitles[code]}`).join('; ')
     return [status, { description, content: { [problemType]: problemSchema } }]
   })
   return Object.fromEntries(problems)

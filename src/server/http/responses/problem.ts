@@ -8,7 +8,7 @@
  * `code` is for programs, `detail` for people. The error's `extra` adds further members. Clients
  * never see stack traces, file paths or the text of an unexpected error.
  */
-import { type ErrorCode, ErrorTable, type Outcome, SunwiseError } from '../../../base/errors.ts'
+import { type ErrorCode, ErrorTable, ErrorTitles, type Outcome, SunwiseError } from '../../../base/errors.ts'
 import { encodeBase64Url } from '../parsing/base64.ts'
 import { integer, named, object, text } from '../schemas/schemas.ts'
 
@@ -67,7 +67,7 @@ export function problemOf(fields: ProblemFields): Record<string, unknown> {
   const row = ErrorTable[fields.code]
   const problem: Record<string, unknown> = {
     type: `urn:sunwise:problem:${fields.code.toLowerCase().replaceAll('_', '-')}`,
-    title: row.title,
+    title: ErrorTitles[fields.code],
     status: row.status,
     code: fields.code,
     detail: fields.detail,

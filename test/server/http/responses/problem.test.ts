@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ErrorTable, SunwiseError } from '../../../../src/base/errors.ts'
+import { ErrorTitles, SunwiseError } from '../../../../src/base/errors.ts'
 import {
   errorOf,
   internalDetail,
@@ -19,7 +19,7 @@ test('Extra members of an error are added to its problem document but replace no
   })
   assert.deepEqual(problem, {
     type: 'urn:sunwise:problem:precondition-failed',
-    title: ErrorTable.PRECONDITION_FAILED.title,
+    title: ErrorTitles.PRECONDITION_FAILED,
     status: 412,
     code: 'PRECONDITION_FAILED',
     detail: 'no',
