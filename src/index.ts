@@ -13,8 +13,9 @@ import { settled } from './os/settled.ts'
 import './os/require-node.ts'
 import { StoreQueues } from './api/back-pressure/store-queues.ts'
 import type { StoreState } from './api/bucket.ts'
-import { propertiesOfBucket } from './api/option-checks.ts'
-import type { Bucket, BucketInfo, BucketOptions, BucketProperties, InputOf, Store } from './api/store.ts'
+import { checkPutBucket } from './api/option-checks.ts'
+import type { Bucket, BucketInfo, BucketOptions, BucketProperties, CallOptions, InputOf, Store } from './api/store.ts'
+import { type CallTrace, newTrace, recordAttempts, tracePromise } from './api/tracing.ts'
 import { Updates } from './api/updates.ts'
 import { roundMs } from './base/duration.ts'
 import { SunwiseError } from './base/errors.ts'
@@ -22,9 +23,11 @@ import { ConfigDefaults } from './config.ts'
 import type { CheckpointOptions, CheckpointSummary } from './data-directory/checkpoint.ts'
 import { checkDirectoryName } from './data-directory/directory-name.ts'
 import { createTemporaryDirectory, removeTemporaryDirectory } from './data-directory/temporary-directory.ts'
+import { withinLimits } from './embedded/call-limits.ts'
 import { httpOf } from './embedded/embedded-http.ts'
 import { memberOf } from './embedded/embedded-member.ts'
 import { EmbeddedStore } from './embedded/embedded-store.ts'
+import { libraryErrorOf } from './embedded/library-errors.ts'
 import { LocalBucket } from './embedded/local-bucket.ts'
 import { LocalTransport } from './embedded/local-transport.ts'
 import {
@@ -43,6 +46,7 @@ import type { ResolvedBucket } from './replication/requests.ts'
 const joinTimeoutMsDefault = 60_000
 
 export type * from './api/store.ts'
+export type { CallTrace } from './api/tracing.ts'
 export type { Outcome } from './base/errors.ts'
 export type { Durability } from './config.ts'
 export type { CheckpointOptions, CheckpointSummary } from './data-directory/checkpoint.ts'
@@ -61,7 +65,22 @@ export { SunwiseError }
  * member serves requests. To join, it waits until one of the given nodes responds. After
  * `joinTimeoutMs` it rejects with TIMEOUT, and says what it waited for.
  */
-export async function open(options: OpenOptions): Promise<LocalStore> {
+export function open(options: OpenOptions): Promise<LocalStore>
+/** The short form: `open('./data')`. */
+export function open(dir: string, options?: Omit<OpenOptions, 'dir'>): Promise<LocalStore>
+export function open(first: OpenOptions | string, others?: OpenOptions): Promise<LocalStore> {
+  return tracePromise(newTrace('open'), async (trace) => {
+    try {
+      const store = await openStore(typeof first === 'string' ? { ...others, dir: first } : first)
+      recordAttempts(trace, store.nodeId)
+      return store
+    } catch (error) {
+      throw libraryErrorOf(error)
+    }
+  })
+}
+
+async function openStore(options: OpenOptions): Promise<LocalStore> {
   optionsOfOpen.check(options)
   const directory = directoryOf(options)
   if (directory !== undefined) return await openIn(directory, options, false)
@@ -130,7 +149,7 @@ class InProcessStore extends LocalBucket implements Store<SyncReads> {
   readonly #state: StoreState<LocalTransport>
 
   constructor(embedded: EmbeddedStore) {
-    const transportOf = (name: string) => new LocalTransport(embedded, name)
+    const transportOf = (name: string, trace?: CallTrace) => new LocalTransport(embedded, name, trace)
     const state = { transportOf, timeoutMs: undefined, updates: new Updates(), queues: new StoreQueues() }
     super(state, 'default')
     this.#embedded = embedded
@@ -153,30 +172,32 @@ class InProcessStore extends LocalBucket implements Store<SyncReads> {
     return new LocalBucket(this.#state, name, options)
   }
 
-  async putBucket<Content, Input>(
+  putBucket<Content, Input>(
     name: string,
     properties: BucketProperties = {},
-    options?: BucketOptions<Content, Input>,
+    options: BucketOptions<Content, Input> & CallOptions = {},
   ): Promise<LocalBucket<Content, Input>> {
-    if (this.#embedded.failure !== undefined) throw this.#embedded.failure
-    const bucket = this.bucket(name, options)
-    propertiesOfBucket.check(properties as BucketInfo)
-    const { ttlMs, name: _, ...others } = properties as Partial<BucketInfo>
-    const whole = ttlMs === undefined ? others : { ...others, ttlMs: ttlMs === null ? null : roundMs(ttlMs) }
-    await settled<unknown>((done) => this.#embedded.runtime.buckets.put(name, whole, undefined, done))
-    return bucket
-  }
-
-  deleteBucket(name: string): Promise<void> {
-    return settled((done) => {
-      if (this.#embedded.failure !== undefined) throw this.#embedded.failure
-      this.#embedded.runtime.buckets.delete(name, undefined, done)
+    return tracePromise(newTrace('putBucket', name), async (trace) => {
+      checkPutBucket(properties, options)
+      const { schema, ...limits } = options
+      const bucket = this.bucket(name, { schema })
+      const { ttlMs, name: _, ...others } = properties as Partial<BucketInfo>
+      const whole = ttlMs === undefined ? others : { ...others, ttlMs: ttlMs === null ? null : roundMs(ttlMs) }
+      await this.#attempt(trace, limits, () =>
+        settled<unknown>((done) => this.#embedded.runtime.buckets.put(name, whole, undefined, done)),
+      )
+      return bucket
     })
   }
 
-  async buckets(): Promise<readonly BucketInfo[]> {
-    if (this.#embedded.failure !== undefined) throw this.#embedded.failure
-    return this.#embedded.runtime.buckets.all().map(infoOf)
+  deleteBucket(name: string, options: CallOptions = {}): Promise<void> {
+    return this.#call(newTrace('deleteBucket', name), options, () =>
+      settled((done) => this.#embedded.runtime.buckets.delete(name, undefined, done)),
+    )
+  }
+
+  buckets(options: CallOptions = {}): Promise<readonly BucketInfo[]> {
+    return this.#call(newTrace('buckets'), options, async () => this.#embedded.runtime.buckets.all().map(infoOf))
   }
 
   /**
@@ -188,8 +209,11 @@ class InProcessStore extends LocalBucket implements Store<SyncReads> {
    * OVERLOADED if another checkpoint is running, with TABLE_CORRUPT if a table is damaged, and with
    * DISK_FULL or DISK_FAILED.
    */
-  async checkpoint(directory: string, options: CheckpointOptions = {}): Promise<CheckpointSummary> {
-    if (this.#embedded.failure !== undefined) throw this.#embedded.failure
+  checkpoint(directory: string, options: CheckpointOptions = {}): Promise<CheckpointSummary> {
+    return this.#call(newTrace('checkpoint'), {}, () => this.#checkpoint(directory, options))
+  }
+
+  async #checkpoint(directory: string, options: CheckpointOptions): Promise<CheckpointSummary> {
     if (typeof directory !== 'string')
       throw new SunwiseError('BAD_CONFIG', 'Cannot make a checkpoint: give the path of a new directory')
     checkDirectoryName(directory)
@@ -213,8 +237,9 @@ class InProcessStore extends LocalBucket implements Store<SyncReads> {
   }
 
   /** Returns the members of the cluster. Rejects with CONFLICT if the store is not in a cluster. */
-  async members(): Promise<readonly Member[]> {
-    return ((await this.#embedded.members()) as { readonly members: readonly Member[] }).members
+  async members(options: CallOptions = {}): Promise<readonly Member[]> {
+    const cluster = await this.#call(newTrace('members'), options, () => this.#embedded.members())
+    return (cluster as { readonly members: readonly Member[] }).members
   }
 
   /**
@@ -222,8 +247,8 @@ class InProcessStore extends LocalBucket implements Store<SyncReads> {
    * then forwards requests until it is closed. A member that is closed without leaving stays a
    * member, and the others keep the writes that it misses.
    */
-  leave(): Promise<void> {
-    return this.#embedded.leave()
+  leave(options: CallOptions = {}): Promise<void> {
+    return this.#call(newTrace('leave'), options, () => this.#embedded.leave())
   }
 
   /**
@@ -233,11 +258,10 @@ class InProcessStore extends LocalBucket implements Store<SyncReads> {
    *
    * Rejects with CONFLICT if a node still runs an earlier release, and with NOT_READY if one is down.
    */
-  upgrade(): Promise<{ readonly previous: number; readonly clusterVersion: number }> {
-    return settled((done) => {
-      if (this.#embedded.failure !== undefined) throw this.#embedded.failure
-      this.#embedded.runtime.adminCalls.send({ op: 'upgrade' }, done)
-    })
+  upgrade(options: CallOptions = {}): Promise<{ readonly previous: number; readonly clusterVersion: number }> {
+    return this.#call(newTrace('upgrade'), options, () =>
+      settled((done) => this.#embedded.runtime.adminCalls.send({ op: 'upgrade' }, done)),
+    )
   }
 
   /**
@@ -245,11 +269,27 @@ class InProcessStore extends LocalBucket implements Store<SyncReads> {
    * stable storage, or removed if the store is temporary.
    */
   close(): Promise<void> {
-    return this.#state.queues.close(() => this.#embedded.close())
+    return tracePromise(newTrace('close'), (trace) => {
+      recordAttempts(trace, this.nodeId)
+      return this.#state.queues.close(() => this.#embedded.close())
+    })
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close()
+  }
+
+  /** Runs a call that is not about keys. */
+  #call<Result>(trace: CallTrace, limits: CallOptions, run: () => Promise<Result>): Promise<Result> {
+    return tracePromise(trace, () => this.#attempt(trace, limits, run))
+  }
+
+  #attempt<Result>(trace: CallTrace, limits: CallOptions, run: () => Promise<Result>): Promise<Result> {
+    return withinLimits(limits, () => {
+      if (this.#embedded.failure !== undefined) throw this.#embedded.failure
+      recordAttempts(trace, this.nodeId)
+      return run()
+    })
   }
 }
 

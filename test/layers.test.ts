@@ -266,7 +266,8 @@ test('Layers: no clock, timer, randomness or promise in the core', () => {
 
 test('Layers: api/ imports no package, and no module of Node that does I/O', () => {
   for (const file of files.filter((each) => top(each) === 'api'))
-    for (const target of importsOf(file)) assert.match(target, /^(\.(?!\.\/os\/(?!real-time))|node:buffer$)/, file)
+    for (const target of importsOf(file))
+      assert.match(target, /^(\.(?!\.\/os\/(?!real-time))|node:(buffer|async_hooks|diagnostics_channel)$)/, file)
 })
 
 test('Layers: code on the thread of an application takes clocks and timers from os/real-time.ts', () => {

@@ -15,6 +15,8 @@ import type {
   BatchOptions,
   BucketInfo,
   BucketOptions,
+  BucketProperties,
+  CallOptions,
   Check,
   ClearOptions,
   DeleteOptions,
@@ -63,13 +65,18 @@ export const optionsOf = {
   list: new OptionValidator<ListOptions>(namesOf('list'), elsewhere),
   listPage: new OptionValidator<ListPageOptions>({ ...namesOf('list'), cursor: true }, elsewhere),
   bucket: new OptionValidator<BucketOptions>({ schema: true }, { validator: 'schema' }),
+  putBucket: new OptionValidator<BucketOptions & CallOptions>(
+    { schema: true, timeoutMs: true, signal: true },
+    { ...elsewhere, validator: 'schema' },
+  ),
+  admin: new OptionValidator<CallOptions>({ timeoutMs: true, signal: true }, elsewhere),
 } as const
 
 /**
  * Accepts `name`, which has no effect, so that a result of `buckets` can be changed and passed
  * back.
  */
-export const propertiesOfBucket = new OptionValidator<BucketInfo>(
+const propertiesOfBucket = new OptionValidator<BucketInfo>(
   {
     name: true,
     consistency: true,
@@ -84,6 +91,17 @@ export const propertiesOfBucket = new OptionValidator<BucketInfo>(
   },
   elsewhere,
 )
+
+/** Checks the arguments of `putBucket`. @throws BAD_REQUEST */
+export function checkPutBucket(properties: BucketProperties, options: BucketOptions & CallOptions): void {
+  const misplaced = ['schema', 'timeoutMs', 'signal'].find((name) => Object(properties)[name] !== undefined)
+  if (misplaced !== undefined) {
+    const message = `'${misplaced}' is no property of a bucket; use putBucket(name, properties, { ${misplaced} })`
+    throw new SunwiseError('BAD_REQUEST', message)
+  }
+  propertiesOfBucket.check(properties as BucketInfo)
+  optionsOf.putBucket.check(options)
+}
 
 function validatorOf(op: OperationName, ownFields: readonly string[]): OptionValidator<object> {
   // The client gives each write its identity.

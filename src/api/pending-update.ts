@@ -2,6 +2,7 @@
  * One call of `update` or `merge`. The call ends at its own time limit or signal, even while it
  * waits for other calls.
  */
+
 import { type ErrorCode, SunwiseError } from '../base/errors.ts'
 import { clearTimeout, performance, setTimeout, type Timer } from '../os/real-time.ts'
 import { addAbortListener, removeAbortListener } from './abort-listeners.ts'
@@ -10,6 +11,7 @@ import { deadlineOf } from './back-pressure/time-limit.ts'
 import { quotedKey } from './key-bytes.ts'
 import type { FoundValues } from './results.ts'
 import type { CallOptions, Entry, GetOptions, MergeOptions, NextValue, StoredValue, Written } from './store.ts'
+import type { CallTrace } from './tracing.ts'
 import type { Replacement } from './update-write.ts'
 
 /** The bucket operations that an update needs. */
@@ -29,6 +31,7 @@ export type UpdateRequest = {
   readonly next: (values: readonly StoredValue[]) => NextValue
   readonly needsStrongBucket: boolean
   readonly options: MergeOptions
+  readonly trace: CallTrace | undefined
   readonly calledAtMs: number
   /** Undefined for the default limit, which does not count the wait in a queue that advances. */
   readonly timeoutMs: number | undefined

@@ -53,24 +53,24 @@ export interface Store<Extra = unknown> extends AvailableBucket, AsyncDisposable
   ): Bucket<Content, Input> & Extra
 
   /** Returns all buckets with their properties. */
-  buckets(): Promise<readonly BucketInfo[]>
+  buckets(options?: CallOptions): Promise<readonly BucketInfo[]>
 
   /** Creates or changes a strong bucket, like the general form of `putBucket`. */
   putBucket<Content = unknown, Input = InputOf<Content>>(
     name: string,
     properties: BucketProperties & { readonly consistency: 'strong' },
-    options?: BucketOptions<Content, Input>,
+    options?: BucketOptions<Content, Input> & CallOptions,
   ): Promise<StrongBucket<Content, Input> & Extra>
   /** Creates or changes a merging bucket, like the general form of `putBucket`. */
   putBucket<Content = unknown, Input = InputOf<Content>>(
     name: string,
     properties: BucketProperties & { readonly conflict: 'merge' },
-    options?: BucketOptions<Content, Input>,
+    options?: BucketOptions<Content, Input> & CallOptions,
   ): Promise<MergingBucket<Content, Input> & Extra>
   /**
    * Creates a bucket, or changes its properties. Returns it as `bucket` does, but with only the
    * methods of the kind that `properties` names. A name has 1 to 128 of the characters `A-Z a-z 0-9
-   * . _ -`, and does not end in a dot.
+   * . _ -`, and does not end in a dot. `timeoutMs` and `signal` limit only this call.
    *
    * @throws BAD_BUCKET if the name or a property is invalid
    * @throws CONFLICT if it would change `consistency` or `conflict` of an existing bucket
@@ -79,7 +79,7 @@ export interface Store<Extra = unknown> extends AvailableBucket, AsyncDisposable
   putBucket<Content = unknown, Input = InputOf<Content>>(
     name: string,
     properties?: BucketProperties,
-    options?: BucketOptions<Content, Input>,
+    options?: BucketOptions<Content, Input> & CallOptions,
   ): Promise<AvailableBucket<Content, Input> & Extra>
 
   /**
@@ -88,7 +88,7 @@ export interface Store<Extra = unknown> extends AvailableBucket, AsyncDisposable
    * @throws BUCKET_NOT_FOUND if it does not exist
    * @throws CONFLICT for the built-in buckets `default` and `strong`
    */
-  deleteBucket(name: string): Promise<void>
+  deleteBucket(name: string, options?: CallOptions): Promise<void>
 
   /** Closes the store. Later calls reject with CLOSED. */
   close(): Promise<void>

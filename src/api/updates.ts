@@ -10,6 +10,7 @@
  *
  * A call is never attempted again after a write that may have applied.
  */
+
 import { backoffDelay } from '../base/backoff.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { clearTimeout, performance, setTimeout, sleep } from '../os/real-time.ts'
@@ -19,6 +20,7 @@ import { checkTimeout } from './option-checks.ts'
 import { type KeyQueue, PendingUpdate, type UpdateRequest } from './pending-update.ts'
 import { entryOf, type FoundValues, ValueResult } from './results.ts'
 import type { Entry, Written } from './store.ts'
+import { recordAttempts } from './tracing.ts'
 import { type Replacement, replace, stateOf } from './update-write.ts'
 
 /**
@@ -115,6 +117,7 @@ class UpdateQueue implements KeyQueue {
   async #attempt(calls: readonly PendingUpdate[]): Promise<void> {
     const first = calls[0]!
     const beganMs = performance.now()
+    const shareAttempts = attemptsFromNow(first)
     const found = await read(first)
     const readMs = performance.now() - beganMs
     const isStrong = found.receipt.linearizable !== undefined
@@ -122,6 +125,7 @@ class UpdateQueue implements KeyQueue {
     if (!isStrong && found.context === undefined) throw mergesByItself(first.request)
     if (!isStrong && first.request.needsStrongBucket) throw notStrong(first.request)
     const decisions = await decide(isStrong ? calls : [first], found, readMs)
+    for (const { call } of decisions) shareAttempts(call)
     const isWritten = await this.#inWindow(decisions, () => {
       // A write that cannot finish in time would turn a known failure into an unknown outcome.
       const lateMs = performance.now() + 2 * Math.min(readMs, this.#writeMs)
@@ -224,11 +228,24 @@ async function decide(calls: readonly PendingUpdate[], found: FoundValues, budge
 async function send(calls: readonly PendingUpdate[], writes: readonly Replacement[]): Promise<readonly Written[]> {
   const { request, limits } = calls[0]!
   const timeoutMs = Math.max(...calls.map((call) => call.limits.timeoutMs))
+  const shareAttempts = attemptsFromNow(calls[0]!)
   for (const call of calls) call.isWriting = true
   try {
     return await request.bucket.write(request.key, writes, calls.length === 1 ? limits : { timeoutMs })
   } finally {
-    for (const call of calls) call.isWriting = false
+    for (const call of calls) {
+      call.isWriting = false
+      shareAttempts(call)
+    }
+  }
+}
+
+/** Returns a function that adds the further attempts of `sender` to the trace of a call that shares them. */
+function attemptsFromNow(sender: PendingUpdate): (call: PendingUpdate) => void {
+  const { trace } = sender.request
+  const before = trace?.attempts ?? 0
+  return (call) => {
+    if (trace !== undefined && call !== sender) recordAttempts(call.request.trace, trace.node, trace.attempts - before)
   }
 }
 

@@ -16,18 +16,22 @@
  */
 import '../os/require-node.ts'
 import { StoreBucket } from '../api/bucket.ts'
-import { isTimeout, propertiesOfBucket } from '../api/option-checks.ts'
-import type { Bucket, BucketInfo, BucketOptions, BucketProperties, InputOf, Store } from '../api/store.ts'
+import { bucketSegment } from '../api/key-bytes.ts'
+import { checkPutBucket, isTimeout, optionsOf } from '../api/option-checks.ts'
+import type { Bucket, BucketInfo, BucketOptions, BucketProperties, CallOptions, InputOf, Store } from '../api/store.ts'
+import { type CallTrace, newTrace, tracePromise } from '../api/tracing.ts'
 import { parseDurationMs, roundMs } from '../base/duration.ts'
 import { type Outcome, SunwiseError } from '../base/errors.ts'
 import { OptionValidator } from '../base/option-validator.ts'
 import { type Durability, Limits } from '../config.ts'
 import type { QuorumLevel, Receipt } from '../replication/requests.ts'
+import type { HttpCall } from './call.ts'
 import type { Credentials } from './credentials.ts'
-import { HttpClient } from './http-client.ts'
+import { HttpClient, jsonBody } from './http-client.ts'
+import { parseJson } from './http-response.ts'
 
 export type * from '../api/store.ts'
-export type { Durability, Outcome, QuorumLevel, Receipt }
+export type { CallTrace, Durability, Outcome, QuorumLevel, Receipt }
 export { SunwiseError }
 
 /** Default maximum of connections per server. */
@@ -74,7 +78,15 @@ const optionsOfConnect = new OptionValidator<ConnectOptions>(
  *
  * @throws SunwiseError `BAD_CONFIG`
  */
-export function connect(options: ConnectOptions): Client {
+export function connect(options: ConnectOptions): Client
+/** The short form: `connect('http://127.0.0.1:7070')`, or with an array of endpoints. */
+export function connect(
+  endpoints: string | URL | readonly (string | URL)[],
+  options?: Omit<ConnectOptions, 'endpoints'>,
+): Client
+export function connect(first: unknown, others?: object): Client {
+  const isShort = typeof first === 'string' || first instanceof URL || Array.isArray(first)
+  const options = (isShort ? { ...others, endpoints: [first].flat() } : first) as ConnectOptions
   optionsOfConnect.check(options)
   for (const name of ['connectionsMax', 'attemptsMax'] as const) {
     const value = options[name]
@@ -97,6 +109,8 @@ type BucketJson = Omit<BucketInfo, 'ttlMs'> & { readonly ttl: string | null }
 function infoOf({ ttl, ...others }: BucketJson): BucketInfo {
   return { ...others, ttlMs: ttl === null ? null : (parseDurationMs(ttl) ?? null) }
 }
+
+const pathOf = (bucket: string): string => `/v1/buckets/${bucketSegment(bucket)}`
 
 /** A store behind HTTP. */
 export interface Client extends Store {
@@ -123,31 +137,45 @@ class HttpStore extends StoreBucket implements Client {
     return new StoreBucket<Content, Input>(this.#http.state, name, options)
   }
 
-  async buckets(): Promise<readonly BucketInfo[]> {
-    const { buckets } = (await this.#http.buckets()) as { readonly buckets: readonly BucketJson[] }
-    return buckets.map(infoOf)
+  buckets(options: CallOptions = {}): Promise<readonly BucketInfo[]> {
+    return tracePromise(newTrace('buckets'), async (trace) => {
+      const body = await this.#send({ method: 'GET', path: '/v1/buckets', options }, trace)
+      return (parseJson(body) as { readonly buckets: readonly BucketJson[] }).buckets.map(infoOf)
+    })
   }
 
-  async putBucket<Content, Input>(
+  putBucket<Content, Input>(
     name: string,
     properties: BucketProperties = {},
-    options?: BucketOptions<Content, Input>,
+    options: BucketOptions<Content, Input> & CallOptions = {},
   ): Promise<Bucket<Content, Input>> {
-    const bucket = this.bucket(name, options)
-    propertiesOfBucket.check(properties as BucketInfo)
-    const { ttlMs, name: _, ...others } = properties as Partial<BucketInfo>
-    const ttl = typeof ttlMs === 'number' ? `${roundMs(ttlMs)}ms` : ttlMs
-    await this.#http.putBucket(name, ttl === undefined ? others : { ...others, ttl })
-    return bucket
+    return tracePromise(newTrace('putBucket', name), async (trace) => {
+      checkPutBucket(properties, options)
+      const { schema, ...limits } = options
+      const bucket = this.bucket(name, { schema })
+      const { ttlMs, name: _, ...others } = properties as Partial<BucketInfo>
+      const ttl = typeof ttlMs === 'number' ? `${roundMs(ttlMs)}ms` : ttlMs
+      await this.#send({ method: 'PUT', path: pathOf(name), ...jsonBody({ ...others, ttl }), options: limits }, trace)
+      return bucket
+    })
   }
 
-  deleteBucket(name: string): Promise<void> {
-    return this.#http.deleteBucket(name)
+  deleteBucket(name: string, options: CallOptions = {}): Promise<void> {
+    return tracePromise(newTrace('deleteBucket', name), async (trace) => {
+      await this.#send({ method: 'DELETE', path: pathOf(name), options }, trace)
+    })
+  }
+
+  /** Sends a request about buckets, and returns the body of its response. */
+  async #send(call: Omit<HttpCall, 'isRead' | 'accepted'>, trace: CallTrace): Promise<Buffer> {
+    optionsOf.admin.check(call.options)
+    const isRead = call.method === 'GET'
+    return (await this.#http.sender.call({ ...call, isRead, accepted: [200, 201, 204] }, trace)).body
   }
 
   /** Closes all connections. Calls in progress fail with CLOSED. */
-  async close(): Promise<void> {
-    this.#http.close()
+  close(): Promise<void> {
+    return tracePromise(newTrace('close'), async () => this.#http.close())
   }
 
   [Symbol.asyncDispose](): Promise<void> {

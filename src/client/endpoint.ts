@@ -57,6 +57,8 @@ class Pool {
 export class Endpoint {
   /** Scheme, host, port and the path prefix of a proxy. */
   readonly origin: string
+  /** Only scheme, host and port, because the path of a proxy may be a secret. */
+  readonly tracedOrigin: string
   readonly circuit = new Circuit(Math.random)
   readonly liveness = new Liveness()
   /** When a request of each class last succeeded here. */
@@ -126,6 +128,7 @@ export class Endpoint {
     const isSecure = url.protocol === 'https:'
     const pathPrefix = url.pathname.replace(/\/+$/, '')
     this.origin = tunnel?.name ?? url.origin + pathPrefix
+    this.tracedOrigin = url.origin
     this.#connectionsMax = connectionsMax
     this.#connectionsOfKindMax = Math.max(1, connectionsMax - Math.ceil(connectionsMax / 8))
     this.#target = {

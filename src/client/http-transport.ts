@@ -3,6 +3,7 @@
 import { bucketSegment, bytesOfKey, keyTarget } from '../api/key-bytes.ts'
 import type { BatchOptions, GetOptions, Key } from '../api/store.ts'
 import { ownBytesOfKey } from '../api/to-bytes.ts'
+import type { CallTrace } from '../api/tracing.ts'
 import type {
   Committed,
   OperationOrCheck,
@@ -24,7 +25,7 @@ import { plainETag } from '../base/etag.ts'
 import { pooledCopyOf } from '../base/memory/byte-pool.ts'
 import { decodeIncrement } from '../versions/counter.ts'
 import { BatchRun, committedIn, rowOf } from './batch-run.ts'
-import type { CallHeaders } from './call.ts'
+import type { CallHeaders, HttpCall } from './call.ts'
 import { eventsIn } from './event-stream.ts'
 import { bytesIn, entryIn, isObject, parseJson, stringIn } from './http-response.ts'
 import type { HttpSender } from './http-sender.ts'
@@ -49,12 +50,14 @@ const jsonHeaders: CallHeaders = Object.freeze({
 export class HttpTransport implements Transport {
   readonly #sender: HttpSender
   readonly #name: string
+  readonly #trace: CallTrace | undefined
   /** The path of all keys. Undefined until the name of the bucket has been checked. */
   #keysPath: string | undefined
 
-  constructor(sender: HttpSender, name: string) {
+  constructor(sender: HttpSender, name: string, trace?: CallTrace) {
     this.#sender = sender
     this.#name = name
+    this.#trace = trace
   }
 
   /** With `siblings: 'winner'`, fetches only the winner, which is the same on every replica. */
@@ -75,7 +78,7 @@ export class HttpTransport implements Transport {
   }
 
   #read(key: Key, query: string, request: GetOptions): Promise<HttpResponse> {
-    return this.#sender.call({
+    return this.#call({
       method: 'GET',
       path: this.#pathOf(key, query),
       headers: headersOf(request, noHeaders),
@@ -107,7 +110,7 @@ export class HttpTransport implements Transport {
     const query = queryOf(op, request)
     const path = this.#pathOf(key, op === 'increment' ? query + queryOfIncrement(value!) : query)
     const headers = headersOf(request, body === undefined ? noHeaders : bodyHeaders)
-    const response = this.#sender.call({
+    const response = this.#call({
       method,
       path,
       headers,
@@ -132,7 +135,7 @@ export class HttpTransport implements Transport {
     const common = { path, headers: headersOf(request, jsonHeaders), options: request }
     const run = new BatchRun(operations, common, this.#sender.writeNumbers)
     try {
-      await this.#sender.call(run.call()).catch((error: SunwiseError) => run.fail(error))
+      await this.#call(run.call()).catch((error: SunwiseError) => run.fail(error))
     } finally {
       // With `using`, the bundler's helpers would add 800 bytes to the client.
       run.close()
@@ -149,7 +152,7 @@ export class HttpTransport implements Transport {
     const key = operations[0] && bytesOfKey(operations[0].key)
     const number = isRead ? undefined : new NumberedWrite(this.#sender.writeNumbers, key!)
     try {
-      const response = await this.#sender.call({
+      const response = await this.#call({
         method: 'POST',
         path: path + (number?.parameters ?? ''),
         headers: headersOf(request, jsonHeaders),
@@ -175,7 +178,7 @@ export class HttpTransport implements Transport {
       { ...request, prefix: prefix?.length ? prefix : undefined, values: values || undefined },
       '',
     )
-    const response = await this.#sender.call({
+    const response = await this.#call({
       method: 'GET',
       path: `/v1/kv/${bucketSegment(this.#name)}?${query.slice(1)}`,
       headers: { accept: 'application/json' },
@@ -206,7 +209,7 @@ export class HttpTransport implements Transport {
   async *#events(request: WatchRequest): AsyncGenerator<StreamEvent> {
     const { key, isPrefix, values, signal } = request
     const query = queryOf('watch', { values, ...(isPrefix ? { prefix: key.length > 0 ? key : undefined } : { key }) })
-    const { stream } = await this.#sender.call({
+    const { stream } = await this.#call({
       method: 'GET',
       path: `/v1/watch/${bucketSegment(this.#name)}?${query}`,
       headers: { accept: 'text/event-stream' },
@@ -216,6 +219,10 @@ export class HttpTransport implements Transport {
       options: { signal },
     })
     yield* eventsIn(stream!, request)
+  }
+
+  #call(call: HttpCall): Promise<HttpResponse> {
+    return this.#sender.call(call, this.#trace)
   }
 
   #pathOf(key: Key, query: string): string {

@@ -1,4 +1,5 @@
 /** The state of a call in progress, and of its current attempt. */
+import type { CallTrace } from '../api/tracing.ts'
 import { type Outcome, SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import { performance } from '../os/real-time.ts'
@@ -27,6 +28,7 @@ export class Request {
   readonly reject: (error: unknown) => void
   /** The server of a probe or a request for the ring. Such a request is not retried or counted. */
   asideAt: Endpoint | undefined = undefined
+  trace: CallTrace | undefined = undefined
   isSettled = false
   attempts = 0
   /** Number of times that this request has moved away from a server or a connection without progress. */

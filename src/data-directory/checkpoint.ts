@@ -244,7 +244,7 @@ class CheckpointWriter {
    * then show older values of its keys, or none.
    */
   #damaged(path: string, why: string): SunwiseError {
-    const message = `Cannot copy "${join(this.#source.directory, path)}": ${why}. Restore a backup, or start with --salvage`
+    const message = `Cannot copy "${join(this.#source.directory, path)}": ${why}. Restore a backup, or run "sunwise start --salvage"`
     return new SunwiseError(path.startsWith(tablesDirectory) ? 'TABLE_CORRUPT' : 'LOG_CORRUPT', message)
   }
 }

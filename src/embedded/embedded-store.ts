@@ -28,6 +28,7 @@ import { ThreadCalls } from '../threads/thread-calls.ts'
 import { iterationMsMax, ThreadLoop } from '../threads/thread-loop.ts'
 import { ThreadRuntime } from '../threads/thread-runtime.ts'
 import type { EmbeddedData, EmbeddedHandlers, EmbeddedMember, FromNode, Started } from './embedded-messages.ts'
+import { libraryErrorOf, withOptionNames } from './library-errors.ts'
 import { LocalReads } from './local-reads.ts'
 import { MemberReads } from './member-reads.ts'
 import { RecordedCall } from './recorded-call.ts'
@@ -143,7 +144,8 @@ export class EmbeddedStore {
       worker.once('exit', ended)
       const waiting = (message: FromNode): void => {
         if (message.type === 'logged') return log?.(message.event)
-        if (message.type === 'waiting' && log === undefined) return console.error(`sunwise: ${message.line}`)
+        if (message.type === 'waiting' && log === undefined)
+          return console.error(`sunwise: ${withOptionNames(message.line)}`)
         if (message.type === 'startFailed') return failed(errorOf(message.error))
         if (message.type === 'response') return calls.receive(message)
         // The node may have started just before it received `stop`.
@@ -349,7 +351,7 @@ export class EmbeddedStore {
         this.#log(message.event)
         return
       case 'fatal':
-        this.#fail(errorOf(message.error))
+        this.#fail(libraryErrorOf(errorOf(message.error)))
         return
       case 'call':
       case 'response':

@@ -1,7 +1,9 @@
 /** A bucket of an embedded store. It adds the reads on the calling thread to the common calls. */
+
 import { StoreBucket, type StoreState } from '../api/bucket.ts'
 import type { BucketOptions, InputOf, Key } from '../api/store.ts'
 import { type BytesLike, bytesOfBuffer, bytesOfKey, malformedText } from '../api/to-bytes.ts'
+import { isTracing, newTrace, recordAttempts, traceSync } from '../api/tracing.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import type { ResolvedBucket } from '../replication/requests.ts'
@@ -35,6 +37,10 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
    *   of the cluster hold the key
    */
   getSync(key: Key): Uint8Array | undefined {
+    return isTracing() ? this.#traced('getSync', this.#getSync, key) : this.#getSync(key)
+  }
+
+  #getSync(key: Key): Uint8Array | undefined {
     const bucket = this.#transport.bucket()
     const keyBytes = typeof key === 'string' ? keyScratch : bytesOfKey(key)
     const bytes = typeof key === 'string' ? this.#keyInto(key) : keyBytes.length
@@ -51,6 +57,10 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
    * `getSync`.
    */
   getInto(key: Key, into: BytesLike): number {
+    return isTracing() ? this.#traced('getInto', this.#getInto, key, into) : this.#getInto(key, into)
+  }
+
+  #getInto(key: Key, into: BytesLike): number {
     const target = bytesOfBuffer(into, 'target', 'BAD_REQUEST')
     const bucket = this.#transport.bucket()
     const keyBytes = typeof key === 'string' ? keyScratch : bytesOfKey(key)
@@ -59,6 +69,12 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
     const length = this.#embedded.parts.reads.getInto(bucket.id, keyBytes, bytes, target)
     this.#count(bucket, keyBytes, bytes, Math.max(0, length))
     return length
+  }
+
+  #traced<Args extends unknown[], Result>(operation: string, read: (...args: Args) => Result, ...args: Args): Result {
+    const trace = newTrace(operation, this.name)
+    recordAttempts(trace, this.#embedded.info.nodeId)
+    return traceSync(trace, () => read.apply(this, args))
   }
 
   #count(bucket: ResolvedBucket, key: Uint8Array, keyBytes: number, valueBytes: number): void {

@@ -1,8 +1,10 @@
 /** Passes the requests of a bucket to the router of this thread. */
+
 import { addAbortListener, removeAbortListener } from '../api/abort-listeners.ts'
 import type { FoundValues, TransportWriteResponse } from '../api/results.ts'
 import type { BatchOptions, GetOptions, Key } from '../api/store.ts'
 import { bytesOfKey, ownBytesOfKey } from '../api/to-bytes.ts'
+import { type CallTrace, recordAttempts } from '../api/tracing.ts'
 import {
   type Committed,
   noOptions,
@@ -35,26 +37,29 @@ import type {
 import { Operation as Counted } from '../server/client-counters.ts'
 import { parseContext } from '../server/http/parsing/request-fields.ts'
 import type { EmbeddedStore } from './embedded-store.ts'
+import { libraryErrorOf } from './library-errors.ts'
 import { LocalWatch } from './local-watch.ts'
 import type { CallOperation } from './recorded-call.ts'
 
 export class LocalTransport implements Transport {
   readonly embedded: EmbeddedStore
   readonly #name: string
+  readonly #trace: CallTrace | undefined
   /** The bucket's row in version `#foundVersion` of the bucket table. */
   #found: ResolvedBucket | undefined
   #foundVersion = -1
 
-  constructor(embedded: EmbeddedStore, name: string) {
+  constructor(embedded: EmbeddedStore, name: string, trace?: CallTrace) {
     this.embedded = embedded
     this.#name = name
+    this.#trace = trace
   }
 
   get<Result>(key: Key, request: GetOptions, resultOf: (found: FoundValues, key: Key) => Result): Promise<Result> {
     return new Promise((resolve, reject) => {
       const { r, timeoutMs, signal } = request
       const options = request === noOptions ? noOptions : { r, timeoutMs }
-      const bucket = this.bucket()
+      const bucket = this.#beginRequest()
       let bytes = bytesOfKey(key)
       let hasEnded = false
       const { counters, recordedCall } = this.embedded
@@ -69,7 +74,7 @@ export class LocalTransport implements Transport {
           valueBytes,
           recordedCall.ofKey(bucket, bytes, bytes.length, true),
         )
-        return error === undefined ? resolve(resultOf(found!, key)) : reject(error)
+        return error === undefined ? resolve(resultOf(found!, key)) : reject(libraryErrorOf(error))
       }
       this.embedded.parts.router.get(bucket, bytes, options, signal === undefined ? done : abortable(signal, done))
       // The key is recorded when the call ends. By then, the application's buffer may hold anything.
@@ -90,7 +95,7 @@ export class LocalTransport implements Transport {
   ): Promise<Result> {
     return new Promise((resolve, reject) => {
       const options = writeOptionsOf(request)
-      const bucket = this.bucket()
+      const bucket = this.#beginRequest()
       const write = { op, key: ownBytesOfKey(key), value, options }
       const done = this.#settling(Counted[op], bucket, write, request, resultOf, resolve, reject)
       this.embedded.parts.router.mutate(bucket, write, done)
@@ -102,12 +107,12 @@ export class LocalTransport implements Transport {
       const { r, w, durability, timeoutMs, signal } = request
       const converted = operations.map((operation) => new RouterOperation(operation) as DataOperation)
       const options = { r, w, durability, timeoutMs, signal }
-      const bucket = this.bucket()
+      const bucket = this.#beginRequest()
       checkQuorum('r', r, bucket)
       checkQuorum('w', w, bucket)
       const counted = (results: readonly DataOperationResult[]): readonly OperationResult[] => {
         this.embedded.counters.batch(bucket.id, results)
-        return results
+        return results.map((result) => ('error' in result ? { error: libraryErrorOf(result.error) } : result))
       }
       const done = this.#settling(Counted.batch, bucket, converted, request, counted, resolve, reject)
       this.embedded.parts.router.batch(bucket, converted, options, done)
@@ -117,7 +122,7 @@ export class LocalTransport implements Transport {
   transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed> {
     return new Promise((resolve, reject) => {
       const { timeoutMs, signal, idempotencyKey } = request
-      const bucket = this.bucket()
+      const bucket = this.#beginRequest()
       const converted = operations.map((operation) => new RouterOperation(operation) as TransactOperation)
       this.embedded.parts.router.transact(
         bucket,
@@ -140,25 +145,31 @@ export class LocalTransport implements Transport {
     return new Promise((resolve, reject) => {
       const { cursor, signal, ...others } = request
       const options = { ...others, cursor: typeof cursor === 'string' ? Buffer.from(cursor, 'base64url') : cursor }
-      const bucket = this.bucket()
+      const bucket = this.#beginRequest()
       const { counters, recordedCall, parts } = this.embedded
       const startedAtMs = counters.beginCall()
       const done: Callback<ListPage> = (error, page) => {
         recordedCall.ofList(bucket, { prefix: request.prefix, skippedKeys: page?.skippedKeys ?? 0 })
         counters.call(Counted.list, error, startedAtMs, 0, recordedCall)
-        return page === undefined ? reject(error) : resolve(page)
+        return page === undefined ? reject(libraryErrorOf(error)) : resolve(page)
       }
       parts.router.list(bucket, options, signal === undefined ? done : abortable(signal, done))
     })
   }
 
   watch(request: WatchRequest): AsyncIterable<StreamEvent> {
-    const bucket = this.bucket()
+    const bucket = this.#beginRequest()
     const { embedded } = this
     embedded.keepAlive()
     return new LocalWatch(request, (consumer) =>
       embedded.runtime.watchers.watch(bucket, request.key, request.isPrefix, consumer),
     )
+  }
+
+  /** Records a request in the trace, and returns its bucket. */
+  #beginRequest(): ResolvedBucket {
+    recordAttempts(this.#trace, this.embedded.info.nodeId)
+    return this.bucket()
   }
 
   /** Returns the bucket's row. @throws SunwiseError if it has none, or the store is closed */
@@ -192,7 +203,7 @@ export class LocalTransport implements Transport {
       else recordedCall.ofOperations(bucket, operations)
       const bytes = 'key' in operations ? addValueBytes(0, operations) : operations.reduce(addValueBytes, 0)
       counters.call(operation, error, startedAtMs, bytes, recordedCall)
-      return error === undefined ? resolve(resultOf(response!)) : reject(error)
+      return error === undefined ? resolve(resultOf(response!)) : reject(libraryErrorOf(error))
     }
     return signal === undefined ? done : abortable(signal, done)
   }

@@ -68,7 +68,10 @@ export type OpenOptions = MemberOptions &
     readonly signal?: AbortSignal | undefined
   }
 
-export const optionsOfCheckpoint = new OptionValidator<CheckpointOptions>({ onProgress: true, signal: true })
+export const optionsOfCheckpoint = new OptionValidator<CheckpointOptions>(
+  { onProgress: true, signal: true },
+  { timeoutMs: 'signal' },
+)
 export const optionsOfOpen = new OptionValidator<OpenOptions>(
   {
     dir: true,
@@ -128,6 +131,8 @@ export function directoryOf({ dir, temporary }: OpenOptions): string | undefined
     throw new SunwiseError('BAD_CONFIG', `Cannot open the store: ${why}`)
   }
   if (temporary !== undefined && typeof temporary !== 'boolean') fail("the option 'temporary' must be true or false")
+  if (/^(https?|rediss?):\/\//.test(String(dir)))
+    fail("its directory is a URL. For a server, use connect from 'sunwise/client'")
   if (dir === ':memory:' && temporary !== false) return undefined
   if (temporary !== true) return dir ?? fail("give its directory as 'dir', or set 'temporary: true' in a test")
   return dir === undefined

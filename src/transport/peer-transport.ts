@@ -163,7 +163,7 @@ export class PeerTransport implements Network {
   static async listen(options: PeerTransportOptions): Promise<PeerTransport> {
     const { host, advertised, certificates: files, nodeId, clock, logger } = options
     if (!options.insecure && files === undefined && !isLoopback(host)) {
-      const message = `Anybody who reaches ${host} could act as a node: give --peer-cert, --peer-key and --peer-ca from "sunwise cert" (\`peerCertificates\` in the library), or --insecure in a lab`
+      const message = `Anybody who reaches ${host} could act as a node: give --peer-cert, --peer-key and --peer-ca from "sunwise cert", or --insecure in a lab`
       throw new SunwiseError('ADDRESS_REFUSED', message)
     }
     const isId = (id: string): boolean => /^[0-9a-f]{16}$/.test(id) && !/^0+$/.test(id)

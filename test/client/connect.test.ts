@@ -801,3 +801,26 @@ test('Client refuses an unknown option, suggests the right name and sends nothin
   })
   assert.equal(fixture.requests, 0)
 })
+
+test('connect() takes endpoints as its first argument, and then options as its second', async () => {
+  await using server = await FakeServer.start()
+  for (const endpoints of [server.origin, new URL(server.origin), [server.origin]]) {
+    await using client = connect(endpoints, { token: 'mine' })
+    await client.put('a', 'b')
+    assert.equal(server.requests.pop()!.headers.authorization, 'Bearer mine')
+  }
+})
+
+test('Calls about buckets take a time limit and a signal', async () => {
+  await using server = await FakeServer.start()
+  server.intercept = () => true
+  await using client = connect(server.origin, { timeoutMs: 600_000 })
+  for (const [code, options] of [
+    ['TIMEOUT', { timeoutMs: 10 }],
+    ['ABORTED', { signal: AbortSignal.abort() }],
+  ] as const) {
+    await assert.rejects(client.putBucket('a', {}, options), { code })
+    await assert.rejects(client.deleteBucket('a', options), { code })
+    await assert.rejects(client.buckets(options), { code })
+  }
+})

@@ -135,7 +135,7 @@ test('open() refuses more memory than the machine has, and says how much that is
   const opening = open({ ...options(), memoryBytes: totalmem() + 2 ** 20 })
   await assert.rejects(opening, {
     code: 'BAD_CONFIG',
-    message: /--memory \d+mb is more than the \d+mb that the machine or the container has; use/,
+    message: /`memoryBytes: \d+ \* 2 \*\* 20` is more than the \d+mb that the machine or the container has; use/,
   })
 })
 

@@ -385,7 +385,8 @@ async function checkLateDelivery(cluster: TorturedCluster, applications: readonl
 
 test('Every recipe with code has a check with concurrent calls', () => {
   assert.deepEqual(
-    readdirSync(recipes).filter((name) => programOf(name) !== ''),
+    // test/compat/tracing.test.ts checks that page, because it needs other packages.
+    readdirSync(recipes).filter((name) => name !== 'tracing.md' && programOf(name) !== ''),
     Object.keys(checks),
   )
 })
