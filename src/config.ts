@@ -676,6 +676,14 @@ export function residentBytesMax(memoryBytes: number): number {
 }
 
 /**
+ * Like `residentBytesMax`, for a member of a cluster. It needs a tenth more, and a small budget does
+ * not cover its node thread and hash trees.
+ */
+export function memberResidentBytesMax(memoryBytes: number): number {
+  return Math.round(1.1 * residentBytesMax(Math.max(256 * MiB, memoryBytes)))
+}
+
+/**
  * Returns the heap limit for old objects of a shard's thread, in bytes. Beyond it, the thread dies
  * and the node restarts it. The thread needs 15 MiB plus the bodies and responses in flight. The
  * limit allows twice their share of the budget.

@@ -6,7 +6,7 @@ import { machinesFor } from '../../native-free-bench/report/sizing.ts'
 import type { LargeEvidence, LargeSize } from '../../native-free-bench/soak/large-node-run.ts'
 import { nodeSamplesOf } from '../../native-free-bench/soak/recording.ts'
 import { readPublishedRun, runNames } from '../../native-free-bench/soak/report.ts'
-import { residentBytesMax, StorageLimits } from '../../src/config.ts'
+import { memberResidentBytesMax, residentBytesMax, StorageLimits } from '../../src/config.ts'
 import { originOf, tableLines } from './scale.ts'
 
 const GiB = 2 ** 30
@@ -86,16 +86,13 @@ export function largeTable(evidence: LargeEvidence): string {
   return lines.join('\n')
 }
 
-/** A member needs a tenth more than a single node. A small budget does not cover its node thread and hash trees. */
-const memberBytes = (memoryBytes: number): number => 1.1 * residentBytesMax(Math.max(GiB / 4, memoryBytes))
-
 /** Compares the planned memory of a member with the peaks of the long runs. */
 export function memoryText(): string {
   const sentences = runNames
     .flatMap((name) => readPublishedRun(name) ?? [])
     .map(({ setup, samples }) => {
       const peak = Math.max(...nodeSamplesOf(samples).map((node) => node.residentBytesPeak))
-      return `With \`--memory ${setup.memoryBytes / 2 ** 20}mb\`, a member's plan is ${text(memberBytes(setup.memoryBytes) / 1e6)} MB, and a long run peaked at ${text(peak / 1e6)} MB.`
+      return `With \`--memory ${setup.memoryBytes / 2 ** 20}mb\`, a member's plan is ${text(memberResidentBytesMax(setup.memoryBytes) / 1e6)} MB, and a long run peaked at ${text(peak / 1e6)} MB.`
     })
   return sentences.join('\n')
 }
@@ -118,7 +115,7 @@ function storageFor(
   const memoryGiB = Math.ceil((keys * memoryPerKey) / GiB)
   return {
     ...{ keys, liveBytes, memoryPerKey, memoryGiB },
-    processGiB: Math.ceil(memberBytes(memoryGiB * GiB) / GiB),
+    processGiB: Math.ceil(memberResidentBytesMax(memoryGiB * GiB) / GiB),
     diskGB: Math.ceil((overwriteFactor * liveBytes + memoryGiB * GiB) / 1e9),
   }
 }

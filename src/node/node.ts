@@ -16,7 +16,7 @@ import { shardOfPartition } from '../cluster/slots.ts'
 import { StoreClock, wallClockOf } from '../cluster/time/store-clock.ts'
 import { TimeAgreement } from '../cluster/time/time-agreement.ts'
 import { anonymous, type Requester } from '../cluster/topology/requester.ts'
-import { type Config, residentBytesMax, shardHeapBytesMax } from '../config.ts'
+import { type Config, memberResidentBytesMax, residentBytesMax, shardHeapBytesMax } from '../config.ts'
 import { type ControlSocket, openControlSocket } from '../data-directory/control-socket.ts'
 import { makeDirectory, missingLogParts, randomWords, refuseLostCatalog } from '../data-directory/data-directory.ts'
 import { acquireDirectoryLock, type DirectoryLock } from '../data-directory/directory-lock.ts'
@@ -194,7 +194,7 @@ export class Node {
       controls: this.memories.map(({ control }) => control),
       disk: this.#diskMonitor.reserve,
       isDiskStalled: this.isDiskStalled,
-      memoryBytesMax: residentBytesMax(options.config.memoryBytes),
+      memoryBytesMax: (options.isMember ? memberResidentBytesMax : residentBytesMax)(options.config.memoryBytes),
       crashes: this.workers.crashes,
       impacts: () => this.status.impacts(),
       buckets: () => this.load.bucketSeries(),

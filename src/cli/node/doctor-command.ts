@@ -13,7 +13,13 @@ import { join, resolve } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { reasonOf, type SunwiseError } from '../../base/errors.ts'
 import { messageOf } from '../../base/events.ts'
-import { ConfigDefaults, ConnectionLimits, httpBytesMax, residentBytesMax } from '../../config.ts'
+import {
+  ConfigDefaults,
+  ConnectionLimits,
+  httpBytesMax,
+  memberResidentBytesMax,
+  residentBytesMax,
+} from '../../config.ts'
 import { ControlClient } from '../../data-directory/control-socket.ts'
 import { accessError, checkAccess } from '../../data-directory/directory-access.ts'
 import { holderOf } from '../../data-directory/directory-lock.ts'
@@ -251,11 +257,13 @@ type Examined = Partial<Omit<ClientSecurity, ProtocolName>> & {
   readonly memory: number
   readonly shards: number
   readonly valueMax?: number
+  readonly peer?: Address | undefined
+  readonly join?: readonly unknown[]
 }
 
 /** A running node already has its memory, so free memory says nothing about it. */
 function checkMemory(
-  { memory: budgetBytes, shards, valueMax = ConfigDefaults.valueBytesMax }: Examined,
+  { memory: budgetBytes, shards, valueMax = ConfigDefaults.valueBytesMax, peer, join: seeds = [] }: Examined,
   isRunning: boolean,
 ): Finding {
   // Throws if `start` would refuse the budget as too small.
@@ -264,7 +272,8 @@ function checkMemory(
   const threads = shards === 0 ? availableParallelism() : shards
   // Large request bodies in flight need memory beyond the budget.
   const bodies = httpBytesMax(ConnectionLimits.requestBodiesShare, { memoryBytes: budgetBytes, shards: threads })
-  const needed = residentBytesMax(budgetBytes) + threads * bodies
+  const isMember = peer !== undefined || seeds.length > 0
+  const needed = (isMember ? memberResidentBytesMax : residentBytesMax)(budgetBytes) + threads * bodies
   const detail = `budget ${formatBytes(budgetBytes)}, up to ${formatBytes(needed)} resident, of ${formatBytes(total)}`
   if (needed > total) return { state: 'bad', detail, advice: 'lower --memory' }
   if (!isRunning && total === totalmem() && needed > freemem() + FREE_BYTES_MIN / 4) {

@@ -11,7 +11,7 @@ import { type TestContext, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Bucket } from '../../../src/api/store.ts'
 import { connect } from '../../../src/client/connect.ts'
-import { residentBytesMax, StorageLimits } from '../../../src/config.ts'
+import { memberResidentBytesMax, StorageLimits } from '../../../src/config.ts'
 import { succeed } from '../../cli/run-command.ts'
 import { builtProgram } from '../../support/built-program.ts'
 import { forEachConcurrently, range } from '../../support/concurrency.ts'
@@ -52,7 +52,7 @@ const startBytes = 40e6 + memoryMiB * MiB + 0.1 * partitionBytes
 
 /** The formula with a member's extra tenth, and what docs/reference/limits.md adds for the compaction of a large partition. */
 const peakBytesMax =
-  1.1 * residentBytesMax(Math.max(256, memoryMiB) * MiB) + StorageLimits.compactionBytesPerKey * buckets.length * keys
+  memberResidentBytesMax(memoryMiB * MiB) + StorageLimits.compactionBytesPerKey * buckets.length * keys
 
 /** The site of a node is its name without the number. */
 const identityOf = (name: string): string[] => ['--name', name, '--site', name.slice(0, -1)]
