@@ -55,6 +55,13 @@ test('doctor refuses a memory budget that is too small for the shards, as start 
   assert.match(memory.detail, /at least --memory 128mb/)
 })
 
+test('doctor plans more memory for a member than for a single node', async () => {
+  const single = { ...settings, memory: 2 ** 27, dataDir: folder }
+  const plannedMiB = async (more: object): Promise<number> =>
+    Number(/up to ([\d.]+) MiB/.exec(verdictOf(await examine({ ...single, ...more }, undefined), 'memory').detail)![1])
+  assert.ok((await plannedMiB({ peer: { host: '127.0.0.1', port: 0 } })) > 1.1 * (await plannedMiB({})))
+})
+
 test('doctor checks TLS for clients as start does, and warns of a certificate that expires soon', async () => {
   const stateOf = async (more: object): Promise<string> =>
     verdictOf(await examine({ ...settings, dataDir: folder, ...more }, undefined), 'client tls').state
