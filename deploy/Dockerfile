@@ -26,6 +26,8 @@ RUN npm ci --ignore-scripts
 COPY tsconfig.json tsconfig.build.json ./
 COPY deploy/*.ts deploy/
 COPY src src/
+# The commit that the program shows, if any: --build-arg BUILD_COMMIT=$(git rev-parse HEAD)
+ARG BUILD_COMMIT=
 RUN node deploy/build.ts
 # Without --legacy-peer-deps, npm would keep TypeScript as an optional peer of valibot.
 RUN npm ci --omit=dev --ignore-scripts --legacy-peer-deps

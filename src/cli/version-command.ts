@@ -1,5 +1,5 @@
 import { supportedVersions, versionsText } from '../cluster/cluster-version.ts'
-import { version } from '../os/version.ts'
+import { build, version } from '../os/version.ts'
 import type { CommandContext } from './command-context.ts'
 import { show } from './document.ts'
 
@@ -8,7 +8,7 @@ export async function versionCommand(context: CommandContext): Promise<void> {
   const { version: node, platform, arch } = process
   await show(
     context,
-    { version, clusterVersions: supportedVersions, node, platform, arch },
-    () => `sunwise ${version} (${versionsText(supportedVersions)}, node ${node}, ${platform} ${arch})`,
+    { version, build, clusterVersions: supportedVersions, node, platform, arch },
+    () => `sunwise ${build} (${versionsText(supportedVersions)}, node ${node}, ${platform} ${arch})\n`,
   )
 }

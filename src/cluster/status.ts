@@ -127,7 +127,7 @@ export type NodeFigures = {
 
 /** What a node reports about itself. For a node that is down, these are its last known values. */
 export type NodeFacts = NodeFigures & {
-  /** The release that the node runs, and the cluster versions that it supports. */
+  /** The release that the node runs, with its commit after a "+" if that is known, and the cluster versions that it supports. */
   readonly version: string
   readonly clusterVersions: { readonly oldest: number; readonly newest: number }
   /** Where clients and browsers reach the node. Undefined if it serves no HTTP. */
@@ -166,7 +166,7 @@ export type NodeStatus = Partial<NodeFacts> & {
   readonly events?: readonly StatusEvent[] | undefined
 }
 
-/** Returns a node's release with its cluster versions, such as "0.2.0 (v1-v2)". Undefined if that is unknown. */
+/** Returns a node's release with its cluster versions, such as "0.2.0+84c3c94a (v1-v2)", if known. */
 export function buildOf({ version, clusterVersions }: NodeStatus): string | undefined {
   if (clusterVersions === undefined) return undefined
   const { oldest, newest } = clusterVersions

@@ -285,7 +285,7 @@ test('Usage errors exit with 2 and a hint; help and version exit with 0', async 
   for (const words of [['--help'], ['get', '--help'], ['--version'], ['version']]) {
     const { code, output, errors } = await run(undefined, words)
     assert.deepEqual([code, errors], [0, ''], words.join(' '))
-    assert.notEqual(output, '')
+    assert.match(output, /.\n+$/)
   }
   const { version } = JSON.parse(readFileSync(new URL('../../package.json', import.meta.url), 'utf8'))
   assert.equal((await run(undefined, ['--version'])).output, `${version}\n`)

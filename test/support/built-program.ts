@@ -8,12 +8,14 @@ import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { basename, join } from 'node:path'
 import threads from 'node:worker_threads'
+import { buildCommit } from '../../deploy/build-commit.ts'
 import { applyPatch, type Patch } from '../bugs/patch.ts'
 import { temporaryDirectory } from './temporary-directory.ts'
 
 /** The `dist/` folder of the runner's build, if this process runs under the runner. */
 export const sharedBuild: string | undefined = process.env['SUNWISE_TEST_BUILD']
 
+const project = join(import.meta.dirname, '..', '..')
 let built = sharedBuild
 
 /** Returns the `dist/` folder of a build. Unless the runner has one, builds in a temporary directory. */
@@ -24,7 +26,6 @@ export function buildOnce(): string {
 
 /** Builds the sources with these changes in a temporary directory, and returns its `dist/` folder. */
 export function buildWith(patches: readonly Patch[]): string {
-  const project = join(import.meta.dirname, '..', '..')
   const copy = temporaryDirectory()
   for (const name of ['src', 'deploy', 'package.json', 'tsconfig.json'])
     cpSync(join(project, name), join(copy, name), { recursive: true })
@@ -33,7 +34,13 @@ export function buildWith(patches: readonly Patch[]): string {
     writeFileSync(path, applyPatch(readFileSync(path, 'utf8'), patch))
   }
   symlinkSync(join(project, 'node_modules'), join(copy, 'node_modules'))
-  execFileSync(process.execPath, [join(copy, 'deploy', 'build.ts'), '--no-types'])
+  return buildIn(copy, patches.length === 0 ? buildCommit(project) : '')
+}
+
+/** Builds a copy of the project that has its packages, and returns its `dist/` folder. */
+export function buildIn(copy: string, commit: string): string {
+  const env = { ...process.env, BUILD_COMMIT: commit }
+  execFileSync(process.execPath, [join(copy, 'deploy', 'build.ts'), '--no-types'], { env })
   return join(copy, 'dist')
 }
 

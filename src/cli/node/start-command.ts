@@ -11,7 +11,7 @@ import { stackOf } from '../../base/events.ts'
 import type { CertificateFiles } from '../../config.ts'
 import { EventLog } from '../../monitoring/event-log.ts'
 import type { RunningServer, ServerOptions } from '../../node/server.ts'
-import { version } from '../../os/version.ts'
+import { build } from '../../os/version.ts'
 import { formatAddress } from '../../transport/peer-address.ts'
 import type { CommandContext } from '../command-context.ts'
 import { type ExitCode, exitCodeOf, reportFailure } from '../failure.ts'
@@ -48,7 +48,7 @@ function readyLine(context: CommandContext, server: RunningServer, directory: st
   if (printsJson(context)) {
     return JSON.stringify({
       event: 'ready',
-      version,
+      version: build,
       http,
       ...server.address,
       redis,
@@ -66,7 +66,7 @@ function readyLine(context: CommandContext, server: RunningServer, directory: st
   const node = { node: nodeId, peer: peerAddress, member, shards, recovered: recoveredRecords }
   const words = Object.entries({ http, redis, data: directory, ...node, pid })
   const pairs = words.filter(([, value]) => value !== undefined).map(([name, value]) => `${name}=${value}`)
-  return `sunwise ${version} ready ${pairs.join(' ')}`
+  return `sunwise ${build} ready ${pairs.join(' ')}`
 }
 
 const isSet = (text: string): boolean => text !== ''
@@ -185,7 +185,7 @@ export async function startCommand(
     ])
     // After a signal during the start, do not report that the server is ready.
     if (signals === 0 && hasJoined) {
-      logger.emit('node.ready', { version, http: originOf(context, server), nodeId: server.nodeId })
+      logger.emit('node.ready', { version: build, http: originOf(context, server), nodeId: server.nodeId })
       printLine(terminal.stdout, readyLine(context, server, dataDir))
       hello?.(server)
     }

@@ -16,7 +16,7 @@ import type { PartitionState } from '../../cluster/topology/topology.ts'
 import { ConnectionLimits, Limits, ThreadLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { HostClock } from '../../os/clock.ts'
-import { version } from '../../os/version.ts'
+import { build } from '../../os/version.ts'
 import type { NodeDescription, RepairBacklog } from '../../replication/repair/reports.ts'
 import { readUsage, sumUsage } from '../../storage/bucket-usage.ts'
 import { ControlWord, isFull, type ShardMemory, ShardState, WriteRefusal } from '../../storage/shard-memory.ts'
@@ -162,7 +162,7 @@ export class StatusMonitor {
     const own = this.#findings.filter(({ node }) => node === this.name)
     const refusedJoin = this.member?.refusedJoin
     return {
-      version,
+      version: build,
       clusterVersions: this.#options.version.describe(),
       url: this.#url(),
       redis: this.redisAddress,
