@@ -28,13 +28,16 @@ export const messageBytesMax = 8 * 1024 * 1024
 const encoder = new Encoder({ sortKeys: true, ignoreUndefined: true })
 const abortEarly = { abortEarly: true }
 
+/** The type of a codec's values. */
+export type Decoded<Of> = Of extends Codec<infer Shape> ? Infer<Shape> : never
+
 export class Codec<Shape extends v.GenericSchema> {
-  readonly #version: number
-  readonly #shape: Shape
+  readonly version: number
+  readonly shape: Shape
 
   constructor(version: number, shape: Shape) {
-    this.#version = version
-    this.#shape = shape
+    this.version = version
+    this.shape = shape
   }
 
   /**
@@ -42,14 +45,14 @@ export class Codec<Shape extends v.GenericSchema> {
    * number may be derived from a peer's message, which must not crash this node.
    */
   encode(value: Infer<Shape>): Uint8Array {
-    return this.#bytesOf(v.safeParse(this.#shape, value).output)
+    return this.#bytesOf(v.safeParse(this.shape, value).output)
   }
 
   /** Returns undefined for bytes of another version or shape. Takes any bytes and never throws. */
   decode(bytes: Uint8Array): Infer<Shape> | undefined {
     const body = bytes.subarray(1)
-    if (bytes[0] !== this.#version || bytes.length > messageBytesMax || !isBounded(body)) return undefined
-    const { success, output } = v.safeParse(this.#shape, unpack(body), abortEarly)
+    if (bytes[0] !== this.version || bytes.length > messageBytesMax || !isBounded(body)) return undefined
+    const { success, output } = v.safeParse(this.shape, unpack(body), abortEarly)
     return success && isSameBytes(this.#bytesOf(output), bytes) ? (output as Infer<Shape>) : undefined
   }
 
@@ -63,7 +66,7 @@ export class Codec<Shape extends v.GenericSchema> {
   #bytesOf(value: unknown): Uint8Array {
     const body = encoder.encodeSharedRef(value)
     const bytes = new Uint8Array(1 + body.length)
-    bytes[0] = this.#version
+    bytes[0] = this.version
     bytes.set(body, 1)
     return bytes
   }

@@ -408,7 +408,7 @@ export class MemberLife {
         ...resources.handlers,
         [Channel.admission]: (from, message, respond) => this.#receiveAdmission(from, message, respond),
         [Channel.epochs]: (from, message) =>
-          this.gate?.sync.receive(from.nodeId, afterChannel(message), clock.monotonicMs()),
+          this.gate?.sync.receive(from.nodeId, afterChannel(message), clock.monotonicMs()) ?? true,
       },
       adopted: (topology) => this.member && this.#adopt(this.member, topology),
       forked: (epoch, other) => this.#log.forked(epoch, other, this.member?.topology),
@@ -503,7 +503,7 @@ export class MemberLife {
   }
 
   /** Responds on the same connection, not at the address that the other node claims to have. */
-  #receiveAdmission(from: Peer, bytes: Uint8Array, respond: Respond | undefined): void {
+  #receiveAdmission(from: Peer, bytes: Uint8Array, respond: Respond | undefined): boolean {
     const { clock, record } = this.#options
     const body = afterChannel(bytes)
     const response = this.#admission?.receive(from, body, clock.monotonicMs())
@@ -513,9 +513,10 @@ export class MemberLife {
     // Instead it tells a node that wants to join which cluster this is.
     const message = admissionCodec.decode(body)
     const topology = this.member?.topology
-    if (topology === undefined || message?.type !== 'request') return
+    if (topology === undefined || message?.type !== 'request') return message !== undefined
     const cluster = { ...record.cluster(), clusterVersion: topology.clusterVersion }
     respond?.(admissionMessage(admissionCodec.encode({ type: 'welcome', nonce: message.nonce, ...cluster })))
+    return true
   }
 
   #approvalAdvice(topology: Topology): string {

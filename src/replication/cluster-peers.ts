@@ -23,6 +23,7 @@ import { PeerCalls } from './replica/peer-calls.ts'
 import { afterChannel, Channel, type ChannelHandlers, framed, PeerNetwork } from './replica/peer-network.ts'
 import { PeerPackets, type PeerPacketsOptions } from './replica/peer-packets.ts'
 import type { Routing } from './replica/routing.ts'
+import { UnreadableMessages } from './replica/unreadable-messages.ts'
 
 /** The options that the member passes on from its caller. */
 export type PeerSettings = {
@@ -50,7 +51,7 @@ export type ClusterPeersOptions = PeerSettings &
     readonly resyncList: Pick<ResyncList, 'tick'>
   }
 
-const incarnationKey = 'incarnation'
+const incarnationRowKey = 'incarnation'
 export const incarnationCodec = new Codec(1, uint)
 
 export class ClusterPeers {
@@ -62,6 +63,7 @@ export class ClusterPeers {
   readonly packets: PeerPackets
   readonly clockSync: ClockSync
   readonly rollback: RollbackCheck
+  readonly unreadable: UnreadableMessages
   /**
    * A random number that changes when this node may have lost data. Peers then no longer rely on
    * what it has reported before.
@@ -85,6 +87,7 @@ export class ClusterPeers {
       announcedAddressOf: (other) => this.membership.addressOf(other),
     })
     this.network = network
+    this.unreadable = new UnreadableMessages(clock)
     this.membership = new Membership({
       nodeId: self,
       address: options.address,
@@ -133,15 +136,27 @@ export class ClusterPeers {
   readonly handlers: ChannelHandlers = {
     [Channel.membership]: (from, message, respond) => {
       const acknowledge = respond && ((ack: Uint8Array) => respond(framed(Channel.membership, ack)))
-      this.membership.receive(from.address, afterChannel(message), this.#options.clock.monotonicMs(), acknowledge)
+      return this.membership.receive(
+        from.address,
+        afterChannel(message),
+        this.#options.clock.monotonicMs(),
+        acknowledge,
+      )
     },
     [Channel.clock]: (from, message) => this.clockSync.receive(this.network.remember(from), afterChannel(message)),
     [Channel.rollback]: (from, message) => this.rollback.receive(this.network.remember(from), afterChannel(message)),
     // The pong takes the same path as a response to a request, so `respond` is not used.
-    [Channel.ping]: (from) => this.network.send(this.network.remember(from), Channel.pong, noBytes),
-    [Channel.pong]: (from) => this.reachability.responded(from.nodeId),
+    [Channel.ping]: (from) => {
+      this.network.send(this.network.remember(from), Channel.pong, noBytes)
+      return true
+    },
+    [Channel.pong]: (from) => {
+      this.reachability.responded(from.nodeId)
+      return true
+    },
     [Channel.diskStall]: ({ nodeId }) => {
       if (this.network.members.has(nodeId)) this.stalledDisks.receive(nodeId, this.#options.clock.monotonicMs())
+      return true
     },
   }
 
@@ -200,12 +215,12 @@ export class ClusterPeers {
  * next process learns the last number from the other members and picks a higher one.
  */
 function nextIncarnation(catalog: Catalog): number {
-  const stored = incarnationCodec.decodeRow(incarnationKey, catalog.get(incarnationKey))
+  const stored = incarnationCodec.decodeRow(incarnationRowKey, catalog.get(incarnationRowKey))
   const incarnation = (stored ?? 0) + 1
   storeIncarnation(catalog, incarnation)
   return incarnation
 }
 
 function storeIncarnation(catalog: Catalog, incarnation: number): void {
-  catalog.commit([{ op: 'put', key: incarnationKey, value: incarnationCodec.encode(incarnation) }], () => {})
+  catalog.commit([{ op: 'put', key: incarnationRowKey, value: incarnationCodec.encode(incarnation) }], () => {})
 }

@@ -38,8 +38,6 @@ export type DataChannelOptions = {
   readonly routing: () => Routing | undefined
   /** Called for each packet with requests. */
   readonly wake: () => void
-  /** Called for each message that cannot be decoded. */
-  readonly malformed: () => void
 }
 
 const notServing = new SunwiseError('SHARD_UNAVAILABLE', 'The node does not serve yet', { outcome: 'none' })
@@ -54,11 +52,12 @@ export class DataChannel {
     this.#peers = options.peers
   }
 
-  receive(from: Peer, bytes: Uint8Array): void {
+  /** Returns false if the message is unreadable. */
+  receive(from: Peer, bytes: Uint8Array): boolean {
     if (isPartitionMessage(bytes[dataBodyStart])) return this.#receivePartitionMessage(from, bytes)
     const packet = this.#received
     const { nodeId } = from
-    if (!packet.load(bytes, dataBodyStart)) return this.#options.malformed()
+    if (!packet.load(bytes, dataBodyStart)) return false
     if (packet.hasResults) this.#peers.reachability.responded(nodeId)
     if (packet.hasRequests) this.#options.wake()
     const isAdmitted = this.#admits(from, bytes, packet.epoch)
@@ -70,11 +69,12 @@ export class DataChannel {
       else this.#peers.packets.respond(nodeId, frame.id, notServing)
     }
     packet.release()
+    return true
   }
 
-  #receivePartitionMessage(from: Peer, bytes: Uint8Array): void {
+  #receivePartitionMessage(from: Peer, bytes: Uint8Array): boolean {
     const message = decodePartitionMessage(bytes.subarray(dataBodyStart))
-    if (message === undefined) return this.#options.malformed()
+    if (message === undefined) return false
     if (!isPartitionRequest(message)) this.#peers.reachability.responded(from.nodeId)
     const isAdmitted = this.#admits(from, bytes, message.epoch)
     if (!isPartitionRequest(message)) {
@@ -84,6 +84,7 @@ export class DataChannel {
       const refusal = partitionRefusal(message, this.#options.topologyLog.topology!.epoch)
       this.#peers.network.send(from.nodeId, Channel.data, encodePartitionMessage(refusal))
     }
+    return true
   }
 
   /**

@@ -129,13 +129,21 @@ export class ThreadBroadcasts implements Broadcasts {
   }
 
   /** Handles a message of another member, with its channel byte. */
-  receivePeer(address: string, bytes: Uint8Array): void {
-    this.#handle(envelopeReader(bytes, 0, bytes.length), (response) => this.#toMember(address, peerMessageOf(response)))
+  receivePeer(address: string, bytes: Uint8Array): boolean {
+    return this.#handle(envelopeReader(bytes, 0, bytes.length), (response) =>
+      this.#toMember(address, peerMessageOf(response)),
+    )
   }
 
-  #handle(reader: ByteReader, sendBack: (response: BroadcastEnvelope) => void): void {
+  /** Returns false if the envelope is unreadable. */
+  #handle(reader: ByteReader, sendBack: (response: BroadcastEnvelope) => void): boolean {
     const envelope = readEnvelope(reader)
-    if (envelope === undefined) return this.#countDrop()
+    if (envelope === undefined) this.#countDrop()
+    else this.#onEnvelope(envelope, sendBack)
+    return envelope !== undefined
+  }
+
+  #onEnvelope(envelope: BroadcastEnvelope, sendBack: (response: BroadcastEnvelope) => void): void {
     const { type, id, parts } = envelope
     if (type === EnvelopeType.response || type === EnvelopeType.responseTooLarge) return this.#take(envelope)
     const respond: Gathering['done'] = (response) =>

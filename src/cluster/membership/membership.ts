@@ -299,10 +299,15 @@ export class Membership {
     return this.#options.isWanted?.(nodeId) ?? true
   }
 
-  /** Takes a message and ignores malformed ones. `from` is the address to respond to. */
-  receive(from: string, bytes: Uint8Array, nowMs: number, respond?: Respond): void {
+  /** Takes a message. `from` is the address to respond to. Returns false if it is unreadable. */
+  receive(from: string, bytes: Uint8Array, nowMs: number, respond?: Respond): boolean {
     const message = decodeMessage(bytes)
-    if (message === undefined || message.sender === this.#self.nodeId) return
+    if (message !== undefined) this.#onMessage(from, message, nowMs, respond)
+    return message !== undefined
+  }
+
+  #onMessage(from: string, message: MembershipMessage, nowMs: number, respond?: Respond): void {
+    if (message.sender === this.#self.nodeId) return
     for (const update of message.updates) this.#applyUpdate(update, nowMs)
     const requester = { nodeId: message.sender, address: from, respond }
     switch (message.type) {

@@ -9,7 +9,7 @@
  * The object has no thread or socket of its own: `receive` and `tick` drive it.
  */
 import * as v from 'valibot'
-import { Codec } from '../../base/codec.ts'
+import { Codec, type Decoded } from '../../base/codec.ts'
 import { flag, integer, list, uint } from '../../base/shape.ts'
 import { ClusterLimits } from '../../config.ts'
 import { offsetsMax } from './store-clock.ts'
@@ -100,10 +100,14 @@ export class ClockSync {
     return isAdmitted
   }
 
-  /** Handles a message of another node. */
-  receive(from: string, bytes: Uint8Array): void {
+  /** Handles a message of another node. Returns false if it is unreadable. */
+  receive(from: string, bytes: Uint8Array): boolean {
     const message = clockCodec.decode(bytes)
-    if (message === undefined) return
+    if (message !== undefined) this.#onMessage(from, message)
+    return message !== undefined
+  }
+
+  #onMessage(from: string, message: Decoded<typeof clockCodec>): void {
     const { time, send } = this.#options
     const { sentMs } = message
     if (time.clock.absorbJump()) this.#beginRound()

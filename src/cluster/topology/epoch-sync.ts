@@ -18,7 +18,7 @@
  */
 
 import * as v from 'valibot'
-import { Codec } from '../../base/codec.ts'
+import { Codec, type Decoded } from '../../base/codec.ts'
 import type { PauseMonitor } from '../../base/pause-monitor.ts'
 import { type Infer, u32, uint } from '../../base/shape.ts'
 import { siteLookupOf } from './sites.ts'
@@ -122,11 +122,16 @@ export class EpochSync {
     }
   }
 
-  /** Takes a message from another node, and ignores malformed ones. */
-  receive(from: string, bytes: Uint8Array, nowMs: number): void {
+  /** Takes a message from another node. Returns false if it is unreadable. */
+  receive(from: string, bytes: Uint8Array, nowMs: number): boolean {
     const message = epochSyncCodec.decode(bytes)
+    if (message !== undefined) this.#onMessage(from, message, nowMs)
+    return message !== undefined
+  }
+
+  #onMessage(from: string, message: Decoded<typeof epochSyncCodec>, nowMs: number): void {
     const { members } = this.#options.topology()
-    if (message === undefined || !members.some(({ nodeId }) => nodeId === from)) return
+    if (!members.some(({ nodeId }) => nodeId === from)) return
     for (const known of this.#heard.keys()) {
       if (this.#heard.size > members.length && !members.some(({ nodeId }) => nodeId === known))
         this.#heard.delete(known)

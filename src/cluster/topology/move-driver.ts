@@ -26,6 +26,7 @@
  * The object has no thread, clock or socket of its own: `receive` and `tick` drive it.
  */
 
+import type { Decoded } from '../../base/codec.ts'
 import { ClusterLimits } from '../../config.ts'
 import { moveCodec } from './move-messages.ts'
 import {
@@ -109,10 +110,14 @@ export class MoveDriver {
     return this.#reported
   }
 
-  /** Takes a message from another node about moves. */
-  receive(from: string, bytes: Uint8Array): void {
+  /** Takes a message from another node about moves. Returns false if it is unreadable. */
+  receive(from: string, bytes: Uint8Array): boolean {
     const message = moveCodec.decode(bytes)
-    if (message === undefined) return
+    if (message !== undefined) this.#onMessage(from, message)
+    return message !== undefined
+  }
+
+  #onMessage(from: string, message: Decoded<typeof moveCodec>): void {
     if (message.type === 'request') return this.#report(from, this.#options.progress())
     const before = this.#reported.get(from)
     this.#reported.set(from, message.progress)

@@ -31,7 +31,9 @@
  * transmits its messages, `store` makes its state durable. Nothing is adopted, sent or acknowledged
  * before it is durable here.
  */
+
 import { assert } from '../../base/assert.ts'
+import type { Decoded } from '../../base/codec.ts'
 import { badRow, type SunwiseError } from '../../base/errors.ts'
 import { noId } from '../../base/ids.ts'
 import { ClusterLimits } from '../../config.ts'
@@ -327,13 +329,18 @@ export class TopologyLog {
   }
 
   /**
-   * Takes a message, and ignores malformed ones and those of other clusters. `from` is the address
-   * to respond to.
+   * Takes a message and ignores those of other clusters. `from` is the address to respond to.
+   * Returns false if the message is unreadable.
    */
-  receive(from: string, bytes: Uint8Array, nowMs: number): void {
+  receive(from: string, bytes: Uint8Array, nowMs: number): boolean {
     this.#nowMs = nowMs
     const message = topologyLogCodec.decode(bytes)
-    if (message === undefined || message.sender === this.#options.nodeId) return
+    if (message !== undefined) this.#onMessage(from, message, nowMs)
+    return message !== undefined
+  }
+
+  #onMessage(from: string, message: Decoded<typeof topologyLogCodec>, nowMs: number): void {
+    if (message.sender === this.#options.nodeId) return
     if (this.#topology === undefined) return this.#onFirstMessage(from, message)
     const { clusterId } = this.#topology
     const knowsNone = message.type === 'have' && message.clusterId === noId

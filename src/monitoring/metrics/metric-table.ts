@@ -462,7 +462,7 @@ export const metricTable = {
     cluster(
       'sunwise_peer_messages_malformed_total',
       'Messages of other nodes that could not be read',
-      (member) => member.malformed,
+      (member) => member.peers.unreadable.count,
     ),
     peers('sunwise_peers_connected', 'Nodes that this node is connected to', ({ connected }) => connected),
     peers('sunwise_peer_queue_bytes', 'Bytes that wait to be sent to other nodes', ({ queueBytes }) => queueBytes),

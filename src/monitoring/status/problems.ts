@@ -53,6 +53,12 @@ const wordings = {
     advice: 'Follow the advice of the event cluster.forked in the log',
   },
   joinRefused: { severity: 'warning', message: ({ who }) => `${who} cannot join the cluster` },
+  unreadable: {
+    severity: 'warning',
+    message: ({ who, detail }) => `${who} received unreadable messages from ${detail}`,
+    advice:
+      'Their builds have different formats. Compare "sunwise version" on these nodes, and roll back the newer one',
+  },
   // Its impacts say whether requests fail. At the default level they are only degraded.
   noQuorum: {
     severity: 'warning',

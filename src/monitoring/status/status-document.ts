@@ -29,7 +29,11 @@ export type NodeView = Pick<NodeStatus, 'name' | 'nodeId' | 'state' | 'address' 
   /** Undefined if the node did not respond. */
   readonly report: NodeReport | undefined
   readonly lastReport?: NodeReport | undefined
+  /** The node is alive, but sends unreadable messages. So a missing report does not mean that it is down. */
+  readonly isUnreadable?: boolean
 }
+
+const isUp = ({ report, isUnreadable = false }: NodeView): boolean => report !== undefined || isUnreadable
 
 /** The cluster as the serving node sees it. */
 export type ClusterView = Pick<ImpactInput, 'partitions' | 'buckets'> & {
@@ -93,7 +97,8 @@ const impactsInSummaryMax = 3
 
 export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStatus {
   const view = { ...unsorted, nodes: unsorted.nodes.toSorted((a, b) => compareNames(a.name, b.name)) }
-  const impacts = impactsOf(view)
+  const assumed = view.nodes.map((node) => (isUp(node) ? { ...node, report: node.report ?? unimpaired } : node))
+  const impacts = impactsOf({ ...view, nodes: assumed })
   const reported = view.nodes.flatMap(({ name, report }) =>
     (report?.findings ?? []).map(
       ({ kind, detail, tag, sinceMs }): DatedFinding =>
@@ -154,7 +159,7 @@ function sitesOf({ nodes, home }: ClusterView): SiteStatus[] {
   const lags = members.flatMap(({ report }) => report?.lags ?? [])
   const sites = [...Map.groupBy(members, ({ site }) => site)].map(([name, inSite]): SiteStatus => {
     const reported = lags.flatMap(({ site, lagMs }) => (site === name ? lagMs : []))
-    const nodesUp = inSite.filter(({ report }) => report !== undefined).length
+    const nodesUp = inSite.filter(isUp).length
     const lagMs = reported.length === 0 ? undefined : Math.max(...reported)
     return { name, isHome: name === home, nodes: inSite.length, nodesUp, lagMs }
   })
@@ -191,11 +196,8 @@ function conditionOf(
   return report.impaired.resyncing.length > 0 ? { text: 'resyncing', severity: 'busy' } : undefined
 }
 
-function nodeStatusOf(
-  { report, lastReport, ...node }: NodeView,
-  all: readonly DatedFinding[],
-  atMs: number,
-): NodeStatus {
+function nodeStatusOf(view: NodeView, all: readonly DatedFinding[], atMs: number): NodeStatus {
+  const { report, lastReport, isUnreadable, ...node } = view
   const findings = all.filter((finding) => finding.node === node.name || isDown(finding, node))
   const known = report ?? lastReport
   const figures = known?.figures as NodeFigures | undefined
@@ -203,8 +205,11 @@ function nodeStatusOf(
     // The figures come first. A peer chooses their names, and must not overwrite the fields below.
     ...figures,
     ...node,
-    liveness: report === undefined ? 'down' : 'up',
-    condition: report && conditionOf(report, node.state, findings),
+    liveness: isUp(view) ? 'up' : 'down',
+    condition:
+      isUnreadable && report === undefined
+        ? { text: 'unreadable', severity: 'warning' }
+        : report && conditionOf(report, node.state, findings),
     sinceMs: all.find((finding) => isDown(finding, node))?.sinceMs ?? figures?.startedMs ?? atMs,
     version: known?.version as string,
     ...(known && { clusterVersions: { oldest: known.clusterVersions.oldest, newest: known.clusterVersions.newest } }),

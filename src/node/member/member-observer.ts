@@ -26,7 +26,7 @@ export type MemberObserverOptions = {
   readonly address: () => string | undefined
   /** Returns undefined until the node may show its cluster to clients. */
   readonly member: () => ClusterMember | undefined
-  readonly life: Pick<MemberLife, 'state' | 'status' | 'waitsFor' | 'refusal' | 'isForked'>
+  readonly life: Pick<MemberLife, 'state' | 'status' | 'waitsFor' | 'refusal' | 'isForked' | 'member'>
 }
 
 /**
@@ -121,7 +121,7 @@ export class MemberObserver implements MemberView, MemberLoad {
     if (memberStatus === 'removed')
       return [{ kind: 'removed', node: name, detail: this.#options.life.state === 'removed' ? 'handedOver' : '' }]
     if (member === undefined || this.#own === undefined)
-      return [{ kind: 'waiting', node: name, detail: `it is ${this.#options.life.waitsFor}` }]
+      return [{ kind: 'waiting', node: name, detail: `it is ${this.#options.life.waitsFor}` }, ...this.#unreadable()]
     const { clockSync } = member.peers
     const own: readonly (Finding | false)[] = [
       this.#options.life.isForked && { kind: 'forked', node: name },
@@ -130,7 +130,19 @@ export class MemberObserver implements MemberView, MemberLoad {
     ]
     // A node that has just started has not heard from the others yet.
     const ofCluster = memberStatus === 'member' ? this.#clusterFindings(member, (nodeId) => member.isAlive(nodeId)) : []
-    return [...own.filter((finding) => finding !== false), ...ofCluster]
+    return [...own.filter((finding) => finding !== false), ...this.#unreadable(), ...ofCluster]
+  }
+
+  /** Also works while the node waits for its cluster, because unreadable messages may be the reason. */
+  #unreadable(): Finding[] {
+    const { member } = this.#options.life
+    const senders = [...(member?.peers.unreadable.recent() ?? [])].map(([sender, channel]) => {
+      const name = member?.topologyLog.topology?.members.find(({ nodeId }) => nodeId === sender)?.name
+      return `${name ?? sender} (channel ${channel})`
+    })
+    return senders.length === 0
+      ? []
+      : [{ kind: 'unreadable', node: this.name, detail: listOf(senders.sort(compareNames)) }]
   }
 
   tick(): void {
@@ -168,8 +180,10 @@ export class MemberObserver implements MemberView, MemberLoad {
     this.#remember(reports)
     const atMs = this.clock.epochMs()
     const earlier = atMs - this.#shown.atMs < continuityMs ? [...known, ...this.#shown.findings] : known
+    const unreadable = member.peers.unreadable.recent()
+    const isUnreadable = (nodeId: string): boolean => unreadable.has(nodeId) && member.isAlive(nodeId)
     const findings = dated(
-      this.#clusterFindings(member, (nodeId) => reports.has(nodeId), topology, toReplace),
+      this.#clusterFindings(member, (nodeId) => reports.has(nodeId) || isUnreadable(nodeId), topology, toReplace),
       earlier,
       atMs,
     )
@@ -179,7 +193,8 @@ export class MemberObserver implements MemberView, MemberLoad {
       const { nodeId, state, address, site, zone } = node
       const name = nodeLabel(members, node)
       const [report, lastReport] = [reports.get(nodeId), this.#lastReports.get(nodeId)]
-      return { name, nodeId, state, address, site, zone, partitions: held.get(nodeId) ?? 0, report, lastReport }
+      const facts = { name, nodeId, state, address, site, zone, partitions: held.get(nodeId) ?? 0 }
+      return { ...facts, report, lastReport, isUnreadable: isUnreadable(nodeId) }
     })
     const moving = partitions.filter(({ old, new: added }) => added !== old)
     return {

@@ -5,7 +5,7 @@
  * Concurrent callers with the same request and the same nodes share one round of messages.
  */
 import * as v from 'valibot'
-import { Codec } from '../../base/codec.ts'
+import { Codec, type Decoded } from '../../base/codec.ts'
 import { flag, hex64, type Infer, maybe, u32, uint, versionNumber } from '../../base/shape.ts'
 import type { ClusterVersion } from '../../cluster/cluster-version.ts'
 import { taskKinds } from '../../cluster/status.ts'
@@ -165,9 +165,14 @@ export class Reports {
     else version.prepare(request.prepareVersion, () => respond(report(request)))
   }
 
-  receive(from: string, bytes: Uint8Array): void {
+  /** Handles a message of another node. Returns false if it is unreadable. */
+  receive(from: string, bytes: Uint8Array): boolean {
     const message = reportCodec.decode(bytes)
-    if (message === undefined) return
+    if (message !== undefined) this.#onMessage(from, message)
+    return message !== undefined
+  }
+
+  #onMessage(from: string, message: Decoded<typeof reportCodec>): void {
     const { requestId } = message
     if (message.type !== 'request') {
       const backlogs = message.report.backlogs.filter(({ kind }) => taskKinds.includes(kind))

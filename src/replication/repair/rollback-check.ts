@@ -30,6 +30,7 @@
  *
  * Has no thread of its own: the caller drives it with `adopt`, `receive` and `tick`.
  */
+import type { Decoded } from '../../base/codec.ts'
 import type { PauseMonitor } from '../../base/pause-monitor.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import type { Catalog, Clock, Done, Random } from '../../env.ts'
@@ -202,11 +203,16 @@ export class RollbackCheck {
     })
   }
 
-  /** Handles a message of another node. */
-  receive(from: string, bytes: Uint8Array): void {
+  /** Handles a message of another node. Returns false if it is unreadable. */
+  receive(from: string, bytes: Uint8Array): boolean {
     const message = rollbackCodec.decode(bytes)
-    if (message?.type === 'announce') return this.#onAnnouncement(from, message)
-    if (message === undefined || !this.#others.has(from)) return
+    if (message !== undefined) this.#onMessage(from, message)
+    return message !== undefined
+  }
+
+  #onMessage(from: string, message: Decoded<typeof rollbackCodec>): void {
+    if (message.type === 'announce') return this.#onAnnouncement(from, message)
+    if (!this.#others.has(from)) return
     if (message.type === 'request') this.#sendCounters(from, message.requestId, message.actor)
     else if (message.type === 'response') this.#calls.receive(from, message.requestId, message.counters)
     else if (message.run === this.run) this.#check(from, message.progress)

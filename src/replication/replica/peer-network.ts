@@ -42,8 +42,8 @@ export type Peer = { readonly nodeId: string; readonly address: string }
 /** Sends a short response on the connection of a message. Returns false if that is impossible. */
 export type Respond = (bytes: Uint8Array) => boolean
 
-/** The handler for each channel. A message includes its channel byte. */
-export type ChannelHandlers = Readonly<Record<number, (from: Peer, message: Uint8Array, respond?: Respond) => void>>
+/** The handler for each channel. A message includes its channel byte. Returns false if it is unreadable. */
+export type ChannelHandlers = Readonly<Record<number, (from: Peer, message: Uint8Array, respond?: Respond) => boolean>>
 
 export const Channel = {
   data: 1,

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ClusterStatus } from '../../../src/cluster/status.ts'
+import { Channel } from '../../../src/replication/replica/peer-network.ts'
 import { problemOf } from '../../process/server-process.ts'
 import { until } from '../../support/wait.ts'
 import { MemberFixture } from './member-fixture.ts'
@@ -67,4 +68,19 @@ test('The status of a member names a refused replacement, the reason and the com
     const rows = nodes.map(({ name, state, liveness }) => `${name}: ${state}, ${liveness}`)
     assert.deepEqual(rows, ['a: normal, up', 'b: normal, down', 'b (new): waiting, up'])
   }
+})
+
+test('Unreadable reports are named in the status and the log, and their sender is not down (slow)', async () => {
+  await using fixture = new MemberFixture()
+  await fixture.found(['a', 'b'])
+  fixture.peers.isLost = (to, bytes) => {
+    if (to === 'a:1' && bytes[0] === Channel.reports) bytes[1]!++
+    return false
+  }
+  const cause = `received unreadable messages from ${fixture.server('b').nodeId} (channel reports)`
+  await until('the status names only that', async () => {
+    const { summary, impacts, nodes } = await statusAt(fixture, 'a')
+    return summary.includes(cause) && impacts.length === 0 && nodes.every(({ liveness }) => liveness === 'up')
+  })
+  assert.ok(fixture.log.some((line) => line.startsWith('a: ') && line.includes(cause)))
 })
