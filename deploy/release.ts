@@ -85,4 +85,5 @@ ${tarball} is tested. Nothing is committed or published. Review "git diff", and 
   git commit -am "release: ${version}"
   git tag v${version}
   npm publish ./${tarball}${version.includes('-') ? ' --tag next' : ''}
+  node test/frozen-formats/freeze.ts && git commit -am "release: freeze the formats of ${version}"
   git push origin HEAD v${version}`)

@@ -1,4 +1,4 @@
-/** Golden vectors of what nodes send each other. If one changes, raise `packetVersion`. */
+/** Golden vectors of what nodes send each other. They are frozen: see CONTRIBUTING.md. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'

@@ -8,6 +8,7 @@ import { until, within } from '../support/wait.ts'
 
 /** Contents of the ready line. */
 export type Ready = {
+  readonly version: string
   readonly http: string
   readonly port: number
   /** The URL and the port for Redis clients, if the server has `--redis`. */

@@ -87,7 +87,7 @@ function fixtureOf(disk: SimDisk, options: Partial<ShardFixtureOptions> = {}): S
 
 const diskOf = (seed: string): SimDisk => new SimDisk({ random: new SeededRandom(seed) })
 
-test('Hint keys: the longest key round-trips, and invalid bytes are rejected', () => {
+test('Hint keys: have a fixed encoding, the longest round-trips, and invalid bytes are rejected', () => {
   const longest = {
     target: 'n'.repeat(RepairLimits.hintTargetBytesMax),
     bucketId: 0xffff_fffd,

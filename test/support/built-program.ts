@@ -26,15 +26,23 @@ export function buildOnce(): string {
 
 /** Builds the sources with these changes in a temporary directory, and returns its `dist/` folder. */
 export function buildWith(patches: readonly Patch[]): string {
+  return buildIn(copyWith(patches), patches.length === 0 ? buildCommit(project) : '')
+}
+
+/** Copies what a build needs, and `folders`, to a temporary directory. Applies the changes there. */
+export function copyWith(patches: readonly Patch[], folders: readonly string[] = []): string {
   const copy = temporaryDirectory()
-  for (const name of ['src', 'deploy', 'package.json', 'tsconfig.json'])
-    cpSync(join(project, name), join(copy, name), { recursive: true })
+  for (const name of ['src', 'deploy', 'package.json', 'tsconfig.json', ...folders])
+    cpSync(join(project, name), join(copy, name), {
+      recursive: true,
+      filter: (path) => basename(path) !== 'node_modules',
+    })
   for (const patch of patches) {
     const path = join(copy, patch.file)
     writeFileSync(path, applyPatch(readFileSync(path, 'utf8'), patch))
   }
   symlinkSync(join(project, 'node_modules'), join(copy, 'node_modules'))
-  return buildIn(copy, patches.length === 0 ? buildCommit(project) : '')
+  return copy
 }
 
 /** Builds a copy of the project that has its packages, and returns its `dist/` folder. */

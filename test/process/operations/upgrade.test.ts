@@ -5,20 +5,20 @@ import { join } from 'node:path'
 import { before, describe, test } from 'node:test'
 import { pathToFileURL } from 'node:url'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { type Client, connect } from '../../../src/client/connect.ts'
-import { buildOf, type ClusterStatus } from '../../../src/cluster/status.ts'
+import { connect } from '../../../src/client/connect.ts'
+import { buildOf } from '../../../src/cluster/status.ts'
 import { HostCatalog } from '../../../src/os/catalog.ts'
 import { recordHeaderBytes } from '../../../src/storage/record.ts'
 import { DefaultType } from '../../../src/versions/content-types.ts'
 import { buildOnce, buildWith } from '../../support/built-program.ts'
 import { contentOf } from '../../support/directory-version.ts'
-import { Load } from '../../support/load.ts'
 import { temporaryPath } from '../../support/temporary-directory.ts'
 import { runProcess } from '../../support/test-process.ts'
 import { until } from '../../support/wait.ts'
 import { TorturedCluster, type TorturedNode } from '../../torture/tortured-cluster.ts'
 import { newPacketLine, newRecordBit, nextRelease, nextReleaseName, nextVersion } from '../next-release.ts'
 import { ServerProcess } from '../server-process.ts'
+import { restartWith, statusAt, UpgradeLoad, urlOf } from './rolling-upgrade.ts'
 
 const oldVersion = nextVersion - 1
 const namesBoth = new RegExp(`has cluster version ${nextVersion}, and this \\w+ .* ${oldVersion}\\.`)
@@ -37,74 +37,10 @@ async function newFormsIn(directory: string, key: string): Promise<{ row: boolea
   }
 }
 
-/** Writes and reads in buckets of all three kinds, through each client. Any failure ends the test. */
-class UpgradeLoad implements AsyncDisposable {
-  readonly #clients: readonly Client[]
-  readonly #load: Load
-  readonly #keys: string[] = []
-  readonly #failures: unknown[] = []
-  /** Number of finished steps of each client. */
-  readonly #steps: number[]
-
-  constructor(clients: readonly Client[]) {
-    this.#clients = clients
-    this.#steps = clients.map(() => 0)
-    this.#load = new Load(clients.length, (lane, count) =>
-      this.#step(lane, `key ${lane} ${count}`).catch((error: unknown) => {
-        this.#failures.push(error)
-        return 'done'
-      }),
-    )
-  }
-
-  async #step(lane: number, key: string): Promise<void> {
-    const client = this.#clients[lane]!
-    await Promise.all([
-      client.put(key, key),
-      client.bucket('merging').increment('total', 1),
-      client.bucket('strong').increment('total', 1),
-    ])
-    assert.equal((await client.get(key))?.text(), key)
-    this.#keys.push(key)
-    this.#steps[lane]!++
-  }
-
-  /** Resolves when each client has finished some more steps. */
-  async advance(): Promise<void> {
-    const goals = this.#steps.map((steps) => steps + 10)
-    await until('the load advances', () => {
-      assert.deepEqual(this.#failures, [])
-      return goals.every((goal, lane) => this.#steps[lane]! >= goal)
-    })
-  }
-
-  /** Stops the load, and checks that every site has each write exactly once. */
-  async finish(recover: () => Promise<void>): Promise<void> {
-    await this.#load.stop()
-    assert.deepEqual(this.#failures, [])
-    await recover()
-    for (const client of this.#clients) {
-      for (const bucket of ['merging', 'strong'])
-        assert.equal((await client.bucket(bucket).get('total'))?.json(), this.#keys.length, bucket)
-      // One replica's value is returned as it is, so each site shows what some node has stored.
-      for (const key of this.#keys) {
-        const entry = await client.get(key, { r: 'one' })
-        assert.deepEqual([entry?.text(), entry?.contentType], [key, DefaultType.text])
-      }
-    }
-  }
-
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.#load[Symbol.asyncDispose]()
-  }
-}
-
 describe('An upgrade to a release with other formats (slow)', () => {
   const builds = { old: '', next: '' }
   const programOf = (build: keyof typeof builds): string => join(builds[build], 'main.js')
   const sunwise = (...words: string[]) => runProcess([process.execPath, programOf('next'), ...words])
-  const statusAt = async (server: ServerProcess): Promise<ClusterStatus> =>
-    JSON.parse((await server.request('GET', '/v1/status')).body.toString())
 
   /** Starts the old release, which must exit without ever being ready. */
   async function assertOldIsRefused(directory: string, flags: readonly string[] = []): Promise<void> {
@@ -124,20 +60,12 @@ describe('An upgrade to a release with other formats (slow)', () => {
     await cluster.begin(6, [], ['east', 'east', 'east', 'west', 'west', 'west'])
     const { nodes } = cluster
     const [first, last] = [nodes[0]!, nodes.at(-1)!]
-    const urlOf = ({ httpPort }: TorturedNode): string => `http://127.0.0.1:${httpPort}`
     await using east = connect({ endpoints: nodes.slice(0, 3).map(urlOf), timeoutMs })
     await using west = connect({ endpoints: nodes.slice(3).map(urlOf), timeoutMs })
     await east.putBucket('merging', { conflict: 'merge' })
     await using load = new UpgradeLoad([east, west])
-    const restart = async (node: TorturedNode, build: keyof typeof builds, whileDown?: () => Promise<void>) => {
-      await load.advance()
-      await cluster.stop(node)
-      await Promise.all([load.advance(), whileDown?.()])
-      node.program = programOf(build)
-      await cluster.start(node)
-      assert.deepEqual(cluster.wrong, [])
-      await cluster.untilWhole()
-    }
+    const restart = (node: TorturedNode, build: keyof typeof builds, whileDown?: () => Promise<void>) =>
+      restartWith(cluster, load, node, programOf(build), whileDown)
     const upgrade = () => sunwise('cluster', 'upgrade', '--endpoint', urlOf(first))
     const receivers = (): TorturedNode[] => nodes.filter(({ server }) => server!.stderr.includes(newPacketLine))
     /** Writes a row and a record on every node. */

@@ -1,0 +1,119 @@
+/** Runs this build in one cluster with other builds that claim the same cluster version. */
+import assert from 'node:assert/strict'
+import { execFileSync, spawnSync } from 'node:child_process'
+import { readFileSync, symlinkSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { connect } from '../../../src/client/connect.ts'
+import { previousRelease } from '../../frozen-formats/previous-release.ts'
+import { buildIn, buildWith, builtProgram } from '../../support/built-program.ts'
+import { temporaryDirectory, temporaryPath } from '../../support/temporary-directory.ts'
+import { runProcess } from '../../support/test-process.ts'
+import { patient, until } from '../../support/wait.ts'
+import { TorturedCluster } from '../../torture/tortured-cluster.ts'
+import { ServerProcess } from '../server-process.ts'
+import { restartWith, statusAt, UpgradeLoad, urlOf } from './rolling-upgrade.ts'
+
+const project = join(import.meta.dirname, '..', '..', '..')
+const { commit, clusterVersion } = previousRelease()
+const options = { random: new SeededRandom('previous release'), hasHook: false, log: () => {} }
+
+// If the whole history lacks the commit, the pin is wrong, and the test must fail.
+const git = (...words: string[]) =>
+  spawnSync('git', ['--git-dir', join(project, '.git'), ...words], { encoding: 'utf8' })
+const hasHistory = git('rev-parse', '--is-shallow-repository').stdout === 'false\n'
+const skip =
+  !hasHistory && git('cat-file', '-e', commit).status !== 0 && 'there is no git history with the previous release'
+
+function buildPrevious(): string {
+  const copy = temporaryDirectory()
+  const { status, stderr } = git('archive', '-o', join(copy, 'sources.tar'), commit)
+  assert.equal(status, 0, `Cannot read the pinned commit ${commit}: ${stderr}`)
+  execFileSync('tar', ['-xf', 'sources.tar'], { cwd: copy })
+  const lockOf = (folder: string): string => readFileSync(join(folder, 'package-lock.json'), 'utf8')
+  if (lockOf(copy) === lockOf(project)) symlinkSync(join(project, 'node_modules'), join(copy, 'node_modules'))
+  else execFileSync('npm', ['ci', '--ignore-scripts', '--prefer-offline', '--no-audit'], { cwd: copy })
+  return join(buildIn(copy, commit), 'main.js')
+}
+
+async function sunwise(program: string, ...words: string[]): Promise<string> {
+  const { code, stdout, stderr } = await runProcess([process.execPath, program, ...words])
+  assert.equal(code, 0, stderr)
+  return stdout
+}
+
+test('The previous release upgrades to this build and back, with status and backups (nightly)', { skip }, async () => {
+  const [previous, current] = [buildPrevious(), builtProgram()]
+  const [, build] = /^sunwise (\S+\+[0-9a-f]{8}\S*) /.exec(await sunwise(current, 'version'))!
+  await using cluster = new TorturedCluster({ ...options, program: previous })
+  await cluster.begin(3)
+  const { nodes } = cluster
+  const endpoints = nodes.map(urlOf)
+  await using client = connect({ endpoints, ...patient })
+  await using other = connect({ endpoints: endpoints.toReversed(), ...patient })
+  await client.putBucket('merging', { conflict: 'merge' })
+  const buckets = ['default', 'merging', 'strong']
+  for (const name of buckets) await client.bucket(name).put('saved', name)
+  await using load = new UpgradeLoad([client, other])
+
+  const checkStatus = async (): Promise<void> => {
+    await load.advance()
+    for (const { name, server } of nodes) {
+      await until(`${name} has the reports of all nodes, and shows their builds`, async () => {
+        const status = await statusAt(server!)
+        assert.equal(status.clusterVersion, clusterVersion)
+        const shown = status.nodes.map(({ nodeId, version }) => `${nodeId} ${version}`).sort()
+        const running = nodes.map(({ nodeId, server }) => `${nodeId} ${server!.ready.version}`).sort()
+        return status.problems.length === 0 && shown.join() === running.join()
+      })
+      assert.match(
+        String((await server!.request('GET', '/metrics')).body),
+        /^sunwise_peer_messages_malformed_total 0$/m,
+      )
+    }
+  }
+  const checkBackup = async (writer: string, endpoint: string, reader: string): Promise<void> => {
+    const backups = temporaryPath()
+    await sunwise(writer, 'backup', 'create', backups, '--endpoint', endpoint)
+    await using server = await ServerProcess.start(temporaryPath(), { program: reader })
+    await sunwise(reader, 'backup', 'restore', backups, '--endpoint', server.ready.http)
+    await using restored = connect({ endpoints: [server.ready.http], ...patient })
+    for (const name of buckets) assert.equal((await restored.bucket(name).get('saved'))?.text(), name)
+  }
+
+  for (const program of [current, previous]) {
+    for (const node of nodes) {
+      await restartWith(cluster, load, node, program)
+      await checkStatus()
+      if (program === current) assert.ok(node.server!.stderr.includes(`Sunwise ${build} serves`))
+      if (node === nodes[0]) await checkBackup(program, urlOf(node), program === current ? previous : current)
+    }
+  }
+  await load.finish(() => cluster.recover())
+  assert.deepEqual(cluster.wrong, [])
+})
+
+test('A build with another form of a message is named in status and log, and is not down (nightly)', async () => {
+  const changed = buildWith([
+    { file: 'src/replication/repair/reports.ts', find: 'reportCodec = new Codec(', replace: '$& 1 +' },
+  ])
+  await using cluster = new TorturedCluster({ ...options, program: builtProgram() })
+  await cluster.begin(3)
+  const odd = cluster.nodes[0]!
+  await cluster.stop(odd)
+  odd.program = join(changed, 'main.js')
+  await cluster.start(odd)
+  for (const node of cluster.nodes) {
+    await until(`${node.name} names the cause`, async () => {
+      const { summary, impacts, nodes } = await statusAt(node.server!)
+      const unreadable = nodes.filter(({ condition }) => condition?.text === 'unreadable')
+      return (
+        [summary, node.server!.stderr].every((text) => /unreadable messages from \S+ \(channel reports\)/.test(text)) &&
+        impacts.length === 0 &&
+        nodes.every(({ liveness }) => liveness === 'up') &&
+        unreadable.length === (node === odd ? 2 : 1)
+      )
+    })
+  }
+})
