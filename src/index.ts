@@ -7,6 +7,8 @@
  * await using store = await open({ dir: './data' })
  * await store.put('user:42', { name: 'Ada' })
  * ```
+ *
+ * @module sunwise
  */
 
 import { settled } from './os/settled.ts'
@@ -47,14 +49,14 @@ const joinTimeoutMsDefault = 60_000
 
 export type * from './api/store.ts'
 export type { CallTrace } from './api/tracing.ts'
-export type { Outcome } from './base/errors.ts'
-export type { Durability } from './config.ts'
+export type { ErrorCode, Outcome } from './base/errors.ts'
+export type { CertificateFiles, Compression, Durability, KeyPairFiles } from './config.ts'
 export type { CheckpointOptions, CheckpointSummary } from './data-directory/checkpoint.ts'
 export type { FileProgress } from './data-directory/pinned-files.ts'
 export type { HttpOptions } from './embedded/embedded-http.ts'
 export type { MemberOptions } from './embedded/embedded-member.ts'
 export type { ApplicationLogger, OpenOptions } from './embedded/open-options.ts'
-export type { QuorumLevel, Receipt } from './replication/requests.ts'
+export type { QuorumLevel, Receipt, ReceiptNode } from './replication/requests.ts'
 export { SunwiseError }
 
 /**
@@ -135,7 +137,7 @@ export type Member = {
   readonly partitions: number
 }
 
-/** The methods that the buckets of a store in this process have in addition. */
+/** The methods that the buckets of a store in this process have in addition. @interface */
 export type SyncReads = Pick<LocalBucket, 'getSync' | 'getInto'>
 
 /**

@@ -17,6 +17,7 @@ import { SunwiseError } from '../base/errors.ts'
 import { OptionValidator } from '../base/option-validator.ts'
 import { Limits } from '../config.ts'
 
+/** The options that all adapters share. */
 export type AdapterOptions = {
   /** The name of the bucket. Default: `strong` for sessions, limits and locks, else `default`. */
   readonly bucket?: string

@@ -4,11 +4,15 @@
  * ```ts
  * const keyv = new Keyv({ store: keyvAdapter(store), namespace: 'users' })
  * ```
+ *
+ * @module sunwise/keyv
  */
 import { EventEmitter } from 'node:events'
 import type { Store, Value } from '../api/store.ts'
 import { Items, type NewItem, type StoredItem } from './items.ts'
 import { type AdapterOptions, keySpaceOf } from './key-space.ts'
+
+export type { AdapterOptions }
 
 // biome-ignore lint/suspicious/noExplicitAny: the two versions of keyv declare different results
 type KeyvResult = any

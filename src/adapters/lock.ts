@@ -11,6 +11,8 @@
  * later. So each write has a condition, and after a failure a read tells which owner has the key. A
  * late write can therefore keep a lock taken for one more lease, but never changes the lease of
  * another owner. lock-turn.ts decides which waiter comes next.
+ *
+ * @module sunwise/lock
  */
 import { randomUUID } from 'node:crypto'
 import type { Bucket, CallOptions, Store } from '../api/store.ts'
@@ -20,6 +22,7 @@ import { clearTimeout, performance, setTimeout, sleep, type Timer } from '../os/
 import { type AdapterOptions, bucketOf, ifConditionHolds, keySpaceOf } from './key-space.ts'
 import { Turn } from './lock-turn.ts'
 
+/** The options of `acquireLock` and `tryLock`. @interface */
 export type LockOptions = Omit<AdapterOptions, 'timeoutMs'> & {
   /** The length of the lease: how long a dead holder blocks others. Default 10,000. */
   readonly ttlMs?: number | undefined

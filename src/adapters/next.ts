@@ -8,6 +8,8 @@
  *
  * A revalidation deletes nothing. It stores its time under the tag, and each read compares the
  * entry's time with that of its tags.
+ *
+ * @module sunwise/next
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { existsSync, readFileSync } from 'node:fs'
@@ -15,6 +17,8 @@ import { join } from 'node:path'
 import { deserialize, serialize } from 'node:v8'
 import type { Store, StoredValue } from '../api/store.ts'
 import { type AdapterOptions, clampTtl, type KeySpace, keySpaceOf } from './key-space.ts'
+
+export type { AdapterOptions }
 
 const dayMs = 86_400_000
 /**
@@ -168,6 +172,7 @@ type IncrementalContext = {
   readonly cacheControl?: Durations | undefined
 }
 
+/** The methods that Next.js calls on its `cacheHandler`. */
 export interface IncrementalCacheHandler {
   // biome-ignore lint/suspicious/noExplicitAny: only Next.js knows the types of its values
   get(key: string, context: IncrementalContext): Promise<any>

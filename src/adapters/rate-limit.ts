@@ -9,10 +9,14 @@
  * A client has one counter. Its first request creates it, and it expires when the window ends.
  * The count is exact in a strong bucket. In a merging one, it lacks the requests that other sites have
  * not reported yet.
+ *
+ * @module sunwise/rate-limit
  */
 import type { Store } from '../api/store.ts'
 import { Limits } from '../config.ts'
 import { type AdapterOptions, clampTtl, type KeySpace, keySpaceOf, serverErrorOf } from './key-space.ts'
+
+export type { AdapterOptions }
 
 const defaults = { bucket: 'strong', prefix: 'rate-limit:', queues: 'rate limits' }
 
@@ -89,6 +93,7 @@ type FastifySettings = {
 
 type FastifyCallback = (error: Error | null, result?: { current: number; ttl: number }) => void
 
+/** The methods that `@fastify/rate-limit` calls on its store. */
 export interface FastifyRateLimitStore {
   incr(key: string, callback: FastifyCallback, windowMs: number, max: number): void
   read(key: string, callback: FastifyCallback): void

@@ -10,6 +10,8 @@
  * conditions prevent that. An available bucket has no conditions. There a logout leaves a record
  * without a session, which wins over all its siblings. In a merging bucket a session is a map, and
  * a logout sets a field that no write removes.
+ *
+ * @module sunwise/session
  */
 import type { Bucket, Store, StoredValue } from '../api/store.ts'
 import { SunwiseError } from '../base/errors.ts'
@@ -22,6 +24,7 @@ import {
   serverErrorOf,
 } from './key-space.ts'
 
+/** The options of both session stores. @interface */
 export type SessionOptions = AdapterOptions & {
   /** How long an unused session lives if its cookie has no expiry. Default: one day. */
   readonly ttlMs?: number | undefined

@@ -4,10 +4,14 @@
  * ```ts
  * const storage = createStorage({ driver: unstorageDriver(store) })
  * ```
+ *
+ * @module sunwise/unstorage
  */
 import type { Store, Value } from '../api/store.ts'
 import { Items, type NewItem, type StoredItem } from './items.ts'
 import { type AdapterOptions, bucketOf, keySpaceOf } from './key-space.ts'
+
+export type { AdapterOptions }
 
 /** `ttl` is in seconds. */
 type ItemOptions = { readonly ttl?: number | undefined }

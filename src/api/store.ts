@@ -20,6 +20,8 @@ import type { Durability } from '../config.ts'
 import type { QuorumLevel, Receipt } from '../replication/requests.ts'
 import type { BytesLike } from './to-bytes.ts'
 
+export type { BytesLike }
+
 // Stores and buckets.
 
 /** A store. Its own methods use the keys of the bucket `default`. All its buckets also have `Extra`. */
@@ -488,7 +490,7 @@ export type CallOptions = {
   readonly signal?: AbortSignal | undefined
 }
 
-/** The options of `get`, `has` and `getMany`. */
+/** The options of `get`, `has` and `getMany`. @interface */
 export type GetOptions = CallOptions & {
   /** Replicas that must respond. Default: the bucket's setting. */
   readonly r?: QuorumLevel | undefined
@@ -499,7 +501,7 @@ export type GetOptions = CallOptions & {
   readonly onDegraded?: (() => void) | undefined
 }
 
-/** The options that say when a write is acknowledged. */
+/** The options that say when a write is acknowledged. @interface */
 export type WriteOptions = CallOptions & {
   /** Replicas that must have the write. Default: the bucket's setting. */
   readonly w?: QuorumLevel | undefined
@@ -566,18 +568,20 @@ export type Preconditions = {
   readonly idempotencyKey?: string
 }
 
-/** The options of `delete`. */
+/** The options of `delete`. @interface */
 export type DeleteOptions = WriteOptions & Preconditions
 
-/** The options of `put`. */
+/** The options of `put`. @interface */
 export type PutOptions = DeleteOptions & ValueOptions
 
-/** The options of `touch`. */
+/** The options of `touch`. @interface */
 export type TouchOptions = WriteOptions & Omit<Preconditions, 'context'>
 
 /**
  * The options of `increment`. The expiry applies only if the increment creates the key. Later
  * increments keep it.
+ *
+ * @interface
  */
 export type IncrementOptions = TouchOptions &
   Omit<ValueOptions, 'contentType'> & {
@@ -613,19 +617,21 @@ export type Merge<Content = unknown, Next = NextValue> = (values: Content[]) => 
 
 /**
  * The options of `edit`. An expiry applies to the whole key. Without one, the key keeps its own.
+ *
+ * @interface
  */
 export type EditOptions = WriteOptions & Omit<ValueOptions, 'contentType'>
 
-/** The options of `update`. The time limit covers all its attempts. */
+/** The options of `update`. The time limit covers all its attempts. @interface */
 export type UpdateOptions = CallOptions & ValueOptions
 
-/** The options of `merge`. `r` applies to its read, and `w` to its write. */
+/** The options of `merge`. `r` applies to its read, and `w` to its write. @interface */
 export type MergeOptions = GetOptions & WriteOptions & ValueOptions
 
-/** The options of `transaction`. */
+/** The options of `transaction`. @interface */
 export type TransactionOptions = CallOptions & Pick<Preconditions, 'idempotencyKey'>
 
-/** Options for all operations of a batch. */
+/** Options for all operations of a batch. @interface */
 export type BatchOptions = GetOptions & WriteOptions
 
 /**
@@ -645,7 +651,7 @@ export type KeyRange = {
   readonly lte?: Key | undefined
 }
 
-/** The options of `list`. `r` counts the replicas of each partition. */
+/** The options of `list`. `r` counts the replicas of each partition. @interface */
 export type ListOptions = GetOptions &
   KeyRange & {
     /** Lists the greatest key first. It needs a prefix with a whole tag. */
@@ -659,7 +665,7 @@ export type ListOptions = GetOptions &
     readonly values?: boolean | undefined
   }
 
-/** The options of `listPage`. */
+/** The options of `listPage`. @interface */
 export type ListPageOptions = ListOptions & {
   /** The cursor of the previous page. Without one, the page is the first. */
   readonly cursor?: string | null | undefined
@@ -742,6 +748,8 @@ export type ListedKey = {
 /**
  * A key with its values. If it has several (siblings), `content`, `value`, `text()` and `json()`
  * throw HAS_SIBLINGS. The other properties of a value then belong to the winner, `values[0]`.
+ *
+ * @interface
  */
 export type ListedEntry<Content = unknown> = ListedKey &
   StoredValue<Content> & {
@@ -762,7 +770,7 @@ export type ListedEntry<Content = unknown> = ListedKey &
     readonly context: string | undefined
   }
 
-/** The result of `get`. */
+/** The result of `get`. @interface */
 export type Entry<Content = unknown> = ListedEntry<Content> & {
   /** How many replicas responded, and whether the read was degraded. */
   readonly receipt: Receipt
@@ -804,7 +812,7 @@ export type Written = {
   readonly receipt: Receipt
 }
 
-/** The result of `put` and `touch`. */
+/** The result of `put` and `touch`. @interface */
 export type PutResult = Written & { readonly etag: string }
 
 /** The result of `delete`. */
@@ -816,13 +824,17 @@ export type Deleted = Written & {
   readonly existed: boolean
 }
 
-/** The result of `increment`. `total` is the value of the counter after it. */
+/** The result of `increment`. `total` is the value of the counter after it. @interface */
 export type Incremented = PutResult & { readonly total: number }
 
-/** The result of `edit`. `totals` has the new values of the fields that it has incremented. */
+/**
+ * The result of `edit`. `totals` has the new values of the fields that it has incremented.
+ *
+ * @interface
+ */
 export type EditResult = Written & { readonly totals: Readonly<Record<string, number>> }
 
-/** A change of a key. An expiry is a delete. */
+/** A change of a key. An expiry is a delete. @interface */
 export type KeyEvent = ListedKey & {
   /** `put` if the key has a value now, and `delete` if it has none. */
   readonly type: 'put' | 'delete'

@@ -110,7 +110,7 @@ export const ErrorTable = {
   HEADERS_TOO_LARGE: row(431, 'none', false, 2),
 } as const satisfies Record<string, ErrorRow>
 
-/** A stable error code. */
+/** A stable error code. @useDeclaredType */
 export type ErrorCode = keyof typeof ErrorTable
 
 /** What each code means. It is not a column of the table, so that bundles of the client can drop it. */
@@ -208,10 +208,15 @@ export type SunwiseErrorOptions = {
  */
 export class SunwiseError extends Error {
   override name = 'SunwiseError'
+  /** Names the failure. Unlike the message, it is stable. */
   readonly code: ErrorCode
+  /** The HTTP status that belongs to the code. */
   readonly status: number
+  /** Whether anything was written. Only `none` means that the data is unchanged. */
   readonly outcome: Outcome
+  /** Whether the same request can succeed later without a change. */
   readonly retryable: boolean
+  /** Details, such as the current `etag` after a failed precondition. */
   readonly extra: Readonly<Record<string, unknown>> | undefined
 
   constructor(code: ErrorCode, message: string, options: SunwiseErrorOptions = {}) {

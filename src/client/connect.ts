@@ -13,6 +13,8 @@
  * reliable: `none` means that nothing was written.
  *
  * The client does not cache, merges siblings only in `merge`, and contacts only its endpoints.
+ *
+ * @module sunwise/client
  */
 import '../os/require-node.ts'
 import { StoreBucket } from '../api/bucket.ts'
@@ -31,6 +33,8 @@ import { HttpClient, jsonBody } from './http-client.ts'
 import { parseJson } from './http-response.ts'
 
 export type * from '../api/store.ts'
+export type { ErrorCode } from '../base/errors.ts'
+export type { ReceiptNode } from '../replication/requests.ts'
 export type { CallTrace, Durability, Outcome, QuorumLevel, Receipt }
 export { SunwiseError }
 
@@ -39,6 +43,7 @@ const CONNECTIONS_MAX = 32
 /** Default maximum of attempts per request. With backoff, the deadline usually comes first. */
 const ATTEMPTS_MAX = 16
 
+/** The options of `connect`. @interface */
 export type ConnectOptions = Credentials & {
   /**
    * Origins of servers of one cluster, such as `http://10.0.0.1:7070`. With more of them, the

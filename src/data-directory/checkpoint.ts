@@ -36,6 +36,7 @@ import { NodeRecord } from './node-record.ts'
 import { type FileProgress, type PinnedFiles, pinFiles, tablesOf } from './pinned-files.ts'
 import { logDirectoryOf, partitionsOf, tablePathOf, tablesDirectory } from './reshard.ts'
 
+/** The options of `checkpoint`. */
 export type CheckpointOptions = {
   readonly onProgress?: (progress: FileProgress) => void
   /** Aborts the checkpoint, and removes what was copied. */

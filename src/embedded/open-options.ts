@@ -14,6 +14,7 @@ export type ApplicationLogger = {
   error(fields: object, message: string): void
 }
 
+/** The options of `open`. @interface */
 export type OpenOptions = MemberOptions &
   HttpOptions & {
     /**
