@@ -49,7 +49,7 @@ function setVersion(version: string): void {
   run('npm', ['version', version, '--silent', '--no-git-tag-version', '--allow-same-version'])
   // Tarballs, images, the program's output and the Helm chart. Other software may have the same number.
   const mention = new RegExp(`(?<=sunwise[-: ]|^version: |^appVersion: )${old.replaceAll('.', '\\.')}(?!\\d)`, 'gm')
-  for (const path of globSync(versionedFiles)) {
+  for (const path of globSync(versionedFiles, { exclude: ['**/node_modules'] })) {
     const text = textOf(path)
     if (text.search(mention) >= 0) writeFileSync(path, text.replace(mention, version))
   }

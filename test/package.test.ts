@@ -89,7 +89,7 @@ const tarball = givenTarball ?? join(folder, `sunwise-${manifest.version}.tgz`)
 /** Packs a copy of the project, because packing builds `dist/`. */
 async function pack(): Promise<void> {
   const source = join(folder, 'source')
-  const left = ['node_modules', 'data', 'dist', '.git', join('test', 'compat')]
+  const left = ['node_modules', 'data', 'dist', '.git', 'docs/node_modules', 'docs/.vitepress', 'test/compat']
   cpSync(root, source, { recursive: true, filter: (path) => !left.includes(relative(root, path)) })
   symlinkSync(join(root, 'node_modules'), join(source, 'node_modules'))
   await run('npm', ['pack', '--silent', '--pack-destination', folder], { cwd: source, timeout: 240_000 })

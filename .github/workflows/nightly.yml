@@ -25,7 +25,7 @@ jobs:
       - uses: actions/setup-node@v5
         with: { node-version: 24, cache: npm }
       - uses: mamba-org/setup-micromamba@v2
-      - run: npm ci && npm run install:compat && .ci/install-programs all
+      - run: npm ci && npm run install:compat && npm run install:docs && .ci/install-programs all
       - run: npm run test:all -- --part ${{ matrix.part }}/${{ strategy.job-total }}
       - if: failure()
         uses: actions/upload-artifact@v4

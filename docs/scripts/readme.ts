@@ -50,7 +50,7 @@ export function readPages(): ReadonlyMap<string, string> {
     'CONTRIBUTING.md',
     'SECURITY.md',
     'native-free-bench/README.md',
-    ...globSync(['docs/**/*.md', 'examples/*/*.md'], { cwd: root }).sort(),
+    ...globSync(['docs/**/*.md', 'examples/*/*.md'], { cwd: root, exclude: ['**/node_modules'] }).sort(),
   ]
   return new Map(paths.map((path) => [path, readFileSync(join(root, path), 'utf8')]))
 }

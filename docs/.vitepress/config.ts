@@ -1,0 +1,87 @@
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { slug } from 'github-slugger'
+import { type DefaultTheme, defineConfig, type MarkdownRenderer } from 'vitepress'
+import { addressOf, generated, logo, root } from './pages.ts'
+
+const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
+
+/** The sections of docs/README.md, with the first link of each item. */
+const sections: DefaultTheme.SidebarItem[] = readFileSync(join(root, 'docs', 'README.md'), 'utf8')
+  .split(/^## /m)
+  .slice(1)
+  .map((section, index) => ({
+    text: section.split('\n')[0]!,
+    collapsed: index > 0,
+    items: [...section.matchAll(/^- \[(.+?)\]\(([^)#]+)(.*?)\)/gm)].map(([, text, path, anchor]) => ({
+      text: text!.replaceAll('`', ''),
+      link: addressOf(join('docs', path!)) + anchor,
+    })),
+  }))
+
+const entries = Object.keys(manifest.exports)
+  .filter((path) => path !== './package.json')
+  .map((path) => join(manifest.name, path))
+  .map((name) => ({ text: name, link: `/api/${name}/` }))
+
+function renderPlainMarkdown({ renderer: { rules }, utils }: MarkdownRenderer): void {
+  // Vue would evaluate {{ this }}.
+  for (const name of ['text', 'code_inline']) {
+    const render = rules[name]!
+    rules[name] = (...input) => render(...input).replaceAll('{{', '&#123;&#123;')
+  }
+  // Vue would refuse a placeholder such as <key>, because it has no end tag.
+  rules.html_inline = (tokens, index) => {
+    const { content } = tokens[index]!
+    return /^<(!--|\/?(a|b|br|code|i|img|kbd|sub|sup)\b)/.test(content) ? content : utils.escapeHtml(content)
+  }
+  const renderCode = rules.fence!
+  rules.fence = (tokens, index, ...others) => {
+    const { info, content } = tokens[index]!
+    if (info === 'mermaid') return `<MermaidDiagram source="${utils.escapeHtml(content)}" />`
+    return renderCode(tokens, index, ...others)
+  }
+}
+
+export default defineConfig({
+  title: 'Sunwise',
+  description: manifest.description,
+  srcDir: generated,
+  metaChunk: true,
+  ignoreDeadLinks: 'localhostLinks',
+  transformHead: ({ siteData }) => [['link', { rel: 'icon', href: join(siteData.base, addressOf(logo)) }]],
+  markdown: {
+    anchor: { slugify: (heading) => slug(heading) },
+    // Otherwise a {tag} at the end of a line would become an attribute.
+    attrs: { disable: true },
+    languageAlias: { haproxy: 'ini' },
+    languages: ['ini'],
+    config: renderPlainMarkdown,
+  },
+  themeConfig: {
+    logo: addressOf(logo),
+    nav: [
+      { text: 'All pages', link: addressOf('docs/README.md') },
+      { text: 'API reference', link: '/api/', activeMatch: '^/api/' },
+    ],
+    sidebar: [...sections, { text: 'API reference', collapsed: true, items: entries }],
+    outline: [2, 3],
+    search: {
+      provider: 'local',
+      options: {
+        // Headings such as "Returns" would each be a result.
+        _render(source, environment, markdown) {
+          const html = markdown.render(source.replaceAll(/^#{4,} .*/gm, ''), environment)
+          return environment.frontmatter?.search === false ? '' : html
+        },
+        miniSearch: {
+          searchOptions: {
+            combineWith: 'AND',
+            // Many types share a property such as `siblings`, and would hide the guide about it.
+            boostDocument: (address: string) => (address.includes('/api/sunwise/') ? 0.3 : 1),
+          },
+        },
+      },
+    },
+  },
+})
