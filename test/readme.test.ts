@@ -96,6 +96,15 @@ test('docs/README.md links to every page below docs/', () => {
   }
 })
 
+test('The README has at most 900 words, and with docs/ at most 85,000', () => {
+  const wordsOf = (path: string): number => pageOf(path).match(/\S+/g)!.length
+  const readme = wordsOf('README.md')
+  const docs = [...pages.keys()].filter((path) => path.startsWith('docs/'))
+  const total = docs.reduce((sum, path) => sum + wordsOf(path), readme)
+  assert.ok(readme <= 900, `README.md has ${readme} words`)
+  assert.ok(total <= 85_000, `README.md and docs/ have ${total} words`)
+})
+
 test('Every guarantee links to a test file', () => {
   const tables = pageOf('docs/reference/guarantees.md').match(/^\| guarantee \| tests \|\n(\|.*\n)+/gm)!
   for (const [guarantee, tests] of tables.flatMap(tableRows))
