@@ -267,7 +267,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--idempotency-key <text>', 'in a strong bucket, a repeat with the same text counts once')
   addWrite('delete <key>', 'delete a key', ofData('deleteCommand'))
     .alias('del')
-    .option('--prefix', 'delete all keys that begin with <key>, and print their number')
+    .option('--prefix', 'delete all keys that begin with this key, and print their number')
     .option('--all', 'with --prefix, allow the empty prefix')
     .option('--context <context>', 'context of an earlier read. Only the values of that read are deleted')
     .option('--if-match <etag>', 'delete only if the key has this etag. Needs a strong bucket')
