@@ -151,7 +151,7 @@ export function costList(results: readonly CaseResult[], evidence: LargeEvidence
   const lines = deploymentsOf(results, evidence).map(
     ({ perSecond, keys, readsFrom, nodes, coresPerNode, storage }) =>
       `- ${text(perSecond)} requests/second, ${text(keys)} keys ${readsFrom === 'disk' ? 'on' : 'in'} ${readsFrom}: ` +
-      `${nodes} nodes, each ${coresPerNode} ${coresPerNode === 1 ? 'core' : 'cores'} and ${storage.processGiB} GiB`,
+      `${nodes} nodes, each ${coresPerNode} ${coresPerNode === 1 ? 'core' : 'cores'} and ${storage.processGiB} GiB of memory`,
   )
   return [
     '[Estimates](docs/operations/sizing.md) for one region, 1 KB values and ten reads per write:',

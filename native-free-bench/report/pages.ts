@@ -116,7 +116,7 @@ export function readmeSummary(results: readonly PublishedResult[]): string {
   const spread = Math.max(...measured.map(({ comparison }) => comparison!.baseline.spread ?? 0))
   const note =
     `Servers and clients shared ${[...cores].join(' or ')} cores. These [comparisons](docs/reference/benchmarks.md) ` +
-    `are rough: the noisiest typically varied by ${Math.round(100 * spread)} % between rounds.`
+    `are rough: their spread was up to ${Math.round(100 * spread)} % between rounds.`
   return `${lines.join('\n')}\n\n${wrapped(note)}`
 }
 

@@ -146,13 +146,14 @@ export function machinesTable(results: readonly CaseResult[]): string {
     { usage: mixSettings[0]!.usage, metrics: costs.sunwise.metrics },
     ...costs.baselines.flatMap(({ name, usage, medians }) => (name === 'Sunwise' ? [{ usage, ...medians! }] : [])),
   ]
+  const latency = resultOf(results, mixLatency.name).sunwise
   const highest = (metric: string): number => Math.max(...settings.map(({ metrics }) => metrics[metric]!))
   return [
     wrapped(
       `This estimate is for **${numberText(perSecond)} requests per second**: ${numberText(large.reads)} reads and ` +
         `${numberText(large.writes)} writes. No cluster has been run at that load. The CPU times were measured at up ` +
-        `to ${numberText(highest('op/s'))} per second, and range from ${pipelined.inFlight} requests in flight to at most ` +
-        `${unpipelined.inFlight}. They include up to ${Math.ceil(highest(compilerShare))} % for V8's helper threads.`,
+        `to ${numberText(highest('op/s'))} per second. The low figures had ${pipelined.inFlight} requests in flight, ` +
+        `and the high ones at most ${unpipelined.inFlight}. They include up to ${Math.ceil(highest(compilerShare))} % for V8's helper threads.`,
     ),
     markdownTable(
       [
@@ -164,7 +165,7 @@ export function machinesTable(results: readonly CaseResult[]): string {
     ifRatesMeasured(results, () => etcdComparison(perSecond, results)),
     wrapped(
       `From memory, at ${numberText(latencyPerSecond)} requests per second on three nodes, ` +
-        `${numberText(resultOf(results, mixLatency.name).sunwise.value)} % took less than 1 ms.`,
+        `${numberText(latency.value)} % took less than 1 ms, and 99 % less than ${numberText(latency.metrics['p99 ms']!)} ms.`,
     ),
   ].join('\n\n')
 }

@@ -204,7 +204,7 @@ test('machinesTable() computes ranges of nodes and cores from the measured CPU t
     medians: mediansOf(micros),
   }))
   const costs: CaseResult = { ...common, name: 'mix-five-nodes', unit: 'µs/op', sunwise: mediansOf(50), baselines }
-  const sunwise = { value: 75, metrics: {} }
+  const sunwise = { value: 75, metrics: { 'p99 ms': 4 } }
   const latency: CaseResult = { ...common, name: 'mix-latency', unit: '% below 1 ms', limit: 80, sunwise }
   const table = machinesTable([costs, latency, rates]).replaceAll('\n', ' ')
   for (const text of [
@@ -215,7 +215,7 @@ test('machinesTable() computes ranges of nodes and cores from the measured CPU t
     '| client, R=1, W=all | 101 to 303 | 10 to 20 | **3 to 6** |',
     '| client, R=1, W=quorum | 100 to 300 | 1 to 2 | **3** |',
     'it needs 500 µs (132 cores) for these requests. Sunwise then needs 300 µs (80 cores), or 400 µs',
-    '75 % took less than 1 ms',
+    '75 % took less than 1 ms, and 99 % less than 4 ms',
   ])
     assert.ok(table.includes(text), `${text} in\n${table}`)
   assert.match(terminalTable([latency]), /missed/)
