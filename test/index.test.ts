@@ -763,7 +763,7 @@ test('open() refuses invalid options with BAD_CONFIG (slow)', async () => {
     await rejectsWith(openAt(dir, options), 'BAD_CONFIG')
   }
   // Untyped programs may pass these.
-  for (const options of ['./data', undefined] as never[]) await rejectsWith(open(options), 'BAD_CONFIG')
+  for (const options of [42, undefined] as never[]) await rejectsWith(open(options), 'BAD_CONFIG')
   await using fine = await openAt(dir)
   assert.equal(fine.recoveredRecords >= 0, true)
 })

@@ -151,7 +151,7 @@ test('A start with too little memory for its tables changes nothing and reports 
   const logs = readdirSync(join(dir, 'log'))
   await assert.rejects(open({ ...options, shards: 2, memoryBytes: 140 * MiB }), (error) => {
     assert.ok(error instanceof SunwiseError && error.code === 'BAD_CONFIG', String(error))
-    assert.match(error.message, /Cannot start with \d+ bytes of memory: .*; start with --memory \d+mb/)
+    assert.match(error.message, /Cannot start with \d+ bytes of memory: .*; start with `memoryBytes: \d+/)
     return true
   })
   assert.deepEqual(readdirSync(join(dir, 'log')), logs)

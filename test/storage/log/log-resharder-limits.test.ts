@@ -15,7 +15,7 @@ test('A store refuses to start if a value is too large for the new segments, and
   }
   await assert.rejects(open({ ...large, valueBytesMax: 1 * MiB, memoryBytes: 200 * MiB }), {
     code: 'BAD_CONFIG',
-    message: /--value-max/,
+    message: /previous `valueBytesMax`/,
   })
   await using store = await open(large)
   assert.equal(store.getSync('large')?.length, 16 * MiB)
