@@ -107,6 +107,8 @@ function sectionsOf(
   const hasSites = nodes.some(({ site }) => site !== nodes[0]!.site)
   const table = (heads: readonly string[], rows: readonly (readonly unknown[])[], count = rowsMax): string[] =>
     rows.length === 0 ? [] : [narrowTable(heads, rows.slice(0, count), columns)]
+  const keyTable = table(['key', 'bucket', ...rateHeads], keys.map(cellsOfKey))
+  const tagTable = table(['tag', 'bucket', ...rateHeads], tags.map(cellsOfKey))
   const verdict = causes.map(({ message, advice }) => `${wrapped(message, width)}  ${wrapped(advice, width)}`).join('')
   return [
     (verdict || 'No cause of slowness stands out.\n') + wrapped(summary, width),
@@ -119,8 +121,7 @@ function sectionsOf(
       ['slow at', 'node', 'took', 'waited for', 'operation', 'bucket', 'key', 'user', 'size'],
       slowRequests.map(cellsOfSlowRequest),
     ),
-    ...table(['key', 'bucket', ...rateHeads], keys.map(cellsOfKey)),
-    ...table(['tag', 'bucket', ...rateHeads], tags.map(cellsOfKey)),
+    ...(causes.some(({ kind }) => kind === 'hotTag') ? [...tagTable, ...keyTable] : [...keyTable, ...tagTable]),
     ...table(
       ['bucket', ...rateHeads],
       buckets.map((row) => [row.name, ...cellsOfRates(row)]),

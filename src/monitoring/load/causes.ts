@@ -63,7 +63,11 @@ function silenceCauses(nodes: readonly NodeLoad[]): LoadCause[] {
   const silent = nodes.filter(({ hasResponded }) => !hasResponded)
   if (silent.length === 0) return []
   const message = `No response: ${namesOf(silent)} sent no figures within a second.`
-  return [{ kind: 'noResponse', message, advice: 'Look for a stopped node or a slow network: sunwise status.' }]
+  const isolated = silent.find(({ site }) => nodes.every((node) => node.site !== site || !node.hasResponded))
+  const advice = isolated
+    ? `No node of the site "${isolated.site}" responds, so check the link to it first.`
+    : 'Look for a stopped node or a slow network: sunwise status.'
+  return [{ kind: 'noResponse', message, advice }]
 }
 
 function resourceCauses(nodes: readonly NodeLoad[]): LoadCause[] {

@@ -46,3 +46,13 @@ test('top keeps the causes on a screen that is too small for all tables', async 
   assert.match(screen, /^First.*end\..*Second.*end\..*Third.*end\..*core wait/s)
   assert.ok(screen.split('\n').length <= 24 && !/.{81}/.test(screen), screen)
 })
+
+test('top shows the tags before the keys if a tag is hot', async () => {
+  const causes = [{ kind: 'hotTag', message: 'Hot.', advice: 'Act.' }]
+  const rows = [{ key: '{acme}', bucket: 'b' }]
+  const load = { causes, summary: '', nodes: [], buckets: [], users: [], keys: rows, tags: rows, slowRequests: [] }
+  await using server = new FakeServer({ 'GET /v1/load': load })
+  const terminal = new FakeTerminal()
+  await server.run(['top'], terminal)
+  assert.match(terminal.output, /^tag .*^key /ms)
+})

@@ -82,3 +82,8 @@ test('Causes: a hot key does not also count as a hot tag, and only its readers s
   assert.equal(kindsWith({}, figures), 'hotKey')
   assert.match(causesWith({}, { ...figures, mayRead: () => false })[0]!.message, /^Hot key: one key in the bucket/)
 })
+
+test('Causes: the advice names the link only if no node of a site responds', () => {
+  assert.match(causesWith({ site: 'west', hasResponded: false })[0]!.advice, /site "west" responds, so check the link/)
+  assert.match(causesWith({ hasResponded: false })[0]!.advice, /a stopped node/)
+})
