@@ -50,25 +50,46 @@ function liveRecordOf(records: readonly SessionRecord[]): (SessionRecord & { ses
 
 /**
  * The fields of a session in a merging bucket. Each login has its own field, so that a concurrent
- * change of an earlier login cannot replace it.
+ * change of an earlier login cannot replace it. An extension of its cookie goes into a second field.
  */
 const logoutField = 'logout'
 const loginPrefix = 'login:'
+const expiryPrefix = 'expires:'
 const mapContentType = 'application/vnd.sunwise.hash+json'
 const fieldOf = ({ session, logins }: SessionRecord): string => (session === null ? logoutField : loginPrefix + logins)
 
 const logoutRecord: SessionRecord = { session: null, logins: 0, changes: 0 }
 
-function recordOfField([field, json]: [string, string]): SessionRecord {
-  if (field === logoutField) return logoutRecord
-  return { session: JSON.parse(json), logins: Number(field.slice(loginPrefix.length)), changes: 0 }
+const expiryMsOf = ({ cookie }: SessionData): number => new Date(cookie?.expires ?? 0).getTime()
+
+function recordsOfMap(fields: Record<string, string>): SessionRecord[] {
+  return Object.entries(fields).flatMap(([field, json]) => {
+    if (field === logoutField) return logoutRecord
+    if (!field.startsWith(loginPrefix)) return []
+    const session = JSON.parse(json)
+    const logins = Number(field.slice(loginPrefix.length))
+    const extendedMs = Number(fields[expiryPrefix + logins])
+    if (session.cookie?.expires && extendedMs > expiryMsOf(session))
+      session.cookie.expires = new Date(extendedMs).toISOString()
+    return { session, logins, changes: 0 }
+  })
+}
+
+/**
+ * Whether a save at most extends the cookie, as @fastify/session does at each request. Such a save must
+ * not replace a change that another site has made meanwhile.
+ */
+function onlyExtends(old: SessionData, session: SessionData): boolean {
+  const textOf = ({ cookie, ...data }: SessionData): string =>
+    JSON.stringify([data, { ...cookie, expires: Boolean(cookie?.expires), originalExpires: undefined }])
+  return expiryMsOf(session) >= expiryMsOf(old) && textOf(session) === textOf(old)
 }
 
 /** Returns a record for each sibling, or for each field of a map. */
 const recordsOf = (values: readonly StoredValue[] = []): SessionRecord[] =>
   values.flatMap((value) =>
     value.contentType === mapContentType
-      ? Object.entries(value.json<Record<string, string>>()).map(recordOfField)
+      ? recordsOfMap(value.json<Record<string, string>>())
       : value.json<SessionRecord>(),
   )
 
@@ -79,7 +100,7 @@ const generationOf = (id: string, session: SessionData): string => session.__fas
 /** Returns the record that follows `old` when the application stores `session`. */
 function successorOf(id: string, old: SessionRecord & { session: SessionData }, session: SessionData): SessionRecord {
   const newLogins = generationOf(id, session) === generationOf(id, old.session) ? 0 : 1
-  return { session, logins: old.logins + newLogins, changes: old.changes + 1 }
+  return { session, logins: old.logins + newLogins, changes: old.changes + (onlyExtends(old.session, session) ? 0 : 1) }
 }
 
 type BucketKind = 'strong' | 'available' | 'merging'
@@ -220,10 +241,19 @@ class Sessions {
     const records = await this.#read(id)
     const record = next(records)
     if (record === undefined) return
+    const { session, logins } = record
+    const old = liveRecordOf(records)
+    if (old !== undefined && session !== null && onlyExtends(old.session, session))
+      return void (await this.#bucket.edit(
+        key,
+        { set: { [expiryPrefix + logins]: `${expiryMsOf(session)}` } },
+        options,
+      ))
     // A put would also remove a logout that has arrived since the read.
     const field = fieldOf(record)
-    const remove = records.map(fieldOf).filter((other) => other !== field)
-    await this.#bucket.edit(key, { set: { [field]: JSON.stringify(record.session) }, remove }, options)
+    const remove = new Set(records.flatMap((each) => [fieldOf(each), expiryPrefix + each.logins]))
+    remove.delete(field)
+    await this.#bucket.edit(key, { set: { [field]: JSON.stringify(session) }, remove: [...remove] }, options)
   }
 
   /** Asks the store once, and again after a failure. */

@@ -8,8 +8,8 @@ import { runChecks } from './stores.ts'
 
 const sessionOf = (generation: string, user?: string) => ({ user, __fastifySessionMetadata: { generation } })
 
-function sessionsOf(store: Store) {
-  const sessions = fastifySessionStore(store, { bucket: 'available' })
+function sessionsOf(store: Store, bucket = 'available') {
+  const sessions = fastifySessionStore(store, { bucket })
   return {
     get: promisify(sessions.get),
     set: promisify(sessions.set),
@@ -47,3 +47,37 @@ test('Sessions in an available bucket (slow)', (t) =>
       await assert.rejects(sessions.compareAndSet('id', 'first', sessionOf('first')), { code: 'ENOENT' })
     },
   }))
+
+test('A save that only extends the cookie replaces no concurrent change (slow)', (t) => {
+  const inMinutes = (minutes: number) => ({ expires: new Date(Date.now() + minutes * 60_000).toISOString() })
+  const [guest, ada] = [sessionOf('first', 'guest'), sessionOf('first', 'ada')]
+  return runChecks(t, {
+    'in a merging bucket': async (store) => {
+      await store.putBucket('extended', { conflict: 'merge' })
+      const sessions = sessionsOf(store, 'extended')
+      const [short, middle, long] = [10, 20, 30].map(inMinutes)
+      const changeField = async () =>
+        (await store.bucket('extended').get('session:id'))!.json<{ 'login:0': string }>()['login:0']
+      await sessions.set('id', { ...guest, cookie: short })
+      const before = await changeField()
+      await sessions.compareAndSet('id', 'first', { ...guest, cookie: long })
+      assert.equal(await changeField(), before)
+      // The change of another site, which has not seen the extension.
+      await store
+        .bucket('extended')
+        .edit('session:id', { set: { 'login:0': JSON.stringify({ ...ada, cookie: middle }) } })
+      assert.deepEqual(await sessions.get('id'), { ...ada, cookie: long })
+      await sessions.compareAndSet('id', 'first', { ...ada, cookie: short })
+      assert.deepEqual(await sessions.get('id'), { ...ada, cookie: short })
+    },
+    'in an available bucket': async (store) => {
+      const sessions = sessionsOf(store)
+      await sessions.set('id', { ...guest, cookie: inMinutes(10) })
+      const { context } = (await store.bucket('available').get('session:id'))!
+      for (const minutes of [20, 30])
+        await sessions.compareAndSet('id', 'first', { ...guest, cookie: inMinutes(minutes) })
+      await store.bucket('available').put('session:id', { session: ada, logins: 0, changes: 1 }, { context })
+      assert.deepEqual(await sessions.get('id'), ada)
+    },
+  })
+})
