@@ -93,6 +93,9 @@ const recordsOf = (values: readonly StoredValue[] = []): SessionRecord[] =>
       : value.json<SessionRecord>(),
   )
 
+const isUnmodified = (data: { isModified?: unknown }): boolean =>
+  typeof data.isModified === 'function' && !data.isModified()
+
 const withoutId = ({ __sunwiseId, ...session }: SessionData): SessionData => session
 
 const generationOf = (id: string, session: SessionData): string => session.__fastifySessionMetadata?.generation ?? id
@@ -172,11 +175,14 @@ class Sessions {
   /** Replaces a session of this generation. Returns false if there is none. */
   async replace(id: string, generation: string, data: object): Promise<boolean> {
     const session = this.#snapshotOf(id, data)
+    // @fastify/session also saves after a request that has only read. Its copy may be outdated by then.
+    const hasOnlyRead = generationOf(id, session) === generation && isUnmodified(data)
     let isReplaced = false
     await this.#change(id, this.#ttlOf(session), (records) => {
       const old = liveRecordOf(records)
       isReplaced = old !== undefined && generationOf(id, old.session) === generation
-      return isReplaced ? successorOf(id, old!, session) : undefined
+      if (!isReplaced) return undefined
+      return successorOf(id, old!, hasOnlyRead ? { ...old!.session, cookie: session.cookie! } : session)
     })
     return isReplaced
   }

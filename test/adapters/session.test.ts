@@ -70,6 +70,13 @@ test('A save that only extends the cookie replaces no concurrent change (slow)',
       await sessions.compareAndSet('id', 'first', { ...ada, cookie: short })
       assert.deepEqual(await sessions.get('id'), { ...ada, cookie: short })
     },
+    'that arrives between its read and its save': async (store) => {
+      const sessions = sessionsOf(store, 'strong')
+      const cookie = inMinutes(20)
+      await sessions.set('id', { ...ada, cookie: inMinutes(10) })
+      await sessions.compareAndSet('id', 'first', { ...guest, cookie, isModified: () => false })
+      assert.deepEqual(await sessions.get('id'), { ...ada, cookie })
+    },
     'in an available bucket': async (store) => {
       const sessions = sessionsOf(store)
       await sessions.set('id', { ...guest, cookie: inMinutes(10) })
