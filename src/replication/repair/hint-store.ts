@@ -212,7 +212,7 @@ export class HintStore implements HintSink {
     this.#options.tracker.markDirty(partitionOfKey(key), holder)
   }
 
-  /** Stores a hint with its version set, as a fallback or for a site. Calls `done` once the shard has it. */
+  /** Stores a hint with its version set, as a fallback or for a site. Calls `done` when the shard responds. */
   keep(
     target: string,
     bucketId: number,
