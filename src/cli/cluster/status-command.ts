@@ -89,6 +89,9 @@ function statusText(
   { atMs, clusterVersion, health, summary, impacts, sites, nodes, problems, tasks }: ClusterStatus,
 ): string {
   const ago = (sinceMs: number): string => formatDuration(Math.max(0, atMs - sinceMs))
+  // A node that has only just missed a request may be slow, so it gets no time.
+  const timeOf = ({ liveness, sinceMs }: NodeStatus): string =>
+    liveness === 'down' && atMs - sinceMs < pollMs.watch ? '-' : ago(sinceMs)
   const ifSites = (text: string): string[] => (sites.length > 1 ? [text] : [])
   const heads = [
     'name',
@@ -109,7 +112,7 @@ function statusText(
     ...ifSites(textTable(['site', 'nodes up', 'lag'], sites.map(cellsOfSite))),
     textTable(
       heads,
-      nodes.map((node) => [node.name, ...ifSites(node.site), stateOf(node), ago(node.sinceMs), ...factsOf(node)]),
+      nodes.map((node) => [node.name, ...ifSites(node.site), stateOf(node), timeOf(node), ...factsOf(node)]),
     ),
     `cluster version ${clusterVersion}\n${nodes.map(degradedText).join('')}`,
     // A single problem needs no list, because the summary describes it.
@@ -117,6 +120,7 @@ function statusText(
       .map(({ severity, message, sinceMs, advice }) => `${severity} for ${ago(sinceMs)}: ${message}\n  ${advice}\n`)
       .join(''),
     tasks.map(taskText).join(''),
+    health === 'ok' ? 'This shows only faults. If requests are slow, run: sunwise top\n' : '',
   ]
   const sentence = styled(terminal, terminal.stdout, colors[health], escapeCommands(summary))
   return `${sentence}\n\n${escapeCommands(sections.filter((text) => text !== '').join('\n'))}`

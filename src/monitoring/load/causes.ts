@@ -31,6 +31,7 @@ const hotRateMin = 25
 /** Fewer slow requests are ordinary outliers. */
 const slowMin = { count: 10, share: 0.01 }
 const keyCharactersMax = 48
+const mainWaitsMax = 3
 
 export function causesOf(figures: LoadFigures): LoadCause[] {
   const resources = resourceCauses(figures.nodes)
@@ -52,11 +53,12 @@ const totalRateOf = (rows: readonly (NodeLoad | KeyLoad)[]): number =>
 export const slowCountOf = (nodes: readonly NodeLoad[]): number =>
   nodes.reduce((sum, { slowRequests = 0 }) => sum + slowRequests, 0)
 
-/** Returns the most frequent wait, and the number of requests with it. */
-export function mainWaitOf(requests: LoadFigures['slowRequests']): { waitedFor: string; count: number } | undefined {
-  return [...Map.groupBy(requests, ({ waitedFor }) => waitedFor)]
+/** Returns the most frequent wait, and the next ones that are at least half as frequent. */
+export function mainWaitsOf(requests: LoadFigures['slowRequests']): { waitedFor: string; count: number }[] {
+  const waits = [...Map.groupBy(requests, ({ waitedFor }) => waitedFor)]
     .map(([waitedFor, { length }]) => ({ waitedFor, count: length }))
-    .sort((a, b) => b.count - a.count)[0]
+    .sort((a, b) => b.count - a.count)
+  return waits.filter(({ count }) => 2 * count >= waits[0]!.count).slice(0, mainWaitsMax)
 }
 
 function silenceCauses(nodes: readonly NodeLoad[]): LoadCause[] {
@@ -122,9 +124,9 @@ function resourceCauses(nodes: readonly NodeLoad[]): LoadCause[] {
 
 function waitCausesOf({ nodes, slowRequests }: LoadFigures): LoadCause[] {
   const operations = nodes.reduce((sum, node) => sum + (operationsPerSecondOf(node) * (node.periodMs ?? 0)) / 1000, 0)
-  const main = mainWaitOf(slowRequests)
-  if (main === undefined || slowCountOf(nodes) < Math.max(slowMin.count, slowMin.share * operations)) return []
-  const message = `Many slow requests: most often, they waited for ${main.waitedFor}.`
+  const waits = mainWaitsOf(slowRequests).map(({ waitedFor }) => waitedFor)
+  if (waits.length === 0 || slowCountOf(nodes) < Math.max(slowMin.count, slowMin.share * operations)) return []
+  const message = `Many slow requests: most often, they waited for ${waits.join(' or ')}.`
   return [{ kind: 'slowRequests', message, advice: 'Look at their times, operations and keys.' }]
 }
 

@@ -16,7 +16,8 @@ import type { LoadReport, ReportedSlowRequest } from '../../replication/repair/l
 import type { SiteLag } from '../../replication/repair/reports.ts'
 import type { Caller } from '../../server/auth/caller.ts'
 import { type RecordedKey, recordedKeyId } from '../../server/load/load-format.ts'
-import { causesOf, mainWaitOf, slowCountOf } from './causes.ts'
+import { listOf } from '../status/problems.ts'
+import { causesOf, mainWaitsOf, slowCountOf } from './causes.ts'
 import { causeOf, knownWaitsOf } from './wait-times.ts'
 
 /** `report` is undefined if the node did not respond. */
@@ -149,9 +150,9 @@ function nodeLoadOf({ name, site, report }: LoadNode): NodeLoad {
 
 function summaryOf(nodes: readonly NodeLoad[], slowRequests: readonly SlowRequest[]): string {
   const count = slowCountOf(nodes)
-  const main = count === 0 ? undefined : mainWaitOf(slowRequests)
+  const waits = mainWaitsOf(count === 0 ? [] : slowRequests).map((each) => `${each.count} waited for ${each.waitedFor}`)
   const slow = count === 0 ? 'No request was' : count === 1 ? '1 request was' : `${count} requests were`
-  const wait = main ? ` Of ${slowRequests.length} in the log, ${main.count} waited for ${main.waitedFor}.` : ''
+  const wait = waits.length > 0 ? ` Of ${slowRequests.length} in the log, ${listOf(waits)}.` : ''
   return `${slow} slow in the last minute.${wait}`
 }
 

@@ -107,6 +107,11 @@ test('status begins with one sentence, then lists nodes, problems and why work i
   ])
 })
 
+test('status gives no time for a node that has missed only this request', async () => {
+  await using server = serving({ ...unwell, nodes: [db1, { ...db2, sinceMs: atMs }] })
+  assert.match((await server.run(['status'])).terminal.output, /^db2 +down +- /m)
+})
+
 test('status counts the degraded operations of each node that has any', async () => {
   await using server = serving({ ...well, nodes: [{ ...db1, degradedReads: 1200, degradedWrites: 0 }, db2] })
   const { terminal } = await server.run(['status'])
@@ -125,7 +130,7 @@ test('status --wait returns when all is well and no work is left, and fails afte
   await using ending = serving(busy, well)
   assert.match(
     await ending.print('status', '--wait', '1m'),
-    /^All is well\.\n\nname .*\ndb1 .*\n\ncluster version 1\n$/,
+    /^All is well\.\n\nname .*\ndb1 .*\n\ncluster version 1\n\n.*If requests are slow, run: sunwise top\n$/,
   )
   await using endless = serving(busy)
   const { code, terminal } = await endless.run(['status', '--wait', '1ms'])

@@ -87,3 +87,9 @@ test('Causes: the advice names the link only if no node of a site responds', () 
   assert.match(causesWith({ site: 'west', hasResponded: false })[0]!.advice, /site "west" responds, so check the link/)
   assert.match(causesWith({ hasResponded: false })[0]!.advice, /a stopped node/)
 })
+
+test('Causes: waits that are about as frequent are all named, and a rare one is not', () => {
+  const slowRequests = [...'aaaabbbc'].map((name) => ({ waitedFor: `the replica ${name}` }))
+  const [cause] = causesWith({ slowRequests: 5000 }, { slowRequests })
+  assert.match(cause!.message, /waited for the replica a or the replica b\.$/)
+})
