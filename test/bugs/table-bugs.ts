@@ -52,7 +52,10 @@ export const bugs: readonly Bug[] = [
     name: 'drops tombstones above older runs',
     plant: () =>
       wrapFunction(compact, (original, input, ...rest) => original({ ...input, dropsTombstones: true }, ...rest)),
-    test: beyondMemory,
+    test: {
+      file: 'test/storage/space/pacing.test.ts',
+      name: 'A compaction keeps a tombstone while an older run has the value',
+    },
   },
   {
     name: 'commits a flush before overwrites are synced',

@@ -211,11 +211,13 @@ test('startServer() refuses to salvage a member and advises to replace it (slow)
 test('A member started from a copied directory serves nothing until it has resynced (slow)', async () => {
   const peers = new PeersDouble()
   await using started = new Started()
-  const first = await begin({ started, peers }, 'whole', [])
-  await first.joined
+  // Both found the cluster. A node that joins begins with a resync, which the copy could inherit.
+  const seeds = ['whole:1', 'copied:1']
+  const first = await begin({ started, peers }, 'whole', seeds)
   {
     await using earlier = new Started()
-    const second = await begin({ started: earlier, peers }, 'copied', ['whole:1'])
+    const second = await begin({ started: earlier, peers }, 'copied', seeds)
+    await until('the cluster is founded', async () => (await request(first, 'POST', '/v1/cluster/init')).status === 200)
     await second.joined
     await until(
       'both have it',

@@ -106,6 +106,26 @@ test('Purger: keeps a tombstone until it is on stable storage', () => {
   assert.equal(store.live.tombstones, 0)
 })
 
+test('A compaction keeps a tombstone while an older run has the value (slow)', () => {
+  const { fixture, store, pass } = openShard()
+  const keyOf = (round: number, index: number) => bytesOf(`{all}${round}:${index}`)
+  const fill = (round: number, flushes: number): void => {
+    const goal = store.tables.flushes + flushes
+    for (let index = 0; store.tables.flushes < goal; index++) {
+      assert.ifError(fixture.put(keyOf(round, index), value).error)
+      if (index % 50 === 0) pass(500)
+    }
+  }
+  fill(0, 12)
+  pass(120_000)
+  const before = store.tables.compactions
+  fixture.delete(keyOf(0, 0))
+  pass(120_000)
+  fill(1, 16)
+  assert.ok(store.tables.compactions > before)
+  assert.equal(fixture.get(keyOf(0, 0)).values.length, 0)
+})
+
 test('A compaction right after a flush keeps the tombstones that another replica lacks (slow)', () => {
   const { fixture, store, jobs, random, pass, beginFlush } = openShard()
   // The flush removes the keys of this partition from memory late.

@@ -49,9 +49,11 @@ test('Fences: a read at streaming does not miss a write at cleanUp (slow)', () =
   held.set(x.name, 'streaming').set(b.name, 'writeBothReadNew').set(c.name, 'writeBothReadNew')
   moveUntil('cleanUp')
   const mend = partFromData(client, b)
-  client.put(a, key, 'later', { w: 'quorum' })
+  const added = `{${key}}added`
+  for (const each of [key, added]) client.put(a, each, 'later', { w: 'quorum' })
   mend()
   tapData(sim, ({ from, to }) => from === x.name || to === x.name)
+  const reachA = tapData(sim, ({ to }) => to !== a.name)
   assert.deepEqual([x, b, c].map(stageAt), ['streaming', 'writeBothReadNew', 'writeBothReadNew'])
   assert.deepEqual(
     [b, c].map((node) => client.held(node, key)),
@@ -63,10 +65,19 @@ test('Fences: a read at streaming does not miss a write at cleanUp (slow)', () =
       read = error?.message ?? response!.values.map(({ value }) => Buffer.from(value)).join()
     }),
   )
+  // A read also asks the new replicas, so only the list depends on the fence alone.
+  let listed: string | undefined
+  const options = { r: 'quorum', timeoutMs: 5000, limit: 10, values: false } as const
+  x.act(({ router }) =>
+    router.list(sim.bucket, { ...options, prefix: bytesOf(added) }, (error, page) => {
+      listed = error?.message ?? page!.keys.map((each) => Buffer.from(each.key)).join()
+    }),
+  )
   sim.pass(300)
   held.clear()
-  sim.passUntil(() => read !== undefined, 5000)
-  assert.equal(read, 'later')
+  reachA()
+  sim.passUntil(() => read !== undefined && listed !== undefined, 5000)
+  assert.deepEqual([read, listed], ['later', added])
 })
 
 test('Fences: a write from before the move does not miss a new replica that has its copy (slow)', () => {
