@@ -5,7 +5,7 @@
  * The response and the reads for it are bounded. At either limit, the last leaves of the request
  * are left out, and the other replica must request them again.
  */
-import { ByteWriter, compareBytes, noBytes } from '../base/bytes.ts'
+import { ByteWriter, keyText, noBytes } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { RepairLimits } from '../config.ts'
 import type { EntryCollector } from '../storage/partitions/partition-pass.ts'
@@ -69,10 +69,13 @@ function tooLarge(partition: number, leaf: number): SunwiseError {
   return new SunwiseError('UNPROCESSABLE', message)
 }
 
+const idOf = ({ bucketId, u8, keyStart, keyEnd }: LeafEntry): string =>
+  `${bucketId}:${keyText(u8.subarray(keyStart, keyEnd))}`
+
 class LeafKeys implements EntryCollector {
   readonly #leaves: readonly number[]
-  /** Keys by leaf, in the order of the request. */
-  #keys = new Map<number, LeafKey[]>()
+  /** Keys by leaf, in the order of the request, and by `idOf`. */
+  #keys = new Map<number, Map<string, LeafKey>>()
   #bytes = 0
 
   constructor(leaves: readonly number[]) {
@@ -86,34 +89,31 @@ class LeafKeys implements EntryCollector {
   }
 
   clear(): void {
-    this.#keys = new Map(this.#leaves.map((leaf) => [leaf, []]))
+    this.#keys = new Map(this.#leaves.map((leaf) => [leaf, new Map()]))
     this.#bytes = 0
   }
 
-  add({ leaf, bucketId, u8, keyStart, keyEnd, digest: { low, high } }: LeafEntry): void {
+  add(entry: LeafEntry): void {
+    const { leaf, bucketId, u8, keyStart, keyEnd, digest } = entry
     const keys = this.#keys.get(leaf)
     // The pass also reports keys of leaves that were not requested, or were dropped for size.
     if (keys === undefined) return
-    keys.push({ bucketId, key: u8.slice(keyStart, keyEnd), low, high })
-    this.#bytes += entryBytes + keyEnd - keyStart
+    // A pass does not report purges, so a key that is created again may still be here.
+    const id = idOf(entry)
+    if (!keys.has(id)) this.#bytes += entryBytes + keyEnd - keyStart
+    keys.set(id, { bucketId, key: u8.slice(keyStart, keyEnd), low: digest.low, high: digest.high })
     while (this.#bytes > (this.#keys.size > 1 ? keysBytesMax : leafBytesMax)) this.#dropLastLeaf()
   }
 
-  remove({ leaf, bucketId, u8, keyStart, keyEnd }: LeafEntry): void {
-    const keys = this.#keys.get(leaf) ?? []
-    const position = keys.findIndex(
-      (each) => each.bucketId === bucketId && compareBytes(each.key, 0, each.key.length, u8, keyStart, keyEnd) === 0,
-    )
-    if (position < 0) return
-    this.#bytes -= entryBytes + keyEnd - keyStart
-    keys.splice(position, 1)
+  remove(entry: LeafEntry): void {
+    if (this.#keys.get(entry.leaf)?.delete(idOf(entry))) this.#bytes -= entryBytes + entry.keyEnd - entry.keyStart
   }
 
   #dropLastLeaf(): void {
     const leaf = this.#leaves[this.#keys.size - 1]!
     const keys = this.#keys.get(leaf)!
     this.#keys.delete(leaf)
-    for (const { key } of keys) this.#bytes -= entryBytes + key.length
+    for (const { key } of keys.values()) this.#bytes -= entryBytes + key.length
   }
 
   /** Encodes the first `covered` leaves as command.ts describes. */
@@ -121,7 +121,7 @@ class LeafKeys implements EntryCollector {
     const result = new ByteWriter(1024)
     result.u16(covered)
     for (const [leaf, keys] of this.#keys.entries().take(covered)) {
-      for (const { bucketId, key, low, high } of keys) {
+      for (const { bucketId, key, low, high } of keys.values()) {
         result.u16(leaf)
         result.u16(key.length)
         result.u32(bucketId)

@@ -9,12 +9,13 @@ import { LeafEntry } from '../../src/storage/tables/format/leaf-entry.ts'
 import type { StepDone } from '../../src/storage/tables/reads/leaf-reads.ts'
 
 /** Lists leaves of which leaf 7 has `mebibytes` of keys. Returns the number of leaves covered, or the error code. */
-function list(leaves: readonly number[], mebibytes: number): number | string | undefined {
+function list(leaves: readonly number[], mebibytes: number, isOneKey = false): number | string | undefined {
   const key = new Uint8Array(Limits.keyBytesMax)
   const entry = Object.assign(new LeafEntry(), { leaf: 7, u8: key, keyEnd: key.length })
   const passes = {
     follow: (_partition: number, collector: EntryCollector) => {
-      for (let bytes = 0; bytes < mebibytes * 2 ** 20; bytes += key.length) collector.add(entry)
+      for (let bytes = 0; bytes < mebibytes * 2 ** 20; bytes += key.length)
+        collector.add(Object.assign(entry, { bucketId: isOneKey ? 1 : bytes }))
       return { leavesVisited: leaves.length }
     },
     step: (_pass: unknown, done: StepDone) => done(undefined, 0),
@@ -31,4 +32,8 @@ test('listLeaves() lists a large leaf alone, and refuses one whose keys might no
   assert.equal(list([7, 8], 2), 1)
   assert.equal(list([5, 6, 7], 17), 2)
   assert.equal(list([7, 8], 17), 'UNPROCESSABLE')
+})
+
+test('listLeaves() lists a key once, also if it was purged and created again during the pass', () => {
+  assert.equal(list([7, 8], 2, true), 2)
 })
