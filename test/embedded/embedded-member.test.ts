@@ -206,7 +206,7 @@ test('An application that returns with an empty disk says what it waits for, and
   const printed = t.mock.method(console, 'error', () => {})
   const advice = new RegExp(`already has this address.*\`replaces\` ${lost.nodeId}`)
   await assert.rejects(openAt('empty', { ...setup, joinTimeoutMs: 8_000 }), { code: 'TIMEOUT', message: advice })
-  assert.match(String(printed.mock.calls[0]?.arguments[0]), /^sunwise: (cannot join|waiting for)/)
+  assert.match(String(printed.mock.calls[0]?.arguments[0]), /^sunwise: waiting (to join|for)/)
   // The same directory and the same port are free again.
   await assert.rejects(openAt('empty', { ...setup, joinTimeoutMs: 0 }), { code: 'TIMEOUT' })
 })

@@ -25,7 +25,7 @@ import type { SimNode } from '../sim-node.ts'
 
 /** Runs several seeds. On average, at least `listsMin` lists per seed must complete. */
 function run(name: string, seedCount: number, listsMin: number, options: Partial<ClusterSimOptions>): void {
-  let listed = 0
+  let [listed, scannedRows] = [0, 0]
   for (const seed of seeds(seedCount)) {
     const sim = new ClusterSim({
       seed: `${name} ${seed}`,
@@ -36,11 +36,13 @@ function run(name: string, seedCount: number, listsMin: number, options: Partial
       ...options,
     })
     assert.deepEqual(sim.run().violations, [], `seed ${name} ${seed}`)
-    if (options.scans !== undefined) assert.ok(sim.listers.scannedRows > 0)
+    scannedRows += sim.listers.scannedRows
     listed += sim.listers.ended
     sim.dispose()
   }
   assert.ok(listed >= listsMin * cases(seedCount), `${listed} lists`)
+  // At the level `all`, the faults of a single seed can make all its scans fail.
+  if (options.scans !== undefined) assert.ok(scannedRows >= cases(seedCount), `${scannedRows} rows from one replica`)
 }
 
 test('Lists: under all faults, acknowledged keys are listed once and deleted keys never (slow)', () => {
