@@ -35,6 +35,7 @@ const both = [put('x'), put('y', { key: 'b' })]
 /** The calls that both histories share, then the last call of a good history and of a bad one. */
 const anomalies: Record<string, [Call[], Call, Call]> = {
   'a lost write': [[first], call(2, 3, get(), saw('x', 1)), call(2, 3, get(), nothing)],
+  'an ETag of zero': [[call(0, 1, put('x'), {})], call(2, 3, get(), saw('x', 1)), call(2, 3, get(), saw('x', 0))],
   'a stale read': [
     [first, call(2, 3, put('y'), {})],
     call(3, 5, get(), { value: 'x' }),

@@ -123,7 +123,8 @@ function see(cell: Cell, etag: string | null | undefined): Cell | undefined {
   if (etag === undefined) return cell
   if (etag === null || cell.value === null) return etag === cell.value ? cell : undefined
   if (cell.isSeen) return etag === cell.etag ? cell : undefined
-  return etag > cell.etag ? { ...cell, etag, isSeen: true } : undefined
+  // ETags grow from zero, so not even the first value of a key has that one.
+  return etag > (cell.etag || '0'.repeat(etag.length)) ? { ...cell, etag, isSeen: true } : undefined
 }
 
 /** Returns the cell once for each way in which it meets the condition. */
