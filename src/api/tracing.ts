@@ -29,7 +29,7 @@ export type CallTrace = {
   error: { readonly code: ErrorCode | 'OTHER' } | undefined
 }
 
-const channel = tracingChannel<unknown, CallTrace>('sunwise:call')
+const channel = tracingChannel<CallTrace>('sunwise:call')
 
 export const isTracing = (): boolean => channel.hasSubscribers
 
