@@ -85,9 +85,12 @@ test('Client and server understand each other (nightly)', async () => {
     await sunwise('bucket', 'create', 'long', '--w', 'all', '--ttl', '7d', '--value-max', '64kb'),
     /^0 .*created/,
   )
-  assert.match(await sunwise('bucket', 'list'), /^long +available +prefer-quorum +all +siblings +- +7d +65536 +false$/m)
+  assert.match(
+    await sunwise('bucket', 'list'),
+    /^long +available +prefer-quorum +all +siblings +- +7d +65536 +false +false$/m,
+  )
   assert.match(await sunwise('bucket', 'put', 'long', '--non-atomic-multi'), /^0 .*changed/)
-  assert.match(await sunwise('bucket', 'list'), /^long .* 65536 +true$/m)
+  assert.match(await sunwise('bucket', 'list'), /^long .* 65536 +true +false$/m)
   assert.match(await sunwise('bucket', 'create', 'exact', '--consistency', 'strong'), /^0 .*created/)
   assert.match(await sunwise('bucket', 'list'), /^exact +strong +quorum +quorum +siblings +sync /m)
   await client.deleteBucket('exact')
