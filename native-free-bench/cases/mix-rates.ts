@@ -15,6 +15,7 @@ import { Cluster } from '../systems/sunwise-servers.ts'
 export const fixedRates = [0, 400, 1100]
 export const coresAt = (perSecond: number): string => `busy cores at ${perSecond}/s`
 export const strongUsage = 'strong bucket'
+export const mergingUsage = 'merging bucket'
 
 const dataOf = (settings: Settings): Dataset => new Dataset(scaled(2000, settings), mixValueBytes)
 
@@ -49,11 +50,12 @@ function atEachRate({ ports, processes }: Servers, load: Load, { roundMs }: Sett
   return { run, close: () => processes.close() }
 }
 
-function sunwise(bucket: string): Start {
+function sunwise(bucket: 'default' | 'strong' | 'merging'): Start {
   return async (settings) => {
     const data = dataOf(settings)
     const flagsOf = () => ['--shards=2', '--memory=1gb']
-    const cluster = await Cluster.start(settings.directory, data, bucket, { flagsOf })
+    const cluster = await Cluster.found(settings.directory, { flagsOf })
+    await cluster.load(data, bucket, bucket === 'merging' ? { conflict: 'merge' } : undefined)
     const requests = mixOf(httpGets(data, undefined, bucket), httpPuts(data, undefined, bucket))
     return atEachRate(cluster, { requests, warmUpMs: 70 * settings.roundMs }, settings)
   }
@@ -78,10 +80,11 @@ export const mixRates: Case = {
     '2K keys of 1,000 bytes in memory, 10 reads to 1 synced write. Two shards per node, no pipelining. ' +
     'The peak has 64 requests in flight. The times include all threads.',
   unit: 'µs/op',
-  estimatedSeconds: 280,
+  estimatedSeconds: 390,
   sunwise: sunwise('default'),
   baselines: [
     { name: 'Sunwise', usage: strongUsage, start: sunwise('strong') },
+    { name: 'Sunwise', usage: mergingUsage, start: sunwise('merging') },
     { name: 'etcd', usage: 'gRPC, linearizable', program: 'etcd', start: etcd },
   ],
 }

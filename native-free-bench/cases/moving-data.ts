@@ -1,5 +1,6 @@
-/** How fast a backup, a restore and a join move all data, what they cost, and how much clients notice them. */
+/** How fast the commands and a join move all data, what they cost, and how much clients notice them. */
 import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
 import { connect } from '../harness/build.ts'
 import { type Case, type Measurement, type Metrics, type Settings, scaled } from '../harness/case.ts'
 import { cpuMicrosOf, endedChildrenMicros, peakResidentBytes } from '../harness/machine.ts'
@@ -16,6 +17,9 @@ const movedKeys = 300_000
 export const clientPerSecond = 500
 const bucket = 'archive'
 const stepMsMax = 600_000
+
+export const stepsAlone = ['backup', 'restore', 'export', 'import'] as const
+export const stepsWithClient = ['backup', 'restore', 'join'] as const
 
 type Step = { readonly bytes: number; run(): Promise<unknown> }
 
@@ -49,7 +53,9 @@ async function measure(cluster: Cluster, settings: Settings): Promise<Measuremen
   const data = new Dataset(scaled(movedKeys, settings), mixValueBytes)
   const clientData = new Dataset(scaled(1000, settings), mixValueBytes)
   const bytes = data.count * data.valueBytes
-  const target = [join(settings.directory, 'backups'), `--endpoint=${cluster.origins[0]}`]
+  const endpoint = `--endpoint=${cluster.origins[0]}`
+  const target = [join(settings.directory, 'backups'), endpoint]
+  const file = [join(settings.directory, 'export.ndjson'), `--bucket=${bucket}`, endpoint]
   const addNode = async (): Promise<void> => {
     await cluster.addNode()
     await untilHealthy(cluster.nodes, AbortSignal.timeout(stepMsMax))
@@ -57,27 +63,31 @@ async function measure(cluster: Cluster, settings: Settings): Promise<Measuremen
   const steps = {
     backup: { bytes, run: () => runCommand(['backup', 'create', ...target]) },
     restore: { bytes, run: () => runCommand(['backup', 'restore', ...target, '--overwrite']) },
+    export: { bytes, run: () => runCommand(['export', ...file]) },
+    import: { bytes, run: () => runCommand(['import', ...file]) },
     // The fourth node gets three of four partitions.
     join: { bytes: 0.75 * bytes, run: addNode },
   }
   await using store = connect({ endpoints: cluster.origins, timeoutMs: 30_000 })
   const metrics: Record<string, number> = {}
   const record = async (name: keyof typeof steps, measureStep: (step: Step) => Promise<Metrics>): Promise<void> => {
-    if (name === 'restore') await store.deleteBucket(bucket)
+    if (name === 'restore' || name === 'import') await store.deleteBucket(bucket)
+    if (name === 'import') await store.putBucket(bucket, {})
     await untilAtRest(cluster.nodes, settings.isSmoke ? 200 : 6000, AbortSignal.timeout(stepMsMax))
     for (const [figure, value] of Object.entries(await measureStep(steps[name]))) metrics[`${name}: ${figure}`] = value
   }
 
   await store.putBucket(bucket, {})
   await fill(cluster.origins, data, () => bucket)
-  for (const name of ['backup', 'restore'] as const) await record(name, (step) => measureAlone(cluster, step))
+  for (const name of stepsAlone) await record(name, (step) => measureAlone(cluster, step))
 
-  // Cold code is slow, which would make the steps look harmless in comparison.
+  // Cold code is slow, which would make the steps look harmless in comparison. That includes the client.
   await cluster.load(clientData, 'default')
   const requests = httpGetsAndPuts(clientData)
   await sendLoad({ ...unpipelined, ports: cluster.ports, requests }, settings.isSmoke ? 100 : 20_000)
+  await measureWithClient(cluster, { bytes, run: () => delay(1) }, clientData, settings)
   let failures = 0
-  for (const name of ['backup', 'restore', 'join'] as const) {
+  for (const name of stepsWithClient) {
     await record(name, (step) => measureWithClient(cluster, step, clientData, settings))
     failures += metrics[`${name}: failed requests`]!
   }
@@ -87,11 +97,11 @@ async function measure(cluster: Cluster, settings: Settings): Promise<Measuremen
 
 export const movingData: Case = {
   name: 'moving-data',
-  title: 'Three nodes: a backup, a restore and a join',
+  title: 'Three nodes: backup, restore, export, import and join',
   setup: `300K keys of 1,000 bytes, one shard and 288 MiB of memory per node, no limit on the transfer rate. First alone, then while a client sends ${clientPerSecond} requests per second to another bucket, half of them puts.`,
   unit: 'failed requests',
   limit: 0,
-  estimatedSeconds: 330,
+  estimatedSeconds: 420,
   startsEmpty: true,
   runsOnce: true,
   async sunwise(settings) {

@@ -1,18 +1,18 @@
 /** Computes the tables of docs/operations/backup.md from the case `moving-data`. */
-import { clientPerSecond, movingData } from '../cases/moving-data.ts'
+import { clientPerSecond, movingData, stepsAlone, stepsWithClient } from '../cases/moving-data.ts'
 import { markdownTable, numberText } from '../format/text.ts'
 import type { CaseResult } from '../harness/run-case.ts'
 
 export function movingDataTables(results: readonly CaseResult[]): string {
   const metrics = results.find(({ name }) => name === movingData.name)?.sunwise.metrics
   if (metrics === undefined) return 'This benchmark has no published result yet.'
-  const alone = ['backup', 'restore'].map((step) => {
+  const alone = stepsAlone.map((step) => {
     const rate = metrics[`${step}: MB/s`]!
     const coreHours = ['nodes', 'command'].map((part) => (1000 * metrics[`${step}: CPU s/GB of the ${part}`]!) / 3600)
     return [step, ...[rate, 1e6 / rate / 3600, ...coreHours].map(numberText)]
   })
   const figures = ['MB/s with a client', 'p99 ms before', 'p99 ms', 'failed requests']
-  const withClient = ['backup', 'restore', 'join'].map((step) => [
+  const withClient = stepsWithClient.map((step) => [
     step,
     ...figures.map((figure) => numberText(metrics[`${step}: ${figure}`]!)),
   ])

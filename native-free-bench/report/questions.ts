@@ -91,6 +91,12 @@ export const questions: readonly Question[] = [
           `Reads over HTTP reach ${perSecond(value)} on one thread, ${verdict('a fastify server that stores nothing')}.`,
       },
       {
+        caseName: 'http-get',
+        work: 'the same, against itself with TLS',
+        against: /Sunwise/,
+        answer: ({ verdict }) => `That is ${verdict('with TLS')}.`,
+      },
+      {
         caseName: 'client-get',
         work: 'read with the Node client',
         readmeLabel: 'Reads from one server',

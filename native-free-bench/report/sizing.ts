@@ -9,7 +9,7 @@ import {
   nodeThreadsCpu,
   peerBytes,
 } from '../cases/mix-five-nodes.ts'
-import { coresAt, fixedRates, mixRates, strongUsage } from '../cases/mix-rates.ts'
+import { coresAt, fixedRates, mergingUsage, mixRates, strongUsage } from '../cases/mix-rates.ts'
 import { markdownTable, numberText, wrapped } from '../format/text.ts'
 import type { Metrics } from '../harness/case.ts'
 import { deviceBytes } from '../harness/page-cache.ts'
@@ -40,19 +40,21 @@ export function ifRatesMeasured(results: readonly CaseResult[], textOf: () => st
   return isMeasured ? textOf() : `The benchmark \`${mixRates.name}\` has no published result yet.`
 }
 
-function rateCostsOf(results: readonly CaseResult[]): Record<'available' | 'strong' | 'etcd', Medians> {
+function rateCostsOf(results: readonly CaseResult[]): Record<'available' | 'strong' | 'merging' | 'etcd', Medians> {
   const { sunwise, baselines } = resultOf(results, mixRates.name)
   return {
     available: sunwise,
     strong: baselines.find(({ usage }) => usage === strongUsage)!.medians!,
+    merging: baselines.find(({ usage }) => usage === mergingUsage)!.medians!,
     etcd: baselines.find(({ name }) => name === 'etcd')!.medians!,
   }
 }
 
 /** Shows what three nodes and three etcd members need at each measured rate. */
 export function sizingTable(results: readonly CaseResult[]): string {
-  const { available, strong, etcd } = rateCostsOf(results)
-  const row = (title: string, cellOf: (medians: Medians) => string) => [title, ...[available, strong, etcd].map(cellOf)]
+  const { available, strong, merging, etcd } = rateCostsOf(results)
+  const columns = [available, strong, merging, etcd]
+  const row = (title: string, cellOf: (medians: Medians) => string) => [title, ...columns.map(cellOf)]
   const rows = [
     ...fixedRates.map((rate) =>
       row(`Busy cores at ${numberText(rate)} requests per second`, ({ metrics }) => metrics[coresAt(rate)]!.toFixed(2)),
@@ -60,7 +62,7 @@ export function sizingTable(results: readonly CaseResult[]): string {
     row('Peak, requests per second', ({ metrics }) => numberText(metrics['op/s']!)),
     row('CPU µs per request at the peak', ({ value }) => numberText(value)),
   ]
-  const table = markdownTable(['Measured', 'Available bucket', 'Strong bucket', 'etcd'], rows)
+  const table = markdownTable(['Measured', 'Available bucket', 'Strong bucket', 'Merging bucket', 'etcd'], rows)
   const { warning } = resultOf(results, mixRates.name)
   return warning === undefined ? table : `${table}\n\n**These figures are unreliable, because ${warning}.**`
 }

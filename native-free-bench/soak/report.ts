@@ -82,13 +82,12 @@ function goalRow(goal: Goal): string[] {
   const { what, value, against, unit, ratioMax } = goal
   const text = (figure: number): string =>
     Number.isNaN(figure) ? 'not reached' : unit === '' ? figure.toLocaleString('en') : `${numberText(figure)} ${unit}`
-  const limit = ratioMax === 0 ? 'none' : `at most ${ratioMax}`
   return [
     what,
     text(value),
     text(against),
     quotientText(value / against),
-    `${limit}, ${isMet(goal) ? 'met' : '**missed**'}`,
+    `at most ${ratioMax}, ${isMet(goal) ? 'met' : '**missed**'}`,
   ]
 }
 

@@ -210,9 +210,11 @@ export class Cluster implements Servers {
     return this.nodes.map(({ origin }) => origin)
   }
 
-  /** Loads `data` into a bucket. Stops the nodes if that fails. */
-  async load(data: Dataset, bucket: string): Promise<void> {
+  /** Loads `data` into a bucket, which it first creates if it gets `settings`. Stops the nodes if that fails. */
+  async load(data: Dataset, bucket: string, settings?: { conflict: 'merge' }): Promise<void> {
     try {
+      await using store = connect({ endpoints: this.origins, timeoutMs: 30_000 })
+      if (settings !== undefined) await store.putBucket(bucket, settings)
       await load({ endpoints: [this.nodes[0]!.origin] }, data, bucket)
     } catch (error) {
       await this.processes.close()

@@ -183,6 +183,7 @@ const rates: CaseResult = {
   unit: 'µs/op',
   baselines: [
     { name: 'Sunwise', usage: 'strong bucket', medians: rateCosts(400) },
+    { name: 'Sunwise', usage: 'merging bucket', medians: rateCosts(450) },
     { name: 'etcd', usage: '', medians: rateCosts(500) },
   ],
 }
@@ -245,7 +246,7 @@ test('machinesFor() uses the cost of low rates below the peak, and plans twice t
 })
 
 test('sizingTable() shows each system, and repeats the warning of a disturbed run', () => {
-  assert.match(sizingTable([rates]), /\| 300 \| 400 \| 500 \|$/)
+  assert.match(sizingTable([rates]), /\| 300 \| 400 \| 450 \| 500 \|$/)
   assert.match(sizingTable([{ ...rates, warning: 'it was busy' }]), /unreliable, because it was busy/)
 })
 
