@@ -11,10 +11,16 @@ import { SunwiseError } from '../base/errors.ts'
 import { partitionOfKey } from '../cluster/slots.ts'
 import { storeTimeOffsetMsOf } from '../cluster/time/store-clock.ts'
 import type { Clock, Done } from '../env.ts'
-import type { ParsedRow } from '../replication/bulk/load-codec.ts'
-import { compareRows, type RowValue, rowsPageBytes, rowsWrittenMax, visitRows } from '../replication/bulk/rows.ts'
+import { compareRows, rowsPageBytes, rowsWrittenMax, visitRows } from '../replication/bulk/rows.ts'
 import { checkWrite } from '../replication/checks.ts'
-import type { DataRequests, ResolvedBucket, WriteRequestOptions, WriteResponse } from '../replication/requests.ts'
+import type {
+  DataRequests,
+  ParsedRow,
+  ResolvedBucket,
+  RowValue,
+  WriteRequestOptions,
+  WriteResponse,
+} from '../replication/requests.ts'
 import { isCollectionType } from '../versions/collection-format.ts'
 import { forKind } from './kind.ts'
 import { checkInternalKey } from './router.ts'

@@ -32,9 +32,10 @@
  */
 
 import { badRow } from '../base/errors.ts'
+import type { TopologyBucket } from '../cluster/bucket-shape.ts'
 import { ClusterVersion, unsupportedDirectory, versionRowKey } from '../cluster/cluster-version.ts'
 import { timeRowKey } from '../cluster/time/time-agreement.ts'
-import type { Metadata, TopologyBucket } from '../cluster/topology/topology.ts'
+import type { Metadata } from '../cluster/topology/topology.ts'
 import { noUsers, type UserSet } from '../cluster/topology/users.ts'
 import { Limits } from '../config.ts'
 import type { Catalog, CatalogEdit } from '../env.ts'

@@ -3,8 +3,8 @@
  * not be on stable storage.
  */
 
-import type { ActorId } from '../storage/log/log-control.ts'
 import type { ToThread } from '../threads/messages.ts'
+import type { ActorId } from '../versions/version-set.ts'
 import { randomWords } from './data-directory.ts'
 import type { ActorRow, NodeRecord } from './node-record.ts'
 

@@ -5,9 +5,11 @@
 import type { SunwiseError } from '../base/errors.ts'
 import { type EventOf, messageOf } from '../base/events.ts'
 import type { ClusterChange } from '../cluster/admin-requests.ts'
-import { anonymous, type Requester } from '../cluster/topology/requester.ts'
-import { type Metadata, memberLabel, type Topology, type TopologyBucket } from '../cluster/topology/topology.ts'
+import type { TopologyBucket } from '../cluster/bucket-shape.ts'
+import { anonymous } from '../cluster/topology/requester.ts'
+import { type Metadata, memberLabel, type Topology } from '../cluster/topology/topology.ts'
 import type { Logger } from '../env.ts'
+import type { Requester } from '../replication/requests.ts'
 
 /** Returns who requested a change. No user can have a name with parentheses. */
 export function requesterName(requester: Requester | undefined): string {

@@ -5,9 +5,9 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import type { EventOf } from '../base/events.ts'
-import type { RequestedBucketProperties } from '../cluster/topology/buckets.ts'
+import type { RequestedBucketProperties } from '../cluster/bucket-shape.ts'
 import { bucketInForce, withBucket, withBuiltInBuckets, withoutBucket } from '../cluster/topology/buckets.ts'
-import { checkRequester, type Requester } from '../cluster/topology/requester.ts'
+import { checkRequester } from '../cluster/topology/requester.ts'
 import {
   errorOfRefusal,
   isRefusal,
@@ -26,7 +26,7 @@ import {
 import type { NodeRecord } from '../data-directory/node-record.ts'
 import type { Logger } from '../env.ts'
 import { logChanges, metadataEvents } from '../monitoring/change-events.ts'
-import type { ResolvedBucket } from '../replication/requests.ts'
+import type { Requester, ResolvedBucket } from '../replication/requests.ts'
 import type { ThreadMetadata } from '../threads/messages.ts'
 
 /** `unconfirmed`: names of the members that may not apply the change yet. */

@@ -8,10 +8,10 @@
 import { ByteReader, ByteWriter, noBytes, pad4 } from '../base/bytes.ts'
 import { Limits } from '../config.ts'
 import { contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
+import type { DotRange } from '../versions/dot-set.ts'
 import { dotsAheadMax } from '../versions/dot-set.ts'
 import { noId, type Stamp } from '../versions/stamp.ts'
 import { counterMax, type Version } from '../versions/version-set.ts'
-import type { ActorId } from './log/log-control.ts'
 import { EntryReader } from './page-entries.ts'
 import { actorIdBytes, portableRecordVersion, setLastActorId } from './portable-record.ts'
 import {
@@ -23,9 +23,6 @@ import {
   simpleRecordBytes,
   stampFlagOf,
 } from './record.ts'
-
-/** The dots of the entries that a load has in one partition, in their order. */
-export type DotRange = ActorId & { readonly partition: number; readonly first: number; readonly count: number }
 
 /** The position of some entries of one partition. */
 export type EntrySpan = { readonly partition: number; readonly start: number; readonly end: number }

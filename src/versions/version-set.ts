@@ -46,6 +46,9 @@ import { sorted } from '../base/collections/sorted.ts'
 import { DefaultType } from './content-types.ts'
 import { compareStamps, laterStamp, noId, type Stamp, stampBefore } from './stamp.ts'
 
+/** The 64-bit id of an actor, in two words. */
+export type ActorId = { readonly low: number; readonly high: number }
+
 /** Index of an actor in this node's actor table, a u16. An actor is one incarnation of one node. */
 export type ActorIndex = number
 

@@ -26,7 +26,6 @@ import type {
   WriteResponse,
 } from '../../src/replication/requests.ts'
 import { Shard } from '../../src/shard/shard.ts'
-import type { ActorId } from '../../src/storage/log/log-control.ts'
 import type { LogPosition } from '../../src/storage/log/log-group.ts'
 import { ControlWord, type ShardMemory, ShardState } from '../../src/storage/shard-memory.ts'
 import { ShardReader } from '../../src/storage/shard-reader.ts'
@@ -35,6 +34,7 @@ import type { ReadPolicy } from '../../src/storage/tables/reads/inline-read-poli
 import { TableFinder } from '../../src/storage/tables/reads/table-finder.ts'
 import { strayFiles } from '../../src/storage/tables/table-catalog.ts'
 import type { TablesOptions } from '../../src/storage/tables/tables.ts'
+import type { ActorId } from '../../src/versions/version-set.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import type { SimClock } from '../sim/sim-clock.ts'
 import type { SimDisk } from '../sim/sim-disk.ts'

@@ -3,14 +3,8 @@
 import { storeTimeOffsetMsOf } from '../../cluster/time/store-clock.ts'
 import { handlerOf } from '../../frames/operation.ts'
 import { ResponseFrame } from '../../frames/response-frame.ts'
-import {
-  emptyOutcome,
-  encodeLoad,
-  type LoadOutcome,
-  type ParsedRow,
-  readOutcome,
-} from '../../replication/bulk/load-codec.ts'
-import type { Callback, ResolvedBucket } from '../../replication/requests.ts'
+import { emptyOutcome, encodeLoad, readOutcome } from '../../replication/bulk/load-codec.ts'
+import type { Callback, LoadOutcome, ParsedRow, ResolvedBucket } from '../../replication/requests.ts'
 import { type RouterParts, settingsHashOf } from '../../replication/router/client-request.ts'
 import { noWriteOptions } from '../../replication/router/mutations.ts'
 import { noId } from '../../versions/stamp.ts'

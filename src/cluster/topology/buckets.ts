@@ -1,26 +1,14 @@
-/** The rules for changing buckets. topology-shapes.ts declares their properties. */
+/** The rules for changing buckets. ../bucket-shape.ts declares their properties. */
 import * as v from 'valibot'
-import { type BucketId, bucketIdOf } from '../../base/ids.ts'
+import { bucketIdOf } from '../../base/ids.ts'
 import { isEqual, problemOf } from '../../base/shape.ts'
 import { ClusterLimits, hintBucketId, Limits } from '../../config.ts'
+import type { BucketInForce, RequestedBucketProperties, StoredBucketProperties } from '../bucket-shape.ts'
+import { bucketPropertiesShape, bucketShape, type TopologyBucket } from '../bucket-shape.ts'
 import { builtInBucketNames, strongBucketName } from '../names.ts'
-import { isRefusal, refusal, type Topology, type TopologyBucket, type TopologyRefusal } from './topology.ts'
-import { bucketPropertiesShape, bucketShape } from './topology-shapes.ts'
+import { isRefusal, refusal, type Topology, type TopologyRefusal } from './topology.ts'
 
-type Properties = Omit<TopologyBucket, 'id' | 'name'>
-
-/**
- * Requested properties of a bucket. Undefined leaves a property as it is. Null clears it, so that
- * the server's default applies if there is one.
- */
-export type RequestedBucketProperties = {
-  readonly [Name in keyof Properties]?:
-    | Properties[Name]
-    | undefined
-    | (undefined extends Properties[Name] ? null : never)
-}
-
-export const newBucketProperties: Properties = v.parse(bucketPropertiesShape, {})
+export const newBucketProperties: StoredBucketProperties = v.parse(bucketPropertiesShape, {})
 
 /** All buckets in the order of their ids, and the id of the next one. */
 export type BucketSet = Pick<Topology, 'buckets' | 'nextBucketId'>
@@ -98,16 +86,6 @@ export function withoutBucket({ buckets, nextBucketId }: BucketSet, name: string
   return { buckets: buckets.filter((bucket) => bucket.name !== name), nextBucketId }
 }
 
-/** A bucket together with the limits that the server and the cluster set for its requests. */
-export type BucketInForce = TopologyBucket & {
-  readonly id: BucketId
-  readonly valueBytesMax: number
-  /** The bucket's own setting, if it has one. */
-  readonly ownValueBytesMax?: number
-  /** The cluster's setting, which limits `r` and `w`. Only the routing knows a key's replicas. */
-  readonly replicationFactor: number
-}
-
 /** Returns a bucket as requests use it: its value size limit is capped at the server's. */
 export function bucketInForce(
   bucket: TopologyBucket,
@@ -142,7 +120,7 @@ export function withProperties<Bucket extends object>(bucket: Bucket, properties
   const requested = Object.entries(properties).filter(([, value]) => value !== undefined)
   // Null stays in a property that must have a value, so that the check refuses it.
   const cleared = (name: string): null | undefined =>
-    newBucketProperties[name as keyof Properties] === undefined ? undefined : null
+    newBucketProperties[name as keyof StoredBucketProperties] === undefined ? undefined : null
   return { ...bucket, ...Object.fromEntries(requested.map(([name, value]) => [name, value ?? cleared(name)])) }
 }
 

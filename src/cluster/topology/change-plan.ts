@@ -3,6 +3,7 @@
  * what would move, and what the risks are.
  */
 
+import type { TopologyBucket } from '../bucket-shape.ts'
 import { type Overload, overloadsOf } from './fair-shares.ts'
 import { blockedMovesOf, isAliveOrJoining } from './moves.ts'
 import { majorityOf } from './paxos.ts'
@@ -12,7 +13,6 @@ import {
   type PartitionState,
   placedMembers,
   type Topology,
-  type TopologyBucket,
   type TopologyMember,
   type TopologyRefusal,
   withSpans,

@@ -20,8 +20,10 @@
  * `writeBothReadOld` must not take a write at `stable`, because D may have copied their data
  * already. So these two stages are **fences**: they refuse the stage before them too.
  */
+
+import type { TopologyBucket } from '../bucket-shape.ts'
 import { everySite, groupsIn, type Scope, type SiteOf, siteLookupOf, strongScope } from './sites.ts'
-import type { PartitionState, Topology, TopologyBucket } from './topology.ts'
+import type { PartitionState, Topology } from './topology.ts'
 
 /**
  * `stability`: all nodes that may hold data of the partition. A tombstone must have reached them

@@ -8,15 +8,9 @@
  *
  * Changes from an embedding application have no requester.
  */
+import type { Requester } from '../../replication/requests.ts'
 import { roles } from '../names.ts'
 import { refusal, type Topology, type TopologyRefusal } from './topology.ts'
-
-/** The rights with which a request was accepted, and its token or the password that it proved. */
-export type Requester = Pick<Topology['users'][number], 'name' | 'role' | 'buckets'> & {
-  readonly tokenId?: string
-  /** Must not be logged. */
-  readonly passwordHash?: string
-}
 
 /** The requester in a store without users. No user can have this name. */
 export const anonymous: Requester = { name: '', role: 'admin', buckets: undefined }

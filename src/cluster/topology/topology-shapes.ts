@@ -18,18 +18,9 @@ import {
   uint,
   versionNumber,
 } from '../../base/shape.ts'
-import { ClusterLimits, Limits } from '../../config.ts'
-import {
-  bucketNameRule,
-  isBucketName,
-  isMemberName,
-  isSiteName,
-  isUserName,
-  levelNames,
-  roles,
-  siteNameRule,
-  userNameRule,
-} from '../names.ts'
+import { ClusterLimits } from '../../config.ts'
+import { bucketName, bucketShape, replicaCount } from '../bucket-shape.ts'
+import { isMemberName, isSiteName, isUserName, roles, siteNameRule, userNameRule } from '../names.ts'
 
 const isWeight = (weight: unknown): boolean =>
   typeof weight === 'number' && weight >= 0.01 && weight <= 100 && Math.round(weight * 100) / 100 === weight
@@ -73,37 +64,6 @@ export const waitingNodeShape = v.object({
   /** The member whose place the node has asked for. */
   replaces: maybe(hexId),
 })
-
-const replicaCount = integer(1, Limits.replicasMax)
-const levelRule = `it must be ${levelNames.join(', ')}, or 1 to the number of replicas`
-const level = v.union([oneOf(levelNames), replicaCount], levelRule)
-
-/** What users can set for a bucket, with the defaults for a new one. */
-export const bucketPropertiesShape = v.object({
-  /** In a `strong` bucket a leader orders the writes of a key (buckets/strong/). */
-  consistency: v.optional(oneOf(['available', 'strong']), 'available'),
-  /** The levels of reads and writes (replication/requests.ts). In a strong bucket, the default is `quorum`. */
-  r: v.optional(level, 'prefer-quorum'),
-  w: v.optional(level, 'prefer-quorum'),
-  conflict: v.optional(oneOf(['siblings', 'lww', 'merge']), 'siblings'),
-  /** Undefined: the server's default. */
-  durability: maybe(oneOf(['sync', 'interval', 'os'])),
-  /** Default time to live of the bucket's values. Undefined: they do not expire. */
-  ttlMs: maybe(integer(1, Limits.ttlMsMax)),
-  /** Undefined: the server's default. */
-  valueBytesMax: maybe(integer(1, Limits.valueBytesMax)),
-  /**
-   * If true, a Redis `MULTI` that cannot be atomic runs command by command. Otherwise it is
-   * refused.
-   */
-  nonAtomicMulti: v.optional(flag, false),
-  /** If true, a merging bucket allows Redis `SET NX`, although two clients can both win it. */
-  nonExclusiveNx: v.optional(flag, false),
-})
-
-const bucketName = textWhere(isBucketName, `use ${bucketNameRule}`)
-
-export const bucketShape = v.object({ id: u32, name: bucketName, ...bucketPropertiesShape.entries })
 
 const userName = textWhere(isUserName, `use ${userNameRule}`)
 

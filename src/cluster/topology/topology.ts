@@ -30,11 +30,10 @@ import type { Infer } from '../../base/shape.ts'
 import { ClusterLimits } from '../../config.ts'
 import { placeReplicas } from './placement.ts'
 import { canSpan, siteLookupOf, siteNamesOf } from './sites.ts'
-import type { bucketShape, memberShape, topologyShape, waitingNodeShape } from './topology-shapes.ts'
+import type { memberShape, topologyShape, waitingNodeShape } from './topology-shapes.ts'
 
 export type TopologyMember = Infer<typeof memberShape>
 export type WaitingNode = Infer<typeof waitingNodeShape>
-export type TopologyBucket = Infer<typeof bucketShape>
 
 export const stages = ['stable', 'writeBothReadOld', 'streaming', 'writeBothReadNew', 'cleanUp'] as const
 export type Stage = (typeof stages)[number]

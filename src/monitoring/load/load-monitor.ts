@@ -5,12 +5,12 @@
  */
 import type { ClusterLoad } from '../../cluster/load.ts'
 import { defaultSiteName } from '../../cluster/names.ts'
-import type { Requester } from '../../cluster/topology/requester.ts'
 import { LoadLimits, ThreadLimits } from '../../config.ts'
 import type { Clock, Logger } from '../../env.ts'
 import type { DiskTimeline } from '../../os/disk/disk-timeline.ts'
 import type { LoadReport, LoadScope, ReportedSlowRequest } from '../../replication/repair/load-report.ts'
 import type { ReplicaWaits } from '../../replication/replica-waits.ts'
+import type { Requester } from '../../replication/requests.ts'
 import { Caller } from '../../server/auth/caller.ts'
 import { type CounterMemory, type LoadRecorders, loadRecordersOf } from '../../server/client-counters.ts'
 import type { SlowRecord } from '../../server/load/load-format.ts'

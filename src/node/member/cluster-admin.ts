@@ -16,7 +16,7 @@ import { type ChangePlan, planOfHome, planOfReplicationFactor } from '../../clus
 import { isAliveOrJoining } from '../../cluster/topology/moves.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import type { ChangeDone, TopologyChange } from '../../cluster/topology/proposals.ts'
-import { hasCredentials, type Requester } from '../../cluster/topology/requester.ts'
+import { hasCredentials } from '../../cluster/topology/requester.ts'
 import { whyNoMajority } from '../../cluster/topology/silent-voters.ts'
 import {
   errorOfRefusal,
@@ -39,7 +39,7 @@ import type { OwnEntry } from '../../life/life-options.ts'
 import type { ClusterMember } from '../../member.ts'
 import { describeChange, logChanges, requesterName } from '../../monitoring/change-events.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
-import type { Callback } from '../../replication/requests.ts'
+import type { Callback, Requester } from '../../replication/requests.ts'
 import {
   forcePlanDocument,
   type LastContact,

@@ -1,7 +1,6 @@
 /** Passes the requests of all threads to the member, or refuses them while it is not ready. */
 
 import { SunwiseError } from '../../base/errors.ts'
-import type { Requester } from '../../cluster/topology/requester.ts'
 import type { MetadataChange, Topology } from '../../cluster/topology/topology.ts'
 import { changeMetadata } from '../../cluster/topology/transitions.ts'
 import type { Handler, RequestFrame } from '../../frames/request-frame.ts'
@@ -10,7 +9,7 @@ import type { EpochGate, SpreadChange } from '../../life/epoch-gate.ts'
 import type { MemberLife } from '../../life/member-life.ts'
 import { settled } from '../../os/settled.ts'
 import { type Upgrade, upgradeCluster } from '../../replication/cluster-upgrade.ts'
-import type { Callback } from '../../replication/requests.ts'
+import type { Callback, Requester } from '../../replication/requests.ts'
 import type { NodeThread, NodeThreadRequest } from '../../threads/request-link.ts'
 import type { Decision } from '../metadata-registry.ts'
 import type { Node } from '../node.ts'

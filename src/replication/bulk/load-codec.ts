@@ -15,26 +15,15 @@ import { FrameKind } from '../../frames/frame.ts'
 import { RequestFlag, RequestFrame } from '../../frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
 import {
-  type DotRange,
   decodeRanges,
   type EntrySpan,
   encodeRanges,
   loadedEntryOverheadMax,
   writeLoadedEntry,
 } from '../../storage/loaded-entries.ts'
+import type { DotRange } from '../../versions/dot-set.ts'
 import type { Stamp } from '../../versions/stamp.ts'
-import type { RowValue } from './rows.ts'
-
-export type ParsedRow = { readonly partition: number; readonly key: Uint8Array; readonly values: readonly RowValue[] }
-
-export type LoadOutcome = {
-  /** The dots that a first replica has assigned. */
-  readonly ranges: DotRange[]
-  /** The keys that a replica may have had before, as `keyText`. They still need a put. */
-  readonly heldKeys: Set<string>
-  /** Whether the clients of a replica wait longer than usual (replica/congestion.ts). */
-  isCongested: boolean
-}
+import type { LoadOutcome, ParsedRow } from '../requests.ts'
 
 export type LoadChunk = { readonly checksum: number; readonly entries: Uint8Array }
 export type LoadCommit = { readonly epoch: number; readonly stampMs: number; readonly ranges: readonly DotRange[] }

@@ -16,14 +16,8 @@ import type { Replica } from '../replica/replica.ts'
 import type { Routing } from '../replica/routing.ts'
 import { ShardIngest, type UnmergedEntry } from '../replica/shard-ingest.ts'
 import { wrongEpoch } from '../request-errors.ts'
-import {
-  decodeStep,
-  emptyOutcome,
-  encodeOutcome,
-  type LoadChunk,
-  type LoadCommit,
-  type LoadOutcome,
-} from './load-codec.ts'
+import type { LoadOutcome } from '../requests.ts'
+import { decodeStep, emptyOutcome, encodeOutcome, type LoadChunk, type LoadCommit } from './load-codec.ts'
 import { rowsPageBytes } from './rows.ts'
 
 export type LoadReceiverOptions = {

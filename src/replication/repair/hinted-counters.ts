@@ -6,8 +6,9 @@
  * restored from an older snapshot. No dot set covers the write any more. Unless this node reports
  * the counter in the hint, A may assign the same dot to another write.
  */
-import type { ActorId } from '../../storage/log/log-control.ts'
+
 import { vectorOf } from '../../storage/portable-record.ts'
+import type { ActorId } from '../../versions/version-set.ts'
 
 /**
  * Maximum number of write counters that a node tracks for its hints. Beyond it, the node stops

@@ -2,8 +2,7 @@
  * The actors that a log names, by index, in shared memory. Threads that read records in place look
  * up their actors here. The log defines each actor before the first record that names it.
  */
-import type { ActorTable } from '../../versions/version-set.ts'
-import type { ActorId } from './log-control.ts'
+import type { ActorId, ActorTable } from '../../versions/version-set.ts'
 
 /** Records name actors by a u16. The last value stays free for partitions/purge-list.ts. */
 const actorsMax = 65_535

@@ -23,9 +23,11 @@
  *       Other nodes hold these partitions now. Their data in tables and in the log is void, except
  *       hints. Later records are void too, until one contains a dot set of the partition again.
  */
+
 import { assert } from '../../base/assert.ts'
 import { ByteReader, ByteWriter, isSameBytes, pad4 } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
+import type { ActorId } from '../../versions/version-set.ts'
 import { RecordFlag, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { logFormatVersion } from './log-group.ts'
 import type { Times } from './logged-times.ts'
@@ -51,8 +53,6 @@ export type SegmentHead = {
   readonly shards: number
   readonly partitions: number
 }
-
-export type ActorId = { readonly low: number; readonly high: number }
 
 /** One entry of a counters record. */
 export type CounterEntry = { readonly partition: number; readonly actor: number; readonly counter: number }

@@ -13,7 +13,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Disk, DiskFile, Done } from '../../env.ts'
 import { DotSet } from '../../versions/dot-set.ts'
-import { type ActorTable, renameActors } from '../../versions/version-set.ts'
+import { type ActorId, type ActorTable, renameActors } from '../../versions/version-set.ts'
 import {
   decodeRecord,
   encodeRecord,
@@ -31,7 +31,6 @@ import {
 } from '../record.ts'
 import { segmentFileName } from './commit-log.ts'
 import {
-  type ActorId,
   ControlKind,
   type CounterEntry,
   controlKind,

@@ -1,6 +1,7 @@
 /** Shorthands for changes to the buckets of a topology. */
 
-import { type RequestedBucketProperties, withBucket, withoutBucket } from '../../../src/cluster/topology/buckets.ts'
+import type { RequestedBucketProperties } from '../../../src/cluster/bucket-shape.ts'
+import { withBucket, withoutBucket } from '../../../src/cluster/topology/buckets.ts'
 import type { Topology, TopologyRefusal } from '../../../src/cluster/topology/topology.ts'
 import { changeMetadata } from '../../../src/cluster/topology/transitions.ts'
 

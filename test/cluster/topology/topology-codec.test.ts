@@ -9,6 +9,7 @@ import { decode, encode } from '@msgpack/msgpack'
 import * as v from 'valibot'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { integer, maybe } from '../../../src/base/shape.ts'
+import { bucketShape } from '../../../src/cluster/bucket-shape.ts'
 import { invariantsOf } from '../../../src/cluster/topology/invariants.ts'
 import { beginMoves } from '../../../src/cluster/topology/moves.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
@@ -20,7 +21,7 @@ import {
   encodeDelta,
   encodeTopology,
 } from '../../../src/cluster/topology/topology-codec.ts'
-import { bucketShape, memberShape } from '../../../src/cluster/topology/topology-shapes.ts'
+import { memberShape } from '../../../src/cluster/topology/topology-shapes.ts'
 import { changeMembers, changeReplicationFactor, finish } from '../../../src/cluster/topology/transitions.ts'
 import { ClusterLimits, Limits } from '../../../src/config.ts'
 import { fuzz } from '../../fuzz/fuzzing.ts'

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SharedText } from '../../../src/base/memory/shared-text.ts'
-import type { Requester } from '../../../src/cluster/topology/requester.ts'
 import { EventLog } from '../../../src/monitoring/event-log.ts'
 import { StatusMonitor } from '../../../src/monitoring/status/status-monitor.ts'
+import type { Requester } from '../../../src/replication/requests.ts'
 import {
   ControlWord,
   controlWords,

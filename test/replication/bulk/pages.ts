@@ -1,7 +1,8 @@
 /** Builds pages of rows. */
 import { ByteWriter } from '../../../src/base/bytes.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
-import { compareRows, type RowValue, writeRow } from '../../../src/replication/bulk/rows.ts'
+import { compareRows, writeRow } from '../../../src/replication/bulk/rows.ts'
+import type { RowValue } from '../../../src/replication/requests.ts'
 
 export type TestRow = readonly [key: string | Uint8Array, ...values: (string | Partial<RowValue>)[]]
 

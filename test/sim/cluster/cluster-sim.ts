@@ -7,6 +7,7 @@
 import assert from 'node:assert/strict'
 import type { BucketId } from '../../../src/base/ids.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import type { TopologyBucket } from '../../../src/cluster/bucket-shape.ts'
 import { supportedVersions } from '../../../src/cluster/cluster-version.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { movesLeft, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
@@ -18,7 +19,6 @@ import {
   type PartitionState,
   refusal,
   type Topology,
-  type TopologyBucket,
   votersOf,
   withSpans,
 } from '../../../src/cluster/topology/topology.ts'

@@ -20,7 +20,8 @@
  */
 
 import { SunwiseError } from '../../../src/base/errors.ts'
-import { refusal, type TopologyBucket } from '../../../src/cluster/topology/topology.ts'
+import type { TopologyBucket } from '../../../src/cluster/bucket-shape.ts'
+import { refusal } from '../../../src/cluster/topology/topology.ts'
 import type { ClusterMember } from '../../../src/member.ts'
 import type {
   BatchRequestOptions,

@@ -4,7 +4,6 @@ import { zstdCompressSync, zstdDecompressSync } from 'node:zlib'
 import { KeyHash } from '../../../src/base/hashing/key-hash.ts'
 import type { DiskFile } from '../../../src/env.ts'
 import { nativeCrc32 as crc32 } from '../../../src/os/native-codecs.ts'
-import type { ActorId } from '../../../src/storage/log/log-control.ts'
 import {
   decodeRecord,
   encodeRecord,
@@ -29,7 +28,7 @@ import {
   readTableMeta,
 } from '../../../src/storage/tables/format/sstable-meta.ts'
 import { TableWriter, type WrittenTable } from '../../../src/storage/tables/format/sstable-writer.ts'
-import type { VersionSet } from '../../../src/versions/version-set.ts'
+import type { ActorId, VersionSet } from '../../../src/versions/version-set.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 
 export type Entry = {

@@ -9,7 +9,7 @@ import { SunwiseError } from '../../../base/errors.ts'
 import { type BufferAllocator, plainAllocator } from '../../../base/memory/buffer-allocator.ts'
 import { Limits, StorageLimits } from '../../../config.ts'
 import type { Crc32, DiskFile } from '../../../env.ts'
-import type { ActorId } from '../../log/log-control.ts'
+import type { ActorId } from '../../../versions/version-set.ts'
 import { filterLineBytes, mayContain } from './bloom-filter.ts'
 import { isLeafDirectoryValid } from './leaf-index.ts'
 import {

@@ -14,7 +14,7 @@ import { KeyHash } from '../../../base/hashing/key-hash.ts'
 import { type BufferAllocator, plainAllocator } from '../../../base/memory/buffer-allocator.ts'
 import { StorageLimits } from '../../../config.ts'
 import type { Crc32, Disk, DiskFile } from '../../../env.ts'
-import type { ActorId } from '../../log/log-control.ts'
+import type { ActorId } from '../../../versions/version-set.ts'
 import {
   purgeTimeMs,
   RecordFlag,

@@ -5,8 +5,8 @@
 
 import type { KeyHash } from '../../../base/hashing/key-hash.ts'
 import type { BufferAllocator } from '../../../base/memory/buffer-allocator.ts'
+import type { ActorId } from '../../../versions/version-set.ts'
 import type { LogActors } from '../../log/log-actors.ts'
-import type { ActorId } from '../../log/log-control.ts'
 import type { StorageTools } from '../flush.ts'
 import { type KeyBounds, RangeProbe } from '../format/range-filter.ts'
 import { blockBytesWanted, MetaWord } from '../format/sstable.ts'

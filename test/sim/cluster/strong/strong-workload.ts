@@ -11,7 +11,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SunwiseError } from '../../../../src/base/errors.ts'
-import type { TopologyBucket } from '../../../../src/cluster/topology/topology.ts'
+import type { TopologyBucket } from '../../../../src/cluster/bucket-shape.ts'
 import { Limits } from '../../../../src/config.ts'
 import type { ClusterMember } from '../../../../src/member.ts'
 import type {

@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { RequestedBucketProperties } from '../../../../src/cluster/topology/buckets.ts'
+import type { RequestedBucketProperties } from '../../../../src/cluster/bucket-shape.ts'
 import type { TopologyChange } from '../../../../src/cluster/topology/proposals.ts'
 import { changeMembers } from '../../../../src/cluster/topology/transitions.ts'
 import { emptyRecord } from '../../../../src/storage/portable-record.ts'
