@@ -20,7 +20,7 @@ const { values: flags } = parseArgs({
   options: { program: { type: 'boolean' }, 'no-types': { type: 'boolean' }, outdir: { type: 'string' } },
 })
 const dist = resolve(root, flags.outdir ?? 'dist')
-const programThreads = ['main', 'node/shard-worker', 'threads/job-worker', 'server/redis/scripts/script-worker']
+const programThreads = ['main', 'node/shard-main', 'threads/job-worker', 'server/redis/scripts/script-worker']
 const isProgramOnly = flags.program === true
 const program = join(dist, 'main.js')
 
@@ -37,7 +37,7 @@ rmSync(dist, { recursive: true, force: true })
 if (!isProgramOnly && !flags['no-types']) buildTypes(dist)
 const builds = await Promise.all([
   buildThreads(dist, programThreads),
-  ...(isProgramOnly ? [] : [buildLibrary(dist), buildThreads(dist, ['embedded/embedded-node'])]),
+  ...(isProgramOnly ? [] : [buildLibrary(dist), buildThreads(dist, ['node/embedded/embedded-node'])]),
 ])
 
 mkdirSync(join(dist, 'console'))

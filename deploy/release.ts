@@ -72,7 +72,7 @@ process.on('SIGINT', () => {})
 try {
   setVersion(version)
   run('npm', ['pack', '--silent'])
-  run('npm', ['run', '-s', 'test:all', '--', 'test/package.test.ts'], { RELEASE_TARBALL: resolve(tarball) })
+  run('npm', ['run', '-s', 'test:all', '--', 'test/package/package.test.ts'], { RELEASE_TARBALL: resolve(tarball) })
 } catch (error) {
   rmSync(tarball, { force: true })
   run('git', ['restore', '.'])

@@ -119,7 +119,7 @@ export const BucketLimits = {
    */
   transactionBytesDefault: 4 * MiB,
   /**
-   * A slot lock expires after this time (versions/strong/slot-locks.ts). The time must exceed
+   * A slot lock expires after this time (model/versions/strong/slot-locks.ts). The time must exceed
    * `RedisLimits.scriptMsMax`.
    */
   slotLockMs: 1_000,
@@ -137,7 +137,7 @@ export const BucketLimits = {
   siblingsMax: 100,
   /**
    * A replica refuses a write whose stamp is older than this by its own clock. So a tombstone need
-   * not wait much longer for late writes (versions/stability.ts). At most `Limits.expiryGraceMs`.
+   * not wait much longer for late writes (model/versions/stability.ts). At most `Limits.expiryGraceMs`.
    */
   stampAgeMsMax: 60_000,
   /** Dedup ids of one key. At this number, the key refuses writes with a context. */
@@ -255,7 +255,7 @@ export const RepairLimits = {
 export const StorageLimits = {
   /**
    * Longest key in the log and in tables. It is the key of a hint, which also contains a node name
-   * and a bucket id (shard/hint-record.ts).
+   * and a bucket id (engine/shard/hint-record.ts).
    */
   storedKeyBytesMax: 2048 + 1 + 255 + 4,
   /** Maximum arena of one shard. Addresses are u32 counts of 4-byte units, which reach 16 GiB. */
@@ -306,7 +306,7 @@ export const StorageLimits = {
   /**
    * How long a checkpoint may pin the logs, whose memory cannot be reused meanwhile. After that,
    * the checkpoint fails with OVERLOADED. For large logs, the limit is their size divided by
-   * `checkpointLogBytesPerSecond` (data-directory/pin-lease.ts).
+   * `checkpointLogBytesPerSecond` (node/data-directory/pin-lease.ts).
    */
   checkpointLogPinMs: 60_000,
   /**
@@ -335,7 +335,7 @@ export const ThreadLimits = {
   /**
    * Maximum size of the keys, values and version sets in requests that a cluster member
    * coordinates. As much again may wait, and further ones get 503 OVERLOADED. It equals
-   * `queueBytesAllMax` in transport/peer-transport.ts, because most of this data waits for peers.
+   * `queueBytesAllMax` in node/transport/peer-transport.ts, because most of this data waits for peers.
    */
   pendingBytesMax: 256 * MiB,
   /**
@@ -352,7 +352,7 @@ export const ThreadLimits = {
    * larger one is a bug.
    */
   ringMessageBytesMax: 100 * MiB,
-  /** Memory of the watchers of one thread. replication/watch/watchers.ts says what happens at the limit. */
+  /** Memory of the watchers of one thread. cluster/watch/watchers.ts says what happens at the limit. */
   watchBytesMax: 128 * MiB,
   /** Changed keys that wait for a slow watcher. Beyond that it gets a reset. */
   watchChangedKeysMax: 10_000,
@@ -499,7 +499,7 @@ export const RedisLimits = {
   /** Size of the pattern of a Redis scan. A longer one is refused. */
   patternBytesMax: 4096,
   /**
-   * Work of one Redis command, transaction or script, in units (redis/work.ts). Beyond it, the
+   * Work of one Redis command, transaction or script, in units (model/redis/work.ts). Beyond it, the
    * whole request fails and changes nothing. The limit is enough to edit any hash or set of the
    * default size.
    */
@@ -563,7 +563,7 @@ export const PeerLimits = {
 } as const
 
 /**
- * Bucket id of hints (shard/hint-record.ts). Real bucket ids count up from 1 and never reach it, so
+ * Bucket id of hints (engine/shard/hint-record.ts). Real bucket ids count up from 1 and never reach it, so
  * its records never belong to a client or a deleted bucket. It is local to a node: peers cannot
  * name it.
  */

@@ -13,25 +13,34 @@
 
 import { settled } from './os/settled.ts'
 import './os/require-node.ts'
-import { StoreQueues } from './api/back-pressure/store-queues.ts'
-import type { StoreState } from './api/bucket.ts'
-import { checkPutBucket } from './api/option-checks.ts'
-import type { Bucket, BucketInfo, BucketOptions, BucketProperties, CallOptions, InputOf, Store } from './api/store.ts'
-import { type CallTrace, newTrace, recordAttempts, tracePromise } from './api/tracing.ts'
-import { Updates } from './api/updates.ts'
 import { roundMs } from './base/duration.ts'
 import { SunwiseError } from './base/errors.ts'
+import { StoreQueues } from './client/api/back-pressure/store-queues.ts'
+import type { StoreState } from './client/api/bucket.ts'
+import { checkPutBucket } from './client/api/option-checks.ts'
+import type {
+  Bucket,
+  BucketInfo,
+  BucketOptions,
+  BucketProperties,
+  CallOptions,
+  InputOf,
+  Store,
+} from './client/api/store.ts'
+import { type CallTrace, newTrace, recordAttempts, tracePromise } from './client/api/tracing.ts'
+import { Updates } from './client/api/updates.ts'
 import { ConfigDefaults } from './config.ts'
-import type { CheckpointOptions, CheckpointSummary } from './data-directory/checkpoint.ts'
-import { checkDirectoryName } from './data-directory/directory-name.ts'
-import { createTemporaryDirectory, removeTemporaryDirectory } from './data-directory/temporary-directory.ts'
-import { withinLimits } from './embedded/call-limits.ts'
-import { httpOf } from './embedded/embedded-http.ts'
-import { memberOf } from './embedded/embedded-member.ts'
-import { EmbeddedStore } from './embedded/embedded-store.ts'
-import { libraryErrorOf } from './embedded/library-errors.ts'
-import { LocalBucket } from './embedded/local-bucket.ts'
-import { LocalTransport } from './embedded/local-transport.ts'
+import type { ResolvedBucket } from './model/requests.ts'
+import type { CheckpointOptions, CheckpointSummary } from './node/data-directory/checkpoint.ts'
+import { checkDirectoryName } from './node/data-directory/directory-name.ts'
+import { createTemporaryDirectory, removeTemporaryDirectory } from './node/data-directory/temporary-directory.ts'
+import { withinLimits } from './node/embedded/call-limits.ts'
+import { httpOf } from './node/embedded/embedded-http.ts'
+import { memberOf } from './node/embedded/embedded-member.ts'
+import { EmbeddedStore } from './node/embedded/embedded-store.ts'
+import { libraryErrorOf } from './node/embedded/library-errors.ts'
+import { LocalBucket } from './node/embedded/local-bucket.ts'
+import { LocalTransport } from './node/embedded/local-transport.ts'
 import {
   directoryOf,
   eventWriterOf,
@@ -39,24 +48,23 @@ import {
   optionsOfCheckpoint,
   optionsOfOpen,
   timeLimitOf,
-} from './embedded/open-options.ts'
+} from './node/embedded/open-options.ts'
 import { configOf } from './node/node-config.ts'
 import { checkPinned, realPathOf } from './os/disk/pinned-directory.ts'
-import type { ResolvedBucket } from './replication/requests.ts'
 
 /** Time that `open` waits for a cluster to admit the store. Then it rejects with TIMEOUT. */
 const joinTimeoutMsDefault = 60_000
 
-export type * from './api/store.ts'
-export type { CallTrace } from './api/tracing.ts'
 export type { ErrorCode, Outcome } from './base/errors.ts'
+export type * from './client/api/store.ts'
+export type { CallTrace } from './client/api/tracing.ts'
 export type { CertificateFiles, Compression, Durability, KeyPairFiles } from './config.ts'
-export type { CheckpointOptions, CheckpointSummary } from './data-directory/checkpoint.ts'
-export type { FileProgress } from './data-directory/pinned-files.ts'
-export type { HttpOptions } from './embedded/embedded-http.ts'
-export type { MemberOptions } from './embedded/embedded-member.ts'
-export type { ApplicationLogger, OpenOptions } from './embedded/open-options.ts'
-export type { QuorumLevel, Receipt, ReceiptNode } from './replication/requests.ts'
+export type { QuorumLevel, Receipt, ReceiptNode } from './model/requests.ts'
+export type { CheckpointOptions, CheckpointSummary } from './node/data-directory/checkpoint.ts'
+export type { FileProgress } from './node/data-directory/pinned-files.ts'
+export type { HttpOptions } from './node/embedded/embedded-http.ts'
+export type { MemberOptions } from './node/embedded/embedded-member.ts'
+export type { ApplicationLogger, OpenOptions } from './node/embedded/open-options.ts'
 export { SunwiseError }
 
 /**
@@ -222,7 +230,7 @@ class InProcessStore extends LocalBucket implements Store<SyncReads> {
     optionsOfCheckpoint.check(options)
     // Before the first `await`, during which the caller may change its working directory.
     const target = realPathOf(directory)
-    const { createCheckpoint } = await import('./data-directory/checkpoint.ts')
+    const { createCheckpoint } = await import('./node/data-directory/checkpoint.ts')
     const moved = checkPinned(this.#embedded.info.directory)
     if (moved !== undefined) throw moved
     return await createCheckpoint(this.#embedded.info.directory.path, target, options)

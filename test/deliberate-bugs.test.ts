@@ -14,8 +14,8 @@
  * Name a quick, deterministic test that states the broken rule. Do not name a sweep of the
  * simulator, because each change of the code shifts the seeds that find the bug.
  *
- * Broken readers and compactions have their own tests: storage/memory/memtable-reader-threads.test.ts
- * and versions/causal-histories.test.ts.
+ * Broken readers and compactions have their own tests: engine/storage/memory/memtable-reader-threads.test.ts
+ * and model/versions/causal-histories.test.ts.
  */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -24,7 +24,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { applyPatch, urlOf } from './bugs/patch.ts'
 import { bugs, testWithBug, testWithoutBug } from './bugs/planting.ts'
-import { brokenReaders } from './storage/memory/hunted-reader.ts'
+import { brokenReaders } from './engine/storage/memory/hunted-reader.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
 
 const root = join(import.meta.dirname, '..')

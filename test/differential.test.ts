@@ -4,17 +4,17 @@
  * of a bucket, and restarts with other numbers of shards. LMDB keys are (partition, bucket, key),
  * so that their order is the order of lists.
  *
- * Not covered: expired values and crashes (see test/storage/shard-model.test.ts), and siblings.
+ * Not covered: expired values and crashes (see test/engine/storage/shard-model.test.ts), and siblings.
  */
 import assert from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { open as openLmdb } from 'lmdb'
-import type { BatchOperation } from '../src/api/store.ts'
 import { SeededRandom } from '../src/base/seeded-random.ts'
-import { partitionOfSlot, slotOfKey } from '../src/cluster/slots.ts'
+import type { BatchOperation } from '../src/client/api/store.ts'
 import { type LocalStore, open } from '../src/index.ts'
+import { partitionOfSlot, slotOfKey } from '../src/model/slots.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
 import { scale, seed } from './tier.ts'
 

@@ -8,8 +8,7 @@ import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { runInNewContext } from 'node:vm'
-import { bytesOfKey } from '../src/api/to-bytes.ts'
-import { partitionOfKey } from '../src/cluster/slots.ts'
+import { bytesOfKey } from '../src/client/api/to-bytes.ts'
 import {
   type AvailableBucket,
   type BatchOperation,
@@ -21,6 +20,7 @@ import {
   type StrongBucket,
   type SyncReads,
 } from '../src/index.ts'
+import { partitionOfKey } from '../src/model/slots.ts'
 import { propertiesOf } from './support/buckets.ts'
 import { bytesOf, textOf } from './support/bytes.ts'
 import { hasCode, rejectsWith } from './support/errors.ts'

@@ -8,53 +8,56 @@ import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, normalize, relative } from 'node:path'
 import { test } from 'node:test'
+import { projectFiles } from './support/sources.ts'
 
 const root = join(import.meta.dirname, '..', 'src')
 const files = (readdirSync(root, { recursive: true }) as string[]).filter((name) => /\.tsx?$/.test(name)).sort()
 
+/** The entries of src/ from low to high. A file imports only from its own entry and lower ones. */
+const core = ['base', 'env.ts', 'config.ts', 'model', 'engine', 'cluster', 'buckets', 'member']
+const layers = [...core, 'os', 'client', 'server', 'threads', 'node', 'index.ts', 'console', 'cli', 'main.ts']
+
 const basics = ['base', 'env.ts', 'config.ts']
-/** The layers of the deterministic core from low to high, and the other layers that each may import. */
-const coreMayImport: Record<string, readonly string[]> = {
-  base: [],
-  'env.ts': ['base'],
-  'config.ts': ['base'],
-  notifications: basics,
-  versions: ['base', 'config.ts'],
-  cluster: [...basics, 'versions'],
-  storage: [...basics, 'notifications', 'versions'],
-  frames: [...basics, 'versions', 'cluster', 'storage'],
-  redis: ['base', 'config.ts', 'versions', 'cluster'],
-  shard: [...basics, 'notifications', 'versions', 'cluster', 'storage', 'frames'],
-  replication: [...basics, 'notifications', 'versions', 'cluster', 'storage', 'frames', 'redis', 'shard'],
-  buckets: [...basics, 'versions', 'cluster', 'storage', 'frames', 'redis', 'shard', 'replication'],
-  'member.ts': [...basics, 'cluster', 'storage', 'frames', 'replication', 'buckets'],
-  life: [...basics, 'cluster', 'frames', 'replication', 'member.ts'],
-}
-const core = Object.keys(coreMayImport)
-/** All layers from low to high. Every file and folder directly in src/ needs a row. */
-const mayImport: Record<string, readonly string[]> = {
-  ...coreMayImport,
-  os: [...basics, 'storage'],
-  transport: [...basics, 'cluster', 'replication', 'os'],
-  api: [...basics, 'versions', 'cluster', 'replication', 'os'],
-  server: [...core, 'os', 'api'],
-  threads: [...core, 'os', 'server'],
-  'data-directory': [...core, 'os', 'threads'],
-  monitoring: [...core, 'os', 'transport', 'server'],
-  node: [...core, 'os', 'transport', 'server', 'threads', 'data-directory', 'monitoring'],
-  client: [...basics, 'versions', 'cluster', 'replication', 'os', 'api'],
-  embedded: [...core, 'os', 'transport', 'api', 'server', 'threads', 'data-directory', 'monitoring', 'node'],
-  'index.ts': [...core, 'os', 'api', 'data-directory', 'node', 'embedded'],
-  adapters: ['base', 'config.ts', 'os', 'api'],
-  console: ['base', 'config.ts', 'cluster'],
-  cli: [...core, 'os', 'transport', 'api', 'server', 'threads', 'data-directory', 'monitoring', 'node', 'client'],
+const gossipAndTopology = [
+  ...['membership', 'time', 'topology'],
+  ...['admin-requests.ts', 'cluster-version.ts', 'load.ts', 'member-events.ts', 'status.ts'],
+].map((name) => `cluster/${name}`)
+const belowNode = [...core, 'os', 'server', 'threads']
+const partsOfNode = ['node/transport', 'node/data-directory', 'node/monitoring']
+/**
+ * Stricter rules for some files and folders: all that each may import, apart from itself. The longest
+ * matching path decides.
+ */
+const mayImportOnly: Record<string, readonly string[]> = {
+  'model/versions': ['base', 'config.ts'],
+  'model/redis': ['base', 'config.ts', 'model/versions', 'model/names.ts'],
+  'engine/notifications': basics,
+  'engine/storage': [...basics, 'model/versions', 'engine/notifications'],
+  'engine/frames': [...basics, 'model/versions', 'model/slots.ts', 'engine/storage'],
+  'engine/shard': [...basics, 'model/versions', 'model/slots.ts', 'engine'],
+  ...Object.fromEntries(gossipAndTopology.map((path) => [path, [...basics, 'model', ...gossipAndTopology]])),
+  os: [...basics, 'engine/storage'],
+  client: [...basics, 'model', 'cluster/admin-requests.ts', 'os', 'client/api'],
+  'client/api': [...basics, 'model', 'os'],
+  'client/adapters': ['base', 'config.ts', 'os', 'client/api'],
+  server: [...core, 'os'],
+  threads: [...core, 'os', 'server', 'threads/ring'],
+  'threads/ring': ['base'],
+  node: [...belowNode, ...partsOfNode],
+  'node/transport': [...basics, 'model', 'cluster', 'os'],
+  'node/data-directory': [...core, 'os', 'threads'],
+  'node/monitoring': [...core, 'os', 'server', 'node/transport'],
+  'node/embedded': [...belowNode, 'client/api', 'node'],
+  'index.ts': [...core, 'os', 'client/api', 'node'],
+  console: ['base', 'config.ts', 'model/names.ts', 'cluster/status.ts', 'cluster/load.ts'],
   'main.ts': ['os', 'cli'],
 }
-const layers = Object.keys(mayImport)
 /** Packages without clock, randomness or I/O, which every layer may import. */
 const purePackages = ['valibot', '@msgpack/msgpack']
 const top = (path: string): string => path.split('/')[0] ?? path
-const isPure = (path: string): boolean => core.includes(top(path))
+const isIn = (path: string, part: string): boolean => path === part || path.startsWith(`${part}/`)
+/** The ring buffers are as deterministic as the core, although only threads use them. */
+const isPure = (path: string): boolean => core.includes(top(path)) || isIn(path, 'threads/ring')
 
 /** Comments and string contents removed, so that words in prose do not count. */
 function codeOf(text: string): string {
@@ -72,16 +75,25 @@ function importsOf(path: string): string[] {
     .filter((target) => !purePackages.includes(target))
 }
 
-test('Layers: every entry of src/ has a row, which names only lower layers', () => {
+function mayImport(file: string, target: string): boolean {
+  if (layers.indexOf(top(target)) > layers.indexOf(top(file))) return false
+  const partOf = (path: string): string | undefined => Object.keys(mayImportOnly).findLast((part) => isIn(path, part))
+  const own = partOf(file)
+  return own === undefined || own === partOf(target) || mayImportOnly[own]!.some((part) => isIn(target, part))
+}
+
+test('Layers: every entry of src/ is a layer, and every rule names paths that exist', () => {
   assert.deepEqual(new Set(files.map(top)), new Set(layers))
-  for (const [index, layer] of layers.entries()) {
-    const lower = layers.slice(0, index)
-    for (const other of mayImport[layer]!) assert.ok(lower.includes(other), `${other} is not below ${layer}`)
-  }
+  for (const part of Object.entries(mayImportOnly).flat(2))
+    assert.ok(
+      files.some((file) => isIn(file, part)),
+      part,
+    )
 })
 
 test('Layers: the drawing in ARCHITECTURE.md shows all layers in their order', () => {
-  const drawing = readFileSync(join(root, 'ARCHITECTURE.md'), 'utf8').split('```')[1]!
+  const blocks = readFileSync(join(root, 'ARCHITECTURE.md'), 'utf8').split('```')
+  const drawing = blocks.find((block) => block.includes('+- The deterministic core'))!
   const drawn = [...drawing.matchAll(/^\| +([\w.-]+)/gm)].map(([, name]) => name)
   assert.deepEqual(drawn, layers.toReversed())
 })
@@ -90,13 +102,31 @@ test('Layers: every import is from the same layer or a lower one', () => {
   assert.ok(files.length > 5)
   const wrong: string[] = []
   for (const file of files) {
-    const allowed = [top(file), ...(mayImport[top(file)] ?? [])]
     for (const target of importsOf(file)) {
-      const isAllowed = target.startsWith('.') ? allowed.includes(top(join(dirname(file), target))) : !isPure(file)
+      const isAllowed = target.startsWith('.') ? mayImport(file, join(dirname(file), target)) : !isPure(file)
       if (!isAllowed) wrong.push(`${file} imports ${target}`)
     }
   }
   assert.deepEqual(wrong, [])
+})
+
+test('Layers: the rules refuse an import that points up, or that a part does not need', () => {
+  assert.ok(mayImport('engine/shard/shard.ts', 'engine/storage/store.ts'))
+  assert.ok(!mayImport('engine/storage/store.ts', 'engine/shard/shard.ts'))
+  assert.ok(!mayImport('model/requests.ts', 'cluster/quorum.ts'))
+  assert.ok(!mayImport('cluster/topology/topology.ts', 'cluster/repair/repair.ts'))
+  assert.ok(!mayImport('server/connection.ts', 'client/api/store.ts'))
+  assert.ok(!mayImport('node/node.ts', 'node/embedded/embedded-store.ts'))
+})
+
+test('Layers: no folder of test/ lists more than 40 entries', () => {
+  const paths = projectFiles('test/**/*')
+  const crowded = [...Map.groupBy(paths, (path) => dirname(path))].filter(([, entries]) => entries.length > 40)
+  assert.ok(paths.includes('test/support'))
+  assert.deepEqual(
+    crowded.map(([folder]) => folder),
+    [],
+  )
 })
 
 test('Layers: files do not import each other in circles', () => {
@@ -116,17 +146,18 @@ test('Layers: files do not import each other in circles', () => {
 })
 
 test('Layers: the subfolders of a folder do not import each other in circles', () => {
-  /** The folder, as in `storage/log`. Undefined for files directly in the folder. */
-  const folderOf = (path: string): string | undefined => path.match(/^[^/]+\/[^/]+(?=\/)/)?.[0]
   const uses = new Map<string, Set<string>>()
   for (const file of files) {
-    const folder = folderOf(file)
-    if (folder === undefined) continue
-    const targets = importsOf(file).map((target) => folderOf(normalize(join(dirname(file), target))))
-    const others = targets.filter((other) => other !== undefined && other !== folder && top(other) === top(folder))
-    uses.set(folder, new Set([...(uses.get(folder) ?? []), ...(others as string[])]))
+    for (const target of importsOf(file).filter((each) => each.startsWith('.'))) {
+      const [from, to] = [dirname(file).split('/'), dirname(join(dirname(file), target)).split('/')]
+      // The two folders in which the paths part, such as `engine/storage/tables` and `engine/storage/log`.
+      const depth = from.findIndex((name, index) => name !== to[index]) + 1
+      if (depth < 2 || depth > to.length || depth > (from[0] === 'engine' || from[0] === 'model' ? 3 : 2)) continue
+      const [user, used] = [from, to].map((names) => names.slice(0, depth).join('/'))
+      uses.set(user!, (uses.get(user!) ?? new Set<string>()).add(used!))
+    }
   }
-  assert.ok(uses.get('storage/tables')?.has('storage/log'))
+  assert.ok(uses.get('engine/storage/tables')?.has('engine/storage/log'))
   const visit = (folder: string, path: readonly string[]): void => {
     assert.ok(!path.includes(folder), `Import cycle of folders: ${[...path, folder].join(' -> ')}`)
     for (const other of uses.get(folder) ?? []) visit(other, [...path, folder])
@@ -134,12 +165,14 @@ test('Layers: the subfolders of a folder do not import each other in circles', (
   for (const folder of uses.keys()) visit(folder, [])
 })
 
-test('Layers: replication/ and shard/ do not ask for the kind of a bucket', () => {
+test('Layers: cluster/ and engine/ do not ask for the kind of a bucket', () => {
   const asks = /(?<!ResponseFlag|this)\.(consistency|conflict)\b|\b(consistency|conflict)(, \w+)* \}|\bforKind\b/
   const askers = files.filter((file) => asks.test(codeOf(readFileSync(join(root, file), 'utf8'))))
   assert.ok(askers.includes('buckets/kind.ts'))
   assert.deepEqual(
-    askers.filter((file) => ['replication', 'shard'].includes(top(file))),
+    askers.filter(
+      (file) => ['cluster', 'engine'].includes(top(file)) && !gossipAndTopology.some((part) => isIn(file, part)),
+    ),
     [],
   )
 })
@@ -159,35 +192,35 @@ test('Layers: the files that explain a degraded write are few, and mention neith
 })
 
 /** The files that define a format. Most say so by their name or folder. */
-const formatName = /^(base|frames)\/|\/format\/|-(format|codec|messages)\.ts$/
+const formatName = /^(base|engine\/frames|threads\/ring)\/|\/format\/|-(format|codec|messages)\.ts$/
 const otherFormatFiles = [
   'cli/backup/backup-frame-reader.ts',
   'os/catalog-file.ts',
-  'redis/command-sequence.ts',
-  'replication/cursor.ts',
-  'replication/receipts.ts',
-  'replication/replica/peer-network.ts',
+  'model/redis/command-sequence.ts',
+  'cluster/cursor.ts',
+  'cluster/receipts.ts',
+  'cluster/replica/peer-network.ts',
   'server/load/record-ring.ts',
-  'storage/log/log-control.ts',
-  'storage/log/log-group.ts',
-  'storage/page-entries.ts',
-  'storage/portable-record.ts',
-  'storage/record.ts',
-  'storage/record-cursor.ts',
-  'storage/record-versions.ts',
-  'storage/tables/reads/table-view.ts',
-  'storage/tables/table-catalog.ts',
-  'transport/frame.ts',
-  'transport/message-reader.ts',
-  'transport/send-queue.ts',
-  'versions/context.ts',
-  'versions/counter.ts',
-  'versions/dot-bounds.ts',
-  'versions/stability.ts',
-  'versions/strong/key-metadata.ts',
+  'engine/storage/log/log-control.ts',
+  'engine/storage/log/log-group.ts',
+  'engine/storage/page-entries.ts',
+  'engine/storage/portable-record.ts',
+  'engine/storage/record.ts',
+  'engine/storage/record-cursor.ts',
+  'engine/storage/record-versions.ts',
+  'engine/storage/tables/reads/table-view.ts',
+  'engine/storage/tables/table-catalog.ts',
+  'node/transport/frame.ts',
+  'node/transport/message-reader.ts',
+  'node/transport/send-queue.ts',
+  'model/versions/context.ts',
+  'model/versions/counter.ts',
+  'model/versions/dot-bounds.ts',
+  'model/versions/stability.ts',
+  'model/versions/strong/key-metadata.ts',
 ]
 /** These read bytes that have no layout: those of a key, and random ones. */
-const plainByteReaders = ['notifications/topic-table.ts', 'data-directory/data-directory.ts']
+const plainByteReaders = ['engine/notifications/topic-table.ts', 'node/data-directory/data-directory.ts']
 /** Ways to reach a field by its position. */
 const fieldAccess = [
   /\b(u8|i32)\[[^\]]* \+ \d+\]/,
@@ -205,7 +238,7 @@ const rawAccess = [
 ]
 
 function linesWithOffsets(file: string, text: string): string[] {
-  const patterns = top(file) === 'storage' ? fieldAccess : [...fieldAccess, ...rawAccess]
+  const patterns = isIn(file, 'engine/storage') ? fieldAccess : [...fieldAccess, ...rawAccess]
   const anyOf = new RegExp(patterns.map(({ source }) => source).join('|'))
   return codeOf(text)
     .split('\n')
@@ -238,8 +271,8 @@ test('Layers: the search for offsets finds each kind of them, but no named funct
     'at + recordHeaderBytes',
     'message.subarray(1)',
   ]
-  for (const line of offsets) assert.equal(linesWithOffsets('shard/shard.ts', line).length, 1, line)
-  assert.deepEqual(linesWithOffsets('shard/shard.ts', 'isSuccessAt(frame.u8, frame.bodyStart) // u8[0]'), [])
+  for (const line of offsets) assert.equal(linesWithOffsets('engine/shard/shard.ts', line).length, 1, line)
+  assert.deepEqual(linesWithOffsets('engine/shard/shard.ts', 'isSuccessAt(frame.u8, frame.bodyStart) // u8[0]'), [])
 })
 
 test('Layers: no clock, timer, randomness or promise in the core', () => {
@@ -264,15 +297,15 @@ test('Layers: no clock, timer, randomness or promise in the core', () => {
   assert.deepEqual(wrong, [])
 })
 
-test('Layers: api/ imports no package, and no module of Node that does I/O', () => {
-  for (const file of files.filter((each) => top(each) === 'api'))
+test('Layers: client/api/ imports no package, and no module of Node that does I/O', () => {
+  for (const file of files.filter((each) => isIn(each, 'client/api')))
     for (const target of importsOf(file))
-      assert.match(target, /^(\.(?!\.\/os\/(?!real-time))|node:(buffer|async_hooks|diagnostics_channel)$)/, file)
+      assert.match(target, /^(\.(?![./]*os\/(?!real-time))|node:(buffer|async_hooks|diagnostics_channel)$)/, file)
 })
 
 test('Layers: code on the thread of an application takes clocks and timers from os/real-time.ts', () => {
   const onThatThread =
-    /^(api\/|client\/|embedded\/(?!embedded-node)|adapters\/lock|os\/(clock|disk\/read-scheduler)|threads\/(thread-(loop|links|runtime|calls)|request-link)|server\/client-counters)/
+    /^(client\/(?!adapters\/(?!lock))|node\/embedded\/(?!embedded-node)|os\/(clock|disk\/read-scheduler)|threads\/(thread-(loop|links|runtime|calls)|request-link)|server\/client-counters)/
   const globals = /(?<![.\w#])((set|clear)(Timeout|Interval|Immediate)|queueMicrotask|performance|Date|hrtime)\b/g
   const checked = files.filter((file) => onThatThread.test(file))
   assert.ok(checked.includes('client/http-sender.ts') && checked.includes('os/disk/read-scheduler.ts'))
@@ -287,8 +320,8 @@ test('Layers: code on the thread of an application takes clocks and timers from 
 
 test('Layers: adapters use only the public interface of a store, and no package', () => {
   const allowed =
-    /^(node:|\.\/|\.\.\/(api\/(store|back-pressure\/own-queues)|base\/errors|base\/option-validator|os\/real-time|config)\.ts$)/
-  const adapters = files.filter((file) => top(file) === 'adapters')
+    /^(node:|\.\/|(\.\.\/)+(api\/(store|back-pressure\/own-queues)|base\/errors|base\/option-validator|os\/real-time|config)\.ts$)/
+  const adapters = files.filter((file) => isIn(file, 'client/adapters'))
   assert.ok(adapters.length > 5)
   for (const file of adapters) for (const target of importsOf(file)) assert.match(target, allowed, file)
 })

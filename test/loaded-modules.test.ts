@@ -42,7 +42,7 @@ test('An embedded store loads no HTTP server in any thread (slow)', async () => 
   writeFileSync(program, code)
   const urls = await modulesOf(program, join(directory, 'data'))
   assert.ok(
-    urls.some((url) => url.endsWith('/src/node/shard-worker.ts')),
+    urls.some((url) => url.endsWith('/src/node/shard-main.ts')),
     'Modules of worker threads are recorded, too',
   )
   assert.deepEqual(urls.filter(isOfServer), [])
@@ -59,7 +59,7 @@ test('The client and the adapters load no package, no native code and nothing of
     await client.get('a').catch(() => {})`
   writeFileSync(program, code)
   const urls = await modulesOf(program)
-  assert.ok(urls.some((url) => url.endsWith('/src/adapters/lock.ts')))
+  assert.ok(urls.some((url) => url.endsWith('/src/client/adapters/lock.ts')))
   assert.ok(urls.some((url) => url.endsWith('/src/client/http-connection.ts')))
   const folders = 'batch|data-directory|embedded|monitoring|node|redis|server|shard|storage|threads|transport'
   const banned = new RegExp(`/node_modules/|\\.(node|wasm)$|^node:worker_threads$|/src/(${folders})/`)
@@ -100,7 +100,7 @@ test('`sunwise get` loads neither a server nor other commands (slow)', async () 
 
 test('The command `start` loads no client (slow)', async () => {
   const urls = await modulesOf(join(root, 'src', 'cli', 'node', 'start-command.ts'))
-  assert.ok(urls.some((url) => url.endsWith('/src/monitoring/event-log.ts')))
+  assert.ok(urls.some((url) => url.endsWith('/src/node/monitoring/event-log.ts')))
   assert.ok(!urls.some((url) => url.endsWith('/src/client/http-client.ts')))
 })
 

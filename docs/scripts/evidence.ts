@@ -33,7 +33,7 @@ const kinds: readonly Kind[] = [
   },
   {
     run: 'table-sweep',
-    what: 'A simulated node crashes at every disk call (`node test/storage/tables/table-sweep.ts`)',
+    what: 'A simulated node crashes at every disk call (`node test/engine/storage/tables/table-sweep.ts`)',
     text: (runs) => `${sum(runs, 'crashes')} crashes`,
   },
   {

@@ -1,6 +1,6 @@
 /** Fills a cluster with more records than fit into its memory. */
-import type { Store } from '../../src/api/store.ts'
-import { partitionOfKey } from '../../src/cluster/slots.ts'
+import type { Store } from '../../src/client/api/store.ts'
+import { partitionOfKey } from '../../src/model/slots.ts'
 import { connect } from '../harness/build.ts'
 import { closedLoop } from '../load/calls.ts'
 import { type Dataset, keyBuffer, keyText } from '../load/dataset.ts'

@@ -6,15 +6,10 @@
 import { useNativeCopy } from '../../src/base/bytes.ts'
 import { KeyHash } from '../../src/base/hashing/key-hash.ts'
 import { SipHash } from '../../src/base/hashing/siphash.ts'
-import { createRing } from '../../src/base/ring/ring-buffer.ts'
-import { RingConsumer, type RingHandler } from '../../src/base/ring/ring-consumer.ts'
-import { RingProducer } from '../../src/base/ring/ring-producer.ts'
-import { HostDisk } from '../../src/os/disk/disk.ts'
-import { nativeCrc32 as crc32, nativeCopy, zstd } from '../../src/os/native-codecs.ts'
-import { Arena, slabWordMask, wordsPerSlabBits } from '../../src/storage/memory/arena.ts'
-import { HashIndex } from '../../src/storage/memory/hash-index.ts'
-import { decodeRecord, encodeRecord, simpleCounter } from '../../src/storage/record.ts'
-import { createShardMemory } from '../../src/storage/shard-memory.ts'
+import { Arena, slabWordMask, wordsPerSlabBits } from '../../src/engine/storage/memory/arena.ts'
+import { HashIndex } from '../../src/engine/storage/memory/hash-index.ts'
+import { decodeRecord, encodeRecord, simpleCounter } from '../../src/engine/storage/record.ts'
+import { createShardMemory } from '../../src/engine/storage/shard-memory.ts'
 import {
   addToFilter,
   filterLineBytes,
@@ -22,12 +17,17 @@ import {
   filterProbes,
   filterSeed,
   mayContain,
-} from '../../src/storage/tables/format/bloom-filter.ts'
-import { TableWriter } from '../../src/storage/tables/format/sstable-writer.ts'
-import { Seek, TableFinder } from '../../src/storage/tables/reads/table-finder.ts'
-import { createTableMemory, TableView } from '../../src/storage/tables/reads/table-view.ts'
-import { decodeContext, encodeSeen, macBytes, seenBytes, signContext } from '../../src/versions/context.ts'
-import { join, type VersionSet } from '../../src/versions/version-set.ts'
+} from '../../src/engine/storage/tables/format/bloom-filter.ts'
+import { TableWriter } from '../../src/engine/storage/tables/format/sstable-writer.ts'
+import { Seek, TableFinder } from '../../src/engine/storage/tables/reads/table-finder.ts'
+import { createTableMemory, TableView } from '../../src/engine/storage/tables/reads/table-view.ts'
+import { decodeContext, encodeSeen, macBytes, seenBytes, signContext } from '../../src/model/versions/context.ts'
+import { join, type VersionSet } from '../../src/model/versions/version-set.ts'
+import { HostDisk } from '../../src/os/disk/disk.ts'
+import { nativeCrc32 as crc32, nativeCopy, zstd } from '../../src/os/native-codecs.ts'
+import { createRing } from '../../src/threads/ring/ring-buffer.ts'
+import { RingConsumer, type RingHandler } from '../../src/threads/ring/ring-consumer.ts'
+import { RingProducer } from '../../src/threads/ring/ring-producer.ts'
 import { defaultValueBytes, keyBuffer, keyBytes } from '../load/dataset.ts'
 
 /** Works on the key with this number, and returns whether the result was right. */

@@ -1,5 +1,5 @@
 /** Gives a shard the code that applies the writes of each kind of bucket (kind.ts). */
-import type { ShardOptions } from '../shard/shard.ts'
+import type { ShardOptions } from '../engine/shard/shard.ts'
 import { AvailableApplier } from './available/apply.ts'
 import { MergingApplier } from './merging/apply.ts'
 import { StrongApplier } from './strong/apply.ts'

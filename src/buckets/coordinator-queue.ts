@@ -7,10 +7,10 @@
 import { WaitQueue } from '../base/collections/wait-queue.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { ByteBudget } from '../base/memory/byte-budget.ts'
+import type { CoordinatorParts } from '../cluster/coordinator-parts.ts'
+import { bucketsChanged, waitedTooLong } from '../cluster/request-errors.ts'
 import { ThreadLimits } from '../config.ts'
-import { type Handler, RequestFrame, type Service } from '../frames/request-frame.ts'
-import type { CoordinatorParts } from '../replication/coordinator-parts.ts'
-import { bucketsChanged, waitedTooLong } from '../replication/request-errors.ts'
+import { type Handler, RequestFrame, type Service } from '../engine/frames/request-frame.ts'
 
 /**
  * No further large write starts while those without a response have this size. It is a quarter of the

@@ -3,18 +3,18 @@
  * does. Merges and repairs nothing.
  */
 import { type ErrorCode, SunwiseError } from '../base/errors.ts'
-import { partitionOfKey } from '../cluster/slots.ts'
+import { nodesOf } from '../cluster/quorum.ts'
+import type { ReplicaReadResponse } from '../cluster/replica/replica.ts'
+import type { Replicas } from '../cluster/replica/replicas.ts'
+import type { Routing } from '../cluster/replica/routing.ts'
 import { Limits } from '../config.ts'
+import { decodedSet } from '../engine/frames/key-record.ts'
 import type { Clock } from '../env.ts'
-import { decodedSet } from '../frames/key-record.ts'
-import { nodesOf } from '../replication/quorum.ts'
-import type { ReplicaReadResponse } from '../replication/replica/replica.ts'
-import type { Replicas } from '../replication/replica/replicas.ts'
-import type { Routing } from '../replication/replica/routing.ts'
-import type { Callback, ResolvedBucket } from '../replication/requests.ts'
-import type { ActorRegistry } from '../versions/actor-registry.ts'
-import { digest, digestText } from '../versions/digest.ts'
-import { liveVersions } from '../versions/version-set.ts'
+import type { Callback, ResolvedBucket } from '../model/requests.ts'
+import { partitionOfKey } from '../model/slots.ts'
+import type { ActorRegistry } from '../model/versions/actor-registry.ts'
+import { digest, digestText } from '../model/versions/digest.ts'
+import { liveVersions } from '../model/versions/version-set.ts'
 import { mergedVersions } from './merging/values.ts'
 
 /** The response of one replica. With an `error`, the other fields are unknown. */

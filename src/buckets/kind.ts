@@ -13,12 +13,12 @@
  *
  * Each also has a combiner.ts, which makes one request of the waiting writes of a hot key.
  *
- * These files use replication/ and shard/, which import none of them.
+ * These files use cluster/ and engine/shard/, which import none of them.
  */
 
-import type { RequestFrame, Service } from '../frames/request-frame.ts'
-import type { QuorumList } from '../replication/coordinator/quorum-list.ts'
-import type { ScopeKind } from '../replication/replica/routing.ts'
+import type { QuorumList } from '../cluster/coordinator/quorum-list.ts'
+import type { ScopeKind } from '../cluster/replica/routing.ts'
+import type { RequestFrame, Service } from '../engine/frames/request-frame.ts'
 import type {
   Callback,
   ListPage,
@@ -29,9 +29,9 @@ import type {
   WriteOperation,
   WriteRequestOptions,
   WriteResponse,
-} from '../replication/requests.ts'
-import type { ReadOrder } from '../replication/router/key-reads.ts'
-import type { ScanPage, ScanParts, ScanRequest } from '../replication/router/scan.ts'
+} from '../model/requests.ts'
+import type { ReadOrder } from './router/key-reads.ts'
+import type { ScanPage, ScanParts, ScanRequest } from './router/scan.ts'
 
 export type ByKind<Part> = { readonly available: Part; readonly merging: Part; readonly strong: Part }
 
@@ -41,7 +41,7 @@ export function forKind<Part>({ consistency, conflict }: ResolvedBucket, parts: 
 }
 
 /**
- * Turns client requests (replication/requests.ts: DataRequests) into request frames, and response
+ * Turns client requests (model/requests.ts: DataRequests) into request frames, and response
  * frames into responses for the client. The router has checked the limits that all buckets share.
  */
 export type BucketRequests = {

@@ -1,18 +1,17 @@
 /**
- * Writes a page of rows (replication/bulk/rows.ts) for a restore, on the thread that serves the client.
+ * Writes a page of rows (cluster/bulk/rows.ts) for a restore, on the thread that serves the client.
  * Each row replaces all values of its key, and is synced on a majority at least.
  *
  * The page is not trusted, so all of it is checked before the first write. Then a load
- * (replication/bulk/loads.ts) stores what it can as tables, and the remaining rows are put. A row can be
+ * (cluster/bulk/loads.ts) stores what it can as tables, and the remaining rows are put. A row can be
  * written any number of times, so the client repeats those that have failed.
  */
 import { keyText } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { partitionOfKey } from '../cluster/slots.ts'
+import { compareRows, rowsPageBytes, rowsWrittenMax, visitRows } from '../cluster/bulk/rows.ts'
+import { checkWrite } from '../cluster/checks.ts'
 import { storeTimeOffsetMsOf } from '../cluster/time/store-clock.ts'
 import type { Clock, Done } from '../env.ts'
-import { compareRows, rowsPageBytes, rowsWrittenMax, visitRows } from '../replication/bulk/rows.ts'
-import { checkWrite } from '../replication/checks.ts'
 import type {
   DataRequests,
   ParsedRow,
@@ -20,8 +19,9 @@ import type {
   RowValue,
   WriteRequestOptions,
   WriteResponse,
-} from '../replication/requests.ts'
-import { isCollectionType } from '../versions/collection-format.ts'
+} from '../model/requests.ts'
+import { partitionOfKey } from '../model/slots.ts'
+import { isCollectionType } from '../model/versions/collection-format.ts'
 import { forKind } from './kind.ts'
 import { checkInternalKey } from './router.ts'
 

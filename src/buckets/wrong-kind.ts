@@ -3,8 +3,8 @@
  * them too, so that an application does not break when it moves to a cluster.
  */
 import { SunwiseError } from '../base/errors.ts'
-import type { ResolvedBucket, WriteRequestOptions } from '../replication/requests.ts'
-import { type MutationKind, MutationKinds } from '../versions/mutation.ts'
+import type { ResolvedBucket, WriteRequestOptions } from '../model/requests.ts'
+import { type MutationKind, MutationKinds } from '../model/versions/mutation.ts'
 
 /** Refuses any write but a put or a delete. */
 export function checkPutOrDelete(bucket: ResolvedBucket, op: MutationKind): SunwiseError | undefined {

@@ -6,9 +6,9 @@ import type { Socket } from 'node:net'
 import { join } from 'node:path'
 import { SunwiseError } from '../base/errors.ts'
 import { HttpClient, type HttpClientOptions } from '../client/http-client.ts'
-import { ControlClient } from '../data-directory/control-socket.ts'
-import { shortPathOf } from '../data-directory/directory-lock.ts'
-import { socketNames } from '../data-directory/socket-file.ts'
+import { ControlClient } from '../node/data-directory/control-socket.ts'
+import { shortPathOf } from '../node/data-directory/directory-lock.ts'
+import { socketNames } from '../node/data-directory/socket-file.ts'
 
 type Options = Pick<HttpClientOptions, 'bucket' | 'timeoutMs' | 'connectionsMax' | 'attemptsMax'>
 

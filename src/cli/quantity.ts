@@ -5,7 +5,7 @@
  */
 
 import { isIPv6 } from 'node:net'
-import type { Address } from '../transport/peer-address.ts'
+import type { Address } from '../node/transport/peer-address.ts'
 
 /** Units are powers of 1024, as in Redis, PostgreSQL and the JVM. */
 const UNIT_PREFIXES = ['', 'k', 'm', 'g', 't']

@@ -12,6 +12,7 @@ import { durationExpected, parseDurationMs } from '../base/duration.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { suggestionFor } from '../base/suggestion.ts'
 import { SECRET_VARIABLES, withoutSecrets } from '../client/credentials.ts'
+import { ClusterLimits, ConfigDefaults, type KeyPairFiles, Limits, ThreadLimits } from '../config.ts'
 import {
   bucketNameRule,
   isBucketName,
@@ -19,9 +20,8 @@ import {
   isSiteName,
   siteNameRule,
   strongBucketName,
-} from '../cluster/names.ts'
-import { ClusterLimits, ConfigDefaults, type KeyPairFiles, Limits, ThreadLimits } from '../config.ts'
-import { parsePeerAddress } from '../transport/peer-address.ts'
+} from '../model/names.ts'
+import { parsePeerAddress } from '../node/transport/peer-address.ts'
 import { parseAddress, parseBytes } from './quantity.ts'
 
 /** The format in which commands print results. */

@@ -3,12 +3,12 @@
  * some operations for lack of replicas, only those are sent again.
  */
 
-import { keyMember, valueMember } from '../api/key-bytes.ts'
-import { bytesOfKey } from '../api/to-bytes.ts'
-import type { Committed, OperationOrCheck, OperationResult, StoreOperation } from '../api/transport.ts'
 import { SunwiseError } from '../base/errors.ts'
-import type { WriteNumbers } from '../replication/write-numbers.ts'
-import { decodeIncrement } from '../versions/counter.ts'
+import { decodeIncrement } from '../model/versions/counter.ts'
+import type { WriteNumbers } from '../model/write-numbers.ts'
+import { keyMember, valueMember } from './api/key-bytes.ts'
+import { bytesOfKey } from './api/to-bytes.ts'
+import type { Committed, OperationOrCheck, OperationResult, StoreOperation } from './api/transport.ts'
 import { type HttpCall, needsNoNumber, type Remainder, unsure } from './call.ts'
 import { entryIn, errorOfProblem, errorOfStatus, isObject, parseJson } from './http-response.ts'
 import { NumberedWrite } from './numbered-write.ts'

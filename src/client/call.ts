@@ -1,8 +1,8 @@
 /** A request as callers describe it, and the parts of its text that depend on no server. */
 
-import type { CallOptions } from '../api/store.ts'
-import { refusalCodes } from '../api/write-kinds.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { refusalCodes } from '../model/write-kinds.ts'
+import type { CallOptions } from './api/store.ts'
 import type { HttpResponse } from './response-parser.ts'
 
 /** Headers by their lower-case names. Undefined values are left out. */

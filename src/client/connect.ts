@@ -17,24 +17,24 @@
  * @module sunwise/client
  */
 import '../os/require-node.ts'
-import { StoreBucket } from '../api/bucket.ts'
-import { bucketSegment } from '../api/key-bytes.ts'
-import { checkPutBucket, isTimeout, optionsOf } from '../api/option-checks.ts'
-import type { Bucket, BucketInfo, BucketOptions, BucketProperties, CallOptions, InputOf, Store } from '../api/store.ts'
-import { type CallTrace, newTrace, tracePromise } from '../api/tracing.ts'
 import { parseDurationMs, roundMs } from '../base/duration.ts'
 import { type Outcome, SunwiseError } from '../base/errors.ts'
 import { OptionValidator } from '../base/option-validator.ts'
 import { type Durability, Limits } from '../config.ts'
-import type { QuorumLevel, Receipt } from '../replication/requests.ts'
+import type { QuorumLevel, Receipt } from '../model/requests.ts'
+import { StoreBucket } from './api/bucket.ts'
+import { bucketSegment } from './api/key-bytes.ts'
+import { checkPutBucket, isTimeout, optionsOf } from './api/option-checks.ts'
+import type { Bucket, BucketInfo, BucketOptions, BucketProperties, CallOptions, InputOf, Store } from './api/store.ts'
+import { type CallTrace, newTrace, tracePromise } from './api/tracing.ts'
 import type { HttpCall } from './call.ts'
 import type { Credentials } from './credentials.ts'
 import { HttpClient, jsonBody } from './http-client.ts'
 import { parseJson } from './http-response.ts'
 
-export type * from '../api/store.ts'
 export type { ErrorCode } from '../base/errors.ts'
-export type { ReceiptNode } from '../replication/requests.ts'
+export type { ReceiptNode } from '../model/requests.ts'
+export type * from './api/store.ts'
 export type { CallTrace, Durability, Outcome, QuorumLevel, Receipt }
 export { SunwiseError }
 

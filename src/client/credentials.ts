@@ -4,8 +4,8 @@
  */
 
 import { readFileSync } from 'node:fs'
-import { TextDecoder } from '../api/text-codecs.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { TextDecoder } from './api/text-codecs.ts'
 
 export type Credentials = {
   /** A token from `sunwise token create`. Default: `SUNWISE_TOKEN`. */

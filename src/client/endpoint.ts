@@ -18,7 +18,7 @@
 
 import { LinkedList } from '../base/collections/linked-list.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { partitionOfKey } from '../cluster/slots.ts'
+import { partitionOfKey } from '../model/slots.ts'
 import { performance, setImmediate } from '../os/real-time.ts'
 import type { HttpCall, LatencyClass } from './call.ts'
 import { Circuit } from './circuit.ts'

@@ -1,12 +1,12 @@
 /** Reads the server-sent events of a watch (server/http/routes/watch-route.ts). */
 
 import type { Readable } from 'node:stream'
-import type { StreamEvent, WatchRequest } from '../api/transport.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { tryParseJson } from '../base/json.ts'
 import { lastExpiryOf } from '../base/key-state.ts'
 import { keyJsonBytesMax, ThreadLimits } from '../config.ts'
 import { clearTimeout, setTimeout, type Timer } from '../os/real-time.ts'
+import type { StreamEvent, WatchRequest } from './api/transport.ts'
 import { bytesIn, entryIn, errorOfProblem, isObject } from './http-response.ts'
 
 /** A server that has sent nothing for this long is gone. */

@@ -3,14 +3,14 @@
  * problem document. Checks every field, because the response may come from another program.
  */
 
-import { textOfBytes } from '../api/key-bytes.ts'
-import type { FoundValues, PlainValue, TransportWriteResponse } from '../api/results.ts'
-import { TextEncoder } from '../api/text-codecs.ts'
 import { plainBytes } from '../base/bytes.ts'
 import { type ErrorCode, ErrorTable, type Outcome, SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
 import { tryParseJson } from '../base/json.ts'
-import type { Receipt } from '../replication/requests.ts'
+import type { Receipt } from '../model/requests.ts'
+import { textOfBytes } from './api/key-bytes.ts'
+import type { FoundValues, PlainValue, TransportWriteResponse } from './api/results.ts'
+import { TextEncoder } from './api/text-codecs.ts'
 import type { HttpResponse } from './response-parser.ts'
 
 /** A JSON object with unchecked members. */

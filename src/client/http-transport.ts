@@ -1,9 +1,14 @@
 /** Sends the requests of a bucket to the HTTP API, each as one call of the sender. */
 
-import { bucketSegment, bytesOfKey, keyTarget } from '../api/key-bytes.ts'
-import type { BatchOptions, GetOptions, Key } from '../api/store.ts'
-import { ownBytesOfKey } from '../api/to-bytes.ts'
-import type { CallTrace } from '../api/tracing.ts'
+import { SunwiseError } from '../base/errors.ts'
+import { plainETag } from '../base/etag.ts'
+import { pooledCopyOf } from '../base/memory/byte-pool.ts'
+import { decodeIncrement } from '../model/versions/counter.ts'
+import { writeKinds } from '../model/write-kinds.ts'
+import { bucketSegment, bytesOfKey, keyTarget } from './api/key-bytes.ts'
+import type { BatchOptions, GetOptions, Key } from './api/store.ts'
+import { ownBytesOfKey } from './api/to-bytes.ts'
+import type { CallTrace } from './api/tracing.ts'
 import type {
   Committed,
   OperationOrCheck,
@@ -18,12 +23,7 @@ import type {
   WatchRequest,
   WriteKind,
   WriteRequest,
-} from '../api/transport.ts'
-import { writeKinds } from '../api/write-kinds.ts'
-import { SunwiseError } from '../base/errors.ts'
-import { plainETag } from '../base/etag.ts'
-import { pooledCopyOf } from '../base/memory/byte-pool.ts'
-import { decodeIncrement } from '../versions/counter.ts'
+} from './api/transport.ts'
 import { BatchRun, committedIn, rowOf } from './batch-run.ts'
 import type { CallHeaders, HttpCall } from './call.ts'
 import { eventsIn } from './event-stream.ts'

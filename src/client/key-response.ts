@@ -2,11 +2,12 @@
  * Reads the response to a request for one key. Most callers want only the value, so each header is
  * decoded when it is used.
  */
-import type { FoundValues, TransportWriteResponse } from '../api/results.ts'
-import type { WriteKind } from '../api/transport.ts'
+
 import { plainBytes } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
-import type { Receipt } from '../replication/requests.ts'
+import type { Receipt } from '../model/requests.ts'
+import type { FoundValues, TransportWriteResponse } from './api/results.ts'
+import type { WriteKind } from './api/transport.ts'
 import { errorOfResponse, etagOf, isObject, numberIn, parseJson, receiptInField, valuesIn } from './http-response.ts'
 import type { HttpResponse } from './response-parser.ts'
 

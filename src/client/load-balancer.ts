@@ -12,10 +12,10 @@
  * server then comes after those of all sites, and gets requests without the header.
  */
 
-import { textOfBytes } from '../api/key-bytes.ts'
 import { tryParseJson } from '../base/json.ts'
 import { ClusterLimits } from '../config.ts'
 import { performance } from '../os/real-time.ts'
+import { textOfBytes } from './api/key-bytes.ts'
 import type { HttpCall } from './call.ts'
 import type { Endpoint } from './endpoint.ts'
 import type { Request, RequestAttempt } from './request.ts'

@@ -1,7 +1,7 @@
-/** How a client numbers its writes (replication/write-numbers.ts). Each slot is a lane. */
-import { slotOfKey } from '../cluster/slots.ts'
+/** How a client numbers its writes (model/write-numbers.ts). Each slot is a lane. */
+import { slotOfKey } from '../model/slots.ts'
+import { WriteNumber, type WriteNumbers } from '../model/write-numbers.ts'
 import { dateNow } from '../os/real-time.ts'
-import { WriteNumber, type WriteNumbers } from '../replication/write-numbers.ts'
 
 export const randomWriteId = (): number => 1 + Math.floor(Math.random() * (Number.MAX_SAFE_INTEGER - 1))
 

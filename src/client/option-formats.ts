@@ -1,7 +1,8 @@
 /** Writes the options of a request into a query, or into a JSON operation. */
-import { noOptions } from '../api/transport.ts'
+
 import { roundMs } from '../base/duration.ts'
-import { type CallName, type OptionName, optionsIn, type RequestOption } from '../replication/request-options.ts'
+import { type CallName, type OptionName, optionsIn, type RequestOption } from '../model/request-options.ts'
+import { noOptions } from './api/transport.ts'
 
 type Given = { readonly [Name in OptionName]?: unknown }
 /** Returns the text of a value, or undefined to leave the parameter out. */

@@ -1,8 +1,9 @@
 /** The state of a call in progress, and of its current attempt. */
-import type { CallTrace } from '../api/tracing.ts'
+
 import { type Outcome, SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import { performance } from '../os/real-time.ts'
+import type { CallTrace } from './api/tracing.ts'
 import { type HttpCall, headerLinesOf } from './call.ts'
 import type { Endpoint } from './endpoint.ts'
 import { Attempt, type HttpConnection } from './http-connection.ts'

@@ -6,8 +6,9 @@
  * Routing is an optimization: any node serves every key, at the cost of one more hop. So nodes
  * without an endpoint are skipped, and an outdated ring does no harm.
  */
-import { slotOfKey } from '../cluster/slots.ts'
+
 import { ClusterLimits, Limits } from '../config.ts'
+import { slotOfKey } from '../model/slots.ts'
 import { isObject, stringIn } from './http-response.ts'
 
 /** Node ids of each partition's replicas, the preferred one first. */

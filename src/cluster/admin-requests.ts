@@ -1,6 +1,6 @@
 /** Operator requests that inspect or change a cluster. */
 import type { SunwiseError } from '../base/errors.ts'
-import type { Requester } from '../replication/requests.ts'
+import type { Requester } from '../model/requests.ts'
 
 /**
  * A change of the members that an operator requests:

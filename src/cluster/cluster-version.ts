@@ -5,7 +5,7 @@
  * Say release B adds version 2. Its nodes read the formats of versions 1 and 2, but they write and
  * send only those of the **active** version, which is still 1. So they work beside nodes of release
  * A, and can be rolled back. When all nodes run B, an operator raises the version in two steps
- * (replication/cluster-upgrade.ts):
+ * (cluster/cluster-upgrade.ts):
  *
  *   prepare    each node records that its directory needs version 2. Release A now refuses it
  *   activate   the topology gets version 2, and each node switches to the new formats

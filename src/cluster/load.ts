@@ -91,7 +91,7 @@ export const operationsPerSecondOf = ({ readsPerSecond = 0, writesPerSecond = 0 
 
 export const percentText = (share: number): string => `${Math.round(100 * share)} %`
 
-/** A reason why the cluster is slow, or may soon be (monitoring/load/causes.ts). */
+/** A reason why the cluster is slow, or may soon be (node/monitoring/load/causes.ts). */
 export type LoadCause = {
   readonly kind: 'noResponse' | 'cpu' | 'disk' | 'busyThread' | 'siteLag' | 'hotKey' | 'hotTag' | 'slowRequests'
   /** Both are whole sentences. */

@@ -1,7 +1,7 @@
 /** Takes the first admin from the file of `--admin-file`. It has one line: `NAME:PASSWORD`. */
 import { readFile } from 'node:fs/promises'
 import { SunwiseError } from '../base/errors.ts'
-import { isUserName, userNameRule } from '../cluster/names.ts'
+import { isUserName, userNameRule } from '../model/names.ts'
 import { checkNewPassword, hashPassword } from '../server/auth/passwords.ts'
 import type { Node } from './node.ts'
 

@@ -5,7 +5,6 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import type { EventOf } from '../base/events.ts'
-import type { RequestedBucketProperties } from '../cluster/bucket-shape.ts'
 import { bucketInForce, withBucket, withBuiltInBuckets, withoutBucket } from '../cluster/topology/buckets.ts'
 import { checkRequester } from '../cluster/topology/requester.ts'
 import {
@@ -23,11 +22,12 @@ import {
   type UserSet,
   usersAfter,
 } from '../cluster/topology/users.ts'
-import type { NodeRecord } from '../data-directory/node-record.ts'
 import type { Logger } from '../env.ts'
-import { logChanges, metadataEvents } from '../monitoring/change-events.ts'
-import type { Requester, ResolvedBucket } from '../replication/requests.ts'
+import type { RequestedBucketProperties } from '../model/bucket-shape.ts'
+import type { Requester, ResolvedBucket } from '../model/requests.ts'
 import type { ThreadMetadata } from '../threads/messages.ts'
+import type { NodeRecord } from './data-directory/node-record.ts'
+import { logChanges, metadataEvents } from './monitoring/change-events.ts'
 
 /** `unconfirmed`: names of the members that may not apply the change yet. */
 export type Decision = { readonly refusal: TopologyRefusal | undefined; readonly unconfirmed: readonly string[] }

@@ -2,10 +2,10 @@
 import { availableParallelism } from 'node:os'
 import { SunwiseError } from '../base/errors.ts'
 import { type Config, ConfigDefaults, Limits, ThreadLimits } from '../config.ts'
-import { checkDirectoryName } from '../data-directory/directory-name.ts'
 import { realPathOf } from '../os/disk/pinned-directory.ts'
 import { machineMemoryBytes } from '../os/machine-memory.ts'
 import { shardsCarriedBy } from '../threads/memory-plan.ts'
+import { checkDirectoryName } from './data-directory/directory-name.ts'
 
 /** Returns the number of shards for the setting `0`: one per core, if memory allows. */
 function defaultShards(options: Pick<Config, 'memoryBytes' | 'valueBytesMax'>): number {

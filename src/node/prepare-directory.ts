@@ -5,6 +5,8 @@
 
 import { hostname } from 'node:os'
 import type { Config } from '../config.ts'
+import type { HostCatalog } from '../os/catalog.ts'
+import type { HostDisk } from '../os/disk/disk.ts'
 import {
   loadActor,
   loadIdentity,
@@ -13,13 +15,11 @@ import {
   refuseLostCatalog,
   refuseMember,
   refuseSalvage,
-} from '../data-directory/data-directory.ts'
-import { type ActorRow, type Identity, type LogRow, NodeRecord } from '../data-directory/node-record.ts'
-import { checkTableMemory } from '../data-directory/table-memory-check.ts'
-import { salvageTables } from '../data-directory/table-salvage.ts'
-import type { EventLog } from '../monitoring/event-log.ts'
-import type { HostCatalog } from '../os/catalog.ts'
-import type { HostDisk } from '../os/disk/disk.ts'
+} from './data-directory/data-directory.ts'
+import { type ActorRow, type Identity, type LogRow, NodeRecord } from './data-directory/node-record.ts'
+import { checkTableMemory } from './data-directory/table-memory-check.ts'
+import { salvageTables } from './data-directory/table-salvage.ts'
+import type { EventLog } from './monitoring/event-log.ts'
 
 type Options = Parameters<typeof checkTableMemory>[3] & {
   readonly config: Config

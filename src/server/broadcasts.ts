@@ -5,7 +5,7 @@
  * A message arrives at most once, and the messages of one thread arrive in order. Nothing is
  * stored. threads/thread-broadcasts.ts implements it.
  */
-import type { Callback } from '../replication/requests.ts'
+import type { Callback } from '../model/requests.ts'
 
 /** Each kind of message has its own listeners. There can be at most 32 kinds. */
 export const BroadcastKind = { pubsub: 0, scripts: 1, scanCursors: 2 } as const

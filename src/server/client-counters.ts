@@ -15,12 +15,12 @@
  * one.
  */
 
-import { writeKindNames } from '../api/write-kinds.ts'
 import { assert } from '../base/assert.ts'
 import { type ErrorCode, ErrorTable, errorNumberOf, type SunwiseError } from '../base/errors.ts'
 import { ConfigDefaults } from '../config.ts'
+import type { DataOperationResult } from '../model/requests.ts'
+import { writeKindNames } from '../model/write-kinds.ts'
 import { performance } from '../os/real-time.ts'
-import type { DataOperationResult } from '../replication/requests.ts'
 import { BucketColumn, type CountedResult, durationBoundsMs, results } from './load/bucket-counters.ts'
 import { loadRecorderBytes, type RecordedRequest } from './load/load-format.ts'
 import { LoadRecorder } from './load/load-recorder.ts'

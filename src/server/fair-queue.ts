@@ -8,8 +8,9 @@
  *
  * The queue needs no bound, because each connection has few tasks, and they leave when it closes.
  */
+
+import { waitedTooLong } from '../cluster/request-errors.ts'
 import { ConnectionLimits } from '../config.ts'
-import { waitedTooLong } from '../replication/request-errors.ts'
 import { SharedBudget } from './shared-budget.ts'
 
 export type FairQueueOptions = {

@@ -1,13 +1,13 @@
 /**
  * Wraps the router for HTTP and the library, whose clients read and write a Redis hash or set as
  * plain JSON. The store keeps such a value with an index in front of the JSON
- * (versions/collection-format.ts), so the wrapper converts the value of each put to that form.
+ * (model/versions/collection-format.ts), so the wrapper converts the value of each put to that form.
  */
-import { storedFormOf } from '../redis/collection.ts'
-import { typeOf } from '../redis/values.ts'
-import { WorkMeter } from '../redis/work.ts'
-import type { DataRequests, ResolvedBucket, TransactOperation, WriteOperation } from '../replication/requests.ts'
-import { isCollectionType } from '../versions/collection-format.ts'
+import { storedFormOf } from '../model/redis/collection.ts'
+import { typeOf } from '../model/redis/values.ts'
+import { WorkMeter } from '../model/redis/work.ts'
+import type { DataRequests, ResolvedBucket, TransactOperation, WriteOperation } from '../model/requests.ts'
+import { isCollectionType } from '../model/versions/collection-format.ts'
 
 export function withJsonCollections(store: DataRequests): DataRequests {
   return {

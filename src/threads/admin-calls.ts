@@ -1,6 +1,6 @@
 /** Sends changes of buckets and users, and requests for status and metrics, to the node thread. */
 import { SunwiseError } from '../base/errors.ts'
-import type { Callback } from '../replication/requests.ts'
+import type { Callback } from '../model/requests.ts'
 import type { AdminHandlers, AdminRequest } from './messages.ts'
 import type { ThreadCalls } from './thread-calls.ts'
 

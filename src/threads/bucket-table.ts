@@ -3,8 +3,8 @@
  * changes.
  */
 import { SunwiseError } from '../base/errors.ts'
-import type { RequestedBucketProperties } from '../cluster/bucket-shape.ts'
-import type { BucketAdmin, Callback, Requester, ResolvedBucket } from '../replication/requests.ts'
+import type { RequestedBucketProperties } from '../model/bucket-shape.ts'
+import type { BucketAdmin, Callback, Requester, ResolvedBucket } from '../model/requests.ts'
 import type { AdminCalls } from './admin-calls.ts'
 
 export class BucketTable implements BucketAdmin {

@@ -1,5 +1,5 @@
 /**
- * Wakes a thread that sleeps in its event loop when a ring buffer (base/ring/ring-buffer.ts) has frames
+ * Wakes a thread that sleeps in its event loop when a ring buffer (threads/ring/ring-buffer.ts) has frames
  * for it, or has space again. Each pair of threads shares a MessageChannel. The message is constant
  * and has no data: the woken thread checks all of its ring buffers.
  *

@@ -9,8 +9,8 @@
  */
 import { ByteReader, copyBytes, putU32 } from '../base/bytes.ts'
 import { pooledBytes } from '../base/memory/byte-pool.ts'
+import { Channel } from '../cluster/replica/peer-network.ts'
 import { ThreadLimits } from '../config.ts'
-import { Channel } from '../replication/replica/peer-network.ts'
 import type { Parts } from '../server/broadcasts.ts'
 
 /** `deliver` is for one thread, `spread` for all threads of a member, `relay` for all other members. */

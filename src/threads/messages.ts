@@ -7,21 +7,21 @@ import type { MessagePort } from 'node:worker_threads'
 import type { ErrorCode, Outcome } from '../base/errors.ts'
 import type { EventName, FieldsOf } from '../base/events.ts'
 import type { HashSeed } from '../base/hashing/key-hash.ts'
-import type { RequestedBucketProperties } from '../cluster/bucket-shape.ts'
 import type { UserChange, UserSet } from '../cluster/topology/users.ts'
 import type { Compression, Durability } from '../config.ts'
+import type { PinnedShard } from '../engine/storage/file-pin.ts'
+import type { LogPosition, LogSecret } from '../engine/storage/log/log-group.ts'
+import type { ShardMemory } from '../engine/storage/shard-memory.ts'
+import type { CatalogTables } from '../engine/storage/tables/table-catalog.ts'
 import type { CatalogEdit } from '../env.ts'
+import type { RequestedBucketProperties } from '../model/bucket-shape.ts'
+import type { Requester, ResolvedBucket } from '../model/requests.ts'
 import type { PinnedDirectory } from '../os/disk/pinned-directory.ts'
-import type { Requester, ResolvedBucket } from '../replication/requests.ts'
 import type { CounterMemory } from '../server/client-counters.ts'
 import type { ListenOptions } from '../server/listener.ts'
 import type { ProtocolName } from '../server/protocols.ts'
 import type { ServerLimits } from '../server/services.ts'
 import type { ServerCertificate } from '../server/tls-acceptor.ts'
-import type { PinnedShard } from '../storage/file-pin.ts'
-import type { LogPosition, LogSecret } from '../storage/log/log-group.ts'
-import type { ShardMemory } from '../storage/shard-memory.ts'
-import type { CatalogTables } from '../storage/tables/table-catalog.ts'
 import type { Link } from './thread-links.ts'
 
 /** An error that crosses a thread boundary. */
@@ -90,7 +90,7 @@ export type ShardInit = {
 /** Shared memory in which the node thread shows the state of the cluster to all workers. */
 export type MemberInit = {
   readonly nodeId: string
-  /** Formats: shared-status.ts and replication/replica/shared-routing.ts. */
+  /** Formats: shared-status.ts and cluster/replica/shared-routing.ts. */
   readonly status: SharedArrayBuffer
   readonly replicas: SharedArrayBuffer
 }

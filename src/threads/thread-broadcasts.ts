@@ -12,8 +12,8 @@ import { randomInt } from 'node:crypto'
 import { type ByteReader, copyOf, pad4 } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { ThreadLimits } from '../config.ts'
-import { FrameKind } from '../frames/frame.ts'
-import type { Callback } from '../replication/requests.ts'
+import { FrameKind } from '../engine/frames/frame.ts'
+import type { Callback } from '../model/requests.ts'
 import type { BroadcastKind, BroadcastListener, Broadcasts, Parts } from '../server/broadcasts.ts'
 import {
   type BroadcastEnvelope,

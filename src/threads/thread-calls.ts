@@ -5,8 +5,8 @@
  */
 
 import type { SunwiseError } from '../base/errors.ts'
+import type { Callback } from '../model/requests.ts'
 import { settled } from '../os/settled.ts'
-import type { Callback } from '../replication/requests.ts'
 import type { CallMessage } from './messages.ts'
 import { errorMessageOf, errorOf } from './thread-errors.ts'
 

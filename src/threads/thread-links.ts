@@ -21,19 +21,19 @@
 
 import type { MessagePort } from 'node:worker_threads'
 import type { ThreadId } from '../base/ids.ts'
-import type { RingRegion } from '../base/ring/ring-buffer.ts'
-import { RingConsumer, type RingHandler, stopDrain } from '../base/ring/ring-consumer.ts'
-import { RingProducer } from '../base/ring/ring-producer.ts'
 import { ThreadLimits } from '../config.ts'
+import { FrameKind, frameKindAt, isResponseKind } from '../engine/frames/frame.ts'
+import { RequestFrame } from '../engine/frames/request-frame.ts'
+import type { Responses } from '../engine/shard/shard-responses.ts'
 import type { FrameTarget, Shards } from '../env.ts'
-import { FrameKind, frameKindAt, isResponseKind } from '../frames/frame.ts'
-import { RequestFrame } from '../frames/request-frame.ts'
+import { MutationKinds } from '../model/versions/mutation.ts'
+import { mutationCodeAt } from '../model/versions/mutation-codec.ts'
+import { firstMutationAt, isSingleRequest } from '../model/versions/strong/request-codec.ts'
 import { performance } from '../os/real-time.ts'
-import type { Responses } from '../shard/shard-responses.ts'
-import { MutationKinds } from '../versions/mutation.ts'
-import { mutationCodeAt } from '../versions/mutation-codec.ts'
-import { firstMutationAt, isSingleRequest } from '../versions/strong/request-codec.ts'
 import type { Doorbell } from './doorbell.ts'
+import type { RingRegion } from './ring/ring-buffer.ts'
+import { RingConsumer, type RingHandler, stopDrain } from './ring/ring-consumer.ts'
+import { RingProducer } from './ring/ring-producer.ts'
 
 /**
  * Number of frames after which they are published before the end of the iteration. The other thread

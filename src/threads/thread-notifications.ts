@@ -1,23 +1,23 @@
 /**
- * Brings notifications to the watchers of a thread (notifications/topic.ts). On a single node they
+ * Brings notifications to the watchers of a thread (engine/notifications/topic.ts). On a single node they
  * come from the shards. In a cluster they come from the node thread, which collects those of all
  * replicas.
  */
 
-import type { Clock, Random } from '../env.ts'
-import { FrameKind } from '../frames/frame.ts'
+import { subscriberOfShards } from '../cluster/watch/shard-notifications.ts'
+import { FrameKind } from '../engine/frames/frame.ts'
 import {
   decodeNotificationMessage,
   frameBytesOf,
   messageInFrame,
   writeNotificationFrame,
-} from '../notifications/notification-messages.ts'
-import { NotificationPublisher } from '../notifications/publisher.ts'
-import { NotificationSubscriber } from '../notifications/subscriber.ts'
-import type { NotificationSource } from '../notifications/topic.ts'
+} from '../engine/notifications/notification-messages.ts'
+import { NotificationPublisher } from '../engine/notifications/publisher.ts'
+import { NotificationSubscriber } from '../engine/notifications/subscriber.ts'
+import type { NotificationSource } from '../engine/notifications/topic.ts'
+import { sendNotification } from '../engine/shard/shard-responses.ts'
+import type { Clock, Random } from '../env.ts'
 import { queueMicrotask } from '../os/real-time.ts'
-import { subscriberOfShards } from '../replication/watch/shard-notifications.ts'
-import { sendNotification } from '../shard/shard-responses.ts'
 import { nodeThread } from './request-link.ts'
 import type { ThreadLinks } from './thread-links.ts'
 

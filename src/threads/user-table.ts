@@ -1,7 +1,7 @@
 /** This thread's copy of the users and tokens. The node thread makes the changes. */
 
 import type { Token, User, UserAdmin, UserChange, UserChangeResult } from '../cluster/topology/users.ts'
-import type { Callback, Requester } from '../replication/requests.ts'
+import type { Callback, Requester } from '../model/requests.ts'
 import type { AdminCalls } from './admin-calls.ts'
 import type { ThreadMetadata } from './messages.ts'
 

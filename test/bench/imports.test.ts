@@ -34,13 +34,13 @@ test('Benchmarks: folders do not import each other in circles', () => {
 
 /** The parts of src/ that generate load, read counters or format results. No case measures them. */
 const helpers = [
-  ...['base/assert', 'base/seeded-random', 'client/response-parser', 'cluster/slots', 'config'],
+  ...['base/assert', 'base/seeded-random', 'client/response-parser', 'model/slots', 'config'],
   ...[
     'cli/node/peer-links',
     'cli/quantity',
     'cli/text-table',
-    'monitoring/metrics/metric-table',
-    'storage/shard-memory',
+    'node/monitoring/metrics/metric-table',
+    'engine/storage/shard-memory',
   ],
 ].map((name) => `../src/${name}.ts`)
 

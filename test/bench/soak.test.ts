@@ -25,7 +25,7 @@ import {
 import { evidencePath, readPublishedRun, runNames, runReport } from '../../native-free-bench/soak/report.ts'
 import { runSoak } from '../../native-free-bench/soak/soak-run.ts'
 import { workMetrics } from '../../native-free-bench/systems/node-usage.ts'
-import { allMetrics } from '../../src/monitoring/metrics/metric-table.ts'
+import { allMetrics } from '../../src/node/monitoring/metrics/metric-table.ts'
 import { buildOnce } from '../support/built-program.ts'
 
 test('Soak: in two minutes with little memory, no request fails and a node joins (nightly)', async (t) => {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import type { ByKind } from '../../src/buckets/kind.ts'
-import type { ListPage } from '../../src/replication/requests.ts'
+import type { ListPage } from '../../src/model/requests.ts'
 import { ClusterSim } from '../sim/cluster/cluster-sim.ts'
 import { SimClient } from '../sim/cluster/sim-client.ts'
 import type { SimNode } from '../sim/cluster/sim-node.ts'

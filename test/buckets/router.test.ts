@@ -3,9 +3,9 @@ import { test } from 'node:test'
 import type { ErrorCode } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { Router } from '../../src/buckets/router.ts'
-import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import { Limits, ThreadLimits } from '../../src/config.ts'
-import { FrameKind } from '../../src/frames/frame.ts'
+import { FrameKind } from '../../src/engine/frames/frame.ts'
+import { ReadResult } from '../../src/engine/storage/memory/memtable-reader.ts'
 import type {
   DataOperation,
   DataOperationResult,
@@ -15,13 +15,13 @@ import type {
   ReadResponse,
   WriteRequestOptions,
   WriteResponse,
-} from '../../src/replication/requests.ts'
-import { ReadResult } from '../../src/storage/memory/memtable-reader.ts'
+} from '../../src/model/requests.ts'
+import { partitionOfSlot, slotOfKey } from '../../src/model/slots.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
+import { bucketOf, type Result, ShardFixture, send } from '../support/engine/shard-fixture.ts'
 import { fc } from '../support/property.ts'
-import { bucketOf, type Result, ShardFixture, send } from '../support/shard-fixture.ts'
 import { scale } from '../tier.ts'
 import { RouterFixture } from './router-fixture.ts'
 

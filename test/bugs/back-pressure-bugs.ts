@@ -2,11 +2,11 @@
 import type { Bug } from './bug.ts'
 
 const patchOf = (file: string, find: string, replace: string) => ({
-  file: `src/api/back-pressure/${file}`,
+  file: `src/client/api/back-pressure/${file}`,
   find,
   replace,
 })
-const queueTest = (name: string) => ({ file: 'test/api/back-pressure/queued-transport.test.ts', name })
+const queueTest = (name: string) => ({ file: 'test/client/api/back-pressure/queued-transport.test.ts', name })
 
 export const bugs: readonly Bug[] = [
   {

@@ -1,27 +1,30 @@
 /** Short names for the tests that catch deliberate bugs. */
 
 export const modelTest = (name: string) => ({
-  file: 'test/storage/shard-model.test.ts',
+  file: 'test/engine/storage/shard-model.test.ts',
   name: `Shard and store: ${name}`,
 })
-export const faultTest = (name: string) => ({ file: 'test/storage/store-faults.test.ts', name: `Store: ${name}` })
+export const faultTest = (name: string) => ({
+  file: 'test/engine/storage/store-faults.test.ts',
+  name: `Store: ${name}`,
+})
 export const retirement = (which: string) => ({
-  file: 'test/storage/store-retirement.test.ts',
+  file: 'test/engine/storage/store-retirement.test.ts',
   name: `Store: a segment ${which} is retired after what is newer is on stable storage`,
 })
 export const clientTest = (name: string) => ({ file: 'test/client/connect.test.ts', name })
 export const synced = modelTest('synced writes equal the model through stops, kills and power cuts')
 export const anyDurability = modelTest('writes of all durabilities lose no more than they may')
 export const coldKeys = {
-  file: 'test/shard/cold-keys.test.ts',
+  file: 'test/engine/shard/cold-keys.test.ts',
   name: 'Shard: commands on a cold key stay in their order, while those on other keys overtake them',
 }
-export const filteredLists = (name: string) => ({ file: 'test/shard/prefix-filter.test.ts', name })
-export const largeLists = (name: string) => ({ file: 'test/shard/list-large.test.ts', name })
+export const filteredLists = (name: string) => ({ file: 'test/engine/shard/prefix-filter.test.ts', name })
+export const largeLists = (name: string) => ({ file: 'test/engine/shard/list-large.test.ts', name })
 export const beyondMemory = modelTest('data beyond memory, synced, equals the model')
-export const fullDisk = (name: string) => ({ file: 'test/storage/space/disk-full-recovery.test.ts', name })
+export const fullDisk = (name: string) => ({ file: 'test/engine/storage/space/disk-full-recovery.test.ts', name })
 export const tableFaults = (name: string) => ({
-  file: 'test/storage/tables/table-faults.test.ts',
+  file: 'test/engine/storage/tables/table-faults.test.ts',
   name: `Tables: ${name}`,
 })
 export const syncedLater = modelTest('syncs that end later change nothing')
@@ -38,19 +41,22 @@ export const diskFull = faultTest(
   'a disk that stays full serves reads, and takes writes when there is space again (sync)',
 )
 export const certificateTest = (name: string) => ({
-  file: 'test/transport/peer-certificates.test.ts',
+  file: 'test/node/transport/peer-certificates.test.ts',
   name: `PeerTransport${name}`,
 })
 export const pinnedShards = {
-  file: 'test/storage/file-pin.test.ts',
+  file: 'test/engine/storage/file-pin.test.ts',
   name: 'ShardStore.pin(): a copy made while 1 shards write recovers to a consistent state (immediate disk)',
 }
-export const droppedTest = (name: string) => ({ file: 'test/storage/partitions/dropped-partitions.test.ts', name })
+export const droppedTest = (name: string) => ({
+  file: 'test/engine/storage/partitions/dropped-partitions.test.ts',
+  name,
+})
 export const clusterSimTest = (name: string) => ({
   file: 'test/sim/cluster/cluster-sim.test.ts',
   name: `ClusterSim: ${name}`,
 })
-export const mutationTest = (name: string) => ({ file: 'test/versions/mutation.test.ts', name })
+export const mutationTest = (name: string) => ({ file: 'test/model/versions/mutation.test.ts', name })
 export const writesTest = (name: string) => ({ file: 'test/buckets/available/writes.test.ts', name: `Writes: ${name}` })
 export const secondPass = (name: string) => ({
   file: 'test/sim/cluster/requests/second-pass.test.ts',
@@ -68,10 +74,13 @@ export const fallbacks = clusterSimTest(
   'writes acknowledged by fallbacks survive rolling crashes and a lost replica disk',
 )
 export const hintStoreTest = (name: string) => ({
-  file: 'test/replication/repair/hint-store.test.ts',
+  file: 'test/cluster/repair/hint-store.test.ts',
   name: `HintStore: ${name}`,
 })
-export const mergeCommand = (name: string) => ({ file: 'test/shard/merge-command.test.ts', name: `Shard: ${name}` })
+export const mergeCommand = (name: string) => ({
+  file: 'test/engine/shard/merge-command.test.ts',
+  name: `Shard: ${name}`,
+})
 export const regression = (name: string) => ({
   file: 'test/sim/cluster/regressions/regressions.test.ts',
   name: `Regression: ${name}`,
@@ -133,7 +142,7 @@ export const ownReads = (name: string) => ({
 })
 export const ownReadsOfLosses = ownReads('a node that lost data serves nothing locally until it is repaired')
 export const treesTest = (name: string) => ({
-  file: 'test/storage/partitions/partition-trees.test.ts',
+  file: 'test/engine/storage/partitions/partition-trees.test.ts',
   name: `PartitionTrees: ${name}`,
 })
 export const whatTheDataGives = treesTest('trees match the data during and after writes, flushes and removals')

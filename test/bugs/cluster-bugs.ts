@@ -70,7 +70,7 @@ export const bugs: readonly Bug[] = [
     plant: () => wrapFunction(ackGroups, (original, ...args) => original(...args).slice(0, 1)),
     // The new replicas would otherwise still get each write, which nearly always hides the bug.
     patch: {
-      file: 'src/replication/replica/routes.ts',
+      file: 'src/cluster/replica/routes.ts',
       find: 'nodes.filter((node) => asked.has(siteOf(node)))',
       replace: 'nodesOf(writers)',
     },
@@ -193,12 +193,12 @@ export const bugs: readonly Bug[] = [
   {
     name: 'raises the cluster version although one node has not confirmed it',
     patch: {
-      file: 'src/replication/cluster-upgrade.ts',
+      file: 'src/cluster/cluster-upgrade.ts',
       find: 'unprepared.length === 0',
       replace: 'unprepared.length <= 1',
     },
     test: {
-      file: 'test/replication/cluster-upgrade.test.ts',
+      file: 'test/cluster/cluster-upgrade.test.ts',
       name: 'A node that is rolled back during an upgrade keeps the version from rising, until it is upgraded again',
     },
   },
@@ -215,7 +215,7 @@ export const bugs: readonly Bug[] = [
         ...rest,
       ]),
     test: {
-      file: 'test/replication/cluster-upgrade.test.ts',
+      file: 'test/cluster/cluster-upgrade.test.ts',
       name: 'A node whose disk hangs does not confirm a version that is not durable',
     },
   },

@@ -3,14 +3,14 @@ import type { Bug } from './bug.ts'
 
 type Row = readonly [name: string, file: string, find: string, replace: string]
 
-const bounds = 'versions/dot-bounds.ts'
-const reader = 'storage/shard-reader.ts'
-const finder = 'storage/tables/reads/table-finder.ts'
-const versions = 'storage/record-versions.ts'
-const shared = 'storage/partitions/shared-dots.ts'
-const partitions = 'storage/partitions/shard-partitions.ts'
-const threadReads = 'replication/replica/thread-reads.ts'
-const keyReads = 'replication/router/key-reads.ts'
+const bounds = 'model/versions/dot-bounds.ts'
+const reader = 'engine/storage/shard-reader.ts'
+const finder = 'engine/storage/tables/reads/table-finder.ts'
+const versions = 'engine/storage/record-versions.ts'
+const shared = 'engine/storage/partitions/shared-dots.ts'
+const partitions = 'engine/storage/partitions/shard-partitions.ts'
+const threadReads = 'cluster/replica/thread-reads.ts'
+const keyReads = 'buckets/router/key-reads.ts'
 
 const byTest: Record<string, readonly Row[]> = {
   'replicas of which one has missed a write never agree': [
@@ -84,12 +84,7 @@ const byTest: Record<string, readonly Row[]> = {
     ],
   ],
   'a coordinator that is no replica asks again if the bounds disagree': [
-    [
-      'accepts any bounds instead of a digest',
-      'replication/coordinator/quorum-read.ts',
-      '!boundsAgree(',
-      'false && $&',
-    ],
+    ['accepts any bounds instead of a digest', 'cluster/coordinator/quorum-read.ts', '!boundsAgree(', 'false && $&'],
   ],
   'without exchanges, the dots of tables alone keep different records apart': [
     ['leaves the dots of tables out of the bounds', finder, 'includeTableDots(bounds, i32, base, partition)', ''],

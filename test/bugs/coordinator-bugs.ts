@@ -2,17 +2,17 @@
 
 import { keyText } from '../../src/base/bytes.ts'
 import { Router } from '../../src/buckets/router.ts'
-import { RequestFlag } from '../../src/frames/request-frame.ts'
-import { QuorumList } from '../../src/replication/coordinator/quorum-list.ts'
-import { Replications } from '../../src/replication/coordinator/replications.ts'
-import { LocalShards } from '../../src/replication/replica/local-shards.ts'
-import { PeerPackets } from '../../src/replication/replica/peer-packets.ts'
-import { mergePages } from '../../src/replication/replica/replica-pages.ts'
-import { SharedRouting } from '../../src/replication/replica/shared-routing.ts'
-import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
-import { positionBefore } from '../../src/shard/key-range.ts'
-import { ShardReader } from '../../src/storage/shard-reader.ts'
-import { returnedToWriter } from '../../src/versions/version-set.ts'
+import { QuorumList } from '../../src/cluster/coordinator/quorum-list.ts'
+import { Replications } from '../../src/cluster/coordinator/replications.ts'
+import { LocalShards } from '../../src/cluster/replica/local-shards.ts'
+import { PeerPackets } from '../../src/cluster/replica/peer-packets.ts'
+import { mergePages } from '../../src/cluster/replica/replica-pages.ts'
+import { SharedRouting } from '../../src/cluster/replica/shared-routing.ts'
+import { TopologyRouting } from '../../src/cluster/replica/topology-routing.ts'
+import { RequestFlag } from '../../src/engine/frames/request-frame.ts'
+import { positionBefore } from '../../src/engine/shard/key-range.ts'
+import { ShardReader } from '../../src/engine/storage/shard-reader.ts'
+import { returnedToWriter } from '../../src/model/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import {
   clusterSimTest,
@@ -54,7 +54,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'confirms digests that differ',
     patch: {
-      file: 'src/replication/replica/thread-reads.ts',
+      file: 'src/cluster/replica/thread-reads.ts',
       find: 'const isSame = ',
       replace: 'const isSame = true || ',
     },
@@ -70,7 +70,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'ends a read that races a write without an agreeing quorum',
-    patch: { file: 'src/replication/coordinator/quorum-read.ts', find: 'this.quorum.suffice(same)', replace: 'true' },
+    patch: { file: 'src/cluster/coordinator/quorum-read.ts', find: 'this.quorum.suffice(same)', replace: 'true' },
     test: median,
   },
   {
@@ -81,7 +81,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'counts a failure as an ack',
     patch: {
-      file: 'src/replication/coordinator/replications.ts',
+      file: 'src/cluster/coordinator/replications.ts',
       find: 'this.#countFailure(response, index)',
       replace: 'this.#votes.ack(index, 0)',
     },
@@ -90,7 +90,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'reports a partial write as not applied',
     patch: {
-      file: 'src/replication/coordinator/replicated-write.ts',
+      file: 'src/cluster/coordinator/replicated-write.ts',
       find: 'withOutcome(error, this.#outcome)',
       replace: "withOutcome(error, this.#outcome === 'partial' ? 'none' : this.#outcome)",
     },
@@ -185,7 +185,7 @@ export const bugs: readonly Bug[] = [
       wrapFunction(keyText, () => String(calls++))
     },
     test: {
-      file: 'test/replication/router/batch.test.ts',
+      file: 'test/buckets/router/batch.test.ts',
       name: 'runBatch() applies operations on one key in request order, whatever the order of responses',
     },
   },

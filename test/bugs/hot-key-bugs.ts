@@ -2,12 +2,12 @@
 import type { Bug } from './bug.ts'
 
 const queueTest = (name: string) => ({
-  file: 'test/replication/router/write-queues.test.ts',
+  file: 'test/buckets/router/write-queues.test.ts',
   name: `WriteQueues: ${name}`,
 })
 const simTest = (name: string) => ({ file: 'test/sim/cluster/requests/hot-keys.test.ts', name: `Hot keys: ${name}` })
 const patchOf = (file: string, find: string, replace: string) => ({ file: `src/${file}`, find, replace })
-const queues = 'replication/router/write-queues.ts'
+const queues = 'buckets/router/write-queues.ts'
 
 export const bugs: readonly Bug[] = [
   {
@@ -32,12 +32,12 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'applies a repeated part of a combined write again',
-    patch: patchOf('versions/strong/step.ts', 'responses.push(earlier ?? ', 'responses.push('),
+    patch: patchOf('model/versions/strong/step.ts', 'responses.push(earlier ?? ', 'responses.push('),
     test: queueTest('increments of a strong key share records, and their repeats count once'),
   },
   {
     name: 'applies some parts of a combined write that is sent again',
-    patch: patchOf('versions/strong/step.ts', 'if (refused !== undefined) changes.clear()', ''),
+    patch: patchOf('model/versions/strong/step.ts', 'if (refused !== undefined) changes.clear()', ''),
     test: simTest('a combined write that needs a later time is sent again as a whole'),
   },
   {

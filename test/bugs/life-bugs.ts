@@ -1,7 +1,7 @@
 /** Deliberate bugs in the life of a member. The simulator catches all of them. */
 import type { Bug } from './bug.ts'
 
-const life = 'src/life/member-life.ts'
+const life = 'src/member/life/member-life.ts'
 const rule = (name: string) => ({ file: 'test/sim/cluster/life/life-rules.test.ts', name })
 const story = (name: string) => ({
   file: 'test/sim/cluster/life/life-run.test.ts',

@@ -1,11 +1,11 @@
 /** Deliberate bugs in the loads of a restore. */
-import { Ingests } from '../../src/storage/partitions/ingests.ts'
-import { ShardLoad } from '../../src/storage/partitions/shard-load.ts'
+import { Ingests } from '../../src/engine/storage/partitions/ingests.ts'
+import { ShardLoad } from '../../src/engine/storage/partitions/shard-load.ts'
 import type { Bug } from './bug.ts'
 import { wrap } from './inject.ts'
 
 const loads = (name: string) => ({ file: 'test/sim/cluster/requests/loads-sim.test.ts', name: `Loads: ${name}` })
-const shardLoad = 'src/storage/partitions/shard-load.ts'
+const shardLoad = 'src/engine/storage/partitions/shard-load.ts'
 
 export const bugs: readonly Bug[] = [
   {
@@ -31,7 +31,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'loads a table without reporting the keys of other replicas',
     patch: {
-      file: 'src/replication/bulk/load-receiver.ts',
+      file: 'src/cluster/bulk/load-receiver.ts',
       find: 'outcome.heldKeys.add(',
       replace: 'if (ranges.length === 0) $&',
     },
@@ -39,7 +39,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'loads a table with the entries that the first replica has dropped',
-    patch: { file: 'src/replication/bulk/loads.ts', find: 'heldKeys.size === 0', replace: 'true' },
+    patch: { file: 'src/cluster/bulk/loads.ts', find: 'heldKeys.size === 0', replace: 'true' },
     test: loads('a key keeps its value if the put after the load never comes'),
   },
   {

@@ -1,14 +1,14 @@
 /** Deliberate bugs in the commit log, its recovery, and the retirement of segments. */
 
 import { SunwiseError } from '../../src/base/errors.ts'
+import { CommitLog } from '../../src/engine/storage/log/commit-log.ts'
+import { isGroup } from '../../src/engine/storage/log/log-group.ts'
+import { recoverLog } from '../../src/engine/storage/log/log-recovery.ts'
+import { LoggedTimes } from '../../src/engine/storage/log/logged-times.ts'
+import { PartitionDotSets } from '../../src/engine/storage/log/partition-dot-sets.ts'
+import { Recycler } from '../../src/engine/storage/space/recycler.ts'
+import { ShardStore } from '../../src/engine/storage/store.ts'
 import type { Disk, DiskFile, Done } from '../../src/env.ts'
-import { CommitLog } from '../../src/storage/log/commit-log.ts'
-import { isGroup } from '../../src/storage/log/log-group.ts'
-import { recoverLog } from '../../src/storage/log/log-recovery.ts'
-import { LoggedTimes } from '../../src/storage/log/logged-times.ts'
-import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
-import { Recycler } from '../../src/storage/space/recycler.ts'
-import { ShardStore } from '../../src/storage/store.ts'
 import type { Bug } from './bug.ts'
 import { anyDurability, diskFull, ioError, pinnedShards, retirement, synced, syncedLater } from './catchers.ts'
 import { overriding, withArguments, withOptions, wrap, wrapFunction } from './inject.ts'
@@ -26,7 +26,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'acknowledges before the log write',
     patch: {
-      file: 'src/storage/store.ts',
+      file: 'src/engine/storage/store.ts',
       find: 'try { log.write()',
       replace: 'try { this.#publish(this.staged.end); log.write()',
     },
@@ -41,7 +41,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'publishes writes that came after a sync began',
     patch: {
-      file: 'src/storage/store.ts',
+      file: 'src/engine/storage/store.ts',
       find: 'this.recycler.retireIfDurable(through)',
       replace: 'this.#publish(this.#written); $&',
     },
@@ -58,7 +58,10 @@ export const bugs: readonly Bug[] = [
       wrapFunction(isGroup, (original, u8, i32, start, end, seal) =>
         original(u8, i32, start, end, { ...seal, crc32: () => i32[(start >>> 2) + 1]! ^ seal.low }),
       ),
-    test: { file: 'test/storage/log/log-group.test.ts', name: 'LogGroup: any flipped bit in a group is detected' },
+    test: {
+      file: 'test/engine/storage/log/log-group.test.ts',
+      name: 'LogGroup: any flipped bit in a group is detected',
+    },
   },
   {
     name: 'accepts groups that were sealed without the secret of the log',
@@ -67,19 +70,19 @@ export const bugs: readonly Bug[] = [
         [seal.low, 0].some((low) => original(u8, i32, start, end, { ...seal, low, high: i32[(start >>> 2) + 7]! })),
       ),
     test: {
-      file: 'test/storage/log/log-recovery.test.ts',
+      file: 'test/engine/storage/log/log-recovery.test.ts',
       name: 'Log recovery: values in which a client stored groups are only values',
     },
   },
   {
     name: 'mistakes damage for a torn tail',
     patch: {
-      file: 'src/storage/log/log-recovery.ts',
+      file: 'src/engine/storage/log/log-recovery.ts',
       find: 'if (!isBefore(position, this.#synced)) {',
       replace: 'return position.bytes; $&',
     },
     test: {
-      file: 'test/storage/log/log-recovery.test.ts',
+      file: 'test/engine/storage/log/log-recovery.test.ts',
       name: 'Log recovery: salvage skips only the damaged group if it was synced, and reports it',
     },
   },
@@ -112,7 +115,7 @@ export const bugs: readonly Bug[] = [
     name: 'retires the last segment that holds the dot counters',
     plant: () => wrap(ShardStore, 'hasSuccessor', () => true),
     test: {
-      file: 'test/storage/log/log-succession.test.ts',
+      file: 'test/engine/storage/log/log-succession.test.ts',
       name: 'Store: flushing the whole log after a start keeps dot counters through a power cut',
     },
   },
@@ -136,20 +139,20 @@ export const bugs: readonly Bug[] = [
   {
     name: 'takes a lost segment for a retired one',
     patch: {
-      file: 'src/storage/log/log-recovery.ts',
+      file: 'src/engine/storage/log/log-recovery.ts',
       find: 'loaded.sequence >= oldestSequence && loaded.sequence < sequence',
       replace: 'false',
     },
     test: {
-      file: 'test/storage/log/log-recovery.test.ts',
+      file: 'test/engine/storage/log/log-recovery.test.ts',
       name: 'Log recovery: a power cut with several unsynced segments in new files leaves a prefix',
     },
   },
   {
     name: 'opens a second segment before the first is synced',
-    patch: { file: 'src/storage/log/commit-log.ts', find: '#syncFirstSegment(): void {', replace: '$& return;' },
+    patch: { file: 'src/engine/storage/log/commit-log.ts', find: '#syncFirstSegment(): void {', replace: '$& return;' },
     test: {
-      file: 'test/storage/log/log-power-cuts.test.ts',
+      file: 'test/engine/storage/log/log-power-cuts.test.ts',
       name: 'Log recovery: repeated power cuts leave a prefix with every synced write',
     },
   },
@@ -162,7 +165,7 @@ export const bugs: readonly Bug[] = [
     name: 'forgets the horizon in a restart',
     plant: () => wrap(LoggedTimes, 'replay', (original, times) => original({ ...times, horizonMs: 0 })),
     test: {
-      file: 'test/shard/replicated-writes.test.ts',
+      file: 'test/engine/shard/replicated-writes.test.ts',
       name: 'Shard: the horizon stays closed after a restart with the clock set back',
     },
   },

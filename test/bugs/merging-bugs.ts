@@ -1,11 +1,11 @@
 /** Deliberate bugs in merging buckets: one for each rule. */
-import { forEachSurplus } from '../../src/versions/merging/recent-writes.ts'
-import { removeField } from '../../src/versions/merging/state.ts'
-import { stableOf } from '../../src/versions/stability.ts'
+import { forEachSurplus } from '../../src/model/versions/merging/recent-writes.ts'
+import { removeField } from '../../src/model/versions/merging/state.ts'
+import { stableOf } from '../../src/model/versions/stability.ts'
 import type { Bug } from './bug.ts'
 import { wrapFunction } from './inject.ts'
 
-const stateTest = (name: string) => ({ file: 'test/versions/merging/state.test.ts', name: `Merging: ${name}` })
+const stateTest = (name: string) => ({ file: 'test/model/versions/merging/state.test.ts', name: `Merging: ${name}` })
 const simTest = (name: string) => ({ file: 'test/sim/cluster/merging/merging-sim.test.ts', name: `Merging: ${name}` })
 const nxTest = (name: string) => ({ file: 'test/sim/cluster/merging/merging-nx.test.ts', name: `SET NX: ${name}` })
 const model = stateTest('replicas show what a model says, without expiries')
@@ -13,9 +13,9 @@ const modelWithExpiries = stateTest('replicas show what a model says, with expir
 const late = stateTest('a late write replaces no value and no expiry of a later one')
 
 const patchOf = (file: string) => (find: string, replace: string) => ({ file: `src/${file}`, find, replace })
-const inJoin = patchOf('versions/merging/join.ts')
-const inExpiry = patchOf('versions/merging/expiry.ts')
-const inEditor = patchOf('versions/merging/editor.ts')
+const inJoin = patchOf('model/versions/merging/join.ts')
+const inExpiry = patchOf('model/versions/merging/expiry.ts')
+const inEditor = patchOf('model/versions/merging/editor.ts')
 const inOrigin = patchOf('buckets/merging/origin.ts')
 const inShard = patchOf('buckets/merging/apply.ts')
 
@@ -39,7 +39,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'forgets the oldest write at the limit',
-    patch: patchOf('versions/merging/write-index.ts')(
+    patch: patchOf('model/versions/merging/write-index.ts')(
       '< BucketLimits.recentWritesBytesMax',
       '< BucketLimits.recentWritesBytesMax || (this.#state.recentWrites = this.#state.recentWrites.filter((each) => each !== this.#state.recentWrites[0])).length >= 0',
     ),
@@ -77,7 +77,7 @@ export const bugs: readonly Bug[] = [
         original(replicas, stepMs, pending && { ...pending, horizonMs: pending.nextMs }),
       ),
     test: {
-      file: 'test/versions/stability.test.ts',
+      file: 'test/model/versions/stability.test.ts',
       name: 'stableOf() holds a time back until the dots of that time are stable',
     },
   },
@@ -154,7 +154,7 @@ export const bugs: readonly Bug[] = [
     name: 'keeps a counter forever that one site has incremented before its expiry arrived',
     patch: inJoin('if (joined.expiry.isUnset)', 'if (false)'),
     test: {
-      file: 'test/versions/merging/limiter-windows.test.ts',
+      file: 'test/model/versions/merging/limiter-windows.test.ts',
       name: 'Merging: a counter of two sites ends if it gets its expiry at the total 1',
     },
   },

@@ -1,14 +1,14 @@
 /** Deliberate bugs in threads, the data directory, the peer transport and the client. */
 
 import { crc32 } from 'node:zlib'
-import { stateOf } from '../../src/api/update-write.ts'
 import { putU32 } from '../../src/base/bytes.ts'
+import { stateOf } from '../../src/client/api/update-write.ts'
 import { HttpConnection } from '../../src/client/http-connection.ts'
-import { loadActor } from '../../src/data-directory/data-directory.ts'
-import { isCopiedRow } from '../../src/data-directory/node-record.ts'
-import { WriteNumbers } from '../../src/replication/write-numbers.ts'
-import { FrameDecoder, frameHeaderBytes } from '../../src/transport/frame.ts'
-import { isCertificateFor } from '../../src/transport/peer-certificates.ts'
+import { WriteNumbers } from '../../src/model/write-numbers.ts'
+import { loadActor } from '../../src/node/data-directory/data-directory.ts'
+import { isCopiedRow } from '../../src/node/data-directory/node-record.ts'
+import { FrameDecoder, frameHeaderBytes } from '../../src/node/transport/frame.ts'
+import { isCertificateFor } from '../../src/node/transport/peer-certificates.ts'
 import type { Bug } from './bug.ts'
 import { certificateTest, clientTest, topologyRegression } from './catchers.ts'
 import { overriding, wrap, wrapFunction } from './inject.ts'
@@ -28,12 +28,12 @@ export const bugs: readonly Bug[] = [
   {
     name: 'does not pad the end of a ring buffer',
     patch: {
-      file: 'src/base/ring/ring-producer.ts',
+      file: 'src/threads/ring/ring-producer.ts',
       find: 'index: number, kind: number, bytes: number): void {',
       replace: '$& if (kind === FrameKind.padding) return;',
     },
     test: {
-      file: 'test/base/ring/ring-buffer.test.ts',
+      file: 'test/threads/ring/ring-buffer.test.ts',
       name: 'A ring buffer behaves as a queue for any run of reservations, publications, drains, throws and sleeps',
     },
   },
@@ -64,7 +64,7 @@ export const bugs: readonly Bug[] = [
       wrapFunction(loadActor, async (original, record, ...rest) => record.actor ?? original(record, ...rest))
     },
     test: {
-      file: 'test/data-directory/checkpoint.test.ts',
+      file: 'test/node/data-directory/checkpoint.test.ts',
       name: 'Store.checkpoint() contains every write acknowledged before it, despite concurrent writes',
     },
   },

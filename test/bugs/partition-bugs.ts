@@ -1,22 +1,22 @@
 /** Deliberate bugs in the lifecycle of a partition replica: moves, drops, loss and damage. */
 
 import { ByteReader } from '../../src/base/bytes.ts'
+import { PartitionReplica } from '../../src/cluster/repair/partition-replica.ts'
+import { RepairTracker } from '../../src/cluster/repair/repair-tracker.ts'
+import { ReplicaManager } from '../../src/cluster/repair/replica-manager.ts'
+import { ResyncList } from '../../src/cluster/repair/resync-list.ts'
+import { LocalShards } from '../../src/cluster/replica/local-shards.ts'
 import { majorityOf } from '../../src/cluster/topology/paxos.ts'
-import { NodeRecord } from '../../src/data-directory/node-record.ts'
-import { FrameKind } from '../../src/frames/frame.ts'
-import { PartitionReplica } from '../../src/replication/repair/partition-replica.ts'
-import { RepairTracker } from '../../src/replication/repair/repair-tracker.ts'
-import { ReplicaManager } from '../../src/replication/repair/replica-manager.ts'
-import { ResyncList } from '../../src/replication/repair/resync-list.ts'
-import { LocalShards } from '../../src/replication/replica/local-shards.ts'
-import { CompareVerb } from '../../src/shard/command.ts'
-import { PartitionCompare } from '../../src/shard/partition-compare.ts'
-import { CommitLog } from '../../src/storage/log/commit-log.ts'
-import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
-import { DroppedPartitions } from '../../src/storage/partitions/dropped-partitions.ts'
-import { ShardPartitions } from '../../src/storage/partitions/shard-partitions.ts'
-import { ShardStore } from '../../src/storage/store.ts'
-import { CompactionScheduler } from '../../src/storage/tables/compaction/compaction-scheduler.ts'
+import { FrameKind } from '../../src/engine/frames/frame.ts'
+import { CompareVerb } from '../../src/engine/shard/command.ts'
+import { PartitionCompare } from '../../src/engine/shard/partition-compare.ts'
+import { CommitLog } from '../../src/engine/storage/log/commit-log.ts'
+import { PartitionDotSets } from '../../src/engine/storage/log/partition-dot-sets.ts'
+import { DroppedPartitions } from '../../src/engine/storage/partitions/dropped-partitions.ts'
+import { ShardPartitions } from '../../src/engine/storage/partitions/shard-partitions.ts'
+import { ShardStore } from '../../src/engine/storage/store.ts'
+import { CompactionScheduler } from '../../src/engine/storage/tables/compaction/compaction-scheduler.ts'
+import { NodeRecord } from '../../src/node/data-directory/node-record.ts'
 import type { Bug } from './bug.ts'
 import {
   damageAlone,
@@ -58,7 +58,7 @@ export const bugs: readonly Bug[] = [
         original({ ...scene, reservedRanges: [] }, ...rest),
       ),
     test: {
-      file: 'test/storage/tables/table-damage.test.ts',
+      file: 'test/engine/storage/tables/table-damage.test.ts',
       name: 'Tables: a damaged block does not stop flushes, compactions of newer runs, or access to other keys',
     },
   },

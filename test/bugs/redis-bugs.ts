@@ -1,5 +1,5 @@
 /** Deliberate bugs in the Redis protocol. */
-import { Keyspace } from '../../src/redis/keyspace.ts'
+import { Keyspace } from '../../src/model/redis/keyspace.ts'
 import { Connection } from '../../src/server/connection.ts'
 import { PauseDetector } from '../../src/server/pause-detector.ts'
 import { checksOf } from '../../src/server/redis/data-calls.ts'
@@ -43,7 +43,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'keeps what a failed Redis command has written',
     test: {
-      file: 'test/redis/command-sequence.test.ts',
+      file: 'test/model/redis/command-sequence.test.ts',
       name: 'CommandSequence: writes its keys together, and a failed command changes nothing',
     },
     plant: () =>

@@ -1,15 +1,16 @@
 /** Deliberate bugs in hints, exchanges and the repair budget. */
-import { FrameKind } from '../../src/frames/frame.ts'
-import { AntiEntropy } from '../../src/replication/repair/anti-entropy.ts'
-import { HintStore } from '../../src/replication/repair/hint-store.ts'
-import { LocalHints } from '../../src/replication/repair/local-hints.ts'
-import { PeerProgress } from '../../src/replication/repair/peer-progress.ts'
-import { RepairBudget } from '../../src/replication/repair/repair-budget.ts'
-import { RepairTracker } from '../../src/replication/repair/repair-tracker.ts'
-import { ResyncList } from '../../src/replication/repair/resync-list.ts'
-import { LocalShards } from '../../src/replication/replica/local-shards.ts'
-import { PeerRequestServer } from '../../src/replication/replica/peer-request-server.ts'
-import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
+
+import { AntiEntropy } from '../../src/cluster/repair/anti-entropy.ts'
+import { HintStore } from '../../src/cluster/repair/hint-store.ts'
+import { LocalHints } from '../../src/cluster/repair/local-hints.ts'
+import { PeerProgress } from '../../src/cluster/repair/peer-progress.ts'
+import { RepairBudget } from '../../src/cluster/repair/repair-budget.ts'
+import { RepairTracker } from '../../src/cluster/repair/repair-tracker.ts'
+import { ResyncList } from '../../src/cluster/repair/resync-list.ts'
+import { LocalShards } from '../../src/cluster/replica/local-shards.ts'
+import { PeerRequestServer } from '../../src/cluster/replica/peer-request-server.ts'
+import { ReplicaServer } from '../../src/cluster/replica/replica-server.ts'
+import { FrameKind } from '../../src/engine/frames/frame.ts'
 import type { Bug } from './bug.ts'
 import { bucketsTest, clusterSimTest, fallbacks, hintStoreTest, regression } from './catchers.ts'
 import { during, stubIf, withOptions, wrap } from './inject.ts'
@@ -38,7 +39,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'drops an unacknowledged hint',
     patch: {
-      file: 'src/replication/repair/hint-store.ts',
+      file: 'src/cluster/repair/hint-store.ts',
       find: "else if (error.reason === 'timeout')",
       replace: "$& this.#drop(hint, 'delivered'); else if (false)",
     },
@@ -47,7 +48,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'joins dot sets although a key failed',
     patch: {
-      file: 'src/replication/repair/exchange.ts',
+      file: 'src/cluster/repair/exchange.ts',
       find: '#finish(): void {',
       replace: '$& this.lacksHere = false;',
     },
@@ -84,7 +85,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'drops an old hint that is the only copy',
     patch: {
-      file: 'src/replication/repair/hint-store.ts',
+      file: 'src/cluster/repair/hint-store.ts',
       find: 'bucket === undefined || hint.setBytes === 0',
       replace: 'true',
     },
@@ -98,7 +99,7 @@ export const bugs: readonly Bug[] = [
         go()
       }),
     test: {
-      file: 'test/replication/repair/repair-budget.test.ts',
+      file: 'test/cluster/repair/repair-budget.test.ts',
       name: 'RepairBudget: all kinds of repair together stay within the rate',
     },
   },

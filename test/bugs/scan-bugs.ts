@@ -1,10 +1,10 @@
 /** Deliberate bugs in the scans of backups and exports. */
 import { Router } from '../../src/buckets/router.ts'
 import { UndoLogs } from '../../src/buckets/strong/undo-logs.ts'
-import { ConfirmCall } from '../../src/replication/bulk/confirm.ts'
-import { RepairTracker } from '../../src/replication/repair/repair-tracker.ts'
-import { PartitionTrees } from '../../src/storage/partitions/partition-trees.ts'
-import { DotSet } from '../../src/versions/dot-set.ts'
+import { ConfirmCall } from '../../src/cluster/bulk/confirm.ts'
+import { RepairTracker } from '../../src/cluster/repair/repair-tracker.ts'
+import { PartitionTrees } from '../../src/engine/storage/partitions/partition-trees.ts'
+import { DotSet } from '../../src/model/versions/dot-set.ts'
 import type { Bug } from './bug.ts'
 import { withArguments, wrap } from './inject.ts'
 
@@ -36,7 +36,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'scans by the dots of a transferred partition',
     patch: {
-      file: 'src/storage/partitions/partition-trees.ts',
+      file: 'src/engine/storage/partitions/partition-trees.ts',
       find: 'this.#watchedFromEmpty.delete(partition)',
       replace: '',
     },

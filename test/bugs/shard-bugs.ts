@@ -1,26 +1,26 @@
 /** Deliberate bugs in the commands, lists and memory of a shard. */
 
 import { AvailableRequests } from '../../src/buckets/available/request.ts'
-import { partitionOfKey } from '../../src/cluster/slots.ts'
-import { FrameKind } from '../../src/frames/frame.ts'
-import { RequestFrame } from '../../src/frames/request-frame.ts'
-import { isSoleHolder } from '../../src/replication/replica/shared-routing.ts'
-import { DeadRanges } from '../../src/shard/dead-ranges.ts'
-import { mergeHintValues } from '../../src/shard/hint-record.ts'
-import { KeyLister } from '../../src/shard/key-lister.ts'
-import { PrefixFilter } from '../../src/shard/prefix-filter.ts'
-import { Shard } from '../../src/shard/shard.ts'
-import { WaitingCommands } from '../../src/shard/waiting-commands.ts'
-import { HashIndex } from '../../src/storage/memory/hash-index.ts'
-import { SortedKeys } from '../../src/storage/memory/sorted-keys.ts'
-import { StagedRecords } from '../../src/storage/memory/staged-records.ts'
-import { isLeftOut, isPurgeable } from '../../src/storage/purgeable.ts'
-import { RecordCursor } from '../../src/storage/record-cursor.ts'
-import { ShardStore } from '../../src/storage/store.ts'
-import { Seek, TableFinder } from '../../src/storage/tables/reads/table-finder.ts'
-import { isRevivable } from '../../src/versions/merging/state-codec.ts'
-import { apply, MutationKinds } from '../../src/versions/mutation.ts'
-import { decodeMutation } from '../../src/versions/mutation-codec.ts'
+import { isSoleHolder } from '../../src/cluster/replica/shared-routing.ts'
+import { FrameKind } from '../../src/engine/frames/frame.ts'
+import { RequestFrame } from '../../src/engine/frames/request-frame.ts'
+import { DeadRanges } from '../../src/engine/shard/dead-ranges.ts'
+import { mergeHintValues } from '../../src/engine/shard/hint-record.ts'
+import { KeyLister } from '../../src/engine/shard/key-lister.ts'
+import { PrefixFilter } from '../../src/engine/shard/prefix-filter.ts'
+import { Shard } from '../../src/engine/shard/shard.ts'
+import { WaitingCommands } from '../../src/engine/shard/waiting-commands.ts'
+import { HashIndex } from '../../src/engine/storage/memory/hash-index.ts'
+import { SortedKeys } from '../../src/engine/storage/memory/sorted-keys.ts'
+import { StagedRecords } from '../../src/engine/storage/memory/staged-records.ts'
+import { isLeftOut, isPurgeable } from '../../src/engine/storage/purgeable.ts'
+import { RecordCursor } from '../../src/engine/storage/record-cursor.ts'
+import { ShardStore } from '../../src/engine/storage/store.ts'
+import { Seek, TableFinder } from '../../src/engine/storage/tables/reads/table-finder.ts'
+import { partitionOfKey } from '../../src/model/slots.ts'
+import { isRevivable } from '../../src/model/versions/merging/state-codec.ts'
+import { apply, MutationKinds } from '../../src/model/versions/mutation.ts'
+import { decodeMutation } from '../../src/model/versions/mutation-codec.ts'
 import type { Bug } from './bug.ts'
 import {
   beyondMemory,
@@ -80,11 +80,11 @@ function writeAlone(): void {
 }
 
 const clusterOfOne = (name: string) => ({
-  file: 'test/replication/router/cluster-of-one.test.ts',
+  file: 'test/buckets/router/cluster-of-one.test.ts',
   name: `Cluster of one: ${name}`,
 })
 const bothWays = {
-  file: 'test/shard/key-writer.test.ts',
+  file: 'test/engine/shard/key-writer.test.ts',
   name: 'KeyWriter: entries give the same results and records in place as when they are decoded',
 }
 
@@ -96,12 +96,12 @@ export const bugs: readonly Bug[] = [
   {
     name: 'hides a rebuilt index from readers',
     patch: {
-      file: 'src/storage/memory/hash-index.ts',
+      file: 'src/engine/storage/memory/hash-index.ts',
       find: 'Atomics.store(this.#partitions, header + 1, fresh)',
       replace: 'Atomics.sub(this.#partitions, header, 1); $&',
     },
     test: {
-      file: 'test/storage/memory/memtable-reader-threads.test.ts',
+      file: 'test/engine/storage/memory/memtable-reader-threads.test.ts',
       name: 'MemtableReader finds existing keys while partitions are rebuilt, even with long delays',
     },
   },
@@ -109,7 +109,7 @@ export const bugs: readonly Bug[] = [
     name: 'ignores earlier writes of the same group',
     plant: () => wrap(StagedRecords, 'find', () => 0),
     test: {
-      file: 'test/shard/shard.test.ts',
+      file: 'test/engine/shard/shard.test.ts',
       name: 'Shard: preconditions see earlier commands of the same iteration',
     },
   },
@@ -148,12 +148,12 @@ export const bugs: readonly Bug[] = [
   {
     name: 'releases a block that is in use',
     patch: {
-      file: 'src/shard/waiting-commands.ts',
+      file: 'src/engine/shard/waiting-commands.ts',
       find: 'if (this.#mustLoadMore) this.#load(cold)',
       replace: 'if (this.#mustLoadMore) this.#store.tables.finder.release(cold.loaded); $&',
     },
     test: {
-      file: 'test/shard/cold-keys.test.ts',
+      file: 'test/engine/shard/cold-keys.test.ts',
       name: 'Shard: keeps a table block while a command needs it, then reuses its buffer',
     },
   },
@@ -205,7 +205,7 @@ export const bugs: readonly Bug[] = [
     name: 'purges a tombstone before the horizon has passed its stamp',
     plant: () => wrapFunction(isPurgeable, (_, ...args) => isLeftOut(...args)),
     test: {
-      file: 'test/shard/replicated-writes.test.ts',
+      file: 'test/engine/shard/replicated-writes.test.ts',
       name: 'Shard: a blind tombstone defeats late writes until the horizon has passed it, and is then purged',
     },
   },
@@ -222,7 +222,7 @@ export const bugs: readonly Bug[] = [
     name: 'jumps over a range of deleted keys after one was written again',
     plant: () => wrap(DeadRanges, 'shorten', () => {}),
     test: {
-      file: 'test/shard/list-dead.test.ts',
+      file: 'test/engine/shard/list-dead.test.ts',
       name: 'Lists over deleted keys stay right while keys are written, deleted and flushed',
     },
   },

@@ -1,10 +1,10 @@
 /** Deliberate bugs in sites, and in requests that degrade. */
 import { Reachability } from '../../src/cluster/membership/reachability.ts'
+import { degradedGroup } from '../../src/cluster/quorum.ts'
+import { HintStore } from '../../src/cluster/repair/hint-store.ts'
+import { RepairTracker } from '../../src/cluster/repair/repair-tracker.ts'
+import { siteOfTarget } from '../../src/cluster/replica/routing.ts'
 import { groupChangesOf } from '../../src/cluster/topology/replica-sets.ts'
-import { degradedGroup } from '../../src/replication/quorum.ts'
-import { HintStore } from '../../src/replication/repair/hint-store.ts'
-import { RepairTracker } from '../../src/replication/repair/repair-tracker.ts'
-import { siteOfTarget } from '../../src/replication/replica/routing.ts'
 import type { Bug } from './bug.ts'
 import { wrap, wrapFunction } from './inject.ts'
 

@@ -5,22 +5,22 @@ import { Prepares } from '../../src/buckets/strong/prepare.ts'
 import { Promises } from '../../src/buckets/strong/promises.ts'
 import { hasLeader, nextTerm, positionOf } from '../../src/buckets/strong/term.ts'
 import { Terms } from '../../src/buckets/strong/terms.ts'
-import { FrameKind } from '../../src/frames/frame.ts'
-import { KeyRecord } from '../../src/frames/key-record.ts'
-import { RequestFlag } from '../../src/frames/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../src/frames/response-frame.ts'
-import { Replications } from '../../src/replication/coordinator/replications.ts'
-import { encodeReceipt } from '../../src/replication/receipts.ts'
-import { LocalShards } from '../../src/replication/replica/local-shards.ts'
-import { OwnReplica } from '../../src/replication/replica/own-replica.ts'
-import { Routes } from '../../src/replication/replica/routes.ts'
-import { isReservedKey } from '../../src/shard/reserved-keys.ts'
-import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
-import { emptyRecord } from '../../src/storage/portable-record.ts'
-import { isInTransactionAt } from '../../src/versions/strong/key-metadata.ts'
-import { decodeResponse, isWrite } from '../../src/versions/strong/request-codec.ts'
-import { withResponse } from '../../src/versions/strong/responses.ts'
-import { isSettled } from '../../src/versions/strong/step.ts'
+import { Replications } from '../../src/cluster/coordinator/replications.ts'
+import { encodeReceipt } from '../../src/cluster/receipts.ts'
+import { LocalShards } from '../../src/cluster/replica/local-shards.ts'
+import { OwnReplica } from '../../src/cluster/replica/own-replica.ts'
+import { Routes } from '../../src/cluster/replica/routes.ts'
+import { FrameKind } from '../../src/engine/frames/frame.ts'
+import { KeyRecord } from '../../src/engine/frames/key-record.ts'
+import { RequestFlag } from '../../src/engine/frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../src/engine/frames/response-frame.ts'
+import { isReservedKey } from '../../src/engine/shard/reserved-keys.ts'
+import { PartitionDotSets } from '../../src/engine/storage/log/partition-dot-sets.ts'
+import { emptyRecord } from '../../src/engine/storage/portable-record.ts'
+import { isInTransactionAt } from '../../src/model/versions/strong/key-metadata.ts'
+import { decodeResponse, isWrite } from '../../src/model/versions/strong/request-codec.ts'
+import { withResponse } from '../../src/model/versions/strong/responses.ts'
+import { isSettled } from '../../src/model/versions/strong/step.ts'
 import type { Bug } from './bug.ts'
 import { during, overriding, withOptions, wrap, wrapFunction } from './inject.ts'
 
@@ -116,7 +116,7 @@ export const bugs: readonly Bug[] = [
         'code' in decodeResponse(response)! ? metadata : original(metadata, writer, response),
       ),
     test: {
-      file: 'test/versions/strong/step.test.ts',
+      file: 'test/model/versions/strong/step.test.ts',
       name: 'runStep() stores a failed condition, so that a repeat fails although the condition now holds',
     },
   },
@@ -189,7 +189,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'ends a strong read that races a write without an agreeing majority',
-    patch: { file: 'src/replication/coordinator/quorum-read.ts', find: 'this.quorum.suffice(same)', replace: 'true' },
+    patch: { file: 'src/cluster/coordinator/quorum-read.ts', find: 'this.quorum.suffice(same)', replace: 'true' },
     test: strongFailover('a read of three different records returns a value that survives the leader'),
   },
 ]

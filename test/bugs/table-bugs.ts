@@ -1,25 +1,25 @@
 /** Deliberate bugs in tables, flushes, compactions and disk space. */
 
 import { SunwiseError } from '../../src/base/errors.ts'
-import { HashIndex } from '../../src/storage/memory/hash-index.ts'
-import { SharedCache } from '../../src/storage/memory/shared-cache.ts'
-import { DiskReserve } from '../../src/storage/space/disk-reserve.ts'
-import { Flusher } from '../../src/storage/space/flusher.ts'
-import { ShardStore } from '../../src/storage/store.ts'
-import { compact } from '../../src/storage/tables/compaction/compaction.ts'
-import { flush } from '../../src/storage/tables/flush.ts'
-import { addToFilter } from '../../src/storage/tables/format/bloom-filter.ts'
-import { isBlock } from '../../src/storage/tables/format/sstable.ts'
-import { TableWriter } from '../../src/storage/tables/format/sstable-writer.ts'
-import { MergingIterator } from '../../src/storage/tables/reads/merging-iterator.ts'
-import { TableFiles } from '../../src/storage/tables/table-files.ts'
-import { Tables } from '../../src/storage/tables/tables.ts'
+import { HashIndex } from '../../src/engine/storage/memory/hash-index.ts'
+import { SharedCache } from '../../src/engine/storage/memory/shared-cache.ts'
+import { DiskReserve } from '../../src/engine/storage/space/disk-reserve.ts'
+import { Flusher } from '../../src/engine/storage/space/flusher.ts'
+import { ShardStore } from '../../src/engine/storage/store.ts'
+import { compact } from '../../src/engine/storage/tables/compaction/compaction.ts'
+import { flush } from '../../src/engine/storage/tables/flush.ts'
+import { addToFilter } from '../../src/engine/storage/tables/format/bloom-filter.ts'
+import { isBlock } from '../../src/engine/storage/tables/format/sstable.ts'
+import { TableWriter } from '../../src/engine/storage/tables/format/sstable-writer.ts'
+import { MergingIterator } from '../../src/engine/storage/tables/reads/merging-iterator.ts'
+import { TableFiles } from '../../src/engine/storage/tables/table-files.ts'
+import { Tables } from '../../src/engine/storage/tables/tables.ts'
 import type { Bug } from './bug.ts'
 import { beyondMemory, fullDisk, pinnedShards, tableFaults } from './catchers.ts'
 import { overriding, withOptions, wrap, wrapFunction } from './inject.ts'
 
 const flushedSegments = {
-  file: 'test/storage/tables/flush-order.test.ts',
+  file: 'test/engine/storage/tables/flush-order.test.ts',
   name: 'Store: flushed segments leave the log and the index, but only after their table is committed',
 }
 
@@ -31,7 +31,7 @@ export const bugs: readonly Bug[] = [
         disk: overriding(disk, { remove: (_, done) => disk.remove('nothing', done) }),
       })),
     test: {
-      file: 'test/storage/space/disk-reserve.test.ts',
+      file: 'test/engine/storage/space/disk-reserve.test.ts',
       name: 'DiskReserve.onDiskFull() releases the reserve at once and restores it when space is free',
     },
   },
@@ -44,7 +44,7 @@ export const bugs: readonly Bug[] = [
     name: 'keeps the oldest record of a key in a compaction',
     plant: () => withOptions(MergingIterator, ({ inputs }) => ({ inputs: inputs.toReversed() })),
     test: {
-      file: 'test/storage/tables/reads/merging-iterator.test.ts',
+      file: 'test/engine/storage/tables/reads/merging-iterator.test.ts',
       name: 'MergingIterator: gives the same result as a model with maps',
     },
   },
@@ -53,7 +53,7 @@ export const bugs: readonly Bug[] = [
     plant: () =>
       wrapFunction(compact, (original, input, ...rest) => original({ ...input, dropsTombstones: true }, ...rest)),
     test: {
-      file: 'test/storage/space/pacing.test.ts',
+      file: 'test/engine/storage/space/pacing.test.ts',
       name: 'A compaction keeps a tombstone while an older run has the value',
     },
   },
@@ -61,7 +61,7 @@ export const bugs: readonly Bug[] = [
     name: 'commits a flush before overwrites are synced',
     plant: () => withOptions(Flusher, ({ log }) => ({ log: overriding(log, { hasUnsynced: false }) })),
     test: {
-      file: 'test/storage/tables/flush-order.test.ts',
+      file: 'test/engine/storage/tables/flush-order.test.ts',
       name: 'Store: a flush is committed only after the writes that replaced its records are synced',
     },
   },
@@ -88,9 +88,13 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'closes tables that other threads still read',
-    patch: { file: 'src/storage/tables/reads/table-view.ts', find: '#oldestPin(): number {', replace: '$& return 0;' },
+    patch: {
+      file: 'src/engine/storage/tables/reads/table-view.ts',
+      find: '#oldestPin(): number {',
+      replace: '$& return 0;',
+    },
     test: {
-      file: 'test/storage/tables/reads/table-view.test.ts',
+      file: 'test/engine/storage/tables/reads/table-view.test.ts',
       name: 'TableFinder on other threads finds every key while tables are replaced',
     },
   },
@@ -98,14 +102,14 @@ export const bugs: readonly Bug[] = [
     name: 'trusts a cache frame that was displaced during the read',
     plant: () => wrap(SharedCache, 'isUnchanged', () => true),
     test: {
-      file: 'test/storage/memory/shared-cache.test.ts',
+      file: 'test/engine/storage/memory/shared-cache.test.ts',
       name: 'SharedCache never returns torn or wrong pieces to concurrent threads',
     },
   },
   {
     name: 'retires a segment before its table is committed',
     patch: {
-      file: 'src/storage/space/flusher.ts',
+      file: 'src/engine/storage/space/flusher.ts',
       find: 'this.#tables.commitFlush(',
       replace: 'log.retireOldest(() => {}); $&',
     },
@@ -147,7 +151,7 @@ export const bugs: readonly Bug[] = [
         original(u8, i32, start, bytes, tableIdLow, block, () => i32[start >>> 2]! >>> 0),
       ),
     test: {
-      file: 'test/storage/tables/format/sstable.test.ts',
+      file: 'test/engine/storage/tables/format/sstable.test.ts',
       name: 'SSTable: every flipped bit in a small table is detected',
     },
   },

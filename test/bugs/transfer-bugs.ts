@@ -1,17 +1,17 @@
 /** Deliberate bugs in transfers, and in the tables that they bring. */
-import { MemtableReader, ReadResult } from '../../src/storage/memory/memtable-reader.ts'
-import { Ingests } from '../../src/storage/partitions/ingests.ts'
-import { TableWriter } from '../../src/storage/tables/format/sstable-writer.ts'
-import { GrowingTables } from '../../src/storage/tables/growing-tables.ts'
-import { ingest } from '../../src/storage/tables/ingest.ts'
-import { TableFinder } from '../../src/storage/tables/reads/table-finder.ts'
-import { DotSet } from '../../src/versions/dot-set.ts'
+import { MemtableReader, ReadResult } from '../../src/engine/storage/memory/memtable-reader.ts'
+import { Ingests } from '../../src/engine/storage/partitions/ingests.ts'
+import { TableWriter } from '../../src/engine/storage/tables/format/sstable-writer.ts'
+import { GrowingTables } from '../../src/engine/storage/tables/growing-tables.ts'
+import { ingest } from '../../src/engine/storage/tables/ingest.ts'
+import { TableFinder } from '../../src/engine/storage/tables/reads/table-finder.ts'
+import { DotSet } from '../../src/model/versions/dot-set.ts'
 import type { Bug } from './bug.ts'
 import { overriding, wrap, wrapFunction, wrapGetter } from './inject.ts'
 
-const ingests = (name: string) => ({ file: 'test/storage/partitions/ingests.test.ts', name: `Ingests: ${name}` })
+const ingests = (name: string) => ({ file: 'test/engine/storage/partitions/ingests.test.ts', name: `Ingests: ${name}` })
 const growing = (name: string) => ({
-  file: 'test/storage/tables/growing-tables.test.ts',
+  file: 'test/engine/storage/tables/growing-tables.test.ts',
   name: `Growing tables: ${name}`,
 })
 const transfers = (name: string) => ({
@@ -63,7 +63,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'appends to a table whose last commit is in doubt',
     patch: {
-      file: 'src/storage/tables/growing-tables.ts',
+      file: 'src/engine/storage/tables/growing-tables.ts',
       find: 'error !== undefined || !stats.isGrowing',
       replace: '!stats.isGrowing',
     },

@@ -1,15 +1,15 @@
 /** Deliberate bugs in hash trees and the passes that build them. */
 
-import { PartitionPass } from '../../src/storage/partitions/partition-pass.ts'
-import { PartitionTrees } from '../../src/storage/partitions/partition-trees.ts'
-import { LeafIndex } from '../../src/storage/tables/format/leaf-index.ts'
-import { joinStable } from '../../src/versions/stability.ts'
+import { PartitionPass } from '../../src/engine/storage/partitions/partition-pass.ts'
+import { PartitionTrees } from '../../src/engine/storage/partitions/partition-trees.ts'
+import { LeafIndex } from '../../src/engine/storage/tables/format/leaf-index.ts'
+import { joinStable } from '../../src/model/versions/stability.ts'
 import type { Bug } from './bug.ts'
 import { mergeCommand, whatTheDataGives } from './catchers.ts'
 import { wrap, wrapFunction } from './inject.ts'
 
 const repairReads = (name: string) => ({
-  file: 'test/storage/partitions/repair-reads.test.ts',
+  file: 'test/engine/storage/partitions/repair-reads.test.ts',
   name: `Builds and listings: ${name}`,
 })
 
@@ -19,7 +19,7 @@ export const bugs: readonly Bug[] = [
     plant: () =>
       wrap(PartitionPass, 'published', (original, hash, address, _gone, hidden) => original(hash, address, 0, hidden)),
     test: {
-      file: 'test/shard/merge-command.test.ts',
+      file: 'test/engine/shard/merge-command.test.ts',
       name: 'Shard: the hash tree follows each merge, and a restart rebuilds it identically',
     },
   },

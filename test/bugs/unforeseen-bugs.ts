@@ -1,13 +1,13 @@
 /** Deliberate bugs in writes that were chosen without a look at the simulator's checkers. */
 
-import { FrameKind } from '../../src/frames/frame.ts'
-import { handlerOf, nobody } from '../../src/frames/operation.ts'
-import type { Handler } from '../../src/frames/request-frame.ts'
-import { ResponseFrame } from '../../src/frames/response-frame.ts'
-import { Replications } from '../../src/replication/coordinator/replications.ts'
-import { apply, seenIn } from '../../src/versions/mutation.ts'
-import { decodeMutation } from '../../src/versions/mutation-codec.ts'
-import { compareStamps } from '../../src/versions/stamp.ts'
+import { Replications } from '../../src/cluster/coordinator/replications.ts'
+import { FrameKind } from '../../src/engine/frames/frame.ts'
+import { handlerOf, nobody } from '../../src/engine/frames/operation.ts'
+import type { Handler } from '../../src/engine/frames/request-frame.ts'
+import { ResponseFrame } from '../../src/engine/frames/response-frame.ts'
+import { apply, seenIn } from '../../src/model/versions/mutation.ts'
+import { decodeMutation } from '../../src/model/versions/mutation-codec.ts'
+import { compareStamps } from '../../src/model/versions/stamp.ts'
 import type { Bug } from './bug.ts'
 import { mutationTest, responses, secondPass } from './catchers.ts'
 import { wrap, wrapFunction } from './inject.ts'
@@ -59,7 +59,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'does not say in an ack that the replica lost data',
     patch: {
-      file: 'src/replication/replica/local-shards.ts',
+      file: 'src/cluster/replica/local-shards.ts',
       find: 'sent.flags |= RequestFlag.resyncing',
       replace: 'sent.flags |= 0',
     },

@@ -1,9 +1,9 @@
 /** Deliberate bugs in version sets, contexts and stability. */
 
 import { ByteReader } from '../../src/base/bytes.ts'
-import { decodeContext } from '../../src/versions/context.ts'
-import { stableOf } from '../../src/versions/stability.ts'
-import { join, joinVectors, joinWithDotSet, replace } from '../../src/versions/version-set.ts'
+import { decodeContext } from '../../src/model/versions/context.ts'
+import { stableOf } from '../../src/model/versions/stability.ts'
+import { join, joinVectors, joinWithDotSet, replace } from '../../src/model/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import { mergeCommand, mutationTest } from './catchers.ts'
 import { overriding, wrapFunction } from './inject.ts'
@@ -17,7 +17,7 @@ export const bugs: readonly Bug[] = [
         return original(overriding(siphash, { low: mac.u32(), high: mac.u32() }), bytes, ...rest)
       }),
     test: {
-      file: 'test/versions/context.test.ts',
+      file: 'test/model/versions/context.test.ts',
       name: 'decodeContext() refuses the token of another key, bucket, partition or cluster',
     },
   },
@@ -52,7 +52,7 @@ export const bugs: readonly Bug[] = [
         }
       }),
     test: {
-      file: 'test/versions/causal-histories.test.ts',
+      file: 'test/model/versions/causal-histories.test.ts',
       name: 'Causal histories: version sets show exactly the maximal writes seen, and converge',
     },
   },
@@ -80,7 +80,7 @@ export const bugs: readonly Bug[] = [
         )
       }),
     test: {
-      file: 'test/versions/stability.test.ts',
+      file: 'test/model/versions/stability.test.ts',
       name: 'stableOf() takes the horizon from the slowest clock, minus the grace period',
     },
   },

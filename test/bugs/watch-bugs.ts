@@ -2,13 +2,13 @@
 import type { Bug } from './bug.ts'
 
 const patchOf = (file: string) => (find: string, replace: string) => ({ file: `src/${file}`, find, replace })
-const inSubscriber = patchOf('notifications/subscriber.ts')
-const inWatcher = patchOf('replication/watch/watcher.ts')
+const inSubscriber = patchOf('engine/notifications/subscriber.ts')
+const inWatcher = patchOf('cluster/watch/watcher.ts')
 const subscriberTest = (name: string) => ({
-  file: 'test/notifications/subscriber.test.ts',
+  file: 'test/engine/notifications/subscriber.test.ts',
   name: `Subscriber: ${name}`,
 })
-const watchersTest = (name: string) => ({ file: 'test/replication/watch/watchers.test.ts', name: `Watchers${name}` })
+const watchersTest = (name: string) => ({ file: 'test/cluster/watch/watchers.test.ts', name: `Watchers${name}` })
 const lossy = subscriberTest('every change is followed by its notification or by a reset, whatever the links lose')
 const converge = watchersTest(' converge, and never go back, through slow reads, pauses, failures, expiry and resets')
 
@@ -30,7 +30,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'subscribes only at its own node',
-    patch: patchOf('replication/watch/member-notifications.ts')('[...new Set(groups.flat(2))]', '[this.#options.self]'),
+    patch: patchOf('cluster/watch/member-notifications.ts')('[...new Set(groups.flat(2))]', '[this.#options.self]'),
     test: {
       file: 'test/sim/cluster/requests/watch-sim.test.ts',
       name: 'Watchers show what a list shows once the faults have ended',

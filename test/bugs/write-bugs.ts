@@ -1,12 +1,12 @@
 /** Deliberate bugs in the write path: one for each of its rules. */
 
 import { Writes } from '../../src/buckets/available/writes.ts'
-import { ResponseFrame } from '../../src/frames/response-frame.ts'
-import { ClusterMember } from '../../src/member.ts'
-import { PeerPackets } from '../../src/replication/replica/peer-packets.ts'
-import { ResponseBuilder } from '../../src/replication/router/response-builder.ts'
-import { isLeftOut, isPurgeable } from '../../src/storage/purgeable.ts'
-import { compareStamps } from '../../src/versions/stamp.ts'
+import { ResponseBuilder } from '../../src/buckets/router/response-builder.ts'
+import { PeerPackets } from '../../src/cluster/replica/peer-packets.ts'
+import { ResponseFrame } from '../../src/engine/frames/response-frame.ts'
+import { isLeftOut, isPurgeable } from '../../src/engine/storage/purgeable.ts'
+import { ClusterMember } from '../../src/member/member.ts'
+import { compareStamps } from '../../src/model/versions/stamp.ts'
 import {
   agreesWith,
   isLive,
@@ -14,7 +14,7 @@ import {
   joinWithDotSet,
   liveVersions,
   type VersionSet,
-} from '../../src/versions/version-set.ts'
+} from '../../src/model/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import { mutationTest, packetsTest, responses, secondPass, writesTest } from './catchers.ts'
 import { during, overriding, wrap, wrapFunction } from './inject.ts'
@@ -29,7 +29,7 @@ function changeMerges(change: (set: VersionSet) => VersionSet): void {
   )
 }
 
-const shardWrites = (name: string) => ({ file: 'test/shard/replicated-writes.test.ts', name: `Shard: ${name}` })
+const shardWrites = (name: string) => ({ file: 'test/engine/shard/replicated-writes.test.ts', name: `Shard: ${name}` })
 const lastBlindStampTest = mutationTest(
   'Last blind stamp: a merge drops earlier blind versions, but never one that was written with a context',
 )
@@ -129,12 +129,12 @@ export const bugs: readonly Bug[] = [
   {
     name: 'assigns a dot to a write whose stamp is before the closed time',
     patch: {
-      file: 'src/shard/key-writer.ts',
+      file: 'src/engine/shard/key-writer.ts',
       find: 'closedMs(nowMs: number): number {',
       replace: '$& return 0;',
     },
     test: {
-      file: 'test/shard/replicated-writes.test.ts',
+      file: 'test/engine/shard/replicated-writes.test.ts',
       name: 'Shard: a stamp before the closed time is not applied, and the response has that time',
     },
   },

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { formatBytes, formatCount, formatDuration, parseAddress, parseBytes } from '../../src/cli/quantity.ts'
-import { formatAddress } from '../../src/transport/peer-address.ts'
+import { formatAddress } from '../../src/node/transport/peer-address.ts'
 import { fc } from '../support/property.ts'
 
 test('parseBytes() reads sizes with units of powers of 1024', () => {

@@ -6,8 +6,8 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { runInNewContext } from 'node:vm'
 import { type ErrorCode, SunwiseError } from '../../src/base/errors.ts'
 import { type Client, type ConnectOptions, connect } from '../../src/client/connect.ts'
-import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { Limits } from '../../src/config.ts'
+import { partitionOfKey } from '../../src/model/slots.ts'
 import { performance } from '../../src/os/real-time.ts'
 import { ofAnyKind } from '../support/buckets.ts'
 import { textOf } from '../support/bytes.ts'
@@ -672,7 +672,7 @@ test('The client imports only Node modules and no server code', () => {
   visit(join(root, 'client', 'connect.ts'))
   assert.deepEqual(foreign, [])
   assert.ok(seen.size > 8)
-  const ofServer = /^\/(os(?!\/real-time\.ts$)|transport|server|threads|data-directory|monitoring|node|embedded)\//
+  const ofServer = /^\/(os(?!\/real-time\.ts$)|server|threads|node)\//
   assert.ok([...seen].every((file) => !ofServer.test(file.slice(root.length))))
 })
 

@@ -4,9 +4,9 @@
  */
 import type { ServerResponse } from 'node:http'
 import { ByteWriter } from '../../src/base/bytes.ts'
-import { partitionOfKey } from '../../src/cluster/slots.ts'
-import { rowsContentType, writeRow } from '../../src/replication/bulk/rows.ts'
-import { decodeScanCursor, encodeScanCursor, type ScanPosition } from '../../src/replication/bulk/scan-cursor.ts'
+import { rowsContentType, writeRow } from '../../src/cluster/bulk/rows.ts'
+import { decodeScanCursor, encodeScanCursor, type ScanPosition } from '../../src/cluster/bulk/scan-cursor.ts'
+import { partitionOfKey } from '../../src/model/slots.ts'
 import type { FakeValue } from './fake-server.ts'
 
 const pageKeys = 1000

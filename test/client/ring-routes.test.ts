@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { identityIn, replicasOf, ringIn } from '../../src/client/ring-routes.ts'
-import { partitionOfKey } from '../../src/cluster/slots.ts'
+import { partitionOfKey } from '../../src/model/slots.ts'
 import { fc } from '../support/property.ts'
 
 test('replicasOf() maps a key to the same partition as the nodes', () => {

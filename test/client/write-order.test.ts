@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { WriteRequest } from '../../src/api/transport.ts'
+import type { WriteRequest } from '../../src/client/api/transport.ts'
 import { HttpSender } from '../../src/client/http-sender.ts'
 import { HttpTransport } from '../../src/client/http-transport.ts'
 import { performance } from '../../src/os/real-time.ts'

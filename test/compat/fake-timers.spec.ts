@@ -1,6 +1,6 @@
 /** The fake timers of Vitest. Those of Jest and sinon come from the same library. */
 import { afterEach, test, vi } from 'vitest'
-import { useStores } from '../embedded/fake-timers-scenario.ts'
+import { useStores } from '../node/embedded/fake-timers-scenario.ts'
 
 afterEach(() => void vi.useRealTimers())
 

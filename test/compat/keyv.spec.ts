@@ -2,8 +2,8 @@
 import keyvTestSuite, { keyvIteratorTests } from '@keyv/test-suite'
 import Keyv from 'keyv'
 import * as vitest from 'vitest'
-import { keyvAdapter } from '../../src/adapters/keyv.ts'
-import { openStores } from '../adapters/stores.ts'
+import { keyvAdapter } from '../../src/client/adapters/keyv.ts'
+import { openStores } from '../client/adapters/stores.ts'
 
 const stores = await openStores()
 vitest.afterAll(() => stores[Symbol.asyncDispose]())

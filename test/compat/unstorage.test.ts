@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { unstorageDriver } from '../../src/adapters/unstorage.ts'
-import { runChecks } from '../adapters/stores.ts'
+import { unstorageDriver } from '../../src/client/adapters/unstorage.ts'
+import { runChecks } from '../client/adapters/stores.ts'
 import { compatSkip as skip } from '../support/sources.ts'
 import { until } from '../support/wait.ts'
 

@@ -1,7 +1,7 @@
 /** Tests that no option which guards a write vanishes silently. The library and the client must both pass. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Entry, Store } from '../../src/api/store.ts'
+import type { Entry, Store } from '../../src/client/api/store.ts'
 import { rejectsWith } from '../support/errors.ts'
 
 /** Passes a value that the types forbid, as a program without types may. */

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Store, StrongBucket, TransactionOperation } from '../../src/api/store.ts'
-import { slotOfKey } from '../../src/cluster/slots.ts'
+import type { Store, StrongBucket, TransactionOperation } from '../../src/client/api/store.ts'
 import { Limits } from '../../src/config.ts'
+import { slotOfKey } from '../../src/model/slots.ts'
 import { rejectsWith } from '../support/errors.ts'
 import { patient } from '../support/wait.ts'
 

@@ -1,7 +1,7 @@
 /** Tests of the calls for many keys, and of the facts about a key, in both kinds of buckets. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { BatchOperation, Bucket, Entry, ListOptions, Store } from '../../src/api/store.ts'
+import type { BatchOperation, Bucket, Entry, ListOptions, Store } from '../../src/client/api/store.ts'
 import { Limits } from '../../src/config.ts'
 import { rejectsWith } from '../support/errors.ts'
 

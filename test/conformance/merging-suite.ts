@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { test } from 'node:test'
-import type { Bucket, Store } from '../../src/api/store.ts'
+import type { Bucket, Store } from '../../src/client/api/store.ts'
 import { ofAnyKind } from '../support/buckets.ts'
 import { rejectsWith } from '../support/errors.ts'
 

@@ -1,11 +1,11 @@
 /**
- * Tests of the `Store` interface in `src/api/store.ts`. The library and the client must both pass.
+ * Tests of the `Store` interface in `src/client/api/store.ts`. The library and the client must both pass.
  */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { inspect } from 'node:util'
-import type { AvailableBucket, Entry, Store } from '../../src/api/store.ts'
+import type { AvailableBucket, Entry, Store } from '../../src/client/api/store.ts'
 import { ofAnyKind, propertiesOf } from '../support/buckets.ts'
 import { bytesOf } from '../support/bytes.ts'
 import { rejectsWith } from '../support/errors.ts'

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { inspect } from 'node:util'
-import type { Store, StrongBucket } from '../../src/api/store.ts'
+import type { Store, StrongBucket } from '../../src/client/api/store.ts'
 import { Limits } from '../../src/config.ts'
 import { ofAnyKind } from '../support/buckets.ts'
 import { rejectsWith } from '../support/errors.ts'

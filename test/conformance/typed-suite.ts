@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as v from 'valibot'
-import type { SchemaIssue, StandardSchema, Store } from '../../src/api/store.ts'
+import type { SchemaIssue, StandardSchema, Store } from '../../src/client/api/store.ts'
 import { ofAnyKind, propertiesOf } from '../support/buckets.ts'
 import { hasCode, rejectsWith } from '../support/errors.ts'
 

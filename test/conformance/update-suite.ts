@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { inspect } from 'node:util'
-import type { ListedEntry, Store, StrongBucket, Update, UpdateOptions, Value } from '../../src/api/store.ts'
+import type { ListedEntry, Store, StrongBucket, Update, UpdateOptions, Value } from '../../src/client/api/store.ts'
 import { ofAnyKind } from '../support/buckets.ts'
 import { rejectsWith } from '../support/errors.ts'
 

@@ -1,15 +1,15 @@
-/** Golden vectors of formats that have no test file of their own. ../declared-formats.test.ts says how to add one. */
+/** Golden vectors of formats that have no test file of their own. ./declared-formats.test.ts says how to add one. */
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { partitionOfKey } from '../../src/cluster/slots.ts'
+import { encodeLoad, encodeOutcome, encodeStep } from '../../src/cluster/bulk/load-codec.ts'
+import { encodeReceipt } from '../../src/cluster/receipts.ts'
+import { dataMessage } from '../../src/cluster/replica/peer-network.ts'
 import { open } from '../../src/index.ts'
+import { partitionOfKey } from '../../src/model/slots.ts'
+import { encodeIncrement } from '../../src/model/versions/counter.ts'
+import { addDotDigest, digestText } from '../../src/model/versions/digest.ts'
 import { HostCatalog } from '../../src/os/catalog.ts'
-import { encodeLoad, encodeOutcome, encodeStep } from '../../src/replication/bulk/load-codec.ts'
-import { encodeReceipt } from '../../src/replication/receipts.ts'
-import { dataMessage } from '../../src/replication/replica/peer-network.ts'
 import { EnvelopeType, peerMessageOf } from '../../src/threads/envelope-format.ts'
-import { encodeIncrement } from '../../src/versions/counter.ts'
-import { addDotDigest, digestText } from '../../src/versions/digest.ts'
 import { bytesOf, textOf, toHex } from '../support/bytes.ts'
 import { temporaryPath } from '../support/temporary-directory.ts'
 

@@ -9,7 +9,7 @@ import { nextRelease } from '../process/next-release.ts'
 import { copyWith } from '../support/built-program.ts'
 
 const frozenTest = 'test/frozen-formats/frozen-formats.test.ts'
-const declaredTest = 'test/declared-formats.test.ts'
+const declaredTest = 'test/frozen-formats/declared-formats.test.ts'
 const rewriteSnapshot = ['--test-update-snapshots', '--test-name-pattern=^Format of', declaredTest]
 
 /** Runs Node in the copy, checks its exit code, and returns its output. */
@@ -19,10 +19,10 @@ function run(cwd: string, code: number, ...words: string[]): string {
   return stdout + stderr
 }
 
-const reports = 'src/replication/repair/reports.ts'
+const reports = 'src/cluster/reports.ts'
 const additions: readonly Patch[] = [
   { file: reports, find: 'export type ReportsOptions', replace: 'const second = new Codec(99, v.object({ u32 }))\n$&' },
-  { file: 'src/versions/context.ts', find: 'const Flag = {', replace: '$& planted: 128,' },
+  { file: 'src/model/versions/context.ts', find: 'const Flag = {', replace: '$& planted: 128,' },
 ]
 
 describe('Frozen formats, with planted changes (nightly)', () => {
@@ -43,11 +43,11 @@ describe('Frozen formats, with planted changes (nightly)', () => {
   })
 
   test('a new cluster version excuses no changed binary format, optional field or stored file', () => {
-    const goldenTest = 'test/replication/bulk/scan-cursor.test.ts'
+    const goldenTest = 'test/cluster/bulk/scan-cursor.test.ts'
     const copy = copyWith(
       [
         ...nextRelease,
-        { file: 'src/replication/bulk/scan-cursor.ts', find: 'const version = 1', replace: 'const version = 7' },
+        { file: 'src/cluster/bulk/scan-cursor.ts', find: 'const version = 1', replace: 'const version = 7' },
         {
           file: goldenTest,
           find: '011002000300ff03010000006b0100000007',
@@ -79,7 +79,7 @@ describe('Frozen formats, with planted changes (nightly)', () => {
           find: 'BAD_REQUEST: row(',
           replace: "PLANTED: row(400, 'A', 'none', false, 2), $&",
         },
-        { file: 'src/monitoring/status/problems.ts', find: 'const wordings = {', replace: '$& planted: {},' },
+        { file: 'src/node/monitoring/status/problems.ts', find: 'const wordings = {', replace: '$& planted: {},' },
         { file: declaredTest, find: 'incarnationCodec, [1,', replace: '$& 2,' },
       ],
       ['test'],

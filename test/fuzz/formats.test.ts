@@ -6,11 +6,8 @@ import assert from 'node:assert/strict'
 import { AssertionError } from '../../src/base/assert.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { SipHash } from '../../src/base/hashing/siphash.ts'
-import { createRing, HeaderWord, ringHeaderBytes } from '../../src/base/ring/ring-buffer.ts'
-import { RingConsumer } from '../../src/base/ring/ring-consumer.ts'
-import { RingProducer } from '../../src/base/ring/ring-producer.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { CursorCodec } from '../../src/replication/cursor.ts'
+import { CursorCodec } from '../../src/cluster/cursor.ts'
 import {
   decodeActors,
   decodeCounters,
@@ -21,7 +18,7 @@ import {
   encodeSegmentHead,
   encodeTimes,
   payloadReader,
-} from '../../src/storage/log/log-control.ts'
+} from '../../src/engine/storage/log/log-control.ts'
 import {
   groupBytes,
   groupHeaderBytes,
@@ -31,16 +28,19 @@ import {
   retirementMarker,
   retirementMarkerBytes,
   sealGroup,
-} from '../../src/storage/log/log-group.ts'
-import { recordHeaderBytes } from '../../src/storage/record.ts'
-import { contextBytes, decodeContext, encodeSeen, seenBytes, signContext } from '../../src/versions/context.ts'
-import { DotSet } from '../../src/versions/dot-set.ts'
-import type { Vector, VectorEntry } from '../../src/versions/version-set.ts'
+} from '../../src/engine/storage/log/log-group.ts'
+import { recordHeaderBytes } from '../../src/engine/storage/record.ts'
+import { contextBytes, decodeContext, encodeSeen, seenBytes, signContext } from '../../src/model/versions/context.ts'
+import { DotSet } from '../../src/model/versions/dot-set.ts'
+import type { Vector, VectorEntry } from '../../src/model/versions/version-set.ts'
+import { createRing, HeaderWord, ringHeaderBytes } from '../../src/threads/ring/ring-buffer.ts'
+import { RingConsumer } from '../../src/threads/ring/ring-consumer.ts'
+import { RingProducer } from '../../src/threads/ring/ring-producer.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf } from '../support/bytes.ts'
+import { logDirectory, seal } from '../support/engine/sim-store.ts'
+import { readLog, StoreFixture } from '../support/engine/store-fixture.ts'
 import { sendCopy } from '../support/ring-send.ts'
-import { logDirectory, seal } from '../support/sim-store.ts'
-import { readLog, StoreFixture } from '../support/store-fixture.ts'
 import { fuzz } from './fuzzing.ts'
 
 const siphash = new SipHash(Uint8Array.from({ length: 16 }, (_, index) => index * 3))

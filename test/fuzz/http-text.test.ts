@@ -7,8 +7,9 @@ import assert from 'node:assert/strict'
 import { formatDurationMs, parseDurationMs } from '../../src/base/duration.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { parseAddress, parseBytes } from '../../src/cli/quantity.ts'
-import { isBucketName } from '../../src/cluster/names.ts'
 import { Limits } from '../../src/config.ts'
+import { isBucketName } from '../../src/model/names.ts'
+import { formatAddress } from '../../src/node/transport/peer-address.ts'
 import { decodeBase64, decodeBase64Url } from '../../src/server/http/parsing/base64.ts'
 import { HostList } from '../../src/server/http/parsing/host-list.ts'
 import {
@@ -21,7 +22,6 @@ import {
 } from '../../src/server/http/parsing/request-fields.ts'
 import { bucketNameOf, decodedTooLong, decodePercent, KeyDecoder } from '../../src/server/http/parsing/target.ts'
 import { parseQuery } from '../../src/server/http/schemas/query.ts'
-import { formatAddress } from '../../src/transport/peer-address.ts'
 import { fuzz, latin1Of, textOf } from './fuzzing.ts'
 
 /**

@@ -8,10 +8,16 @@ import { putU32, u32At } from '../../src/base/bytes.ts'
 import { ByteBudget } from '../../src/base/memory/byte-budget.ts'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { decodeMessage, encodeMessage, type MembershipMessage } from '../../src/cluster/membership/messages.ts'
-import { encodeFrame, FrameDecoder, type FrameFault, FrameType, frameHeaderBytes } from '../../src/transport/frame.ts'
-import { decodeRefused, encodeRefused, helloCodec, welcomeCodec } from '../../src/transport/handshake.ts'
-import { MessageReader, pieceBytesMin } from '../../src/transport/message-reader.ts'
-import { SendQueue } from '../../src/transport/send-queue.ts'
+import {
+  encodeFrame,
+  FrameDecoder,
+  type FrameFault,
+  FrameType,
+  frameHeaderBytes,
+} from '../../src/node/transport/frame.ts'
+import { decodeRefused, encodeRefused, helloCodec, welcomeCodec } from '../../src/node/transport/handshake.ts'
+import { MessageReader, pieceBytesMin } from '../../src/node/transport/message-reader.ts'
+import { SendQueue } from '../../src/node/transport/send-queue.ts'
 import { fuzz } from './fuzzing.ts'
 
 const equal = (a: Uint8Array, b: Uint8Array): boolean => Buffer.compare(a, b) === 0

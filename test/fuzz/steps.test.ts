@@ -1,13 +1,13 @@
 /** Fuzzes what peers send about strong buckets. A step must run on all that the decoders accept. */
 
 import assert from 'node:assert/strict'
-import { stampOfBallot } from '../../src/versions/ballot.ts'
+import { stampOfBallot } from '../../src/model/versions/ballot.ts'
 import {
   decodeKeyMetadata,
   emptyKeyMetadata,
   encodeKeyMetadata,
   type KeyMetadata,
-} from '../../src/versions/strong/key-metadata.ts'
+} from '../../src/model/versions/strong/key-metadata.ts'
 import {
   decodeIntent,
   decodeRequest,
@@ -15,13 +15,13 @@ import {
   encodeIntent,
   encodeResponse,
   type StepRequest,
-} from '../../src/versions/strong/request-codec.ts'
-import { refusal } from '../../src/versions/strong/responses.ts'
-import { runStep } from '../../src/versions/strong/step.ts'
-import { metadataHeadBytes } from '../../src/versions/version-set.ts'
-import { encodeRequest } from '../support/request-frames.ts'
-import { setOf, versionOf } from '../versions/sets.ts'
-import { nowMs, operationOf, putOf, requestOf, writerOf } from '../versions/strong/requests.ts'
+} from '../../src/model/versions/strong/request-codec.ts'
+import { refusal } from '../../src/model/versions/strong/responses.ts'
+import { runStep } from '../../src/model/versions/strong/step.ts'
+import { metadataHeadBytes } from '../../src/model/versions/version-set.ts'
+import { setOf, versionOf } from '../model/versions/sets.ts'
+import { nowMs, operationOf, putOf, requestOf, writerOf } from '../model/versions/strong/requests.ts'
+import { encodeRequest } from '../support/engine/request-frames.ts'
 import { fuzz } from './fuzzing.ts'
 
 const etag = { term: 1, sequence: 1 }

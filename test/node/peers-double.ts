@@ -2,9 +2,10 @@
  * An in-process double of the peer network, for tests. Messages arrive a little later, unless an
  * address is cut off.
  */
+
+import type { Peer, Respond } from '../../src/cluster/replica/peer-network.ts'
 import type { OpenPeers } from '../../src/node/member/peers.ts'
-import type { Peer, Respond } from '../../src/replication/replica/peer-network.ts'
-import { PeerCounters } from '../../src/transport/peer-counters.ts'
+import { PeerCounters } from '../../src/node/transport/peer-counters.ts'
 
 type Received = Parameters<OpenPeers>[0]['received']
 

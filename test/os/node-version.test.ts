@@ -1,4 +1,4 @@
-/** test/package.test.ts runs the package on real versions of Node, in and out of the range. */
+/** test/package/package.test.ts runs the package on real versions of Node, in and out of the range. */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'

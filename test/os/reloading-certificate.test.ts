@@ -3,11 +3,11 @@ import { copyFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { ReloadingCertificate } from '../../src/os/reloading-certificate.ts'
+import { Authority, writeCertificates } from '../node/transport/certificates.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { createCertificate } from '../support/certificates.ts'
 import { testLog } from '../support/event-log.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
-import { Authority, writeCertificates } from '../transport/certificates.ts'
 
 const dayMs = 86_400_000
 

@@ -1,6 +1,6 @@
 /**
  * Runs the conformance suites against an installed package, on the Node that runs this file.
- * test/package.test.ts starts it.
+ * test/package/package.test.ts starts it.
  *
  *   node test/package/conformance.ts APPLICATION_DIRECTORY SERVER_URL
  */

@@ -20,7 +20,7 @@ let built: Promise<unknown> | undefined
 function build(): Promise<unknown> {
   cpSync(join(root, 'package.json'), join(installed, 'package.json'))
   symlinkSync(join(root, 'node_modules'), join(installed, 'node_modules'))
-  return Promise.all([buildLibrary(dist), buildThreads(dist, ['embedded/embedded-node', 'node/shard-worker'])])
+  return Promise.all([buildLibrary(dist), buildThreads(dist, ['node/embedded/embedded-node', 'node/shard-main'])])
 }
 
 /** Runs statements with an open `store` of the built library. Returns their output. */

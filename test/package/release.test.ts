@@ -1,6 +1,6 @@
 /**
  * Tests `npm run release` in a repository with the files that name the version. Its build does
- * nothing, and its tests only report their arguments: test/package.test.ts covers the real ones.
+ * nothing, and its tests only report their arguments: test/package/package.test.ts covers the real ones.
  */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -44,7 +44,7 @@ test('A release sets the version everywhere, packs, tests the tarball, and commi
   const { code, stdout, stderr } = await release('10.0.0-rc.1')
   assert.equal(code, 0, stderr)
   const tarball = join(cwd, 'sunwise-10.0.0-rc.1.tgz')
-  assert.ok(stdout.includes(`test/package.test.ts tests ${tarball}\n`), stdout)
+  assert.ok(stdout.includes(`test/package/package.test.ts tests ${tarball}\n`), stdout)
   assert.match(stdout, /npm publish \.\/sunwise-10\.0\.0-rc\.1\.tgz --tag next/)
   const packed = (name: string) => execFileSync('tar', ['-xzOf', tarball, `package/${name}`], { encoding: 'utf8' })
   assert.equal(JSON.parse(packed('package.json')).version, '10.0.0-rc.1')

@@ -148,7 +148,7 @@ function install(faults: Faults): void {
 
 /** Replaces the handler of a Redis command in this thread. Without `blockMs`, it throws. */
 async function impairCommand(name: string, blockMs: number | undefined): Promise<void> {
-  const { dataCommands } = await import('../../src/redis/data-commands.ts')
+  const { dataCommands } = await import('../../src/model/redis/data-commands.ts')
   const run = (): string => {
     if (blockMs === undefined) throw new TypeError('Broken by order')
     return Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, blockMs)

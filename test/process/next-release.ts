@@ -26,13 +26,13 @@ const build: readonly Patch[] = [
 /** A packet has another version, and its epoch is inverted. */
 const peerMessage: readonly Patch[] = [
   {
-    file: 'src/replication/replica/peer-packets.ts',
+    file: 'src/cluster/replica/peer-packets.ts',
     find: 'peer.frames.begin(epoch, clock.epochMs(), clock.monotonicMs())',
     replace: `$&
       if (this.#options.version.active >= ${nextVersion}) peer.frames.i32.set([peer.frames.i32[0] + 1, ~epoch])`,
   },
   {
-    file: 'src/frames/packet.ts',
+    file: 'src/engine/frames/packet.ts',
     find: 'u8.set(bytes.subarray(start))',
     replace: `$&
       if (i32[0] === packetVersion + 1) {
@@ -45,24 +45,24 @@ const peerMessage: readonly Patch[] = [
 /** A simple record of a text has another content type code. */
 const record: readonly Patch[] = [
   {
-    file: 'src/shard/key-writer.ts',
+    file: 'src/engine/shard/key-writer.ts',
     find: 'store.stage(address, frame.keyHash, sync)',
     replace: `if (store.clusterVersion >= ${nextVersion} && u8[at + 12] & 1 && u8[at + 13] === 3) u8[at + 13] |= ${newRecordBit}
       $&`,
   },
-  { file: 'src/storage/record.ts', find: 'const code = u8[at + 13]!', replace: `$& & ~${newRecordBit}` },
-  { file: 'src/storage/record-cursor.ts', find: '(kinds >>> 8) & 0xff', replace: `$& & ~${newRecordBit}` },
+  { file: 'src/engine/storage/record.ts', find: 'const code = u8[at + 13]!', replace: `$& & ~${newRecordBit}` },
+  { file: 'src/engine/storage/record-cursor.ts', find: '(kinds >>> 8) & 0xff', replace: `$& & ~${newRecordBit}` },
 ]
 
 /** The row `bucketId` has another field. */
 const catalogRow: readonly Patch[] = [
   {
-    file: 'src/data-directory/node-record.ts',
+    file: 'src/node/data-directory/node-record.ts',
     find: "put('bucketId', { next })",
     replace: `put('bucketId', this.version.active >= ${nextVersion} ? { nextId: next } : { next })`,
   },
   {
-    file: 'src/data-directory/node-record.ts',
+    file: 'src/node/data-directory/node-record.ts',
     find: "this.#read<{ next: number }>('bucketId')?.next",
     replace: "this.#read('bucketId')?.nextId ?? $&",
   },

@@ -19,11 +19,13 @@ export type Group = {
   readonly expectedSeconds: number
 }
 
-const simulated =
-  /^test\/(base|buckets|cluster|fuzz|linearizability|replication|scenarios|shard|sim|storage|versions)\b/
+const simulated = /^test\/(base|buckets|cluster|engine|fuzz|linearizability|model\/versions|scenarios|sim)\b/
 
 /** The later tests of these files start servers or programs, which may live until the process ends. */
 const startsProcesses = /^test\/((bench|browser|compat|deploy|package|process)\/|[^/]+$)/
+
+/** Each subfolder of these has a process of its own. */
+const hasLargeParts = /^test\/(client|engine|model|node)\//
 
 /** Measures the heap of its process, so it cannot share one. */
 const measuresHeap = 'test/server/http/young-requests.test.ts'
@@ -44,7 +46,12 @@ export function groupsOf(root: string, tier: Tier, files: readonly string[], tim
     file === measuresHeap ||
     secondsOf(file) > sharedFileSecondsMax ||
     (startsProcesses.test(file) && hasLaterTests(file))
-  const folderOf = (file: string): string => file.split('/').slice(0, -1).slice(0, 2).join('/')
+  const folderOf = (file: string): string =>
+    file
+      .split('/')
+      .slice(0, -1)
+      .slice(0, hasLargeParts.test(file) ? 3 : 2)
+      .join('/')
   return [...Map.groupBy(files, (file) => (runsAlone(file) ? file : folderOf(file)))]
     .map(([name, own]) => ({
       name,

@@ -1,10 +1,10 @@
 /**
  * Runs the tests nearest to given files, as a first check that takes seconds.
  *
- *     npm run t -- src/storage/store.ts
+ *     npm run t -- src/engine/storage/store.ts
  *
- * A test is near if few imports lead from it to the file. For files of `src/storage/`, only tests
- * of `test/storage/` run, if there are any. Slow tests do not run.
+ * A test is near if few imports lead from it to the file. For files of `src/engine/storage/`, only tests
+ * of `test/engine/storage/` run, if there are any. Slow tests do not run.
  */
 import { spawnSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
@@ -51,7 +51,9 @@ function main(args: readonly string[]): number {
   const files = args.map((path) => relative(root, path))
   const unknown = files.find((file) => !existsSync(join(root, file)))
   if (files.length === 0 || unknown !== undefined) {
-    console.error(unknown === undefined ? 'Name a file: npm run t -- src/storage/store.ts' : `There is no ${unknown}`)
+    console.error(
+      unknown === undefined ? 'Name a file: npm run t -- src/engine/storage/store.ts' : `There is no ${unknown}`,
+    )
     return 2
   }
   const tests = testsOf(files)

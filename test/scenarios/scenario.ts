@@ -43,6 +43,7 @@ import type { SunwiseError } from '../../src/base/errors.ts'
 import { abortMoves, movesLeft } from '../../src/cluster/topology/moves.ts'
 import type { ChangeOutcome, TopologyChange } from '../../src/cluster/topology/proposals.ts'
 import { changeMembers, forceRemove, type MemberChange } from '../../src/cluster/topology/transitions.ts'
+import { decodeSet } from '../../src/engine/storage/portable-record.ts'
 import type {
   DataOperation,
   DataOperationResult,
@@ -51,10 +52,9 @@ import type {
   ReadResponse,
   Receipt,
   WriteResponse,
-} from '../../src/replication/requests.ts'
-import { decodeSet } from '../../src/storage/portable-record.ts'
-import { ActorRegistry } from '../../src/versions/actor-registry.ts'
-import type { VectorEntry } from '../../src/versions/version-set.ts'
+} from '../../src/model/requests.ts'
+import { ActorRegistry } from '../../src/model/versions/actor-registry.ts'
+import type { VectorEntry } from '../../src/model/versions/version-set.ts'
 import { acceptorOf, ClusterSim, idOf, nameOf } from '../sim/cluster/cluster-sim.ts'
 import type { SimNode } from '../sim/cluster/sim-node.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'

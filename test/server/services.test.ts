@@ -2,9 +2,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import { ConnectionLimits, Limits } from '../../src/config.ts'
-import type { ListPage } from '../../src/replication/requests.ts'
+import type { ListPage } from '../../src/model/requests.ts'
 import { queuedList } from '../../src/server/services.ts'
-import { strongBucket } from '../support/shard-fixture.ts'
+import { strongBucket } from '../support/engine/shard-fixture.ts'
 
 test('The pages of one user wait beyond its share, and those of another pass them', async () => {
   const running: (() => void)[] = []

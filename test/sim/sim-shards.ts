@@ -15,8 +15,8 @@
  */
 import assert from 'node:assert/strict'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
+import type { Responses } from '../../src/engine/shard/shard-responses.ts'
 import type { FrameTarget, Shards } from '../../src/env.ts'
-import type { Responses } from '../../src/shard/shard-responses.ts'
 
 export type SimShardsOptions = {
   readonly shards: number

@@ -1,7 +1,7 @@
 import { bucketIdOf } from '../../src/base/ids.ts'
 import { newBucketProperties } from '../../src/cluster/topology/buckets.ts'
 import { Limits } from '../../src/config.ts'
-import type { ResolvedBucket } from '../../src/replication/requests.ts'
+import type { ResolvedBucket } from '../../src/model/requests.ts'
 
 /** Returns a bucket with the properties of a new one, except for `parts`. */
 export const bucketOf = (parts: Partial<ResolvedBucket> = {}): ResolvedBucket => ({

@@ -1,5 +1,5 @@
 /** Helpers for the buckets of a `Store`. */
-import type { Bucket, BucketInfo, Store } from '../../src/api/store.ts'
+import type { Bucket, BucketInfo, Store } from '../../src/client/api/store.ts'
 
 /** Allows the methods of all kinds of buckets, to test what a caller without a compiler gets. */
 export const ofAnyKind = (bucket: Pick<Bucket, 'name'>): Bucket => bucket as Bucket

@@ -62,7 +62,7 @@ export const builtProgram = (): string => join(buildOnce(), 'main.js')
 export function startThreadsFrom(build: string): void {
   threads.Worker = class extends threads.Worker {
     constructor(file: string | URL, options?: threads.WorkerOptions) {
-      const isOfStore = /\/src\/\w+\/(shard-worker|embedded-node)\.ts$/.test(String(file))
+      const isOfStore = /\/src\/[\w/]+\/(shard-main|embedded-node)\.ts$/.test(String(file))
       super(isOfStore ? join(build, `${basename(String(file), '.ts')}.js`) : file, options)
     }
   }

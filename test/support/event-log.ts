@@ -1,8 +1,8 @@
 /** Logs for tests. */
 import { type EventName, messageOf } from '../../src/base/events.ts'
-import type { ApplicationLogger } from '../../src/embedded/open-options.ts'
 import type { Logger } from '../../src/env.ts'
-import { EventLog } from '../../src/monitoring/event-log.ts'
+import type { ApplicationLogger } from '../../src/node/embedded/open-options.ts'
+import { EventLog } from '../../src/node/monitoring/event-log.ts'
 import { appendToNodeLog } from './node-log.ts'
 
 let logCount = 0

@@ -1,6 +1,6 @@
+import type { NodeReport } from '../../src/cluster/reports.ts'
 import type { PartitionState } from '../../src/cluster/topology/topology.ts'
-import type { BucketLevels } from '../../src/monitoring/status/impact.ts'
-import type { NodeReport } from '../../src/replication/repair/reports.ts'
+import type { BucketLevels } from '../../src/node/monitoring/status/impact.ts'
 
 /** Returns the report of a healthy node without work, with some fields replaced. */
 export function reportWith(fields: Partial<NodeReport> = {}): NodeReport {

@@ -1,5 +1,5 @@
-import { ResponseFrame } from '../../src/frames/response-frame.ts'
-import { pageBytes, type ShardPage, writePage } from '../../src/shard/list-codec.ts'
+import { ResponseFrame } from '../../src/engine/frames/response-frame.ts'
+import { pageBytes, type ShardPage, writePage } from '../../src/engine/shard/list-codec.ts'
 
 /** Returns the result of a `list` entry. */
 export function pageResultOf(page: ShardPage, flags = 0): ResponseFrame {

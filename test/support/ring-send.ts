@@ -1,4 +1,4 @@
-import type { RingProducer } from '../../src/base/ring/ring-producer.ts'
+import type { RingProducer } from '../../src/threads/ring/ring-producer.ts'
 
 /** Sends a copy of `bytes[start, end)`. Returns false if the ring buffer and the outbox are full. */
 export function sendCopy(producer: RingProducer, bytes: Uint8Array, start: number, end: number): boolean {

@@ -1,8 +1,8 @@
 /** Builds and reads the requests and pages of scans. */
 import { ByteWriter } from '../../src/base/bytes.ts'
-import { visitRows, writeRow } from '../../src/replication/bulk/rows.ts'
-import { partitionsOfPrefix, scanWindowMax } from '../../src/replication/bulk/scan-cursor.ts'
-import type { ScanRequest } from '../../src/replication/router/scan.ts'
+import type { ScanRequest } from '../../src/buckets/router/scan.ts'
+import { visitRows, writeRow } from '../../src/cluster/bulk/rows.ts'
+import { partitionsOfPrefix, scanWindowMax } from '../../src/cluster/bulk/scan-cursor.ts'
 import { bytesOf, textOf } from './bytes.ts'
 
 /** Returns the request for the first page of a prefix, unless `options` has a cursor. */

@@ -1,9 +1,9 @@
 /** The router of a node that is in no cluster, with the parts that a test has to drive. */
 import { SeededRandom } from '../../src/base/seeded-random.ts'
+import { standalone } from '../../src/buckets/router/standalone.ts'
 import { Router } from '../../src/buckets/router.ts'
+import { LocalShards, type LocalShardsOptions } from '../../src/cluster/replica/local-shards.ts'
 import type { Durability } from '../../src/config.ts'
-import { LocalShards, type LocalShardsOptions } from '../../src/replication/replica/local-shards.ts'
-import { standalone } from '../../src/replication/router/standalone.ts'
 
 /** A restarted node keeps its clock. It must not draw the ids of its earlier writes again. */
 const runsOfClock = new WeakMap<object, number>()

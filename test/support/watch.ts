@@ -1,4 +1,4 @@
-import type { WatchEvent } from '../../src/api/store.ts'
+import type { WatchEvent } from '../../src/client/api/store.ts'
 import { within } from './wait.ts'
 
 /** Returns the next events as lines such as `put key value`. A degraded one ends with `?`. */

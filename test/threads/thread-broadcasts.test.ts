@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../src/base/errors.ts'
+import { Channel } from '../../src/cluster/replica/peer-network.ts'
 import { ThreadLimits } from '../../src/config.ts'
-import { bytesOf, textOf } from '../../src/redis/binary-text.ts'
-import { Channel } from '../../src/replication/replica/peer-network.ts'
+import { bytesOf, textOf } from '../../src/model/redis/binary-text.ts'
 import { BroadcastKind } from '../../src/server/broadcasts.ts'
 import {
   type BroadcastPeers,

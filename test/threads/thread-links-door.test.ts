@@ -3,9 +3,9 @@
  * which makes no difference to the ring buffers.
  */
 import type { TestContext } from 'node:test'
-import { createRing } from '../../src/base/ring/ring-buffer.ts'
 import { ThreadLimits } from '../../src/config.ts'
 import { createBellPorts, Doorbell } from '../../src/threads/doorbell.ts'
+import { createRing } from '../../src/threads/ring/ring-buffer.ts'
 import { ThreadLinks, threadOfShard } from '../../src/threads/thread-links.ts'
 import { type ShardsUnderTest, shardsSuite } from '../conformance/shards-suite.ts'
 

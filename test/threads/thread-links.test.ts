@@ -5,10 +5,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate as nextIteration } from 'node:timers/promises'
-import { createRing } from '../../src/base/ring/ring-buffer.ts'
 import { ThreadLimits } from '../../src/config.ts'
-import { FrameKind } from '../../src/frames/frame.ts'
+import { FrameKind } from '../../src/engine/frames/frame.ts'
 import { createBellPorts, Doorbell } from '../../src/threads/doorbell.ts'
+import { createRing } from '../../src/threads/ring/ring-buffer.ts'
 import { type Link, ThreadLinks, threadOfShard } from '../../src/threads/thread-links.ts'
 import { until } from '../support/wait.ts'
 

@@ -3,8 +3,8 @@
  * back into the outcomes of the linearizability checker.
  */
 import type { Agent } from 'node:http'
-import type { Check, TransactionOperation, TransactionResult } from '../../src/api/store.ts'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
+import type { Check, TransactionOperation, TransactionResult } from '../../src/client/api/store.ts'
 import { type Client, SunwiseError } from '../../src/client/connect.ts'
 import { isWrite, type Operation, type Outcome, type Result } from '../linearizability/model.ts'
 import { type HttpResponse, requestAt } from '../process/server-process.ts'

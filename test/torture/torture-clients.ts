@@ -10,7 +10,7 @@
 import { Agent } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
-import type { Receipt } from '../../src/replication/requests.ts'
+import type { Receipt } from '../../src/model/requests.ts'
 import { type HttpResponse, problemOf, requestAt } from '../process/server-process.ts'
 import {
   type AvailableTaskContext,

@@ -4,21 +4,21 @@
  * There are two paths, which must have the same effect. If the key has a single-version record and
  * the write simply replaces its version, `#overwrite` rewrites the record in a cursor, without
  * decoding it. Otherwise `#writeDecoded` decodes the record and the write, and the pure functions
- * of versions/ decide.
+ * of model/versions/ decide.
  */
 import { type ErrorCode, messageOf, SunwiseError } from '../../base/errors.ts'
 import { BucketLimits } from '../../config.ts'
-import { FrameKind } from '../../frames/frame.ts'
-import { RequestFlag } from '../../frames/request-frame.ts'
-import { ResponseFlag } from '../../frames/response-frame.ts'
-import { summarizeRecord, summarizeSet } from '../../frames/write-summary.ts'
-import type { Applier } from '../../shard/key-writer.ts'
-import { type BlockReason, type KeyWriter, malformed, noActorIndex, notInPlace } from '../../shard/key-writer.ts'
-import { encodeSet } from '../../storage/portable-record.ts'
-import { asViews, recordBytesOf } from '../../storage/record.ts'
-import type { ContextEntry } from '../../versions/context.ts'
-import { digest, digestText } from '../../versions/digest.ts'
-import { apply, hasApplied, type Mutation, MutationKinds, needsStrongBucket } from '../../versions/mutation.ts'
+import { FrameKind } from '../../engine/frames/frame.ts'
+import { RequestFlag } from '../../engine/frames/request-frame.ts'
+import { ResponseFlag } from '../../engine/frames/response-frame.ts'
+import { summarizeRecord, summarizeSet } from '../../engine/frames/write-summary.ts'
+import type { Applier } from '../../engine/shard/key-writer.ts'
+import { type BlockReason, type KeyWriter, malformed, noActorIndex, notInPlace } from '../../engine/shard/key-writer.ts'
+import { encodeSet } from '../../engine/storage/portable-record.ts'
+import { asViews, recordBytesOf } from '../../engine/storage/record.ts'
+import type { ContextEntry } from '../../model/versions/context.ts'
+import { digest, digestText } from '../../model/versions/digest.ts'
+import { apply, hasApplied, type Mutation, MutationKinds, needsStrongBucket } from '../../model/versions/mutation.ts'
 import {
   decodeMutation,
   firstPassId,
@@ -26,8 +26,8 @@ import {
   isBareMutation,
   isFirstPass,
   mutationCodeAt,
-} from '../../versions/mutation-codec.ts'
-import { noId } from '../../versions/stamp.ts'
+} from '../../model/versions/mutation-codec.ts'
+import { noId } from '../../model/versions/stamp.ts'
 import {
   type ActorIndex,
   covers,
@@ -36,7 +36,7 @@ import {
   liveVersions,
   returnedToWriter,
   type VersionSet,
-} from '../../versions/version-set.ts'
+} from '../../model/versions/version-set.ts'
 
 export class AvailableApplier implements Applier {
   readonly kinds = [FrameKind.write]

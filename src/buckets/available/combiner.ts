@@ -1,12 +1,12 @@
 /**
- * Combines blind puts of one key in a cluster (replication/router/write-queues.ts). The last one
+ * Combines blind puts of one key in a cluster (buckets/router/write-queues.ts). The last one
  * would replace the others at once, so only it is stored.
  */
-import { RequestFrame } from '../../frames/request-frame.ts'
-import { ResponseFrame } from '../../frames/response-frame.ts'
-import { summarizeReplaced } from '../../frames/write-summary.ts'
-import type { Combiner } from '../../replication/router/write-queues.ts'
-import { decodeMutation } from '../../versions/mutation-codec.ts'
+import { RequestFrame } from '../../engine/frames/request-frame.ts'
+import { ResponseFrame } from '../../engine/frames/response-frame.ts'
+import { summarizeReplaced } from '../../engine/frames/write-summary.ts'
+import { decodeMutation } from '../../model/versions/mutation-codec.ts'
+import type { Combiner } from '../router/write-queues.ts'
 
 const summary = new ResponseFrame()
 

@@ -5,10 +5,11 @@
  *     read    R replicas that agree complete it (reads.ts)
  *     write   one replica applies it, and W acks complete it (writes.ts)
  */
-import { FrameKind } from '../../frames/frame.ts'
-import { Replications } from '../../replication/coordinator/replications.ts'
-import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
-import { scopeOfLevelCode } from '../../replication/replica/routes.ts'
+
+import { Replications } from '../../cluster/coordinator/replications.ts'
+import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
+import { scopeOfLevelCode } from '../../cluster/replica/routes.ts'
+import { FrameKind } from '../../engine/frames/frame.ts'
 import type { BucketCoordinator } from '../kind.ts'
 import { AvailableReads } from './reads.ts'
 import { Writes } from './writes.ts'

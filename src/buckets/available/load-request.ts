@@ -1,13 +1,13 @@
-/** Turns rows into the request frame of a load (replication/bulk/loads.ts), with one stamp for all. */
+/** Turns rows into the request frame of a load (cluster/bulk/loads.ts), with one stamp for all. */
 
+import { emptyOutcome, encodeLoad, readOutcome } from '../../cluster/bulk/load-codec.ts'
 import { storeTimeOffsetMsOf } from '../../cluster/time/store-clock.ts'
-import { handlerOf } from '../../frames/operation.ts'
-import { ResponseFrame } from '../../frames/response-frame.ts'
-import { emptyOutcome, encodeLoad, readOutcome } from '../../replication/bulk/load-codec.ts'
-import type { Callback, LoadOutcome, ParsedRow, ResolvedBucket } from '../../replication/requests.ts'
-import { type RouterParts, settingsHashOf } from '../../replication/router/client-request.ts'
-import { noWriteOptions } from '../../replication/router/mutations.ts'
-import { noId } from '../../versions/stamp.ts'
+import { handlerOf } from '../../engine/frames/operation.ts'
+import { ResponseFrame } from '../../engine/frames/response-frame.ts'
+import type { Callback, LoadOutcome, ParsedRow, ResolvedBucket } from '../../model/requests.ts'
+import { noId } from '../../model/versions/stamp.ts'
+import { type RouterParts, settingsHashOf } from '../router/client-request.ts'
+import { noWriteOptions } from '../router/mutations.ts'
 
 export function requestLoad(
   { clock, member, mutations, service, loads = service }: RouterParts,

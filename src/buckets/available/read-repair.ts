@@ -12,16 +12,16 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { QuorumCall } from '../../cluster/coordinator/quorum-call.ts'
+import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
+import { bitOf, countOf, hasPosition, nodesIn, positionsIn } from '../../cluster/masks.ts'
+import { acksOfGroups } from '../../cluster/quorum.ts'
+import type { PartitionRoute } from '../../cluster/replica/routes.ts'
+import { lacksCapacity, passesSoon } from '../../cluster/request-errors.ts'
 import { DurabilityNumber } from '../../config.ts'
-import { FrameKind } from '../../frames/frame.ts'
-import { type Handler, RequestFrame } from '../../frames/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
-import { QuorumCall } from '../../replication/coordinator/quorum-call.ts'
-import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
-import { bitOf, countOf, hasPosition, nodesIn, positionsIn } from '../../replication/masks.ts'
-import { acksOfGroups } from '../../replication/quorum.ts'
-import type { PartitionRoute } from '../../replication/replica/routes.ts'
-import { lacksCapacity, passesSoon } from '../../replication/request-errors.ts'
+import { FrameKind } from '../../engine/frames/frame.ts'
+import { type Handler, RequestFrame } from '../../engine/frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
 
 /** What a read has found. Its masks refer to `route`. */
 export type Divergence = {

@@ -19,15 +19,15 @@
  * returned it, a later read of B and D would go back. So the read also asks B, or repairs B or D.
  */
 
-import type { OperationPool } from '../../frames/operation.ts'
-import type { Handler, RequestFrame, Service } from '../../frames/request-frame.ts'
-import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
-import { noNodes } from '../../replication/coordinator/quorum-tracker.ts'
-import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
-import { countOf, maskOfPositions, positionsIn } from '../../replication/masks.ts'
-import { acksOfGroups, acksOfLevel, meetsLevel, quorumLevel, shortGroups } from '../../replication/quorum.ts'
-import { digest, isSameDigest } from '../../versions/digest.ts'
-import { compareStamps, type Stamp } from '../../versions/stamp.ts'
+import { QuorumRead } from '../../cluster/coordinator/quorum-read.ts'
+import { noNodes } from '../../cluster/coordinator/quorum-tracker.ts'
+import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
+import { countOf, maskOfPositions, positionsIn } from '../../cluster/masks.ts'
+import { acksOfGroups, acksOfLevel, meetsLevel, quorumLevel, shortGroups } from '../../cluster/quorum.ts'
+import type { OperationPool } from '../../engine/frames/operation.ts'
+import type { Handler, RequestFrame, Service } from '../../engine/frames/request-frame.ts'
+import { digest, isSameDigest } from '../../model/versions/digest.ts'
+import { compareStamps, type Stamp } from '../../model/versions/stamp.ts'
 import { ReadRepair } from './read-repair.ts'
 
 /**

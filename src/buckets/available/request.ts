@@ -5,12 +5,11 @@
 
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { partitionOfKey } from '../../cluster/slots.ts'
-import { FrameKind } from '../../frames/frame.ts'
-import { RequestFlag } from '../../frames/request-frame.ts'
-import { ResponseFrame } from '../../frames/response-frame.ts'
-import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
-import { ReceiptUse } from '../../replication/receipts.ts'
+import type { QuorumList } from '../../cluster/coordinator/quorum-list.ts'
+import { ReceiptUse } from '../../cluster/receipts.ts'
+import { FrameKind } from '../../engine/frames/frame.ts'
+import { RequestFlag } from '../../engine/frames/request-frame.ts'
+import { ResponseFrame } from '../../engine/frames/response-frame.ts'
 import type {
   Callback,
   ListPage,
@@ -19,20 +18,16 @@ import type {
   WriteOperation,
   WriteRequestOptions,
   WriteResponse,
-} from '../../replication/requests.ts'
-import {
-  ClientRequest,
-  ClientRequestPool,
-  checkWriteLevel,
-  type RouterParts,
-} from '../../replication/router/client-request.ts'
-import { KeyReads } from '../../replication/router/key-reads.ts'
-import { noWriteOptions, type Writable } from '../../replication/router/mutations.ts'
-import { digestETagOf, type RecordFormat } from '../../replication/router/response-builder.ts'
-import { PageScan, type ScanPage, type ScanParts, type ScanRequest } from '../../replication/router/scan.ts'
-import { decodeContext } from '../../versions/context.ts'
-import { bareMutation, type Mutation } from '../../versions/mutation.ts'
+} from '../../model/requests.ts'
+import { partitionOfKey } from '../../model/slots.ts'
+import { decodeContext } from '../../model/versions/context.ts'
+import { bareMutation, type Mutation } from '../../model/versions/mutation.ts'
 import type { BucketRequests } from '../kind.ts'
+import { ClientRequest, ClientRequestPool, checkWriteLevel, type RouterParts } from '../router/client-request.ts'
+import { KeyReads } from '../router/key-reads.ts'
+import { noWriteOptions, type Writable } from '../router/mutations.ts'
+import { digestETagOf, type RecordFormat } from '../router/response-builder.ts'
+import { PageScan, type ScanPage, type ScanParts, type ScanRequest } from '../router/scan.ts'
 import { checkPutOrDelete, checkUnordered } from '../wrong-kind.ts'
 import { blindPutCombiner } from './combiner.ts'
 import { SummaryResponse } from './summary-response.ts'
@@ -150,7 +145,7 @@ type Stamping = Pick<RouterParts, 'mutations' | 'responses' | 'member'>
  *
  * A single node needs no stamp to order writes, so its mutation gets one only if it has a context.
  * A retry then finds the write by the stamp's id, and a read knows that the value had a context
- * (versions/version-set.ts: returnedVersions).
+ * (model/versions/version-set.ts: returnedVersions).
  */
 export function stampedMutation(
   { mutations, responses, member }: Stamping,

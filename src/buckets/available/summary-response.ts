@@ -1,8 +1,10 @@
 /**
- * Turns the response frame of a put or a delete (frames/write-summary.ts) into the client's
+ * Turns the response frame of a put or a delete (engine/frames/write-summary.ts) into the client's
  * response.
  */
-import { ResponseFlag, type ResponseFrame } from '../../frames/response-frame.ts'
+
+import { type Confirmation, ReceiptUse } from '../../cluster/receipts.ts'
+import { ResponseFlag, type ResponseFrame } from '../../engine/frames/response-frame.ts'
 import {
   copySummaryContext,
   summaryContextBytes,
@@ -10,11 +12,10 @@ import {
   summaryExpiresAtMs,
   summaryModifiedAtMs,
   summarySiblings,
-} from '../../frames/write-summary.ts'
-import { type Confirmation, ReceiptUse } from '../../replication/receipts.ts'
-import type { ETag, Receipt, WriteResponse } from '../../replication/requests.ts'
-import type { ResponseBuilder } from '../../replication/router/response-builder.ts'
-import { signContext } from '../../versions/context.ts'
+} from '../../engine/frames/write-summary.ts'
+import type { ETag, Receipt, WriteResponse } from '../../model/requests.ts'
+import { signContext } from '../../model/versions/context.ts'
+import type { ResponseBuilder } from '../router/response-builder.ts'
 
 /**
  * The response to a write. It computes most fields on demand, since many writers read none.
@@ -29,7 +30,7 @@ export class SummaryResponse implements WriteResponse {
   readonly receipt: Receipt
   readonly #responses: ResponseBuilder
   readonly #bucketId: number
-  /** The summary (frames/write-summary.ts). */
+  /** The summary (engine/frames/write-summary.ts). */
   readonly #bytes: Uint8Array
   /**
    * Where the key begins in the summary. 0 if the summary is empty, as after the delete of an

@@ -1,6 +1,6 @@
 /**
  * Coordinates a put or a delete in an available bucket (replicated-write.ts). This node's own
- * replica is asked for the dot first, then the nearest. versions/version-set.ts recognizes
+ * replica is asked for the dot first, then the nearest. model/versions/version-set.ts recognizes
  * duplicates.
  *
  * **A blind write** has no context, and replaces older blind writes by its stamp. But clocks can be
@@ -21,29 +21,29 @@
 import { assert } from '../../base/assert.ts'
 import { wordViewOf } from '../../base/bytes.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
-import { BucketLimits } from '../../config.ts'
-import { decodedSet } from '../../frames/key-record.ts'
-import type { OperationPool } from '../../frames/operation.ts'
-import { type Handler, RequestFlag, type RequestFrame, type Service } from '../../frames/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
-import { summarizeRecord, summarizeSet } from '../../frames/write-summary.ts'
-import type { QuorumTracker } from '../../replication/coordinator/quorum-tracker.ts'
+import type { QuorumTracker } from '../../cluster/coordinator/quorum-tracker.ts'
 import {
   type AssignerPolicy,
   ReplicatedWrite,
   type WriteOwner,
   type WriteServices,
-} from '../../replication/coordinator/replicated-write.ts'
-import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
-import { countOf, hasPosition } from '../../replication/masks.ts'
-import { eachLevel } from '../../replication/quorum.ts'
-import type { PartitionRoute } from '../../replication/replica/routes.ts'
-import { ResponseTimes } from '../../replication/response-times.ts'
-import { encodeSet } from '../../storage/portable-record.ts'
-import { RecordCursor, Span } from '../../storage/record-cursor.ts'
-import { hasApplied, type Mutation, MutationKinds, seenIn } from '../../versions/mutation.ts'
-import { decodeMutation, encodeMutation, isFirstPassWith, mutationCodeAt } from '../../versions/mutation-codec.ts'
-import { compareStamps, type Stamp } from '../../versions/stamp.ts'
+} from '../../cluster/coordinator/replicated-write.ts'
+import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
+import { countOf, hasPosition } from '../../cluster/masks.ts'
+import { eachLevel } from '../../cluster/quorum.ts'
+import type { PartitionRoute } from '../../cluster/replica/routes.ts'
+import { ResponseTimes } from '../../cluster/response-times.ts'
+import { BucketLimits } from '../../config.ts'
+import { decodedSet } from '../../engine/frames/key-record.ts'
+import type { OperationPool } from '../../engine/frames/operation.ts'
+import { type Handler, RequestFlag, type RequestFrame, type Service } from '../../engine/frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
+import { summarizeRecord, summarizeSet } from '../../engine/frames/write-summary.ts'
+import { encodeSet } from '../../engine/storage/portable-record.ts'
+import { RecordCursor, Span } from '../../engine/storage/record-cursor.ts'
+import { hasApplied, type Mutation, MutationKinds, seenIn } from '../../model/versions/mutation.ts'
+import { decodeMutation, encodeMutation, isFirstPassWith, mutationCodeAt } from '../../model/versions/mutation-codec.ts'
+import { compareStamps, type Stamp } from '../../model/versions/stamp.ts'
 import {
   addDedupId,
   covers,
@@ -56,7 +56,7 @@ import {
   returnedVersions,
   type Seen,
   type VersionSet,
-} from '../../versions/version-set.ts'
+} from '../../model/versions/version-set.ts'
 
 type Stamped = Mutation & { readonly stamp: Stamp }
 

@@ -1,27 +1,33 @@
 /**
  * Applies the `edit` requests of a shard. It merges the record that the coordinator has read, joins
  * the states of all siblings, applies the edits, and replaces the siblings with one new version
- * (versions/merging/state.ts). Other replicas merge that version like any other
- * (shard/record-merges.ts).
+ * (model/versions/merging/state.ts). Other replicas merge that version like any other
+ * (engine/shard/record-merges.ts).
  */
 import { isSameBytes, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { BucketLimits } from '../../config.ts'
-import { FrameKind } from '../../frames/frame.ts'
-import { RequestFlag } from '../../frames/request-frame.ts'
-import { type Applier, type BlockReason, type KeyWriter, malformed, noActorIndex } from '../../shard/key-writer.ts'
-import { decodeSet, encodeSet } from '../../storage/portable-record.ts'
-import { asViews, recordBytesOf } from '../../storage/record.ts'
-import { mergingContentType } from '../../versions/content-types.ts'
-import { digest } from '../../versions/digest.ts'
-import { addsFields, removesValues } from '../../versions/merging/edit.ts'
-import { decodeEdits, type EditOperand, encodeOutcomes } from '../../versions/merging/edit-codec.ts'
-import { StateEditor } from '../../versions/merging/editor.ts'
-import { actorNameOf, encodeState, stateOf } from '../../versions/merging/state-codec.ts'
-import { versionOf } from '../../versions/mutation.ts'
-import { decodeMutation } from '../../versions/mutation-codec.ts'
-import { noId } from '../../versions/stamp.ts'
-import { add, covers, joinWithDotSet, type VersionSet } from '../../versions/version-set.ts'
+import { FrameKind } from '../../engine/frames/frame.ts'
+import { RequestFlag } from '../../engine/frames/request-frame.ts'
+import {
+  type Applier,
+  type BlockReason,
+  type KeyWriter,
+  malformed,
+  noActorIndex,
+} from '../../engine/shard/key-writer.ts'
+import { decodeSet, encodeSet } from '../../engine/storage/portable-record.ts'
+import { asViews, recordBytesOf } from '../../engine/storage/record.ts'
+import { mergingContentType } from '../../model/versions/content-types.ts'
+import { digest } from '../../model/versions/digest.ts'
+import { addsFields, removesValues } from '../../model/versions/merging/edit.ts'
+import { decodeEdits, type EditOperand, encodeOutcomes } from '../../model/versions/merging/edit-codec.ts'
+import { StateEditor } from '../../model/versions/merging/editor.ts'
+import { actorNameOf, encodeState, stateOf } from '../../model/versions/merging/state-codec.ts'
+import { versionOf } from '../../model/versions/mutation.ts'
+import { decodeMutation } from '../../model/versions/mutation-codec.ts'
+import { noId } from '../../model/versions/stamp.ts'
+import { add, covers, joinWithDotSet, type VersionSet } from '../../model/versions/version-set.ts'
 
 /**
  * The edits of a request share the dot of their version. Within the state, each has a counter of

@@ -1,11 +1,16 @@
-/** Combines the edits of one key into one `edit` request (replication/router/write-queues.ts). */
+/** Combines the edits of one key into one `edit` request (buckets/router/write-queues.ts). */
 import { noBytes } from '../../base/bytes.ts'
-import { RequestFrame } from '../../frames/request-frame.ts'
-import type { Combiner } from '../../replication/router/write-queues.ts'
-import { noIdentity } from '../../versions/merging/edit.ts'
-import { editsInMutation, joinEdits, outcomeEnd, valueBytesMaxInMutation } from '../../versions/merging/edit-codec.ts'
-import { bareMutation } from '../../versions/mutation.ts'
-import { mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
+import { RequestFrame } from '../../engine/frames/request-frame.ts'
+import { noIdentity } from '../../model/versions/merging/edit.ts'
+import {
+  editsInMutation,
+  joinEdits,
+  outcomeEnd,
+  valueBytesMaxInMutation,
+} from '../../model/versions/merging/edit-codec.ts'
+import { bareMutation } from '../../model/versions/mutation.ts'
+import { mutationBytes, writeMutation } from '../../model/versions/mutation-codec.ts'
+import type { Combiner } from '../router/write-queues.ts'
 
 /** Returns a view of the encoded edits in a request of a router. */
 export function editsIn({ u8, bodyStart }: RequestFrame): Uint8Array {

@@ -2,11 +2,12 @@
  * Runs the requests of merging buckets. A read works as in an available bucket, and the router
  * joins the siblings that it returns (values.ts). Edits of one key are sent in bundles (edits.ts).
  */
-import { FrameKind } from '../../frames/frame.ts'
-import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
-import { Replications } from '../../replication/coordinator/replications.ts'
-import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
-import { scopeOfLevelCode } from '../../replication/replica/routes.ts'
+
+import { QuorumRead } from '../../cluster/coordinator/quorum-read.ts'
+import { Replications } from '../../cluster/coordinator/replications.ts'
+import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
+import { scopeOfLevelCode } from '../../cluster/replica/routes.ts'
+import { FrameKind } from '../../engine/frames/frame.ts'
 import { AvailableReads } from '../available/reads.ts'
 import type { BucketCoordinator } from '../kind.ts'
 import { Edits } from './edits.ts'

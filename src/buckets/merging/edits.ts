@@ -9,9 +9,9 @@
  * this node, and the writes that arrive meanwhile share the next bundle.
  *
  * A hedged bundle may be applied by two replicas. To count it once, the key remembers each edit by
- * its writer and number (replication/write-numbers.ts). This node numbers the edits that their
+ * its writer and number (model/write-numbers.ts). This node numbers the edits that their
  * clients have not numbered. Each of its bundles confirms the earlier ones, so that the key can
- * forget them (versions/merging/editor.ts). But the key must not forget an edit that may have a
+ * forget them (model/versions/merging/editor.ts). But the key must not forget an edit that may have a
  * duplicate. So the node takes a new writer id after a bundle that was hedged, or whose outcome is
  * unknown.
  *
@@ -23,23 +23,23 @@
 import { assert } from '../../base/assert.ts'
 import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { ReplicatedWrite, type WriteOwner, type WriteServices } from '../../cluster/coordinator/replicated-write.ts'
+import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
+import { bucketNotHere, clientGone, tooLate } from '../../cluster/request-errors.ts'
+import { ResponseTimes } from '../../cluster/response-times.ts'
 import { BucketLimits } from '../../config.ts'
-import type { OperationPool } from '../../frames/operation.ts'
-import { type Handler, RequestFrame, type Service } from '../../frames/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
-import { ReplicatedWrite, type WriteOwner, type WriteServices } from '../../replication/coordinator/replicated-write.ts'
-import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
-import { bucketNotHere, clientGone, tooLate } from '../../replication/request-errors.ts'
-import { ResponseTimes } from '../../replication/response-times.ts'
-import { WriteNumber, WriteNumbers } from '../../replication/write-numbers.ts'
-import { decodeSet } from '../../storage/portable-record.ts'
-import { Span } from '../../storage/record-cursor.ts'
-import { type EditIdentity, noIdentity } from '../../versions/merging/edit.ts'
-import { joinEdits, outcomeEnd } from '../../versions/merging/edit-codec.ts'
-import { hasTooManyWrites } from '../../versions/merging/state-codec.ts'
-import { bareMutation } from '../../versions/mutation.ts'
-import { mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
-import { idOfHash } from '../../versions/stamp.ts'
+import type { OperationPool } from '../../engine/frames/operation.ts'
+import { type Handler, RequestFrame, type Service } from '../../engine/frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
+import { decodeSet } from '../../engine/storage/portable-record.ts'
+import { Span } from '../../engine/storage/record-cursor.ts'
+import { type EditIdentity, noIdentity } from '../../model/versions/merging/edit.ts'
+import { joinEdits, outcomeEnd } from '../../model/versions/merging/edit-codec.ts'
+import { hasTooManyWrites } from '../../model/versions/merging/state-codec.ts'
+import { bareMutation } from '../../model/versions/mutation.ts'
+import { mutationBytes, writeMutation } from '../../model/versions/mutation-codec.ts'
+import { idOfHash } from '../../model/versions/stamp.ts'
+import { WriteNumber, WriteNumbers } from '../../model/write-numbers.ts'
 import { editsIn } from './combiner.ts'
 import { OriginPolicy } from './origin.ts'
 
@@ -209,7 +209,7 @@ function isFull(record: Uint8Array): boolean {
 }
 
 /**
- * Returns the lane of a write (replication/write-numbers.ts). Bundles of one key run concurrently
+ * Returns the lane of a write (model/write-numbers.ts). Bundles of one key run concurrently
  * if their level or durability differs. With a shared writer id, one could confirm the other while
  * it is still in flight. So each combination has its own lane.
  */

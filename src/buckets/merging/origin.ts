@@ -9,12 +9,12 @@
  * like one whose response was lost, so the bundle is sent to A again.
  */
 import { SunwiseError } from '../../base/errors.ts'
-import type { ResponseFrame } from '../../frames/response-frame.ts'
-import type { QuorumTracker } from '../../replication/coordinator/quorum-tracker.ts'
-import type { AssignerPolicy } from '../../replication/coordinator/replicated-write.ts'
-import type { Votes } from '../../replication/coordinator/votes.ts'
-import { bitOf, firstPosition } from '../../replication/masks.ts'
-import type { PartitionRoute } from '../../replication/replica/routes.ts'
+import type { QuorumTracker } from '../../cluster/coordinator/quorum-tracker.ts'
+import type { AssignerPolicy } from '../../cluster/coordinator/replicated-write.ts'
+import type { Votes } from '../../cluster/coordinator/votes.ts'
+import { bitOf, firstPosition } from '../../cluster/masks.ts'
+import type { PartitionRoute } from '../../cluster/replica/routes.ts'
+import type { ResponseFrame } from '../../engine/frames/response-frame.ts'
 
 /**
  * A sticky origin that has not responded after this time gets the bundle again. The second copy

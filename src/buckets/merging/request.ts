@@ -4,13 +4,13 @@
  */
 
 import { messageOf, SunwiseError } from '../../base/errors.ts'
+import type { QuorumList } from '../../cluster/coordinator/quorum-list.ts'
+import type { FoundPage } from '../../cluster/found.ts'
+import { ReceiptUse } from '../../cluster/receipts.ts'
 import { BucketLimits } from '../../config.ts'
+import { FrameKind } from '../../engine/frames/frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
 import type { Clock } from '../../env.ts'
-import { FrameKind } from '../../frames/frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
-import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
-import type { FoundPage } from '../../replication/found.ts'
-import { ReceiptUse } from '../../replication/receipts.ts'
 import type {
   Callback,
   ListPage,
@@ -19,24 +19,19 @@ import type {
   WriteOperation,
   WriteRequestOptions,
   WriteResponse,
-} from '../../replication/requests.ts'
-import {
-  ClientRequest,
-  ClientRequestPool,
-  checkWriteLevel,
-  type RouterParts,
-} from '../../replication/router/client-request.ts'
-import { KeyReads } from '../../replication/router/key-reads.ts'
-import { noWriteOptions } from '../../replication/router/mutations.ts'
-import { digestETagOf, type RecordFormat } from '../../replication/router/response-builder.ts'
-import { PageScan, type ScanPage, type ScanParts, type ScanRequest } from '../../replication/router/scan.ts'
-import { encodeCounter } from '../../versions/counter.ts'
-import { digestText } from '../../versions/digest.ts'
-import type { Edit, EditRefusal, EditWrite } from '../../versions/merging/edit.ts'
-import { decodeOutcome, encodeEdit } from '../../versions/merging/edit-codec.ts'
-import { bareMutation } from '../../versions/mutation.ts'
-import { modifiedAtMsOf } from '../../versions/version-set.ts'
+} from '../../model/requests.ts'
+import { encodeCounter } from '../../model/versions/counter.ts'
+import { digestText } from '../../model/versions/digest.ts'
+import type { Edit, EditRefusal, EditWrite } from '../../model/versions/merging/edit.ts'
+import { decodeOutcome, encodeEdit } from '../../model/versions/merging/edit-codec.ts'
+import { bareMutation } from '../../model/versions/mutation.ts'
+import { modifiedAtMsOf } from '../../model/versions/version-set.ts'
 import type { BucketRequests } from '../kind.ts'
+import { ClientRequest, ClientRequestPool, checkWriteLevel, type RouterParts } from '../router/client-request.ts'
+import { KeyReads } from '../router/key-reads.ts'
+import { noWriteOptions } from '../router/mutations.ts'
+import { digestETagOf, type RecordFormat } from '../router/response-builder.ts'
+import { PageScan, type ScanPage, type ScanParts, type ScanRequest } from '../router/scan.ts'
 import { checkUnordered } from '../wrong-kind.ts'
 import { editCombiner } from './combiner.ts'
 import { editOf, mergedVersions, totalsJsonOf } from './values.ts'
@@ -62,7 +57,7 @@ const recordTooLarge =
 const unevenHedge =
   'Two replicas got the write, and may disagree on it because one has refused other writes of the key. Read the key'
 
-/** Names the limit that the editor has applied (versions/merging/editor.ts). */
+/** Names the limit that the editor has applied (model/versions/merging/editor.ts). */
 function tooLarge(isPut: boolean, { name, valueBytesMax }: ResolvedBucket): { message: string; limit: number } {
   const ofMerging = isPut ? BucketLimits.mergingPutBytesMax : BucketLimits.mergingValueBytesMax
   const limit = Math.min(ofMerging, valueBytesMax)

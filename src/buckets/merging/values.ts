@@ -1,13 +1,13 @@
 /**
  * Converts between the JSON that clients see and the states and edits of merging buckets. A set is
  * a JSON array of strings, and a map is a JSON object. Strings have the form that Redis commands
- * use in other buckets (redis/collection-json.ts).
+ * use in other buckets (model/redis/collection-json.ts).
  */
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
 import { BucketLimits, ConnectionLimits } from '../../config.ts'
-import { bytesOf, textOf } from '../../redis/binary-text.ts'
+import { bytesOf, textOf } from '../../model/redis/binary-text.ts'
 import {
   brackets,
   type CollectionType,
@@ -15,12 +15,12 @@ import {
   decodeString,
   encodeString,
   membersOf,
-} from '../../redis/collection-json.ts'
-import { typeOf } from '../../redis/values.ts'
-import { WorkMeter } from '../../redis/work.ts'
-import { hashContentType, setContentType, withoutIndex } from '../../versions/collection-format.ts'
-import { DefaultType } from '../../versions/content-types.ts'
-import { amountOf, decodeIncrement, safeSuffix } from '../../versions/counter.ts'
+} from '../../model/redis/collection-json.ts'
+import { typeOf } from '../../model/redis/values.ts'
+import { WorkMeter } from '../../model/redis/work.ts'
+import { hashContentType, setContentType, withoutIndex } from '../../model/versions/collection-format.ts'
+import { DefaultType } from '../../model/versions/content-types.ts'
+import { amountOf, decodeIncrement, safeSuffix } from '../../model/versions/counter.ts'
 import {
   type Edit,
   type FieldEdit,
@@ -28,13 +28,13 @@ import {
   fieldPut,
   fieldRemoval,
   noEdit,
-} from '../../versions/merging/edit.ts'
-import { isExpired } from '../../versions/merging/expiry.ts'
-import { plainCounterOf, type Siblings, stateOf } from '../../versions/merging/state-codec.ts'
-import { bytesOfValue, type FieldValue, StateView } from '../../versions/merging/view.ts'
-import type { Mutation } from '../../versions/mutation.ts'
-import { noId } from '../../versions/stamp.ts'
-import type { Version } from '../../versions/version-set.ts'
+} from '../../model/versions/merging/edit.ts'
+import { isExpired } from '../../model/versions/merging/expiry.ts'
+import { plainCounterOf, type Siblings, stateOf } from '../../model/versions/merging/state-codec.ts'
+import { bytesOfValue, type FieldValue, StateView } from '../../model/versions/merging/view.ts'
+import type { Mutation } from '../../model/versions/mutation.ts'
+import { noId } from '../../model/versions/stamp.ts'
+import type { Version } from '../../model/versions/version-set.ts'
 
 /** The work needs no limit of its own, because the size of a value is limited. */
 const unlimited = (): WorkMeter => new WorkMeter(Number.POSITIVE_INFINITY)

@@ -1,6 +1,6 @@
 /**
  * Applies the requests of strong buckets in a shard. It loads the keys, runs the requests
- * (versions/strong/step.ts), and stages all their records at once. So the records are in one group
+ * (model/versions/strong/step.ts), and stages all their records at once. So the records are in one group
  * of the log, and a crash keeps all of them or none. in-place-request.ts is a fast path for the
  * most frequent requests.
  *
@@ -21,31 +21,31 @@
 import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { KeyHash } from '../../base/hashing/key-hash.ts'
-import { partitionOfKey, slotOfKey } from '../../cluster/slots.ts'
 import { storeTimeOffsetMsOf } from '../../cluster/time/store-clock.ts'
 import { Limits } from '../../config.ts'
-import { FrameKind } from '../../frames/frame.ts'
-import { FrameReader, FrameWriter } from '../../frames/packet.ts'
-import { RequestFlag, RequestFrame } from '../../frames/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
-import { runCommandSequence } from '../../redis/command-sequence.ts'
-import type { Applier } from '../../shard/key-writer.ts'
-import { type BlockReason, type KeyWriter, malformed, noActorIndex, notInPlace } from '../../shard/key-writer.ts'
-import { needsMoreSpace } from '../../shard/record-growth.ts'
-import { intentKeyOf, isReservedKey } from '../../shard/reserved-keys.ts'
-import { type FoundRecord, KeptRecords } from '../../storage/found-record.ts'
-import { addressAfter, offsetInSlab } from '../../storage/memory/arena.ts'
-import { decodeSet, encodeSet } from '../../storage/portable-record.ts'
-import { asViews, encodeRecord, recordBytesOf } from '../../storage/record.ts'
-import { Span } from '../../storage/record-cursor.ts'
-import type { ShardStore } from '../../storage/store.ts'
-import { Seek } from '../../storage/tables/reads/table-finder.ts'
-import { type Ballot, sequenceOfStamp, stampOfBallot, termOfStamp } from '../../versions/ballot.ts'
-import { ContentTypes } from '../../versions/content-types.ts'
-import { type Digest, digest, isSameDigest } from '../../versions/digest.ts'
-import { type Content, versionOf } from '../../versions/mutation.ts'
-import { laterStamp, type Stamp } from '../../versions/stamp.ts'
-import { decodeKeyMetadata, emptyKeyMetadata, encodeKeyMetadata } from '../../versions/strong/key-metadata.ts'
+import { FrameKind } from '../../engine/frames/frame.ts'
+import { FrameReader, FrameWriter } from '../../engine/frames/packet.ts'
+import { RequestFlag, RequestFrame } from '../../engine/frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
+import type { Applier } from '../../engine/shard/key-writer.ts'
+import { type BlockReason, type KeyWriter, malformed, noActorIndex, notInPlace } from '../../engine/shard/key-writer.ts'
+import { needsMoreSpace } from '../../engine/shard/record-growth.ts'
+import { intentKeyOf, isReservedKey } from '../../engine/shard/reserved-keys.ts'
+import { type FoundRecord, KeptRecords } from '../../engine/storage/found-record.ts'
+import { addressAfter, offsetInSlab } from '../../engine/storage/memory/arena.ts'
+import { decodeSet, encodeSet } from '../../engine/storage/portable-record.ts'
+import { asViews, encodeRecord, recordBytesOf } from '../../engine/storage/record.ts'
+import { Span } from '../../engine/storage/record-cursor.ts'
+import type { ShardStore } from '../../engine/storage/store.ts'
+import { Seek } from '../../engine/storage/tables/reads/table-finder.ts'
+import { runCommandSequence } from '../../model/redis/command-sequence.ts'
+import { partitionOfKey, slotOfKey } from '../../model/slots.ts'
+import { type Ballot, sequenceOfStamp, stampOfBallot, termOfStamp } from '../../model/versions/ballot.ts'
+import { ContentTypes } from '../../model/versions/content-types.ts'
+import { type Digest, digest, isSameDigest } from '../../model/versions/digest.ts'
+import { type Content, versionOf } from '../../model/versions/mutation.ts'
+import { laterStamp, type Stamp } from '../../model/versions/stamp.ts'
+import { decodeKeyMetadata, emptyKeyMetadata, encodeKeyMetadata } from '../../model/versions/strong/key-metadata.ts'
 import {
   decodeIntent,
   decodeRequest,
@@ -53,9 +53,16 @@ import {
   type KeyState,
   keysOfRequest,
   type StepRequest,
-} from '../../versions/strong/request-codec.ts'
-import { contentOf, runStep, type StepInput, type StepOutput } from '../../versions/strong/step.ts'
-import { covers, join, joinVectors, joinWithDotSet, noDedupIds, type VersionSet } from '../../versions/version-set.ts'
+} from '../../model/versions/strong/request-codec.ts'
+import { contentOf, runStep, type StepInput, type StepOutput } from '../../model/versions/strong/step.ts'
+import {
+  covers,
+  join,
+  joinVectors,
+  joinWithDotSet,
+  noDedupIds,
+  type VersionSet,
+} from '../../model/versions/version-set.ts'
 import { InPlaceRequest } from './in-place-request.ts'
 import { UndoLogs } from './undo-logs.ts'
 
@@ -390,7 +397,7 @@ export class StrongApplier implements Applier {
       return new SunwiseError('VERSION_SET_TOO_LARGE', 'The step does not fit a segment')
     this.#useSequence(sequenceOfStamp(stamp))
     // A full store must still serve reads and deletes, although they write key metadata. So only
-    // writes that enlarge a value count as growth (shard/record-growth.ts). The steps for an intent
+    // writes that enlarge a value count as growth (engine/shard/record-growth.ts). The steps for an intent
     // never do, because they only finish a transaction that was admitted before.
     const grows =
       step.kind === StepKind.run && writes.some(({ key, content }, at) => needsMoreSpace(key, loaded[at]!.set, content))

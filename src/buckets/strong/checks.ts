@@ -1,10 +1,10 @@
-/** Checks requests to strong buckets, beyond the limits of all buckets (replication/checks.ts). */
+/** Checks requests to strong buckets, beyond the limits of all buckets (cluster/checks.ts). */
 import { isSameBytes, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { slotOfKey, tagOrKeyOf } from '../../cluster/slots.ts'
+import { checkRead, checkTimeout, checkWrite } from '../../cluster/checks.ts'
+import { acksNeeded } from '../../cluster/quorum.ts'
 import { Limits, transactionBytesMax } from '../../config.ts'
-import { checkRead, checkTimeout, checkWrite } from '../../replication/checks.ts'
-import { acksNeeded } from '../../replication/quorum.ts'
+import { isReservedKey } from '../../engine/shard/reserved-keys.ts'
 import type {
   CommandSequenceRequest,
   QuorumLevel,
@@ -13,9 +13,9 @@ import type {
   TransactRequestOptions,
   WriteOperation,
   WriteRequestOptions,
-} from '../../replication/requests.ts'
-import { isReservedKey } from '../../shard/reserved-keys.ts'
-import type { MutationKind } from '../../versions/mutation.ts'
+} from '../../model/requests.ts'
+import { slotOfKey, tagOrKeyOf } from '../../model/slots.ts'
+import type { MutationKind } from '../../model/versions/mutation.ts'
 import { needsMergingBucket, needsStrongBucket } from '../wrong-kind.ts'
 
 export function checkStrongWrite(

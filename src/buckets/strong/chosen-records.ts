@@ -9,7 +9,7 @@
  * not chosen.
  *
  * A leader can make a rival only before it has the record. So the proof needs no clock, only the
- * attestations that stability rounds collect anyway (replication/repair/stability-rounds.ts). In
+ * attestations that stability rounds collect anyway (cluster/repair/stability-rounds.ts). In
  * each such round, every replica attests, or reports, which dots it has:
  *
  * 1. A round finds the dots that all replicas have (**everywhere**), and those that any replica has
@@ -27,16 +27,16 @@
  */
 
 import { Limits } from '../../config.ts'
+import { FrameKind } from '../../engine/frames/frame.ts'
+import { type Dots, KeyRecord } from '../../engine/frames/key-record.ts'
+import { handlerOf } from '../../engine/frames/operation.ts'
+import { digestBytes, RequestFrame, type Service } from '../../engine/frames/request-frame.ts'
+import { ResponseFrame } from '../../engine/frames/response-frame.ts'
+import { intentKeyOf } from '../../engine/shard/reserved-keys.ts'
 import type { Clock } from '../../env.ts'
-import { FrameKind } from '../../frames/frame.ts'
-import { type Dots, KeyRecord } from '../../frames/key-record.ts'
-import { handlerOf } from '../../frames/operation.ts'
-import { digestBytes, RequestFrame, type Service } from '../../frames/request-frame.ts'
-import { ResponseFrame } from '../../frames/response-frame.ts'
-import type { ResolvedBucket } from '../../replication/requests.ts'
-import { intentKeyOf } from '../../shard/reserved-keys.ts'
-import { type Attested, type Spread, spreadOf } from '../../versions/stability.ts'
-import { type ActorTable, descends } from '../../versions/version-set.ts'
+import type { ResolvedBucket } from '../../model/requests.ts'
+import { type Attested, type Spread, spreadOf } from '../../model/versions/stability.ts'
+import { type ActorTable, descends } from '../../model/versions/version-set.ts'
 
 export type ChosenRecordsOptions = {
   readonly clock: Clock

@@ -1,11 +1,11 @@
 /**
- * Combines the writes of one key into one `apply` request (replication/router/write-queues.ts). Each
+ * Combines the writes of one key into one `apply` request (buckets/router/write-queues.ts). Each
  * keeps its writer, so it may be repeated alone or with others, and still applies once.
  */
 import { copyAligned, pad4 } from '../../base/bytes.ts'
-import { RequestFrame } from '../../frames/request-frame.ts'
-import type { Combiner } from '../../replication/router/write-queues.ts'
-import { isSingleRequest, markCombined, splitResponses } from '../../versions/strong/request-codec.ts'
+import { RequestFrame } from '../../engine/frames/request-frame.ts'
+import { isSingleRequest, markCombined, splitResponses } from '../../model/versions/strong/request-codec.ts'
+import type { Combiner } from '../router/write-queues.ts'
 
 export const strongCombiner: Combiner = {
   takes: ({ u8, bodyStart, bodyBytes }) => isSingleRequest(u8, bodyStart, bodyBytes),

@@ -5,10 +5,10 @@
  *     apply   goes to the leader of its partition (leader-requests.ts), which may be this node (leader.ts)
  */
 
-import { FrameKind } from '../../frames/frame.ts'
-import { RequestFlag } from '../../frames/request-frame.ts'
-import { Replications } from '../../replication/coordinator/replications.ts'
-import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
+import { Replications } from '../../cluster/coordinator/replications.ts'
+import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
+import { FrameKind } from '../../engine/frames/frame.ts'
+import { RequestFlag } from '../../engine/frames/request-frame.ts'
 import { AvailableReads } from '../available/reads.ts'
 import type { BucketCoordinator } from '../kind.ts'
 import { Leader, type LeaderOptions } from './leader.ts'

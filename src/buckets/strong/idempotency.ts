@@ -4,7 +4,7 @@
  *
  * - The **record key** hashes the idempotency key and its scope, which is the user and the tag (the
  *   part of a key in braces). The record belongs to the bucket, and stores the first response
- *   (versions/strong/responses.ts).
+ *   (model/versions/strong/responses.ts).
  * - The **fingerprint** hashes the operations in their order. It distinguishes a retry from another
  *   request.
  *
@@ -12,13 +12,13 @@
  */
 import { ByteWriter } from '../../base/bytes.ts'
 import type { SipHash } from '../../base/hashing/siphash.ts'
-import { partitionOfKey, tagOrKeyOf } from '../../cluster/slots.ts'
-import type { TransactOperation, WriteOperation, WriteRequestOptions } from '../../replication/requests.ts'
-import type { RouterParts } from '../../replication/router/client-request.ts'
-import { idempotencyRecordKeyOf } from '../../shard/reserved-keys.ts'
-import { encodeMutation } from '../../versions/mutation-codec.ts'
-import { idOfHash } from '../../versions/stamp.ts'
-import { isWrite, type StrongOperation, type Writer } from '../../versions/strong/request-codec.ts'
+import { idempotencyRecordKeyOf } from '../../engine/shard/reserved-keys.ts'
+import type { TransactOperation, WriteOperation, WriteRequestOptions } from '../../model/requests.ts'
+import { partitionOfKey, tagOrKeyOf } from '../../model/slots.ts'
+import { encodeMutation } from '../../model/versions/mutation-codec.ts'
+import { idOfHash } from '../../model/versions/stamp.ts'
+import { isWrite, type StrongOperation, type Writer } from '../../model/versions/strong/request-codec.ts'
+import type { RouterParts } from '../router/client-request.ts'
 
 /**
  * The first word of each hash separates it from other hashes under the same key: 'IDK0', 'IDK1' and

@@ -1,18 +1,18 @@
 /**
  * A fast path for the most frequent strong requests: one put, delete or increment without a
  * condition, on a single-version record. It decodes neither the request nor the record, and must
- * produce the same record and response as versions/strong/step.ts does.
+ * produce the same record and response as model/versions/strong/step.ts does.
  */
 
 import { zeroPadding } from '../../base/bytes.ts'
-import { Frame } from '../../frames/frame.ts'
-import type { RequestFrame } from '../../frames/request-frame.ts'
-import { type RecordCursor, Span } from '../../storage/record-cursor.ts'
-import { contentTypeCodeOf, DefaultType } from '../../versions/content-types.ts'
-import { smallCounterAt, writeSmallCounter } from '../../versions/counter.ts'
-import { MutationKinds } from '../../versions/mutation.ts'
-import { mutationCodeAt } from '../../versions/mutation-codec.ts'
-import { type NextChange, writeNextMetadata } from '../../versions/strong/key-metadata.ts'
+import { Frame } from '../../engine/frames/frame.ts'
+import type { RequestFrame } from '../../engine/frames/request-frame.ts'
+import { type RecordCursor, Span } from '../../engine/storage/record-cursor.ts'
+import { contentTypeCodeOf, DefaultType } from '../../model/versions/content-types.ts'
+import { smallCounterAt, writeSmallCounter } from '../../model/versions/counter.ts'
+import { MutationKinds } from '../../model/versions/mutation.ts'
+import { mutationCodeAt } from '../../model/versions/mutation-codec.ts'
+import { type NextChange, writeNextMetadata } from '../../model/versions/strong/key-metadata.ts'
 import {
   firstMutationAt,
   isBareRequest,
@@ -20,7 +20,7 @@ import {
   requestFlagsAt,
   StepRequestFlag,
   writeSingleResponse,
-} from '../../versions/strong/request-codec.ts'
+} from '../../model/versions/strong/request-codec.ts'
 
 /** A key with larger metadata takes the general path. */
 const metadataBytesMax = 16 * 1024

@@ -31,28 +31,28 @@
  * **Transactions.** A majority may accept some keys of a step and not others. So a step with a
  * transaction writes one record, the **intent**, which holds all its keys. The next steps write the
  * keys and delete the intent. The requests get their responses only once the keys are written.
- * Readers leave such keys to the leader (versions/strong/step.ts: isSettled). A term begins by
+ * Readers leave such keys to the leader (model/versions/strong/step.ts: isSettled). A term begins by
  * completing the intent that a majority returns. If there is none, the leader writes a tombstone,
  * which defeats any intent that only a minority has.
  */
 import { assert } from '../../base/assert.ts'
 import { keyText } from '../../base/bytes.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
+import type { Replications } from '../../cluster/coordinator/replications.ts'
+import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
+import { countOf } from '../../cluster/masks.ts'
+import { planQuorum, quorumLevel, suspectWaitMs } from '../../cluster/quorum.ts'
+import { healthOf } from '../../cluster/replica/routing.ts'
+import { lacksCapacity } from '../../cluster/request-errors.ts'
 import { DurabilityNumber, Limits } from '../../config.ts'
-import { FrameKind } from '../../frames/frame.ts'
-import { Operation } from '../../frames/operation.ts'
-import { FrameReader, FrameWriter } from '../../frames/packet.ts'
-import { type Handler, RequestFlag, RequestFrame, type Service } from '../../frames/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
-import type { Replications } from '../../replication/coordinator/replications.ts'
-import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
-import { countOf } from '../../replication/masks.ts'
-import { planQuorum, quorumLevel, suspectWaitMs } from '../../replication/quorum.ts'
-import { healthOf } from '../../replication/replica/routing.ts'
-import { lacksCapacity } from '../../replication/request-errors.ts'
-import { intentKeyOf } from '../../shard/reserved-keys.ts'
-import { emptyRecord } from '../../storage/portable-record.ts'
-import { Span } from '../../storage/record-cursor.ts'
+import { FrameKind } from '../../engine/frames/frame.ts'
+import { Operation } from '../../engine/frames/operation.ts'
+import { FrameReader, FrameWriter } from '../../engine/frames/packet.ts'
+import { type Handler, RequestFlag, RequestFrame, type Service } from '../../engine/frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
+import { intentKeyOf } from '../../engine/shard/reserved-keys.ts'
+import { emptyRecord } from '../../engine/storage/portable-record.ts'
+import { Span } from '../../engine/storage/record-cursor.ts'
 import { StepKind } from './apply.ts'
 import type { Prepares } from './prepare.ts'
 import { notLeader } from './promises.ts'

@@ -13,27 +13,26 @@
  * replicas are a majority.
  *
  * Every write has a writer id and a sequence number: its client's, or else this node's. So it
- * applies once, however many leaders receive it (versions/strong/responses.ts).
+ * applies once, however many leaders receive it (model/versions/strong/responses.ts).
  */
 
 import { assert } from '../../base/assert.ts'
 import { LinkedList } from '../../base/collections/linked-list.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
+import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
+import { bitOf, countOf, firstPosition, hasPosition, maskOf, nodesIn } from '../../cluster/masks.ts'
 import type { Reachability } from '../../cluster/membership/reachability.ts'
+import { holdsBack } from '../../cluster/pause-guard.ts'
+import { bypassedReplicas, planQuorum, quorumLevel, ReplicaHealth, retryDelayMs } from '../../cluster/quorum.ts'
+import type { PartitionRoute } from '../../cluster/replica/routes.ts'
+import { healthOf } from '../../cluster/replica/routing.ts'
+import { newLeader } from '../../cluster/replica-waits.ts'
+import { concernsOneReplica, isTransient, lacksCapacity, tooLate } from '../../cluster/request-errors.ts'
 import { Limits } from '../../config.ts'
-import { Operation, type OperationPool } from '../../frames/operation.ts'
-import { type Handler, RequestFlag, type RequestFrame, type Service } from '../../frames/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
-import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
-import { bitOf, countOf, firstPosition, hasPosition, maskOf, nodesIn } from '../../replication/masks.ts'
-import { holdsBack } from '../../replication/pause-guard.ts'
-import { bypassedReplicas, planQuorum, quorumLevel, ReplicaHealth, retryDelayMs } from '../../replication/quorum.ts'
-import type { PartitionRoute } from '../../replication/replica/routes.ts'
-import { healthOf } from '../../replication/replica/routing.ts'
-import { newLeader } from '../../replication/replica-waits.ts'
-import { concernsOneReplica, isTransient, lacksCapacity, tooLate } from '../../replication/request-errors.ts'
-import { WriteNumber, WriteNumbers } from '../../replication/write-numbers.ts'
-import { idOfHash } from '../../versions/stamp.ts'
+import { Operation, type OperationPool } from '../../engine/frames/operation.ts'
+import { type Handler, RequestFlag, type RequestFrame, type Service } from '../../engine/frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
+import { idOfHash } from '../../model/versions/stamp.ts'
 import {
   decodeResponse,
   isSuccessAt,
@@ -43,7 +42,8 @@ import {
   setWriter,
   setWriterTimeMs,
   writerTimeMsAt,
-} from '../../versions/strong/request-codec.ts'
+} from '../../model/versions/strong/request-codec.ts'
+import { WriteNumber, WriteNumbers } from '../../model/write-numbers.ts'
 import { Backoff } from './backoff.ts'
 import { leaderOf } from './term.ts'
 
@@ -59,7 +59,7 @@ type Parts = CoordinatorParts & LeaderRequestsOptions
 const resendMs = 2000
 /** A replica that is still not ready after this many attempts counts as silent. */
 const transientsMax = 8
-/** An attempt's number is the index of its call, which must be below 1024 (frames/operation.ts). */
+/** An attempt's number is the index of its call, which must be below 1024 (engine/frames/operation.ts). */
 const attemptsMask = 1023
 
 /**

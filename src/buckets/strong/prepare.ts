@@ -11,13 +11,13 @@
  */
 import { assert } from '../../base/assert.ts'
 import type { SunwiseError } from '../../base/errors.ts'
-import { FrameKind } from '../../frames/frame.ts'
-import type { OperationPool } from '../../frames/operation.ts'
-import { type Handler, RequestFlag, type RequestFrame } from '../../frames/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
-import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
-import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
-import { firstPosition } from '../../replication/masks.ts'
+import { QuorumRead } from '../../cluster/coordinator/quorum-read.ts'
+import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
+import { firstPosition } from '../../cluster/masks.ts'
+import { FrameKind } from '../../engine/frames/frame.ts'
+import type { OperationPool } from '../../engine/frames/operation.ts'
+import { type Handler, RequestFlag, type RequestFrame } from '../../engine/frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
 import { epochOf } from './term.ts'
 
 /**

@@ -7,9 +7,9 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import type { Acceptor } from '../../cluster/replica/acceptor.ts'
+import type { Routing } from '../../cluster/replica/routing.ts'
 import type { Catalog, Done } from '../../env.ts'
-import type { Acceptor } from '../../replication/replica/acceptor.ts'
-import type { Routing } from '../../replication/replica/routing.ts'
 import { promisesEdit, readPromises } from './promises-format.ts'
 import { endOfRound, firstTerm } from './term.ts'
 

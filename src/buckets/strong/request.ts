@@ -7,14 +7,15 @@
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
+import type { QuorumList } from '../../cluster/coordinator/quorum-list.ts'
+import type { FoundPage } from '../../cluster/found.ts'
+import { levelCodeOf } from '../../cluster/quorum.ts'
+import { type Confirmation, ReceiptUse } from '../../cluster/receipts.ts'
 import { ClusterLimits } from '../../config.ts'
-import { FrameKind } from '../../frames/frame.ts'
-import { RequestFlag } from '../../frames/request-frame.ts'
-import { ResponseFrame } from '../../frames/response-frame.ts'
-import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
-import type { FoundPage } from '../../replication/found.ts'
-import { levelCodeOf } from '../../replication/quorum.ts'
-import { type Confirmation, ReceiptUse } from '../../replication/receipts.ts'
+import { FrameKind } from '../../engine/frames/frame.ts'
+import { RequestFlag } from '../../engine/frames/request-frame.ts'
+import { ResponseFrame } from '../../engine/frames/response-frame.ts'
+import { intentKeyOf } from '../../engine/shard/reserved-keys.ts'
 import type {
   Callback,
   CommandSequenceRequest,
@@ -30,22 +31,21 @@ import type {
   WriteOperation,
   WriteRequestOptions,
   WriteResponse,
-} from '../../replication/requests.ts'
-import { ClientRequest, ClientRequestPool, type RouterParts } from '../../replication/router/client-request.ts'
-import { KeyReads, type ReadOrder } from '../../replication/router/key-reads.ts'
-import { noWriteOptions, type Writable } from '../../replication/router/mutations.ts'
-import type { ScanPage, ScanParts, ScanRequest } from '../../replication/router/scan.ts'
-import { intentKeyOf } from '../../shard/reserved-keys.ts'
-import { bareMutation, type Condition, type Mutation, MutationKinds } from '../../versions/mutation.ts'
+} from '../../model/requests.ts'
+import { bareMutation, type Condition, type Mutation, MutationKinds } from '../../model/versions/mutation.ts'
 import {
   isSuccessAt,
   requestBytes,
   type StepRequest,
   type StrongOperationResult,
   writeRequest,
-} from '../../versions/strong/request-codec.ts'
-import { encodeUndoRequest, type UndoRequest } from '../../versions/strong/undo-codec.ts'
+} from '../../model/versions/strong/request-codec.ts'
+import { encodeUndoRequest, type UndoRequest } from '../../model/versions/strong/undo-codec.ts'
 import type { BucketRequests } from '../kind.ts'
+import { ClientRequest, ClientRequestPool, type RouterParts } from '../router/client-request.ts'
+import { KeyReads, type ReadOrder } from '../router/key-reads.ts'
+import { noWriteOptions, type Writable } from '../router/mutations.ts'
+import type { ScanPage, ScanParts, ScanRequest } from '../router/scan.ts'
 import { checkCommandSequence, checkMajority, checkReserved, checkStrongWrite, checkTransaction } from './checks.ts'
 import { strongCombiner } from './combiner.ts'
 import { writerOf } from './idempotency.ts'

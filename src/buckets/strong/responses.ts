@@ -1,13 +1,14 @@
 /** Builds the responses of strong buckets, from records and from what a leader returns. */
-import type { KeyRecord } from '../../frames/key-record.ts'
-import type { FoundPage } from '../../replication/found.ts'
-import { type Confirmation, ReceiptUse } from '../../replication/receipts.ts'
-import type { ETag, ListPage, ReadResponse, ResolvedBucket, WriteResponse } from '../../replication/requests.ts'
-import type { RecordFormat, ResponseBuilder, ValueForm } from '../../replication/router/response-builder.ts'
-import { noValues } from '../../replication/router/response-builder.ts'
-import { isReservedKey } from '../../shard/reserved-keys.ts'
-import { etagText, metadataEtag } from '../../versions/strong/key-metadata.ts'
-import type { StrongOperationResult } from '../../versions/strong/request-codec.ts'
+
+import type { FoundPage } from '../../cluster/found.ts'
+import { type Confirmation, ReceiptUse } from '../../cluster/receipts.ts'
+import type { KeyRecord } from '../../engine/frames/key-record.ts'
+import { isReservedKey } from '../../engine/shard/reserved-keys.ts'
+import type { ETag, ListPage, ReadResponse, ResolvedBucket, WriteResponse } from '../../model/requests.ts'
+import { etagText, metadataEtag } from '../../model/versions/strong/key-metadata.ts'
+import type { StrongOperationResult } from '../../model/versions/strong/request-codec.ts'
+import type { RecordFormat, ResponseBuilder, ValueForm } from '../router/response-builder.ts'
+import { noValues } from '../router/response-builder.ts'
 
 /** The ETag is the ballot of the key's last change. */
 function etagOf({ set, cursor }: KeyRecord, hasValue: boolean): ETag | undefined {
@@ -28,7 +29,7 @@ export const staleFormat: RecordFormat = {
 
 /**
  * For linearizable reads, which have already checked that the value has not expired. A second check
- * could find it expired a moment later, but only a step may decide that (versions/strong/step.ts:
+ * could find it expired a moment later, but only a step may decide that (model/versions/strong/step.ts:
  * isSettled).
  */
 export const linearizableFormat: RecordFormat = {

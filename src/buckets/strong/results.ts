@@ -3,15 +3,15 @@
  * client.
  */
 import { messageOf, SunwiseError } from '../../base/errors.ts'
-import { ResponseFlag, type ResponseFrame } from '../../frames/response-frame.ts'
-import type { Condition } from '../../versions/mutation.ts'
-import { etagText } from '../../versions/strong/key-metadata.ts'
+import { ResponseFlag, type ResponseFrame } from '../../engine/frames/response-frame.ts'
+import type { Condition } from '../../model/versions/mutation.ts'
+import { etagText } from '../../model/versions/strong/key-metadata.ts'
 import {
   decodeResponse,
   type Failure,
   ResultCursor,
   type StrongOperationResult,
-} from '../../versions/strong/request-codec.ts'
+} from '../../model/versions/strong/request-codec.ts'
 
 const refusalTexts: Readonly<Partial<Record<Failure['code'], string>>> = {
   REQUEST_TOO_LARGE:

@@ -1,20 +1,20 @@
 /**
  * Reads a key of a strong bucket, on the thread that serves the client. A record is not **settled**
- * if it belongs to a transaction or its value has expired (versions/strong/step.ts: isSettled).
+ * if it belongs to a transaction or its value has expired (model/versions/strong/step.ts: isSettled).
  * Such a record cannot be returned as it is. The read then becomes an `apply` request, which is
  * ordered with the key's writes.
  */
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { FrameKind } from '../../frames/frame.ts'
-import { digestWithTermBytes, RequestFlag, type RequestFrame } from '../../frames/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
-import { quorumLevel } from '../../replication/quorum.ts'
-import { isSoleHolder } from '../../replication/replica/shared-routing.ts'
-import type { RouterParts } from '../../replication/router/client-request.ts'
-import { KeyRead, KeyReads } from '../../replication/router/key-reads.ts'
-import { bareMutation } from '../../versions/mutation.ts'
-import { requestBytes, writeRequest } from '../../versions/strong/request-codec.ts'
+import { quorumLevel } from '../../cluster/quorum.ts'
+import { isSoleHolder } from '../../cluster/replica/shared-routing.ts'
+import { FrameKind } from '../../engine/frames/frame.ts'
+import { digestWithTermBytes, RequestFlag, type RequestFrame } from '../../engine/frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
+import { bareMutation } from '../../model/versions/mutation.ts'
+import { requestBytes, writeRequest } from '../../model/versions/strong/request-codec.ts'
+import type { RouterParts } from '../router/client-request.ts'
+import { KeyRead, KeyReads } from '../router/key-reads.ts'
 import { linearizableFormat, strongReadResponse } from './responses.ts'
 import { resultsIn } from './results.ts'
 

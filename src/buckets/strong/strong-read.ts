@@ -13,12 +13,12 @@
  * the read then always needs the proof, which holds for both.
  */
 import type { SunwiseError } from '../../base/errors.ts'
-import { digestBytes, type Service } from '../../frames/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../frames/response-frame.ts'
-import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
-import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
-import { bitOf } from '../../replication/masks.ts'
-import { isTransientForRead } from '../../replication/request-errors.ts'
+import { QuorumRead } from '../../cluster/coordinator/quorum-read.ts'
+import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
+import { bitOf } from '../../cluster/masks.ts'
+import { isTransientForRead } from '../../cluster/request-errors.ts'
+import { digestBytes, type Service } from '../../engine/frames/request-frame.ts'
+import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
 import { toStrongGet } from './strong-get.ts'
 import { epochOf } from './term.ts'
 

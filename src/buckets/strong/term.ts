@@ -11,8 +11,8 @@
  * lowest term that a replica accepts when a stage begins.
  */
 import { assert } from '../../base/assert.ts'
-import { firstPosition, hasPosition } from '../../replication/masks.ts'
-import type { Routes } from '../../replication/replica/routes.ts'
+import { firstPosition, hasPosition } from '../../cluster/masks.ts'
+import type { Routes } from '../../cluster/replica/routes.ts'
 
 const stageUnit = 2 ** 30
 const roundUnit = 2 ** 4

@@ -7,11 +7,11 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
+import { bitOf, firstPosition, hasPosition } from '../../cluster/masks.ts'
+import type { LocalShards } from '../../cluster/replica/local-shards.ts'
+import { wrongEpoch } from '../../cluster/request-errors.ts'
 import { Limits } from '../../config.ts'
-import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
-import { bitOf, firstPosition, hasPosition } from '../../replication/masks.ts'
-import type { LocalShards } from '../../replication/replica/local-shards.ts'
-import { wrongEpoch } from '../../replication/request-errors.ts'
 import { notLeader } from './promises.ts'
 import { epochOf, leaderOf, nextTerm } from './term.ts'
 

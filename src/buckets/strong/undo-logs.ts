@@ -9,9 +9,14 @@
  */
 import { ByteWriter, copyOf, equalBytes, keyText } from '../../base/bytes.ts'
 import { BucketLimits, Limits } from '../../config.ts'
-import { compareKeys } from '../../shard/key-range.ts'
-import type { KeyState } from '../../versions/strong/request-codec.ts'
-import { decodeUndoRequest, encodeUndoPage, UndoKind, type UndoRequest } from '../../versions/strong/undo-codec.ts'
+import { compareKeys } from '../../engine/shard/key-range.ts'
+import type { KeyState } from '../../model/versions/strong/request-codec.ts'
+import {
+  decodeUndoRequest,
+  encodeUndoPage,
+  UndoKind,
+  type UndoRequest,
+} from '../../model/versions/strong/undo-codec.ts'
 
 /** The bucket, partition and term of a step. */
 export type UndoScope = { readonly bucketId: number; readonly partition: number; readonly term: number }

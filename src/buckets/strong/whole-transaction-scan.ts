@@ -6,7 +6,7 @@
  *    any transaction, so they are left out, and need no leader.
  * 2. The leaders of the others open undo logs (undo-logs.ts). Every earlier transaction is then on a
  *    majority of the replicas.
- * 3. An ordinary scan (replication/router/scan.ts) reads what a majority has. It may show parts of later
+ * 3. An ordinary scan (buckets/router/scan.ts) reads what a majority has. It may show parts of later
  *    transactions.
  * 4. The logs say what those transactions replaced, and the page shows that instead. A log responds
  *    only in the term in which it was opened, so no other leader ran a transaction meanwhile.
@@ -22,18 +22,18 @@
 import { AssertionError } from '../../base/assert.ts'
 import { ByteWriter, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { partitionOfKey } from '../../cluster/slots.ts'
+import { rowsPageBytes, writeRow } from '../../cluster/bulk/rows.ts'
+import { firstScanWindow, type ScanCursor } from '../../cluster/bulk/scan-cursor.ts'
+import { positionIn } from '../../cluster/cursor.ts'
 import { BucketLimits } from '../../config.ts'
-import { rowsPageBytes, writeRow } from '../../replication/bulk/rows.ts'
-import { firstScanWindow, type ScanCursor } from '../../replication/bulk/scan-cursor.ts'
-import { positionIn } from '../../replication/cursor.ts'
-import type { Callback, ResolvedBucket } from '../../replication/requests.ts'
-import { nextCursor, PageScan, type ScanPage, type ScanParts, type ScanRequest } from '../../replication/router/scan.ts'
-import { compareKeys } from '../../shard/key-range.ts'
-import { isReservedKey } from '../../shard/reserved-keys.ts'
-import { EntryReader } from '../../storage/page-entries.ts'
-import type { KeyState } from '../../versions/strong/request-codec.ts'
-import { decodeUndoPage, UndoKind, type UndoRequest } from '../../versions/strong/undo-codec.ts'
+import { compareKeys } from '../../engine/shard/key-range.ts'
+import { isReservedKey } from '../../engine/shard/reserved-keys.ts'
+import { EntryReader } from '../../engine/storage/page-entries.ts'
+import type { Callback, ResolvedBucket } from '../../model/requests.ts'
+import { partitionOfKey } from '../../model/slots.ts'
+import type { KeyState } from '../../model/versions/strong/request-codec.ts'
+import { decodeUndoPage, UndoKind, type UndoRequest } from '../../model/versions/strong/undo-codec.ts'
+import { nextCursor, PageScan, type ScanPage, type ScanParts, type ScanRequest } from '../router/scan.ts'
 import { staleFormat } from './responses.ts'
 
 export type WholeTransactionScanParts = ScanParts & {

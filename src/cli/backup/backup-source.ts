@@ -1,7 +1,7 @@
 /** Finds the backup that a command reads: on standard input, in a file, or in a directory of backups. */
 import { statSync } from 'node:fs'
 import { SunwiseError } from '../../base/errors.ts'
-import { existsReadable } from '../../data-directory/directory-access.ts'
+import { existsReadable } from '../../node/data-directory/directory-access.ts'
 import { type CommandContext, parsedOption } from '../command-context.ts'
 import { integerFrom } from '../settings.ts'
 import { backupFileOf, backupNumbers } from './backup-directory.ts'

@@ -7,14 +7,14 @@
  */
 
 import { setTimeout as delay } from 'node:timers/promises'
-import { bucketSegment } from '../../api/key-bytes.ts'
 import { backoffDelay } from '../../base/backoff.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
+import { bucketSegment } from '../../client/api/key-bytes.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import { errorOfProblem, type Json, parseJson } from '../../client/http-response.ts'
-import { partitionOfKey } from '../../cluster/slots.ts'
+import { compareRows, rowsContentType, rowsWrittenMax, visitRows } from '../../cluster/bulk/rows.ts'
 import { Limits, RepairLimits } from '../../config.ts'
-import { compareRows, rowsContentType, rowsWrittenMax, visitRows } from '../../replication/bulk/rows.ts'
+import { partitionOfKey } from '../../model/slots.ts'
 
 /** The response of `POST /v1/rows`. */
 export type RowsResponse = {

@@ -6,16 +6,16 @@
 
 import { open } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
-import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
-import { keyMember, textOfBytes, valueMember } from '../../api/key-bytes.ts'
-import type { PlainValue, TransportWriteResponse } from '../../api/results.ts'
-import type { Changes, Key, ListedEntry, ListedKey, WatchEvent } from '../../api/store.ts'
-import { unchanged, type WriteKind, type WriteRequest } from '../../api/transport.ts'
-import { editParts, incrementOperand } from '../../api/write-kinds.ts'
 import { commanding } from '../../base/control-characters.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { keyMember, textOfBytes, valueMember } from '../../client/api/key-bytes.ts'
+import type { PlainValue, TransportWriteResponse } from '../../client/api/results.ts'
+import type { Changes, Key, ListedEntry, ListedKey, WatchEvent } from '../../client/api/store.ts'
+import { unchanged, type WriteKind, type WriteRequest } from '../../client/api/transport.ts'
 import { Limits } from '../../config.ts'
-import { DefaultType } from '../../versions/content-types.ts'
+import { checkIdempotencyKey } from '../../model/idempotency-key.ts'
+import { DefaultType } from '../../model/versions/content-types.ts'
+import { editParts, incrementOperand } from '../../model/write-kinds.ts'
 import {
   type CommandContext,
   clientOf,

@@ -17,11 +17,11 @@
  * Nothing is guessed: unknown members, unpaired surrogates and invalid base64 are refused.
  */
 
-import { keyMember, textOfBytes, valueMember } from '../../api/key-bytes.ts'
-import type { PlainValue } from '../../api/results.ts'
 import { durationExpected, isExpiryMs, parseDurationMs } from '../../base/duration.ts'
 import { tryParseJson } from '../../base/json.ts'
 import { suggestionFor } from '../../base/suggestion.ts'
+import { keyMember, textOfBytes, valueMember } from '../../client/api/key-bytes.ts'
+import type { PlainValue } from '../../client/api/results.ts'
 import { isObject } from '../../client/http-response.ts'
 import { Limits } from '../../config.ts'
 

@@ -12,10 +12,10 @@
  * `BATCH_BYTES` plus one record.
  */
 
-import { writtenOf } from '../../api/results.ts'
-import { StoreOperation, type Transport, type WriteRequest } from '../../api/transport.ts'
 import { backoffDelay } from '../../base/backoff.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
+import { writtenOf } from '../../client/api/results.ts'
+import { StoreOperation, type Transport, type WriteRequest } from '../../client/api/transport.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import type { ImportRecord, ImportValue } from './import-record.ts'
 

@@ -12,7 +12,7 @@ import { connect as connectTls } from 'node:tls'
 import * as v from 'valibot'
 import { escapeLine } from '../../base/control-characters.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { formatAddress } from '../../transport/peer-address.ts'
+import { formatAddress } from '../../node/transport/peer-address.ts'
 
 export type RedisSourceServer = {
   readonly host: string

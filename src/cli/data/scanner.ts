@@ -8,10 +8,10 @@
  */
 import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
-import { partitionOfKey } from '../../cluster/slots.ts'
-import { visitRows } from '../../replication/bulk/rows.ts'
-import { firstScanWindow, type ScanCursor } from '../../replication/bulk/scan-cursor.ts'
-import { EntryReader } from '../../storage/page-entries.ts'
+import { visitRows } from '../../cluster/bulk/rows.ts'
+import { firstScanWindow, type ScanCursor } from '../../cluster/bulk/scan-cursor.ts'
+import { EntryReader } from '../../engine/storage/page-entries.ts'
+import { partitionOfKey } from '../../model/slots.ts'
 import type { ExportCounts, RowSink } from './exporter.ts'
 
 /** Maximum number of times that one partition is read again. */

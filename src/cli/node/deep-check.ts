@@ -2,8 +2,8 @@
  * The part of `doctor` that reads all logs of a data directory, with one verdict per shard, and
  * checks the metadata of its tables.
  */
-import { checkTablesQuickly } from '../../data-directory/directory-check.ts'
-import { checkLogs } from '../../data-directory/log-check.ts'
+import { checkTablesQuickly } from '../../node/data-directory/directory-check.ts'
+import { checkLogs } from '../../node/data-directory/log-check.ts'
 import { formatBytes, formatCount } from '../quantity.ts'
 import type { DeepCheck, Verdict } from './doctor-command.ts'
 

@@ -4,7 +4,7 @@
  * and `dev` responds in order. A node with another parent gets no such function, and has no route.
  */
 import type { DevLink } from '../../cluster/status.ts'
-import type { DevLinkControl } from '../../monitoring/status/status-monitor.ts'
+import type { DevLinkControl } from '../../node/monitoring/status/status-monitor.ts'
 
 /** `dev --sites` sets this variable for its nodes. It is no setting. */
 export const devLinkVariable = '_SUNWISE_DEV_LINK'

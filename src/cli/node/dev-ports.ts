@@ -16,7 +16,7 @@ import { existsSync, readdirSync, readFileSync, renameSync, writeFileSync } from
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { tryParseJson } from '../../base/json.ts'
-import type { Address } from '../../transport/peer-address.ts'
+import type { Address } from '../../node/transport/peer-address.ts'
 import { type ResolvedSettings, redisPortDefault } from '../settings.ts'
 
 /** Maximum number of nodes. They all share the memory and processors of this machine. */

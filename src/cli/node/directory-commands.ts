@@ -3,9 +3,9 @@
  * when one of them runs, because client commands do not need it.
  */
 import { SunwiseError } from '../../base/errors.ts'
-import { createCheckpoint } from '../../data-directory/checkpoint.ts'
-import { checkDirectory } from '../../data-directory/directory-check.ts'
-import type { FileProgress } from '../../data-directory/pinned-files.ts'
+import { createCheckpoint } from '../../node/data-directory/checkpoint.ts'
+import { checkDirectory } from '../../node/data-directory/directory-check.ts'
+import type { FileProgress } from '../../node/data-directory/pinned-files.ts'
 import type { CommandContext } from '../command-context.ts'
 import { showDone } from '../document.ts'
 import type { ExitCode } from '../failure.ts'

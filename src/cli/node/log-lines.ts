@@ -9,7 +9,7 @@
 import { escapeLine } from '../../base/control-characters.ts'
 import { EventTable } from '../../base/events.ts'
 import { tryParseJson } from '../../base/json.ts'
-import { type LoggedEvent, loggedEvent } from '../../monitoring/event-log.ts'
+import { type LoggedEvent, loggedEvent } from '../../node/monitoring/event-log.ts'
 import type { OutputFormat } from '../settings.ts'
 import { jsonText, printLine, styled, type Terminal } from '../terminal.ts'
 

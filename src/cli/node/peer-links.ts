@@ -11,8 +11,8 @@
 
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
-import { firstPayloadIn, frameHeaderBytes } from '../../transport/frame.ts'
-import { handshakeBytesMax, helloCodec } from '../../transport/handshake.ts'
+import { firstPayloadIn, frameHeaderBytes } from '../../node/transport/frame.ts'
+import { handshakeBytesMax, helloCodec } from '../../node/transport/handshake.ts'
 import { peerHost } from './dev-ports.ts'
 
 /** Maximum bytes that wait in one direction of a connection. Above it, the proxy stops reading. */

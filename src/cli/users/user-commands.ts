@@ -1,6 +1,6 @@
 /** `user add|list|remove|password` and `token create|list|revoke`. */
 import { SunwiseError } from '../../base/errors.ts'
-import { bucketNameRule, isBucketName, isUserName, roles, userNameRule } from '../../cluster/names.ts'
+import { bucketNameRule, isBucketName, isUserName, roles, userNameRule } from '../../model/names.ts'
 import { type CommandContext, clientOf, parsedOption, textOption } from '../command-context.ts'
 import { type Row, rowsOf, show } from '../document.ts'
 import { escapeCommands, note } from '../terminal.ts'

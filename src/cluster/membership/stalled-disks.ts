@@ -1,5 +1,5 @@
 /**
- * Knows which members have a disk that hangs or is very slow (storage/disk-health.ts). Such a node
+ * Knows which members have a disk that hangs or is very slow (engine/storage/disk-health.ts). Such a node
  * still responds to pings, so reachability.ts cannot tell. A shard that hangs counts as such a disk.
  *
  * A node repeats a notification to all members while its disk is stalled. A notification expires,

@@ -1,11 +1,11 @@
-/** The rules for changing buckets. ../bucket-shape.ts declares their properties. */
+/** The rules for changing buckets. ../../model/bucket-shape.ts declares their properties. */
 import * as v from 'valibot'
 import { bucketIdOf } from '../../base/ids.ts'
 import { isEqual, problemOf } from '../../base/shape.ts'
 import { ClusterLimits, hintBucketId, Limits } from '../../config.ts'
-import type { BucketInForce, RequestedBucketProperties, StoredBucketProperties } from '../bucket-shape.ts'
-import { bucketPropertiesShape, bucketShape, type TopologyBucket } from '../bucket-shape.ts'
-import { builtInBucketNames, strongBucketName } from '../names.ts'
+import type { BucketInForce, RequestedBucketProperties, StoredBucketProperties } from '../../model/bucket-shape.ts'
+import { bucketPropertiesShape, bucketShape, type TopologyBucket } from '../../model/bucket-shape.ts'
+import { builtInBucketNames, strongBucketName } from '../../model/names.ts'
 import { isRefusal, refusal, type Topology, type TopologyRefusal } from './topology.ts'
 
 export const newBucketProperties: StoredBucketProperties = v.parse(bucketPropertiesShape, {})

@@ -3,7 +3,7 @@
  * what would move, and what the risks are.
  */
 
-import type { TopologyBucket } from '../bucket-shape.ts'
+import type { TopologyBucket } from '../../model/bucket-shape.ts'
 import { type Overload, overloadsOf } from './fair-shares.ts'
 import { blockedMovesOf, isAliveOrJoining } from './moves.ts'
 import { majorityOf } from './paxos.ts'

@@ -1,7 +1,7 @@
 /** What must hold for every topology. The decoder (topology-codec.ts) rejects any other. */
 import { problemOf } from '../../base/shape.ts'
 import { ClusterLimits, Limits } from '../../config.ts'
-import { defaultBucketName } from '../names.ts'
+import { defaultBucketName } from '../../model/names.ts'
 import { combinationProblem } from './buckets.ts'
 import { replicaCountsOf, siteLookupOf } from './sites.ts'
 import { compareMembers, isChanging, type PartitionState, placedMembers, type Topology } from './topology.ts'

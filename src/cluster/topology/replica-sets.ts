@@ -21,7 +21,7 @@
  * already. So these two stages are **fences**: they refuse the stage before them too.
  */
 
-import type { TopologyBucket } from '../bucket-shape.ts'
+import type { TopologyBucket } from '../../model/bucket-shape.ts'
 import { everySite, groupsIn, type Scope, type SiteOf, siteLookupOf, strongScope } from './sites.ts'
 import type { PartitionState, Topology } from './topology.ts'
 

@@ -8,8 +8,9 @@
  *
  * Changes from an embedding application have no requester.
  */
-import type { Requester } from '../../replication/requests.ts'
-import { roles } from '../names.ts'
+
+import { roles } from '../../model/names.ts'
+import type { Requester } from '../../model/requests.ts'
 import { refusal, type Topology, type TopologyRefusal } from './topology.ts'
 
 /** The requester in a store without users. No user can have this name. */

@@ -8,7 +8,7 @@
  * A request counts its acks in **groups** of replicas, and must meet its level in each. Its scope
  * selects them.
  */
-import { compareNames, defaultSiteName } from '../names.ts'
+import { compareNames, defaultSiteName } from '../../model/names.ts'
 
 /** Returns the site of a member. */
 export type SiteOf = (nodeId: string) => string

@@ -10,7 +10,7 @@
  *
  * A node that lost the rows has lost its id, too, and generates a new one. So does a node whose
  * rows were copied from another data directory, but it keeps the vote. If an earlier image of the
- * whole disk was restored, the other members tell the node (replication/repair/rollback-check.ts).
+ * whole disk was restored, the other members tell the node (cluster/repair/rollback-check.ts).
  */
 import * as v from 'valibot'
 import { Codec } from '../../base/codec.ts'

@@ -19,8 +19,8 @@ import {
   versionNumber,
 } from '../../base/shape.ts'
 import { ClusterLimits } from '../../config.ts'
-import { bucketName, bucketShape, replicaCount } from '../bucket-shape.ts'
-import { isMemberName, isSiteName, isUserName, roles, siteNameRule, userNameRule } from '../names.ts'
+import { bucketName, bucketShape, replicaCount } from '../../model/bucket-shape.ts'
+import { isMemberName, isSiteName, isUserName, roles, siteNameRule, userNameRule } from '../../model/names.ts'
 
 const isWeight = (weight: unknown): boolean =>
   typeof weight === 'number' && weight >= 0.01 && weight <= 100 && Math.round(weight * 100) / 100 === weight

@@ -7,8 +7,8 @@
 import type { SunwiseError } from '../../base/errors.ts'
 import { type Infer, isEqual, problemOf } from '../../base/shape.ts'
 import { ClusterLimits } from '../../config.ts'
-import type { Requester } from '../../replication/requests.ts'
-import type { Role } from '../names.ts'
+import type { Role } from '../../model/names.ts'
+import type { Requester } from '../../model/requests.ts'
 import { refusal, type TopologyRefusal } from './topology.ts'
 import { tokenShape, userShape } from './topology-shapes.ts'
 

@@ -2,7 +2,7 @@
  * The user of the console. A login exchanges the password or token for a session, which expires. The
  * session is kept in the storage of the tab, to outlast a reload.
  */
-import { type Role, roles } from '../../cluster/names.ts'
+import { type Role, roles } from '../../model/names.ts'
 import { ApiError, getJson, sendJson, setCredentials } from '../api.ts'
 import { Shared } from './shared.ts'
 

@@ -11,6 +11,7 @@ import type {
   MemberIntent,
   RedisAddress,
 } from '../../cluster/admin-requests.ts'
+import type { GatheredReports } from '../../cluster/reports.ts'
 import { barredError } from '../../cluster/topology/barred-voters.ts'
 import { type ChangePlan, planOfHome, planOfReplicationFactor } from '../../cluster/topology/change-plan.ts'
 import { isAliveOrJoining } from '../../cluster/topology/moves.ts'
@@ -35,11 +36,10 @@ import {
 } from '../../cluster/topology/transitions.ts'
 import { dropWaiting, isWaiting } from '../../cluster/topology/waiting-nodes.ts'
 import type { Logger } from '../../env.ts'
-import type { OwnEntry } from '../../life/life-options.ts'
-import type { ClusterMember } from '../../member.ts'
-import { describeChange, logChanges, requesterName } from '../../monitoring/change-events.ts'
-import type { GatheredReports } from '../../replication/repair/reports.ts'
-import type { Callback, Requester } from '../../replication/requests.ts'
+import type { OwnEntry } from '../../member/life/life-options.ts'
+import type { ClusterMember } from '../../member/member.ts'
+import type { Callback, Requester } from '../../model/requests.ts'
+import { describeChange, logChanges, requesterName } from '../monitoring/change-events.ts'
 import {
   forcePlanDocument,
   type LastContact,

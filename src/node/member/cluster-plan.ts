@@ -3,7 +3,7 @@
  * estimates, based on what members hold now.
  */
 
-import { compareNames } from '../../cluster/names.ts'
+import type { GatheredReports } from '../../cluster/reports.ts'
 import { blockedRisks, type ChangePlan, forceRisks, planOf, type Risk } from '../../cluster/topology/change-plan.ts'
 import { durationMsOf } from '../../cluster/topology/move-driver.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'
@@ -18,8 +18,8 @@ import {
   withSpans,
 } from '../../cluster/topology/topology.ts'
 import { forceRemove, type MemberChange } from '../../cluster/topology/transitions.ts'
-import { explainedWithNames } from '../../life/member-names.ts'
-import type { GatheredReports } from '../../replication/repair/reports.ts'
+import { explainedWithNames } from '../../member/life/member-names.ts'
+import { compareNames } from '../../model/names.ts'
 import { changeDocument } from './cluster-report.ts'
 
 export type PlanContext = {

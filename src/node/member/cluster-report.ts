@@ -3,16 +3,16 @@
  */
 
 import type { InspectedReplica } from '../../buckets/key-inspector.ts'
-import { compareNames } from '../../cluster/names.ts'
-import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
 import type { BarredVoters } from '../../cluster/topology/barred-voters.ts'
 import { type BlockedMoves, blockedMovesOf, movesLeft, stageOfMoves } from '../../cluster/topology/moves.ts'
 import { ackGroups, acksNeeded, readGroups, scopeOfLevel } from '../../cluster/topology/replica-sets.ts'
 import { siteLookupOf, siteNamesOf, strongScope } from '../../cluster/topology/sites.ts'
 import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
 import type { MemberChange } from '../../cluster/topology/transitions.ts'
-import { explainedWithNames } from '../../life/member-names.ts'
-import type { ResolvedBucket } from '../../replication/requests.ts'
+import { explainedWithNames } from '../../member/life/member-names.ts'
+import { compareNames } from '../../model/names.ts'
+import type { ResolvedBucket } from '../../model/requests.ts'
+import { partitionOfSlot, slotOfKey } from '../../model/slots.ts'
 
 type IsAlive = (nodeId: string) => boolean
 

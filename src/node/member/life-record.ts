@@ -1,6 +1,6 @@
-/** Stores the life of a member in the catalog of a real node (data-directory/node-record.ts). */
+/** Stores the life of a member in the catalog of a real node (node/data-directory/node-record.ts). */
 
-import type { LifeRecord } from '../../life/life-options.ts'
+import type { LifeRecord } from '../../member/life/life-options.ts'
 import type { Node } from '../node.ts'
 
 export function lifeRecordOf(node: Node): LifeRecord {

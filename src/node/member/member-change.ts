@@ -1,7 +1,6 @@
 /** Converts an operator's request to a change of the current topology. */
 
 import type { MemberIntent } from '../../cluster/admin-requests.ts'
-import { defaultSiteName } from '../../cluster/names.ts'
 import { hasMajority, readGroups } from '../../cluster/topology/replica-sets.ts'
 import { siteLookupOf, siteNamesOf, strongScope } from '../../cluster/topology/sites.ts'
 import {
@@ -16,6 +15,7 @@ import {
   type WaitingNode,
 } from '../../cluster/topology/topology.ts'
 import type { MemberChange, NewMember } from '../../cluster/topology/transitions.ts'
+import { defaultSiteName } from '../../model/names.ts'
 
 export type IntentContext = {
   /** The member entry with which the node that received the request would join. */

@@ -1,10 +1,10 @@
 /** The transport of a member, as member-runner.ts uses it. tcp-peers.ts opens the real one. */
 
 import type { VersionRange } from '../../cluster/cluster-version.ts'
+import type { Peer, Respond } from '../../cluster/replica/peer-network.ts'
 import type { Logger } from '../../env.ts'
-import type { LifeNetwork } from '../../life/life-options.ts'
-import type { Peer, Respond } from '../../replication/replica/peer-network.ts'
-import type { PeerTraffic } from '../../transport/peer-counters.ts'
+import type { LifeNetwork } from '../../member/life/life-options.ts'
+import type { PeerTraffic } from '../transport/peer-counters.ts'
 
 /** Exchanges messages with other nodes. */
 export type Peers = LifeNetwork & {

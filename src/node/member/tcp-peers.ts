@@ -3,9 +3,9 @@
 import type { CertificateFiles } from '../../config.ts'
 import { HostClock } from '../../os/clock.ts'
 import { HostRandom } from '../../os/random.ts'
-import { findAdvertisedAddress } from '../../transport/advertised-address.ts'
-import type { Address } from '../../transport/peer-address.ts'
-import { PeerTransport } from '../../transport/peer-transport.ts'
+import { findAdvertisedAddress } from '../transport/advertised-address.ts'
+import type { Address } from '../transport/peer-address.ts'
+import { PeerTransport } from '../transport/peer-transport.ts'
 import type { OpenPeers } from './peers.ts'
 
 export type TcpPeersOptions = {

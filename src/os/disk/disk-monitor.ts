@@ -1,13 +1,13 @@
 /**
- * Watches the free space on a node's disk (storage/space/disk-reserve.ts) and shares it with every
+ * Watches the free space on a node's disk (engine/storage/space/disk-reserve.ts) and shares it with every
  * shard. Logs when the disk is full and when it has space again. Also notices a disk that
- * hangs or is very slow (storage/disk-health.ts).
+ * hangs or is very slow (engine/storage/disk-health.ts).
  */
 import type { SunwiseError } from '../../base/errors.ts'
+import { DiskHealth } from '../../engine/storage/disk-health.ts'
+import { ControlWord, type ShardMemory } from '../../engine/storage/shard-memory.ts'
+import { DiskReserve, writeDiskState } from '../../engine/storage/space/disk-reserve.ts'
 import type { Logger } from '../../env.ts'
-import { DiskHealth } from '../../storage/disk-health.ts'
-import { ControlWord, type ShardMemory } from '../../storage/shard-memory.ts'
-import { DiskReserve, writeDiskState } from '../../storage/space/disk-reserve.ts'
 import { HostDisk } from './disk.ts'
 import { DiskTimeline } from './disk-timeline.ts'
 import { type DiskTimer, diskTimerWordsOf, hadSlowCall, isBlockedOnDisk, markBlockingCall } from './disk-timer.ts'

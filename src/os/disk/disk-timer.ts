@@ -4,7 +4,7 @@
  * It also marks when calls kept requests waiting (disk-timeline.ts).
  */
 import { LoadLimits, StorageLimits } from '../../config.ts'
-import { ControlWord } from '../../storage/shard-memory.ts'
+import { ControlWord } from '../../engine/storage/shard-memory.ts'
 import { monotonicMsAt } from '../clock.ts'
 import type { DiskTimeline } from './disk-timeline.ts'
 

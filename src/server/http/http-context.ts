@@ -9,7 +9,7 @@
  */
 
 import type { Clock } from '../../env.ts'
-import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
+import type { BucketAdmin, DataRequests } from '../../model/requests.ts'
 import { type Admission, mayPipeline } from '../admission.ts'
 import type { ClientCounters } from '../client-counters.ts'
 import { FairQueue, type Resources } from '../fair-queue.ts'

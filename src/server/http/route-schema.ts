@@ -1,8 +1,8 @@
 /** Turns the declaration of a route into fastify's schemas, and these into validators. */
 import type { FastifySchemaCompiler } from 'fastify'
 import { SunwiseError } from '../../base/errors.ts'
-import { bucketNameRule, isUserName, userNameRule } from '../../cluster/names.ts'
 import { Limits } from '../../config.ts'
+import { bucketNameRule, isUserName, userNameRule } from '../../model/names.ts'
 import { bucketNameOf } from './parsing/target.ts'
 import type { Route } from './route.ts'
 import { parseQuery, queryParameters } from './schemas/query.ts'

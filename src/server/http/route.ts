@@ -3,8 +3,8 @@
  * gives the access rule, the schemas that validate requests, and the OpenAPI document.
  */
 
-import { refusalCodes } from '../../api/write-kinds.ts'
 import type { ErrorCode } from '../../base/errors.ts'
+import { refusalCodes } from '../../model/write-kinds.ts'
 import type { Action } from '../auth/caller.ts'
 import { refuse } from './requests/access.ts'
 import type { HttpRequest } from './requests/http-request.ts'

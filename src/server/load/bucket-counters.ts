@@ -1,7 +1,7 @@
 /**
  * Counts the requests of each bucket, for one protocol in one thread. The shared memory has a row
  * for every bucket that can exist. The node thread decides which buckets get a label in the metrics
- * (monitoring/metrics/bucket-labels.ts).
+ * (node/monitoring/metrics/bucket-labels.ts).
  *
  *     i32 per row    the id of its bucket plus 1, or 0 if the row is free
  *     f64 per row    requests by result | operations in batches by result | durations | their sum in ms

@@ -1,14 +1,14 @@
 /**
  * Records who causes the load, for one protocol in one thread: the counts of each bucket, a sample
  * of the operations, and the slow requests. `ClientCounters` passes it every request for a bucket.
- * The node thread (monitoring/load/load-monitor.ts) reads its shared memory (load-format.ts).
+ * The node thread (node/monitoring/load/load-monitor.ts) reads its shared memory (load-format.ts).
  *
  * An operation is sampled at random, with a probability that halves with every 8 samples that the
  * node thread has not collected yet. A sample counts for as many operations as its odds say. So a
  * quiet thread records every operation, and a busy one about two hundred per second.
  */
 import type { Socket } from 'node:net'
-import { partitionOfKey } from '../../cluster/slots.ts'
+import { partitionOfKey } from '../../model/slots.ts'
 import { HostClock } from '../../os/clock.ts'
 import { BucketCounters } from './bucket-counters.ts'
 import {

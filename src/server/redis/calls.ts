@@ -1,12 +1,12 @@
 /** Looks up a command, and checks that its client may send it. */
 import { SunwiseError } from '../../base/errors.ts'
-import type { Role } from '../../cluster/names.ts'
+import { checkKey } from '../../cluster/checks.ts'
 import { Limits } from '../../config.ts'
-import { wrongArity } from '../../redis/arguments.ts'
-import { bytesOf } from '../../redis/binary-text.ts'
-import { type Args, hasArity, keysOf } from '../../redis/command.ts'
-import { Refusal } from '../../redis/reply.ts'
-import { checkKey } from '../../replication/checks.ts'
+import type { Role } from '../../model/names.ts'
+import { wrongArity } from '../../model/redis/arguments.ts'
+import { bytesOf } from '../../model/redis/binary-text.ts'
+import { type Args, hasArity, keysOf } from '../../model/redis/command.ts'
+import { Refusal } from '../../model/redis/reply.ts'
 import type { Command, CommandCall, RedisClient } from './client.ts'
 import { unsupportedRefusalOf } from './commands/unsupported.ts'
 import { bucketNameOf, noDatabase } from './databases.ts'
@@ -36,7 +36,7 @@ export function namesCommand(client: RedisClient, args: Args): boolean {
 
 /**
  * Refuses keys that are too long. The store would refuse them too, but only after this thread had
- * put them into a hash table, which is slow for very long strings (redis/work.ts).
+ * put them into a hash table, which is slow for very long strings (model/redis/work.ts).
  */
 function longKeyRefusal(keys: readonly string[]): Refusal | undefined {
   for (const key of keys) if (key.length > Limits.keyBytesMax) return refusalOf(checkKey(bytesOf(key)))

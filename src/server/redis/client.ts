@@ -3,9 +3,9 @@
  * state that the connections of a thread share, and the commands themselves.
  */
 
-import type { Args, DataCommand, Declaration } from '../../redis/command.ts'
-import type { Reply, RespVersion } from '../../redis/reply.ts'
-import type { ClientSignal } from '../../replication/requests.ts'
+import type { Args, DataCommand, Declaration } from '../../model/redis/command.ts'
+import type { Reply, RespVersion } from '../../model/redis/reply.ts'
+import type { ClientSignal } from '../../model/requests.ts'
 import type { Secret } from '../auth/authenticator.ts'
 import type { Caller } from '../auth/caller.ts'
 import type { BodyMemory } from '../body-memory.ts'

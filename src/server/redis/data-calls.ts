@@ -4,7 +4,7 @@
  *
  * - A read fetches its keys, and runs on this thread.
  * - In a strong bucket, commands that include a write travel to the leader of their slot as one
- *   command sequence (redis/command-sequence.ts).
+ *   command sequence (model/redis/command-sequence.ts).
  * - In an available bucket, a write becomes puts and deletes, if it does not depend on a stored
  *   value.
  * - In a merging bucket, a write becomes edits, if it needs no total order (merging-keyspace.ts).
@@ -18,23 +18,23 @@
 
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { Limits, RedisLimits } from '../../config.ts'
-import { freeBuffer } from '../../os/free-memory.ts'
-import { settled } from '../../os/settled.ts'
-import { bytesOf, textOf } from '../../redis/binary-text.ts'
-import type { DataCommand } from '../../redis/command.ts'
-import { encodeCommandSequence, repliesIn, runCommands, unitsMaxOf } from '../../redis/command-sequence.ts'
-import { Keyspace, type KeyspaceOptions, replyTooLarge } from '../../redis/keyspace.ts'
-import { isError, ok, Refusal, type Reply } from '../../redis/reply.ts'
-import { tooMuchWork } from '../../redis/work.ts'
+import { bytesOf, textOf } from '../../model/redis/binary-text.ts'
+import type { DataCommand } from '../../model/redis/command.ts'
+import { encodeCommandSequence, repliesIn, runCommands, unitsMaxOf } from '../../model/redis/command-sequence.ts'
+import { Keyspace, type KeyspaceOptions, replyTooLarge } from '../../model/redis/keyspace.ts'
+import { isError, ok, Refusal, type Reply } from '../../model/redis/reply.ts'
+import { tooMuchWork } from '../../model/redis/work.ts'
 import type {
   CheckOperation,
   ReadResponse,
   ResolvedBucket,
   TransactionResponse,
   WriteResponse,
-} from '../../replication/requests.ts'
-import { removesValues } from '../../versions/merging/edit.ts'
-import type { Content } from '../../versions/mutation.ts'
+} from '../../model/requests.ts'
+import { removesValues } from '../../model/versions/merging/edit.ts'
+import type { Content } from '../../model/versions/mutation.ts'
+import { freeBuffer } from '../../os/free-memory.ts'
+import { settled } from '../../os/settled.ts'
 import { checkStillAllowed, permissionRefusal } from './calls.ts'
 import type { CommandCall, RedisClient, Watched } from './client.ts'
 import { ensureBucket, findBucket } from './databases.ts'
@@ -51,7 +51,7 @@ export type DataRun = {
   /**
    * Whether the later commands may be left for another request if the commands are much work. True
    * for a pipeline. False for a transaction, whose commands must all run
-   * (redis/command-sequence.ts: runCommands).
+   * (model/redis/command-sequence.ts: runCommands).
    */
   readonly mayStop: boolean
 }

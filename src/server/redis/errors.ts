@@ -1,6 +1,6 @@
 /** Turns the errors of the store into Redis errors. Clients act on the first word. */
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
-import { Refusal } from '../../redis/reply.ts'
+import { Refusal } from '../../model/redis/reply.ts'
 
 export const crossSlot = new Refusal("CROSSSLOT Keys in request don't hash to the same slot")
 

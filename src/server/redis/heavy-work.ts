@@ -11,8 +11,8 @@
 import { setImmediate, setTimeout } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
 import { RedisLimits } from '../../config.ts'
-import { WorkMeter } from '../../redis/work.ts'
-import type { ClientSignal } from '../../replication/requests.ts'
+import { WorkMeter } from '../../model/redis/work.ts'
+import type { ClientSignal } from '../../model/requests.ts'
 import { FairQueue } from '../fair-queue.ts'
 
 /**

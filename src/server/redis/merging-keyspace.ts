@@ -6,13 +6,13 @@
  * the edit, so they include the increments that other clients have made since the copy was read.
  * That replica also has the last word on a SET NX whose key the copy lacks.
  */
-import type { Args, CommandEdit, DataCommand } from '../../redis/command.ts'
-import { expiryEdit } from '../../redis/commands/edits.ts'
-import { Keyspace, type KeyspaceOptions } from '../../redis/keyspace.ts'
-import { isError, Refusal, type Reply } from '../../redis/reply.ts'
-import { stringTypeOf } from '../../redis/values.ts'
-import type { ResolvedBucket } from '../../replication/requests.ts'
-import { type Edit, type FieldEdit, noEdit } from '../../versions/merging/edit.ts'
+import type { Args, CommandEdit, DataCommand } from '../../model/redis/command.ts'
+import { expiryEdit } from '../../model/redis/commands/edits.ts'
+import { Keyspace, type KeyspaceOptions } from '../../model/redis/keyspace.ts'
+import { isError, Refusal, type Reply } from '../../model/redis/reply.ts'
+import { stringTypeOf } from '../../model/redis/values.ts'
+import type { ResolvedBucket } from '../../model/requests.ts'
+import { type Edit, type FieldEdit, noEdit } from '../../model/versions/merging/edit.ts'
 
 /** The edits of one key so far. */
 type Reduced = Pick<CommandEdit, 'type' | 'clears'> & {

@@ -4,7 +4,7 @@
  * (key-call.ts).
  */
 import { hasTextAt } from '../../base/bytes.ts'
-import type { Args } from '../../redis/command.ts'
+import type { Args } from '../../model/redis/command.ts'
 
 /**
  * Limits what stays allocated between commands: the length of the cached name, and the number of

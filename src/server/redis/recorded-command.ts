@@ -2,7 +2,7 @@
  * Describes a Redis command to the counters of the load (../load/load-recorder.ts), without its
  * values.
  */
-import { bytesOf } from '../../redis/binary-text.ts'
+import { bytesOf } from '../../model/redis/binary-text.ts'
 import type { RecordedRequest } from '../load/load-format.ts'
 import { clientAddressOf } from '../load/load-recorder.ts'
 import type { Command, CommandCall, RedisClient } from './client.ts'

@@ -13,10 +13,10 @@
  * could never get past a partition whose keys do not fit into one reply.
  */
 import { randomInt } from 'node:crypto'
+import type { CursorPosition } from '../../cluster/cursor.ts'
 import { Limits, RedisLimits } from '../../config.ts'
+import { bytesOf, textOf } from '../../model/redis/binary-text.ts'
 import { settled } from '../../os/settled.ts'
-import { bytesOf, textOf } from '../../redis/binary-text.ts'
-import type { CursorPosition } from '../../replication/cursor.ts'
 import { BroadcastKind, type Broadcasts, type Parts } from '../broadcasts.ts'
 import { UserCache } from './user-cache.ts'
 

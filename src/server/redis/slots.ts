@@ -3,8 +3,9 @@
  *
  * A slot is one of the 16,384 groups into which keys are hashed, as in Redis Cluster.
  */
-import { slotOfKey } from '../../cluster/slots.ts'
+
 import { Limits } from '../../config.ts'
+import { slotOfKey } from '../../model/slots.ts'
 
 const scratch = new Uint8Array(Limits.keyBytesMax)
 

@@ -16,9 +16,9 @@
 import { ByteWriter, copyOf } from '../../base/bytes.ts'
 import { anonymous } from '../../cluster/topology/requester.ts'
 import { RedisLimits } from '../../config.ts'
-import { bytesOf, textOf } from '../../redis/binary-text.ts'
-import { matchesGlob } from '../../redis/glob.ts'
-import { Refusal, type Reply, type RespVersion, replyBytes, writeReply } from '../../redis/reply.ts'
+import { bytesOf, textOf } from '../../model/redis/binary-text.ts'
+import { matchesGlob } from '../../model/redis/glob.ts'
+import { Refusal, type Reply, type RespVersion, replyBytes, writeReply } from '../../model/redis/reply.ts'
 import { BroadcastKind, type Broadcasts, type Parts } from '../broadcasts.ts'
 import { SharedBudget } from '../shared-budget.ts'
 

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decodedSet } from '../../../src/frames/key-record.ts'
-import { ResponseFlag } from '../../../src/frames/response-frame.ts'
-import { retryDelayMs } from '../../../src/replication/quorum.ts'
-import { emptyRecord } from '../../../src/storage/portable-record.ts'
-import type { VersionSet } from '../../../src/versions/version-set.ts'
+import { retryDelayMs } from '../../../src/cluster/quorum.ts'
+import { decodedSet } from '../../../src/engine/frames/key-record.ts'
+import { ResponseFlag } from '../../../src/engine/frames/response-frame.ts'
+import { emptyRecord } from '../../../src/engine/storage/portable-record.ts'
+import type { VersionSet } from '../../../src/model/versions/version-set.ts'
 import { ack, CoordinatorFixture, conflict, failure, resultOf } from '../coordinator-fixture.ts'
 
 const repeat = { identity: { id: 7, isRepeat: true } }

@@ -4,8 +4,9 @@ import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import type { Router } from '../../../src/buckets/router.ts'
 import { checkTransaction } from '../../../src/buckets/strong/checks.ts'
+import { parseETags } from '../../../src/cluster/checks.ts'
 import { Limits } from '../../../src/config.ts'
-import { parseETags } from '../../../src/replication/checks.ts'
+import { intentKeyOf } from '../../../src/engine/shard/reserved-keys.ts'
 import type {
   Callback,
   ReadOptions,
@@ -13,8 +14,7 @@ import type {
   TransactOperation,
   WriteOperation,
   WriteRequestOptions,
-} from '../../../src/replication/requests.ts'
-import { intentKeyOf } from '../../../src/shard/reserved-keys.ts'
+} from '../../../src/model/requests.ts'
 import { bucketOf } from '../../support/bucket.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { CoordinatorFixture } from '../coordinator-fixture.ts'

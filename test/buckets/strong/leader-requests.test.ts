@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
-import { RequestFlag } from '../../../src/frames/request-frame.ts'
+import { RequestFlag } from '../../../src/engine/frames/request-frame.ts'
 import { key, simCluster } from '../../sim/cluster/strong/strong-cluster.ts'
 
 test('a strong request counts as one pending request, also at its own leader', () => {

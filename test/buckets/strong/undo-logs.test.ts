@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { UndoLogs, type UndoScope } from '../../../src/buckets/strong/undo-logs.ts'
-import { emptyKeyMetadata } from '../../../src/versions/strong/key-metadata.ts'
-import { encodeUndoPage, encodeUndoRequest, UndoKind } from '../../../src/versions/strong/undo-codec.ts'
+import { emptyKeyMetadata } from '../../../src/model/versions/strong/key-metadata.ts'
+import { encodeUndoPage, encodeUndoRequest, UndoKind } from '../../../src/model/versions/strong/undo-codec.ts'
 import { bytesOf, toHex } from '../../support/bytes.ts'
 
 const scope = { bucketId: 2, partition: 5, term: 7 }

@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import type { ScanPage, ScanRequest } from '../../../src/buckets/router/scan.ts'
+import { PageScan } from '../../../src/buckets/router/scan.ts'
 import { ExportCounts, lineSink, streamSink } from '../../../src/cli/data/exporter.ts'
 import { exportRows, type ScanSegment } from '../../../src/cli/data/scanner.ts'
-import type { TransactionResponse } from '../../../src/replication/requests.ts'
-import type { ScanPage, ScanRequest } from '../../../src/replication/router/scan.ts'
-import { PageScan } from '../../../src/replication/router/scan.ts'
+import type { TransactionResponse } from '../../../src/model/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
+import { bucketOf, ShardFixture } from '../../support/engine/shard-fixture.ts'
 import { scanRequestOf, textsOfRows } from '../../support/rows.ts'
-import { bucketOf, ShardFixture } from '../../support/shard-fixture.ts'
 
 const bucket = bucketOf({ consistency: 'strong' })
 

@@ -10,7 +10,7 @@ import { BackupBytes, FrameKind, sectionsMax } from '../../../src/cli/backup/bac
 import { BackupReader } from '../../../src/cli/backup/backup-reader.ts'
 import { BackupWriter } from '../../../src/cli/backup/backup-writer.ts'
 import { streamSink } from '../../../src/cli/data/exporter.ts'
-import { writeRow } from '../../../src/replication/bulk/rows.ts'
+import { writeRow } from '../../../src/cluster/bulk/rows.ts'
 import { fc } from '../../support/property.ts'
 import { partsOf } from './backup-parts.ts'
 import { settings } from './fake-member.ts'

@@ -1,6 +1,6 @@
 /** A server with enough of a cluster member's API for a backup and a restore. */
 import type { ServerResponse } from 'node:http'
-import { visitRows } from '../../../src/replication/bulk/rows.ts'
+import { visitRows } from '../../../src/cluster/bulk/rows.ts'
 import { type FakeRequest, FakeServer } from '../../client/fake-server.ts'
 
 export const settings = {

@@ -3,8 +3,8 @@ import { type TestContext, test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { RowSender, type RowsResponse } from '../../../src/cli/backup/row-sender.ts'
-import { visitRows } from '../../../src/replication/bulk/rows.ts'
-import { pageOf } from '../../replication/bulk/pages.ts'
+import { visitRows } from '../../../src/cluster/bulk/rows.ts'
+import { pageOf } from '../../cluster/bulk/pages.ts'
 
 /** Sends rows of one partition to a store that needs 25 s for each page. Returns how many it has stored. */
 async function send(

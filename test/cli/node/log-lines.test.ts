@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { PassThrough } from 'node:stream'
 import { test } from 'node:test'
 import { eventOfLine, logWriter } from '../../../src/cli/node/log-lines.ts'
-import { loggedEvent } from '../../../src/monitoring/event-log.ts'
+import { loggedEvent } from '../../../src/node/monitoring/event-log.ts'
 import { FakeTerminal } from '../fake-terminal.ts'
 
 function written(format: 'text' | 'json', member: string): string {

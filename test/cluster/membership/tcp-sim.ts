@@ -1,5 +1,5 @@
 /**
- * Models the connections of the peer transport (src/transport/outbound-connection.ts) for many
+ * Models the connections of the peer transport (src/node/transport/outbound-connection.ts) for many
  * hosts.
  *
  * Opening a connection takes three round trips: TCP, TLS and hello. A lost segment is retransmitted
@@ -12,8 +12,8 @@
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { PeerLimits } from '../../../src/config.ts'
 import type { Priority } from '../../../src/env.ts'
-import { peerProbeConnectionsInMax, peerProbeConnectionsOutMax } from '../../../src/transport/peer-transport.ts'
-import { StallTimeout } from '../../../src/transport/stall-timeout.ts'
+import { peerProbeConnectionsInMax, peerProbeConnectionsOutMax } from '../../../src/node/transport/peer-transport.ts'
+import { StallTimeout } from '../../../src/node/transport/stall-timeout.ts'
 import { EventQueue } from '../../sim/cluster/event-queue.ts'
 
 const handshakeRoundTrips = 3

@@ -1,9 +1,9 @@
 /** Shorthands for changes to the buckets of a topology. */
 
-import type { RequestedBucketProperties } from '../../../src/cluster/bucket-shape.ts'
 import { withBucket, withoutBucket } from '../../../src/cluster/topology/buckets.ts'
 import type { Topology, TopologyRefusal } from '../../../src/cluster/topology/topology.ts'
 import { changeMetadata } from '../../../src/cluster/topology/transitions.ts'
+import type { RequestedBucketProperties } from '../../../src/model/bucket-shape.ts'
 
 /** Creates a bucket, or changes the properties that may change. */
 export function putBucket(

@@ -4,10 +4,10 @@
  */
 
 import { KeyHash } from '../../../src/base/hashing/key-hash.ts'
-import { slotOfKey } from '../../../src/cluster/slots.ts'
 import { fairShares, type PlacementMember } from '../../../src/cluster/topology/fair-shares.ts'
 import { type Placement, placeReplicas } from '../../../src/cluster/topology/placement.ts'
 import { Limits } from '../../../src/config.ts'
+import { slotOfKey } from '../../../src/model/slots.ts'
 import { movedReplicas } from './moved-replicas.ts'
 
 const replicationFactor = 3

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { anonymous, checkRequester } from '../../../src/cluster/topology/requester.ts'
 import { noUsers, type User } from '../../../src/cluster/topology/users.ts'
-import type { Requester } from '../../../src/replication/requests.ts'
+import type { Requester } from '../../../src/model/requests.ts'
 
 const ada: User = { name: 'ada', role: 'admin', buckets: ['a', 'b'], passwordHash: 'first' }
 const token = { id: '1', user: 'ada', description: undefined, createdAtMs: 0, hash: '' }

@@ -2,7 +2,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { roles } from '../../../src/cluster/names.ts'
 import { invariantsOf } from '../../../src/cluster/topology/invariants.ts'
 import { isRefusal } from '../../../src/cluster/topology/topology.ts'
 import { decodeTopology, encodeTopology } from '../../../src/cluster/topology/topology-codec.ts'
@@ -16,6 +15,7 @@ import {
   usersAfter,
 } from '../../../src/cluster/topology/users.ts'
 import { ClusterLimits } from '../../../src/config.ts'
+import { roles } from '../../../src/model/names.ts'
 import { created, idOf } from './topology-fixture.ts'
 
 const put = (name: string, role: Role, buckets?: readonly string[]): UserChange & { type: 'putUser' } => ({

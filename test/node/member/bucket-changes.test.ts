@@ -1,7 +1,7 @@
 /** Changes of buckets in a cluster, as clients of the other members see them. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Channel } from '../../../src/replication/replica/peer-network.ts'
+import { Channel } from '../../../src/cluster/replica/peer-network.ts'
 import { problemOf } from '../../process/server-process.ts'
 import { until } from '../../support/wait.ts'
 import { MemberFixture } from './member-fixture.ts'

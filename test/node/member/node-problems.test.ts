@@ -1,8 +1,8 @@
 /** What operators see of members that are not in their normal state. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Channel } from '../../../src/cluster/replica/peer-network.ts'
 import type { ClusterStatus } from '../../../src/cluster/status.ts'
-import { Channel } from '../../../src/replication/replica/peer-network.ts'
 import { problemOf } from '../../process/server-process.ts'
 import { until } from '../../support/wait.ts'
 import { MemberFixture } from './member-fixture.ts'

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import type { StrongBucket } from '../../../src/api/store.ts'
+import type { StrongBucket } from '../../../src/client/api/store.ts'
 import { connect } from '../../../src/client/connect.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { type Founder, foundCluster } from '../found-cluster.ts'

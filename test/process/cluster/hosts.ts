@@ -8,11 +8,11 @@
  */
 import { join } from 'node:path'
 import { connect } from '../../../src/client/connect.ts'
+import { Authority, writeCertificates } from '../../node/transport/certificates.ts'
 import { textOf } from '../../support/bytes.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { program, runProcess, TestProcess } from '../../support/test-process.ts'
 import { until } from '../../support/wait.ts'
-import { Authority, writeCertificates } from '../../transport/certificates.ts'
 import { ip, makeNetwork } from '../host-network.ts'
 
 export type NodeFindings = {

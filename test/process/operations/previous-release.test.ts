@@ -95,9 +95,7 @@ test('The previous release upgrades to this build and back, with status and back
 })
 
 test('A build with another form of a message is named in status and log, and is not down (nightly)', async () => {
-  const changed = buildWith([
-    { file: 'src/replication/repair/reports.ts', find: 'reportCodec = new Codec(', replace: '$& 1 +' },
-  ])
+  const changed = buildWith([{ file: 'src/cluster/reports.ts', find: 'reportCodec = new Codec(', replace: '$& 1 +' }])
   await using cluster = new TorturedCluster({ ...options, program: builtProgram() })
   await cluster.begin(3)
   const odd = cluster.nodes[0]!

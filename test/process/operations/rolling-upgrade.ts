@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import type { Client } from '../../../src/client/connect.ts'
 import type { ClusterStatus } from '../../../src/cluster/status.ts'
-import { DefaultType } from '../../../src/versions/content-types.ts'
+import { DefaultType } from '../../../src/model/versions/content-types.ts'
 import { Load } from '../../support/load.ts'
 import { until } from '../../support/wait.ts'
 import type { TorturedCluster, TorturedNode } from '../../torture/tortured-cluster.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Role, roles } from '../../../src/cluster/names.ts'
+import { type Role, roles } from '../../../src/model/names.ts'
 import { Caller } from '../../../src/server/auth/caller.ts'
 
 const allowed = (role: Role, buckets: string[] | undefined, bucketName?: string): string =>

@@ -3,10 +3,10 @@
  * completes at once. The wrapper records calls, and can fail them or hold their responses back.
  */
 import type { SunwiseError } from '../../../src/base/errors.ts'
-import type { Callback, DataOperation, DataRequests, Receipt } from '../../../src/replication/requests.ts'
+import type { Callback, DataOperation, DataRequests, Receipt } from '../../../src/model/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { ShardFixture } from '../../support/shard-fixture.ts'
+import { ShardFixture } from '../../support/engine/shard-fixture.ts'
 
 type ArgumentsOf<Name extends keyof DataRequests> = Parameters<DataRequests[Name]>
 

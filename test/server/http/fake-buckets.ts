@@ -1,9 +1,9 @@
 /** The buckets of a node in a map, for tests of the front end. */
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { bucketIdOf } from '../../../src/base/ids.ts'
-import type { RequestedBucketProperties } from '../../../src/cluster/bucket-shape.ts'
 import { withProperties } from '../../../src/cluster/topology/buckets.ts'
-import type { BucketAdmin, Callback, ResolvedBucket } from '../../../src/replication/requests.ts'
+import type { RequestedBucketProperties } from '../../../src/model/bucket-shape.ts'
+import type { BucketAdmin, Callback, ResolvedBucket } from '../../../src/model/requests.ts'
 import { bucketOf } from '../../support/bucket.ts'
 
 export class FakeBuckets implements BucketAdmin {

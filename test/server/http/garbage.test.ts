@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import { GCProfiler, getHeapStatistics } from 'node:v8'
-import type { Callback, ReadResponse, WriteResponse } from '../../../src/replication/requests.ts'
+import type { Callback, ReadResponse, WriteResponse } from '../../../src/model/requests.ts'
 import { Harness } from './http-harness.ts'
 
 const depth = 64

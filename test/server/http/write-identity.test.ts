@@ -1,6 +1,6 @@
 /** What the front end tells the router about a write: its ids, and whether its client is there. */
 import assert from 'node:assert/strict'
-import type { WriteOperation, WriteRequestOptions } from '../../../src/replication/requests.ts'
+import type { WriteOperation, WriteRequestOptions } from '../../../src/model/requests.ts'
 import { until } from '../../support/wait.ts'
 import { testEveryPath } from './every-path.ts'
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
-import type { WriteResponse } from '../../../src/replication/requests.ts'
+import type { WriteResponse } from '../../../src/model/requests.ts'
 import { RedisHarness } from './redis-harness.ts'
 
 /** Sends a pipeline to a bucket that stores nothing. Returns the first word of each reply. */

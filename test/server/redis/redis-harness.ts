@@ -3,15 +3,16 @@
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
-import { textOf } from '../../../src/redis/binary-text.ts'
-import { runCommandSequence } from '../../../src/redis/command-sequence.ts'
+import { textOf } from '../../../src/model/redis/binary-text.ts'
+import { runCommandSequence } from '../../../src/model/redis/command-sequence.ts'
 import type {
   Callback,
   DataRequests,
   ReadResponse,
   ResolvedBucket,
   WriteResponse,
-} from '../../../src/replication/requests.ts'
+} from '../../../src/model/requests.ts'
+import { bareMutation, type Content, MutationKinds } from '../../../src/model/versions/mutation.ts'
 import { Admission } from '../../../src/server/admission.ts'
 import { Caller } from '../../../src/server/auth/caller.ts'
 import { ClientCounters, createCounterMemory } from '../../../src/server/client-counters.ts'
@@ -19,9 +20,8 @@ import type { Listener } from '../../../src/server/listener.ts'
 import { createServer } from '../../../src/server/redis/start.ts'
 import { Scheduler } from '../../../src/server/scheduler.ts'
 import { type Services, serverLimitsOf } from '../../../src/server/services.ts'
-import { bareMutation, type Content, MutationKinds } from '../../../src/versions/mutation.ts'
+import { strongBucket } from '../../support/engine/shard-fixture.ts'
 import { RespClient } from '../../support/redis.ts'
-import { strongBucket } from '../../support/shard-fixture.ts'
 
 export const budgetBytes = 8 * 1024 * 1024
 

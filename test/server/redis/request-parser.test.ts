@@ -1,8 +1,8 @@
 /** Commands in any pieces, and bytes that are no commands. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Args } from '../../../src/redis/command.ts'
-import { Refusal } from '../../../src/redis/reply.ts'
+import type { Args } from '../../../src/model/redis/command.ts'
+import { Refusal } from '../../../src/model/redis/reply.ts'
 import { InputQueue } from '../../../src/server/input-queue.ts'
 import { RespRequestParser } from '../../../src/server/redis/request-parser.ts'
 import { fc } from '../../support/property.ts'

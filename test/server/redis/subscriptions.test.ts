@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { RedisLimits } from '../../../src/config.ts'
-import { bytesOf, textOf } from '../../../src/redis/binary-text.ts'
-import type { Refusal } from '../../../src/redis/reply.ts'
+import { bytesOf, textOf } from '../../../src/model/redis/binary-text.ts'
+import type { Refusal } from '../../../src/model/redis/reply.ts'
 import type { BroadcastListener } from '../../../src/server/broadcasts.ts'
 import { Kind, Operation, type Subscriber, Subscriptions } from '../../../src/server/redis/subscriptions.ts'
 

@@ -4,7 +4,7 @@
  * (workload.ts) and the torture run (test/torture/torture-clients.ts).
  */
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
-import type { QuorumLevel, WriteRequestOptions } from '../../../src/replication/requests.ts'
+import type { QuorumLevel, WriteRequestOptions } from '../../../src/model/requests.ts'
 import type { Context, History, Space, WriteRecord } from './checkers/history.ts'
 
 /** The last response that a client received for a key. */

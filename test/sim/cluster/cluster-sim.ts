@@ -7,9 +7,7 @@
 import assert from 'node:assert/strict'
 import type { BucketId } from '../../../src/base/ids.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import type { TopologyBucket } from '../../../src/cluster/bucket-shape.ts'
 import { supportedVersions } from '../../../src/cluster/cluster-version.ts'
-import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { movesLeft, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
 import type { TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import { readSet } from '../../../src/cluster/topology/replica-sets.ts'
@@ -30,11 +28,13 @@ import {
   type NewMember,
 } from '../../../src/cluster/topology/transitions.ts'
 import { ClusterLimits, type Durability, Limits, RepairLimits, ThreadLimits } from '../../../src/config.ts'
-import { FrameKind } from '../../../src/frames/frame.ts'
-import type { ReadResponse, Receipt, ResolvedBucket } from '../../../src/replication/requests.ts'
-import { decodeSet } from '../../../src/storage/portable-record.ts'
-import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
-import { join, returnedVersions, type Version, type VersionSet } from '../../../src/versions/version-set.ts'
+import { FrameKind } from '../../../src/engine/frames/frame.ts'
+import { decodeSet } from '../../../src/engine/storage/portable-record.ts'
+import type { TopologyBucket } from '../../../src/model/bucket-shape.ts'
+import type { ReadResponse, Receipt, ResolvedBucket } from '../../../src/model/requests.ts'
+import { partitionOfKey } from '../../../src/model/slots.ts'
+import { ActorRegistry } from '../../../src/model/versions/actor-registry.ts'
+import { join, returnedVersions, type Version, type VersionSet } from '../../../src/model/versions/version-set.ts'
 import { isAtRest } from '../../cluster/topology/transition-invariants.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { type Counts, sumOfCounts } from '../../support/counts.ts'
@@ -265,7 +265,7 @@ export type ClusterSimResult = {
   readonly ops: number
   readonly acked: number
   readonly faults: Counts
-  /** Shows how often the run used each rule for reads (src/replication/coordinator/reads.ts). */
+  /** Shows how often the run used each rule for reads (src/buckets/available/reads.ts). */
   readonly settledReads: Counts
   /** See `SimNode.confirmations` and `BoundsOracle.counts`. */
   readonly coldReads: Counts

@@ -1,8 +1,8 @@
 /** Keeps the keys of a run in tables, and reads them there while its clients and faults continue. */
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { encodeTimes } from '../../../src/storage/log/log-control.ts'
-import type { ShardStore } from '../../../src/storage/store.ts'
-import type { TableFinder } from '../../../src/storage/tables/reads/table-finder.ts'
+import { encodeTimes } from '../../../src/engine/storage/log/log-control.ts'
+import type { ShardStore } from '../../../src/engine/storage/store.ts'
+import type { TableFinder } from '../../../src/engine/storage/tables/reads/table-finder.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 import type { SimNode } from './sim-node.ts'
 

@@ -11,7 +11,7 @@
  *
  * An asynchronous read ends after its own price, whatever else is being read.
  */
-import type { ReadPolicy } from '../../../src/storage/tables/reads/inline-read-policy.ts'
+import type { ReadPolicy } from '../../../src/engine/storage/tables/reads/inline-read-policy.ts'
 import type { EventQueue } from './event-queue.ts'
 
 type Reader = 'shard' | 'node' | 'background'

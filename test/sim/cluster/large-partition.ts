@@ -1,6 +1,6 @@
 /** A simulated cluster with one partition that is many times larger than the memory of a node. */
 import assert from 'node:assert/strict'
-import { partitionOfKey } from '../../../src/cluster/slots.ts'
+import { partitionOfKey } from '../../../src/model/slots.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { passUntilRepairRests } from './repair/repair-rest.ts'

@@ -3,16 +3,16 @@
  */
 
 import type { ErrorCode } from '../../../src/base/errors.ts'
-import { FrameKind } from '../../../src/frames/frame.ts'
-import { packetHeaderBytes } from '../../../src/frames/packet.ts'
-import { RequestFrame } from '../../../src/frames/request-frame.ts'
-import { ResponseFrame } from '../../../src/frames/response-frame.ts'
-import { decodePartitionMessage, type PartitionMessage } from '../../../src/replication/replica/partition-messages.ts'
-import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
+import { decodePartitionMessage, type PartitionMessage } from '../../../src/cluster/replica/partition-messages.ts'
+import { dataBodyStart } from '../../../src/cluster/replica/peer-network.ts'
+import { FrameKind } from '../../../src/engine/frames/frame.ts'
+import { packetHeaderBytes } from '../../../src/engine/frames/packet.ts'
+import { RequestFrame } from '../../../src/engine/frames/request-frame.ts'
+import { ResponseFrame } from '../../../src/engine/frames/response-frame.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 import { framesIn } from './packets.ts'
 
-/** First byte of a message between nodes (src/replication/replica/peer-network.ts). */
+/** First byte of a message between nodes (src/cluster/replica/peer-network.ts). */
 export const Channel = { data: 1, membership: 2, topologyLog: 3, moves: 4 } as const
 
 export type Passing = {

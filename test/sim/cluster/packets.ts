@@ -1,8 +1,9 @@
-/** Looks into the packets that simulated nodes send each other (src/frames/packet.ts). */
-import { packetHeaderBytes, ReceivedPacket } from '../../../src/frames/packet.ts'
-import { RequestFrame } from '../../../src/frames/request-frame.ts'
-import { ResponseFrame } from '../../../src/frames/response-frame.ts'
-import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
+/** Looks into the packets that simulated nodes send each other (src/engine/frames/packet.ts). */
+
+import { Channel, dataBodyStart } from '../../../src/cluster/replica/peer-network.ts'
+import { packetHeaderBytes, ReceivedPacket } from '../../../src/engine/frames/packet.ts'
+import { RequestFrame } from '../../../src/engine/frames/request-frame.ts'
+import { ResponseFrame } from '../../../src/engine/frames/response-frame.ts'
 
 const packet = new ReceivedPacket()
 

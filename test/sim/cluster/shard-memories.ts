@@ -6,11 +6,11 @@
 
 import assert from 'node:assert/strict'
 import { Limits } from '../../../src/config.ts'
-import { createArenaMemory } from '../../../src/storage/memory/arena.ts'
-import { chunkBytes, createIndexMemory } from '../../../src/storage/memory/hash-index.ts'
-import { SharedDots } from '../../../src/storage/partitions/shared-dots.ts'
-import { controlWords, type ShardMemory } from '../../../src/storage/shard-memory.ts'
-import { createTableMemory, ViewWord } from '../../../src/storage/tables/reads/table-view.ts'
+import { createArenaMemory } from '../../../src/engine/storage/memory/arena.ts'
+import { chunkBytes, createIndexMemory } from '../../../src/engine/storage/memory/hash-index.ts'
+import { SharedDots } from '../../../src/engine/storage/partitions/shared-dots.ts'
+import { controlWords, type ShardMemory } from '../../../src/engine/storage/shard-memory.ts'
+import { createTableMemory, ViewWord } from '../../../src/engine/storage/tables/reads/table-view.ts'
 import { lowerLimits } from '../../support/limits.ts'
 
 export type MemoryPlan = {

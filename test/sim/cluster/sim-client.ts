@@ -4,8 +4,9 @@ import { SunwiseError } from '../../../src/base/errors.ts'
 import type { ChangeOutcome, TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { BucketLimits } from '../../../src/config.ts'
-import { FrameKind } from '../../../src/frames/frame.ts'
-import type { RequestFrame } from '../../../src/frames/request-frame.ts'
+import { FrameKind } from '../../../src/engine/frames/frame.ts'
+import type { RequestFrame } from '../../../src/engine/frames/request-frame.ts'
+import { decodeSet } from '../../../src/engine/storage/portable-record.ts'
 import type {
   QuorumLevel,
   ReadOptions,
@@ -13,9 +14,8 @@ import type {
   ResolvedBucket,
   WriteRequestOptions,
   WriteResponse,
-} from '../../../src/replication/requests.ts'
-import { decodeSet } from '../../../src/storage/portable-record.ts'
-import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
+} from '../../../src/model/requests.ts'
+import { ActorRegistry } from '../../../src/model/versions/actor-registry.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 import type { SimNode } from './sim-node.ts'
 

@@ -6,7 +6,7 @@
  */
 import { crc32 } from 'node:zlib'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { Channel } from '../../../src/replication/replica/peer-network.ts'
+import { Channel } from '../../../src/cluster/replica/peer-network.ts'
 import type { EventQueue } from './event-queue.ts'
 
 export type NetworkFaults = {

@@ -1,8 +1,9 @@
 /** The sites of a simulated cluster: which node is where, the links between them, and their faults and changes. */
-import { defaultSiteName } from '../../../src/cluster/names.ts'
+
 import { canSpan, siteNamesOf } from '../../../src/cluster/topology/sites.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { changeHome, changeMembers, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
+import { defaultSiteName } from '../../../src/model/names.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 import type { SimNode } from './sim-node.ts'
 

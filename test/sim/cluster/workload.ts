@@ -20,16 +20,16 @@
  */
 
 import { SunwiseError } from '../../../src/base/errors.ts'
-import type { TopologyBucket } from '../../../src/cluster/bucket-shape.ts'
 import { refusal } from '../../../src/cluster/topology/topology.ts'
-import type { ClusterMember } from '../../../src/member.ts'
+import type { ClusterMember } from '../../../src/member/member.ts'
+import type { TopologyBucket } from '../../../src/model/bucket-shape.ts'
 import type {
   BatchRequestOptions,
   DataOperation,
   DataOperationResult,
   QuorumLevel,
   Receipt,
-} from '../../../src/replication/requests.ts'
+} from '../../../src/model/requests.ts'
 import { deleteBucket, putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import {

@@ -1,8 +1,8 @@
 /** Creates or changes a bucket, and shows what it will guarantee while the user chooses. */
 
 import { useState } from 'preact/hooks'
-import { bucketNameRule, isBucketName, levelNames } from '../../../cluster/names.ts'
 import { BucketLimits, Limits } from '../../../config.ts'
+import { bucketNameRule, isBucketName, levelNames } from '../../../model/names.ts'
 import { request, sendJson } from '../../api.ts'
 import { Dialog } from '../../components/dialog.tsx'
 import { Field, TextField } from '../../components/field.tsx'

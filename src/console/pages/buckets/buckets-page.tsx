@@ -1,5 +1,5 @@
 import { useState } from 'preact/hooks'
-import { builtInBucketNames } from '../../../cluster/names.ts'
+import { builtInBucketNames } from '../../../model/names.ts'
 import { sendJson } from '../../api.ts'
 import { Badge } from '../../components/badge.tsx'
 import { Button } from '../../components/button.tsx'

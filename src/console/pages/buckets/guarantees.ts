@@ -1,6 +1,7 @@
 /** Says in words what the properties of a bucket guarantee. docs/guides/consistency.md is the reference. */
-import type { levelNames } from '../../../cluster/names.ts'
+
 import { BucketLimits } from '../../../config.ts'
+import type { levelNames } from '../../../model/names.ts'
 
 export type Level = (typeof levelNames)[number] | number
 

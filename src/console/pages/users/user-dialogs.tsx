@@ -1,7 +1,7 @@
 /** Dialogs that change users and tokens. Each says what the change allows or ends before it is made. */
 import { useState } from 'preact/hooks'
-import { isUserName, type Role, roles, userNameRule } from '../../../cluster/names.ts'
 import { ConnectionLimits } from '../../../config.ts'
+import { isUserName, type Role, roles, userNameRule } from '../../../model/names.ts'
 import { sendJson } from '../../api.ts'
 import { Button } from '../../components/button.tsx'
 import { Dialog } from '../../components/dialog.tsx'

@@ -7,7 +7,7 @@ import { SunwiseError } from '../../../base/errors.ts'
 import { plainETag } from '../../../base/etag.ts'
 import { quote } from '../../../base/suggestion.ts'
 import { Limits } from '../../../config.ts'
-import type { ETag } from '../../../replication/requests.ts'
+import type { ETag } from '../../../model/requests.ts'
 import { decodeBase64Url } from './base64.ts'
 
 const sunwiseName = /^(?:x-)?sunwise[-_]/i

@@ -6,8 +6,8 @@
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import { quote } from '../../../base/suggestion.ts'
-import { bucketNameRule, isBucketName } from '../../../cluster/names.ts'
 import { ClusterLimits, Limits } from '../../../config.ts'
+import { bucketNameRule, isBucketName } from '../../../model/names.ts'
 import { decodeBase64Url } from './base64.ts'
 
 /** Error: a `%` without two hexadecimal digits after it. */

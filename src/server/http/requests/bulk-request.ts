@@ -4,8 +4,8 @@
  * Both waits count against its time limit.
  */
 import { waitMsOf } from '../../../base/collections/wait-queue.ts'
+import { clientGone, tooLate } from '../../../cluster/request-errors.ts'
 import { countDropped } from '../../../os/free-memory.ts'
-import { clientGone, tooLate } from '../../../replication/request-errors.ts'
 import { type HttpRequest, waitMsMin } from './http-request.ts'
 
 export type BulkRequest<Result> = {

@@ -11,7 +11,7 @@ import { type ErrorCode, ErrorTable, type Outcome, type SunwiseError } from '../
 import { stackOf } from '../../../base/events.ts'
 import { anonymous } from '../../../cluster/topology/requester.ts'
 import { Limits } from '../../../config.ts'
-import type { Requester } from '../../../replication/requests.ts'
+import type { Requester } from '../../../model/requests.ts'
 import { smallBufferBytes } from '../../admission.ts'
 import { smallRequestBytesMax } from '../../body-memory.ts'
 import { Counter, Operation } from '../../client-counters.ts'

@@ -2,7 +2,7 @@
  * Encodes the header lines of responses to requests for keys, directly as bytes. The frequent lines
  * are cached, so that they need no allocation.
  */
-import type { ReadResponse, Receipt } from '../../../replication/requests.ts'
+import type { ReadResponse, Receipt } from '../../../model/requests.ts'
 import type { Output } from '../../output.ts'
 import { pushContentType, pushReceipt } from './stored-value.ts'
 

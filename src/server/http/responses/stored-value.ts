@@ -5,7 +5,7 @@
  */
 import { isUtf8 } from 'node:buffer'
 import { isPlainText } from '../../../base/control-characters.ts'
-import type { ReadResponse, Receipt, ResponseValue, WriteResponse } from '../../../replication/requests.ts'
+import type { ReadResponse, Receipt, ResponseValue, WriteResponse } from '../../../model/requests.ts'
 import { bufferOf, encodeBase64, encodeBase64Url } from '../parsing/base64.ts'
 import { isHeaderText } from '../parsing/request-fields.ts'
 

@@ -6,9 +6,9 @@
  * budget is used, so that slow watchers leave memory for other responses.
  */
 import { lastExpiryOf } from '../../../base/key-state.ts'
-import { bytesOf } from '../../../redis/binary-text.ts'
-import type { ReadResponse } from '../../../replication/requests.ts'
-import type { WatcherEvent } from '../../../replication/watch/watcher.ts'
+import type { WatcherEvent } from '../../../cluster/watch/watcher.ts'
+import { bytesOf } from '../../../model/redis/binary-text.ts'
+import type { ReadResponse } from '../../../model/requests.ts'
 import { smallBufferBytes } from '../../admission.ts'
 import type { SharedBudget } from '../../shared-budget.ts'
 import { keyMember, readMembers, receiptMembers, valueBytesOf } from './stored-value.ts'

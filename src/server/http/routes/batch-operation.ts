@@ -13,13 +13,13 @@
  * UTF-8 bytes of the text. A string with an unpaired surrogate is refused.
  */
 
-import { checkIdempotencyKey } from '../../../api/idempotency-key.ts'
-import { editParts, incrementOperand, writeKindNames } from '../../../api/write-kinds.ts'
 import { durationExpected, isExpiryMs } from '../../../base/duration.ts'
 import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
 import { quote, suggest } from '../../../base/suggestion.ts'
-import { type OperationName, optionsIn, type RequestOption } from '../../../replication/request-options.ts'
-import type { DataOperation, TransactOperation, WriteRequestOptions } from '../../../replication/requests.ts'
+import { checkIdempotencyKey } from '../../../model/idempotency-key.ts'
+import { type OperationName, optionsIn, type RequestOption } from '../../../model/request-options.ts'
+import type { DataOperation, TransactOperation, WriteRequestOptions } from '../../../model/requests.ts'
+import { editParts, incrementOperand, writeKindNames } from '../../../model/write-kinds.ts'
 import { decodeBase64, decodeBase64Url } from '../parsing/base64.ts'
 import { checkContentType, parseContext } from '../parsing/request-fields.ts'
 import { checkKeyBytes } from '../parsing/target.ts'

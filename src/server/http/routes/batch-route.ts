@@ -8,12 +8,12 @@
  * RESPONSE_LIMIT, and the client can repeat them. The first key is returned whatever its size.
  */
 
-import { writeKinds } from '../../../api/write-kinds.ts'
 import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
+import { checkQuorum } from '../../../cluster/quorum.ts'
 import { ConnectionLimits, Limits } from '../../../config.ts'
+import type { DataOperation, DataOperationResult, TransactOperation } from '../../../model/requests.ts'
+import { writeKinds } from '../../../model/write-kinds.ts'
 import { settled } from '../../../os/settled.ts'
-import { checkQuorum } from '../../../replication/quorum.ts'
-import type { DataOperation, DataOperationResult, TransactOperation } from '../../../replication/requests.ts'
 import type { Caller } from '../../auth/caller.ts'
 import { Operation } from '../../client-counters.ts'
 import type { HttpContext } from '../http-context.ts'

@@ -3,9 +3,9 @@
  * types of a bucket's properties. The node thread checks that their values are consistent.
  */
 import { formatDurationMs } from '../../../base/duration.ts'
-import type { RequestedBucketProperties } from '../../../cluster/bucket-shape.ts'
 import { hasProperties } from '../../../cluster/topology/buckets.ts'
-import type { ResolvedBucket } from '../../../replication/requests.ts'
+import type { RequestedBucketProperties } from '../../../model/bucket-shape.ts'
+import type { ResolvedBucket } from '../../../model/requests.ts'
 import { forbidden, withCaller } from '../requests/access.ts'
 import { bodySchema } from '../requests/json-body.ts'
 import { jsonResponse, type Route, responding, respondWith } from '../route.ts'

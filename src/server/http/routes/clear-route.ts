@@ -4,10 +4,10 @@
  * it starts no further page and responds with a cursor. The client sends that cursor to continue.
  */
 import { SunwiseError, withOutcome } from '../../../base/errors.ts'
+import { checkQuorum } from '../../../cluster/quorum.ts'
 import { Limits } from '../../../config.ts'
+import type { DataOperationResult, ListPage, ResolvedBucket } from '../../../model/requests.ts'
 import { settled } from '../../../os/settled.ts'
-import { checkQuorum } from '../../../replication/quorum.ts'
-import type { DataOperationResult, ListPage, ResolvedBucket } from '../../../replication/requests.ts'
 import { Operation } from '../../client-counters.ts'
 import { encodeBase64Url } from '../parsing/base64.ts'
 import { authorize, refuse } from '../requests/access.ts'

@@ -13,8 +13,8 @@ import {
   changeModes,
   type MemberIntent,
 } from '../../../cluster/admin-requests.ts'
-import { siteNameRule } from '../../../cluster/names.ts'
 import { ClusterLimits, Limits } from '../../../config.ts'
+import { siteNameRule } from '../../../model/names.ts'
 import { KeyDecoder } from '../parsing/target.ts'
 import { bodySchema } from '../requests/json-body.ts'
 import type { NodeHttpRequest } from '../requests/node-request.ts'

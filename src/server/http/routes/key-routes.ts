@@ -8,13 +8,11 @@
  * replaces, and a stale one does not fail the write. `If-Match` and `If-None-Match` can fail it.
  */
 
-import { checkIdempotencyKey } from '../../../api/idempotency-key.ts'
-import { incrementOperand, writeKinds } from '../../../api/write-kinds.ts'
 import { noBytes } from '../../../base/bytes.ts'
 import { SunwiseError } from '../../../base/errors.ts'
+import { checkQuorum } from '../../../cluster/quorum.ts'
 import { Limits } from '../../../config.ts'
-import { countDropped, freeBuffer } from '../../../os/free-memory.ts'
-import { checkQuorum } from '../../../replication/quorum.ts'
+import { checkIdempotencyKey } from '../../../model/idempotency-key.ts'
 import type {
   ListRequestOptions,
   ReadOptions,
@@ -22,8 +20,10 @@ import type {
   ResolvedBucket,
   WriteRequestOptions,
   WriteResponse,
-} from '../../../replication/requests.ts'
-import type { WriteMutationKind } from '../../../versions/mutation.ts'
+} from '../../../model/requests.ts'
+import type { WriteMutationKind } from '../../../model/versions/mutation.ts'
+import { incrementOperand, writeKinds } from '../../../model/write-kinds.ts'
+import { countDropped, freeBuffer } from '../../../os/free-memory.ts'
 import { Operation } from '../../client-counters.ts'
 import { Output } from '../../output.ts'
 import type { HttpContext } from '../http-context.ts'

@@ -3,7 +3,7 @@
  * path (key-routes.ts) and fastify's routes (list-route.ts, clear-route.ts) share this code.
  */
 import { Limits } from '../../../config.ts'
-import type { ListPage, ListRequestOptions, ListResponseKey, ResolvedBucket } from '../../../replication/requests.ts'
+import type { ListPage, ListRequestOptions, ListResponseKey, ResolvedBucket } from '../../../model/requests.ts'
 import { encodeBase64Url } from '../parsing/base64.ts'
 import { runBulk } from '../requests/bulk-request.ts'
 import type { HttpRequest } from '../requests/http-request.ts'

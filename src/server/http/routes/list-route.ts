@@ -8,9 +8,10 @@
  * not look complete. If it degrades, it sends one line `{"degraded":true}` before the keys of its
  * first degraded page.
  */
+
+import { checkQuorum } from '../../../cluster/quorum.ts'
 import { Limits } from '../../../config.ts'
-import { checkQuorum } from '../../../replication/quorum.ts'
-import type { ListResponseKey, ResolvedBucket } from '../../../replication/requests.ts'
+import type { ListResponseKey, ResolvedBucket } from '../../../model/requests.ts'
 import { Operation } from '../../client-counters.ts'
 import { acceptsLines } from '../parsing/request-fields.ts'
 import { authorize, refuse } from '../requests/access.ts'

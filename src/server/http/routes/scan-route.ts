@@ -1,18 +1,18 @@
-/** `GET /v1/rows/{bucket}`: returns the next page of a scan (replication/router/scan.ts). */
+/** `GET /v1/rows/{bucket}`: returns the next page of a scan (buckets/router/scan.ts). */
 import { ByteWriter, copyOf, noBytes } from '../../../base/bytes.ts'
 import { SunwiseError } from '../../../base/errors.ts'
-import { Limits } from '../../../config.ts'
-import { settled } from '../../../os/settled.ts'
-import { rowsContentType, rowsPageBytes } from '../../../replication/bulk/rows.ts'
+import type { ScanPage } from '../../../buckets/router/scan.ts'
+import { rowsContentType, rowsPageBytes } from '../../../cluster/bulk/rows.ts'
 import {
   decodeScanCursor,
   encodeScanCursor,
   firstScanWindow,
   partitionsOfPrefix,
   type ScanCursor,
-} from '../../../replication/bulk/scan-cursor.ts'
-import { badCursor } from '../../../replication/checks.ts'
-import type { ScanPage } from '../../../replication/router/scan.ts'
+} from '../../../cluster/bulk/scan-cursor.ts'
+import { badCursor } from '../../../cluster/checks.ts'
+import { Limits } from '../../../config.ts'
+import { settled } from '../../../os/settled.ts'
 import { Operation } from '../../client-counters.ts'
 import { encodeBase64Url } from '../parsing/base64.ts'
 import { runBulk } from '../requests/bulk-request.ts'

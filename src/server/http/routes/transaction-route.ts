@@ -4,11 +4,11 @@
  * failed operation fails the whole request, and the problem has its index as `operation`.
  */
 
-import { checkIdempotencyKey } from '../../../api/idempotency-key.ts'
 import { SunwiseError } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'
+import { checkIdempotencyKey } from '../../../model/idempotency-key.ts'
+import type { TransactionResponse, TransactOperation } from '../../../model/requests.ts'
 import { settled } from '../../../os/settled.ts'
-import type { TransactionResponse, TransactOperation } from '../../../replication/requests.ts'
 import { Operation } from '../../client-counters.ts'
 import { mediaTypeOf } from '../parsing/request-fields.ts'
 import { authorize } from '../requests/access.ts'

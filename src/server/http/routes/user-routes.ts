@@ -4,7 +4,6 @@
  * and only the response that creates a token contains its secret.
  */
 import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
-import { bucketNameRule, type Role, roles } from '../../../cluster/names.ts'
 import {
   describeToken,
   describeUser,
@@ -13,6 +12,7 @@ import {
   type UserChangeResult,
 } from '../../../cluster/topology/users.ts'
 import { ClusterLimits, ConnectionLimits } from '../../../config.ts'
+import { bucketNameRule, type Role, roles } from '../../../model/names.ts'
 import { Caller } from '../../auth/caller.ts'
 import { hashPassword, isPasswordHash, withoutSessionSecret, withSessionSecret } from '../../auth/passwords.ts'
 import { createToken } from '../../auth/tokens.ts'

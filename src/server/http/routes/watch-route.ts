@@ -1,15 +1,15 @@
 /**
- * `GET /v1/watch/{bucket}`: streams the events of a watcher (replication/watch/watcher.ts) as
+ * `GET /v1/watch/{bucket}`: streams the events of a watcher (cluster/watch/watcher.ts) as
  * server-sent events (https://html.spec.whatwg.org/multipage/server-sent-events.html). Events have
  * no ids, because a client never resumes a stream: each new connection starts with a reset, and
  * then gets the current state.
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import { anonymous } from '../../../cluster/topology/requester.ts'
+import type { WatchConsumer, WatcherEvent } from '../../../cluster/watch/watcher.ts'
+import type { Watch } from '../../../cluster/watch/watchers.ts'
 import { ThreadLimits } from '../../../config.ts'
-import type { ReadResponse } from '../../../replication/requests.ts'
-import type { WatchConsumer, WatcherEvent } from '../../../replication/watch/watcher.ts'
-import type { Watch } from '../../../replication/watch/watchers.ts'
+import type { ReadResponse } from '../../../model/requests.ts'
 import { Counter } from '../../client-counters.ts'
 import { missingQuorum } from '../../services.ts'
 import type { HttpContext } from '../http-context.ts'

@@ -1,10 +1,10 @@
 /** `POST /v1/rows/{bucket}`: writes a page of rows for a restore (buckets/row-writes.ts). */
 import { SunwiseError } from '../../../base/errors.ts'
 import { checkRows, type WrittenRows, writeRows } from '../../../buckets/row-writes.ts'
+import { rowsContentType, rowsPageBytes } from '../../../cluster/bulk/rows.ts'
 import { versionSetBytesMax } from '../../../config.ts'
+import type { ResolvedBucket } from '../../../model/requests.ts'
 import { freeBuffer } from '../../../os/free-memory.ts'
-import { rowsContentType, rowsPageBytes } from '../../../replication/bulk/rows.ts'
-import type { ResolvedBucket } from '../../../replication/requests.ts'
 import { Operation } from '../../client-counters.ts'
 import { mediaTypeOf } from '../parsing/request-fields.ts'
 import { authorize } from '../requests/access.ts'

@@ -1,11 +1,11 @@
 /**
  * The descriptions of request options for the OpenAPI document. They are not in the table of
- * options (replication/request-options.ts), because they would enlarge every bundle of the client.
+ * options (model/request-options.ts), because they would enlarge every bundle of the client.
  */
 import { formatDurationMs } from '../../../base/duration.ts'
 import { Limits } from '../../../config.ts'
-import type { OptionName, OptionNameIn } from '../../../replication/request-options.ts'
-import { amountRule, integerRule } from '../../../versions/counter.ts'
+import type { OptionName, OptionNameIn } from '../../../model/request-options.ts'
+import { amountRule, integerRule } from '../../../model/versions/counter.ts'
 
 const boundRule = 'this percent-encoded key. It needs a prefix with a whole {tag}'
 

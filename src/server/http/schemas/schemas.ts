@@ -2,7 +2,7 @@
  * JSON Schema fragments that several routes share. The fast path also loads this file, so it
  * imports no validator.
  */
-import { levelNames } from '../../../cluster/names.ts'
+import { levelNames } from '../../../model/names.ts'
 
 /**
  * A JSON Schema. In a request body, a field's `description` is also part of its error message, "The

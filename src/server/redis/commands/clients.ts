@@ -4,9 +4,9 @@
  */
 
 import { RedisLimits } from '../../../config.ts'
-import { integerOf, syntaxError } from '../../../redis/arguments.ts'
-import type { Args } from '../../../redis/command.ts'
-import { ok, Refusal, type Reply } from '../../../redis/reply.ts'
+import { integerOf, syntaxError } from '../../../model/redis/arguments.ts'
+import type { Args } from '../../../model/redis/command.ts'
+import { ok, Refusal, type Reply } from '../../../model/redis/reply.ts'
 import type { RedisClient, ServerCommand } from '../client.ts'
 
 /** Checks a name that a client gives itself, and returns it. */

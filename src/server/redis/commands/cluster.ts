@@ -12,11 +12,11 @@
  */
 
 import type { ClusterLeaders, RedisAddress } from '../../../cluster/admin-requests.ts'
-import { partitionOfKey, slotOfKey } from '../../../cluster/slots.ts'
 import { Limits } from '../../../config.ts'
+import { bytesOf } from '../../../model/redis/binary-text.ts'
+import { mapOf, ok, type Reply } from '../../../model/redis/reply.ts'
+import { partitionOfKey, slotOfKey } from '../../../model/slots.ts'
 import { settled } from '../../../os/settled.ts'
-import { bytesOf } from '../../../redis/binary-text.ts'
-import { mapOf, ok, type Reply } from '../../../redis/reply.ts'
 import type { RedisClient, ServerCommand } from '../client.ts'
 import { linesOf } from './info.ts'
 

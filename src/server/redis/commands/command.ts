@@ -1,10 +1,10 @@
 /** Implements `COMMAND` and `ACL CAT`, which describe the command table to clients. */
 import { RedisLimits } from '../../../config.ts'
-import { distinctNamesOf, patternOf, syntaxError } from '../../../redis/arguments.ts'
-import { type Args, hasArity, keysOf } from '../../../redis/command.ts'
-import { matchesGlob } from '../../../redis/glob.ts'
-import { mapOf, Refusal, type Reply, setOf, status } from '../../../redis/reply.ts'
-import { WorkMeter } from '../../../redis/work.ts'
+import { distinctNamesOf, patternOf, syntaxError } from '../../../model/redis/arguments.ts'
+import { type Args, hasArity, keysOf } from '../../../model/redis/command.ts'
+import { matchesGlob } from '../../../model/redis/glob.ts'
+import { mapOf, Refusal, type Reply, setOf, status } from '../../../model/redis/reply.ts'
+import { WorkMeter } from '../../../model/redis/work.ts'
 import type { Command, RedisClient, ServerCommand } from '../client.ts'
 
 /** A row of `COMMAND`. A container, such as `client`, has only subcommands and no `command`. */

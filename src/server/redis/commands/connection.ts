@@ -4,9 +4,9 @@
  */
 
 import { SunwiseError } from '../../../base/errors.ts'
-import { integerOf, syntaxError, wrongArity } from '../../../redis/arguments.ts'
-import type { Args } from '../../../redis/command.ts'
-import { mapOf, ok, Refusal, type Reply, status } from '../../../redis/reply.ts'
+import { integerOf, syntaxError, wrongArity } from '../../../model/redis/arguments.ts'
+import type { Args } from '../../../model/redis/command.ts'
+import { mapOf, ok, Refusal, type Reply, status } from '../../../model/redis/reply.ts'
 import type { Secret } from '../../auth/authenticator.ts'
 import { tokenIdOf } from '../../auth/tokens.ts'
 import { reasonsNotReady } from '../../services.ts'

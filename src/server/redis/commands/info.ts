@@ -4,10 +4,10 @@
  */
 
 import type { BucketSize } from '../../../cluster/status.ts'
+import { distinctNamesOf } from '../../../model/redis/arguments.ts'
+import type { Args } from '../../../model/redis/command.ts'
+import type { Reply } from '../../../model/redis/reply.ts'
 import { residentBytes } from '../../../os/resident-memory.ts'
-import { distinctNamesOf } from '../../../redis/arguments.ts'
-import type { Args } from '../../../redis/command.ts'
-import type { Reply } from '../../../redis/reply.ts'
 import { Counter, operationNames } from '../../client-counters.ts'
 import { results } from '../../load/bucket-counters.ts'
 import { reasonsNotReady } from '../../services.ts'

@@ -7,11 +7,11 @@
  * (../heavy-work.ts).
  */
 import { RedisLimits } from '../../../config.ts'
-import { bytesOf, textOf } from '../../../redis/binary-text.ts'
-import type { Args } from '../../../redis/command.ts'
-import { matchesGlob } from '../../../redis/glob.ts'
-import { Refusal, type Reply } from '../../../redis/reply.ts'
-import { WorkMeter } from '../../../redis/work.ts'
+import { bytesOf, textOf } from '../../../model/redis/binary-text.ts'
+import type { Args } from '../../../model/redis/command.ts'
+import { matchesGlob } from '../../../model/redis/glob.ts'
+import { Refusal, type Reply } from '../../../model/redis/reply.ts'
+import { WorkMeter } from '../../../model/redis/work.ts'
 import { BroadcastKind } from '../../broadcasts.ts'
 import type { RedisClient, ServerCommand } from '../client.ts'
 import { refusalOf } from '../errors.ts'

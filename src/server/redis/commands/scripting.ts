@@ -7,10 +7,10 @@
  * (../heavy-work.ts).
  */
 import { Limits } from '../../../config.ts'
-import { integerOf } from '../../../redis/arguments.ts'
-import type { Args } from '../../../redis/command.ts'
-import { isError, ok, Refusal, type Reply } from '../../../redis/reply.ts'
-import type { ResolvedBucket } from '../../../replication/requests.ts'
+import { integerOf } from '../../../model/redis/arguments.ts'
+import type { Args } from '../../../model/redis/command.ts'
+import { isError, ok, Refusal, type Reply } from '../../../model/redis/reply.ts'
+import type { ResolvedBucket } from '../../../model/requests.ts'
 import { checkStillAllowed } from '../calls.ts'
 import type { CommandCall, RedisClient, ServerCommand, Watched } from '../client.ts'
 import { inTurn, isDataCall } from '../data-calls.ts'

@@ -1,10 +1,11 @@
 /**
  * Implements SLOWLOG with the node's log of slow requests, which has all its threads and protocols.
  */
+
+import { integerOf, wrongArity } from '../../../model/redis/arguments.ts'
+import type { Args } from '../../../model/redis/command.ts'
+import { ok, Refusal, type Reply } from '../../../model/redis/reply.ts'
 import { settled } from '../../../os/settled.ts'
-import { integerOf, wrongArity } from '../../../redis/arguments.ts'
-import type { Args } from '../../../redis/command.ts'
-import { ok, Refusal, type Reply } from '../../../redis/reply.ts'
 import type { SlowLogEntry } from '../../services.ts'
 import type { RedisClient, ServerCommand } from '../client.ts'
 import { checkStoreAdmin } from './clients.ts'

@@ -8,17 +8,17 @@
  *
  * A slot is one of the 16,384 groups into which keys are hashed, as in Redis Cluster. A command
  * sequence is a list of data commands on one slot, which the store applies as one write
- * (redis/command-sequence.ts).
+ * (model/redis/command-sequence.ts).
  */
 
 import { SunwiseError } from '../../../base/errors.ts'
 import { Limits, RedisLimits } from '../../../config.ts'
+import { bytesOf } from '../../../model/redis/binary-text.ts'
+import { allKeys } from '../../../model/redis/command.ts'
+import { replyTooLarge } from '../../../model/redis/keyspace.ts'
+import { nullArray, ok, Refusal, type Reply, replyBytes, status } from '../../../model/redis/reply.ts'
+import type { ReadResponse } from '../../../model/requests.ts'
 import { settled } from '../../../os/settled.ts'
-import { bytesOf } from '../../../redis/binary-text.ts'
-import { allKeys } from '../../../redis/command.ts'
-import { replyTooLarge } from '../../../redis/keyspace.ts'
-import { nullArray, ok, Refusal, type Reply, replyBytes, status } from '../../../redis/reply.ts'
-import type { ReadResponse } from '../../../replication/requests.ts'
 import type { CommandCall, RedisClient, ServerCommand, Transaction, Watched } from '../client.ts'
 import { inTurn, isDataCall, runInSlot } from '../data-calls.ts'
 import { bucketNameOf, databaseOf, findBucket } from '../databases.ts'

@@ -2,7 +2,7 @@
  * Lists the Redis commands that Sunwise does not support, so that their error can name the missing
  * feature instead of saying "unknown command".
  */
-import { Refusal } from '../../../redis/reply.ts'
+import { Refusal } from '../../../model/redis/reply.ts'
 
 /** The names of commands and subcommands, by the feature that they need. */
 export const unsupportedCommands: Readonly<Record<string, readonly string[]>> = Object.fromEntries(

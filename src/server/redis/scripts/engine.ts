@@ -5,9 +5,9 @@
  */
 import type { ReplyValue } from 'lua-redis-wasm'
 import { RedisLimits } from '../../../config.ts'
-import type { Args } from '../../../redis/command.ts'
-import { replyTooLarge } from '../../../redis/keyspace.ts'
-import { isError, Refusal, type Reply, type RespVersion, type TypedReply } from '../../../redis/reply.ts'
+import type { Args } from '../../../model/redis/command.ts'
+import { replyTooLarge } from '../../../model/redis/keyspace.ts'
+import { isError, Refusal, type Reply, type RespVersion, type TypedReply } from '../../../model/redis/reply.ts'
 import { latin1Of, Sandbox } from './sandbox.ts'
 import { compileError, quoted, type Script } from './script.ts'
 import { bootstrap, wrapper } from './wrapper.ts'

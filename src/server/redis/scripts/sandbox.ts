@@ -17,7 +17,7 @@ import { hash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { encodeArgs, encodeReply, LuaWasmModule, type ReplyValue } from 'lua-redis-wasm'
 import { ByteReader } from '../../../base/bytes.ts'
-import type { Args } from '../../../redis/command.ts'
+import type { Args } from '../../../model/redis/command.ts'
 
 type Exports = {
   readonly memory: { readonly buffer: ArrayBuffer }

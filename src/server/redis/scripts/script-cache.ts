@@ -15,9 +15,9 @@
  */
 import { randomUUID } from 'node:crypto'
 import { RedisLimits } from '../../../config.ts'
+import { bytesOf, textOf } from '../../../model/redis/binary-text.ts'
+import { Refusal } from '../../../model/redis/reply.ts'
 import { settled } from '../../../os/settled.ts'
-import { bytesOf, textOf } from '../../../redis/binary-text.ts'
-import { Refusal } from '../../../redis/reply.ts'
 import { BroadcastKind, type Broadcasts, type Parts } from '../../broadcasts.ts'
 import { UserCache } from '../user-cache.ts'
 import { isSha, type Script, scriptOf } from './script.ts'

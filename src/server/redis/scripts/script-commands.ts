@@ -3,10 +3,10 @@
  * that need no keys.
  */
 import { RedisLimits } from '../../../config.ts'
-import { type Args, hasArity, keysOf } from '../../../redis/command.ts'
-import { dataCommands } from '../../../redis/data-commands.ts'
-import type { Keyspace } from '../../../redis/keyspace.ts'
-import { Refusal, type Reply, status } from '../../../redis/reply.ts'
+import { type Args, hasArity, keysOf } from '../../../model/redis/command.ts'
+import { dataCommands } from '../../../model/redis/data-commands.ts'
+import type { Keyspace } from '../../../model/redis/keyspace.ts'
+import { Refusal, type Reply, status } from '../../../model/redis/reply.ts'
 import { quoted } from './script.ts'
 import type { ScriptCall } from './task.ts'
 

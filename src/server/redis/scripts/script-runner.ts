@@ -4,7 +4,7 @@
  * **group**:
  *
  * 1. One transaction reads their keys with the ETags, and locks the slot
- *    (versions/strong/slot-locks.ts).
+ *    (model/versions/strong/slot-locks.ts).
  * 2. The pool runs the jobs on that copy. If the first job needs a key that it has not declared,
  *    steps 1 and 2 are repeated with that key.
  * 3. One transaction writes their changes if no key's ETag has changed, and releases the lock.
@@ -18,17 +18,17 @@
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import { ClusterLimits, Limits, RedisLimits } from '../../../config.ts'
-import { countDropped } from '../../../os/free-memory.ts'
-import { bytesOf } from '../../../redis/binary-text.ts'
-import { Refusal } from '../../../redis/reply.ts'
+import { bytesOf } from '../../../model/redis/binary-text.ts'
+import { Refusal } from '../../../model/redis/reply.ts'
 import type {
   ETag,
   ResolvedBucket,
   TransactionResponse,
   TransactOperation,
   TransactRequestOptions,
-} from '../../../replication/requests.ts'
-import type { Content } from '../../../versions/mutation.ts'
+} from '../../../model/requests.ts'
+import type { Content } from '../../../model/versions/mutation.ts'
+import { countDropped } from '../../../os/free-memory.ts'
 import { FairQueue } from '../../fair-queue.ts'
 import type { Services } from '../../services.ts'
 import { commonSlotOf } from '../slots.ts'

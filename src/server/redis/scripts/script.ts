@@ -4,7 +4,7 @@
  */
 import { hash } from 'node:crypto'
 import { RedisLimits } from '../../../config.ts'
-import { Refusal } from '../../../redis/reply.ts'
+import { Refusal } from '../../../model/redis/reply.ts'
 
 export type Script = {
   /** The SHA-1 of the script's text. */

@@ -2,9 +2,9 @@
  * Defines the messages between a serving thread and the threads of its script pool. They are plain
  * data, so that they can be cloned between threads.
  */
-import type { Args } from '../../../redis/command.ts'
-import type { Reply, RespVersion } from '../../../redis/reply.ts'
-import type { Content } from '../../../versions/mutation.ts'
+import type { Args } from '../../../model/redis/command.ts'
+import type { Reply, RespVersion } from '../../../model/redis/reply.ts'
+import type { Content } from '../../../model/versions/mutation.ts'
 import type { Script } from './script.ts'
 
 export type ScriptCall = {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isBucketName } from '../../../../src/cluster/names.ts'
 import { Limits } from '../../../../src/config.ts'
+import { isBucketName } from '../../../../src/model/names.ts'
 import {
   bucketNameOf,
   characterRefused,

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ReadResponse, Receipt } from '../../../../src/replication/requests.ts'
+import type { ReadResponse, Receipt } from '../../../../src/model/requests.ts'
 import {
   pushContentType,
   pushReceipt,

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { anonymous } from '../../../../src/cluster/topology/requester.ts'
-import type { ReadResponse } from '../../../../src/replication/requests.ts'
+import type { ReadResponse } from '../../../../src/model/requests.ts'
 import { formOf, WatchEvents } from '../../../../src/server/http/responses/watch-events.ts'
 import { SharedBudget } from '../../../../src/server/shared-budget.ts'
 

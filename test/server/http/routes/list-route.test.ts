@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../../src/base/errors.ts'
-import type { ListRequestOptions } from '../../../../src/replication/requests.ts'
+import type { ListRequestOptions } from '../../../../src/model/requests.ts'
 import { until, untilSteady } from '../../../support/wait.ts'
 import { Harness, statusesOf } from '../http-harness.ts'
 

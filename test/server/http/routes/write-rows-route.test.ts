@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../../src/base/errors.ts'
-import { partitionOfKey } from '../../../../src/cluster/slots.ts'
-import { rowsContentType, rowsWrittenMax } from '../../../../src/replication/bulk/rows.ts'
-import { intentKeyOf } from '../../../../src/shard/reserved-keys.ts'
-import { mergingContentType } from '../../../../src/versions/content-types.ts'
-import { pageOf, type TestRow } from '../../../replication/bulk/pages.ts'
+import { rowsContentType, rowsWrittenMax } from '../../../../src/cluster/bulk/rows.ts'
+import { intentKeyOf } from '../../../../src/engine/shard/reserved-keys.ts'
+import { partitionOfKey } from '../../../../src/model/slots.ts'
+import { mergingContentType } from '../../../../src/model/versions/content-types.ts'
+import { pageOf, type TestRow } from '../../../cluster/bulk/pages.ts'
 import { Harness } from '../http-harness.ts'
 
 const post = (harness: Harness, body: Uint8Array, bucket = 'default', type = rowsContentType) =>

@@ -3,14 +3,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../../src/base/errors.ts'
 import { BucketLimits, ConnectionLimits, Limits, RedisLimits } from '../../../../src/config.ts'
-import type { DataRequests } from '../../../../src/replication/requests.ts'
+import type { DataRequests } from '../../../../src/model/requests.ts'
 import { scriptOf } from '../../../../src/server/redis/scripts/script.ts'
 import { ScriptRunner } from '../../../../src/server/redis/scripts/script-runner.ts'
 import type { Services } from '../../../../src/server/services.ts'
 import { SimClock } from '../../../sim/sim-clock.ts'
 import { SimDisk } from '../../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../../support/bytes.ts'
-import { ShardFixture, strongBucket } from '../../../support/shard-fixture.ts'
+import { ShardFixture, strongBucket } from '../../../support/engine/shard-fixture.ts'
 
 const clock = new SimClock()
 const log = { segmentBytes: 4 * 1024 * 1024, segments: 16 }

@@ -1,5 +1,5 @@
 /** Counts replicas for the history. */
-import type { QuorumLevel, Receipt } from '../../../../src/replication/requests.ts'
+import type { QuorumLevel, Receipt } from '../../../../src/model/requests.ts'
 import { HistoryViolation, type Space } from './history.ts'
 
 /** Returns the number of replicas that a level requests in each site that it counts. */

@@ -1,19 +1,24 @@
 /**
- * Checks the claim of src/versions/dot-bounds.ts: if bounds agree, the replica that did not read had the
+ * Checks the claim of src/model/versions/dot-bounds.ts: if bounds agree, the replica that did not read had the
  * record that was read. Whenever a replica gives bounds, the oracle reads its record, past all caches.
  * Messages may be late, so it compares all bounds that were ever given for a key, even if they never met.
  */
 import { SunwiseError } from '../../../../src/base/errors.ts'
-import { KeyRecord } from '../../../../src/frames/key-record.ts'
-import { RequestFlag } from '../../../../src/frames/request-frame.ts'
-import type { ThreadReads } from '../../../../src/replication/replica/thread-reads.ts'
-import { recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../../../../src/storage/record.ts'
-import type { ShardMemory } from '../../../../src/storage/shard-memory.ts'
-import { ShardReader } from '../../../../src/storage/shard-reader.ts'
-import { TableFinder, type TableFinderOptions } from '../../../../src/storage/tables/reads/table-finder.ts'
-import { createTableMemory, ViewWord } from '../../../../src/storage/tables/reads/table-view.ts'
-import { DigestSum } from '../../../../src/versions/digest.ts'
-import { boundsAgree, type DotBounds, type EncodedBounds } from '../../../../src/versions/dot-bounds.ts'
+import type { ThreadReads } from '../../../../src/cluster/replica/thread-reads.ts'
+import { KeyRecord } from '../../../../src/engine/frames/key-record.ts'
+import { RequestFlag } from '../../../../src/engine/frames/request-frame.ts'
+import {
+  recordBucket,
+  recordBytesAt,
+  recordHeaderBytes,
+  recordKeyBytes,
+} from '../../../../src/engine/storage/record.ts'
+import type { ShardMemory } from '../../../../src/engine/storage/shard-memory.ts'
+import { ShardReader } from '../../../../src/engine/storage/shard-reader.ts'
+import { TableFinder, type TableFinderOptions } from '../../../../src/engine/storage/tables/reads/table-finder.ts'
+import { createTableMemory, ViewWord } from '../../../../src/engine/storage/tables/reads/table-view.ts'
+import { DigestSum } from '../../../../src/model/versions/digest.ts'
+import { boundsAgree, type DotBounds, type EncodedBounds } from '../../../../src/model/versions/dot-bounds.ts'
 import type { SimNode } from '../sim-node.ts'
 
 /** Bounds, and the record that their replica had. */

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { encodeSet } from '../../../../src/storage/portable-record.ts'
-import { emptyVersionSet, type VersionSet } from '../../../../src/versions/version-set.ts'
+import { encodeSet } from '../../../../src/engine/storage/portable-record.ts'
+import { emptyVersionSet, type VersionSet } from '../../../../src/model/versions/version-set.ts'
 import { DotLedger } from './dot-ledger.ts'
 
 const actors = { lowOf: (actor: number) => 100 + actor, highOf: () => 7 }

@@ -3,9 +3,10 @@
  * If an actor issues a dot twice, other replicas drop the second write, because they believe that
  * they already had it.
  */
-import { partitionOfKey } from '../../../../src/cluster/slots.ts'
-import { decodeSet } from '../../../../src/storage/portable-record.ts'
-import { ActorRegistry } from '../../../../src/versions/actor-registry.ts'
+
+import { decodeSet } from '../../../../src/engine/storage/portable-record.ts'
+import { partitionOfKey } from '../../../../src/model/slots.ts'
+import { ActorRegistry } from '../../../../src/model/versions/actor-registry.ts'
 
 export class DotLedger {
   readonly #actors = new ActorRegistry()

@@ -15,8 +15,8 @@
  */
 
 import { hasLeader } from '../../../../src/buckets/strong/term.ts'
-import { FrameKind } from '../../../../src/frames/frame.ts'
-import { Channel, dataBodyStart } from '../../../../src/replication/replica/peer-network.ts'
+import { Channel, dataBodyStart } from '../../../../src/cluster/replica/peer-network.ts'
+import { FrameKind } from '../../../../src/engine/frames/frame.ts'
 import type { ClusterSim } from '../cluster-sim.ts'
 import { entriesIn } from '../packets.ts'
 import type { SimNode } from '../sim-node.ts'

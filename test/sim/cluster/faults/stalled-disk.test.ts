@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
-import { FrameKind } from '../../../../src/frames/frame.ts'
+import { FrameKind } from '../../../../src/engine/frames/frame.ts'
 import { cases, seeds } from '../../../tier.ts'
 import { ClusterSim } from '../cluster-sim.ts'
 import { diskFull, refuseEntries, SimClient } from '../sim-client.ts'

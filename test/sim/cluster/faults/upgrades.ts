@@ -4,8 +4,8 @@
  * simulator tests that nodes agree on when they may use them. test/process/operations/upgrade.test.ts has formats.
  */
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
+import { upgradeCluster } from '../../../../src/cluster/cluster-upgrade.ts'
 import { supportedVersions, unsupportedDirectory } from '../../../../src/cluster/cluster-version.ts'
-import { upgradeCluster } from '../../../../src/replication/cluster-upgrade.ts'
 import type { ClusterSim } from '../cluster-sim.ts'
 import type { SimNode } from '../sim-node.ts'
 

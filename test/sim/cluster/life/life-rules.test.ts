@@ -1,8 +1,8 @@
-/** The rules of a member's life (src/life/), one case at a time. */
+/** The rules of a member's life (src/member/life/), one case at a time. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nextOf, type Topology } from '../../../../src/cluster/topology/topology.ts'
-import { MemberLife } from '../../../../src/life/member-life.ts'
+import { MemberLife } from '../../../../src/member/life/member-life.ts'
 import { keyOf, LifeCluster, type LifeNode } from './life-cluster.ts'
 
 type Three = [LifeNode, LifeNode, LifeNode]

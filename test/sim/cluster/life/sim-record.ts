@@ -1,6 +1,6 @@
 /** Stores the life of a simulated node in its catalog, as src/node/member/life-record.ts does. */
 import type { Catalog } from '../../../../src/env.ts'
-import type { LifeRecord } from '../../../../src/life/life-options.ts'
+import type { LifeRecord } from '../../../../src/member/life/life-options.ts'
 
 /** `own`: the cluster that the node would found. */
 export function simRecordOf(catalog: Catalog, own: ReturnType<LifeRecord['cluster']>): LifeRecord {

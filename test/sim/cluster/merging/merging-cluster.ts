@@ -1,7 +1,7 @@
 /** A simulated cluster with one key in a merging bucket, for step-by-step tests. */
 import assert from 'node:assert/strict'
 import { Limits } from '../../../../src/config.ts'
-import type { WriteOperation, WriteRequestOptions } from '../../../../src/replication/requests.ts'
+import type { WriteOperation, WriteRequestOptions } from '../../../../src/model/requests.ts'
 import { ClusterSim, type ClusterSimOptions } from '../cluster-sim.ts'
 import { type Attempt, SimClient } from '../sim-client.ts'
 import type { SimNode } from '../sim-node.ts'

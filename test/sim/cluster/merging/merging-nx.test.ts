@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../../src/base/errors.ts'
-import { FrameKind } from '../../../../src/frames/frame.ts'
+import { FrameKind } from '../../../../src/engine/frames/frame.ts'
 import { seeds } from '../../../tier.ts'
 import type { ClusterSimOptions } from '../cluster-sim.ts'
 import { hasKind } from '../packets.ts'

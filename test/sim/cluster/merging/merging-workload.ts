@@ -9,18 +9,18 @@ import { SunwiseError } from '../../../../src/base/errors.ts'
 import { mergedVersions } from '../../../../src/buckets/merging/values.ts'
 import { needsNoNumber } from '../../../../src/client/call.ts'
 import { NumberedWrite } from '../../../../src/client/numbered-write.ts'
+import { decodeSet } from '../../../../src/engine/storage/portable-record.ts'
 import type {
   QuorumLevel,
   ReadResponse,
   Receipt,
   ResponseValue,
   WriteOperation,
-} from '../../../../src/replication/requests.ts'
-import { type WriteNumber, WriteNumbers } from '../../../../src/replication/write-numbers.ts'
-import { decodeSet } from '../../../../src/storage/portable-record.ts'
-import { ActorRegistry } from '../../../../src/versions/actor-registry.ts'
-import { hashContentType } from '../../../../src/versions/collection-format.ts'
-import { fieldIncrement, fieldPut, noEdit } from '../../../../src/versions/merging/edit.ts'
+} from '../../../../src/model/requests.ts'
+import { ActorRegistry } from '../../../../src/model/versions/actor-registry.ts'
+import { hashContentType } from '../../../../src/model/versions/collection-format.ts'
+import { fieldIncrement, fieldPut, noEdit } from '../../../../src/model/versions/merging/edit.ts'
+import { type WriteNumber, WriteNumbers } from '../../../../src/model/write-numbers.ts'
 import type { ClusterSim } from '../cluster-sim.ts'
 import type { SimNode } from '../sim-node.ts'
 import { MergingHistory, type MergingWrite } from './merging-history.ts'

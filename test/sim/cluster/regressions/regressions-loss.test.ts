@@ -4,9 +4,9 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { partitionOfKey } from '../../../../src/cluster/slots.ts'
 import { changeMembers, type MemberChange, type NewMember } from '../../../../src/cluster/topology/transitions.ts'
-import { DotSet } from '../../../../src/versions/dot-set.ts'
+import { partitionOfKey } from '../../../../src/model/slots.ts'
+import { DotSet } from '../../../../src/model/versions/dot-set.ts'
 import { acceptorOf, ClusterSim, type ClusterSimOptions, idOf } from '../cluster-sim.ts'
 import { partFromData, SimClient } from '../sim-client.ts'
 import type { SimNode } from '../sim-node.ts'

@@ -7,7 +7,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../../src/config.ts'
-import { RequestFlag } from '../../../../src/frames/request-frame.ts'
+import { RequestFlag } from '../../../../src/engine/frames/request-frame.ts'
 import { ClusterSim, type ClusterSimOptions } from '../cluster-sim.ts'
 import { tapData } from '../message-tap.ts'
 import { SimClient } from '../sim-client.ts'

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { RepairLimits } from '../../../../src/config.ts'
-import { CompareVerb } from '../../../../src/shard/command.ts'
+import { CompareVerb } from '../../../../src/engine/shard/command.ts'
 import { lowerLimits } from '../../../support/limits.ts'
 import { assertSharesBelow, LargePartition } from '../large-partition.ts'
 import type { SimNode } from '../sim-node.ts'

@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { FrameKind } from '../../../../src/frames/frame.ts'
+import { FrameKind } from '../../../../src/engine/frames/frame.ts'
 import { idOf } from '../cluster-sim.ts'
 import { assertSharesBelow, LargePartition } from '../large-partition.ts'
 import { tapData } from '../message-tap.ts'

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { saveIntervalMs } from '../../../../src/replication/repair/peer-progress.ts'
-import { Channel } from '../../../../src/replication/replica/peer-network.ts'
+import { saveIntervalMs } from '../../../../src/cluster/repair/peer-progress.ts'
+import { Channel } from '../../../../src/cluster/replica/peer-network.ts'
 import { putBucket } from '../../../cluster/topology/bucket-changes.ts'
 import { cases, seed } from '../../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, faultKinds } from '../cluster-sim.ts'

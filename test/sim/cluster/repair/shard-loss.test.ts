@@ -1,9 +1,9 @@
 /** Tests a shard that restarts while its node keeps running, with or without unsynced data. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { partitionOfKey } from '../../../../src/cluster/slots.ts'
-import { decodePartitionMessage } from '../../../../src/replication/replica/partition-messages.ts'
-import { dataBodyStart } from '../../../../src/replication/replica/peer-network.ts'
+import { decodePartitionMessage } from '../../../../src/cluster/replica/partition-messages.ts'
+import { dataBodyStart } from '../../../../src/cluster/replica/peer-network.ts'
+import { partitionOfKey } from '../../../../src/model/slots.ts'
 import { bytesOf } from '../../../support/bytes.ts'
 import { ClusterSim } from '../cluster-sim.ts'
 import { tapData } from '../message-tap.ts'

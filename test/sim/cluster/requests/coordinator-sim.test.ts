@@ -4,7 +4,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../../src/base/errors.ts'
 import { SipHash } from '../../../../src/base/hashing/siphash.ts'
-import { partitionOfKey } from '../../../../src/cluster/slots.ts'
 import { BucketLimits } from '../../../../src/config.ts'
 import type {
   DataOperation,
@@ -13,8 +12,9 @@ import type {
   ReceiptNode,
   WriteRequestOptions,
   WriteResponse,
-} from '../../../../src/replication/requests.ts'
-import { decodeContext } from '../../../../src/versions/context.ts'
+} from '../../../../src/model/requests.ts'
+import { partitionOfKey } from '../../../../src/model/slots.ts'
+import { decodeContext } from '../../../../src/model/versions/context.ts'
 import { putBucket } from '../../../cluster/topology/bucket-changes.ts'
 import { ClusterSim } from '../cluster-sim.ts'
 import { Channel, tap, tapData } from '../message-tap.ts'

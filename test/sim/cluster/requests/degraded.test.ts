@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../../src/base/errors.ts'
-import type { ListPage, QuorumLevel, Receipt } from '../../../../src/replication/requests.ts'
+import type { ListPage, QuorumLevel, Receipt } from '../../../../src/model/requests.ts'
 import { ClusterSim } from '../cluster-sim.ts'
 import { SimClient } from '../sim-client.ts'
 import type { SimNode } from '../sim-node.ts'

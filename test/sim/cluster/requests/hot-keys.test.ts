@@ -1,8 +1,8 @@
-/** Tests the combined writes of a hot key (replication/router/write-queues.ts) in simulated clusters. */
+/** Tests the combined writes of a hot key (buckets/router/write-queues.ts) in simulated clusters. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
-import type { DataOperationResult, WriteRequestOptions } from '../../../../src/replication/requests.ts'
+import type { DataOperationResult, WriteRequestOptions } from '../../../../src/model/requests.ts'
 import { bytesOf, textOf } from '../../../support/bytes.ts'
 import { scale, seed } from '../../../tier.ts'
 import { ClusterSim } from '../cluster-sim.ts'

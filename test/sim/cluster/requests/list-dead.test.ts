@@ -1,13 +1,8 @@
 /** Lists over deleted and expired keys in a cluster: what replicas send, and what happens if they differ. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { RequestFlag } from '../../../../src/frames/request-frame.ts'
-import type {
-  Callback,
-  ListPage,
-  ListRequestOptions,
-  WriteRequestOptions,
-} from '../../../../src/replication/requests.ts'
+import { RequestFlag } from '../../../../src/engine/frames/request-frame.ts'
+import type { Callback, ListPage, ListRequestOptions, WriteRequestOptions } from '../../../../src/model/requests.ts'
 import { bytesOf, textOf } from '../../../support/bytes.ts'
 import { ClusterSim, type ClusterSimOptions } from '../cluster-sim.ts'
 import { tapData } from '../message-tap.ts'

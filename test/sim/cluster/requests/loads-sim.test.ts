@@ -1,10 +1,10 @@
-/** The pages of a restore (src/replication/bulk/loads.ts), against faults and the writes of other clients. */
+/** The pages of a restore (src/cluster/bulk/loads.ts), against faults and the writes of other clients. */
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { checkRows, type WrittenRows, writeRows } from '../../../../src/buckets/row-writes.ts'
-import { partitionOfKey } from '../../../../src/cluster/slots.ts'
 import { BucketLimits } from '../../../../src/config.ts'
-import { sortedPageOf } from '../../../replication/bulk/pages.ts'
+import { partitionOfKey } from '../../../../src/model/slots.ts'
+import { sortedPageOf } from '../../../cluster/bulk/pages.ts'
 import { seeds } from '../../../tier.ts'
 import { DotLedger } from '../checkers/dot-ledger.ts'
 import { ClusterSim, type ClusterSimOptions } from '../cluster-sim.ts'

@@ -4,9 +4,9 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { partitionOfKey } from '../../../../src/cluster/slots.ts'
 import { readSet } from '../../../../src/cluster/topology/replica-sets.ts'
 import { changeMembers, type MemberChange } from '../../../../src/cluster/topology/transitions.ts'
+import { partitionOfKey } from '../../../../src/model/slots.ts'
 import { ClusterSim, type ClusterSimOptions, idOf } from '../cluster-sim.ts'
 import { requestChange, SimClient } from '../sim-client.ts'
 import type { SimNode } from '../sim-node.ts'

@@ -1,17 +1,17 @@
 /**
- * The rules by which a scan reads one replica (src/replication/bulk/confirm.ts), and keeps transactions
+ * The rules by which a scan reads one replica (src/cluster/bulk/confirm.ts), and keeps transactions
  * whole. In random runs, listers.ts also checks scans against the history.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { noBytes } from '../../../../src/base/bytes.ts'
 import type { SunwiseError } from '../../../../src/base/errors.ts'
+import type { ScanPage, ScanRequest } from '../../../../src/buckets/router/scan.ts'
 import { UndoLogs } from '../../../../src/buckets/strong/undo-logs.ts'
-import { partitionOfKey } from '../../../../src/cluster/slots.ts'
-import { Congestion } from '../../../../src/replication/replica/congestion.ts'
-import type { ScanPage, ScanRequest } from '../../../../src/replication/router/scan.ts'
-import { PartitionDotSets } from '../../../../src/storage/log/partition-dot-sets.ts'
-import { PartitionTrees } from '../../../../src/storage/partitions/partition-trees.ts'
+import { Congestion } from '../../../../src/cluster/replica/congestion.ts'
+import { PartitionDotSets } from '../../../../src/engine/storage/log/partition-dot-sets.ts'
+import { PartitionTrees } from '../../../../src/engine/storage/partitions/partition-trees.ts'
+import { partitionOfKey } from '../../../../src/model/slots.ts'
 import { bytesOf } from '../../../support/bytes.ts'
 import { scanRequestOf, textsOfRows } from '../../../support/rows.ts'
 import { seeds } from '../../../tier.ts'

@@ -1,7 +1,7 @@
 /** Successive writes without a context keep their order, however wrong the clocks are. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { partitionOfKey } from '../../../../src/cluster/slots.ts'
+import { partitionOfKey } from '../../../../src/model/slots.ts'
 import { ClusterSim, type ClusterSimOptions } from '../cluster-sim.ts'
 import { partFromData, SimClient } from '../sim-client.ts'
 import type { SimNode } from '../sim-node.ts'

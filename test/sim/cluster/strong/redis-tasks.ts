@@ -2,10 +2,10 @@
  * What Redis clients do in strong buckets. They use the same keys as the clients of strong-tasks.ts.
  * Each request is one command sequence, which the history records as a transaction.
  */
-import { textOf } from '../../../../src/redis/binary-text.ts'
-import { encodeCommandSequence, repliesIn } from '../../../../src/redis/command-sequence.ts'
-import { dataCommands } from '../../../../src/redis/data-commands.ts'
-import type { CommandSequenceRequest, TransactRequestOptions } from '../../../../src/replication/requests.ts'
+import { textOf } from '../../../../src/model/redis/binary-text.ts'
+import { encodeCommandSequence, repliesIn } from '../../../../src/model/redis/command-sequence.ts'
+import { dataCommands } from '../../../../src/model/redis/data-commands.ts'
+import type { CommandSequenceRequest, TransactRequestOptions } from '../../../../src/model/requests.ts'
 import type { Result } from '../../../linearizability/model.ts'
 import { bytesOf } from '../../../support/bytes.ts'
 import type { Response, StrongOperation } from './strong-history.ts'

@@ -11,15 +11,15 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SunwiseError } from '../../../../src/base/errors.ts'
-import type { TopologyBucket } from '../../../../src/cluster/bucket-shape.ts'
 import { Limits } from '../../../../src/config.ts'
-import type { ClusterMember } from '../../../../src/member.ts'
+import type { ClusterMember } from '../../../../src/member/member.ts'
+import type { TopologyBucket } from '../../../../src/model/bucket-shape.ts'
 import type {
   ReadResponse,
   TransactOperation,
   TransactOperationResult,
   TransactRequestOptions,
-} from '../../../../src/replication/requests.ts'
+} from '../../../../src/model/requests.ts'
 import { isWrite, type Result } from '../../../linearizability/model.ts'
 import { bytesOf } from '../../../support/bytes.ts'
 import type { ClusterSim, ClusterSimOptions } from '../cluster-sim.ts'

@@ -5,10 +5,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { RequestedBucketProperties } from '../../../../src/cluster/bucket-shape.ts'
 import type { TopologyChange } from '../../../../src/cluster/topology/proposals.ts'
 import { changeMembers } from '../../../../src/cluster/topology/transitions.ts'
-import { emptyRecord } from '../../../../src/storage/portable-record.ts'
+import { emptyRecord } from '../../../../src/engine/storage/portable-record.ts'
+import type { RequestedBucketProperties } from '../../../../src/model/bucket-shape.ts'
 import { deleteBucket, putBucket } from '../../../cluster/topology/bucket-changes.ts'
 import { ClusterSim, type ClusterSimOptions, idOf } from '../cluster-sim.ts'
 import { Channel, tap, tapData } from '../message-tap.ts'

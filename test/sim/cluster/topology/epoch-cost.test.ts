@@ -1,8 +1,8 @@
 /** An epoch costs a node what it changes, and not what the topology contains. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { TopologyRouting } from '../../../../src/cluster/replica/topology-routing.ts'
 import { Limits } from '../../../../src/config.ts'
-import { TopologyRouting } from '../../../../src/replication/replica/topology-routing.ts'
 import { ClusterSim } from '../cluster-sim.ts'
 import { SimClient } from '../sim-client.ts'
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../../src/base/errors.ts'
-import { Channel } from '../../../../src/replication/replica/peer-network.ts'
+import { Channel } from '../../../../src/cluster/replica/peer-network.ts'
 import { ClusterSim } from '../cluster-sim.ts'
 import { tap } from '../message-tap.ts'
 import { SimClient } from '../sim-client.ts'

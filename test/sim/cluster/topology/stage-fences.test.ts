@@ -4,10 +4,10 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { partitionOfKey } from '../../../../src/cluster/slots.ts'
 import { nextOf, type Stage } from '../../../../src/cluster/topology/topology.ts'
 import { topologyLogCodec } from '../../../../src/cluster/topology/topology-log-messages.ts'
-import { RequestFlag } from '../../../../src/frames/request-frame.ts'
+import { RequestFlag } from '../../../../src/engine/frames/request-frame.ts'
+import { partitionOfKey } from '../../../../src/model/slots.ts'
 import { bytesOf } from '../../../support/bytes.ts'
 import { ClusterSim } from '../cluster-sim.ts'
 import { Channel, tap, tapData } from '../message-tap.ts'

@@ -1,0 +1,375 @@
+/**
+ * Builds the responses for clients from records and response frames: live values, ETag, context and
+ * receipt.
+ */
+
+import { copyBytes, noBytes } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { SipHash } from '../../base/hashing/siphash.ts'
+import { ScratchBytes, scratchBytesMax } from '../../base/memory/scratch-bytes.ts'
+import type { FoundPage } from '../../cluster/found.ts'
+import { ListedRecords } from '../../cluster/listed-records.ts'
+import { Confirmation, ReceiptCache, ReceiptUse } from '../../cluster/receipts.ts'
+import { epochInRoute, replicasInRoute, type SharedRouting } from '../../cluster/replica/shared-routing.ts'
+import { wallMsOf } from '../../cluster/time/store-clock.ts'
+import type { KeyRecord } from '../../engine/frames/key-record.ts'
+import { ResponseFlag, type ResponseFrame } from '../../engine/frames/response-frame.ts'
+import type { Allocate } from '../../engine/storage/record.ts'
+import { Span } from '../../engine/storage/record-cursor.ts'
+import type { Clock } from '../../env.ts'
+import type {
+  ETag,
+  ListPage,
+  ListResponseKey,
+  ReadOptions,
+  ReadResponse,
+  Receipt,
+  ResolvedBucket,
+  ResponseValue,
+} from '../../model/requests.ts'
+import { partitionOfKey } from '../../model/slots.ts'
+import { withoutIndex } from '../../model/versions/collection-format.ts'
+import { contextVectorOf, encodeSeen, macBytes, seenBytes, signContext } from '../../model/versions/context.ts'
+import { DigestSum, digest, digestText } from '../../model/versions/digest.ts'
+import { metadataModifiedAtMs } from '../../model/versions/strong/key-metadata.ts'
+import { modifiedAtMsOf, returnedVersions } from '../../model/versions/version-set.ts'
+
+export type ValueForm = Pick<ReadOptions, 'borrows' | 'isStoredForm'>
+
+/** How a kind of bucket turns its records into responses. */
+export type RecordFormat = {
+  /** A `ReceiptUse`. */
+  readonly use: number
+  /** Whether a read returns a causal context. */
+  readonly hasContext: boolean
+  /** Returns undefined if the record is malformed. */
+  valuesOf(
+    responses: ResponseBuilder,
+    record: KeyRecord,
+    form: ValueForm,
+    bucket: ResolvedBucket,
+  ): readonly ResponseValue[] | undefined
+  etagOf(record: KeyRecord, hasValue: boolean): ETag | undefined
+}
+
+/** Returns the ETag that is the digest of a record's versions. */
+export function digestETagOf({ set, cursor, actors }: KeyRecord): ETag | undefined {
+  if (set !== undefined) return set.vector.length === 0 ? undefined : digestText(digest(set, actors))
+  cursor.digest(sum, false)
+  return digestText(sum)
+}
+
+export const noValues: readonly ResponseValue[] = Object.freeze([])
+const sum = new DigestSum()
+
+export type ResponseBuilderOptions = {
+  /** Id of this node in its cluster. Undefined if it is in none. */
+  readonly member: string | undefined
+  readonly clock: Clock
+  readonly sharedRouting: SharedRouting
+  /** Allocates memory for values and contexts of responses. Default: a new array for each. */
+  readonly allocate?: Allocate | undefined
+}
+
+export class ResponseBuilder {
+  readonly allocate: Allocate
+  readonly #options: ResponseBuilderOptions
+  #knownMac: SipHash | undefined
+  readonly #receipts = new ReceiptCache()
+  readonly #span = new Span()
+  readonly #listed = new ListedRecords()
+  /** The confirmations of this node's own replica in one epoch. */
+  #own: Confirmation[] = []
+  #ownEpoch = 0
+  /** The objects and buffers that every borrowed response reuses (`ReadOptions.borrows`). */
+  readonly #view = new RecordView(this)
+  readonly #valueBytes = new ScratchBytes()
+  readonly #latestValue = { u8: noBytes as Uint8Array, start: 0, view: noBytes as Uint8Array }
+  readonly #contextBytes = new ScratchBytes()
+  readonly #values = [
+    {
+      value: noBytes as Uint8Array,
+      contentType: '',
+      expiresAtMs: undefined as number | undefined,
+      modifiedAtMs: undefined as number | undefined,
+    },
+  ]
+
+  constructor(options: ResponseBuilderOptions) {
+    this.#options = options
+    this.allocate = options.allocate ?? ((bytes) => new Uint8Array(bytes))
+  }
+
+  /**
+   * The hash under the cluster's key. Created on first use, because a joining node learns the
+   * cluster's key after its start.
+   */
+  get mac(): SipHash {
+    this.#knownMac ??= new SipHash(this.#options.sharedRouting.clusterKey)
+    return this.#knownMac
+  }
+
+  /**
+   * Returns the replicas that confirmed a response: those in its receipt, or else this node's own.
+   */
+  confirmationOf(result: ResponseFrame, routeWord: number): Confirmation {
+    return result.receiptBytes > 0
+      ? this.#receipts.of(result.receiptIn(this.#span))
+      : this.own(routeWord, result.has(ResponseFlag.durable))
+  }
+
+  /** Returns the confirmation of this node alone. `routeWord` is from the shared routing. */
+  own(routeWord: number, durable: boolean): Confirmation {
+    const epoch = epochInRoute(routeWord)
+    const replicas = replicasInRoute(routeWord)
+    if (this.#ownEpoch !== epoch) this.#own = []
+    this.#ownEpoch = epoch
+    const at = 2 * replicas + (durable ? 1 : 0)
+    if (this.#own[at] !== undefined) return this.#own[at]
+    const { member } = this.#options
+    const nodes = member === undefined ? undefined : [{ node: member, isFallback: false, isDurable: durable }]
+    this.#own[at] = new Confirmation({ acks: 1, replicas, degraded: false, durable, epoch, nodes })
+    return this.#own[at]
+  }
+
+  /** Returns the response to a read. */
+  ofRecord(
+    bucket: ResolvedBucket,
+    key: Uint8Array,
+    keyStart: number,
+    keyBytes: number,
+    partition: number,
+    record: KeyRecord,
+    confirmation: Confirmation,
+    format: RecordFormat,
+    form: ValueForm,
+  ): ReadResponse | SunwiseError {
+    const view = this.#view
+    view.bucket = bucket
+    view.key.set(key, view.key.i32, keyStart, keyBytes)
+    view.partition = partition
+    view.record = record
+    view.isBorrowed = form.borrows === true
+    view.format = format
+    const values = format.valuesOf(this, record, form, bucket)
+    if (values === undefined) return new SunwiseError('INTERNAL', 'Cannot read the stored value of the key')
+    view.values = values
+    view.receipt = confirmation.receiptFor(format.use, values.length)
+    return view.isBorrowed ? view : view.toResponse()
+  }
+
+  /**
+   * Returns the versions of a record as its values. `isLastOnly`: of siblings, only the winner. A
+   * linearizable read turns `checksExpiry` off, because it has checked already. A second check
+   * could find the value expired a moment later, which only the leader may decide.
+   */
+  versionsOf(record: KeyRecord, form: ValueForm, checksExpiry: boolean, isLastOnly = false): readonly ResponseValue[] {
+    return record.set === undefined
+      ? this.#valuesInPlace(record, checksExpiry, form)
+      : this.#decodedValues(record, checksExpiry, isLastOnly, form)
+  }
+
+  #valuesInPlace({ cursor }: KeyRecord, checksExpiry: boolean, form: ValueForm): readonly ResponseValue[] {
+    const { expiresAtMs, contentType, metadata, value: stored } = cursor
+    if (!cursor.isLive(checksExpiry && expiresAtMs !== 0 ? this.#options.clock.epochMs() : 0)) return noValues
+    // Only small values are lent (`ReadOptions.borrows`). The caller may keep a larger one.
+    const isBorrowed = form.borrows === true && stored.length <= scratchBytesMax
+    const bytes = isBorrowed ? this.#viewOf(stored) : this.allocate(stored.length)
+    if (!isBorrowed) copyBytes(stored.u8, stored.start, bytes, 0, stored.length)
+    // When the value was written. A record of a strong bucket has that in its metadata, and others
+    // in their stamp. A single node stores most values without a stamp, and 0 means unknown.
+    const storeMs =
+      metadata.length > 0
+        ? metadataModifiedAtMs(metadata.u8, metadata.start)
+        : cursor.hasStamp
+          ? Math.floor(cursor.stamp.timeUs / 1000)
+          : 0
+    if (!isBorrowed) return [this.responseValueOf(bytes, contentType, expiresAtMs, storeMs, form)]
+    const value = this.#values[0]!
+    value.value = form.isStoredForm === true ? bytes : withoutIndex(contentType, bytes)
+    value.contentType = contentType
+    value.expiresAtMs = this.wallMs(expiresAtMs)
+    value.modifiedAtMs = this.wallMs(storeMs)
+    return this.#values
+  }
+
+  /**
+   * Returns a view of a value without copying it. Reuses the previous view if possible, because
+   * most reads of a thread find their value at the same place in one buffer.
+   */
+  #viewOf({ u8, start, length }: Span): Uint8Array {
+    const latest = this.#latestValue
+    if (latest.u8 !== u8 || latest.start !== start || latest.view.length !== length) {
+      latest.u8 = u8
+      latest.start = start
+      latest.view = u8.subarray(start, start + length)
+    }
+    return latest.view
+  }
+
+  /** Returns the values winner first. Reads the clock only if one can expire. */
+  #decodedValues(
+    { set, actors }: KeyRecord,
+    checksExpiry: boolean,
+    isLastOnly: boolean,
+    form: ValueForm,
+  ): readonly ResponseValue[] {
+    const { versions, metadata } = set!
+    if (versions.length === 0) return noValues
+    const nowMs =
+      checksExpiry && versions.some(({ expiresAtMs }) => expiresAtMs !== 0) ? this.#options.clock.epochMs() : 0
+    return returnedVersions(set!, nowMs, actors, isLastOnly).map((version) => {
+      const storeMs = metadata === undefined ? modifiedAtMsOf(version) : metadataModifiedAtMs(metadata, 0)
+      return this.responseValueOf(version.value, version.contentType, version.expiresAtMs, storeMs, form)
+    })
+  }
+
+  responseValueOf(
+    stored: Uint8Array,
+    contentType: string,
+    expiresAtMs: number,
+    modifiedAtMs: number | undefined,
+    form: ValueForm,
+  ): ResponseValue {
+    const value = form.isStoredForm === true ? stored : withoutIndex(contentType, stored)
+    return { value, contentType, expiresAtMs: this.wallMs(expiresAtMs), modifiedAtMs: this.wallMs(modifiedAtMs) }
+  }
+
+  ofPage(bucket: ResolvedBucket, page: FoundPage, ofReads: RecordFormat): ListPage {
+    const { keys, found, cursor, receipt, skippedKeys } = page
+    const isMember = this.#options.member !== undefined
+    // A list repairs nothing, so its receipts have no number of repaired replicas.
+    const format = ofReads.use === ReceiptUse.read ? { ...ofReads, use: ReceiptUse.write } : ofReads
+    const { record } = this.#listed
+    const confirmations = new Map<Receipt, Confirmation>()
+    const listed: ListResponseKey[] = []
+    for (const [index, key] of keys.entries()) {
+      let response: ReadResponse | undefined
+      // `found` is empty in a list without values.
+      if (found.length > 0) {
+        const { record: bytes, receipt: own } = found[index]!
+        const confirmation = confirmations.get(own) ?? new Confirmation(isMember ? own : { ...own, nodes: undefined })
+        const partition = partitionOfKey(key)
+        confirmations.set(own, confirmation)
+        // The list has read the same record already, so it is not malformed.
+        this.#listed.load(bytes)
+        const read = this.ofRecord(bucket, key, 0, key.length, partition, record, confirmation, format, {})
+        response = read as ReadResponse
+      }
+      // A value may have expired while the page was collected.
+      if (response?.values.length !== 0) listed.push({ key, response })
+    }
+    // Outside a cluster there are no nodes to name, so a page has no receipt.
+    return isMember ? { keys: listed, cursor, skippedKeys, receipt } : { keys: listed, cursor, skippedKeys }
+  }
+
+  /** Returns memory for a response. If it is borrowed, the next response overwrites it. */
+  bytesFor(bytes: number, isBorrowed: boolean): Uint8Array {
+    return isBorrowed ? this.#valueBytes.of(bytes) : this.allocate(bytes)
+  }
+
+  /** Returns memory for a context that has `bytes` before its mac. */
+  tokenFor(bytes: number, isBorrowed: boolean): Uint8Array {
+    return isBorrowed ? this.#contextBytes.of(bytes + macBytes) : this.allocate(bytes + macBytes)
+  }
+
+  /** Converts a store time to the wall time that clients see. */
+  wallMs(storeMs: number | undefined): number | undefined {
+    return wallMsOf(this.#options.clock, storeMs)
+  }
+
+  copyOf(bytes: Uint8Array): Uint8Array {
+    const copy = this.allocate(bytes.length)
+    copy.set(bytes)
+    return copy
+  }
+}
+
+/** The response to the latest read. It computes the ETag and the context on demand. */
+class RecordView implements ReadResponse {
+  values = noValues
+  receipt!: Receipt
+  bucket!: ResolvedBucket
+  format!: RecordFormat
+  readonly key = new Span()
+  partition = 0
+  record!: KeyRecord
+  isBorrowed = false
+  readonly #responses: ResponseBuilder
+
+  constructor(responses: ResponseBuilder) {
+    this.#responses = responses
+  }
+
+  get etag(): ETag | undefined {
+    return this.format.etagOf(this.record, this.values.length > 0)
+  }
+
+  get context(): Uint8Array | undefined {
+    const token = this.#unsignedContext(0)
+    if (token === undefined) return undefined
+    const { u8, start, length } = this.key
+    signContext(this.#responses.mac, token, token.length - macBytes, this.bucket.id, u8, start, start + length)
+    return token
+  }
+
+  /** Returns a response that stays valid after the next read. */
+  toResponse(): ReadResponse {
+    const { values, etag, receipt, key } = this
+    const bytes = this.#unsignedContext(key.length)
+    if (bytes === undefined) return { values, etag, context: undefined, receipt }
+    const keyStart = bytes.length - key.length
+    copyBytes(key.u8, key.start, bytes, keyStart, key.length)
+    return new LazyReadResponse(this.#responses, this.bucket.id, bytes, keyStart, values, etag, receipt)
+  }
+
+  /**
+   * Returns the context, followed by space for its mac and for `spareBytes`. An absent key has a
+   * context, too. Otherwise two clients that create it would write blindly.
+   */
+  #unsignedContext(spareBytes: number): Uint8Array | undefined {
+    if (!this.format.hasContext) return undefined
+    const { set, cursor, actors } = this.record
+    const seen = set === undefined ? cursor.seen : { ...set, vector: contextVectorOf(set) }
+    const token = this.#responses.tokenFor(seenBytes(seen) + spareBytes, this.isBorrowed)
+    encodeSeen(token, 0, this.partition, seen, set === undefined ? cursor : actors)
+    return token
+  }
+}
+
+/** The response to a read. It signs the context on demand, since most readers need none. */
+class LazyReadResponse implements ReadResponse {
+  readonly values: readonly ResponseValue[]
+  readonly etag: ETag | undefined
+  readonly receipt: Receipt
+  readonly #responses: ResponseBuilder
+  readonly #bucketId: number
+  /** The context with space for its mac, and then the key. */
+  readonly #bytes: Uint8Array
+  readonly #keyStart: number
+
+  constructor(
+    responses: ResponseBuilder,
+    bucketId: number,
+    bytes: Uint8Array,
+    keyStart: number,
+    values: readonly ResponseValue[],
+    etag: ETag | undefined,
+    receipt: Receipt,
+  ) {
+    this.values = values
+    this.etag = etag
+    this.receipt = receipt
+    this.#responses = responses
+    this.#bucketId = bucketId
+    this.#bytes = bytes
+    this.#keyStart = keyStart
+  }
+
+  get context(): Uint8Array {
+    const bytes = this.#bytes
+    const keyStart = this.#keyStart
+    signContext(this.#responses.mac, bytes, keyStart - macBytes, this.#bucketId, bytes, keyStart, bytes.length)
+    return bytes.subarray(0, keyStart)
+  }
+}

@@ -1,0 +1,72 @@
+/**
+ * A node that is in no cluster: a topology with one member, which holds every partition forever.
+ */
+
+import type { Confirm } from '../../cluster/bulk/confirm.ts'
+import { Loads } from '../../cluster/bulk/loads.ts'
+import { QuorumList } from '../../cluster/coordinator/quorum-list.ts'
+import { OwnReplica } from '../../cluster/replica/own-replica.ts'
+import type { Routing } from '../../cluster/replica/routing.ts'
+import { SharedRouting } from '../../cluster/replica/shared-routing.ts'
+import { ThreadLimits } from '../../config.ts'
+import type { Crc32 } from '../../env.ts'
+import { defaultSiteName } from '../../model/names.ts'
+import type { RouterServices } from './client-request.ts'
+
+const self = 'this node'
+const replicas = [self]
+const epoch = 1
+
+const routing: Routing = {
+  epoch,
+  siteOf: () => defaultSiteName,
+  readersOf: () => replicas,
+  writersOf: () => [replicas],
+  fallbacksOf: () => [],
+  isAlive: () => true,
+  isSiteAlive: () => true,
+  isGone: () => false,
+  isSuspect: () => false,
+  isStalled: () => false,
+  changedAt: () => epoch,
+  epochsAt: () => ({ epoch, minEpoch: epoch }),
+  accepts: () => true,
+  holds: () => true,
+}
+
+/**
+ * Returns the options of its router that differ from those of a member. The caller ticks `lists`.
+ */
+export function standalone(
+  { clock, localShards }: Pick<RouterServices, 'clock' | 'localShards'>,
+  clusterKey: Uint8Array,
+): Pick<RouterServices, 'member' | 'sharedRouting' | 'service'> & {
+  readonly lists: QuorumList
+  readonly confirm: Confirm
+} {
+  const own = new OwnReplica({ clock, localShards })
+  // Lists never buffer responses for other replicas here, so the usual lower limit is not needed.
+  const listsMax = ThreadLimits.pendingRequestsMax
+  const lists = new QuorumList({
+    self,
+    clock,
+    clusterKey,
+    routing: () => routing,
+    replicas: { of: () => own },
+    listsMax,
+  })
+  const confirm: Confirm = ({ partitions }, done) => done(undefined, { partitions, isCongested: false })
+  return {
+    member: undefined,
+    sharedRouting: SharedRouting.ofOne(clusterKey, epoch),
+    service: localShards,
+    lists,
+    confirm,
+  }
+}
+
+/** Returns the `loads` of its router. They need no ticks, because none of their frames can be lost. */
+export function standaloneLoads(parts: Pick<RouterServices, 'clock' | 'random' | 'localShards'>, crc32: Crc32): Loads {
+  const own = new OwnReplica(parts)
+  return new Loads({ ...parts, self, crc32, routing: () => routing, replicas: { own, of: () => own } })
+}

@@ -1,0 +1,221 @@
+/**
+ * Adds back-pressure to the transport of a bucket, in the library and the client alike. A request is
+ * sent at once if its window has space, and otherwise waits in a queue (call-queue.ts). A waiting
+ * request has copies of its key, value and options, because the application may reuse them.
+ */
+
+import type { SunwiseError } from '../../../base/errors.ts'
+import { pooledCopyOf } from '../../../base/memory/byte-pool.ts'
+import type { FoundValues, TransportWriteResponse } from '../results.ts'
+import type { BatchOptions, CallOptions, GetOptions, Key } from '../store.ts'
+import { ownKeyOf } from '../to-bytes.ts'
+import {
+  type Committed,
+  type OperationOrCheck,
+  type OperationResult,
+  type Page,
+  type PageRequest,
+  type Presence,
+  StoreOperation,
+  type StreamEvent,
+  type TransactionRequest,
+  type Transport,
+  type WatchRequest,
+  type WriteKind,
+  type WriteRequest,
+} from '../transport.ts'
+import type { CallQueue } from './call-queue.ts'
+import type { BucketQueues, StoreQueues } from './store-queues.ts'
+
+/** A value of this size costs a store about as much as one more operation. */
+const bytesPerOperation = 4096
+/** A page of a list costs at least as much as this many operations. */
+const pageCost = 4
+
+/** The requests of an update that has had its turn. They use the window of writes. */
+export type UpdateSteps = {
+  /**
+   * If the functions of many updates return together, calls `commit` when the window has space for its
+   * write of `bytes`. Otherwise returns undefined, and the caller may write at once.
+   */
+  deferWrite<Result>(limits: CallOptions, bytes: number, commit: () => Promise<Result>): Promise<Result> | undefined
+  read<Result>(send: (transport: Transport) => Promise<Result>): Promise<Result>
+  write<Result>(operations: readonly StoreOperation[], send: (transport: Transport) => Promise<Result>): Promise<Result>
+}
+
+export class QueuedTransport implements Transport {
+  readonly #transport: Transport
+  readonly #store: StoreQueues
+  readonly #name: string
+  /** The time limit of calls that have none. If it is undefined too, they may wait longer: see time-limit.ts. */
+  readonly timeoutMs: number | undefined
+
+  /** Transports with the same `name` share their queues. */
+  constructor(transport: Transport, store: StoreQueues, name: string, timeoutMs: number | undefined) {
+    this.#transport = transport
+    this.#store = store
+    this.#name = name
+    this.timeoutMs = timeoutMs
+  }
+
+  get<Result>(key: Key, request: GetOptions, resultOf: (found: FoundValues, key: Key) => Result): Promise<Result> {
+    const { gets } = this.#queues
+    if (gets.isBlocked)
+      return this.#wait(gets, request, 1, sizeOf(key), (own) => this.#transport.get(key, own, resultOf))
+    // An embedded store reads its memory before `get` returns, so most of its reads are never in flight.
+    let isInFlight = true
+    const result = this.#transport.get(key, request, (found) => {
+      isInFlight = false
+      return resultOf(found, key)
+    })
+    return isInFlight ? gets.track(result, 1, this.#limitOf(request)) : result
+  }
+
+  has(key: Key, request: GetOptions): Promise<Presence> {
+    const { gets } = this.#queues
+    if (gets.isBlocked) return this.#wait(gets, request, 1, sizeOf(key), (own) => this.#transport.has(key, own))
+    return gets.track(this.#transport.has(key, request), 1, this.#limitOf(request))
+  }
+
+  write<Result>(
+    op: WriteKind,
+    key: Key,
+    value: Uint8Array | undefined,
+    request: WriteRequest,
+    resultOf: (response: TransportWriteResponse) => Result,
+  ): Promise<Result> {
+    const { writes } = this.#queues
+    const valueBytes = value?.length ?? 0
+    const cost = costOf(1, valueBytes)
+    if (!writes.isBlocked) {
+      return writes.track(this.#transport.write(op, key, value, request, resultOf), cost, this.#limitOf(request))
+    }
+    const ownKey = ownKeyOf(key)
+    const ownValue = value && pooledCopyOf(value)
+    return this.#wait(writes, request, cost, ownKey.length + valueBytes, (own) =>
+      this.#transport.write(op, ownKey, ownValue, own, resultOf),
+    )
+  }
+
+  batch(operations: readonly StoreOperation[], request: BatchOptions): Promise<readonly OperationResult[]> {
+    return this.#sendMany(operations, request, (sent, own) => this.#transport.batch(sent, own), failureOfBatch)
+  }
+
+  transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed> {
+    return this.#sendMany(operations, request, (sent, own) => this.#transport.transaction(sent, own))
+  }
+
+  list(request: PageRequest): Promise<Page> {
+    const { scans } = this.#queues
+    if (!scans.isBlocked) return scans.track(this.#transport.list(request), pageCost, this.#limitOf(request))
+    return this.#wait(scans, request, pageCost, request.prefix?.length ?? 0, (own) => this.#transport.list(own))
+  }
+
+  /**
+   * Returns `list` for a call whose requests share a time limit. Only its first request waits. Each further
+   * one takes the place in the window that the one before it has left.
+   */
+  listInOneTurn(): Transport['list'] {
+    const { scans } = this.#queues
+    let first: PageRequest | undefined
+    return (request) => {
+      if (first !== undefined) return scans.track(this.#transport.list(request), pageCost, this.#limitOf(first))
+      first = request
+      return this.list(request)
+    }
+  }
+
+  /** A watch never waits. */
+  watch(request: WatchRequest): AsyncIterable<StreamEvent> {
+    return this.#transport.watch(request)
+  }
+
+  /**
+   * Runs an update or a merge in its turn among the writes. Only its requests use the window. Its function
+   * does not, because that may wait for other calls of this queue.
+   */
+  update<Result>(key: Key, limits: CallOptions, run: (steps: UpdateSteps) => Promise<Result>): Promise<Result> {
+    const { writes } = this.#queues
+    const timeoutMs = this.#limitOf(limits)
+    const start = async (): Promise<Result> => {
+      // It may now wait for the other updates of its key.
+      this.#store.reserve(sizeOf(key))
+      try {
+        return await run({
+          deferWrite: (left, bytes, commit) => (writes.isOverfull ? writes.wait(left, bytes, commit, true) : undefined),
+          read: (send) => writes.trackUntimed(send(this.#transport)),
+          write: (sent, send) => writes.track(send(this.#transport), costOf(sent.length, bytesOf(sent)), timeoutMs),
+        })
+      } finally {
+        this.#store.release(sizeOf(key))
+      }
+    }
+    return writes.isBlocked ? writes.wait({ timeoutMs, signal: limits.signal }, sizeOf(key), start) : start()
+  }
+
+  get #queues(): BucketQueues {
+    return this.#store.of(this.#name)
+  }
+
+  #limitOf(request: CallOptions): number | undefined {
+    return request.timeoutMs ?? this.timeoutMs
+  }
+
+  #sendMany<Op extends OperationOrCheck['op'], Request extends CallOptions, Result>(
+    operations: readonly StoreOperation<Op>[],
+    request: Request,
+    send: (operations: readonly StoreOperation<Op>[], request: Request) => Promise<Result>,
+    failureOf?: (result: Result) => SunwiseError | undefined,
+  ): Promise<Result> {
+    const queue = operations.every(({ op }) => op === 'get' || op === 'check')
+      ? this.#queues.scans
+      : this.#queues.writes
+    const bytes = bytesOf(operations)
+    const cost = costOf(Math.max(1, operations.length), bytes)
+    if (!queue.isBlocked) return queue.track(send(operations, request), cost, this.#limitOf(request), failureOf)
+    const copies = operations.map(
+      ({ op, key, value, write }) => new StoreOperation(op, key, value && pooledCopyOf(value), write),
+    )
+    return this.#wait(queue, request, cost, bytes, (own) => send(copies, own), failureOf)
+  }
+
+  /** Sends a request in its turn, with the time that it has left. */
+  #wait<Request extends CallOptions, Result>(
+    queue: CallQueue,
+    request: Request,
+    cost: number,
+    bytes: number,
+    send: (request: Request) => Promise<Result>,
+    failureOf?: (result: Result) => SunwiseError | undefined,
+  ): Promise<Result> {
+    const limitMs = this.#limitOf(request)
+    const own = { ...request, timeoutMs: limitMs }
+    return queue.wait(own, bytes, (leftMs) => {
+      own.timeoutMs = leftMs
+      return queue.track(send(own), cost, limitMs, failureOf)
+    })
+  }
+}
+
+const costOf = (operations: number, bytes: number): number => operations + Math.floor(bytes / bytesPerOperation)
+
+const sizeOf = (key: Key): number => (typeof key === 'string' ? key.length : key.byteLength)
+
+/** The memory of an operation of a batch, without its key and value. */
+const operationBytes = 256
+
+function bytesOf(operations: readonly OperationOrCheck[]): number {
+  let bytes = 0
+  for (const { key, value } of operations) bytes += operationBytes + key.length + (value?.length ?? 0)
+  return bytes
+}
+
+/** Returns an error if the store has served none of the operations. */
+function failureOfBatch(results: readonly OperationResult[]): SunwiseError | undefined {
+  let failure: SunwiseError | undefined
+  for (const result of results) {
+    if (!('error' in result) || result.error.status < 500) return undefined
+    failure = result.error
+  }
+  return failure
+}

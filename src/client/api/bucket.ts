@@ -1,0 +1,720 @@
+/**
+ * The calls of a bucket, for the embedded store and the client alike. This class checks options,
+ * encodes values and builds results. A `Transport` does the rest.
+ *
+ * While the tracing channel has a subscriber, each call runs on its own copy of the bucket, whose transport
+ * records the attempts. So the queues, batches and pages between the two need not pass a trace along.
+ */
+import { AsyncResource } from 'node:async_hooks'
+import { copyOf } from '../../base/bytes.ts'
+import { SunwiseError, withOutcome } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+import { checkIdempotencyKey } from '../../model/idempotency-key.ts'
+import { DefaultType } from '../../model/versions/content-types.ts'
+import { safeSuffix } from '../../model/versions/counter.ts'
+import { incrementOperand, writeKinds } from '../../model/write-kinds.ts'
+import { performance } from '../../os/real-time.ts'
+import { type InternalBucketOptions, ownQueues } from './back-pressure/own-queues.ts'
+import { QueuedTransport, type UpdateSteps } from './back-pressure/queued-transport.ts'
+import type { StoreQueues } from './back-pressure/store-queues.ts'
+import { type BatchSource, LongBatch } from './batches.ts'
+import { conditionOf, requireSelection } from './conditions.ts'
+import { quotedKey, textOfBytes } from './key-bytes.ts'
+import { ListPages, TimeLimit } from './list-pages.ts'
+import { andThen, type MaybePromise, mapInOrder } from './maybe-async.ts'
+import {
+  checkFunction,
+  checkOperation,
+  checkTimeout,
+  checkTouchTtl,
+  checkTransaction,
+  degradedReporterOf,
+  keysMaxOf,
+  optionsOf,
+} from './option-checks.ts'
+import type { UpdatedBucket, UpdateRequest } from './pending-update.ts'
+import {
+  entryOf,
+  type FoundValues,
+  KeyResult,
+  ListedResult,
+  type TransportWriteResponse,
+  textOfContext,
+  WatchResult,
+  writtenOf,
+} from './results.ts'
+import type {
+  BatchOperation,
+  BatchOptions,
+  BatchResult,
+  BatchResults,
+  Bucket,
+  CallOptions,
+  Changes,
+  Check,
+  ClearOptions,
+  Deleted,
+  DeleteOptions,
+  EditOptions,
+  EditResult,
+  Entries,
+  Entry,
+  EntryPage,
+  GetOptions,
+  Incremented,
+  IncrementOptions,
+  InputOf,
+  Key,
+  KeyEvent,
+  ListedEntry,
+  ListedKey,
+  ListOptions,
+  ListPageOptions,
+  Merge,
+  MergeOptions,
+  NextValue,
+  OperationKinds,
+  OperationsOf,
+  PresentValue,
+  PutOptions,
+  PutResult,
+  StoredValue,
+  TouchOptions,
+  TransactionOperation,
+  TransactionOptions,
+  TransactionResults,
+  Update,
+  UpdateOptions,
+  Value,
+  WatchEvent,
+  WatchOptions,
+  Written,
+} from './store.ts'
+import { ownKeyOf } from './to-bytes.ts'
+import { type CallTrace, isTracing, newTrace, recordBatch, traceLoop, tracePromise } from './tracing.ts'
+import {
+  noOptions,
+  type OperationOrCheck,
+  type OperationResult,
+  type Page,
+  StoreOperation,
+  type Transport,
+  unchanged,
+  type WriteRequest,
+} from './transport.ts'
+import type { Updates } from './updates.ts'
+import { contentTypeOf, encodeValue } from './value-encoding.ts'
+import { ValueSchema } from './value-schema.ts'
+import { changesOf } from './watch.ts'
+
+/** The state that all buckets of one store share. */
+export type StoreState<Own extends Transport = Transport> = {
+  /** Returns a transport, which records its requests in `trace`. */
+  readonly transportOf: (bucketName: string, trace?: CallTrace) => Own
+  /** The time limit that the application has set for all calls, if any. */
+  readonly timeoutMs: number | undefined
+  readonly updates: Updates
+  readonly queues: StoreQueues
+}
+
+// The methods for one key are not `async`, which would add a promise to every call.
+export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements Bucket<Content, Input> {
+  readonly name: string
+  readonly #store: StoreState
+  readonly #transport: QueuedTransport
+  readonly #schema: ValueSchema | undefined
+  readonly #options: InternalBucketOptions
+  /** Defined in the copy that runs one traced call. */
+  #trace: CallTrace | undefined
+
+  /** @internal Use `bucket` of a store instead. */
+  constructor(
+    store: StoreState,
+    name: string,
+    options: InternalBucketOptions = noOptions,
+    transport = store.transportOf(name),
+  ) {
+    optionsOf.bucket.check(options)
+    this.name = name
+    this.#store = store
+    this.#options = { ...options }
+    const { queues, timeoutMs = Limits.timeoutMsDefault } = store
+    this.#transport =
+      options[ownQueues] === undefined
+        ? new QueuedTransport(transport, queues, name, store.timeoutMs)
+        : new QueuedTransport(transport, queues, `${name}/${options[ownQueues]}`, timeoutMs)
+    this.#schema = options.schema === undefined ? undefined : new ValueSchema(options.schema, timeoutMs)
+  }
+
+  get(key: Key, options: GetOptions = noOptions): Promise<Entry<Content> | undefined> {
+    if (this.#needsTrace()) return this.#traced('get', [key, options])
+    try {
+      if (options !== noOptions) optionsOf.get.check(options)
+      const own = ownKeyOf(key)
+      if (options.onDegraded === undefined && this.#schema === undefined) {
+        return this.#transport.get(own, options, entryOf) as Promise<Entry<Content> | undefined>
+      }
+      return this.#find(own, options, degradedReporterOf(options)).then((found) =>
+        this.#checked(entryOf(found, own), options),
+      )
+    } catch (error) {
+      return Promise.reject(error)
+    }
+  }
+
+  async has(key: Key, options: GetOptions = noOptions): Promise<boolean> {
+    if (this.#needsTrace()) return this.#traced('has', [key, options])
+    optionsOf.get.check(options)
+    const report = degradedReporterOf(options)
+    const presence = await this.#transport.has(ownKeyOf(key), options)
+    report(presence)
+    return presence.hasValue
+  }
+
+  async getMany<const Keys extends readonly Key[]>(
+    keys: Keys,
+    options: GetOptions = noOptions,
+  ): Promise<Entries<Content, Keys>> {
+    if (this.#needsTrace()) return this.#traced('getMany', [keys, options], keys)
+    optionsOf.get.check(options)
+    if (!Array.isArray(keys)) throw new SunwiseError('BAD_REQUEST', 'The keys of getMany are not an array')
+    const getAt = (index: number) => new StoreOperation('get', ownKeyOf(keys[index]!), undefined, noOptions)
+    const entries = await this.#runBatch(keys.length, getAt, options, (result, key) => {
+      if ('error' in result) throw result.error
+      return entryOf(result.response as FoundValues, key)
+    })
+    return (await mapInOrder(entries, (entry) => this.#checked(entry, options))) as Entries<Content, Keys>
+  }
+
+  put(key: Key, value: Input | StoredValue<Input>, options: PutOptions = noOptions): Promise<PutResult> {
+    if (this.#needsTrace()) return this.#traced('put', [key, value, options])
+    try {
+      if (options !== noOptions) optionsOf.put.check(options)
+      if (this.#schema === undefined) return this.#put(key, value as Value, options)
+      // The application may reuse its key and its options while an asynchronous schema runs.
+      const [own, ownOptions] = [ownKeyOf(key), { ...options }]
+      const checked = this.#schema.checkWrite(own, value, ownOptions)
+      return Promise.resolve(andThen(checked, (stored) => this.#put(own, stored, ownOptions)))
+    } catch (error) {
+      return Promise.reject(error)
+    }
+  }
+
+  delete(key: Key, options: DeleteOptions = noOptions): Promise<Deleted> {
+    if (this.#needsTrace()) return this.#traced('delete', [key, options])
+    try {
+      if (options !== noOptions) optionsOf.delete.check(options)
+      return this.#transport.write('delete', key, undefined, writeRequestOf(options), writtenOf) as Promise<Deleted>
+    } catch (error) {
+      return Promise.reject(error)
+    }
+  }
+
+  async touch(key: Key, ttlMs: number, options: TouchOptions = noOptions): Promise<PutResult | undefined> {
+    if (this.#needsTrace()) return this.#traced('touch', [key, ttlMs, options])
+    optionsOf.touch.check(options)
+    checkTouchTtl(ttlMs)
+    const request = writeRequestOf({ ...options, ttlMs })
+    return await this.#transport.write('touch', key, undefined, request, writtenIfExisted)
+  }
+
+  increment(key: Key, by = 1, options: IncrementOptions = noOptions): Promise<Incremented> {
+    if (this.#needsTrace()) return this.#traced('increment', [key, by, options])
+    try {
+      if (options !== noOptions) optionsOf.increment.check(options)
+      return this.#transport.write('increment', key, operandOf(by, options), writeRequestOf(options), incrementedOf)
+    } catch (error) {
+      return Promise.reject(error)
+    }
+  }
+
+  async edit(key: Key, changes: Changes<Input>, options: EditOptions = noOptions): Promise<EditResult> {
+    if (this.#needsTrace()) return this.#traced('edit', [key, changes, options])
+    optionsOf.edit.check(options)
+    return await this.#transport.write('edit', key, jsonOf(changes), writeRequestOf(options), editedOf)
+  }
+
+  update<Old extends Content = Content>(
+    key: Key,
+    next: Update<Old, PresentValue<Input>>,
+    options?: UpdateOptions,
+  ): Promise<Entry<Content>>
+  update<Old extends Content = Content>(
+    key: Key,
+    next: Update<Old, NextValue<Input>>,
+    options?: UpdateOptions,
+  ): Promise<Entry<Content> | undefined>
+  async update(
+    key: Key,
+    next: Update<Content, unknown>,
+    options: UpdateOptions = noOptions,
+  ): Promise<Entry<Content> | undefined> {
+    if (this.#needsTrace()) return this.#traced('update', [key, next, options])
+    optionsOf.update.check(options)
+    checkFunction('update', next)
+    return await this.#change(key, ([value]) => next(value), true, options)
+  }
+
+  merge<Old extends Content = Content>(
+    key: Key,
+    next: Merge<Old, PresentValue<Input>>,
+    options?: MergeOptions,
+  ): Promise<Entry<Content>>
+  merge<Old extends Content = Content>(
+    key: Key,
+    next: Merge<Old, NextValue<Input>>,
+    options?: MergeOptions,
+  ): Promise<Entry<Content> | undefined>
+  async merge(
+    key: Key,
+    next: Merge<Content, unknown>,
+    options: MergeOptions = noOptions,
+  ): Promise<Entry<Content> | undefined> {
+    if (this.#needsTrace()) return this.#traced('merge', [key, next, options])
+    optionsOf.merge.check(options)
+    checkFunction('merge', next)
+    return await this.#change(key, next, false, options)
+  }
+
+  async batch<const Kinds extends OperationKinds>(
+    operations: OperationsOf<Kinds, BatchOperation<Input>>,
+    options: BatchOptions = {},
+  ): Promise<BatchResults<Content, Kinds>> {
+    if (this.#needsTrace()) return this.#traced('batch', [operations, options], operations)
+    optionsOf.batch.check(options)
+    const results = await andThen(this.#checkedOperations(operations, options), (checked) => {
+      const operationAt = (index: number, isDelayed: boolean) => operationOf(checked[index]!, isDelayed)
+      return this.#runBatch(checked.length, operationAt, options, resultOfOperation)
+    })
+    if (this.#schema !== undefined) {
+      for (const [index, { entry }] of results.entries()) {
+        try {
+          await this.#checked(entry, options)
+        } catch (error) {
+          results[index] = { error: error as SunwiseError }
+        }
+      }
+    }
+    if (this.#trace !== undefined) recordBatch(this.#trace, results)
+    return results as BatchResults<Content, Kinds>
+  }
+
+  async transaction<const Kinds extends OperationKinds>(
+    checks: readonly Check[],
+    operations: OperationsOf<Kinds, TransactionOperation<Input>>,
+    options: TransactionOptions = noOptions,
+  ): Promise<TransactionResults<Content, Kinds>> {
+    if (this.#needsTrace()) return this.#traced('transaction', [checks, operations, options], operations)
+    optionsOf.transaction.check(options)
+    checkTransaction(checks, operations as readonly BatchOperation[])
+    const results = await andThen(this.#checkedOperations(operations, options), (checked) =>
+      this.#transact(checks, checked, options),
+    )
+    try {
+      await mapInOrder(results, ({ entry }) => this.#checked(entry, options))
+    } catch (error) {
+      throw results.some((result) => 'written' in result) ? afterWrite('transaction', error) : error
+    }
+    return results as TransactionResults<Content, Kinds>
+  }
+
+  clear(options: ClearOptions): Promise<number>
+  async clear(options = {} as ClearOptions): Promise<number> {
+    if (this.#needsTrace()) return this.#traced('clear', [options])
+    optionsOf.clear.check(options)
+    requireSelection(options)
+    const { all: _all, w: _w, durability: _durability, ...read } = options
+    const pages = new ListPages(this.#transport, { ...read, values: false })
+    const time = new TimeLimit(options.timeoutMs)
+    let deleted = 0
+    const deleteKeys = async (keys: Page['keys']): Promise<void> => {
+      const deleteAt = (index: number) => new StoreOperation('delete', keys[index]!.key, undefined, noOptions)
+      const limits = { ...options, timeoutMs: time.forRequest() }
+      const errors: SunwiseError[] = []
+      for (const result of await this.#runBatch(keys.length, deleteAt, limits, unchanged)) {
+        if ('error' in result) errors.push(result.error)
+      }
+      // Not by `existed`, which is false if the client has repeated a delete that had applied.
+      deleted += keys.length - errors.length
+      if (errors.length > 0) throw errors.find(({ outcome }) => outcome !== 'none') ?? errors[0]
+    }
+    try {
+      while (pages.hasMore) {
+        const keys = [...(await pages.next(time))]
+        while (keys.length > 0) await deleteKeys(keys.splice(0, Limits.batchOperationsMax))
+      }
+    } catch (error) {
+      throw deleted > 0 && error instanceof SunwiseError ? withOutcome(error, 'partial') : error
+    }
+    return deleted
+  }
+
+  list(options: ListOptions & { readonly values: false }): AsyncGenerator<ListedKey, void, undefined>
+  list(options?: ListOptions): AsyncGenerator<ListedEntry<Content>, void, undefined>
+  async *list(options: ListOptions = {}): AsyncGenerator<ListedKey, void, undefined> {
+    if (this.#needsTrace()) return yield* this.#tracedLoop('list', (copy) => copy.list(options))
+    optionsOf.list.check(options)
+    const pages = new ListPages(this.#transport, options)
+    while (pages.hasMore) {
+      for (const listed of await pages.next(new TimeLimit(options.timeoutMs))) yield this.#listed(listed, options)
+    }
+  }
+
+  listPage(options: ListPageOptions & { readonly values: false }): Promise<EntryPage<ListedKey>>
+  listPage(options?: ListPageOptions): Promise<EntryPage<ListedEntry<Content>>>
+  async listPage(options: ListPageOptions = {}): Promise<EntryPage<ListedKey>> {
+    if (this.#needsTrace()) return this.#traced('listPage', [options])
+    optionsOf.listPage.check(options)
+    const cursor = options.cursor ?? undefined
+    if (cursor !== undefined && typeof cursor !== 'string') {
+      throw new SunwiseError('BAD_CURSOR', 'The cursor is no string; pass that of the previous page')
+    }
+    const limit = Math.min(keysMaxOf(options), Limits.listLimitDefault)
+    const pages = new ListPages({ list: this.#transport.listInOneTurn() }, { ...options, limit }, cursor)
+    const { timeoutMs = this.#transport.timeoutMs } = options
+    const keys = await pages.collect(new TimeLimit(timeoutMs, Limits.timeoutMsDefault))
+    const entries = await mapInOrder(keys, (listed) => this.#listed(listed, options))
+    return { entries, cursor: textOfContext(pages.cursor) }
+  }
+
+  #needsTrace(): boolean {
+    return isTracing() && this.#trace === undefined
+  }
+
+  /** Takes a name and arguments, because a closure would make its method allocate even without a subscriber. */
+  #traced<Result>(
+    method: Exclude<keyof Bucket, 'name' | 'list' | 'watch'>,
+    args: unknown[],
+    operations?: unknown,
+  ): Promise<Result> {
+    return tracePromise(newTrace(method, this.name, operations), (trace) => {
+      const copy = this.#copyFor(trace)
+      return Reflect.apply(copy[method], copy, args)
+    })
+  }
+
+  #tracedLoop<Item>(
+    method: 'list' | 'watch',
+    run: (copy: StoreBucket) => AsyncIterable<Item>,
+  ): AsyncGenerator<Item, void> {
+    const trace = newTrace(method, this.name)
+    return traceLoop(trace, run(this.#copyFor(trace)))
+  }
+
+  #copyFor(trace: CallTrace): StoreBucket {
+    const copy = new StoreBucket(this.#store, this.name, this.#options, this.#store.transportOf(this.name, trace))
+    copy.#trace = trace
+    return copy
+  }
+
+  #listed({ key, response }: Page['keys'][number], limits: CallOptions): MaybePromise<ListedKey> {
+    // Copies the key, so that an application that keeps it does not keep the whole page.
+    return response === undefined ? new KeyResult(copyOf(key)) : this.#checked(new ListedResult(key, response), limits)
+  }
+
+  watch(options: WatchOptions & { readonly values: false }): AsyncGenerator<KeyEvent, void, undefined>
+  watch(options?: WatchOptions): AsyncGenerator<WatchEvent<Content>, void, undefined>
+  async *watch(options: WatchOptions = {}): AsyncGenerator<KeyEvent, void, undefined> {
+    if (this.#needsTrace()) return yield* this.#tracedLoop('watch', (copy) => copy.watch(options))
+    for await (const { key, siblings, isDegraded, found } of changesOf(this.#transport, options)) {
+      const entry = await this.#checked(found && entryOf(found, key), noOptions)
+      yield new WatchResult(key, siblings > 0 ? 'put' : 'delete', isDegraded, entry)
+    }
+  }
+
+  /**
+   * Gives an entry the type of this bucket, and checks all its values with the schema, if there is one.
+   * Every entry passes through here before the application gets it.
+   *
+   * @throws INVALID_STORED_VALUE, TIMEOUT, ABORTED
+   */
+  #checked(entry: Entry | undefined, limits: CallOptions): MaybePromise<Entry<Content> | undefined>
+  #checked(entry: ListedEntry, limits: CallOptions): MaybePromise<ListedEntry<Content>>
+  #checked(entry: ListedEntry | undefined, limits: CallOptions): MaybePromise<ListedEntry | undefined> {
+    if (entry === undefined || this.#schema === undefined) return entry
+    return andThen(this.#schema.checkEntry(entry, limits), () => entry)
+  }
+
+  /** Returns the operations with the schema's output as the value of each put. @throws INVALID_VALUE */
+  #checkedOperations(
+    given: readonly BatchOperation<Input>[],
+    limits: CallOptions,
+  ): MaybePromise<readonly BatchOperation[]> {
+    const operations = given as readonly BatchOperation[]
+    const schema = this.#schema
+    if (schema === undefined) return operations
+    return mapInOrder(operations, (operation): MaybePromise<BatchOperation> => {
+      checkOperation(operation)
+      if (operation.op !== 'put') return operation
+      const checked = schema.checkWrite(operation.key, operation.value, {
+        ...limits,
+        contentType: operation.contentType,
+      })
+      return andThen(checked, (value) => ({ ...operation, value }))
+    })
+  }
+
+  #put(key: Key, value: Value, options: PutOptions): Promise<PutResult> {
+    return this.#transport.write(
+      'put',
+      key,
+      encodeValue(value),
+      writeRequestOf(options, contentTypeOf(value)),
+      writtenOf,
+    ) as Promise<PutResult>
+  }
+
+  async #transact(
+    checks: readonly Check[],
+    operations: readonly BatchOperation[],
+    options: TransactionOptions,
+  ): Promise<BatchResult[]> {
+    const { timeoutMs, signal } = options
+    if (timeoutMs !== undefined) checkTimeout(timeoutMs)
+    const conditions = checks.map((check, index) => {
+      const write = writeRequestOf(check)
+      return { kind: 'check', index, operation: new StoreOperation('check', ownKeyOf(check.key), undefined, write) }
+    })
+    const parts: TransactionPart[] = [
+      ...conditions,
+      ...operations.map((operation, index) => ({ kind: 'operation', index, operation: operationOf(operation, false) })),
+    ]
+    const request = { timeoutMs, signal, idempotencyKey: checkIdempotencyKey(options.idempotencyKey) }
+    const sent = parts.map(({ operation }) => operation)
+    const results = await this.#transport.transaction(sent, request).catch((error: unknown) => {
+      throw error instanceof SunwiseError ? errorOfTransaction(error, parts) : error
+    })
+    return results.flatMap((result, index) =>
+      result.op === 'check' ? [] : resultOfOperation(result, sent[index]!.key),
+    )
+  }
+
+  async #find(key: Key, options: GetOptions, report: (found: FoundValues) => void): Promise<FoundValues> {
+    const found = await this.#transport.get(key, options, unchanged)
+    report(found)
+    return found
+  }
+
+  async #change(
+    key: Key,
+    change: Merge<Content, unknown>,
+    needsStrongBucket: boolean,
+    options: MergeOptions,
+  ): Promise<Entry<Content> | undefined> {
+    const report = degradedReporterOf(options)
+    const calledAtMs = performance.now()
+    const { timeoutMs = this.#transport.timeoutMs } = options
+    const [own, ownOptions, schema] = [ownKeyOf(key), { ...options }, this.#schema]
+    let mayHaveWritten = false
+    const next = (values: readonly StoredValue[]): unknown => {
+      if (schema === undefined) return change(values.map(({ content }) => content as Content))
+      const contents = mapInOrder(values, (value) => schema.checkRead(own, value, ownOptions))
+      return andThen(andThen(contents as MaybePromise<Content[]>, change), (value) => {
+        mayHaveWritten = value !== undefined
+        return value === undefined || value === null ? value : schema.checkUpdate(own, value, ownOptions, values)
+      })
+    }
+    // The queue of a key runs in the asynchronous context of its first caller, which has another active span.
+    const caller = new AsyncResource('sunwise.update')
+    const entry = await this.#transport.update(own, ownOptions, (steps) =>
+      this.#store.updates.run({
+        bucket: updatedBucketOf(this.name, steps, report),
+        key: own,
+        next: (values) => caller.runInAsyncScope(next as UpdateRequest['next'], undefined, values),
+        trace: this.#trace,
+        needsStrongBucket,
+        options: ownOptions,
+        calledAtMs,
+        timeoutMs,
+      }),
+    )
+    try {
+      return await this.#checked(entry, ownOptions)
+    } catch (error) {
+      throw mayHaveWritten ? afterWrite('change', error) : error
+    }
+  }
+
+  #runBatch<Result>(
+    length: number,
+    operationAt: BatchSource['operationAt'],
+    options: BatchOptions,
+    resultOf: (result: OperationResult, key: Key) => Result,
+  ): Promise<Result[]> {
+    const { r, w, durability, timeoutMs, signal } = options
+    if (timeoutMs !== undefined) checkTimeout(timeoutMs)
+    const report = degradedReporterOf(options)
+    const transport = this.#transport
+    const source: BatchSource = {
+      length,
+      operationAt,
+      send: (operations, timeoutMs) => transport.batch(operations, { r, w, durability, timeoutMs, signal }),
+      sendAlone: async ({ key, value, write }, timeoutMs) => {
+        const request = { ...write, w, durability, timeoutMs, signal }
+        return { op: 'put', response: await transport.write('put', key, value, request, unchanged) }
+      },
+    }
+    const reported = (result: OperationResult, key: Key): Result => {
+      if ('response' in result) report(result.response)
+      return resultOf(result, key)
+    }
+    const idleMsMax = transport.timeoutMs ?? Limits.timeoutMsDefault
+    return new LongBatch(source, { timeoutMs, idleMsMax }, reported).run()
+  }
+}
+
+function updatedBucketOf(
+  name: string,
+  steps: UpdateSteps,
+  report: (response: Pick<Page, 'receipt'>) => void,
+): UpdatedBucket {
+  return {
+    name,
+    deferWrite: steps.deferWrite,
+    async find(key, options) {
+      const found = await steps.read((transport) => transport.get(key, options, unchanged))
+      report(found)
+      return found
+    },
+    async write(key, writes, limits) {
+      const operations = writes.map(
+        ({ value, options }) =>
+          new StoreOperation(value === undefined ? 'delete' : 'put', key, value, writeRequestOf(options)),
+      )
+      const results = await steps.write(operations, (transport) => writeAll(transport, operations, limits))
+      for (const written of results) report(written)
+      return results
+    },
+  }
+}
+
+/** Sends one write by itself, and several as a transaction. */
+async function writeAll(
+  transport: Transport,
+  operations: readonly StoreOperation<'put' | 'delete'>[],
+  limits: CallOptions,
+): Promise<Written[]> {
+  if (operations.length === 1) {
+    const { op, key, value, write } = operations[0]!
+    return [await transport.write(op, key, value, { ...write, ...limits }, writtenOf)]
+  }
+  const results = await transport.transaction(operations, limits)
+  return results.map((result) => writtenOf((result as { readonly response: TransportWriteResponse }).response))
+}
+
+/** `contentType` applies if `options` has none. */
+function writeRequestOf(options: PutOptions & { readonly key?: Key }, contentType?: string): WriteRequest {
+  if (options === noOptions && contentType === undefined) return noOptions
+  const { ifMatch, ifNoneMatch } = conditionOf(options)
+  const request: WriteRequest = {
+    timeoutMs: options.timeoutMs,
+    signal: options.signal,
+    w: options.w,
+    durability: options.durability,
+    context: options.context,
+    ifMatch,
+    ifNoneMatch,
+    ttlMs: options.ttlMs,
+    expiresAtMs: options.expiresAtMs,
+    contentType: options.contentType ?? contentType,
+    idempotencyKey: checkIdempotencyKey(options.idempotencyKey),
+  }
+  // Most operations of a batch have no options, and the transports have less to do for `noOptions`.
+  for (const name in request) if (request[name as keyof WriteRequest] !== undefined) return request
+  return noOptions
+}
+
+/** Encodes an operation. With `isDelayed`, copies the bytes that belong to the application. */
+function operationOf(operation: BatchOperation, isDelayed: boolean): StoreOperation {
+  checkOperation(operation)
+  const key = ownKeyOf(operation.key)
+  if (operation.op === 'get') return new StoreOperation('get', key, undefined, noOptions)
+  if (operation.op === 'edit') {
+    const { add, remove, set, increment } = operation
+    return new StoreOperation('edit', key, jsonOf({ add, remove, set, increment }), writeRequestOf(operation))
+  }
+  if (operation.op !== 'put') {
+    const operand = operation.op === 'increment' ? operandOf(operation.by, operation) : undefined
+    return new StoreOperation(operation.op, key, operand, writeRequestOf(operation))
+  }
+  const value = encodeValue(operation.value)
+  const write = writeRequestOf(operation, contentTypeOf(operation.value))
+  return new StoreOperation('put', key, isDelayed ? copyOf(value) : value, write)
+}
+
+/** Returns the operand of an increment whose total is a number. @throws BAD_REQUEST */
+function operandOf(by: number | undefined, { min, max }: IncrementOptions): Uint8Array {
+  checkInteger('amount', by)
+  checkInteger('min', min)
+  checkInteger('max', max)
+  return incrementOperand(`${by ?? 1}${safeSuffix}`, { min, max })
+}
+
+/** Returns the operand of an edit, which the server checks. @throws BAD_REQUEST */
+function jsonOf(changes: object): Uint8Array {
+  if (contentTypeOf(changes) === DefaultType.json) return encodeValue(changes)
+  throw new SunwiseError('BAD_REQUEST', "The changes of an edit are no object; expected one such as { add: ['red'] }")
+}
+
+function checkInteger(name: string, value: number | undefined): void {
+  if (value === undefined || Number.isSafeInteger(value)) return
+  const given = typeof value === 'number' ? value : `of type ${typeof value}`
+  throw new SunwiseError('BAD_REQUEST', `The ${name} of an increment is ${given}; expected a safe integer, such as 1`)
+}
+
+const totalOf = ({ value }: TransportWriteResponse): number => Number(String.fromCharCode(...value!))
+
+const incrementedOf = (response: TransportWriteResponse): Incremented =>
+  Object.assign(writtenOf(response) as PutResult, { total: totalOf(response) })
+
+const totalsOf = ({ value }: TransportWriteResponse): EditResult['totals'] =>
+  value === undefined ? {} : JSON.parse(textOfBytes(value)!)
+
+const editedOf = (response: TransportWriteResponse): EditResult =>
+  Object.assign(writtenOf(response), { totals: totalsOf(response) })
+
+const writtenIfExisted = (response: TransportWriteResponse): PutResult | undefined =>
+  response.existed === false ? undefined : (writtenOf(response) as PutResult)
+
+function resultOfOperation(result: OperationResult, key: Key): BatchResult {
+  if ('error' in result) return { error: result.error }
+  if (result.op === 'get') return { entry: entryOf(result.response, key) }
+  if (result.op === 'increment')
+    return { written: writtenOf(result.response) as PutResult, total: totalOf(result.response) }
+  if (result.op === 'edit') return { written: writtenOf(result.response), totals: totalsOf(result.response) }
+  return new WrittenOperation(
+    (writeKinds[result.op].needsValue ? writtenIfExisted : writtenOf)(result.response),
+  ) as BatchResult
+}
+
+/** An operation that a transaction sends, and its place in the arguments of the call. */
+type TransactionPart = { readonly kind: string; readonly index: number; readonly operation: OperationOrCheck }
+
+/** Names the check or the operation that made a transaction fail, and its key. */
+function errorOfTransaction(error: SunwiseError, parts: readonly TransactionPart[]): SunwiseError {
+  const { operation: sentIndex, ...others } = error.extra ?? {}
+  if (typeof sentIndex !== 'number' || parts[sentIndex] === undefined) return error
+  const { kind, index, operation } = parts[sentIndex]
+  const { key } = operation
+  const message = `The transaction failed at ${kind} ${index}, on the key ${quotedKey(key)}. ${error.message}`
+  return new SunwiseError(error.code, message, { outcome: error.outcome, extra: { ...others, key, [kind]: index } })
+}
+
+/** Returns the error of a call whose writes have applied, and whose result then failed its check. */
+function afterWrite(what: string, cause: unknown): SunwiseError {
+  const { code, message, extra } = cause as SunwiseError
+  return new SunwiseError(code, `The ${what} was applied, but it has no result. ${message}`, {
+    outcome: 'unknown',
+    cause,
+    extra,
+  })
+}
+
+/** A class instead of an object literal, for the reason given in summary-response.ts. */
+class WrittenOperation {
+  readonly written: Written | undefined
+
+  constructor(written: Written | undefined) {
+    this.written = written
+  }
+}

@@ -1,0 +1,193 @@
+/**
+ * Checks the options of every call, for the library and the client. An unknown option is refused
+ * with a suggestion.
+ */
+
+import { roundMs } from '../../base/duration.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { OptionValidator } from '../../base/option-validator.ts'
+import { quote } from '../../base/suggestion.ts'
+import { Limits } from '../../config.ts'
+import { type CallName, type OperationName, type OptionNameIn, optionsIn } from '../../model/request-options.ts'
+import { editParts, writeKindNames } from '../../model/write-kinds.ts'
+import { guardsOfClear, guardsOfWrite, requireCondition } from './conditions.ts'
+import type {
+  BatchOperation,
+  BatchOptions,
+  BucketInfo,
+  BucketOptions,
+  BucketProperties,
+  CallOptions,
+  Check,
+  ClearOptions,
+  DeleteOptions,
+  EditOptions,
+  GetOptions,
+  IncrementOptions,
+  ListOptions,
+  ListPageOptions,
+  MergeOptions,
+  PutOptions,
+  TouchOptions,
+  TransactionOptions,
+  UpdateOptions,
+  ValueOptions,
+  WatchOptions,
+} from './store.ts'
+import type { Page } from './transport.ts'
+
+/** Maps option names from HTTP, the command line and other stores to ours, for suggestions. */
+const elsewhere = { deadline: 'timeoutMs', timeout: 'timeoutMs', ttl: 'ttlMs' }
+
+const setOf = (names: readonly string[]): Record<string, true> => Object.fromEntries(names.map((name) => [name, true]))
+
+/** Returns the options of a call. Its type makes the compiler find an option that the table lacks. */
+const namesOf = <Call extends CallName>(call: Call) =>
+  setOf(optionsIn('calls', call).map(({ name }) => name)) as Record<OptionNameIn<'calls', Call>, true>
+
+const writeValidatorOf = <Options>(known: Record<keyof Options, true>) =>
+  new OptionValidator<Options>(known, elsewhere, 'BAD_REQUEST', guardsOfWrite)
+
+/** The validator of the options of each call. */
+export const optionsOf = {
+  get: new OptionValidator<GetOptions>(namesOf('get'), elsewhere),
+  put: writeValidatorOf<PutOptions>(namesOf('put')),
+  delete: writeValidatorOf<DeleteOptions>(namesOf('delete')),
+  update: new OptionValidator<UpdateOptions>(namesOf('update'), elsewhere),
+  merge: new OptionValidator<MergeOptions>(namesOf('merge'), elsewhere),
+  batch: new OptionValidator<BatchOptions>(namesOf('batch'), elsewhere),
+  touch: writeValidatorOf<TouchOptions>(namesOf('touch')),
+  increment: writeValidatorOf<IncrementOptions>(namesOf('increment')),
+  edit: new OptionValidator<EditOptions>(namesOf('edit'), elsewhere),
+  transaction: writeValidatorOf<TransactionOptions>(namesOf('transaction')),
+  clear: new OptionValidator<ClearOptions>(namesOf('clear'), elsewhere, 'BAD_REQUEST', guardsOfClear),
+  watch: new OptionValidator<WatchOptions>(namesOf('watch'), elsewhere),
+  list: new OptionValidator<ListOptions>(namesOf('list'), elsewhere),
+  listPage: new OptionValidator<ListPageOptions>({ ...namesOf('list'), cursor: true }, elsewhere),
+  bucket: new OptionValidator<BucketOptions>({ schema: true }, { validator: 'schema' }),
+  putBucket: new OptionValidator<BucketOptions & CallOptions>(
+    { schema: true, timeoutMs: true, signal: true },
+    { ...elsewhere, validator: 'schema' },
+  ),
+  admin: new OptionValidator<CallOptions>({ timeoutMs: true, signal: true }, elsewhere),
+} as const
+
+/**
+ * Accepts `name`, which has no effect, so that a result of `buckets` can be changed and passed
+ * back.
+ */
+const propertiesOfBucket = new OptionValidator<BucketInfo>(
+  {
+    name: true,
+    consistency: true,
+    r: true,
+    w: true,
+    conflict: true,
+    durability: true,
+    ttlMs: true,
+    valueBytesMax: true,
+    nonAtomicMulti: true,
+    nonExclusiveNx: true,
+  },
+  elsewhere,
+)
+
+/** Checks the arguments of `putBucket`. @throws BAD_REQUEST */
+export function checkPutBucket(properties: BucketProperties, options: BucketOptions & CallOptions): void {
+  const misplaced = ['schema', 'timeoutMs', 'signal'].find((name) => Object(properties)[name] !== undefined)
+  if (misplaced !== undefined) {
+    const message = `'${misplaced}' is no property of a bucket; use putBucket(name, properties, { ${misplaced} })`
+    throw new SunwiseError('BAD_REQUEST', message)
+  }
+  propertiesOfBucket.check(properties as BucketInfo)
+  optionsOf.putBucket.check(options)
+}
+
+function validatorOf(op: OperationName, ownFields: readonly string[]): OptionValidator<object> {
+  // The client gives each write its identity.
+  const options = optionsIn('operations', op).filter(({ type }) => type !== 'identity')
+  const names = [...ownFields, ...options.map(({ name }) => name)]
+  // Only the library has `ifUnchanged`. It travels as one of the other conditions.
+  return writeValidatorOf<object>(setOf(names.includes('ifMatch') ? [...names, 'ifUnchanged'] : names))
+}
+
+const checkValidator = validatorOf('check', ['key'])
+const operationValidators: ReadonlyMap<string, OptionValidator<object>> = new Map(
+  (['get', ...writeKindNames] as const).map((op) => [
+    op,
+    validatorOf(op, ['op', 'key', ...(op === 'put' ? ['value'] : op === 'edit' ? editParts : [])]),
+  ]),
+)
+
+/**
+ * @throws BAD_REQUEST if the operation or one of its fields is unknown
+ */
+export function checkOperation(input: BatchOperation): void {
+  const validator = operationValidators.get(input.op)
+  if (validator === undefined) {
+    const names = [...operationValidators.keys()].join(', ')
+    throw new SunwiseError('BAD_REQUEST', `The operation ${quote(String(input.op))} is not one of ${names}`)
+  }
+  validator.check(input)
+  if (input.op === 'touch' && (input as ValueOptions).expiresAtMs === undefined) checkTouchTtl(input.ttlMs)
+}
+
+/** @throws BAD_REQUEST */
+export function checkFunction(call: 'update' | 'merge', next: unknown): void {
+  if (typeof next === 'function') return
+  const message = `The second argument of ${call} is of type ${typeof next}; expected a function that returns the next value`
+  throw new SunwiseError('BAD_REQUEST', message)
+}
+
+/**
+ * Returns a function that calls `onDegraded` for a degraded response. The check is early, because
+ * the first call may come only with an outage.
+ * @throws BAD_REQUEST
+ */
+export function degradedReporterOf({ onDegraded }: GetOptions): (response: Pick<Page, 'receipt'>) => void {
+  if (onDegraded !== undefined && typeof onDegraded !== 'function') {
+    const message = `The option 'onDegraded' is of type ${typeof onDegraded}; expected a function`
+    throw new SunwiseError('BAD_REQUEST', message)
+  }
+  return (response) => {
+    if (onDegraded !== undefined && response.receipt?.degraded === true) onDegraded()
+  }
+}
+
+/** @throws BAD_TTL */
+export function checkTouchTtl(ttlMs: number): void {
+  if (typeof ttlMs === 'number') return
+  const message = `The ttlMs of a touch is of type ${typeof ttlMs}; expected milliseconds or Infinity`
+  throw new SunwiseError('BAD_TTL', message)
+}
+
+/** Checks the arguments of a transaction. @throws BAD_REQUEST */
+export function checkTransaction(checks: readonly Check[], operations: readonly BatchOperation[]): void {
+  if (!Array.isArray(checks) || !Array.isArray(operations)) {
+    throw new SunwiseError('BAD_REQUEST', 'A transaction takes an array of checks and an array of operations')
+  }
+  for (const [index, check] of checks.entries()) {
+    checkValidator.check(check)
+    requireCondition(check, index)
+  }
+  if (operations.some((operation) => 'idempotencyKey' in operation && operation.idempotencyKey !== undefined)) {
+    throw new SunwiseError('BAD_REQUEST', 'Pass idempotencyKey in the options of a transaction, not in an operation')
+  }
+}
+
+/** Returns the maximum number of keys of a list. @throws BAD_REQUEST */
+export function keysMaxOf({ limit = Number.POSITIVE_INFINITY }: ListOptions): number {
+  if (limit === Number.POSITIVE_INFINITY || (Number.isSafeInteger(limit) && limit > 0)) return limit
+  throw new SunwiseError('BAD_REQUEST', `The option 'limit' is ${limit}; expected a positive integer`)
+}
+
+export function isTimeout(timeoutMs: number): boolean {
+  return typeof timeoutMs === 'number' && timeoutMs > 0 && roundMs(timeoutMs) <= Limits.timeoutMsMax
+}
+
+/** @throws BAD_TIMEOUT */
+export function checkTimeout(timeoutMs: number): void {
+  if (isTimeout(timeoutMs)) return
+  const message = `The timeout is ${timeoutMs}; expected a number of milliseconds up to ${Limits.timeoutMsMax}`
+  throw new SunwiseError('BAD_TIMEOUT', message)
+}

@@ -1,0 +1,282 @@
+/**
+ * The results of a store, as objects that compute keys, contexts and texts only when they are read.
+ */
+
+import { SunwiseError } from '../../base/errors.ts'
+import type { Receipt } from '../../model/requests.ts'
+import { keyMember, quotedKey, textOfBytes } from './key-bytes.ts'
+import type { Entry, Key, KeyEvent, ListedEntry, ListedKey, StoredValue, Written } from './store.ts'
+import { TextDecoder } from './text-codecs.ts'
+import { bytesOfKey } from './to-bytes.ts'
+import { decodeValue, formOfStored, parseStored } from './value-decoding.ts'
+
+/** Contexts are bytes in this process and text in HTTP requests. */
+type Context = Uint8Array | string | undefined
+export type PlainValue = Pick<StoredValue, 'value' | 'contentType' | 'expiresAtMs'> & {
+  readonly modifiedAtMs?: number | undefined
+}
+
+/** The result of a read. `values` is empty for an absent or deleted key. */
+export type FoundValues = {
+  readonly values: readonly PlainValue[]
+  readonly etag: string | undefined
+  readonly context: Context
+  readonly receipt: Receipt
+}
+
+/** The result of a write. */
+export type TransportWriteResponse = Omit<Written, 'context' | 'existed' | 'modifiedAtMs'> &
+  Pick<FoundValues, 'context'> & {
+    readonly existed?: boolean | undefined
+    /** When the value of a put was written. */
+    readonly modifiedAtMs?: number | undefined
+    /** The key's new value, if the write computed it. */
+    readonly value?: Uint8Array | undefined
+    /** See `WriteResponse` in model/requests.ts. */
+    readonly isHedged?: boolean | undefined
+  }
+
+const decoder = new TextDecoder('utf-8', { ignoreBOM: true })
+/** `console.log` shows the result of this method. Without it, getters would be missing. */
+const inspect = Symbol.for('nodejs.util.inspect.custom')
+
+/** Encodes a context as text, in the same form as the `Sunwise-Context` header. */
+export function textOfContext(context: Context): string | undefined {
+  if (typeof context !== 'object') return context
+  return Buffer.from(context.buffer, context.byteOffset, context.length).toString('base64url')
+}
+
+export class ValueResult implements StoredValue {
+  readonly value: Uint8Array
+  readonly contentType: string
+  readonly expiresAtMs: number | undefined
+  readonly modifiedAtMs: number
+  readonly #key: Key
+  #content: unknown
+  /** Whether `#content` is the output of a schema. */
+  #isChecked = false
+
+  /** `key` is for error messages. */
+  constructor(key: Key, { value, contentType, expiresAtMs, modifiedAtMs = 0 }: PlainValue) {
+    this.value = value
+    this.contentType = contentType
+    this.expiresAtMs = expiresAtMs
+    this.modifiedAtMs = modifiedAtMs
+    this.#key = key
+  }
+
+  /** Makes `content` and `json()` of a value return the output of a schema. */
+  static setChecked(stored: StoredValue, content: unknown): void {
+    const result = stored as ValueResult
+    result.#content = content
+    result.#isChecked = true
+  }
+
+  get content(): unknown {
+    if (!this.#isChecked) this.#content ??= decodeValue(this, this.#key)
+    return this.#content
+  }
+
+  text(): string {
+    return decoder.decode(this.value)
+  }
+
+  json<Result = unknown>(): Result {
+    return (this.#isChecked ? this.#content : parseStored(this, this.#key)) as Result
+  }
+
+  toJSON(): object {
+    const { value, contentType, expiresAtMs, modifiedAtMs } = this
+    const others = { contentType, expiresAtMs, modifiedAtMs }
+    if (formOfStored(this) === 'bytes') return { value64: Buffer.from(value).toString('base64'), ...others }
+    try {
+      return { value: this.content, ...others }
+    } catch {
+      // Malformed JSON, or a counter that a number would round. Logging it must not fail.
+      return { value: this.text(), ...others }
+    }
+  }
+}
+
+function textOfKey(key: Key): string {
+  const text = typeof key === 'string' ? key : textOfBytes(bytesOfKey(key))
+  if (text === undefined) throw new SunwiseError('BAD_KEY', 'The key is not UTF-8 and has no text; use keyBytes')
+  return text
+}
+
+/** Returns a key as text, or its bytes if it has no text. */
+export const shownKey = (keyBytes: Uint8Array): string | Uint8Array => textOfBytes(keyBytes) ?? keyBytes
+
+export class KeyResult implements ListedKey {
+  readonly keyBytes: Uint8Array
+
+  constructor(keyBytes: Uint8Array) {
+    this.keyBytes = keyBytes
+  }
+
+  get key(): string {
+    return textOfKey(this.keyBytes)
+  }
+
+  toJSON(): object {
+    return keyMember(this.keyBytes)
+  }
+
+  [inspect](): object {
+    return { key: shownKey(this.keyBytes) }
+  }
+}
+
+function throwSiblings(key: Key, count: number): never {
+  throw new SunwiseError(
+    'HAS_SIBLINGS',
+    `The key ${quotedKey(key)} has ${count} values (siblings), because it was written concurrently. ` +
+      'Read them all from entry.values, or replace them with merge(key, (values) => next)',
+  )
+}
+
+/** With siblings, `value` throws, and so do `content`, `text` and `json`. */
+export class ListedResult extends ValueResult implements ListedEntry {
+  readonly #key: Key
+  readonly #found: Omit<FoundValues, 'receipt'>
+  #values: readonly StoredValue[] | undefined
+
+  /** `found` must have a value. `key` must not change. */
+  constructor(key: Key, found: Omit<FoundValues, 'receipt'>) {
+    super(key, found.values[0]!)
+    this.#key = key
+    this.#found = found
+    if (found.values.length === 1) return
+    // Code that walks the properties of an entry, such as structuredClone, gets `values` instead.
+    Object.defineProperties(this, {
+      value: { enumerable: false, get: () => throwSiblings(key, found.values.length) },
+      values: { enumerable: true, value: this.values },
+    })
+  }
+
+  get key(): string {
+    return textOfKey(this.#key)
+  }
+
+  get keyBytes(): Uint8Array {
+    return bytesOfKey(this.#key)
+  }
+
+  get values(): readonly StoredValue[] {
+    this.#values ??= this.#found.values.map((value) => new ValueResult(this.#key, value))
+    return this.#values
+  }
+
+  get etag(): string {
+    return this.#found.etag!
+  }
+
+  get context(): string | undefined {
+    return textOfContext(this.#found.context)
+  }
+
+  override toJSON(): object {
+    const { keyBytes, etag, context, values } = this
+    return { ...keyMember(keyBytes), ...(values.length === 1 ? super.toJSON() : { values }), etag, context }
+  }
+
+  [inspect](): object {
+    const { keyBytes, etag, context, values } = this
+    return { key: shownKey(keyBytes), ...(this as PlainValue), etag, context, values }
+  }
+}
+
+export class EntryResult extends ListedResult implements Entry {
+  readonly #found: FoundValues
+
+  constructor(key: Key, found: FoundValues) {
+    super(key, found)
+    this.#found = found
+  }
+
+  get receipt(): Receipt {
+    return this.#found.receipt
+  }
+
+  override toJSON(): object {
+    return { ...super.toJSON(), receipt: this.receipt }
+  }
+
+  override [inspect](): object {
+    return { ...super[inspect](), receipt: this.receipt }
+  }
+}
+
+export class WatchResult extends KeyResult implements KeyEvent {
+  readonly type: KeyEvent['type']
+  readonly degraded: boolean
+  readonly entry: Entry | undefined
+
+  constructor(keyBytes: Uint8Array, type: KeyEvent['type'], degraded: boolean, entry: Entry | undefined) {
+    super(keyBytes)
+    this.type = type
+    this.degraded = degraded
+    this.entry = entry
+  }
+
+  override toJSON(): object {
+    return { type: this.type, ...super.toJSON(), degraded: this.degraded, entry: this.entry }
+  }
+
+  override [inspect](): object {
+    return { type: this.type, ...super[inspect](), degraded: this.degraded, entry: this.entry }
+  }
+}
+
+/** Returns the result of `get`. */
+export function entryOf(found: FoundValues, key: Key): Entry | undefined {
+  return found.values.length === 0 ? undefined : new EntryResult(key, found)
+}
+
+/** Returns the result of `put` or `delete`. */
+export const writtenOf = (response: TransportWriteResponse): Written => new WrittenResult(response)
+
+class WrittenResult implements Written {
+  readonly #response: TransportWriteResponse
+
+  constructor(response: TransportWriteResponse) {
+    this.#response = response
+  }
+
+  get existed(): boolean | undefined {
+    return this.#response.existed
+  }
+
+  get etag(): string | undefined {
+    return this.#response.etag
+  }
+
+  get context(): string | undefined {
+    return textOfContext(this.#response.context)
+  }
+
+  get expiresAtMs(): number | undefined {
+    return this.#response.expiresAtMs
+  }
+
+  get modifiedAtMs(): number | undefined {
+    return this.#response.modifiedAtMs
+  }
+
+  get siblings(): number {
+    return this.#response.siblings
+  }
+
+  get receipt(): Receipt {
+    return this.#response.receipt
+  }
+
+  toJSON(): object {
+    const { existed, etag, context, expiresAtMs, modifiedAtMs, siblings, receipt } = this
+    return { ...(this as object), existed, etag, context, expiresAtMs, modifiedAtMs, siblings, receipt }
+  }
+
+  [inspect](): object {
+    return this.toJSON()
+  }
+}

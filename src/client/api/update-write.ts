@@ -1,0 +1,65 @@
+/** Turns the result of the function of an `update` or a `merge` into a write. */
+import { lastExpiryOf } from '../../base/key-state.ts'
+import { type FoundValues, type PlainValue, textOfContext } from './results.ts'
+import type { MergeOptions, PutOptions, StoredValue, Value } from './store.ts'
+import { encodeReplacement, encodeValue } from './value-encoding.ts'
+
+/** A put, or a delete if `value` is undefined. */
+export type Replacement = { readonly value: Uint8Array | undefined; readonly options: PutOptions }
+
+type Expiry = Pick<PutOptions, 'ttlMs' | 'expiresAtMs'>
+
+/** A key as a read has found it, or as it will be after some writes. */
+export type UpdateKeyState = {
+  /** The values of the key, the winning sibling first. */
+  readonly values: readonly PlainValue[]
+  /** The options with which the next write keeps the expiry. */
+  readonly expiry: Expiry
+  /** The options that tie the next write to the read. Only the first write needs them. */
+  readonly guard: Pick<PutOptions, 'context' | 'ifMatch' | 'ifNoneMatch'>
+}
+
+export function stateOf({ receipt, values, etag, context }: FoundValues): UpdateKeyState {
+  const expiry = latestExpiryOf(values)
+  if (receipt.linearizable === undefined) return { values, expiry, guard: { context: textOfContext(context) } }
+  return { values, expiry, guard: values.length === 0 ? { ifNoneMatch: '*' } : { ifMatch: etag! } }
+}
+
+/**
+ * Returns the write that replaces the values of a key by `next`, and the state after it. Null
+ * deletes the key. `winner` is the first of those values.
+ *
+ * @throws BAD_REQUEST if `next` cannot be stored
+ */
+export function replace(
+  state: UpdateKeyState,
+  winner: StoredValue | undefined,
+  next: Value,
+  options: MergeOptions,
+): { write: Replacement; state: UpdateKeyState } {
+  const { ttlMs, expiresAtMs, contentType: givenType, r: _r, timeoutMs: _timeout, signal: _signal, ...levels } = options
+  if (next === null) {
+    const write = { value: undefined, options: { ...levels, ...state.guard } }
+    return { write, state: { values: [], expiry: {}, guard: {} } }
+  }
+  const { value: bytes, contentType } =
+    givenType === undefined ? encodeReplacement(next, winner) : { value: encodeValue(next), contentType: givenType }
+  // The application may reuse its bytes while the functions of later calls run.
+  const value = new Uint8Array(bytes)
+  const expiry = (ttlMs ?? expiresAtMs) === undefined ? state.expiry : ({ ttlMs, expiresAtMs } as Expiry)
+  return {
+    write: { value, options: { ...levels, ...expiry, contentType, ...state.guard } },
+    state: { values: [{ value, contentType, expiresAtMs: undefined }], expiry, guard: {} },
+  }
+}
+
+/**
+ * Returns the latest expiry of the values, so that a merge shortens the life of no sibling. It is a
+ * point in time: a remaining time to live would grow with each change, by the latency and by the
+ * difference between the clocks of client and server.
+ */
+function latestExpiryOf(values: readonly PlainValue[]): Expiry {
+  if (values.length === 0) return {}
+  const expiresAtMs = lastExpiryOf(values)
+  return expiresAtMs === undefined ? { ttlMs: Number.POSITIVE_INFINITY } : { expiresAtMs }
+}

@@ -1,0 +1,125 @@
+/**
+ * Converts the values that an application stores to bytes. Text and bytes are stored as
+ * they are. A value read from a store keeps its bytes and content type. Everything else is stored as
+ * JSON. The content type tells the three forms apart.
+ */
+
+import { SunwiseError } from '../../base/errors.ts'
+import { DefaultType } from '../../model/versions/content-types.ts'
+import { ValueResult } from './results.ts'
+import type { StoredValue, Value } from './store.ts'
+import { TextEncoder } from './text-codecs.ts'
+import { type BytesLike, bytesOfValue, isBytesLike } from './to-bytes.ts'
+import { formOfStored } from './value-decoding.ts'
+
+const depthMax = 1000
+const pathCharactersMax = 200
+
+const encoder = new TextEncoder()
+
+function isPlain(value: Value): value is string | BytesLike {
+  return typeof value === 'string' || value instanceof Uint8Array || isBytesLike(value)
+}
+
+/**
+ * Returns the content type of a value that is stored without one, or undefined for the store's
+ * default.
+ */
+export function contentTypeOf(value: Value): string | undefined {
+  if (isPlain(value)) return typeof value === 'string' ? DefaultType.text : undefined
+  return value instanceof ValueResult ? value.contentType : DefaultType.json
+}
+
+/**
+ * Returns the bytes to store. Text is encoded, and bytes are a view of the caller's memory. @throws
+ * BAD_REQUEST
+ */
+export function encodeValue(value: Value): Uint8Array {
+  if (isPlain(value)) return bytesOfValue(value)
+  return value instanceof ValueResult ? value.value : bytesOfValue(jsonOf(value))
+}
+
+/**
+ * Encodes the value that replaces `old`, so that `decodeValue` returns it again. It keeps the content
+ * type of `old` if that type can hold it.
+ *
+ * @throws BAD_REQUEST
+ */
+export function encodeReplacement(
+  next: Value,
+  old: StoredValue | undefined,
+): Pick<StoredValue, 'value' | 'contentType'> {
+  const own = { value: encodeValue(next), contentType: contentTypeOf(next) ?? DefaultType.bytes }
+  if (old === undefined || next instanceof ValueResult) return own
+  const oldForm = formOfStored(old)
+  const form = typeof next === 'string' ? 'text' : isPlain(next) ? 'bytes' : 'json'
+  if (form === oldForm) return { value: own.value, contentType: old.contentType }
+  // The readers of a JSON string expect its quotes.
+  const isJsonString = form === 'text' && oldForm === 'json' && old.text().trimStart().startsWith('"')
+  return isJsonString ? { value: encoder.encode(JSON.stringify(next)), contentType: old.contentType } : own
+}
+
+function jsonOf(value: Value): string {
+  try {
+    const loss = lossIn(value, '', 0)
+    if (loss === undefined) return JSON.stringify(value)
+    const path = loss.path.length > pathCharactersMax ? `${loss.path.slice(0, pathCharactersMax)}...` : loss.path
+    const message =
+      path === ''
+        ? `The value is ${loss.what}; expected bytes, a string, or a JSON-serializable value`
+        : `Cannot store the value as JSON: value${path} is ${loss.what}; convert it to an array, an object or a string`
+    throw new SunwiseError('BAD_REQUEST', message)
+  } catch (cause) {
+    if (cause instanceof SunwiseError) throw cause
+    throw new SunwiseError('BAD_REQUEST', `Cannot store the value as JSON: ${String(cause)}`, { cause })
+  }
+}
+
+/** A part of a value that JSON cannot represent. `path` is like `.users[3].tags`. */
+type Loss = { readonly what: string; path: string }
+
+const lossOf = (what: string): Loss => ({ what, path: '' })
+
+/**
+ * Finds the first part that JSON.stringify would drop or change. A replacer could do the same, but
+ * makes JSON.stringify several times slower.
+ */
+function lossIn(value: unknown, key: string | number, depth: number): Loss | undefined {
+  if (typeof value === 'string' || typeof value === 'boolean' || value === null) return undefined
+  if (typeof value === 'number') return Number.isFinite(value) ? undefined : lossOf(String(value))
+  if (value === undefined) return lossOf('undefined')
+  if (depth > depthMax) return lossOf(`circular, or nested more than ${depthMax} levels deep`)
+  const { toJSON } = value as { readonly toJSON?: unknown }
+  // The `toJSON` of a Buffer returns an object that no reader turns back into bytes.
+  if (typeof toJSON !== 'function' || ArrayBuffer.isView(value)) return lossInParts(value, depth)
+  const replacement: unknown = toJSON.call(value, String(key))
+  if (replacement === null && tagOf(value) === 'Date') return lossOf('an invalid Date')
+  const isObject = typeof replacement === 'object' && replacement !== null
+  return isObject ? lossInParts(replacement, depth) : lossIn(replacement, key, depth + 1)
+}
+
+function lossInParts(value: object, depth: number): Loss | undefined {
+  if (typeof value !== 'object') return lossOf(`a ${typeof value}`)
+  if (Array.isArray(value)) {
+    for (let index = 0; index < value.length; index++) {
+      const loss = lossIn(value[index], index, depth + 1)
+      if (loss === undefined) continue
+      loss.path = `[${index}]${loss.path}`
+      return loss
+    }
+    return undefined
+  }
+  if (value.constructor !== Object && tagOf(value) !== 'Object') return lossOf(`of type ${tagOf(value)}`)
+  for (const name in value) {
+    const part = (value as Record<string, unknown>)[name]
+    // A reader gets undefined for a property that JSON leaves out, so nothing is lost.
+    const loss = part === undefined ? undefined : lossIn(part, name, depth + 1)
+    if (loss === undefined || !Object.hasOwn(value, name)) continue
+    loss.path = `${/^[A-Za-z_$][\w$]*$/.test(name) ? `.${name}` : `[${JSON.stringify(name)}]`}${loss.path}`
+    return loss
+  }
+  return undefined
+}
+
+/** Returns the name of a built-in type. Unlike `instanceof`, it works across realms. */
+const tagOf = (value: object): string => Object.prototype.toString.call(value).slice(8, -1)

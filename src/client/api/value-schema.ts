@@ -1,0 +1,200 @@
+/**
+ * Checks the values of a bucket with the application's schema. A write stores the schema's output,
+ * and a read passes the stored value through the schema again. So a write first makes sure that such
+ * a read gives the same output.
+ *
+ * Each check is synchronous if the schema is. It throws or rejects only with a SunwiseError.
+ */
+
+import { reasonOf, SunwiseError } from '../../base/errors.ts'
+import { isCollectionType } from '../../model/versions/collection-format.ts'
+import { clearTimeout, setTimeout } from '../../os/real-time.ts'
+import { addAbortListener, removeAbortListener } from './abort-listeners.ts'
+import { quotedKey } from './key-bytes.ts'
+import { andThen, isPromise, type MaybePromise, mapInOrder } from './maybe-async.ts'
+import { checkTimeout } from './option-checks.ts'
+import { shownKey, ValueResult } from './results.ts'
+import type {
+  CallOptions,
+  Key,
+  ListedEntry,
+  PutOptions,
+  SchemaIssue,
+  SchemaResult,
+  StandardSchema,
+  StoredValue,
+  Value,
+} from './store.ts'
+import { bytesOfKey } from './to-bytes.ts'
+import { isSameJson, keepUnseen } from './unseen-fields.ts'
+import { decodeValue, formOfStored } from './value-decoding.ts'
+import { encodeReplacement, encodeValue } from './value-encoding.ts'
+
+/** A message names at most this many issues, each with at most this many characters. */
+const shown = { issuesMax: 3, charactersMax: 200 } as const
+
+/** The result of a schema. If the schema has thrown, `cause` is that error. */
+type Verdict = SchemaResult<unknown> & { readonly cause?: unknown }
+
+const verdictOfThrown = (cause: unknown): Verdict => ({ issues: [{ message: reasonOf(cause) }], cause })
+
+export class ValueSchema {
+  readonly #standard: StandardSchema['~standard']
+  readonly #timeoutMs: number
+
+  /** `timeoutMs` applies to calls without their own. @throws BAD_REQUEST */
+  constructor(schema: StandardSchema, timeoutMs: number) {
+    const standard = (schema as Partial<StandardSchema> | null)?.['~standard']
+    if (standard?.version !== 1 || typeof standard.validate !== 'function') {
+      const expected = 'a validator with version 1 of the Standard Schema interface, such as one of zod or valibot'
+      throw new SunwiseError('BAD_REQUEST', `The option 'schema' is not a schema; expected ${expected}`)
+    }
+    this.#standard = standard
+    this.#timeoutMs = timeoutMs
+  }
+
+  /** Gives each value of an entry the schema's output as its content. @throws as `checkRead` does */
+  checkEntry(entry: ListedEntry, limits: CallOptions): MaybePromise<void> {
+    const { keyBytes, values } = entry
+    const checks = mapInOrder(values, (value) => this.checkRead(keyBytes, value, limits))
+    return andThen(checks, (contents) => {
+      for (const [index, value] of values.entries()) ValueResult.setChecked(value, contents[index])
+      if (values.length === 1) ValueResult.setChecked(entry, contents[0])
+    })
+  }
+
+  /** Returns the schema's output for a stored value. @throws INVALID_STORED_VALUE, TIMEOUT, ABORTED */
+  checkRead(key: Key, stored: StoredValue, limits: CallOptions): MaybePromise<unknown> {
+    return andThen(this.#validate(key, stored, limits), (verdict) => {
+      if (verdict.issues === undefined) return verdict.value
+      const what = `The stored value of ${quotedKey(key)} (${stored.contentType}) does not match the schema`
+      // A plain put would turn a map or a set into a value that takes no edit.
+      const cure = isCollectionType(stored.contentType)
+        ? 'Correct it with edit or Redis commands'
+        : 'Replace it with put'
+      throw refusal('INVALID_STORED_VALUE', key, verdict, what, `${cure}, or read it without the schema`)
+    })
+  }
+
+  /**
+   * Returns the encoded output of the schema. It keeps the content type of `old` if that fits.
+   *
+   * @throws INVALID_VALUE, TIMEOUT, ABORTED, and BAD_REQUEST if JSON cannot represent the output
+   */
+  checkWrite(key: Key, value: unknown, options: PutOptions, old?: StoredValue): MaybePromise<StoredValue> {
+    const typeFrom = options.contentType !== undefined ? undefined : value instanceof ValueResult ? value : old
+    const encode = (output: unknown): StoredValue => {
+      const encoded = encodeReplacement(output as Value, typeFrom)
+      const { contentType = encoded.contentType } = options
+      return new ValueResult(key, { value: encoded.value, contentType, expiresAtMs: undefined })
+    }
+    const cannot = (why: string): string => `Cannot write ${quotedKey(key)}, because ${why}`
+    return andThen(this.#validate(key, value, options), (given) => {
+      if (given.issues !== undefined)
+        throw refusal('INVALID_VALUE', key, given, cannot('the value does not match the schema'))
+      const stored = encode(given.value)
+      return andThen(this.#validate(key, stored, options), (read) => {
+        if (read.issues === undefined && Buffer.compare(encode(read.value).value, stored.value) === 0) return stored
+        const what = cannot(
+          `the schema would ${read.issues === undefined ? 'change' : 'refuse'} the stored value in a read`,
+        )
+        const advice =
+          'A schema must accept its own output as JSON, in which a Date is a string, and leave it unchanged'
+        throw refusal('INVALID_VALUE', key, read, what, advice)
+      })
+    })
+  }
+
+  /**
+   * Checks the result of the function of an update or a merge like `checkWrite`, and adds the fields of
+   * the `replaced` values that the schema has hidden from that function.
+   *
+   * @throws as `checkWrite` does
+   */
+  checkUpdate(
+    key: Key,
+    value: unknown,
+    options: PutOptions,
+    replaced: readonly StoredValue[],
+  ): MaybePromise<StoredValue> {
+    const olds = replaced.filter((old) => formOfStored(old) === 'json')
+    const refuse = (path: string): never => {
+      const what = `Cannot write ${quotedKey(key)}, because value${path} has stored fields that the schema drops`
+      const advice = 'They would be lost. Let the schema keep unknown fields, as looseObject does, or use put'
+      throw refusal('INVALID_VALUE', key, { issues: [] }, what, advice)
+    }
+    return andThen(this.checkWrite(key, value, options, replaced[0]), (checked) => {
+      if (formOfStored(checked) !== 'json') return checked
+      // The function may have changed its arguments, so the schema runs again.
+      const outputs = mapInOrder(olds, (old) => this.checkRead(key, old, options))
+      return andThen(outputs, (seen) => {
+        const [next, kept] = [checked.json(), checked.json<Value>()]
+        for (const [index, old] of olds.entries()) {
+          const path = keepUnseen(old.json(), JSON.parse(JSON.stringify(seen[index]) ?? 'null'), next, kept)
+          if (path !== undefined) refuse(path)
+        }
+        if (isSameJson(kept, next)) return checked
+        const whole = new ValueResult(key, { ...checked, value: encodeValue(kept) })
+        // A schema that renames a field may prefer the old name, which would undo the update.
+        return andThen(this.#validate(key, whole, options), (read) =>
+          read.issues === undefined && isSameJson(read.value, next) ? whole : refuse(''),
+        )
+      })
+    })
+  }
+
+  /** Runs the schema on a value, or on what a stored value decodes to. @throws TIMEOUT, ABORTED */
+  #validate(key: Key, value: unknown, { timeoutMs = this.#timeoutMs, signal }: CallOptions): MaybePromise<Verdict> {
+    checkTimeout(timeoutMs)
+    // Reading the bytes of an entry with siblings throws HAS_SIBLINGS, which is no issue of the schema.
+    const stored = value instanceof ValueResult ? new ValueResult(key, value) : undefined
+    let work: MaybePromise<Verdict>
+    try {
+      work = this.#standard.validate(stored === undefined ? value : decodeValue(stored, key))
+    } catch (cause) {
+      return verdictOfThrown(cause)
+    }
+    return isPromise(work) ? limited(Promise.resolve(work).catch(verdictOfThrown), key, timeoutMs, signal) : work
+  }
+}
+
+/** Waits for an asynchronous schema. Rejects with TIMEOUT or ABORTED. */
+function limited(
+  work: Promise<Verdict>,
+  key: Key,
+  timeoutMs: number,
+  signal: AbortSignal | undefined,
+): Promise<Verdict> {
+  const { promise, resolve, reject } = Promise.withResolvers<Verdict>()
+  const fail = (code: 'TIMEOUT' | 'ABORTED', why: string, cause?: unknown): void =>
+    reject(new SunwiseError(code, `Cannot check the value of ${quotedKey(key)}: ${why}`, { outcome: 'none', cause }))
+  const timer = setTimeout(() => fail('TIMEOUT', `the schema took more than ${timeoutMs} ms`), timeoutMs)
+  const onAbort = (): void => fail('ABORTED', 'the caller aborted the call', signal?.reason)
+  if (signal !== undefined) addAbortListener(signal, onAbort)
+  if (signal?.aborted === true) onAbort()
+  void work.then(resolve)
+  return promise.finally(() => {
+    clearTimeout(timer)
+    if (signal !== undefined) removeAbortListener(signal, onAbort)
+  })
+}
+
+function refusal(
+  code: 'INVALID_VALUE' | 'INVALID_STORED_VALUE',
+  key: Key,
+  { issues = [], cause }: Verdict,
+  what: string,
+  advice?: string,
+): SunwiseError {
+  const texts = issues.slice(0, shown.issuesMax).map(textOfIssue)
+  if (issues.length > texts.length) texts.push(`and ${issues.length - texts.length} more`)
+  const message =
+    what + (texts.length === 0 ? '' : `: ${texts.join('; ')}`) + (advice === undefined ? '' : `. ${advice}`)
+  return new SunwiseError(code, message, { cause, extra: { key: shownKey(bytesOfKey(key)), issues } })
+}
+
+function textOfIssue({ path = [], message }: SchemaIssue): string {
+  const names = Array.from(path, (step) => String(typeof step === 'object' ? step.key : step))
+  const text = names.length === 0 ? message : `${names.join('.')}: ${message}`
+  return text.length > shown.charactersMax ? `${text.slice(0, shown.charactersMax)}...` : text
+}

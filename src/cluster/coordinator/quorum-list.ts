@@ -1,0 +1,670 @@
+/**
+ * Lists the keys of a bucket from a quorum of its replicas. A page is built in rounds. Each round
+ * reads some adjacent partitions. R replicas of each partition return their next keys, and the
+ * responses are merged by key.
+ *
+ * Each node gets one request for all its partitions in the round. It returns them in order until
+ * its response is full. The round ends where the shortest response ends, and the next round begins
+ * there. A list with a prefix starts with all partitions, so few matches need one round. Partitions
+ * with the same replicas are queried together, so they share one **read** (`ReplicaSetRead`).
+ *
+ * Only the first replica of a partition sends values. The others send their versions without them,
+ * which shows whether they agree. If one has a version that the first lacks, the list continues
+ * from that key with values from all.
+ *
+ * If nodes are slower than usual, one more replica of each pending partition is queried, as for
+ * reads (quorum-call.ts). Slow nodes are queried last for the rest of the list. An error concerns
+ * only the first partition of a request. The others are read from other replicas, or in the next
+ * round. ../quorum.ts: planQuorum decides whether the list waits for replicas, degrades or fails.
+ *
+ * Replicas skip their **dead** (deleted or expired) keys, and send only their number. A key that no
+ * replica sends is dead or missing on all, so its merged state is dead too. But say A sends a key,
+ * and B, which has skipped some, does not. Then either A has missed a delete, or B a write. The list
+ * continues from that key, and for a while the replicas also send their dead keys, which decide it.
+ *
+ * Lists repair nothing. So a list shows the merged state of R replicas, like a read. But
+ * after a write that reached too few replicas, a later list may lack a key that an earlier one
+ * showed.
+ *
+ * The cursor holds a partition and a key, but no nodes or epochs. So any member can continue the
+ * list, even after moves and restarts. A replica that has another view of the topology refuses the
+ * request, and the round is repeated a moment later with this node's latest topology. If a
+ * partition cannot be read, the page fails.
+ *
+ * Memory: requests that are sent together share `requestBytesMax`, plus one key per node. Hedges
+ * and retries get that much again. A page ends at `Limits.listResponseBytesMax`, and this node may
+ * respond with a whole page if it is the only replica.
+ *
+ * Has no thread of its own: the caller starts lists with a callback, and drives them with `tick`.
+ */
+
+import { copyOf, noBytes } from '../../base/bytes.ts'
+import { WaitQueue } from '../../base/collections/wait-queue.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { SipHash } from '../../base/hashing/siphash.ts'
+import { LatencyEstimate } from '../../base/latency-estimate.ts'
+import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
+import { Limits } from '../../config.ts'
+import type { KeyRecord } from '../../engine/frames/key-record.ts'
+import {
+  endOfPrefix,
+  greaterKey,
+  type ListBounds,
+  lesserKey,
+  positionBefore,
+  successorOf,
+} from '../../engine/shard/key-range.ts'
+import type { Clock } from '../../env.ts'
+import type { Callback, ListRequestOptions, Receipt, ResolvedBucket } from '../../model/requests.ts'
+import { partitionOfSlot, slotOfTag } from '../../model/slots.ts'
+import type { Version } from '../../model/versions/version-set.ts'
+import { isLive } from '../../model/versions/version-set.ts'
+import { badCursor, isRangeList } from '../checks.ts'
+import { CursorCodec, type CursorScope } from '../cursor.ts'
+import type { Found, FoundPage } from '../found.ts'
+import { ListedRecords } from '../listed-records.ts'
+import { bitOf, countOf, maskOf, nodesIn } from '../masks.ts'
+import {
+  acksOfGroups,
+  acksOfLevel,
+  countedGroups,
+  levelCodeOf,
+  meetsLevel,
+  planQuorum,
+  preferQuorumLevel,
+  type QuorumPlan,
+  quorumLevel,
+  retryDelayMs,
+} from '../quorum.ts'
+import type { StoredPage } from '../replica/local-shards.ts'
+import { mergePages, type PageRange, type ReplicaPage, readPages } from '../replica/replica-pages.ts'
+import type { Replicas } from '../replica/replicas.ts'
+import { scopeOfLevelCode } from '../replica/routes.ts'
+import { healthOf, type Routing, type ScopeKind } from '../replica/routing.ts'
+import type { ReplicaWaits } from '../replica-waits.ts'
+import { isStarting, isTransientForRead, waitedTooLong, withSiteAdvice, wrongEpoch } from '../request-errors.ts'
+import {
+  addsNothing,
+  assignReplicas,
+  endBefore,
+  isEnough,
+  isInRound,
+  leastReceipt,
+  type NodeQuery,
+  type ReplicaSetRead,
+  readsOf,
+  receiptOf,
+} from './list-replicas.ts'
+
+export type QuorumListOptions = {
+  /** This node. */
+  readonly self: string
+  readonly clock: Clock
+  readonly replicas: Pick<Replicas, 'of'>
+  readonly routing: () => Routing
+  readonly clusterKey: Uint8Array
+  /** Undefined outside a cluster. */
+  readonly replicaWaits?: ReplicaWaits
+  /** Maximum number of pages being built. Further ones wait. Default: `Limits.listsPendingMax`. */
+  readonly listsMax?: number
+}
+
+/** Options with which a kind of bucket adapts the list. */
+export type ListRules = {
+  /** The replicas that count. Default: those of the level. */
+  readonly scope?: ScopeKind
+  /**
+   * For records whose versions do not show whether the key exists: returns its values, or undefined
+   * if malformed.
+   */
+  readonly valuesOf?: (record: KeyRecord, nowMs: number) => readonly Pick<Version, 'value'>[] | undefined
+}
+
+/** A request to one node. */
+type PageQuery = {
+  readonly list: List
+  readonly node: string
+  readonly reads: readonly ReplicaSetRead[]
+  readonly range: PageRange
+  readonly sentMs: number
+}
+
+/** A page that is being built. */
+type List = {
+  readonly bucket: ResolvedBucket
+  readonly scope: CursorScope
+  readonly limit: number
+  readonly valuesOf: ListRules['valuesOf']
+  /** Whether all replicas must send their values, because they have differed. */
+  wantsAllValues: boolean
+  /** See `ListRequestOptions`. */
+  readonly wholePartitions: boolean
+  readonly withDeleted: boolean
+  /** See quorum.ts: levelCodeOf. */
+  readonly level: number
+  readonly replicaScope: ScopeKind
+  /** The latest partition for which replicas returned RESYNCING, and those replicas. */
+  resyncing: { readonly partition: number; readonly nodes: readonly string[] } | undefined
+  readonly beganMs: number
+  readonly deadlineMs: number
+  /**
+   * After this time, the page ends with the keys that it has. It is half of the timeout, so that a
+   * slow list returns a cursor, instead of starting a round that would miss the deadline and lose
+   * the whole page.
+   */
+  readonly softDeadlineMs: number
+  /** The list ends before this partition. */
+  readonly endPartition: number
+  /** Where the current round begins. `after` is the last key before it in `partition`. */
+  partition: number
+  after: Uint8Array | undefined
+  /** Maximum number of partitions in a round. */
+  window: number
+  /**
+   * The read of each partition from `partition` on. If a node's response ends early, the last
+   * partitions are left to the next round.
+   */
+  round: ReplicaSetRead[]
+  /** When to query one more replica. */
+  hedgeAtMs: number
+  /** When to repeat the round, because too few replicas could respond. Otherwise infinite. */
+  againAtMs: number
+  /** Pending requests of the round. */
+  readonly queries: Set<PageQuery>
+  /** Nodes that were slow, and whose response did not arrive within its round. */
+  readonly slow: Set<string>
+  readonly keys: Uint8Array[]
+  readonly found: Found[]
+  bytes: number
+  /** Number of dead keys that replicas have sent. They send them while it is below `deadWanted`. */
+  dead: number
+  deadWanted: number
+  /** Number of dead keys that replicas have skipped, as the mean of those that were queried. */
+  skipped: number
+  receipt: Receipt | undefined
+  isEnded: boolean
+  readonly done: Callback<FoundPage>
+}
+
+/**
+ * Number of partitions in the first round. If they do not fill the page, the bucket has few keys,
+ * and one more round may read all others. Only the first page of a prefix reads all at once: few
+ * keys match most prefixes, and a later page shows that many do.
+ */
+const firstWindow = 64
+/**
+ * Maximum keys in a response that is merged with others. Merging them takes about a millisecond.
+ */
+const keysPerRequest = 256
+/** Maximum size of the responses to requests that are sent together. */
+const requestBytesMax = 1024 * 1024
+/**
+ * Maximum number of dead keys that a page merges, and that its replicas skip. Then it ends, possibly
+ * without a key, and its cursor continues the list.
+ */
+const deadKeysMax = 4096
+const skippedKeysMax = 65_536
+
+const liveOf = ({ versions }: KeyRecord, nowMs: number) => versions.filter((version) => isLive(version, nowMs))
+const needsValues = ({ scope, valuesOf }: List): boolean => scope.values || valuesOf !== undefined
+
+export class QuorumList {
+  readonly #records = new ListedRecords()
+  readonly #options: QuorumListOptions
+  readonly #cursors: CursorCodec
+  readonly #lists = new Set<List>()
+  /** Needs no bound, because each connection or call of the library requests one page at a time. */
+  readonly #waiting: WaitQueue
+  /** Response times of other nodes. */
+  readonly #latency = new LatencyEstimate()
+  #tickedMs = 0
+
+  constructor(options: QuorumListOptions) {
+    this.#options = options
+    this.#waiting = new WaitQueue(options.clock)
+    this.#cursors = new CursorCodec(new SipHash(options.clusterKey))
+  }
+
+  /** Number of pages that are being built, or wait for that. */
+  get pendingCount(): number {
+    return this.#lists.size + this.#waiting.size
+  }
+
+  /** Returns whether a majority of a partition's replicas in a scope can be reached. */
+  hasMajority(partition: number, scope: ScopeKind): boolean {
+    const routing = this.#options.routing()
+    const readers = routing.readersOf(partition, scope)
+    return meetsLevel([maskOf(readers, readers)], quorumLevel, healthOf(routing, readers).up)
+  }
+
+  list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<FoundPage>, rules: ListRules = {}): void {
+    const { limit, timeoutMs = Limits.timeoutMsDefault } = options
+    const prefix = copyOf(options.prefix ?? noBytes)
+    const level = levelCodeOf(options.r ?? bucket.r)
+    const scope = { bucketId: bucket.id, prefix, bounds: boundsOf(prefix, options), values: options.values }
+    let partition = options.start?.partition ?? 0
+    let after = options.start?.after && copyOf(options.start.after)
+    if (options.cursor !== undefined) {
+      const position = this.#cursors.decode(scope, options.cursor)
+      if (position === undefined) return done(badCursor(), undefined)
+      partition = position.partition
+      after = position.after
+    }
+    // All keys with the same hash tag are in one partition.
+    const tagSlot = slotOfTag(prefix, 0, prefix.length)
+    const endPartition = options.endPartition ?? (tagSlot >= 0 ? partitionOfSlot(tagSlot) + 1 : Limits.partitions)
+    if (tagSlot >= 0 && partition < endPartition - 1) {
+      partition = endPartition - 1
+      after = undefined
+    }
+    const isFirstPage = options.cursor === undefined && (options.start?.partition ?? 0) === 0
+    const nowMs = this.#options.clock.monotonicMs()
+    const list: List = {
+      bucket,
+      scope,
+      limit,
+      valuesOf: rules.valuesOf,
+      wantsAllValues: false,
+      wholePartitions: options.wholePartitions === true,
+      withDeleted: options.withDeleted === true,
+      level,
+      replicaScope: rules.scope ?? scopeOfLevelCode(level),
+      resyncing: undefined,
+      beganMs: nowMs,
+      deadlineMs: nowMs + timeoutMs,
+      softDeadlineMs: nowMs + timeoutMs / 2,
+      endPartition,
+      partition,
+      after,
+      window: prefix.length > 0 && isFirstPage ? Limits.partitions : firstWindow,
+      round: [],
+      hedgeAtMs: 0,
+      againAtMs: Number.POSITIVE_INFINITY,
+      queries: new Set(),
+      slow: new Set(),
+      keys: [],
+      found: [],
+      bytes: 0,
+      dead: 0,
+      deadWanted: 0,
+      skipped: 0,
+      receipt: undefined,
+      isEnded: false,
+      done,
+    }
+    this.#waiting.add(list.deadlineMs, {
+      mayStart: () => this.#lists.size < (this.#options.listsMax ?? Limits.listsPendingMax),
+      start: () => {
+        this.#lists.add(list)
+        this.#beginRound(list)
+      },
+      expire: () => done(waitedTooLong('other lists'), undefined),
+    })
+  }
+
+  /** Handles deadlines, hedges and repeated rounds. */
+  tick(): void {
+    const nowMs = this.#options.clock.monotonicMs()
+    for (const list of this.#lists) {
+      const request = { bucketId: list.bucket.id, partition: list.partition }
+      for (const { node, sentMs } of list.queries)
+        if (sentMs <= this.#tickedMs) this.#options.replicaWaits?.record(request, node, this.#tickedMs, nowMs)
+      if (list.deadlineMs <= nowMs) this.#expire(list)
+      else if (list.againAtMs <= nowMs) this.#beginRound(list)
+      else if (list.hedgeAtMs <= nowMs) this.#hedge(list, nowMs)
+    }
+    this.#tickedMs = nowMs
+    this.#waiting.tick()
+  }
+
+  // Rounds.
+
+  #beginRound(list: List): void {
+    const { partition, endPartition, window } = list
+    if (partition >= endPartition) return this.#respond(list)
+    list.round = []
+    list.againAtMs = Number.POSITIVE_INFINITY
+    list.hedgeAtMs = this.#options.clock.monotonicMs() + this.#latency.hedgeMs
+    const routing = this.#options.routing()
+    const byReaders = new Map<readonly string[], ReplicaSetRead>()
+    for (let next = partition; next < Math.min(partition + window, endPartition); next++) {
+      const readers = routing.readersOf(next, list.replicaScope)
+      // A replica resyncs single partitions. If this one shared its read, the list could leave that
+      // replica out, and degrade, for the other partitions too.
+      const mayShare = next !== list.resyncing?.partition
+      let read = mayShare ? byReaders.get(readers) : undefined
+      if (read === undefined) {
+        read = this.#readOf(list, next, readers)
+        const plan = this.#planOf(list, read)
+        if (plan === 'wait' || plan === 'fail') {
+          // The partitions before this one can be read, and may fill the page.
+          if (next > partition) break
+          list.round = [read]
+          return plan === 'wait' ? this.#repeatRound(list) : this.#fail(list, this.#notMet(list, read, read.health.up))
+        }
+        if (mayShare) byReaders.set(readers, read)
+      }
+      list.round.push(read)
+    }
+    this.#query(list, readsOf(list))
+  }
+
+  #planOf({ beganMs, deadlineMs }: List, { wanted, level, health }: ReplicaSetRead): QuorumPlan {
+    const nowMs = this.#options.clock.monotonicMs()
+    return planQuorum(wanted, level, health, nowMs - beganMs, deadlineMs - nowMs)
+  }
+
+  #notMet(list: List, { partition, nodes: all, groups, level }: ReplicaSetRead, able: number): SunwiseError {
+    const routing = this.#options.routing()
+    const group = groups.find((each) => !meetsLevel([each], level, able)) ?? groups[0]!
+    const nodes = nodesIn(all, group)
+    const [acks, needed, replicas] = [countOf(group & able), acksOfLevel(level, nodes.length), nodes.length]
+    const [site, ...others] = new Set(nodes.map((node) => routing.siteOf(node)))
+    const isFar = others.length === 0 && site !== routing.siteOf(this.#options.self)
+    const available = `${acks} of ${replicas} replicas${isFar ? ` in the site "${site}"` : ''} available`
+    const extra = { needed, acks, replicas, partition, ...(isFar && { site }) }
+    const message = `Cannot list partition ${partition}: ${available}, ${needed} required`
+    const error = new SunwiseError('QUORUM_NOT_MET', message, { outcome: 'none', extra })
+    return withSiteAdvice(error, routing, nodes, list.replicaScope === 'strong')
+  }
+
+  #repeatRound(list: List): void {
+    list.queries.clear()
+    list.hedgeAtMs = Number.POSITIVE_INFINITY
+    list.againAtMs = this.#options.clock.monotonicMs() + retryDelayMs
+  }
+
+  #readOf({ level, replicaScope, resyncing }: List, partition: number, nodes: readonly string[]): ReplicaSetRead {
+    const routing = this.#options.routing()
+    const sites = replicaScope === 'everySite' ? Map.groupBy(nodes, (node) => routing.siteOf(node)).values() : [nodes]
+    const wanted = Array.from(sites, (group) => maskOf(nodes, group))
+    const health = healthOf(routing, nodes)
+    if (resyncing?.partition === partition) health.resyncing = maskOf(nodes, resyncing.nodes)
+    const groups = countedGroups(wanted, level, health)
+    const { epoch } = routing
+    return { partition, nodes, epoch, wanted, groups, level, health, asked: 0, waiting: 0, acks: 0, responses: [] }
+  }
+
+  /** Queries one more replica for each response that a read still needs, and at least one. */
+  #query(list: List, reads: readonly ReplicaSetRead[]): void {
+    const { round } = list
+    const shares = assignReplicas(list, reads, this.#options.self)
+    const bytesMax = Math.max(1, Math.floor(requestBytesMax / shares.size))
+    // A node that fails synchronously may end the round. The remaining requests are then obsolete.
+    for (const [node, share] of shares) if (list.round === round) this.#queryNode(list, node, share, bytesMax)
+  }
+
+  #queryNode(list: List, node: string, { reads, partitions, sendsValues }: NodeQuery, bytesMax: number): void {
+    const { clock, replicas } = this.#options
+    const after = partitions[0] === list.partition ? list.after : undefined
+    const withValues = needsValues(list) && (sendsValues || list.wantsAllValues)
+    const isValueless = needsValues(list) && !withValues
+    const range = { partitions, prefix: list.scope.prefix, after, bounds: list.scope.bounds, isValueless }
+    const sentMs = clock.monotonicMs()
+    const query = { list, node, reads, range, sentMs }
+    list.queries.add(query)
+    // The request would carry the current epoch, and hide that an outdated one has chosen the node.
+    const routing = this.#options.routing()
+    const { epoch } = reads[0]!
+    if (epoch !== routing.epoch && partitions.some((partition) => epoch < routing.epochsAt(partition).minEpoch))
+      return this.#take(query, wrongEpoch())
+    const timeoutMs = Math.max(1, Math.ceil(list.deadlineMs - sentMs))
+    // If this node is the only replica, nothing is merged. So its shard can fill the whole page in
+    // one response (`sole`).
+    const isAlone = node === this.#options.self && reads.every(({ nodes }) => nodes.length === 1)
+    const wanted = list.limit - list.keys.length
+    // Raise the limit by the dead keys seen so far, because more are likely to follow. With a small
+    // limit, every few dead keys would cost a round.
+    const limit = isAlone ? wanted : Math.min(keysPerRequest, wanted + list.dead)
+    const withDead = !isAlone && (list.withDeleted || list.dead < list.deadWanted)
+    const liveAtMs = withDead ? undefined : clock.epochMs()
+    const requested = { ...range, bucketId: list.bucket.id, limit, bytesMax, withValues, liveAtMs }
+    const request = isAlone
+      ? {
+          ...requested,
+          bytesMax: Limits.listResponseBytesMax,
+          sole: { wholePartitions: list.wholePartitions },
+        }
+      : requested
+    replicas
+      .of(node)
+      .page(request, { purpose: 'client', timeoutMs }, (error, page) => this.#take(query, page ?? error!))
+  }
+
+  /** Handles the response of a node. Ignores it if its round has ended. */
+  #take(query: PageQuery, response: StoredPage | SunwiseError): void {
+    if (!query.list.queries.delete(query)) return
+    const { list, node, reads, range, sentMs } = query
+    for (const read of reads) read.waiting &= ~bitOf(read.nodes.indexOf(node))
+    const pages = response instanceof SunwiseError ? response : (readPages(range, response) ?? unreadable(node))
+    if (pages instanceof SunwiseError) {
+      // An error concerns only the first partition of the request.
+      if (pages.code === 'RESYNCING') recordResyncing(list, reads[0]!.partition, node)
+      return this.#queryOthers(list, reads, pages)
+    }
+    if (node !== this.#options.self) this.#latency.record(this.#options.clock.monotonicMs() - sentMs)
+    // A node that responds is no longer slow. Otherwise a node that was late once would rank as low
+    // as a node that never responds.
+    list.slow.delete(node)
+    list.skipped += ((response as StoredPage).skipped ?? 0) / acksOfGroups(reads[0]!.groups, list.level)
+    const { partitions } = range
+    const byPartition = new Array<ReplicaPage>(partitions.at(-1)! + 1)
+    for (let index = 0; index < pages.length; index++) byPartition[partitions[index]!] = pages[index]!
+    for (const read of reads) {
+      read.acks |= bitOf(read.nodes.indexOf(node))
+      read.responses.push({ node, pages: byPartition })
+    }
+    // The round can include only what this response covers. If that ends within a partition, the
+    // round still has that partition, but none after it.
+    const isCut = pages.at(-1)!.end !== undefined
+    endBefore(list, isCut ? partitions[pages.length - 1]! + 1 : partitions[pages.length])
+    this.#endRoundIfComplete(list)
+  }
+
+  /** Queries other replicas, because a node failed. */
+  #queryOthers(list: List, reads: readonly ReplicaSetRead[], failure: SunwiseError): void {
+    const lacking = reads.filter((read) => isInRound(list, read) && !isEnough(read, read.waiting))
+    const stuck = lacking.find((read) => !isEnough(read, read.waiting | (read.health.up & ~read.asked)))
+    // Only the first partition can fail the round. Before a later one, the round just ends, because
+    // the earlier partitions may fill the page.
+    if (stuck !== undefined && stuck.partition === list.partition) return this.#failRound(list, stuck, failure)
+    endBefore(list, stuck?.partition)
+    this.#query(
+      list,
+      lacking.filter((read) => isInRound(list, read)),
+    )
+    this.#endRoundIfComplete(list)
+  }
+
+  /**
+   * Handles a round in which too few replicas of the first partition respond. Repeats the round
+   * later if the cause is temporary, and otherwise fails the list.
+   */
+  #failRound(list: List, read: ReplicaSetRead, failure: SunwiseError): void {
+    // A node that timed out may still be alive, so ask it again over a new connection.
+    const isTemporary = isTransientForRead(failure) || isStarting(list.level, failure) || failure.code === 'TIMEOUT'
+    healthOf(this.#options.routing(), read.nodes, read.health).refused = read.asked & ~(read.waiting | read.acks)
+    if (isTemporary || this.#planOf(list, read) !== 'fail') return this.#repeatRound(list)
+    const isNotMet = failure.code === 'QUORUM_NOT_MET'
+    this.#fail(list, isNotMet ? this.#notMet(list, read, read.acks) : ofPartition(read.partition, failure))
+  }
+
+  #hedge(list: List, nowMs: number): void {
+    list.hedgeAtMs = nowMs + this.#latency.hedgeMs
+    for (const query of list.queries) list.slow.add(query.node)
+    const lacking = readsOf(list).filter((read) => !isEnough(read))
+    for (const { nodes, health } of lacking) healthOf(this.#options.routing(), nodes, health)
+    // A request to a node that is gone may be lost, so it must be sent again if the node returns.
+    // At `prefer-quorum`, a new round also decides again whether to degrade.
+    const isStuck = ({ groups, level, health, waiting }: ReplicaSetRead): boolean =>
+      !meetsLevel(groups, level, health.up) || (waiting & health.gone) !== 0
+    if (list.level === preferQuorumLevel && lacking.some(isStuck)) this.#repeatRound(list)
+    else this.#query(list, lacking)
+  }
+
+  /** Once all partitions of the round have enough responses, moves their keys to the page. */
+  #endRoundIfComplete(list: List): void {
+    if (list.isEnded || !readsOf(list).every((read) => isEnough(read))) return
+    list.queries.clear()
+    const keysBefore = list.keys.length
+    for (const read of list.round) {
+      const taken = this.#takePartition(list, read)
+      if (list.isEnded) return
+      // Read the key again now. If the page ended here without a key, the next page would again ask
+      // for too little and stop at the same key, forever.
+      if (taken === 'undecided' && list.keys.length === 0) return this.#beginRound(list)
+      if (taken !== 'all' || isPageFull(list)) break
+    }
+    const isLate = list.softDeadlineMs <= this.#options.clock.monotonicMs()
+    const hasManyDead = list.dead >= deadKeysMax || list.skipped >= skippedKeysMax
+    if (isPageFull(list) || isLate || hasManyDead) return this.#respond(list)
+    list.window = nextWindow(list, list.keys.length - keysBefore)
+    this.#beginRound(list)
+  }
+
+  /**
+   * Adds the keys of `list.partition` to the page, and advances the position of the list. Returns
+   * how far it got. `undecided`: the responses lack a value or a dead record of the next key.
+   */
+  #takePartition(list: List, read: ReplicaSetRead): 'all' | 'part' | 'undecided' {
+    const { partition } = list
+    // Fast path: most partitions have no keys with the prefix.
+    if (addsNothing(read, partition, list.receipt)) {
+      list.partition++
+      list.after = undefined
+      return 'all'
+    }
+    const pages = read.responses.map((response) => response.pages[partition]!)
+    const receipt = receiptOf(read, pages)
+    list.receipt = list.receipt === undefined ? receipt : leastReceipt(list.receipt, receipt)
+    const { keys, reach } = mergePages(pages, list.scope.bounds?.isReverse)
+    const nowMs = this.#options.clock.epochMs()
+    const mayLackSets = read.nodes.length === 1 && read.nodes[0] === this.#options.self && !needsValues(list)
+    for (let index = 0; index < keys.length; index++) {
+      const { key, sets, mayBeDeleted } = keys[index]!
+      if (mayBeDeleted) {
+        // A replica may have skipped far beyond this key in vain. The growth keeps that rare.
+        list.deadWanted = 4 * list.dead + keysPerRequest
+        return readAgainFrom(list, key)
+      }
+      // If this node is the only replica, it leaves out the set of a key that it knows to be live.
+      if (!mayLackSets || sets[0]!.length > 0) {
+        const record = this.#records.loadJoin(keys[index]!)
+        if (record === 'lacksValue') return readAgainFrom(list, key)
+        const live = record instanceof SunwiseError ? undefined : (list.valuesOf ?? liveOf)(this.#records.record, nowMs)
+        if (record instanceof SunwiseError || live === undefined) {
+          this.#fail(list, ofPartition(partition, unreadable('a replica')))
+          return 'part'
+        }
+        if (live.length === 0 && !list.withDeleted) {
+          list.dead++
+          list.after = key
+          continue
+        }
+        // A view would keep the whole page in memory, with the values of its expired keys.
+        if (list.scope.values) list.found.push({ record: pooledCopyOf(record), receipt })
+        for (const { value } of live) list.bytes += value.length
+      }
+      list.keys.push(key)
+      list.bytes += key.length
+      list.after = key
+      // After the last key of a partition, fall through, so that the cursor moves to the next one.
+      const isLast = index === keys.length - 1 && reach === undefined
+      if (isPageFull(list) && !staysWhole(list, read) && !isLast) return 'part'
+    }
+    if (reach === undefined) list.partition++
+    list.after = reach
+    return reach === undefined ? 'all' : 'part'
+  }
+
+  // Ending a page.
+
+  #respond(list: List): void {
+    const { keys, found, partition, after, scope, receipt } = list
+    const isListDone = partition >= list.endPartition
+    const cursor = isListDone ? undefined : this.#cursors.encode(scope, { partition, after })
+    this.#end(list)
+    const skippedKeys = list.dead + Math.round(list.skipped)
+    list.done(undefined, { keys, found, cursor, receipt, skippedKeys })
+  }
+
+  #expire(list: List): void {
+    const silent = list.round.filter((read) => !isEnough(read))
+    const { partition, waiting, acks, nodes, groups, level } = silent[0]!
+    const others = silent.length === 1 ? '' : ` (${silent.length - 1} more partitions are affected)`
+    const who = waiting === 0 ? '' : `: no response from ${nodesIn(nodes, waiting).join(', ')}`
+    const message =
+      `Cannot list partition ${partition}: ` +
+      `${countOf(acks)} of the ${acksOfGroups(groups, level)} required replicas responded before the deadline${others}${who}`
+    this.#fail(list, new SunwiseError('TIMEOUT', message, { outcome: 'none', extra: { partition } }))
+  }
+
+  #fail(list: List, error: SunwiseError): void {
+    if (list.isEnded) return
+    this.#end(list)
+    list.done(error, undefined)
+  }
+
+  #end(list: List): void {
+    list.isEnded = true
+    list.round = []
+    this.#lists.delete(list)
+    list.queries.clear()
+    this.#waiting.advance()
+  }
+}
+
+/**
+ * Returns the bounds of a range list. Such a list has a tag in its `prefix`, so the prefix always
+ * has an upper bound.
+ */
+function boundsOf(prefix: Uint8Array, options: ListRequestOptions): ListBounds | undefined {
+  if (!isRangeList(options)) return undefined
+  const { gt, gte, lt, lte, reverse } = options
+  return {
+    from: copyOf(greaterKey(greaterKey(prefix, gte), gt && successorOf(gt))),
+    to: copyOf(lesserKey(lesserKey(endOfPrefix(prefix)!, lt), lte && successorOf(lte))),
+    isReverse: reverse === true,
+  }
+}
+
+/** Returns the number of partitions for the next round, after a round that added `added` keys. */
+function nextWindow({ round, window, keys, limit }: List, added: number): number {
+  // If the round was cut short, as by a full response, a much larger one would be cut short too.
+  const most = round.length < window ? 2 * round.length : Limits.partitions
+  // Keys are spread evenly, so the last round predicts how many partitions will fill the page.
+  // The factor is a margin. If the round added no key, the prediction is infinite.
+  const enough = Math.ceil((1.25 * round.length * (limit - keys.length)) / added)
+  return Math.max(firstWindow, Math.min(most, enough))
+}
+
+/** Makes the next round begin at a key on which replicas differ, after the dead keys before it. */
+function readAgainFrom(list: List, key: Uint8Array): 'undecided' {
+  list.wantsAllValues = true
+  list.after = positionBefore(key, list.scope.bounds?.isReverse)
+  return 'undecided'
+}
+
+function recordResyncing(list: List, partition: number, node: string): void {
+  const earlier = list.resyncing?.partition === partition ? list.resyncing.nodes : []
+  list.resyncing = { partition, nodes: [...new Set([...earlier, node])] }
+}
+
+/** Returns whether the page takes all keys returned for a partition, even beyond its limit. */
+function staysWhole({ wholePartitions }: List, { nodes }: ReplicaSetRead): boolean {
+  return wholePartitions && nodes.length === 1
+}
+
+/** Returns whether the page has reached its limit of keys or bytes. */
+function isPageFull({ keys, limit, bytes }: List): boolean {
+  return keys.length >= limit || bytes >= Limits.listResponseBytesMax
+}
+
+function ofPartition(partition: number, { code, message }: SunwiseError): SunwiseError {
+  const fullMessage = `Cannot list partition ${partition}: ${message}`
+  return new SunwiseError(code, fullMessage, { outcome: 'none', extra: { partition } })
+}
+
+function unreadable(node: string): SunwiseError {
+  return new SunwiseError('INTERNAL', `Cannot read the keys that ${node} sent`, { outcome: 'none' })
+}

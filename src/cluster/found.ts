@@ -1,0 +1,17 @@
+/**
+ * Declares the page that a list has collected from the replicas (coordinator/quorum-list.ts).
+ * buckets/router/response-builder.ts turns it into the response for the client.
+ */
+import type { ListPage, Receipt } from '../model/requests.ts'
+
+/**
+ * The portable record that a quorum of replicas holds, and the consistency that the list achieved.
+ */
+export type Found = { readonly record: Uint8Array; readonly receipt: Receipt }
+
+export type FoundPage = Omit<ListPage, 'keys'> & {
+  /** The live keys. */
+  readonly keys: readonly Uint8Array[]
+  /** The record of each key. Empty in a list without values. */
+  readonly found: readonly Found[]
+}

@@ -1,0 +1,73 @@
+/**
+ * Decodes the records that replicas return for a list (engine/shard/list-codec.ts), and joins those of one
+ * key. The replicas nearly always agree on a single-version record, which is then read in place.
+ */
+import { SunwiseError } from '../base/errors.ts'
+import { decodedSet, KeyRecord } from '../engine/frames/key-record.ts'
+import { ResponseFrame } from '../engine/frames/response-frame.ts'
+import { encodeSet } from '../engine/storage/portable-record.ts'
+import { ActorRegistry } from '../model/versions/actor-registry.ts'
+import { DigestSum, isSameDigest } from '../model/versions/digest.ts'
+import { emptyVersionSet, join, type VersionSet } from '../model/versions/version-set.ts'
+import type { MergedKey } from './replica/replica-pages.ts'
+
+const [firstDigest, digest] = [new DigestSum(), new DigestSum()]
+/** A larger buffer is not kept for the next record. */
+const keptBytesMax = 64 * 1024
+
+export class ListedRecords {
+  readonly #actors = new ActorRegistry()
+  /** The record that was loaded last. */
+  readonly record = new KeyRecord(this.#actors)
+  /**
+   * Holds a copy of the record, because `KeyRecord` reads 32-bit words, and the records in a page
+   * are not aligned.
+   */
+  readonly #aligned = new ResponseFrame()
+
+  /** Loads a portable record. Returns INTERNAL if it is malformed. */
+  load(bytes: Uint8Array): SunwiseError | undefined {
+    if (this.#aligned.capacity > keptBytesMax) this.#aligned.release()
+    return this.record.loadBody(this.#aligned.createWith(0, bytes))
+  }
+
+  /**
+   * Loads the join of a key's records, and returns it as a portable record. Returns `lacksValue` if
+   * only replicas that sent no values have one of its versions. The list must then request the
+   * values from all replicas.
+   */
+  loadJoin({ sets, valueless }: MergedKey): Uint8Array | 'lacksValue' | SunwiseError {
+    const [first] = sets
+    // The order puts `first` last, so that the record that is returned is the one left loaded.
+    if (first !== undefined && this.#areSame([...valueless, ...sets.toReversed()])) return first
+    const withValues = this.#join(emptyVersionSet, sets)
+    if (withValues instanceof SunwiseError) return withValues
+    // Of two versions with the same dot, a join keeps that of its first set. So `withValues` must
+    // come first, or a version without its value would replace the one that has it.
+    const set = this.#join(withValues, valueless)
+    if (set instanceof SunwiseError) return set
+    if (set.versions.some((version) => !version.tombstone && !withValues.versions.includes(version)))
+      return 'lacksValue'
+    const joined = encodeSet(set, this.#actors)
+    return this.load(joined) ?? joined
+  }
+
+  /** Whether all records are well formed and have one digest. The last one is then loaded. */
+  #areSame(records: readonly Uint8Array[]): boolean {
+    return records.every((bytes, index) => {
+      if (this.load(bytes) !== undefined) return false
+      if (records.length > 1) this.record.readDigest(index === 0 ? firstDigest : digest, false)
+      return index === 0 || isSameDigest(firstDigest, digest)
+    })
+  }
+
+  #join(start: VersionSet, records: readonly Uint8Array[]): VersionSet | SunwiseError {
+    let joined = start
+    for (const bytes of records) {
+      const set = decodedSet(bytes, this.#actors)
+      if (set instanceof SunwiseError) return set
+      joined = join(joined, set)
+    }
+    return joined
+  }
+}

@@ -1,0 +1,126 @@
+/**
+ * Tells every thread of this node which partitions it may read from the local replica, without
+ * asking the node thread. The node thread writes the routing to shared memory, according to the
+ * topology. Readers never wait for it: they query the node thread about partitions that are not
+ * published.
+ *
+ *   0 u8[16] key of the cluster, for contexts: written before any partition is published
+ *  16 u32 for each partition, 0: query the node thread
+ *       bits 0-2   number of replicas in this site that serve reads. This node is one of them
+ *       bit 3      the cluster has no other member, and no other node ever held the partition
+ *       bit 4      other sites have replicas, too
+ *       bits 5-31  epoch of the topology
+ *
+ * One word describes a partition, so no reader sees half of an update. All words are cleared before
+ * the node adopts another epoch. A reader checks the word before and after its read. If it is the
+ * same, the read finished before any effect of a new epoch, such as dropping data that moved away.
+ * Shards record in their own memory whether they are running and which data they lack
+ * (engine/storage/tables/reads/partition-flags.ts).
+ */
+import { acksNeeded, readSet } from '../../cluster/topology/replica-sets.ts'
+import { siteLookupOf } from '../../cluster/topology/sites.ts'
+import type { Topology } from '../../cluster/topology/topology.ts'
+import { Limits } from '../../config.ts'
+import type { QuorumLevel } from '../../model/requests.ts'
+
+const keyBytes = 16
+const countBits = 3
+const countMask = 2 ** countBits - 1
+const soleBit = 1 << countBits
+const otherSitesBit = soleBit << 1
+const epochShift = countBits + 2
+const epochBits = 32 - epochShift
+const firstEpoch = 1
+
+export class SharedRouting {
+  static readonly bytes = keyBytes + 4 * Limits.partitions
+  readonly #key: Uint8Array
+  readonly #words: Uint32Array
+  /**
+   * The word of all partitions if the shared routing never changes, otherwise 0. Saves atomic
+   * loads.
+   */
+  #fixed = 0
+
+  constructor(memory = new SharedArrayBuffer(SharedRouting.bytes)) {
+    this.#key = new Uint8Array(memory, 0, keyBytes)
+    this.#words = new Uint32Array(memory, keyBytes, Limits.partitions)
+  }
+
+  /** Returns the shared routing of a node that is in no cluster. */
+  static ofOne(clusterKey: Uint8Array, epoch: number): SharedRouting {
+    const sharedRouting = new SharedRouting()
+    sharedRouting.clusterKey = clusterKey
+    sharedRouting.#fixed = wordOf(epoch, soleBit, 1)
+    return sharedRouting
+  }
+
+  /** A copy of the cluster's key. */
+  get clusterKey(): Uint8Array {
+    return this.#key.slice()
+  }
+
+  set clusterKey(key: Uint8Array) {
+    this.#key.set(key)
+  }
+
+  /** Returns the word of a partition. 0: it is not published. */
+  at(partition: number): number {
+    return this.#fixed || Atomics.load(this.#words, partition)
+  }
+
+  /** Clears the shared routing. Readers query the node thread about every partition. */
+  clear(): void {
+    for (let partition = 0; partition < Limits.partitions; partition++) Atomics.store(this.#words, partition, 0)
+  }
+
+  /**
+   * Publishes the partitions that this node may serve reads for. Returns false if it left out some
+   * that the node holds, because they are not complete.
+   */
+  publish({ epoch, partitions, members }: Topology, self: string, isComplete: (partition: number) => boolean): boolean {
+    const siteOf = siteLookupOf({ members })
+    const site = siteOf(self)
+    const hasOneSite = members.every((member) => member.site === site)
+    let isAll = true
+    for (let partition = 0; partition < partitions.length; partition++) {
+      const state = partitions[partition]!
+      const readers = readSet(state)
+      const isReader = readers.includes(self)
+      // An epoch that does not fit into the word cannot be published. Reads then take the slow
+      // path.
+      const isPublished = isReader && epoch < 2 ** epochBits && isComplete(partition)
+      if (isReader && !isPublished) isAll = false
+      // A partition that is unchanged since the first epoch has never moved. Only then does a
+      // strong read use this replica without asking a leader (buckets/strong/strong-get.ts).
+      const isSole = members.length === 1 && readers.length === 1 && state.since === firstEpoch
+      const near = hasOneSite ? readers.length : readers.filter((node) => siteOf(node) === site).length
+      const flags = (isSole ? soleBit : 0) | (near < readers.length ? otherSitesBit : 0)
+      Atomics.store(this.#words, partition, isPublished ? wordOf(epoch, flags, near) : 0)
+    }
+    return isAll
+  }
+}
+
+/** Returns how many replicas of this site serve reads, or 0 if this node is not one of them. */
+export function replicasInRoute(word: number): number {
+  return word & countMask
+}
+
+/** Whether this node's replica alone meets a level. */
+export function isOneEnough(word: number, level: QuorumLevel): boolean {
+  const needsOtherSites = (word & otherSitesBit) !== 0 && (level === 'each' || level === 'all')
+  return !needsOtherSites && acksNeeded(level, replicasInRoute(word)) === 1
+}
+
+export function epochInRoute(word: number): number {
+  return word >>> epochShift
+}
+
+export function isSoleHolder(word: number): boolean {
+  return (word & soleBit) !== 0
+}
+
+function wordOf(epoch: number, flags: number, readers: number): number {
+  return ((epoch << epochShift) | flags | readers) >>> 0
+}

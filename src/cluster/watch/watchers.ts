@@ -1,0 +1,165 @@
+/**
+ * Creates and drives the watchers of one thread (watcher.ts). To **reset**, a watcher lists and
+ * reads all its keys again. Watchers share their reads and lists (shared-requests.ts). They also
+ * share `ThreadLimits.watchBytesMax` of memory, in three parts:
+ *
+ *   share   used for                            when it is full
+ *   1/4     the watchers themselves             a new watcher is refused with OVERLOADED
+ *   1/4     changed keys that wait for a read   the watcher resets
+ *   1/2     expiry times                        the watcher resets when that key expires
+ *           and recently reported versions      the watcher may repeat an event
+ */
+
+import { keyText } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { ByteBudget } from '../../base/memory/byte-budget.ts'
+import { wallClockOf } from '../../cluster/time/store-clock.ts'
+import { ThreadLimits } from '../../config.ts'
+import type { Later, NotificationSource } from '../../engine/notifications/topic.ts'
+import type { Clock } from '../../env.ts'
+import { bytesOf } from '../../model/redis/binary-text.ts'
+import type { DataRequests, ListPage, ReadResponse, ResolvedBucket } from '../../model/requests.ts'
+import { checkList, checkRead } from '../checks.ts'
+import { SharedRequests } from './shared-requests.ts'
+import { type WatchConsumer, type WatchedBucket, Watcher } from './watcher.ts'
+
+export type WatchersOptions = {
+  readonly clock: Clock
+  readonly later: Later
+  readonly notifications: NotificationSource
+  readonly router: () => Pick<DataRequests, 'get' | 'list'>
+  /** Returns the present properties of a bucket, or undefined if it was deleted. */
+  readonly current: (bucket: ResolvedBucket) => ResolvedBucket | undefined
+  /**
+   * Returns an error if a key names an internal record of its bucket. Such keys begin with the byte
+   * FF.
+   */
+  readonly checkInternalKey: (bucket: ResolvedBucket, key: Uint8Array) => SunwiseError | undefined
+  /** Default: `ThreadLimits.watchBytesMax`. */
+  readonly bytesMax?: number
+}
+
+/** Controls a watcher. */
+export type Watch = Pick<Watcher, 'resume' | 'close'>
+
+/** Requests in flight. Each read may hold the largest value. */
+const runningMax = { reads: 64, lists: 4 }
+const pageKeys = 256
+const tickMs = 100
+/** Approximate memory of an idle watcher and its subscription, without the bytes of its key. */
+const watcherBytes = 1024
+
+export class Watchers {
+  readonly #options: WatchersOptions
+  readonly #clock: Clock
+  readonly #budgets: Record<'watchers' | 'changes' | 'memos', ByteBudget>
+  readonly #reads: SharedRequests<ReadResponse>
+  readonly #lists: SharedRequests<ListPage>
+  readonly #buckets = new Map<number, BucketWatchers>()
+  /** The watchers that need ticks. An idle one takes no CPU time. */
+  readonly #awake = new Set<Watcher>()
+  #nextTickMs = 0
+
+  constructor(options: WatchersOptions) {
+    const { bytesMax = ThreadLimits.watchBytesMax, later } = options
+    this.#options = options
+    this.#clock = wallClockOf(options.clock)
+    const share = (part: number): ByteBudget => new ByteBudget(part * bytesMax)
+    this.#budgets = { watchers: share(1 / 4), changes: share(1 / 4), memos: share(1 / 2) }
+    this.#reads = new SharedRequests(runningMax.reads, later)
+    this.#lists = new SharedRequests(runningMax.lists, later)
+  }
+
+  get count(): number {
+    return this.#budgets.watchers.requests
+  }
+
+  /**
+   * Starts to watch a key, or all keys with a prefix. The consumer is first called after this
+   * returns.
+   * @throws SunwiseError `BAD_KEY`, `BAD_QUORUM`, `OVERLOADED`
+   */
+  watch(bucket: ResolvedBucket, key: Uint8Array, isPrefix: boolean, consumer: WatchConsumer): Watch {
+    // The options are placeholders: only the key or the prefix needs a check.
+    const problem = isPrefix
+      ? checkList(bucket, { prefix: key, limit: 1, values: false })
+      : (checkRead(bucket, key, {}) ?? this.#options.checkInternalKey(bucket, key))
+    if (problem !== undefined) throw problem
+    if (!this.#budgets.watchers.fits(watcherBytes + key.length))
+      throw new SunwiseError('OVERLOADED', `Cannot watch: this thread has ${this.count} watchers; use another node`)
+    this.#budgets.watchers.enter(watcherBytes + key.length)
+    const watched = this.#buckets.get(bucket.id) ?? this.#open(bucket)
+    const watcher = new Watcher({ bucketId: bucket.id, key: keyText(key), isPrefix }, watched, consumer)
+    watched.watchers.set(watcher, false)
+    // Subscribing may call the consumer at once, before the caller has the `Watch`. So it is
+    // deferred, and the watcher may be closed by then.
+    this.#options.later(() => {
+      if (!watched.watchers.has(watcher)) return
+      watched.watchers.set(watcher, true)
+      this.#options.notifications.subscribe(watcher.topic, watcher)
+    })
+    return watcher
+  }
+
+  tick(): void {
+    if (this.#buckets.size === 0) return
+    const nowMs = this.#clock.monotonicMs()
+    if (nowMs < this.#nextTickMs) return
+    this.#nextTickMs = nowMs + tickMs / 2
+    const wallMs = this.#clock.epochMs()
+    for (const watched of this.#buckets.values()) {
+      const bucket = this.#options.current(watched.bucket)
+      if (bucket !== undefined) watched.bucket = bucket
+      else failEach(watched, new SunwiseError('BUCKET_NOT_FOUND', `The bucket "${watched.bucket.name}" was deleted`))
+    }
+    for (const watcher of this.#awake) if (!watcher.tick(nowMs, wallMs)) this.#awake.delete(watcher)
+  }
+
+  /** Ends all watchers, because the store is closing or has failed. */
+  failAll(error: SunwiseError): void {
+    for (const watched of this.#buckets.values()) failEach(watched, error)
+  }
+
+  #open(bucket: ResolvedBucket): BucketWatchers {
+    const { notifications, checkInternalKey } = this.#options
+    const router = this.#options.router()
+    const { id } = bucket
+    const watched: BucketWatchers = {
+      bucket,
+      watchers: new Map(),
+      clock: this.#clock,
+      changes: this.#budgets.changes,
+      memos: this.#budgets.memos,
+      isInternal: (key) => key[0] === '\xff' && checkInternalKey(bucket, bytesOf(key)) !== undefined,
+      read: (key, done) =>
+        this.#reads.request(`${id} ${key}`, (got) => router.get(watched.bucket, bytesOf(key), {}, got), done),
+      list: (prefix, cursor, done) => {
+        // A delete that reached only one replica would hide a key from the list, although a read
+        // may still return its value. So deleted keys are listed too, and the read of each decides.
+        const options = { prefix: bytesOf(prefix), cursor, limit: pageKeys, values: false, withDeleted: true }
+        const name = `${id} ${cursor?.join() ?? ''} ${prefix}`
+        this.#lists.request(name, (listed) => router.list(watched.bucket, options, listed), done)
+      },
+      // A probe repeats a degraded request, to learn whether the quorum is back. The pause grows
+      // with the watchers, so that together they send at most 1,000 probes a second.
+      probeMs: () => Math.max(1000, this.count),
+      woke: (watcher) => this.#awake.add(watcher),
+      closed: (watcher) => {
+        this.#awake.delete(watcher)
+        if (watched.watchers.get(watcher) === true) notifications.unsubscribe(watcher.topic, watcher)
+        watched.watchers.delete(watcher)
+        if (watched.watchers.size === 0) this.#buckets.delete(id)
+        this.#budgets.watchers.leave(watcherBytes + watcher.topic.key.length)
+      },
+    }
+    this.#buckets.set(id, watched)
+    return watched
+  }
+}
+
+/** The values of `watchers` say whether each watcher has subscribed yet. */
+type BucketWatchers = WatchedBucket & { bucket: ResolvedBucket; readonly watchers: Map<Watcher, boolean> }
+
+function failEach({ watchers }: BucketWatchers, error: SunwiseError): void {
+  for (const watcher of watchers.keys()) watcher.fail(error)
+}

@@ -1,0 +1,71 @@
+/**
+ * Table reads for one page of a list, none of which blocks for long. While reads are fast
+ * (inline-read-policy.ts), they go directly to the file. On a slow disk, only blocks that
+ * `fetchPage` has fetched are available. Sources then end after those blocks, and the page ends
+ * there too.
+ */
+
+import type { DiskFile } from '../../../../env.ts'
+import type { ReadPolicy } from './inline-read-policy.ts'
+
+/** Blocks [first, end) of a table. `u8` is a copy of the file from `offset` on. */
+export type FetchedBlocks = {
+  readonly first: number
+  readonly end: number
+  readonly offset: number
+  readonly u8: Uint8Array
+}
+
+/**
+ * Fetched blocks by table id. Undefined: the read failed, and a direct read will report the error.
+ */
+export type FetchedPage = ReadonlyMap<string, FetchedBlocks | undefined>
+
+const nothing: FetchedPage = new Map()
+
+export class PageReads {
+  readonly #readPolicy: ReadPolicy | undefined
+  readonly #slow: () => void
+  readonly #fetched: FetchedPage
+  /** Whether blocks were left out because the disk is slow. */
+  isCut = false
+
+  /** `slow` is called after each slow read. */
+  constructor(readPolicy: ReadPolicy | undefined, slow: () => void, fetched: FetchedPage = nothing) {
+    this.#readPolicy = readPolicy
+    this.#slow = slow
+    this.#fetched = fetched
+  }
+
+  /**
+   * Returns the end of the blocks that may be read now from `block` on. Returns `block` if there
+   * are none. `end` is the end of the partition.
+   */
+  reach(tableId: string, block: number, end: number): number {
+    const blocks = this.#fetched.get(tableId)
+    if (blocks !== undefined && block >= blocks.first && block < blocks.end) return Math.min(end, blocks.end)
+    const isUnreadable = blocks === undefined && this.#fetched.has(tableId)
+    if (isUnreadable || this.#readPolicy === undefined || this.#readPolicy.mayWait()) return end
+    this.isCut = true
+    return block
+  }
+
+  /** Returns a file that serves reads from the fetched blocks where possible. */
+  fileOf(tableId: string, file: DiskFile): Pick<DiskFile, 'path' | 'readNow'> {
+    const blocks = this.#fetched.get(tableId)
+    return {
+      path: file.path,
+      readNow: (buffer, start, end, at) => {
+        const from = blocks === undefined ? -1 : at - blocks.offset
+        if (from >= 0 && from < blocks!.u8.length) {
+          buffer.set(blocks!.u8.subarray(from, from + end - start), start)
+          return end - start
+        }
+        const startMs = this.#readPolicy?.begin() ?? 0
+        const read = file.readNow(buffer, start, end, at)
+        if (this.#readPolicy?.end(startMs, read) === true) this.#slow()
+        return read
+      },
+    }
+  }
+}

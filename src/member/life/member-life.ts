@@ -1,0 +1,542 @@
+/**
+ * The life of a cluster member, as a state machine: how a node founds or joins a cluster, serves,
+ * and leaves. It creates the `ClusterMember` once it knows its cluster.
+ *
+ *   starting ---- no topology, --join ----> seeking ---- a member responds ----> admitted
+ *      |                                       |                                    |
+ *      | a stored topology, or no --join       | `cluster init` wins the vote       | cluster stored
+ *      v                                       |                                    |
+ *   opening <----------------------------------+------------------------------------+
+ *      | has a topology
+ *      v
+ *   joining <---- needs approval, or no longer ----> awaitingApproval
+ *      | is in the topology
+ *      v
+ *   entering ---- reaches its quorums, or 5 s ----> serving
+ *      ^                                               | is no longer in the topology
+ *      | an operator adds it again                     v
+ *   removed <---- has no data left ---------------- handingOver
+ *
+ * A member serves while partitions move to it or away from it (cluster/topology/move-driver.ts).
+ * Replacing is joining with another proposal (registration.ts). Every state can end in `stopped`.
+ *
+ * The state is not stored. After a crash the node begins at `starting`, and its catalog decides:
+ *
+ *   nothing            It seeks again. Without --join it founds a cluster of one, with its data.
+ *   the row `founder`  It seeks again, and its vote for that founder still binds it.
+ *   the row `joining`  It seeks again, and refuses to found a cluster.
+ *   a topology         It catches up with the members (epoch-gate.ts). If its proposal was decided
+ *                      meanwhile, it passes through `joining`. Otherwise it proposes itself again.
+ *   the row `member`   Likewise, but it never proposes itself. If the topology lacks it, an operator
+ *                      has removed it, and it goes from `joining` to `handingOver`.
+ *
+ * The object has no thread, clock or socket of its own: `receive` and `tick` drive it.
+ */
+
+import { SunwiseError } from '../../base/errors.ts'
+import { type VersionRange, versionsText } from '../../cluster/cluster-version.ts'
+import { admissionCodec, type ClusterIdentity, MemberAdmission } from '../../cluster/membership/admission.ts'
+import {
+  admissionMessage,
+  afterChannel,
+  Channel,
+  channelOfMessage,
+  type Peer,
+  type Respond,
+} from '../../cluster/replica/peer-network.ts'
+import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
+import { siteNamesOf } from '../../cluster/topology/sites.ts'
+import { hasSite, type Topology, type TopologyMember } from '../../cluster/topology/topology.ts'
+import { decodeTopology } from '../../cluster/topology/topology-codec.ts'
+import { isWaiting } from '../../cluster/topology/waiting-nodes.ts'
+import type { Done } from '../../env.ts'
+import type { Callback } from '../../model/requests.ts'
+import { ClusterMember, type ClusterMemberOptions } from '../member.ts'
+import { waitsForCluster, waitsForResponse, waitsForSite, waitsToJoin } from './bootstrap-messages.ts'
+import { EpochGate } from './epoch-gate.ts'
+import { FounderVote } from './founder-vote.ts'
+import { foundedAlone, foundedTogether } from './founding.ts'
+import { LatestEpoch } from './latest-epoch.ts'
+import { LifeLog } from './life-log.ts'
+import type { LifeOptions, MemberStatus, OwnEntry } from './life-options.ts'
+import { type JoinRefusal, Registration } from './registration.ts'
+
+type Entering = { readonly name: 'entering'; readonly untilMs: number; readonly latestEpoch: LatestEpoch }
+type State =
+  | { readonly name: 'starting' | 'seeking' | 'admitted' | 'opening' | 'joining' | 'awaitingApproval' }
+  | Entering
+  | { readonly name: 'serving' | 'handingOver' | 'removed' | 'stopped' }
+export type LifeState = State['name']
+
+type Opening = Partial<Pick<ClusterMemberOptions, 'founds' | 'isClusterNew' | 'seeds'>>
+
+/** The states that change the status which clients see. */
+const statusFrom: Partial<Record<LifeState, MemberStatus>> = {
+  seeking: 'noCluster',
+  opening: 'waiting',
+  serving: 'member',
+  handingOver: 'removed',
+}
+
+/**
+ * After this time a member serves even if it reaches too few other nodes. They may be waiting for
+ * this node to become ready.
+ */
+const reachMs = 5_000
+
+/**
+ * Returns the topology with which a node starts, if its catalog has one.
+ * @throws DIRECTORY_UNUSABLE if the directory does not suit the settings, or CATALOG_CORRUPT
+ */
+export function topologyAtStart(options: Pick<LifeOptions, 'catalog' | 'record' | 'wanted'>): Topology | undefined {
+  const { catalog, record, wanted } = options
+  const bytes = catalog.get('topology/topology')
+  if (bytes !== undefined) {
+    const topology = decodeTopology(bytes)
+    if (topology?.clusterId === record.cluster().clusterId) return topology
+    throw new SunwiseError('CATALOG_CORRUPT', 'Cannot read the topology in the catalog; restore a backup')
+  }
+  if (wanted.join.length > 0 && !record.isEmpty()) {
+    const advice = 'Join with an empty directory, or start without --join'
+    throw unusable(`Cannot join a cluster: this node already has data. ${advice}`)
+  }
+  if (wanted.join.length === 0 && record.isJoining())
+    throw unusable('The node has not finished joining its cluster: start it with --join, or with another directory')
+  return undefined
+}
+
+export class MemberLife {
+  readonly #options: LifeOptions
+  readonly #registration: Registration
+  readonly #log: LifeLog
+  readonly #vote: FounderVote
+  #state: State = { name: 'starting' }
+  #wasMember: boolean
+  /** Queries the `--join` addresses, until a member responds. */
+  #admission: MemberAdmission | undefined
+  /** The `--join` addresses where nodes of another cluster respond. */
+  readonly #foreignSeeds = new Set<string>()
+  /** Responds to the operator who founds the cluster. */
+  #initDone: Callback<Topology> | undefined
+  /** This node in the current topology. */
+  #own: TopologyMember | undefined
+  status: MemberStatus = 'waiting'
+  /** Set from `opening` on. */
+  member: ClusterMember | undefined
+  /** Takes the requests of clients. Set once the member has a topology. */
+  gate: EpochGate | undefined
+
+  /** @throws CATALOG_CORRUPT */
+  constructor(options: LifeOptions) {
+    this.#options = options
+    this.#registration = new Registration(options, (error) => this.#fail(error))
+    this.#log = new LifeLog(options)
+    this.#vote = new FounderVote(options.catalog)
+    this.#wasMember = options.record.wasMember()
+  }
+
+  get state(): LifeState {
+    return this.#state.name
+  }
+
+  /** The entry with which this node would join. */
+  get self(): OwnEntry {
+    return this.#registration.self
+  }
+
+  /** What the node last had to wait for, with advice. */
+  get waitsFor(): string {
+    return this.#log.waitsFor
+  }
+
+  /** Set while the node tries to join in vain. */
+  get refusal(): JoinRefusal | undefined {
+    return this.state === 'joining' ? this.#registration.refusalIn(this.member!.topology!) : undefined
+  }
+
+  /** Whether another node has a different topology for the current epoch. */
+  get isForked(): boolean {
+    return this.#log.forkedEpoch === this.member?.topology?.epoch
+  }
+
+  // Inputs.
+
+  /** Begins the life with the result of `topologyAtStart`. After an error, the process must stop. */
+  start(stored: Topology | undefined, done: Done): void {
+    // Check before other nodes learn this address and send requests to it.
+    this.#registration.refuseDuplicate(this.#registration.ownIn(stored)?.address, (error) =>
+      done(error ?? errorOf(() => this.#starting(stored))),
+    )
+  }
+
+  /** Handles a message of another node. `respond` sends a response on the connection of the message. */
+  receive(from: Peer, bytes: Uint8Array, respond?: Respond): void {
+    if (this.member !== undefined) this.member.receive(from, bytes, respond)
+    else if (channelOfMessage(bytes) === Channel.admission) this.#receiveAdmission(from, bytes, respond)
+  }
+
+  /** Call this every 20 to 100 ms, with the time of the pause monitor's latest tick. */
+  tick(nowMs: number): void {
+    this.#admission?.tick(nowMs)
+    this.member?.tick()
+    this.gate?.tick(nowMs)
+    // A node that was away must not act on its outdated topology.
+    if (this.gate?.isCatchingUp === true) return
+    // A state that has nothing to wait for costs no tick.
+    for (let before: State | undefined; before !== this.#state; ) {
+      before = this.#state
+      this.#step(before, nowMs)
+    }
+  }
+
+  /** Founds a cluster for an operator, if most of the listed nodes agree. Fails with CONFLICT. */
+  found(done: Callback<Topology>): void {
+    const { record, clock } = this.#options
+    const { clusterId } = record.cluster()
+    // A node that stopped while joining a cluster already has that cluster's identity.
+    if (this.member !== undefined || this.#admission === undefined || record.isJoining()) {
+      const message = `Cannot found a cluster: this node is in cluster ${clusterId} already`
+      return done(new SunwiseError('CONFLICT', message), undefined)
+    }
+    this.#admission.claim(clock.monotonicMs(), (error, others) => {
+      if (error !== undefined) return done(error, undefined)
+      const founded = foundedTogether(this.#options, this.#registration.namedSelf, others)
+      // A crash before the first epoch is stored leaves no cluster, so the response waits for that.
+      this.#initDone = done
+      this.open({ founds: founded })
+    })
+  }
+
+  /**
+   * Call this when a node of another cluster responds at an address. If that holds for all `--join`
+   * addresses of a member, it stops, because its settings are wrong.
+   */
+  foundOtherCluster(address: string): void {
+    const { wanted, record } = this.#options
+    if (this.#admission === undefined || this.member === undefined || !wanted.join.includes(address)) return
+    this.#foreignSeeds.add(address)
+    if (!this.#seeds.every((seed) => this.#foreignSeeds.has(seed))) return
+    const why = `the data directory belongs to cluster ${record.cluster().clusterId}, but those nodes belong to another`
+    this.#fail(unusable(`Cannot join ${wanted.join.join(', ')}: ${why}`))
+  }
+
+  /**
+   * Call this when a node in a cluster refuses this node's versions. A member can only be too old: if
+   * it is newer than the other node, that one must stop. A node that seeks can also be too new.
+   */
+  foundOtherVersion(address: string, { oldest: clusterVersion }: VersionRange): void {
+    const isTooOld = clusterVersion > this.#options.version.supported.newest
+    if (isTooOld || (this.member === undefined && this.#seeds.includes(address))) this.#failOnVersion(clusterVersion)
+  }
+
+  /** Call this last before a clean stop. */
+  stop(): void {
+    this.#halt()
+    this.member?.stop()
+    this.member = undefined
+    this.gate = undefined
+  }
+
+  // The states.
+
+  #step(state: State, nowMs: number): void {
+    // Only the states from `opening` on use the member.
+    const member = this.member!
+    switch (state.name) {
+      case 'seeking':
+        return this.#seeking()
+      case 'opening':
+        return this.#opening(member)
+      case 'joining':
+        return this.#joining(member, member.topology!, nowMs)
+      case 'awaitingApproval':
+        return this.#awaitingApproval(member.topology!)
+      case 'entering':
+        return this.#entering(member, state, nowMs)
+      case 'serving':
+        return this.#serving(member)
+      case 'handingOver':
+        return this.#handingOver(member, nowMs)
+      case 'removed':
+        return this.#removed(nowMs)
+      default:
+      // `starting` and `admitted` end with a callback, and `stopped` never ends.
+    }
+  }
+
+  #starting(stored: Topology | undefined): void {
+    if (this.state === 'stopped') return
+    const hasJoin = this.#options.wanted.join.length > 0
+    if (stored !== undefined) this.open()
+    else if (hasJoin) this.#become({ name: 'seeking' })
+    else this.open({ founds: foundedAlone(this.#options, this.#registration.namedSelf) })
+    // Even a member queries the addresses, because they may belong to another cluster.
+    if (hasJoin) this.#admission = this.#newAdmission()
+    const { founder } = this.#vote
+    if (stored === undefined && founder !== undefined)
+      this.#admission?.restoreVote(founder, this.#options.clock.monotonicMs())
+  }
+
+  /** Waits for a member to respond (`#admitted`), or for an operator (`found`). */
+  #seeking(): void {
+    const { wanted, record, network, initCommand } = this.#options
+    const seeds = this.#seeds
+    const reachesSeed = seeds.length === 0 || seeds.some((seed) => network().versionWith(seed) !== undefined)
+    const canFound = reachesSeed && !record.isJoining()
+    this.#log.waiting(canFound ? waitsForCluster(initCommand, wanted.join) : waitsForResponse(wanted.join))
+  }
+
+  /** Stores the id and the key of the cluster, before anything else of that cluster. */
+  #admitted(cluster: ClusterIdentity, isClusterNew: boolean): void {
+    const { version, record } = this.#options
+    const { clusterVersion } = cluster
+    const { oldest, newest } = version.usable
+    if (clusterVersion < oldest || clusterVersion > newest) return this.#failOnVersion(clusterVersion)
+    this.#become({ name: 'admitted' })
+    record.putJoining(cluster, (error) => {
+      if (error !== undefined) this.#fail(error)
+      else if (this.state === 'admitted') this.open({ isClusterNew })
+    })
+  }
+
+  /** Waits while the member stores a new topology, fetches one, or checks that its own is no old copy. */
+  #opening(member: ClusterMember): void {
+    if (member.topology !== undefined) this.#become({ name: 'joining' })
+  }
+
+  /** Proposes this node until the topology has it. */
+  #joining(member: ClusterMember, topology: Topology, nowMs: number): void {
+    const { nodeId, wanted, logger } = this.#options
+    const registration = this.#registration
+    if (this.#own !== undefined) return this.#enter(nowMs)
+    if (wanted.join.length === 0 || this.#wasMember) return this.#leave()
+    const error = registration.checkReplaced(topology)
+    if (error !== undefined) return this.#fail(error)
+    const listed = topology.waiting.find((node) => node.nodeId === nodeId)
+    // The operator has corrected --site. The node is listed again afterwards.
+    if (listed !== undefined && listed.site !== this.self.site) return registration.withdraw(member)
+    if (listed !== undefined && registration.needsApproval(topology)) {
+      logger.emit('node.waiting', { reason: this.#approvalAdvice(topology) })
+      return this.#become({ name: 'awaitingApproval' })
+    }
+    const { refusal } = this
+    if (refusal !== undefined) this.#log.waiting(waitsToJoin(wanted.name ?? nodeId, refusal.reason))
+    else this.#log.waiting(`waiting for ${wanted.join.join(', ')} to let this node join the cluster`)
+    if (registration.conflictIn(topology) === undefined) registration.proposeJoin(member)
+  }
+
+  /** Waits for an operator. A node that was taken off the list does not ask again until it restarts. */
+  #awaitingApproval(topology: Topology): void {
+    if (this.#own !== undefined) return this.#become({ name: 'joining' })
+    const error = this.#registration.checkReplaced(topology)
+    if (error !== undefined) return this.#fail(error)
+    if (!isWaiting(topology, this.#options.nodeId)) {
+      const { site } = this.self
+      const command = `sunwise cluster add${hasSite(topology, site) ? '' : ` --site ${site}`}`
+      this.#log.waiting(`this node was removed while it waited; to join anyway, run "${command}" at this node`)
+    } else if (this.#registration.needsApproval(topology)) this.#log.waitsFor = this.#approvalAdvice(topology)
+    else this.#become({ name: 'joining' })
+  }
+
+  /** Waits until enough members respond that requests can succeed. */
+  #entering(member: ClusterMember, { untilMs, latestEpoch }: Entering, nowMs: number): void {
+    const own = this.#own
+    if (own === undefined) return this.#become({ name: 'joining' })
+    // A changed address does not delay serving. The node announces it to the others, and the
+    // topology follows once they respond.
+    this.#registration.update(member, own)
+    const canServe =
+      latestEpoch.isReachedBy(member) && quorumsMissing(member.topology!, member.peers.isAlive, own.site).length === 0
+    if (!canServe && nowMs < untilMs) return
+    this.#registration.warnOfPlacement(own)
+    this.#become({ name: 'serving' })
+  }
+
+  /** Keeps this node's entry up to date. `#adopt` ends the state, without waiting for a tick. */
+  #serving(member: ClusterMember): void {
+    this.#registration.update(member, this.#own!)
+  }
+
+  /** Waits until members have this node's hints and left-over partitions, which may be the only copies. */
+  #handingOver(member: ClusterMember, nowMs: number): void {
+    if (this.#own !== undefined) return this.#enter(nowMs)
+    const { replicaManager, hints } = member.repair
+    const left = replicaManager.hasScanned ? replicaManager.leftOver.length : 'some'
+    if (left !== 0 || hints.count > 0 || hints.isLoading) {
+      const has = `${left} partitions and ${hints.count} writes`
+      return this.#log.waiting(`this node still has ${has} to hand over to members of its cluster`)
+    }
+    this.#options.logger.emit('node.handedOver', {})
+    this.#become({ name: 'removed' })
+  }
+
+  /** The node may be switched off. It does not come back by itself. */
+  #removed(nowMs: number): void {
+    if (this.#own !== undefined) this.#enter(nowMs)
+  }
+
+  // Transitions.
+
+  #become(state: State): void {
+    if (this.state === 'stopped') return
+    this.#state = state
+    const status = statusFrom[state.name] ?? this.status
+    if (status === this.status) return
+    this.status = status
+    this.#options.statusChanged(status)
+  }
+
+  /**
+   * Creates the member, in the cluster of the record. A caller that has set up that cluster itself
+   * calls this instead of `start`.
+   */
+  open({ founds, isClusterNew = false, seeds = this.#seeds }: Opening = {}): void {
+    const { nodeId, catalog, version, clock, pauses, logger, record } = this.#options
+    const { clusterId, clusterKey } = record.cluster()
+    const network = this.#options.network()
+    const resources = this.#options.resources()
+    network.setCluster(clusterId)
+    this.#admission = undefined
+    this.#become({ name: 'opening' })
+    const member = new ClusterMember({
+      ...resources,
+      ...{ nodeId, catalog, version, clock, pauses, logger, network, clusterKey, founds, isClusterNew },
+      address: network.address,
+      seeds,
+      isCatchingUp: () => this.gate?.isCatchingUp === true,
+      handlers: {
+        ...resources.handlers,
+        [Channel.admission]: (from, message, respond) => this.#receiveAdmission(from, message, respond),
+        [Channel.epochs]: (from, message) =>
+          this.gate?.sync.receive(from.nodeId, afterChannel(message), clock.monotonicMs()) ?? true,
+      },
+      adopted: (topology) => this.member && this.#adopt(this.member, topology),
+      forked: (epoch, other) => this.#log.forked(epoch, other, this.member?.topology),
+    })
+    this.member = member
+    this.#options.opened(member)
+    // If the catalog commits at once, the constructor has adopted the first epoch already.
+    if (member.topology !== undefined) this.#adopt(member, member.topology)
+  }
+
+  #adopt(member: ClusterMember, topology: Topology): void {
+    const { network, adopted, logger } = this.#options
+    this.gate ??= new EpochGate({ ...this.#options, member, send: (to, bytes) => network().send(to, bytes, 'bulk') })
+    this.gate.adopt()
+    this.#own = this.#registration.ownIn(topology)
+    // An operator may remove the node even before it serves.
+    if (this.#own !== undefined) this.#recordMember()
+    else if (this.state === 'serving') this.#leave()
+    adopted(topology)
+    this.#log.checkEvenness(topology, this.#own?.site)
+    if (this.#initDone === undefined) return
+    logger.emit('cluster.founded', { clusterId: topology.clusterId, members: topology.members.length })
+    this.#initDone(undefined, topology)
+    this.#initDone = undefined
+  }
+
+  #enter(nowMs: number): void {
+    this.#become({ name: 'entering', untilMs: nowMs + reachMs, latestEpoch: new LatestEpoch() })
+  }
+
+  #leave(): void {
+    this.#options.logger.emit('node.removed', {})
+    this.#become({ name: 'handingOver' })
+  }
+
+  /** If this fails and an operator removes the node, it joins again at its next start with --join. */
+  #recordMember(): void {
+    if (this.#wasMember) return
+    const { record, logger } = this.#options
+    this.#wasMember = true
+    record.putMember((error) => {
+      if (error !== undefined)
+        logger.emit('node.error', { what: 'cannot record that this node is a member', error: String(error) })
+    })
+  }
+
+  #halt(): void {
+    this.#become({ name: 'stopped' })
+    this.#registration.stop()
+    this.#admission = undefined
+  }
+
+  #fail(error: SunwiseError): void {
+    if (this.state === 'stopped') return
+    this.#halt()
+    this.#options.failed(error)
+  }
+
+  #failOnVersion(clusterVersion: number): void {
+    const { usable, supported } = this.#options.version
+    const advice =
+      clusterVersion > usable.newest
+        ? 'Start the release that the other nodes run'
+        : `Start ${clusterVersion < supported.oldest ? 'the release that the other nodes run, ' : ''}with an empty directory`
+    const problem = `it has cluster version ${clusterVersion}, and this node can use only ${versionsText(usable)}`
+    this.#fail(unusable(`Cannot take part in the cluster: ${problem}. ${advice}`))
+  }
+
+  // Admission.
+
+  /** Addresses of the other nodes in --join. */
+  get #seeds(): readonly string[] {
+    const { wanted, network } = this.#options
+    return wanted.join.filter((seed) => seed !== network().address)
+  }
+
+  #newAdmission(): MemberAdmission {
+    const { record, wanted, random, network } = this.#options
+    const { nodeId: _nodeId, address: _address, ...placement } = this.#registration.namedSelf
+    return new MemberAdmission({
+      clusterId: record.cluster().clusterId,
+      // With a manual join, the node waits until an operator adds it.
+      placement: wanted.isManualJoin === true ? undefined : placement,
+      seeds: this.#seeds,
+      random,
+      send: (address, bytes) => network().send(address, admissionMessage(bytes), 'bulk'),
+      admitted: (cluster, isClusterNew) => {
+        if (this.state === 'seeking') this.#admitted(cluster, isClusterNew)
+        else this.#admission = undefined
+      },
+    })
+  }
+
+  /** Responds on the same connection, not at the address that the other node claims to have. */
+  #receiveAdmission(from: Peer, bytes: Uint8Array, respond: Respond | undefined): boolean {
+    const { clock, record } = this.#options
+    const body = afterChannel(bytes)
+    const response = this.#admission?.receive(from, body, clock.monotonicMs())
+    // A node that is in a cluster neither votes for founders nor releases its voters.
+    if (response !== undefined && this.member === undefined)
+      this.#vote.save(this.#admission?.votedFor, () => respond?.(admissionMessage(response)))
+    // Instead it tells a node that wants to join which cluster this is.
+    const message = admissionCodec.decode(body)
+    const topology = this.member?.topology
+    if (topology === undefined || message?.type !== 'request') return message !== undefined
+    const cluster = { ...record.cluster(), clusterVersion: topology.clusterVersion }
+    respond?.(admissionMessage(admissionCodec.encode({ type: 'welcome', nonce: message.nonce, ...cluster })))
+    return true
+  }
+
+  #approvalAdvice(topology: Topology): string {
+    const { nodeId, name = nodeId, site } = this.#registration.namedSelf
+    if (!hasSite(topology, site)) return waitsForSite(site, siteNamesOf(topology))
+    return `waiting for approval to join: run "sunwise cluster add ${name}"`
+  }
+}
+
+function unusable(message: string): SunwiseError {
+  return new SunwiseError('DIRECTORY_UNUSABLE', message)
+}
+
+/** Runs an action, and returns the coded error that it throws. */
+function errorOf(action: () => void): SunwiseError | undefined {
+  try {
+    action()
+    return undefined
+  } catch (error) {
+    if (error instanceof SunwiseError) return error
+    throw error
+  }
+}

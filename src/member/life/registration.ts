@@ -1,0 +1,234 @@
+/**
+ * Makes the topology describe this node as its settings do. It proposes that the node joins, replaces
+ * a member or waits for approval, and later that it has another address or name.
+ *
+ * Each proposal follows from the current topology, and a repeated one is refused. So nothing here is
+ * stored, and a node that has crashed simply proposes again.
+ *
+ * A copied data directory can lead to two processes with the same node id. The process at the
+ * address in the topology continues, the other one stops. A node replaces that address with its own
+ * only if no process with its id responds there.
+ */
+
+import { SunwiseError } from '../../base/errors.ts'
+import type { ChangeOutcome, TopologyChange } from '../../cluster/topology/proposals.ts'
+import { hasSite, memberNamed, type Topology, type TopologyMember } from '../../cluster/topology/topology.ts'
+import { changeMembers, type MemberChange } from '../../cluster/topology/transitions.ts'
+import { addWaiting, dropWaiting, type JoinChange } from '../../cluster/topology/waiting-nodes.ts'
+import type { Done } from '../../env.ts'
+import { defaultSiteName, isNodeId } from '../../model/names.ts'
+import type { ClusterMember } from '../member.ts'
+import type { LifeOptions, OwnEntry } from './life-options.ts'
+import { withNames } from './member-names.ts'
+
+/** Minimum time between two attempts to change the topology. */
+const retryMs = 1000
+
+/** Why a node cannot join now, with advice. `replaces` is the id of the member whose place it wants. */
+export type JoinRefusal = { readonly reason: string; readonly replaces: string | undefined }
+
+export class Registration {
+  readonly #options: LifeOptions
+  readonly #fail: (error: SunwiseError) => void
+  /** When the next change may begin. Infinite while one is under way. */
+  #nextChangeMs = 0
+  /** Why the latest change was refused or failed. */
+  #refusal: string | undefined
+  /** Whether --replaces has named a member. If an operator then removes that member, the node simply joins. */
+  #hasFoundReplaced = false
+  #isStopped = false
+
+  constructor(options: LifeOptions, fail: (error: SunwiseError) => void) {
+    this.#options = options
+    this.#fail = fail
+  }
+
+  /** The entry with which this node would join, except for its name. */
+  get self(): OwnEntry {
+    const { nodeId, network, wanted } = this.#options
+    const { site = defaultSiteName, zone, weight = 1 } = wanted
+    return { nodeId, address: network().address, site, zone, weight }
+  }
+
+  get namedSelf(): OwnEntry {
+    const { name } = this.#options.wanted
+    return name === undefined ? this.self : { ...this.self, name }
+  }
+
+  ownIn(topology: Topology | undefined): TopologyMember | undefined {
+    return topology?.members.find(({ nodeId }) => nodeId === this.#options.nodeId)
+  }
+
+  stop(): void {
+    this.#isStopped = true
+  }
+
+  // Before the node is a member.
+
+  /** Whether an operator must add this node. That holds in a new site, so that a typing error creates none. */
+  needsApproval(topology: Topology): boolean {
+    return this.#options.wanted.isManualJoin === true || !hasSite(topology, this.self.site)
+  }
+
+  /** Returns an error if --replaces names no member. */
+  checkReplaced(topology: Topology): SunwiseError | undefined {
+    const { name, replaces } = this.#options.wanted
+    // A node may pass its own name even if no member has it. So the same command works for its
+    // first start and for its replacement.
+    if (replaces === undefined || isNodeId(replaces) || replaces === name) return undefined
+    this.#hasFoundReplaced ||= this.#replacedIn(topology) !== undefined
+    if (this.#hasFoundReplaced) return undefined
+    const message = `Cannot replace "${replaces}": the cluster has no member of this name. See "sunwise cluster members"`
+    return new SunwiseError('BAD_CONFIG', message)
+  }
+
+  /**
+   * Describes another member with this node's address or name, if there is one. That is usually this
+   * node's former identity, from before it lost its disk. This node must replace it instead of joining
+   * next to it. Members that are leaving do not count.
+   */
+  conflictIn(topology: Topology): string | undefined {
+    const { address, name } = this.namedSelf
+    const replaced = this.#replacedIn(topology)
+    const others = topology.members.filter(({ state, nodeId }) => state !== 'leaving' && nodeId !== replaced)
+    const describe = ({ nodeId }: TopologyMember, problem: string, otherwise: string): string => {
+      const advice = `if its disk is lost, start with --replaces ${nodeId} to take its place; if not, ${otherwise}`
+      return withNames(`Another member, ${problem}; ${advice}`, topology)
+    }
+    const here = others.find((member) => member.address === address)
+    if (here !== undefined)
+      return describe(here, `${here.nodeId}, already has this address`, 'start that member at its new address')
+    const named = name === undefined ? undefined : memberNamed(others, name)
+    return named && describe(named, `at ${named.address}, already has the name "${name}"`, 'choose another --name')
+  }
+
+  refusalIn(topology: Topology): JoinRefusal | undefined {
+    const reason = this.conflictIn(topology) ?? this.#refusal
+    return reason === undefined ? undefined : { reason, replaces: this.#replacedIn(topology) }
+  }
+
+  /** Proposes this node as a member, or as a waiting node if it needs approval. */
+  proposeJoin(member: ClusterMember): void {
+    const joiner = { ...this.namedSelf, acceptor: member.topologyLog.acceptor }
+    const leaver = this.#replacedIn(member.topology!)
+    // Gossip still calls a member alive that has just died, and the moves would then wait for its data.
+    if (leaver !== undefined && member.peers.reachability.isUnconfirmed(leaver)) return
+    const change: JoinChange =
+      leaver === undefined
+        ? { type: 'join', ...joiner }
+        : { type: 'replace', leaver, isDown: !member.isAlive(leaver), joiner }
+    if (!this.#beginChange()) return
+    member.requestChange(
+      (before) => (this.needsApproval(before) ? addWaiting(before, change) : changeMembers(before, [change])),
+      (outcome) => this.#endChange(member, outcome),
+    )
+  }
+
+  /** Proposes to take this node off the list of waiting nodes. */
+  withdraw(member: ClusterMember): void {
+    this.#propose(member, (before) => dropWaiting(before, [this.#options.nodeId]))
+  }
+
+  /** Returns the id of the member to replace. Undefined if there is none, or if it has already left. */
+  #replacedIn({ members }: Topology): string | undefined {
+    const { replaces } = this.#options.wanted
+    if (replaces === undefined) return undefined
+    return (members.find(({ nodeId }) => nodeId === replaces) ?? memberNamed(members, replaces))?.nodeId
+  }
+
+  // While it is a member.
+
+  /** Fails with DIRECTORY_UNUSABLE if another process uses this node's id at `known`, its address in the topology. */
+  refuseDuplicate(known: string | undefined, done: Done): void {
+    const { nodeId, address } = this.self
+    if (known === undefined || known === address) return done(undefined)
+    this.#options.findDuplicateAt(known, (isFound) => {
+      if (!isFound) return done(undefined)
+      const cause = `the node id ${nodeId} is in use by a member that responds at ${known}, so one of the two directories is a copy`
+      const advice = `To add a node, start with an empty directory and --join. Add --replaces ${nodeId} to replace that member. To use this directory, stop that member first`
+      done(new SunwiseError('DIRECTORY_UNUSABLE', `Cannot start as a member: ${cause}. ${advice}`))
+    })
+  }
+
+  /** Proposes this node's address or name, if the topology has another. */
+  update(member: ClusterMember, own: TopologyMember): void {
+    const { network, wanted } = this.#options
+    if (own.address !== network().address) this.#updateAddress(member, own)
+    else if (wanted.name !== undefined && wanted.name !== own.name) this.#updateName(member, wanted.name)
+  }
+
+  #updateAddress(member: ClusterMember, { nodeId, address: known }: TopologyMember): void {
+    if (!this.#beginChange()) return
+    this.refuseDuplicate(known, (error) => {
+      if (this.#isStopped) return
+      if (error !== undefined) return this.#fail(error)
+      const change: MemberChange = { type: 'adjust', nodeId, address: this.self.address }
+      // If the address in the topology has changed meanwhile, do nothing. The next attempt checks the
+      // new one.
+      this.#change(member, (before) => changeMembers(before, this.ownIn(before)?.address === known ? [change] : []))
+    })
+  }
+
+  #updateName(member: ClusterMember, name: string): void {
+    const { nodeId } = this.#options
+    const other = memberNamed(member.topology!.members, name)
+    if (other !== undefined && other.nodeId !== nodeId) {
+      const message = `Cannot use the name "${name}": member ${other.nodeId} at ${other.address} has it. Choose another --name`
+      return this.#fail(new SunwiseError('BAD_CONFIG', message))
+    }
+    this.#propose(member, (before) => changeMembers(before, [{ type: 'adjust', nodeId, name }]))
+  }
+
+  /**
+   * Logs how to change the site, zone or weight if the flags differ from the topology. The flags alone
+   * change nothing, since otherwise a restart could move data.
+   */
+  warnOfPlacement({ nodeId, name, site, zone, weight }: TopologyMember): void {
+    const { wanted, logger } = this.#options
+    if (wanted.site !== undefined && wanted.site !== site)
+      logger.emit('node.siteIgnored', { member: name ?? nodeId, site, wanted: wanted.site })
+    const flags: string[] = []
+    if (wanted.zone !== '' && wanted.zone !== zone) flags.push(`--zone ${wanted.zone}`)
+    if (wanted.weight !== undefined && wanted.weight !== weight) flags.push(`--weight ${wanted.weight}`)
+    if (flags.length === 0) return
+    logger.emit('node.flagsIgnored', { member: name ?? nodeId, zone, weight, flags: flags.join(' ') })
+  }
+
+  // One change at a time, at a limited rate.
+
+  #propose(member: ClusterMember, apply: TopologyChange): void {
+    if (this.#beginChange()) this.#change(member, apply)
+  }
+
+  /** Returns false if it is too early for another change. */
+  #beginChange(): boolean {
+    if (this.#options.clock.monotonicMs() < this.#nextChangeMs) return false
+    this.#nextChangeMs = Number.POSITIVE_INFINITY
+    return true
+  }
+
+  /** Logs each reason for a refusal once. */
+  #change(member: ClusterMember, apply: TopologyChange): void {
+    member.change(apply, (outcome) => {
+      const before = this.#refusal
+      this.#endChange(member, outcome)
+      const reason = this.#refusal
+      if (reason !== undefined && reason !== before) this.#options.logger.emit('node.waiting', { reason })
+    })
+  }
+
+  #endChange(member: ClusterMember, outcome: ChangeOutcome): void {
+    this.#nextChangeMs = this.#options.clock.monotonicMs() + retryMs
+    const reason = reasonOf(outcome)
+    this.#refusal = reason && withNames(reason, member.topology!)
+  }
+}
+
+/** Returns undefined if the topology has the change, now or from an earlier attempt. */
+function reasonOf(outcome: ChangeOutcome): string | undefined {
+  if (outcome.type === 'decided') return undefined
+  if (outcome.type === 'failed') return outcome.error.message
+  const { refused, why } = outcome.refusal
+  if (refused === 'MEMBER_EXISTS' || refused === 'NO_CHANGE') return undefined
+  return refused === 'MEMBER_LEAVING' ? `${why}. Wait until it has left, or start the new node without --replaces` : why
+}

@@ -1,0 +1,328 @@
+/**
+ * Applies edits to the state of a key, on the replica that gives them their dots. An edit that is
+ * refused changes nothing.
+ */
+import { assert, expensiveChecks } from '../../../base/assert.ts'
+import { BucketLimits } from '../../../config.ts'
+import { counterOf } from '../counter.ts'
+import {
+  addsFields,
+  type BundledEdits,
+  type Edit,
+  type Edited,
+  type EditGroup,
+  type EditRefusal,
+  type EditWrite,
+  type FieldEdit,
+  groupsOf,
+} from './edit.ts'
+import { expireAll, isExpired, lastExpiryOf, removeExpiredBefore } from './expiry.ts'
+import { assertState } from './invariants.ts'
+import { forgetWritesBefore } from './recent-writes.ts'
+import {
+  addTallies,
+  type EditDot,
+  emptyField,
+  fieldKeyOf,
+  hasSeen,
+  type MergingState,
+  type MergingType,
+  noIncrements,
+  removeField,
+  type Subtotal,
+  setField,
+  type Tally,
+  typeOfField,
+} from './state.ts'
+import { UnreadIncrements } from './unread-increments.ts'
+import { StateView, totalOf } from './view.ts'
+import { WriteIndex } from './write-index.ts'
+
+export type EditorOptions = {
+  /** The edits get the dots after this one. */
+  readonly dot: EditDot
+  /** The latest stamp that their coordinator has read. The edits get later ones. */
+  readonly readStampUs: number
+  /** The state that it has read. Only removals need it, and only if the replica has another state. */
+  readonly readState?: MergingState | undefined
+  /** Times in milliseconds since 1970. Edits that began before `closedMs` are refused. */
+  readonly nowMs: number
+  readonly closedMs: number
+  /** The state has every write before this time, and every write that was concurrent with one of them. */
+  readonly horizonMs: number
+  /** Whether the key has other replicas, which may have extended it. */
+  readonly isReplicated: boolean
+  /** The bucket's limit. Those of merging buckets apply too. */
+  readonly valueBytesMax: number
+}
+
+/** Totals stay below this, so that the sum of all sites still fits into 64 bits. */
+const totalMax = 2n ** 59n
+const safeMax = BigInt(Number.MAX_SAFE_INTEGER)
+/** What a field counts besides its name and its value. A counter has no other size. */
+const fieldBytes = 16
+
+const sizeOf = (key: string, value: Pick<FieldEdit, 'value'> | bigint | undefined): number =>
+  value === undefined ? 0 : fieldBytes + key.length - 1 + (typeof value === 'bigint' ? 0 : value.value!.length)
+const magnitudeOf = (total: bigint): bigint => (total < 0n ? -total : total)
+
+export class StateEditor {
+  readonly #state: MergingState
+  readonly #options: EditorOptions
+  readonly #unread: UnreadIncrements | undefined
+  #counter: number
+  #stampUs: number
+  #view!: StateView
+  /** The key's type and size. A key without a value has no type. */
+  #type: MergingType | undefined
+  #bytes = 0
+  #lastExpiredAtMs = 0
+  readonly #recentWrites: WriteIndex
+
+  constructor(state: MergingState, options: EditorOptions) {
+    this.#state = state
+    this.#options = options
+    this.#counter = options.dot.counter
+    this.#stampUs = options.readStampUs
+    removeExpiredBefore(state, options.horizonMs)
+    forgetWritesBefore(state, options.horizonMs)
+    forgetSubtotalsBefore(state, options.horizonMs)
+    this.#recentWrites = new WriteIndex(state)
+    this.#measure()
+    this.#unread = options.readState && new UnreadIncrements(state, options.readState, options.dot, options.horizonMs)
+  }
+
+  get hasValue(): boolean {
+    return this.#type !== undefined
+  }
+
+  /** Marks what has expired, and removes what another type hides. Then finds the type and the size. */
+  #measure(): void {
+    const state = this.#state
+    const { nowMs, isReplicated } = this.#options
+    if (isExpired(state, nowMs)) {
+      expireAll(state, nowMs)
+      if (!isReplicated) removeExpiredBefore(state, Number.POSITIVE_INFINITY)
+    }
+    this.#lastExpiredAtMs = lastExpiryOf(state, nowMs)
+    const view = new StateView(state)
+    const { type } = view
+    let hasRemoved = false
+    for (const key of state.fields.keys()) {
+      const isHidden = typeOfField(key) !== type && view.valueOf(key) !== undefined
+      if (isHidden) removeField(state, key, Number.POSITIVE_INFINITY, nowMs)
+      hasRemoved ||= isHidden
+    }
+    this.#view = hasRemoved ? new StateView(state) : view
+    this.#type = type
+    this.#bytes = 0
+    for (const key of state.fields.keys()) this.#bytes += sizeOf(key, this.#view.valueOf(key))
+  }
+
+  /** Returns one outcome for each write. */
+  apply(bundle: BundledEdits): (Edited | EditRefusal)[] {
+    const outcomes: (Edited | EditRefusal)[] = []
+    for (const group of groupsOf(bundle)) outcomes.push(...this.#applyGroup(group))
+    if (!this.hasValue) discardSurplus(this.#state, this.#options.nowMs)
+    if (expensiveChecks.areEnabled) assertState(this.#state)
+    return outcomes
+  }
+
+  #applyGroup({ identity, writes }: EditGroup): (Edited | EditRefusal)[] {
+    const state = this.#state
+    const { writer, sequence } = identity
+    const known = this.#recentWrites.find(identity)
+    if (known !== undefined) {
+      const isPartial = known.duplicates[0]!.edits < writes.length
+      return writes.map(({ edit }) => ({ ...this.#resultOf(edit, this.#typeFor(edit), this.hasValue), isPartial }))
+    }
+    // The limit is for clients. At a higher limit, a coordinator stops numbering its bundles by
+    // itself.
+    if (writes[0]!.writer !== 0 && !this.#recentWrites.hasSpaceFor(identity)) return ['TOO_MANY_WRITERS']
+
+    const dot = { actor: this.#options.dot.actor, counter: ++this.#counter }
+    if (expensiveChecks.areEnabled) assert(!hasSeen(state, dot), 'An edit must get a new dot')
+    const amounts = new Map<string, Tally>()
+    const expiredAtMs = this.#expiredAtMsFor(writes)
+    let outcomes = writes.map((write) => this.#applyEdit(write, dot, amounts))
+    const edits = outcomes.filter((outcome) => typeof outcome !== 'string').length
+    if (edits === 0) return outcomes
+    if (edits < writes.length) outcomes = amended(outcomes, { isPartial: true })
+    if (writer !== 0) {
+      let timeMs = 0
+      for (const { firstMs, timeUs } of writes) timeMs = Math.max(timeMs, firstMs, Math.floor(timeUs / 1000))
+      const duplicates = [{ actor: dot.actor, counter: dot.counter, edits, amounts: [...amounts], expiredAtMs }]
+      this.#recentWrites.add(identity, { writer, sequence, timeMs, duplicates })
+    }
+    if (!isExpired(state, this.#options.nowMs)) return outcomes
+    this.#measure()
+    return amended(outcomes, { exists: false, expiresAtMs: 0 })
+  }
+
+  /** Returns `Duplicate.expiredAtMs` for a group. A touch of an absent key extends nothing, as if it had just expired. */
+  #expiredAtMsFor(writes: readonly EditWrite[]): number {
+    const last = writes.findLastIndex(({ edit }) => edit.setsExpiry)
+    if (last < 0) return 0
+    const findsValue = this.hasValue || writes.some(({ edit }, index) => index <= last && addsFields(edit))
+    return findsValue ? this.#lastExpiredAtMs : this.#options.nowMs
+  }
+
+  #typeFor({ type }: Edit): MergingType {
+    return type ?? this.#type ?? 'set'
+  }
+
+  /** Adds the increments of the edit to `amounts`, by field. */
+  #applyEdit(write: EditWrite, dot: EditDot, amounts: Map<string, Tally>): Edited | EditRefusal {
+    const state = this.#state
+    const { edit } = write
+    const existed = this.hasValue
+    const type = this.#typeFor(edit)
+    // A write that arrives late keeps its stamp, so it replaces no item that was put after it.
+    const stampUs = Math.max(this.#stampUs + 1, write.timeUs)
+    const isTooLate = write.firstMs < this.#options.closedMs || !this.#canRemove(edit, type, stampUs)
+    const refusal = isTooLate ? 'TIMEOUT' : this.#refusalOf(edit, type)
+    if (refusal !== undefined) return refusal
+    this.#stampUs = stampUs
+    state.vector.set(dot.actor, dot.counter)
+    state.stampUs = Math.max(state.stampUs, this.#stampUs)
+    this.#setExpiry(edit, dot)
+    this.#editFields(write, type, dot, amounts)
+    return this.#resultOf(edit, type, existed)
+  }
+
+  #canRemove({ clears, fields }: Edit, type: MergingType, stampUs: number): boolean {
+    const unread = this.#unread
+    if (unread === undefined) return true
+    if (clears) return this.#state.fields.keys().every((key) => unread.canRemove(key, stampUs))
+    return fields
+      .entries()
+      .every(([name, { removes }]) => !removes || unread.canRemove(fieldKeyOf(type, name), stampUs))
+  }
+
+  #refusalOf(edit: Edit, type: MergingType): EditRefusal | undefined {
+    const { clears, fields } = edit
+    // A duplicate of the winner does not get here. A loser must not become a recent write: the join would
+    // take its lack of an item for the removal of a duplicate that has won elsewhere.
+    if (edit.ifAbsent && this.hasValue) return 'PRECONDITION_FAILED'
+    if (!clears && fields.size > 0 && this.hasValue && (type !== this.#type || (type === 'string' && !edit.type)))
+      return 'WRONG_TYPE'
+    let bytes = clears ? 0 : this.#bytes
+    for (const [name, field] of fields) {
+      const key = fieldKeyOf(type, name)
+      const before = clears ? undefined : this.#view.valueOf(key)
+      const { removes, value, amount } = field
+      bytes += sizeOf(key, amount ?? (value && field)) - sizeOf(key, before)
+      if (amount === undefined) continue
+      const base = removes ? counterOf(value) : totalOf(before)
+      if (base === undefined) return 'NOT_AN_INTEGER'
+      const magnitude = magnitudeOf(base + amount)
+      const isReturning = magnitude <= magnitudeOf(base) && base * (base + amount) > 0n
+      if (edit.needsSafeTotals ? magnitude > safeMax : magnitude > totalMax && !isReturning) return 'INTEGER_OVERFLOW'
+    }
+    // A value that has grown beyond the limit by merges may shrink, and a backup may restore it.
+    const bytesMax = clears ? BucketLimits.mergingPutBytesMax + fieldBytes : BucketLimits.mergingValueBytesMax
+    const isTooLarge = bytes > Math.min(bytesMax, this.#options.valueBytesMax + fieldBytes)
+    return isTooLarge && bytes > this.#bytes ? 'VALUE_TOO_LARGE' : undefined
+  }
+
+  #setExpiry(edit: Edit, dot: EditDot): void {
+    const state = this.#state
+    const { expiresAtMs: atMs, setsExpiry } = edit
+    if (this.hasValue) {
+      if (!setsExpiry || this.#stampUs <= state.expiry.stampUs) return
+      state.expiry = { atMs, stampUs: this.#stampUs, onlyLengthens: false, isUnset: false }
+    } else {
+      if (!addsFields(edit)) return
+      // A key that is created without an expiry must not undo one that a concurrent write sets.
+      const isUnset = !setsExpiry && atMs === 0
+      const stampUs = Math.max(state.expiry.stampUs + 1, isUnset ? 0 : this.#stampUs)
+      state.expiredAtMs = isExpired(state, this.#options.nowMs) ? state.expiry.atMs : 0
+      state.expiry = { atMs, stampUs, onlyLengthens: false, isUnset }
+      state.createdAtMs = Math.max(state.createdAtMs, this.#options.nowMs)
+    }
+    state.expiryDots = [dot]
+  }
+
+  #editFields({ edit, isRepeat }: EditWrite, type: MergingType, dot: EditDot, amounts: Map<string, Tally>): void {
+    const state = this.#state
+    const { clears, fields, contentType } = edit
+    const stampUs = this.#stampUs
+    let hasRemovedIncrements = false
+    if (clears) {
+      for (const key of state.fields.keys())
+        if (typeOfField(key) !== type || !fields.has(key.slice(1))) this.#removeField(key, stampUs)
+    }
+    for (const [name, { removes, value, isJson, amount }] of fields) {
+      const key = fieldKeyOf(type, name)
+      this.#bytes -= sizeOf(key, this.#view.valueOf(key))
+      if (removes || clears) {
+        hasRemovedIncrements ||= (state.fields.get(key)?.subtotals.length ?? 0) > 0
+        // A repeated put only hides the earlier items. If two repeats each removed the first attempt
+        // of the other, then both writes would count as removed.
+        this.#removeField(key, isRepeat && value !== undefined ? 0 : stampUs)
+      }
+      let { items, subtotals } = state.fields.get(key) ?? emptyField
+      if (value !== undefined)
+        items = [
+          ...items,
+          { actor: dot.actor, counter: dot.counter, stampUs, value, isJson, contentType, expiredAtMs: 0 },
+        ]
+      if (amount !== undefined) {
+        const tally = { count: 1, sum: amount }
+        subtotals = incremented(subtotals, dot, tally)
+        amounts.set(key, addTallies(amounts.get(key) ?? noIncrements, tally))
+      }
+      setField(state, key, { items, subtotals })
+      this.#bytes += sizeOf(key, this.#view.valueOf(key))
+    }
+    if (clears || hasRemovedIncrements) this.#measure()
+    else this.#type = this.#bytes === 0 ? undefined : type
+  }
+
+  #removeField(key: string, itemsBeforeUs: number): void {
+    const { nowMs } = this.#options
+    if (this.#unread === undefined) removeField(this.#state, key, itemsBeforeUs, nowMs)
+    else this.#unread.removeField(key, this.#stampUs, itemsBeforeUs, nowMs)
+  }
+
+  #resultOf({ fields }: Edit, type: MergingType, existed: boolean): Edited {
+    const totals: bigint[] = []
+    for (const [name, { amount }] of fields) {
+      if (amount !== undefined) totals.push(totalOf(this.#view.valueOf(fieldKeyOf(type, name))) ?? 0n)
+    }
+    const { expiry, stampUs } = this.#state
+    const exists = this.hasValue
+    const modifiedAtMs = Math.floor(stampUs / 1000)
+    return { existed, exists, expiresAtMs: exists ? expiry.atMs : 0, modifiedAtMs, totals, isPartial: false }
+  }
+}
+
+function amended(outcomes: readonly (Edited | EditRefusal)[], changes: Partial<Edited>): (Edited | EditRefusal)[] {
+  return outcomes.map((outcome) => (typeof outcome === 'string' ? outcome : { ...outcome, ...changes }))
+}
+
+function incremented(subtotals: readonly Subtotal[], { actor, counter }: EditDot, amount: Tally): Subtotal[] {
+  const own = subtotals.find((subtotal) => subtotal.actor === actor)
+  // Another replica may still have an earlier subtotal of this actor, which was removed and forgotten here.
+  const removed = own?.removed ?? { count: 0, sum: 0n, upTo: counter - 1, atMs: 0 }
+  const next = { actor, counter, added: addTallies(own?.added ?? noIncrements, amount), removed, expired: own?.expired }
+  return own === undefined ? [...subtotals, next] : subtotals.map((subtotal) => (subtotal === own ? next : subtotal))
+}
+
+/**
+ * A key without a value can still hold the duplicate of an increment that was removed or has expired.
+ * A replica that purges the key forgets that it is a duplicate, so it would count in a join with that
+ * replica's next state. Therefore the duplicate is removed too, or marked as expired.
+ */
+function discardSurplus(state: MergingState, nowMs: number): void {
+  for (const [key, { subtotals }] of state.fields)
+    if (subtotals.every(({ expired }) => expired === undefined)) removeField(state, key, 0, nowMs)
+  expireAll(state, nowMs)
+}
+
+/** Forgets the subtotals that were wholly removed before the horizon. */
+function forgetSubtotalsBefore(state: MergingState, horizonMs: number): void {
+  const isGone = ({ counter, removed }: Subtotal): boolean => removed.upTo >= counter && removed.atMs < horizonMs
+  for (const [key, { items, subtotals }] of state.fields)
+    if (subtotals.some(isGone)) setField(state, key, { items, subtotals: subtotals.filter((each) => !isGone(each)) })
+}

@@ -1,0 +1,106 @@
+/** A bucket of an embedded store. It adds the reads on the calling thread to the common calls. */
+
+import { SunwiseError } from '../../base/errors.ts'
+import { StoreBucket, type StoreState } from '../../client/api/bucket.ts'
+import type { BucketOptions, InputOf, Key } from '../../client/api/store.ts'
+import { type BytesLike, bytesOfBuffer, bytesOfKey, malformedText } from '../../client/api/to-bytes.ts'
+import { isTracing, newTrace, recordAttempts, traceSync } from '../../client/api/tracing.ts'
+import { Limits } from '../../config.ts'
+import type { ResolvedBucket } from '../../model/requests.ts'
+import { Operation } from '../../server/client-counters.ts'
+import type { EmbeddedStore } from './embedded-store.ts'
+import type { LocalTransport } from './local-transport.ts'
+
+const encoder = new TextEncoder()
+/** Scratch buffer for the keys of synchronous reads. */
+const keyScratch = new Uint8Array(3 * Limits.keyBytesMax)
+
+/** A bucket of a store in this process. It can also read on the calling thread. */
+export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends StoreBucket<Content, Input> {
+  readonly #embedded: EmbeddedStore
+  readonly #transport: LocalTransport
+
+  /** @internal Use `open` and `bucket` instead. */
+  constructor(store: StoreState<LocalTransport>, name: string, options?: BucketOptions) {
+    const transport = store.transportOf(name)
+    super(store, name, options, transport)
+    this.#embedded = transport.embedded
+    this.#transport = transport
+  }
+
+  /**
+   * Returns a copy of a key's value, or undefined if it has none. Of siblings it returns the winner.
+   * If the key is not in memory, the call blocks the thread while it reads the disk.
+   * A schema does not check these bytes.
+   *
+   * @throws SHARD_UNAVAILABLE while the key's shard recovers, and NOT_RESIDENT if only other nodes
+   *   of the cluster hold the key
+   */
+  getSync(key: Key): Uint8Array | undefined {
+    return isTracing() ? this.#traced('getSync', this.#getSync, key) : this.#getSync(key)
+  }
+
+  #getSync(key: Key): Uint8Array | undefined {
+    const bucket = this.#transport.bucket()
+    const keyBytes = typeof key === 'string' ? keyScratch : bytesOfKey(key)
+    const bytes = typeof key === 'string' ? this.#keyInto(key) : keyBytes.length
+    checkKeyBytes(bytes)
+    const value = this.#embedded.parts.reads.get(bucket.id, keyBytes, bytes)
+    this.#count(bucket, keyBytes, bytes, value === undefined ? 0 : value.length)
+    return value
+  }
+
+  /**
+   * Copies the value of a key into `into` without allocating. Returns the length of the value, or
+   * -1 if the key has none. If `into` is too small, returns `-2 - length`. Up to three bytes after
+   * the value may be set to zero, because whole words are copied. Throws the same errors as
+   * `getSync`.
+   */
+  getInto(key: Key, into: BytesLike): number {
+    return isTracing() ? this.#traced('getInto', this.#getInto, key, into) : this.#getInto(key, into)
+  }
+
+  #getInto(key: Key, into: BytesLike): number {
+    const target = bytesOfBuffer(into, 'target', 'BAD_REQUEST')
+    const bucket = this.#transport.bucket()
+    const keyBytes = typeof key === 'string' ? keyScratch : bytesOfKey(key)
+    const bytes = typeof key === 'string' ? this.#keyInto(key) : keyBytes.length
+    checkKeyBytes(bytes)
+    const length = this.#embedded.parts.reads.getInto(bucket.id, keyBytes, bytes, target)
+    this.#count(bucket, keyBytes, bytes, Math.max(0, length))
+    return length
+  }
+
+  #traced<Args extends unknown[], Result>(operation: string, read: (...args: Args) => Result, ...args: Args): Result {
+    const trace = newTrace(operation, this.name)
+    recordAttempts(trace, this.#embedded.info.nodeId)
+    return traceSync(trace, () => read.apply(this, args))
+  }
+
+  #count(bucket: ResolvedBucket, key: Uint8Array, keyBytes: number, valueBytes: number): void {
+    const { counters, recordedCall } = this.#embedded
+    counters.request(Operation.get, 200, -1, valueBytes, recordedCall.ofKey(bucket, key, keyBytes, true))
+  }
+
+  /**
+   * Encodes a string key into the scratch buffer. Returns its length, or a number above the limit
+   * if it is too long.
+   */
+  #keyInto(key: string): number {
+    if (key.length > Limits.keyBytesMax) return Limits.keyBytesMax + 1
+    for (let index = 0; index < key.length; index++) {
+      const code = key.charCodeAt(index)
+      if (code >= 0x80) {
+        if (!key.isWellFormed()) throw malformedText('key', 'BAD_KEY')
+        return encoder.encodeInto(key, keyScratch).written
+      }
+      keyScratch[index] = code
+    }
+    return key.length
+  }
+}
+
+function checkKeyBytes(bytes: number): void {
+  if (bytes >= 1 && bytes <= Limits.keyBytesMax) return
+  throw new SunwiseError('BAD_KEY', `Cannot use a key of ${bytes} bytes: it must have 1 to ${Limits.keyBytesMax}`)
+}

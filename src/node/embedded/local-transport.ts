@@ -1,0 +1,257 @@
+/** Passes the requests of a bucket to the router of this thread. */
+
+import { type Outcome, SunwiseError } from '../../base/errors.ts'
+import { addAbortListener, removeAbortListener } from '../../client/api/abort-listeners.ts'
+import type { FoundValues, TransportWriteResponse } from '../../client/api/results.ts'
+import type { BatchOptions, GetOptions, Key } from '../../client/api/store.ts'
+import { bytesOfKey, ownBytesOfKey } from '../../client/api/to-bytes.ts'
+import { type CallTrace, recordAttempts } from '../../client/api/tracing.ts'
+import {
+  type Committed,
+  noOptions,
+  type OperationOrCheck,
+  type OperationResult,
+  type Page,
+  type PageRequest,
+  type Presence,
+  type StoreOperation,
+  type StreamEvent,
+  type TransactionRequest,
+  type Transport,
+  type WatchRequest,
+  type WriteKind,
+  type WriteRequest,
+} from '../../client/api/transport.ts'
+import { checkQuorum } from '../../cluster/quorum.ts'
+import { isBucketName } from '../../model/names.ts'
+import type {
+  Callback,
+  DataOperation,
+  DataOperationResult,
+  ListPage,
+  ResolvedBucket,
+  TransactionResponse,
+  TransactOperation,
+  WriteRequestOptions,
+} from '../../model/requests.ts'
+import { Operation as Counted } from '../../server/client-counters.ts'
+import { parseContext } from '../../server/http/parsing/request-fields.ts'
+import type { EmbeddedStore } from './embedded-store.ts'
+import { libraryErrorOf } from './library-errors.ts'
+import { LocalWatch } from './local-watch.ts'
+import type { CallOperation } from './recorded-call.ts'
+
+export class LocalTransport implements Transport {
+  readonly embedded: EmbeddedStore
+  readonly #name: string
+  readonly #trace: CallTrace | undefined
+  /** The bucket's row in version `#foundVersion` of the bucket table. */
+  #found: ResolvedBucket | undefined
+  #foundVersion = -1
+
+  constructor(embedded: EmbeddedStore, name: string, trace?: CallTrace) {
+    this.embedded = embedded
+    this.#name = name
+    this.#trace = trace
+  }
+
+  get<Result>(key: Key, request: GetOptions, resultOf: (found: FoundValues, key: Key) => Result): Promise<Result> {
+    return new Promise((resolve, reject) => {
+      const { r, timeoutMs, signal } = request
+      const options = request === noOptions ? noOptions : { r, timeoutMs }
+      const bucket = this.#beginRequest()
+      let bytes = bytesOfKey(key)
+      let hasEnded = false
+      const { counters, recordedCall } = this.embedded
+      const startedAtMs = counters.beginCall()
+      const done: Callback<FoundValues> = (error, found) => {
+        hasEnded = true
+        const valueBytes = found?.values[0]?.value.length ?? 0
+        counters.call(
+          Counted.get,
+          error,
+          startedAtMs,
+          valueBytes,
+          recordedCall.ofKey(bucket, bytes, bytes.length, true),
+        )
+        return error === undefined ? resolve(resultOf(found!, key)) : reject(libraryErrorOf(error))
+      }
+      this.embedded.parts.router.get(bucket, bytes, options, signal === undefined ? done : abortable(signal, done))
+      // The key is recorded when the call ends. By then, the application's buffer may hold anything.
+      if (!hasEnded && typeof key !== 'string') bytes = ownBytesOfKey(key)
+    })
+  }
+
+  has(key: Key, request: GetOptions): Promise<Presence> {
+    return this.get(key, request, ({ values, receipt }) => ({ hasValue: values.length > 0, receipt }))
+  }
+
+  write<Result>(
+    op: WriteKind,
+    key: Key,
+    value: Uint8Array | undefined,
+    request: WriteRequest,
+    resultOf: (response: TransportWriteResponse) => Result,
+  ): Promise<Result> {
+    return new Promise((resolve, reject) => {
+      const options = writeOptionsOf(request)
+      const bucket = this.#beginRequest()
+      const write = { op, key: ownBytesOfKey(key), value, options }
+      const done = this.#settling(Counted[op], bucket, write, request, resultOf, resolve, reject)
+      this.embedded.parts.router.mutate(bucket, write, done)
+    })
+  }
+
+  batch(operations: readonly StoreOperation[], request: BatchOptions): Promise<readonly OperationResult[]> {
+    return new Promise((resolve, reject) => {
+      const { r, w, durability, timeoutMs, signal } = request
+      const converted = operations.map((operation) => new RouterOperation(operation) as DataOperation)
+      const options = { r, w, durability, timeoutMs, signal }
+      const bucket = this.#beginRequest()
+      checkQuorum('r', r, bucket)
+      checkQuorum('w', w, bucket)
+      const counted = (results: readonly DataOperationResult[]): readonly OperationResult[] => {
+        this.embedded.counters.batch(bucket.id, results)
+        return results.map((result) => ('error' in result ? { error: libraryErrorOf(result.error) } : result))
+      }
+      const done = this.#settling(Counted.batch, bucket, converted, request, counted, resolve, reject)
+      this.embedded.parts.router.batch(bucket, converted, options, done)
+    })
+  }
+
+  transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed> {
+    return new Promise((resolve, reject) => {
+      const { timeoutMs, signal, idempotencyKey } = request
+      const bucket = this.#beginRequest()
+      const converted = operations.map((operation) => new RouterOperation(operation) as TransactOperation)
+      this.embedded.parts.router.transact(
+        bucket,
+        converted,
+        { timeoutMs, signal, idempotencyKey },
+        this.#settling(
+          Counted.transaction,
+          bucket,
+          converted,
+          request,
+          ({ results }: TransactionResponse) => results,
+          resolve,
+          reject,
+        ),
+      )
+    })
+  }
+
+  list(request: PageRequest): Promise<Page> {
+    return new Promise((resolve, reject) => {
+      const { cursor, signal, ...others } = request
+      const options = { ...others, cursor: typeof cursor === 'string' ? Buffer.from(cursor, 'base64url') : cursor }
+      const bucket = this.#beginRequest()
+      const { counters, recordedCall, parts } = this.embedded
+      const startedAtMs = counters.beginCall()
+      const done: Callback<ListPage> = (error, page) => {
+        recordedCall.ofList(bucket, { prefix: request.prefix, skippedKeys: page?.skippedKeys ?? 0 })
+        counters.call(Counted.list, error, startedAtMs, 0, recordedCall)
+        return page === undefined ? reject(libraryErrorOf(error)) : resolve(page)
+      }
+      parts.router.list(bucket, options, signal === undefined ? done : abortable(signal, done))
+    })
+  }
+
+  watch(request: WatchRequest): AsyncIterable<StreamEvent> {
+    const bucket = this.#beginRequest()
+    const { embedded } = this
+    embedded.keepAlive()
+    return new LocalWatch(request, (consumer) =>
+      embedded.runtime.watchers.watch(bucket, request.key, request.isPrefix, consumer),
+    )
+  }
+
+  /** Records a request in the trace, and returns its bucket. */
+  #beginRequest(): ResolvedBucket {
+    recordAttempts(this.#trace, this.embedded.info.nodeId)
+    return this.bucket()
+  }
+
+  /** Returns the bucket's row. @throws SunwiseError if it has none, or the store is closed */
+  bucket(): ResolvedBucket {
+    const { failure, runtime } = this.embedded
+    if (failure !== undefined) throw failure
+    const { buckets } = runtime
+    if (this.#found !== undefined && this.#foundVersion === buckets.version) return this.#found
+    const bucket = buckets.find(this.#name)
+    this.#found = bucket
+    this.#foundVersion = buckets.version
+    if (!isBucketName(this.#name)) throw new SunwiseError('BAD_BUCKET', `"${this.#name}" is not a valid bucket name`)
+    if (bucket === undefined) throw buckets.missing(this.#name)
+    return bucket
+  }
+
+  /** Returns a callback that counts the call and settles its promise. @throws ABORTED */
+  #settling<Response, Result>(
+    operation: number,
+    bucket: ResolvedBucket,
+    operations: CallOperation | readonly CallOperation[],
+    { signal }: GetOptions,
+    resultOf: (response: Response) => Result,
+    resolve: (result: Result) => void,
+    reject: (error: SunwiseError) => void,
+  ): Callback<Response> {
+    const { counters, recordedCall } = this.embedded
+    const startedAtMs = counters.beginCall()
+    const done: Callback<Response> = (error, response) => {
+      if ('key' in operations) recordedCall.ofKey(bucket, operations.key, operations.key.length, false)
+      else recordedCall.ofOperations(bucket, operations)
+      const bytes = 'key' in operations ? addValueBytes(0, operations) : operations.reduce(addValueBytes, 0)
+      counters.call(operation, error, startedAtMs, bytes, recordedCall)
+      return error === undefined ? resolve(resultOf(response!)) : reject(libraryErrorOf(error))
+    }
+    return signal === undefined ? done : abortable(signal, done)
+  }
+}
+
+const addValueBytes = (sum: number, { value }: CallOperation): number => sum + (value?.length ?? 0)
+
+function writeOptionsOf(request: WriteRequest): WriteRequestOptions {
+  if (request === noOptions) return noOptions
+  return {
+    w: request.w,
+    timeoutMs: request.timeoutMs,
+    context: request.context === undefined ? undefined : parseContext(request.context),
+    ifMatch: request.ifMatch,
+    ifNoneMatch: request.ifNoneMatch,
+    ttlMs: request.ttlMs,
+    expiresAtMs: request.expiresAtMs,
+    contentType: request.contentType,
+    durability: request.durability,
+    idempotencyKey: request.idempotencyKey,
+    signal: request.signal,
+  }
+}
+
+/** A class instead of an object literal, for the reason given in summary-response.ts. */
+class RouterOperation {
+  readonly op: OperationOrCheck['op']
+  readonly key: Uint8Array
+  readonly value: Uint8Array | undefined
+  readonly options: WriteRequestOptions | undefined
+
+  constructor({ op, key, value, write }: OperationOrCheck) {
+    this.op = op
+    this.key = ownBytesOfKey(key)
+    this.value = value
+    this.options = op === 'get' ? undefined : writeOptionsOf(write)
+  }
+}
+
+/** Also calls `done` when `signal` aborts. @throws ABORTED if it has aborted already */
+function abortable<Response>(signal: AbortSignal, done: Callback<Response>): Callback<Response> {
+  const aborted = (outcome: Outcome): SunwiseError =>
+    new SunwiseError('ABORTED', 'The caller aborted the request', { outcome, cause: signal.reason })
+  if (signal.aborted) throw aborted('none')
+  const onAbort = (): void => done(aborted('unknown'), undefined)
+  addAbortListener(signal, onAbort)
+  return (error, response) => {
+    removeAbortListener(signal, onAbort)
+    done(error, response)
+  }
+}

@@ -1,0 +1,62 @@
+/**
+ * Synchronous reads in an application that is a cluster member. They read this node's own replica,
+ * as R=1 does, if the node thread has published that it may respond (shared-routing.ts) and the
+ * partition is complete. Other keys need the asynchronous read, which queries other nodes.
+ */
+import { SunwiseError } from '../../base/errors.ts'
+import { replicasInRoute, type SharedRouting } from '../../cluster/replica/shared-routing.ts'
+import type { KeyReader } from '../../engine/storage/shard-reader.ts'
+import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../model/slots.ts'
+import type { LocalReads } from './local-reads.ts'
+
+export type MemberReadsOptions = {
+  readonly reads: Pick<LocalReads, 'get' | 'getInto'>
+  readonly sharedRouting: Pick<SharedRouting, 'at'>
+  readonly shards: number
+  readonly readerOf: (shard: number) => KeyReader
+}
+
+export class MemberReads {
+  readonly #options: MemberReadsOptions
+
+  constructor(options: MemberReadsOptions) {
+    this.#options = options
+  }
+
+  /** As `LocalReads.get`. @throws NOT_RESIDENT also if other nodes must be queried */
+  get(bucketId: number, key: Uint8Array, keyBytes: number): Uint8Array | undefined {
+    const partition = partitionOfSlot(slotOfKey(key, 0, keyBytes))
+    for (;;) {
+      const routeWord = this.#routeWordOf(partition)
+      const value = this.#options.reads.get(bucketId, key, keyBytes)
+      if (this.#options.sharedRouting.at(partition) === routeWord) return value
+    }
+  }
+
+  /** As `LocalReads.getInto`. @throws NOT_RESIDENT also if other nodes must be queried */
+  getInto(bucketId: number, key: Uint8Array, keyBytes: number, into: Uint8Array): number {
+    const partition = partitionOfSlot(slotOfKey(key, 0, keyBytes))
+    for (;;) {
+      const routeWord = this.#routeWordOf(partition)
+      const result = this.#options.reads.getInto(bucketId, key, keyBytes, into)
+      if (this.#options.sharedRouting.at(partition) === routeWord) return result
+    }
+  }
+
+  /**
+   * Returns the routing word for a partition that this node may respond from. If the word differs
+   * after the read, the data may have been dropped meanwhile, and the caller repeats the read.
+   */
+  #routeWordOf(partition: number): number {
+    const { sharedRouting, readerOf, shards } = this.#options
+    const routeWord = sharedRouting.at(partition)
+    const isHere = replicasInRoute(routeWord) > 0
+    if (!isHere || readerOf(shardOfPartition(partition, shards)).isResyncing?.(partition) === true) throw notHere()
+    return routeWord
+  }
+}
+
+function notHere(): SunwiseError {
+  const message = 'Cannot read the key from this node alone: other nodes have to be queried; use the asynchronous read'
+  return new SunwiseError('NOT_RESIDENT', message)
+}

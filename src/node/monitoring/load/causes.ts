@@ -1,0 +1,162 @@
+/**
+ * Names the causes in the figures of the last minute, for `sunwise top` and the console. The worst
+ * come first: missing nodes, then exhausted resources, then stale data, then uneven load.
+ */
+import {
+  type ClusterLoad,
+  type KeyLoad,
+  type LoadCause,
+  type NodeLoad,
+  operationsPerSecondOf,
+  percentText,
+  type SlowRequest,
+  troubleLagMs,
+  troubleShares,
+} from '../../../cluster/load.ts'
+import type { SiteLag } from '../../../cluster/reports.ts'
+import { listOf } from '../status/problems.ts'
+
+export type LoadFigures = Pick<ClusterLoad, 'nodes' | 'keys' | 'tags'> & {
+  readonly slowRequests: readonly Pick<SlowRequest, 'waitedFor'>[]
+  /** As reported by each node about the other sites. */
+  readonly lags: readonly SiteLag[]
+  /** Whether the caller may see the keys of a bucket. */
+  readonly mayRead: (bucket: string) => boolean
+}
+
+/** Trouble must add up to this time, so that the first seconds of a node are no cause. */
+const troubleMsMin = 5000
+/** In a nearly idle cluster, any key has a large share. */
+const hotRateMin = 25
+/** Fewer slow requests are ordinary outliers. */
+const slowMin = { count: 10, share: 0.01 }
+const keyCharactersMax = 48
+const mainWaitsMax = 3
+
+export function causesOf(figures: LoadFigures): LoadCause[] {
+  const resources = resourceCauses(figures.nodes)
+  const lags = figures.lags.filter(({ lagMs }) => lagMs >= troubleLagMs).sort((a, b) => b.lagMs - a.lagMs)
+  return [
+    ...silenceCauses(figures.nodes),
+    ...resources,
+    ...[...Map.groupBy(lags, ({ site }) => site).values()].map(([worst]) => lagCause(worst!)),
+    ...hotCauses(figures),
+    // An exhausted resource explains the slow requests, whatever they seem to wait for.
+    ...(resources.length === 0 ? waitCausesOf(figures) : []),
+  ]
+}
+
+const namesOf = (nodes: readonly NodeLoad[]): string => listOf(nodes.map(({ name }) => name))
+const totalRateOf = (rows: readonly (NodeLoad | KeyLoad)[]): number =>
+  rows.reduce((sum, row) => sum + operationsPerSecondOf(row), 0)
+
+export const slowCountOf = (nodes: readonly NodeLoad[]): number =>
+  nodes.reduce((sum, { slowRequests = 0 }) => sum + slowRequests, 0)
+
+/** Returns the most frequent wait, and the next ones that are at least half as frequent. */
+export function mainWaitsOf(requests: LoadFigures['slowRequests']): { waitedFor: string; count: number }[] {
+  const waits = [...Map.groupBy(requests, ({ waitedFor }) => waitedFor)]
+    .map(([waitedFor, { length }]) => ({ waitedFor, count: length }))
+    .sort((a, b) => b.count - a.count)
+  return waits.filter(({ count }) => 2 * count >= waits[0]!.count).slice(0, mainWaitsMax)
+}
+
+function silenceCauses(nodes: readonly NodeLoad[]): LoadCause[] {
+  const silent = nodes.filter(({ hasResponded }) => !hasResponded)
+  if (silent.length === 0) return []
+  const message = `No response: ${namesOf(silent)} sent no figures within a second.`
+  const isolated = silent.find(({ site }) => nodes.every((node) => node.site !== site || !node.hasResponded))
+  const advice = isolated
+    ? `No node of the site "${isolated.site}" responds, so check the link to it first.`
+    : 'Look for a stopped node or a slow network: sunwise status.'
+  return [{ kind: 'noResponse', message, advice }]
+}
+
+function resourceCauses(nodes: readonly NodeLoad[]): LoadCause[] {
+  const rule = (
+    kind: LoadCause['kind'],
+    shareMin: number,
+    shareOf: (node: NodeLoad) => number | undefined,
+    words: (names: string, share: string) => string,
+    advice: string,
+  ): LoadCause[] => {
+    const troubled = nodes.filter((node) => (shareOf(node) ?? 0) >= Math.max(shareMin, troubleMsMin / node.periodMs!))
+    if (troubled.length === 0) return []
+    const worstShare = Math.max(...troubled.map((node) => shareOf(node)!))
+    // A node that is far worse than the others must stand out.
+    const found = troubled.filter((node) => shareOf(node)! >= worstShare / 2)
+    const worst = percentText(worstShare)
+    return [{ kind, message: words(namesOf(found), `${found.length > 1 ? 'up to ' : ''}${worst} of the time`), advice }]
+  }
+  return [
+    ...rule(
+      'disk',
+      troubleShares.slowDisk,
+      // A disk call needs a core twice: on the thread pool, and for its callback. A disk that is
+      // slower than that explains is worse than the lack of CPU.
+      ({ slowDiskShare = 0, coreWaitShare = 0 }) => (slowDiskShare > 2 * coreWaitShare ? slowDiskShare : 0),
+      (names, share) => `Slow disk: the disk of ${names} was slow ${share}.`,
+      'Check the device, its IOPS limit, and other programs that use it.',
+    ),
+    ...rule(
+      'cpu',
+      troubleShares.coreWait,
+      (node) => node.coreWaitShare,
+      (names, share) => `Too little CPU: threads of ${names} waited for a core ${share}.`,
+      'Add cores, raise the CPU limit of the container, or move other programs away.',
+    ),
+    ...rule(
+      'busyThread',
+      troubleShares.busy,
+      (node) => node.nodeThreadShare,
+      (names, share) => `Busy thread: the node thread of ${names} ran ${share}.`,
+      'Spread the clients over all nodes, or add nodes.',
+    ),
+    ...rule(
+      'busyThread',
+      troubleShares.busy,
+      (node) => node.shardShare,
+      (names, share) => `Busy thread: a shard of ${names} ran ${share}.`,
+      'Unless a key or a tag is hot, raise --shards or add nodes.',
+    ),
+  ]
+}
+
+function waitCausesOf({ nodes, slowRequests }: LoadFigures): LoadCause[] {
+  const operations = nodes.reduce((sum, node) => sum + (operationsPerSecondOf(node) * (node.periodMs ?? 0)) / 1000, 0)
+  const waits = mainWaitsOf(slowRequests).map(({ waitedFor }) => waitedFor)
+  if (waits.length === 0 || slowCountOf(nodes) < Math.max(slowMin.count, slowMin.share * operations)) return []
+  const message = `Many slow requests: most often, they waited for ${waits.join(' or ')}.`
+  return [{ kind: 'slowRequests', message, advice: 'Look at their times, operations and keys.' }]
+}
+
+function lagCause({ site, lagMs }: SiteLag): LoadCause {
+  const lag = lagMs < 120_000 ? `${Math.round(lagMs / 1000)} s` : `${Math.round(lagMs / 60_000)} min`
+  const message = `Lagging site: "${site}" is ${lag} behind, so its clients may read old values.`
+  return { kind: 'siteLag', message, advice: 'Check the link to that site, its nodes, and --repair-rate.' }
+}
+
+function hotCauses({ nodes, keys, tags, mayRead }: LoadFigures): LoadCause[] {
+  const total = totalRateOf(nodes)
+  const rateMin = Math.max(hotRateMin, troubleShares.hot * total)
+  const hotKeys = keys.filter((row) => operationsPerSecondOf(row) >= rateMin)
+  // A hot key alone does not make its tag a second cause.
+  const hotTags = tags.filter((tag) => {
+    const named = hotKeys.filter(({ bucket, key }) => bucket === tag.bucket && key.includes(tag.key))
+    return operationsPerSecondOf(tag) - totalRateOf(named) >= rateMin
+  })
+  return [...hotKeys, ...hotTags]
+    .sort((a, b) => operationsPerSecondOf(b) - operationsPerSecondOf(a))
+    .map((row): LoadCause => {
+      const noun = hotKeys.includes(row) ? 'key' : 'tag'
+      const start = [...row.key].slice(0, keyCharactersMax).join('')
+      const name = mayRead(row.bucket) ? `"${start}${start === row.key ? '' : '...'}"` : `one ${noun}`
+      const share = percentText(operationsPerSecondOf(row) / total)
+      const message = `Hot ${noun}: ${name} in the bucket "${row.bucket}" gets ${share} of all operations.`
+      if (noun === 'tag')
+        return { kind: 'hotTag', message, advice: 'All keys of a tag share one partition. Use more tags, or none.' }
+      const cure =
+        row.readsPerSecond > row.writesPerSecond ? 'Cache it in the application' : 'Split it into several keys'
+      return { kind: 'hotKey', message, advice: `More nodes do not help a single key. ${cure}.` }
+    })
+}

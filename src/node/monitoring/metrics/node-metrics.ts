@@ -1,0 +1,91 @@
+/** The figures of a node, on its node thread: as Prometheus text, as they are now, and over time. */
+import type { NodeFigures, StatusSample } from '../../../cluster/status.ts'
+import type { Config } from '../../../config.ts'
+import { residentBytes } from '../../../os/resident-memory.ts'
+import {
+  ClientTotals,
+  type CounterMemory,
+  createCounterMemory,
+  degradedCountOf,
+  embeddedProtocol,
+} from '../../../server/client-counters.ts'
+import { protocols } from '../../../server/protocols.ts'
+import { History } from './history.ts'
+import { renderMetrics } from './metric.ts'
+import { allMetrics, type MetricSources, sumOverShards } from './metric-table.ts'
+
+type NodeSources = Pick<
+  MetricSources,
+  'controls' | 'disk' | 'isDiskStalled' | 'memoryBytesMax' | 'crashes' | 'droppedBroadcasts'
+> & {
+  readonly impacts: () => MetricSources['impacts']
+  readonly buckets: () => MetricSources['buckets']
+}
+
+export class NodeMetrics {
+  /** The threads that serve clients count in this memory (client-counters.ts). */
+  readonly counterMemory: CounterMemory
+  /** A cluster member replaces this function. */
+  member: () => Pick<MetricSources, 'member' | 'peers'> = () => ({ member: undefined, peers: undefined })
+  /** A server with TLS replaces this function. */
+  clientCertificateExpiryMs: () => number | undefined = () => undefined
+  readonly #node: () => NodeSources
+  readonly #history = new History(performance.now())
+
+  constructor({ shards, slowRequestMs }: Pick<Config, 'shards' | 'slowRequestMs'>, node: () => NodeSources) {
+    // Each shard thread may listen. The last block is for the socket in the data directory.
+    this.counterMemory = createCounterMemory([...Object.keys(protocols), embeddedProtocol], shards + 1, slowRequestMs)
+    this.#node = node
+  }
+
+  /** Returns all metrics as Prometheus text. */
+  render(): string {
+    const { member, peers } = this.member()
+    const node = this.#node()
+    return renderMetrics(allMetrics, {
+      ...node,
+      impacts: node.impacts(),
+      buckets: node.buckets(),
+      degradedCount: (operation) => degradedCountOf(this.counterMemory, operation),
+      clients: ClientTotals.ofServed(this.counterMemory),
+      certificateExpiryMs: this.certificateExpiryMs(),
+      member: member?.topology === undefined ? undefined : member,
+      peers,
+    })
+  }
+
+  /** Returns when the certificates in use expire. */
+  certificateExpiryMs(): MetricSources['certificateExpiryMs'] {
+    return { clients: this.clientCertificateExpiryMs(), peers: this.member().peers?.certificateExpiryMs }
+  }
+
+  figures(): Omit<NodeFigures, 'startedMs' | 'dataBytes' | 'ledPartitions'> {
+    const { controls, disk, memoryBytesMax } = this.#node()
+    return {
+      keys: sumOverShards('sunwise_shard_keys', controls),
+      diskBytes: sumOverShards('sunwise_shard_disk_bytes', controls),
+      diskFreeBytes: Number.isFinite(disk.freeBytes) ? disk.freeBytes : 0,
+      memoryBytes: residentBytes(),
+      memoryBytesMax,
+      degradedReads: degradedCountOf(this.counterMemory, 'read'),
+      degradedWrites: degradedCountOf(this.counterMemory, 'write'),
+    }
+  }
+
+  /** See `History.recentFailure`. */
+  recentFailure(): string | undefined {
+    return this.#history.recentFailure(ClientTotals.ofServed(this.counterMemory))
+  }
+
+  /** Returns the samples of the last ten minutes that are later than `sinceMs`, oldest first. */
+  samples(sinceMs: number): StatusSample[] {
+    return this.#history.since(sinceMs)
+  }
+
+  /** Must be called several times per `sampleIntervalMs`, with the monotonic time. */
+  tick(nowMs: number): void {
+    if (!this.#history.isDue(nowMs)) return
+    const { diskBytes, memoryBytes } = this.figures()
+    this.#history.add(nowMs, ClientTotals.ofServed(this.counterMemory), { atMs: Date.now(), diskBytes, memoryBytes })
+  }
+}

@@ -1,0 +1,239 @@
+/** The words for everything that can be wrong. The status, `/readyz` and the log all use them. */
+import { removedAdvice } from '../../../base/events.ts'
+import type { Problem } from '../../../cluster/status.ts'
+
+type Wording = {
+  readonly severity: Problem['severity']
+  /** `who` lists the nodes or sites, and `are` is "is" or "are". */
+  readonly message: (words: { readonly who: string; readonly are: string; readonly detail: string }) => string
+  /**
+   * What the operator should do. Default: the detail of the finding. A function gets the text that
+   * stands for the node in a suggested command.
+   */
+  readonly advice?: string | ((node: string, detail: string) => string)
+}
+
+/** The advice for a member that is down, by the detail of its finding. */
+const replacementAdvice = new Map([
+  ['replaced', 'The replacement has begun. A replaced node leaves the cluster once the new one has its data'],
+  ['replacementRefused', 'A replacement is waiting'],
+])
+
+/** Causes come before their effects, because the summary names the first problem. */
+const wordings = {
+  waiting: { severity: 'critical', message: ({ who }) => `${who} serves no requests yet` },
+  noUsers: {
+    severity: 'critical',
+    message: ({ who, are }) => `${who} ${are} refusing all requests, because the cluster has no users`,
+    advice: 'Add an admin: sunwise user add NAME --role admin --data-dir DIR',
+  },
+  shardDown: {
+    severity: 'critical',
+    message: ({ who }) => `a shard of ${who} has crashed, and does not serve its keys`,
+    advice: 'It restarts by itself. If this lasts, the log of the node says why',
+  },
+  diskFull: {
+    severity: 'critical',
+    message: ({ who }) => `the disk is full on ${who}`,
+    advice: 'Free some space, or delete data. Until then, writes that add data are refused there',
+  },
+  memoryFull: {
+    severity: 'critical',
+    message: ({ who }) => `memory is used up on ${who}`,
+    advice: 'Restart with more --memory. Until then, writes that add data are refused there',
+  },
+  certificateExpired: {
+    severity: 'critical',
+    message: ({ who, detail }) => `a certificate of ${who} expired at ${detail}`,
+    advice: 'Replace its files, which the event certificate.expiring in the log names. No restart is needed',
+  },
+  forked: {
+    severity: 'critical',
+    message: ({ who, are }) => `${who} ${are} in conflict with another node about the members of the cluster`,
+    advice: 'Follow the advice of the event cluster.forked in the log',
+  },
+  joinRefused: { severity: 'warning', message: ({ who }) => `${who} cannot join the cluster` },
+  unreadable: {
+    severity: 'warning',
+    message: ({ who, detail }) => `${who} received unreadable messages from ${detail}`,
+    advice:
+      'Their builds have different formats. Compare "sunwise version" on these nodes, and roll back the newer one',
+  },
+  // Its impacts say whether requests fail. At the default level they are only degraded.
+  noQuorum: {
+    severity: 'warning',
+    message: ({ detail }) => detail,
+    // Do not advise a forced removal: one missed probe can cause this problem, and the removal
+    // would then split the cluster in two. `cluster remove` mentions `--force` when it is refused.
+    advice: 'Start the missing nodes, or check the network',
+  },
+  barred: { severity: 'warning', message: () => 'barred voters keep the cluster from changing' },
+  siteDown: {
+    severity: 'warning',
+    message: ({ who, are }) => `the site${are === 'is' ? '' : 's'} ${who} ${are} unreachable`,
+    // As for `noQuorum`, the command mentions `--force` when it is refused.
+    advice: (site) =>
+      `Check the network and the nodes. A site catches up by itself when it returns. Only if it is lost for good: sunwise cluster remove --site ${site}`,
+  },
+  down: {
+    severity: 'warning',
+    message: ({ who, are }) => `${who} ${are} down`,
+    advice: (node, detail) =>
+      replacementAdvice.get(detail) ??
+      `Check the process and the network. Only if a node is lost for good: sunwise cluster remove ${node}`,
+  },
+  siteLags: {
+    severity: 'warning',
+    message: ({ who, are }) => `the site${are === 'is' ? '' : 's'} ${who} ${are} behind with the writes of other sites`,
+    advice:
+      'A site catches up by itself. If the lag grows, check its nodes, the bandwidth of the link, and --repair-rate',
+  },
+  diskStalled: {
+    severity: 'warning',
+    message: ({ who }) => `the disk hangs or is very slow on ${who}`,
+    advice: 'Check the device, and the limits of its volume. The node recovers by itself once the disk is fast again',
+  },
+  resyncBlocked: {
+    severity: 'warning',
+    message: ({ who }) => `${who} may lack data`,
+    advice: 'A node that may lack data serves again once it has compared its data with all other replicas',
+  },
+  levelTooHigh: {
+    severity: 'warning',
+    message: () => 'the r or w of a bucket is higher than its number of replicas',
+    advice: 'Add nodes, or set r and w of that bucket to quorum',
+  },
+  damage: {
+    severity: 'warning',
+    message: ({ who }) => `tables are damaged on ${who}`,
+    advice: 'Check the disk. A cluster repairs them from other replicas. On a single node, restore a backup',
+  },
+  storageFails: {
+    severity: 'warning',
+    message: ({ who }) => `flushes, compactions or checks of tables fail on ${who}`,
+    advice: 'Check the disk. The event storage.error in the log says what failed',
+  },
+  memoryLow: {
+    severity: 'warning',
+    message: ({ who, detail }) => `the filters and indexes of tables take ${detail} of their memory on ${who}`,
+    advice: 'Restart with more --memory, add nodes, or delete keys. At 100 %, writes that add data are refused there',
+  },
+  partitionLarge: {
+    severity: 'warning',
+    message: ({ who, detail }) => `a partition is growing too large for ${who}: ${detail}`,
+    advice:
+      'A partition cannot be split, so more nodes do not help. If its keys share a {tag}, spread them over several tags. Otherwise add memory or disk space, or delete keys',
+  },
+  keyTooLarge: {
+    severity: 'warning',
+    message: ({ who }) => `${who} cannot store a key that other nodes hold`,
+    advice: 'Restart with a --value-max as high as theirs',
+  },
+  clock: {
+    severity: 'warning',
+    message: ({ who, detail }) => `the clock of ${who} is ${detail} the others`,
+    advice: 'Correct it with NTP. If most clocks go wrong, values can expire early',
+  },
+  timeChanged: {
+    severity: 'warning',
+    message: ({ who, detail }) => `values may have expired early: the time of ${who} was set ${detail}`,
+    advice: 'Check the time server. The store needs no repair, and this warning ends after ten minutes',
+  },
+  certificateExpires: {
+    severity: 'warning',
+    message: ({ who, detail }) => `a certificate of ${who} expires at ${detail}`,
+    advice: 'Replace its files, which the event certificate.expiring in the log names. No restart is needed',
+  },
+  removed: {
+    severity: 'warning',
+    message: ({ who }) => `${who} is no longer a member of its cluster`,
+    advice: (_, detail) =>
+      detail === 'handedOver'
+        ? removedAdvice.handedOver
+        : `Send clients to other nodes, but ${removedAdvice.handingOver}`,
+  },
+  unknown: {
+    severity: 'warning',
+    message: ({ who, detail }) => `${who} reports the problem "${detail}", which this version does not know`,
+    advice: 'Ask that node for its status',
+  },
+  stalled: {
+    severity: 'warning',
+    message: ({ detail }) => detail,
+    advice: 'The work continues by itself once the cause is gone. The logs of the nodes say more',
+  },
+  requestsFail: {
+    severity: 'warning',
+    message: ({ who, detail }) => `some requests to ${who} fail${detail === '' ? '' : ` with ${detail}`}`,
+    advice: 'The errors that the clients get say why. If this lasts, check the load and the log of the node',
+  },
+} as const satisfies Readonly<Record<string, Wording>>
+
+export type ProblemKind = keyof typeof wordings
+const kinds: readonly string[] = Object.keys(wordings)
+
+/** A problem before it is put into words. `node` is a name, and is left out for a site or the whole cluster. */
+export type Finding = {
+  readonly kind: ProblemKind
+  readonly node?: string | undefined
+  readonly site?: string | undefined
+  readonly detail?: string
+  /** The tag of the keys that cause the problem. It is a part of these keys, so only admins may see it. */
+  readonly tag?: string | undefined
+}
+export type DatedFinding = Finding & { readonly sinceMs: number }
+
+export function isProblemKind(kind: string): kind is ProblemKind {
+  return kinds.includes(kind)
+}
+
+export function withoutTag<Each extends Pick<Finding, 'tag'>>(finding: Each): Each {
+  return { ...finding, tag: undefined }
+}
+
+export function isSameProblem(a: Finding, b: Finding): boolean {
+  return a.kind === b.kind && a.node === b.node && a.site === b.site
+}
+
+/** Adds a start time to each finding: that of its earliest entry in `known`, or else now. */
+export function dated(found: readonly Finding[], known: readonly DatedFinding[], nowMs: number): DatedFinding[] {
+  return found.map((finding) => {
+    const earlier = known.filter((other) => isSameProblem(finding, other))
+    return { ...finding, sinceMs: Math.min(nowMs, ...earlier.map(({ sinceMs }) => sinceMs)) }
+  })
+}
+
+export function worstFirst(findings: readonly DatedFinding[]): DatedFinding[] {
+  return findings.toSorted((a, b) => kinds.indexOf(a.kind) - kinds.indexOf(b.kind) || a.sinceMs - b.sinceMs)
+}
+
+/** Puts a finding into words. `names` are all nodes or sites that have the same problem. */
+export function problemOf(
+  { kind, node, site, detail = '', tag, sinceMs }: DatedFinding,
+  names = [node ?? site ?? ''],
+): Problem {
+  const { severity, message, advice = detail }: Wording = wordings[kind]
+  const words = { who: listOf(names), are: names.length === 1 ? 'is' : 'are', detail }
+  const placeholder = site === undefined ? 'NODE' : 'SITE'
+  const remedy = typeof advice === 'string' ? advice : advice(names.length === 1 ? words.who : placeholder, detail)
+  const cause = tag === undefined ? '' : ` (most of its keys have the tag {${tag}})`
+  return { kind, severity, node, site, sinceMs, message: message(words) + cause, advice: capitalized(remedy) }
+}
+
+const namesMax = 5
+
+/** Returns "a", "a and b", or "a, b and c". A long list ends with the number of omitted names. */
+export function listOf(names: readonly string[]): string {
+  const shown =
+    names.length > namesMax ? [...names.slice(0, namesMax - 1), `${names.length - namesMax + 1} more`] : names
+  return shown.length < 2 ? shown.join('') : `${shown.slice(0, -1).join(', ')} and ${shown.at(-1)}`
+}
+
+/** Returns a text such as `the buckets "a" and "b"`. */
+export function namedList(noun: string, names: readonly string[]): string {
+  return `the ${noun}${names.length === 1 ? '' : 's'} ${listOf(names.map((name) => `"${name}"`))}`
+}
+
+export function capitalized(text: string): string {
+  return text.charAt(0).toUpperCase() + text.slice(1)
+}

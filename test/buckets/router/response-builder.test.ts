@@ -1,0 +1,52 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { availableFormat } from '../../../src/buckets/available/request.ts'
+import { ResponseBuilder } from '../../../src/buckets/router/response-builder.ts'
+import { SharedRouting } from '../../../src/cluster/replica/shared-routing.ts'
+import { Limits } from '../../../src/config.ts'
+import { KeyRecord } from '../../../src/engine/frames/key-record.ts'
+import { partitionOfKey } from '../../../src/model/slots.ts'
+import { decodeContext } from '../../../src/model/versions/context.ts'
+import { emptyVersionSet } from '../../../src/model/versions/version-set.ts'
+import { SimClock } from '../../sim/sim-clock.ts'
+import { bucketOf } from '../../support/bucket.ts'
+
+test('A read of a key that 500 actors wrote returns a bounded context that covers its value', () => {
+  const responses = new ResponseBuilder({
+    member: undefined,
+    clock: new SimClock(),
+    sharedRouting: new SharedRouting(),
+  })
+  const key = Uint8Array.of(1)
+  const vector = Array.from({ length: 500 }, (_, actor) => ({ actor, counter: 9 }))
+  const version = {
+    actor: 3,
+    counter: 9,
+    tombstone: false,
+    expiresAtMs: 0,
+    stamp: undefined,
+    isBlind: false,
+    contentType: '',
+    value: key,
+  }
+  const record = new KeyRecord()
+  record.set = { ...emptyVersionSet, versions: [version], vector }
+  record.actors = { lowOf: (index: number) => index, highOf: () => 0 }
+  const bucket = bucketOf({ name: 'some' })
+  const response = responses.ofRecord(
+    bucket,
+    key,
+    0,
+    1,
+    partitionOfKey(key),
+    record,
+    responses.own(0, true),
+    availableFormat,
+    {},
+  )
+  assert.ok(!(response instanceof Error))
+  const { context } = response
+  assert.ok(context !== undefined && context.length <= Limits.contextBytesMax)
+  const decoded = decodeContext(responses.mac, context, bucket.id, key, partitionOfKey(key))
+  assert.ok(typeof decoded !== 'string' && decoded.vector.some(({ low, counter }) => low === 3 && counter === 9))
+})

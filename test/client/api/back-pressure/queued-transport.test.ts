@@ -1,0 +1,254 @@
+/** Tests back-pressure through the calls of a bucket, above a transport that responds when the test says so. */
+import assert from 'node:assert/strict'
+import { getEventListeners } from 'node:events'
+import { type TestContext, test } from 'node:test'
+import { setImmediate as nextIteration } from 'node:timers/promises'
+import { SunwiseError } from '../../../../src/base/errors.ts'
+import { bucketOf } from '../../../../src/client/adapters/key-space.ts'
+import { unstorageDriver } from '../../../../src/client/adapters/unstorage.ts'
+import { StoreQueues } from '../../../../src/client/api/back-pressure/store-queues.ts'
+import { StoreBucket } from '../../../../src/client/api/bucket.ts'
+import type { BucketOptions, CallOptions, Key, Store } from '../../../../src/client/api/store.ts'
+import type { Transport } from '../../../../src/client/api/transport.ts'
+import { Updates } from '../../../../src/client/api/updates.ts'
+import { Limits } from '../../../../src/config.ts'
+import { performance } from '../../../../src/os/real-time.ts'
+import { rejectsWith } from '../../../support/errors.ts'
+
+const firstWindow = 256
+const response = { values: [], context: 'context', receipt: {} } as never
+const timedOut = new SunwiseError('TIMEOUT', 'The store hangs', { outcome: 'unknown' })
+const textOf = (bytes: Key | undefined): string => Buffer.from((bytes ?? '') as Uint8Array).toString()
+
+class HeldStore {
+  readonly queues = new StoreQueues()
+  /** All requests so far, and the time limit of each. */
+  readonly sent: string[] = []
+  readonly limits: (number | undefined)[] = []
+  readonly #updates = new Updates()
+  readonly #held: PromiseWithResolvers<void>[] = []
+  #nowMs = 0
+
+  /** With `t`, the time passes only in `respond`. */
+  constructor(t?: TestContext) {
+    if (t === undefined) return
+    const { now } = performance
+    performance.now = () => this.#nowMs
+    t.after(() => Object.assign(performance, { now }))
+  }
+
+  bucket(name = 'default', options?: BucketOptions): StoreBucket {
+    const transport: Partial<Transport> = {
+      get: (key, request, resultOf) => this.#hold(`get ${textOf(key)}`, request).then(() => resultOf(response, key)),
+      write: (op, key, value, request, resultOf) =>
+        this.#hold(`${op} ${textOf(key)} ${textOf(value)}`.trim(), request).then(() => resultOf(response)),
+      has: (key, request) => this.#hold(`has ${textOf(key)}`, request).then(() => response),
+      // Each list has two pages of one key.
+      list: (request) =>
+        this.#hold('list', request).then(
+          () => ({ keys: [{ key: Buffer.from('k') }], cursor: request.cursor ? undefined : 'next' }) as never,
+        ),
+      batch: ([first], request) =>
+        this.#hold(`batch ${textOf(first!.key)} ${textOf(first!.value)}`, request).then(() => [
+          { op: 'put', response },
+        ]),
+    }
+    const state = { timeoutMs: undefined, updates: this.#updates, queues: this.queues }
+    return new StoreBucket({ ...state, transportOf: () => transport as Transport }, name, options)
+  }
+
+  /** Ends the oldest `count` requests after `afterMs`. */
+  async respond(afterMs: number, count = this.#held.length, error?: SunwiseError): Promise<void> {
+    this.#nowMs += afterMs
+    for (const { resolve, reject } of this.#held.splice(0, count)) error ? reject(error) : resolve()
+    await nextIteration()
+    await nextIteration()
+  }
+
+  async respondToAll(eachAfterMs = 1, count?: number): Promise<void> {
+    while (this.#held.length > 0) await this.respond(eachAfterMs, count)
+  }
+
+  #hold(text: string, { timeoutMs }: CallOptions): Promise<void> {
+    this.sent.push(text)
+    this.limits.push(timeoutMs)
+    this.#held.push(Promise.withResolvers())
+    return this.#held.at(-1)!.promise
+  }
+}
+
+/** Starts all calls at once, and counts how they end. */
+async function burst(count: number, call: (key: string) => Promise<unknown>): Promise<Record<string, number>> {
+  const ends: Record<string, number> = {}
+  for (const result of await Promise.allSettled(Array.from({ length: count }, (_, index) => call(`k${index}`)))) {
+    const end = result.status === 'fulfilled' ? 'ok' : `${result.reason.code} ${result.reason.outcome}`
+    ends[end] = (ends[end] ?? 0) + 1
+  }
+  return ends
+}
+
+const puts = (bucket: Pick<Store, 'put'>, count: number, options?: CallOptions) =>
+  burst(count, (key) => bucket.put(key, 'v', options))
+
+test('Writes of all kinds wait in order, with copies of their buffers', async (t) => {
+  const store = new HeldStore(t)
+  const bucket = store.bucket()
+  const [key, value] = [Buffer.from('a'), Buffer.from('1')]
+  const calls = [
+    puts(bucket, firstWindow),
+    bucket.put(key, value),
+    store.bucket().delete(key),
+    bucket.batch([{ op: 'put', key, value }]),
+    bucket.merge(key, () => '2'),
+  ]
+  for (const buffer of [key, value]) buffer.fill('x')
+  assert.equal(store.sent.length, firstWindow)
+  await store.respondToAll()
+  await Promise.all(calls)
+  assert.deepEqual(store.sent.slice(firstWindow), ['put a 1', 'delete a', 'batch a 1', 'get a', 'put a 2'])
+})
+
+test('By default a call waits up to two minutes in a queue that advances, and then has its usual limit', async (t) => {
+  const store = new HeldStore(t)
+  const ends = puts(store.bucket(), 2000)
+  for (let waitedMs = 0; waitedMs < Limits.callWaitMsMax; waitedMs += 4000) await store.respond(4000)
+  const sent = store.sent.length
+  assert.deepEqual(new Set(store.limits.slice(firstWindow)), new Set([Limits.timeoutMsDefault]))
+  await store.respond(4000)
+  assert.ok(sent > firstWindow + 30 * 8 && sent < 2000, `${sent} were sent`)
+  assert.deepEqual(await ends, { ok: sent, 'TIMEOUT none': 2000 - sent })
+})
+
+test('A store that hangs fails all waiting calls with the first ones, and gets none of them', async (t) => {
+  const store = new HeldStore(t)
+  const ends = puts(store.bucket(), 1000)
+  const last = rejectsWith(store.bucket().delete('k'), 'TIMEOUT', 'none', /not sent.*The store hangs/)
+  await store.respond(4750, firstWindow, timedOut)
+  assert.deepEqual(await ends, { 'TIMEOUT unknown': firstWindow, 'TIMEOUT none': 1000 - firstWindow })
+  await last
+  assert.equal(store.sent.length, firstWindow)
+})
+
+test('An explicit time limit counts from the call, and no call is sent that could not finish', async (t) => {
+  const store = new HeldStore(t)
+  const ends = puts(store.bucket(), 2000, { timeoutMs: 1000 })
+  await store.respondToAll(180)
+  assert.deepEqual([...new Set(store.limits)], [1000, 820, 640, 460])
+  assert.deepEqual(await ends, { ok: store.sent.length, 'TIMEOUT none': 2000 - store.sent.length })
+})
+
+test('One slow round does not end a burst, but a call with little time yields to later ones', async (t) => {
+  const store = new HeldStore(t)
+  const limits = { timeoutMs: 2000 }
+  const alone = puts(store.bucket(), 1000, limits)
+  await store.respond(50)
+  await store.respond(900)
+  await store.respondToAll(50)
+  assert.deepEqual(await alone, { ok: 1000 })
+
+  const early = puts(store.bucket('other'), 1000, limits)
+  await store.respond(600, 0)
+  const later = puts(store.bucket('other'), 100, limits)
+  await store.respondToAll()
+  assert.deepEqual([await early, await later], [{ ok: firstWindow, 'TIMEOUT none': 1000 - firstWindow }, { ok: 100 }])
+})
+
+test('A waiting call ends at its own limit or signal, and calls share one listener of a signal', async () => {
+  const store = new HeldStore()
+  const controller = new AbortController()
+  const earlier = puts(store.bucket(), 300)
+  const aborted = puts(store.bucket(), 100, { signal: controller.signal })
+  assert.deepEqual(await puts(store.bucket(), 100, { timeoutMs: 5 }), { 'TIMEOUT none': 100 })
+  assert.equal(getEventListeners(controller.signal, 'abort').length, 1)
+  controller.abort()
+  assert.deepEqual(await aborted, { 'ABORTED none': 100 })
+  assert.equal(getEventListeners(controller.signal, 'abort').length, 0)
+  await store.respondToAll()
+  assert.deepEqual([await earlier, store.sent.length], [{ ok: 300 }, 300])
+})
+
+test('A burst of writes delays no read, no other bucket and no urgent adapter', async (t) => {
+  const store = new HeldStore(t)
+  const urgent = bucketOf(store as Pick<Store, never> as Store, 'default', 'locks')
+  const calls = [puts(store.bucket(), 500), store.bucket().get('a'), store.bucket('b').delete('b'), urgent.delete('c')]
+  assert.deepEqual(store.sent.slice(firstWindow), ['get a', 'delete b', 'delete c'])
+  const own = puts(urgent, 500)
+  await store.respondToAll(2000)
+  assert.deepEqual((await Promise.all(calls))[0], { ok: 500 })
+  assert.ok((await own)['TIMEOUT none']! > 0, 'the limit of an urgent call counts from the call')
+})
+
+test('Large values, and a burst over many buckets, have fewer requests in flight', async (t) => {
+  const store = new HeldStore(t)
+  const large = burst(10, (key) => store.bucket().put(key, new Uint8Array(2 ** 18)))
+  assert.equal(store.sent.splice(0).length, 4)
+  const spread = burst(1000, (key) => store.bucket(`b${key.at(-1)}`).put(key, 'v'))
+  assert.ok(store.sent.length <= firstWindow, `${store.sent.length} in flight`)
+  await store.respondToAll()
+  assert.deepEqual([await large, await spread], [{ ok: 10 }, { ok: 1000 }])
+})
+
+test('Merges wait for their key while it advances, and their functions may wait for other writes', async (t) => {
+  const store = new HeldStore(t)
+  const bucket = store.bucket()
+  const ofOneKey = burst(20, () => bucket.merge('hot', () => 'v'))
+  await store.respondToAll(1000)
+  const nested = burst(300, (key) => bucket.merge(key, () => bucket.put('log', key).then(() => 'v')))
+  await store.respondToAll()
+  assert.deepEqual([await ofOneKey, await nested], [{ ok: 20 }, { ok: 300 }])
+})
+
+test('The waiting calls of a store have one bound in bytes, whose error names batch', async (t) => {
+  const store = new HeldStore(t)
+  store.queues.reserve(Limits.waitingCallsBytesMax - 100_000)
+  for (let round = 0; round < 2; round++) {
+    const bucket = store.bucket(`b${round}`)
+    const accepted = [puts(bucket, firstWindow), bucket.put('a', new Uint8Array(60_000))]
+    await rejectsWith(bucket.put('b', new Uint8Array(60_000)), 'OVERLOADED', 'none', /\bbatch\b/)
+    await store.respondToAll()
+    await Promise.all(accepted)
+  }
+})
+
+test('A page of a list waits only once, so a burst of them returns full pages', async (t) => {
+  const store = new HeldStore(t)
+  const bucket = store.bucket()
+  const ends = burst(200, async () => assert.equal((await bucket.listPage({ values: false })).entries.length, 2))
+  await store.respondToAll(1000)
+  assert.deepEqual(await ends, { ok: 200 })
+})
+
+test('Merges whose functions throw advance their queue', async (t) => {
+  const store = new HeldStore(t)
+  const bucket = store.bucket()
+  const soldOut = { code: 'SOLD_OUT', outcome: 'none' }
+  const ends = burst(600, (key) => bucket.merge(key, () => Promise.reject(soldOut)))
+  await store.respondToAll(3000)
+  assert.deepEqual(await ends, { 'SOLD_OUT none': 600 })
+})
+
+test('Merges whose functions return together wait for the window, and keep their time limits', async (t) => {
+  const store = new HeldStore(t)
+  const bucket = store.bucket()
+  const value = Promise.withResolvers<Uint8Array>()
+  const ends = burst(100, (key) => bucket.merge(key, () => value.promise))
+  const hasty = burst(1, () => bucket.merge('hasty', () => value.promise, { timeoutMs: 1000 }))
+  await store.respondToAll()
+  const reads = store.sent.length
+  value.resolve(new Uint8Array(64 * 1024))
+  await store.respond(0)
+  assert.ok(store.sent.length - reads < 40, `${store.sent.length - reads} writes are in flight`)
+  await store.respondToAll(2000)
+  assert.deepEqual([await ends, await hasty], [{ ok: 100 }, { 'TIMEOUT none': 1 }])
+})
+
+test('The watch of unstorage does not wait behind a burst of reads', async (t) => {
+  const store = new HeldStore(t)
+  const driver = unstorageDriver(store as unknown as Store)
+  const calls = [burst(100, driver.getItem), driver.watch(() => {})]
+  const last = store.sent.at(-1)
+  driver.dispose()
+  await store.respondToAll()
+  await Promise.all(calls)
+  assert.equal(last, 'has unstorage:watch')
+})

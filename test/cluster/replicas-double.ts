@@ -1,0 +1,31 @@
+import assert from 'node:assert/strict'
+import { Promises } from '../../src/buckets/strong/promises.ts'
+import { RepairBudget } from '../../src/cluster/repair/repair-budget.ts'
+import { Replicas, type ReplicasOptions } from '../../src/cluster/replica/replicas.ts'
+import { SimCatalog } from '../sim/sim-catalog.ts'
+import { SimClock } from '../sim/sim-clock.ts'
+
+/** Returns the promises of a node whose partitions have not moved since epoch 1. */
+export function promisesOf(catalog = new SimCatalog()): Promises {
+  return new Promises({ catalog, routing: () => ({ changedAt: () => 1 }), advance: (done) => done(undefined) })
+}
+
+/** Returns the replicas as `self` sees them. `shards` has only the calls that the test expects. */
+export function replicasOf(
+  self: string,
+  shards: Partial<ReplicasOptions['localShards']>,
+  parts: Partial<ReplicasOptions> = {},
+): Replicas {
+  return new Replicas({
+    self,
+    clock: new SimClock(),
+    localShards: shards as ReplicasOptions['localShards'],
+    hints: { keep: () => assert.fail('This node is no fallback') },
+    calls: { request: () => assert.fail('No peer is called') },
+    packets: { submit: () => assert.fail('No entry goes to a peer') },
+    promises: promisesOf(),
+    budget: new RepairBudget(new SimClock(), 1e12),
+    routing: () => ({ epoch: 1, epochsAt: () => ({ epoch: 1, minEpoch: 1 }) }),
+    ...parts,
+  })
+}

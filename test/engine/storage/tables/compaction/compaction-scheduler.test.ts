@@ -1,0 +1,154 @@
+/**
+ * When compactions start that depend on the progress of other replicas, with made-up stats. The
+ * policy has its own tests.
+ */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { BucketLimits } from '../../../../../src/config.ts'
+import { ControlWord } from '../../../../../src/engine/storage/shard-memory.ts'
+import { fullCompaction } from '../../../../../src/engine/storage/tables/compaction/compaction-policy.ts'
+import { CompactionScheduler } from '../../../../../src/engine/storage/tables/compaction/compaction-scheduler.ts'
+import type { MemoryDeletions } from '../../../../../src/engine/storage/tables/compaction/memory-deletions.ts'
+import { noPurgeTimes, type PurgeTimes, purgeShareUnit } from '../../../../../src/engine/storage/tables/purge-times.ts'
+import { TableManifest } from '../../../../../src/engine/storage/tables/table-manifest.ts'
+import type { TableStats } from '../../../../../src/engine/storage/tables/table-stats.ts'
+import { defaultStats } from '../default-stats.ts'
+
+const partitions = { firstPartition: 0, endPartition: 4 }
+const diskState = { freeBytes: Number.POSITIVE_INFINITY, isLowOnSpace: false, isFull: false }
+const pickMs = 10_000
+const tombstonesUntil = (timeMs: number): PurgeTimes => ({ share: purgeShareUnit / 2, timesMs: [timeMs] })
+
+/**
+ * An idle shard with one table. Half of its records are tombstones that were kept for other
+ * replicas.
+ */
+class Scene {
+  readonly stats = new Map<string, TableStats>()
+  rows = TableManifest.empty(partitions)
+  /** The time up to which all replicas have all writes, by partition. */
+  readonly stableMs: (number | undefined)[] = [0, 0, 0, 0]
+  readonly schedule: CompactionScheduler
+  nowMs = 1_000_000
+  #tables = 1
+
+  constructor() {
+    this.schedule = new CompactionScheduler({
+      control: new Int32Array(ControlWord.runningCompactions + 1),
+      idleThreads: undefined,
+      sliceBytesMin: 0,
+      buckets: () => ({ live: new Set(), below: 0 }),
+      deletions: { restart: () => {}, tick: () => false, of: () => 0 } as unknown as MemoryDeletions,
+      stableMsOf: (partition) => this.stableMs[partition],
+    })
+    this.write('0000000000000001', tombstonesUntil(this.nowMs + 15_000))
+  }
+
+  write(tableId: string, purgeTimes: PurgeTimes): void {
+    const row = { tableId, sequence: 1, level: 1, ...partitions }
+    const sizes = { fileBytes: 4000, bandBytes: [1000, 1000, 1000, 1000], records: 100 }
+    this.rows = TableManifest.from(partitions, [row])
+    this.stats.clear()
+    this.stats.set(tableId, {
+      ...defaultStats,
+      ...partitions,
+      ...sizes,
+      tableId,
+      purgeTimes,
+    })
+  }
+
+  /** Returns the compaction that is picked some time later. */
+  pick(freeBytes = diskState.freeBytes): ReturnType<CompactionScheduler['pick']> {
+    this.nowMs += pickMs
+    assert.ok(this.schedule.update(this.nowMs, diskState))
+    const scene = { rows: this.rows, stats: this.stats, reservedRanges: [], debt: 0 }
+    return this.schedule.pick(scene, this.nowMs, this.nowMs, { ...diskState, freeBytes })
+  }
+
+  /**
+   * Runs for an hour in which `horizonAt` gives the horizon. The tombstones have the purge time `timeMs`,
+   * but compactions remove them only after `neededUntilMs`. Returns the time of each, from the start.
+   */
+  rewrites(timeMs: number, neededUntilMs: number, horizonAt: (nowMs: number) => number | undefined): number[] {
+    const times: number[] = []
+    this.write('0000000000000001', tombstonesUntil(timeMs))
+    for (const startMs = this.nowMs; this.nowMs < startMs + 3_600_000; ) {
+      const horizonMs = horizonAt(this.nowMs)
+      this.stableMs.fill(horizonMs)
+      const compaction = this.pick()
+      if (compaction === undefined) continue
+      times.push(this.nowMs - startMs)
+      const areGone = (horizonMs ?? this.nowMs) > neededUntilMs
+      const fileBytes = compaction.inputBytes / (areGone ? 2 : 1)
+      const output = { fileBytes, purgeTimes: areGone ? noPurgeTimes : tombstonesUntil(timeMs) }
+      this.schedule.begin(compaction, this.nowMs, this.nowMs)
+      this.write(String(++this.#tables).padStart(16, '0'), this.schedule.purgeTimesAfter(compaction, [output])[0]!)
+      this.schedule.ended(compaction)
+    }
+    return times
+  }
+
+  get hasTombstones(): boolean {
+    return [...this.stats.values()][0]!.purgeTimes.share > 0
+  }
+}
+
+const keepingUp = (nowMs: number): number => nowMs - 120_000
+
+test('CompactionScheduler: purges the partitions whose replicas have caught up', () => {
+  const scene = new Scene()
+  assert.equal(scene.pick(), undefined)
+  scene.stableMs.fill(scene.nowMs + pickMs)
+  scene.stableMs[2] = 5
+  assert.equal(scene.pick()?.endPartition, 2, 'One partition has a replica that is away')
+  scene.stableMs[2] = scene.nowMs
+  assert.equal(scene.pick()?.endPartition, 4)
+})
+
+test('CompactionScheduler: rewrites tombstones that never become stable ever more rarely', () => {
+  assert.equal(new Scene().rewrites(0, Number.POSITIVE_INFINITY, keepingUp).length, 3)
+})
+
+test('CompactionScheduler: tombstones that wait for a replica cost one more rewrite, soon after its return', () => {
+  const scene = new Scene()
+  const startMs = scene.nowMs
+  const times = scene.rewrites(0, startMs, (nowMs) => keepingUp(nowMs < startMs + 1_800_000 ? startMs : nowMs))
+  assert.deepEqual(times, [pickMs, 1_800_000 + pickMs])
+  assert.ok(!scene.hasTombstones)
+})
+
+test('CompactionScheduler: idempotency records cost one rewrite, soon after their time', () => {
+  for (const horizonAt of [keepingUp, () => undefined]) {
+    const scene = new Scene()
+    const untilMs = scene.nowMs + BucketLimits.idempotencyMs
+    const times = scene.rewrites(untilMs, untilMs, horizonAt)
+    assert.equal(times.length, 1)
+    assert.ok(times[0]! > BucketLimits.idempotencyMs && times[0]! < BucketLimits.idempotencyMs + 180_000, `${times}`)
+    assert.ok(!scene.hasTombstones)
+  }
+})
+
+test('CompactionScheduler: frees the space of dropped partitions while flushes go on', () => {
+  const scene = new Scene()
+  const pickUnderLoad = () => {
+    scene.schedule.flushBegan(scene.nowMs + pickMs)
+    return scene.pick()
+  }
+  const drop = fullCompaction('drop', scene.rows.rows, scene.stats, { firstPartition: 0, endPartition: 1 })
+  scene.rows = scene.rows.apply({ remove: drop.inputs, add: [] })
+  assert.equal(pickUnderLoad(), undefined, 'Other waste waits for an idle shard')
+  scene.schedule.begin(drop, scene.nowMs, scene.nowMs)
+  scene.schedule.ended(drop)
+  assert.equal(pickUnderLoad()?.reason, 'rewrite')
+})
+
+test('CompactionScheduler: with ample space, a rewrite writes at most two bytes for each that it frees', () => {
+  const reasonFor = (quartersDropped: number, freeBytes: number) => {
+    const scene = new Scene()
+    const remove = scene.rows.rows.map((row) => ({ ...row, endPartition: quartersDropped }))
+    scene.rows = scene.rows.apply({ remove, add: [] })
+    return scene.pick(freeBytes)?.reason
+  }
+  assert.deepEqual([reasonFor(1, 1e6), reasonFor(2, 1e6), reasonFor(1, 15_000)], [undefined, 'rewrite', 'rewrite'])
+})

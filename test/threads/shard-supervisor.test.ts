@@ -1,0 +1,53 @@
+import assert from 'node:assert/strict'
+import { EventEmitter } from 'node:events'
+import { test } from 'node:test'
+import { setImmediate as nextIteration } from 'node:timers/promises'
+import type { Worker } from 'node:worker_threads'
+import type { ShardMemory } from '../../src/engine/storage/shard-memory.ts'
+import type { NodeHandlers, ToThread } from '../../src/threads/messages.ts'
+import { ShardWorkers } from '../../src/threads/shard-supervisor.ts'
+
+/** A thread that responds to its oldest call when the test says so. */
+class FakeWorker extends EventEmitter {
+  readonly #ids: number[] = []
+
+  postMessage(message: ToThread): void {
+    if (message.type === 'call') this.#ids.push(message.id)
+  }
+
+  respond(result?: unknown): void {
+    this.emit('message', { type: 'response', id: this.#ids.shift(), error: undefined, result })
+  }
+
+  async terminate(): Promise<void> {}
+}
+
+test('ShardWorkers.setMetadata() resolves when every running worker uses the metadata', async () => {
+  const threads = [new FakeWorker(), new FakeWorker(), new FakeWorker()] as const
+  const workers = new ShardWorkers({
+    createMemory: () => ({ control: new SharedArrayBuffer(4096) }) as ShardMemory,
+    startThread: ({ shard }) => threads[shard] as unknown as Worker,
+    handlersOf: () => ({}) as NodeHandlers,
+    receive: () => {},
+    beforeRestart: () => new Promise(() => {}),
+    logger: { emit: () => {} },
+    onFatal: assert.ifError,
+  })
+  void workers.start(threads.length)
+  // The third worker stays in recovery.
+  const [first, second] = threads
+  for (const thread of [first, second]) thread.respond({ records: 0, droppedBytes: 0 })
+  const metadata = { buckets: [], bucketsBelow: 5, users: [], tokens: [], usersVersion: 0 }
+  const reported: number[] = []
+  for (const version of [1, 2]) void workers.setMetadata(metadata).then(() => reported.push(version))
+  first.respond()
+  first.respond()
+  await nextIteration()
+  assert.deepEqual(reported, [])
+  second.respond()
+  await nextIteration()
+  assert.deepEqual(reported, [1])
+  second.emit('exit', 1)
+  await nextIteration()
+  assert.deepEqual(reported, [1, 2])
+})
