@@ -8,7 +8,7 @@ import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { runInNewContext } from 'node:vm'
-import { bytesOfKey } from '../src/client/api/to-bytes.ts'
+import { keyToBytes } from '../src/client/api/to-bytes.ts'
 import {
   type AvailableBucket,
   type BatchOperation,
@@ -22,7 +22,7 @@ import {
 } from '../src/index.ts'
 import { partitionOfKey } from '../src/model/slots.ts'
 import { propertiesOf } from './support/buckets.ts'
-import { bytesOf, textOf } from './support/bytes.ts'
+import { textOf, toBytes } from './support/bytes.ts'
 import { hasCode, rejectsWith } from './support/errors.ts'
 import { fc } from './support/property.ts'
 import { temporaryPath } from './support/temporary-directory.ts'
@@ -58,7 +58,7 @@ async function keysOf(bucket: AvailableBucket, prefix?: Key): Promise<string[]> 
 // Values.
 
 test('Store.get() returns the bytes, content type and receipt of a put', async () => {
-  const written = await store.put('plain', bytesOf('value'), { contentType: 'text/x-test' })
+  const written = await store.put('plain', toBytes('value'), { contentType: 'text/x-test' })
   const entry = await store.get('plain')
   assert.ok(entry)
   assert.equal(textOf(entry.value), 'value')
@@ -79,7 +79,7 @@ test('Store.get() returns the bytes, content type and receipt of a put', async (
 test('Store.get(), getSync() and getInto() report an absent key', async () => {
   assert.equal(await store.get('absent'), undefined)
   assert.equal(store.getSync('absent'), undefined)
-  assert.equal(store.getInto(bytesOf('absent'), new Uint8Array(8)), -1)
+  assert.equal(store.getInto(toBytes('absent'), new Uint8Array(8)), -1)
 })
 
 test('Store.put() overwrites, also with shorter, longer and empty values', async () => {
@@ -99,7 +99,7 @@ test('Store.getSync() sees a write as soon as its promise is fulfilled', async (
 
 test('Store.getInto() writes at the start of the given view, aligned or not', async () => {
   await store.put('k', 'abcdefg')
-  const key = bytesOf('k')
+  const key = toBytes('k')
   const whole = new Uint8Array(64)
   for (const [start, length] of [
     [0, 8],
@@ -129,20 +129,20 @@ test('A read receipt reports durable only while no write skipped the sync (slow)
 test('Store.getInto() copies the value or returns the size needed', async () => {
   await store.put('copied', 'twelve bytes')
   const into = new Uint8Array(12)
-  assert.equal(store.getInto(bytesOf('copied'), into), 12)
+  assert.equal(store.getInto(toBytes('copied'), into), 12)
   assert.equal(store.getInto('copied', into), 12, 'A key may be text')
   assert.equal(textOf(into), 'twelve bytes')
   const small = new Uint8Array(11).fill(7)
-  assert.equal(store.getInto(bytesOf('copied'), small), -2 - 12)
-  assert.equal(store.getInto(bytesOf('copied'), new Uint8Array(0)), -2 - 12)
+  assert.equal(store.getInto(toBytes('copied'), small), -2 - 12)
+  assert.equal(store.getInto(toBytes('copied'), new Uint8Array(0)), -2 - 12)
 })
 
 test('A string key is the same key as its UTF-8 bytes', async () => {
   for (const key of ['ascii', 'grüße', '日本語', '🌞'.repeat(40), 'x'.repeat(100)]) {
     await store.put(key, key)
-    assert.equal(textOf((await store.get(bytesOf(key)))!.value), key)
-    assert.equal(textOf(store.getSync(bytesOf(key))), key)
-    await store.put(bytesOf(key), 'by bytes')
+    assert.equal(textOf((await store.get(toBytes(key)))!.value), key)
+    assert.equal(textOf(store.getSync(toBytes(key))), key)
+    await store.put(toBytes(key), 'by bytes')
     assert.equal(textOf(store.getSync(key)), 'by bytes')
   }
 })
@@ -252,8 +252,8 @@ test('Keys and values may contain any byte (slow)', async () => {
 })
 
 test('Changing the buffers passed to put() or returned by get() does not change the store', async () => {
-  const key = bytesOf('mine')
-  const value = bytesOf('original')
+  const key = toBytes('mine')
+  const value = toBytes('original')
   const written = store.put(key, value)
   key.fill(0)
   value.fill(0)
@@ -411,7 +411,7 @@ test('A value with a TTL reports its expiry and then disappears from every read'
   assert.equal((await store.get('short-lived'))?.expiresAtMs ?? written.expiresAtMs, written.expiresAtMs)
   await until('the value expires', () => Date.now() >= written.expiresAtMs!)
   assert.equal(store.getSync('short-lived'), undefined)
-  assert.equal(store.getInto(bytesOf('short-lived'), new Uint8Array(9)), -1)
+  assert.equal(store.getInto(toBytes('short-lived'), new Uint8Array(9)), -1)
   assert.equal(await store.get('short-lived'), undefined)
   assert.deepEqual(await keysOf(store, 'short-lived'), [])
   await store.put('short-lived', 'anew')
@@ -475,7 +475,7 @@ test('Keys have 1 to 2,048 bytes', async () => {
   const longest = 'k'.repeat(2048)
   await store.put(longest, 'value')
   assert.equal(textOf(store.getSync(longest)), 'value')
-  assert.equal(textOf(store.getSync(bytesOf(longest))), 'value')
+  assert.equal(textOf(store.getSync(toBytes(longest))), 'value')
   assert.equal(textOf((await store.get(longest))!.value), 'value')
   // 683 characters of three bytes each: short as a string, too long as a key.
   for (const key of ['', 'k'.repeat(2049), '語'.repeat(683), new Uint8Array(0), new Uint8Array(2049)]) {
@@ -602,7 +602,7 @@ test('Store.batch() applies operations and returns their results in order', asyn
     { op: 'get', key: 'in batch' },
     { op: 'put', key: '', value: 'bad' },
     { op: 'put', key: 'in batch', value: 'last', contentType: 'text/plain', ttlMs: 60_000 },
-    { op: 'get', key: bytesOf('in batch') },
+    { op: 'get', key: toBytes('in batch') },
   ])
   assert.equal(results.length, 9)
   assert.equal(results[0]!.entry, undefined)
@@ -635,11 +635,11 @@ test('A list returns a consistent snapshot of each partition of up to 1,000 keys
   await store.putBucket('moments')
   const bucket = store.bucket('moments')
   const group = 'group:{moments}:'
-  const partition = partitionOfKey(bytesOf(group))
+  const partition = partitionOfKey(toBytes(group))
   // The first page has space for only some keys of the group.
   for (let index = 0, before = 0; before < 900; index++) {
     const filler = `filler ${index}`
-    if (partitionOfKey(bytesOf(filler)) >= partition) continue
+    if (partitionOfKey(toBytes(filler)) >= partition) continue
     await bucket.put(filler, '')
     before++
   }
@@ -700,7 +700,7 @@ test('Store.list() returns every key once across pages, with or without values (
   const odd = await keysOf(bucket, 'odd:')
   assert.deepEqual(odd, [...expected.keys()].filter((key) => key.startsWith('odd:')).sort())
   let withoutValues = 0
-  for await (const found of bucket.list({ values: false, prefix: bytesOf('even:1') })) {
+  for await (const found of bucket.list({ values: false, prefix: toBytes('even:1') })) {
     assert.equal(found.keyBytes.buffer.byteLength, found.keyBytes.length, 'A key must not keep its page in memory')
     assert.ok(!('value' in found))
     withoutValues++
@@ -808,7 +808,7 @@ test('After close() every call fails with CLOSED, and a second close() waits for
   ]
   for (const call of calls) await rejectsWith(call, 'CLOSED')
   assert.throws(() => closed.getSync('key'), hasCode('CLOSED'))
-  assert.throws(() => closed.getInto(bytesOf('key'), new Uint8Array(1)), hasCode('CLOSED'))
+  assert.throws(() => closed.getInto(toBytes('key'), new Uint8Array(1)), hasCode('CLOSED'))
 })
 
 test('"await using" closes the store at the end of its block (slow)', async () => {
@@ -1041,8 +1041,8 @@ class Modelled {
 
   async #list(bucket: AvailableBucket & SyncReads, prefix: Key): Promise<void> {
     const expected = this.#keys.flatMap((model, index) => {
-      const key = Buffer.from(bytesOfKey(modelKeys[index]!))
-      const start = bytesOfKey(prefix)
+      const key = Buffer.from(keyToBytes(modelKeys[index]!))
+      const start = keyToBytes(prefix)
       return model.versions.length > 0 && key.subarray(0, start.length).equals(start) ? [key.toString('hex')] : []
     })
     const listed: string[] = []

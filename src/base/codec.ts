@@ -45,7 +45,7 @@ export class Codec<Shape extends v.GenericSchema> {
    * number may be derived from a peer's message, which must not crash this node.
    */
   encode(value: Infer<Shape>): Uint8Array {
-    return this.#bytesOf(v.safeParse(this.shape, value).output)
+    return this.#encodeValue(v.safeParse(this.shape, value).output)
   }
 
   /** Returns undefined for bytes of another version or shape. Takes any bytes and never throws. */
@@ -53,7 +53,7 @@ export class Codec<Shape extends v.GenericSchema> {
     const body = bytes.subarray(1)
     if (bytes[0] !== this.version || bytes.length > messageBytesMax || !isBounded(body)) return undefined
     const { success, output } = v.safeParse(this.shape, unpack(body), abortEarly)
-    return success && isSameBytes(this.#bytesOf(output), bytes) ? (output as Infer<Shape>) : undefined
+    return success && isSameBytes(this.#encodeValue(output), bytes) ? (output as Infer<Shape>) : undefined
   }
 
   /** Decodes a catalog row. Returns undefined if there is none. @throws CATALOG_CORRUPT */
@@ -63,7 +63,7 @@ export class Codec<Shape extends v.GenericSchema> {
     throw badRow(key)
   }
 
-  #bytesOf(value: unknown): Uint8Array {
+  #encodeValue(value: unknown): Uint8Array {
     const body = encoder.encodeSharedRef(value)
     const bytes = new Uint8Array(1 + body.length)
     bytes[0] = this.version

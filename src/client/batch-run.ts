@@ -7,7 +7,7 @@ import { SunwiseError } from '../base/errors.ts'
 import { decodeIncrement } from '../model/versions/counter.ts'
 import type { WriteNumbers } from '../model/write-numbers.ts'
 import { keyMember, valueMember } from './api/key-bytes.ts'
-import { bytesOfKey } from './api/to-bytes.ts'
+import { keyToBytes } from './api/to-bytes.ts'
 import type { Committed, OperationOrCheck, OperationResult, StoreOperation } from './api/transport.ts'
 import { type HttpCall, needsNoNumber, type Remainder, unsure } from './call.ts'
 import { entryIn, errorOfProblem, errorOfStatus, isObject, parseJson } from './http-response.ts'
@@ -35,7 +35,7 @@ export class BatchRun {
   constructor(operations: readonly StoreOperation[], common: Common, numbers: WriteNumbers) {
     this.#common = common
     // Check all keys first, so that an invalid key throws before any write number is opened.
-    const keys = operations.map(({ op, key }) => (op === 'get' ? undefined : bytesOfKey(key)))
+    const keys = operations.map(({ op, key }) => (op === 'get' ? undefined : keyToBytes(key)))
     this.#all = operations.map((operation, index) => {
       const key = keys[index]
       return { operation, number: key && new NumberedWrite(numbers, key), result: undefined }
@@ -65,7 +65,7 @@ export class BatchRun {
       body: Buffer.from(JSON.stringify(open.map(numberedRowOf))),
       isRead: !open.some(isWrite),
       isRepeatable: open.every(isRepeatable),
-      key: open[0] && bytesOfKey(open[0].operation.key),
+      key: open[0] && keyToBytes(open[0].operation.key),
       latencyClass: 'batch',
       accepted: [200],
       sendsTimeout: true,
@@ -144,7 +144,7 @@ function onlyIncrements({ operation: { op, value } }: Part): boolean {
  */
 function partsToRepeat(parts: readonly Part[]): Part[] {
   if (!parts.some(mayRepeat)) return []
-  const nameOf = ({ operation }: Part): string => Buffer.from(bytesOfKey(operation.key)).toString('latin1')
+  const nameOf = ({ operation }: Part): string => Buffer.from(keyToBytes(operation.key)).toString('latin1')
   const refused = new Set<string>()
   const wanted = new Set<Part>()
   for (const part of parts) {
@@ -174,7 +174,7 @@ function numberedRowOf({ operation, number }: Part): object {
 export function rowOf({ op, key, value, write }: OperationOrCheck): object {
   const row = {
     op,
-    ...keyMember(typeof key === 'string' && key.isWellFormed() ? key : bytesOfKey(key)),
+    ...keyMember(typeof key === 'string' && key.isWellFormed() ? key : keyToBytes(key)),
     ...(value && membersOfOperand(op, value)),
   }
   return withOptions(row, write)

@@ -5,9 +5,9 @@ import { plainETag } from '../base/etag.ts'
 import { pooledCopyOf } from '../base/memory/byte-pool.ts'
 import { decodeIncrement } from '../model/versions/counter.ts'
 import { writeKinds } from '../model/write-kinds.ts'
-import { bucketSegment, bytesOfKey, keyTarget } from './api/key-bytes.ts'
+import { bucketSegment, keyTarget, keyToBytes } from './api/key-bytes.ts'
 import type { BatchOptions, GetOptions, Key } from './api/store.ts'
-import { ownBytesOfKey } from './api/to-bytes.ts'
+import { keyToOwnBytes } from './api/to-bytes.ts'
 import type { CallTrace } from './api/tracing.ts'
 import type {
   Committed,
@@ -85,7 +85,7 @@ export class HttpTransport implements Transport {
       isRead: true,
       isPipelined: true,
       // The bytes are only needed to choose a server.
-      key: this.#sender.hasSeveralServers ? bytesOfKey(key) : undefined,
+      key: this.#sender.hasSeveralServers ? keyToBytes(key) : undefined,
       latencyClass: 'get',
       accepted: accepted.get,
       sendsTimeout: true,
@@ -100,7 +100,7 @@ export class HttpTransport implements Transport {
     request: WriteRequest,
     resultOf: (response: KeyResponse) => Result,
   ): Promise<Result> {
-    const bytes = ownBytesOfKey(key)
+    const bytes = keyToOwnBytes(key)
     const { contentType } = request
     const { method, needsValue } = writeKinds[op]
     // The body is sent later, and perhaps several times. By then the application may have reused its buffer.
@@ -149,7 +149,7 @@ export class HttpTransport implements Transport {
   async transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed> {
     const isRead = operations.every(({ op }) => op === 'get' || op === 'check')
     const path = `/v1/transaction/${bucketSegment(this.#name)}?${queryOf('transaction', request)}`
-    const key = operations[0] && bytesOfKey(operations[0].key)
+    const key = operations[0] && keyToBytes(operations[0].key)
     const number = isRead ? undefined : new NumberedWrite(this.#sender.writeNumbers, key!)
     try {
       const response = await this.#call({

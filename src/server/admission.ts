@@ -124,7 +124,7 @@ export class Admission {
  */
 class UnauthenticatedConnections {
   /** The memory of each connection, oldest first. */
-  readonly #bytesOf = new Map<Permit, number>()
+  readonly #bytesByPermit = new Map<Permit, number>()
   /**
    * The connections that hold much input and are still unauthenticated after their first request,
    * oldest first.
@@ -133,7 +133,7 @@ class UnauthenticatedConnections {
   bytes = 0
 
   get count(): number {
-    return this.#bytesOf.size
+    return this.#bytesByPermit.size
   }
 
   /**
@@ -141,8 +141,8 @@ class UnauthenticatedConnections {
    * rest fit. `hasTried` means that the connection has already sent a request.
    */
   set(permit: Permit, bytes: number, hasTried: boolean): void {
-    this.bytes += bytes - (this.#bytesOf.get(permit) ?? 0)
-    this.#bytesOf.set(permit, bytes)
+    this.bytes += bytes - (this.#bytesByPermit.get(permit) ?? 0)
+    this.#bytesByPermit.set(permit, bytes)
     // A connection whose first request has not been parsed yet may have a valid login in its input,
     // so it does not count as large.
     if (hasTried && bytes > socketReadBytes) this.#large.add(permit)
@@ -157,14 +157,14 @@ class UnauthenticatedConnections {
   }
 
   delete(permit: Permit): void {
-    this.bytes -= this.#bytesOf.get(permit) ?? 0
-    this.#bytesOf.delete(permit)
+    this.bytes -= this.#bytesByPermit.get(permit) ?? 0
+    this.#bytesByPermit.delete(permit)
     this.#large.delete(permit)
   }
 
   /** Closes the oldest connection without a login. Returns false if there is none. */
   closeOldest(): boolean {
-    const oldest = this.#bytesOf.keys().next().value
+    const oldest = this.#bytesByPermit.keys().next().value
     oldest?.close()
     return oldest !== undefined
   }

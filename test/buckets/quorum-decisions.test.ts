@@ -10,7 +10,7 @@ import type { Replica } from '../../src/cluster/replica/replica.ts'
 import { Limits } from '../../src/config.ts'
 import { emptyRecord } from '../../src/engine/storage/portable-record.ts'
 import type { QuorumLevel, Receipt } from '../../src/model/requests.ts'
-import { bytesOf } from '../support/bytes.ts'
+import { toBytes } from '../support/bytes.ts'
 import { ack, CoordinatorFixture, failure, resultOf } from './coordinator-fixture.ts'
 
 /**
@@ -75,7 +75,7 @@ class Cluster extends CoordinatorFixture {
     if (request !== 'replication') this.#applyStates()
     if (request === 'read') router.get(this.bucket, key, { r: level, timeoutMs }, this.#done)
     else if (request === 'list') {
-      const options = { prefix: bytesOf('{tag}'), limit: 1, values: false, r: level, timeoutMs }
+      const options = { prefix: toBytes('{tag}'), limit: 1, values: false, r: level, timeoutMs }
       this.#lists.list(this.bucket, options, this.#done)
     } else router.mutate(this.bucket, { op: 'put', key, options: { w: level, timeoutMs } }, this.#done)
     if (request === 'replication') {

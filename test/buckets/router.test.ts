@@ -19,14 +19,14 @@ import type {
 import { partitionOfSlot, slotOfKey } from '../../src/model/slots.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../support/bytes.ts'
+import { textOf, toBytes } from '../support/bytes.ts'
 import { bucketOf, type Result, ShardFixture, send } from '../support/engine/shard-fixture.ts'
 import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 import { RouterFixture } from './router-fixture.ts'
 
-const key = bytesOf('key')
-const value = bytesOf('value')
+const key = toBytes('key')
+const value = toBytes('value')
 const bucket = bucketOf()
 
 const put = (fixture: RouterFixture, options: WriteRequestOptions = {}, of = key): Result<WriteResponse> =>
@@ -63,7 +63,7 @@ test('Router: tick() times out writes with outcome unknown and reads with outcom
 test('Router.mutate() copies the value before it returns', () => {
   const disk = new SimDisk()
   const fixture = new ShardFixture({ disk, clock: new SimClock() }).open()
-  const own = bytesOf('own value')
+  const own = toBytes('own value')
   const result = send<WriteResponse>((done) => fixture.router.mutate(bucket, { op: 'put', key, value: own }, done))
   own.fill(0)
   for (let iterations = 0; result.calls === 0 && iterations < 100; iterations++) fixture.iterate()
@@ -91,7 +91,7 @@ test('Router: shardDown() fails only the requests that wait for that shard', () 
   const fixture = new RouterFixture(2)
   const keyOf = (shard: number): Uint8Array => {
     for (let index = 0; ; index++) {
-      const candidate = bytesOf(`key${index}`)
+      const candidate = toBytes(`key${index}`)
       const slot = slotOfKey(candidate, 0, candidate.length)
       if (partitionOfSlot(slot) >>> 9 === shard) return candidate
     }
@@ -340,7 +340,7 @@ test('Router: a context is valid only for its own key and bucket', () => {
   fixture.respondToWrite(fixture.sent[0]!)
   const context = first.response!.context!
   assert.equal(put(fixture, { context }).calls, 0)
-  const other = bytesOf('other')
+  const other = toBytes('other')
   assert.equal(failureOf(put(fixture, { context }, other)), 'BAD_CONTEXT none')
   const inBucket = send<WriteResponse>((done) =>
     fixture.router.mutate(bucketOf({ id: 2 as never }), { op: 'put', key, value, options: { context } }, done),
@@ -355,14 +355,14 @@ test('Router: a context is valid only for its own key and bucket', () => {
 
 test('Router: the context of a read stays valid after later reads, and when its key is reused', () => {
   const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock() }).open()
-  const reused = bytesOf('one')
+  const reused = toBytes('one')
   fixture.put(reused, value)
   const response = fixture.get(reused)
-  reused.set(bytesOf('two'))
+  reused.set(toBytes('two'))
   fixture.get(reused)
   assert.deepEqual(response.context, response.context)
   assert.equal(failureOf(fixture.put(reused, value, { context: response.context })), 'BAD_CONTEXT none')
-  assert.equal(fixture.put(bytesOf('one'), value, { context: response.context }).response?.siblings, 1)
+  assert.equal(fixture.put(toBytes('one'), value, { context: response.context }).response?.siblings, 1)
 })
 
 // Batches.
@@ -373,7 +373,7 @@ test('Router.batch() returns one result per operation after all have ended', () 
     { op: 'put', key, value },
     { op: 'put', key: new Uint8Array(0), value },
     { op: 'delete', key },
-    { op: 'get', key: bytesOf('other') },
+    { op: 'get', key: toBytes('other') },
     { op: 'put', key, value, options: { timeoutMs: 50 } },
   ]
   const batch = send<readonly DataOperationResult[]>((done) =>
@@ -412,9 +412,9 @@ test('Router.batch(): a full queue fails operations with OVERLOADED and outcome 
 
 test('Router.batch(): a read after a write of its key is refused if its level needs more replicas', () => {
   const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock() }).open()
-  const key = bytesOf('key')
+  const key = toBytes('key')
   const operations = [
-    { op: 'put', key, value: bytesOf('value') },
+    { op: 'put', key, value: toBytes('value') },
     { op: 'get', key },
   ] as const
   const { response } = fixture.wait<readonly DataOperationResult[]>((done) =>
@@ -442,8 +442,8 @@ test('Router.batch(): operations on the same key take effect in batch order (slo
         let writes = 0
         for (const drawn of batches) {
           const operations = drawn.map(({ op, key: number, size }): DataOperation => {
-            const of = bytesOf(`key${number}`)
-            if (op === 'put') return { op, key: of, value: bytesOf(`${++writes} ${'v'.repeat(size)}`) }
+            const of = toBytes(`key${number}`)
+            if (op === 'put') return { op, key: of, value: toBytes(`${++writes} ${'v'.repeat(size)}`) }
             return { op: op as 'get' | 'delete', key: of }
           })
           const { response } = fixture.wait<readonly DataOperationResult[]>((done) =>
@@ -477,7 +477,7 @@ test('Router.batch(): operations on the same key take effect in batch order (slo
 /** Sorts keys in the order of lists. */
 function inListOrder(keys: Iterable<string>): string[] {
   const rank = (text: string): [number, Uint8Array] => {
-    const bytes = bytesOf(text)
+    const bytes = toBytes(text)
     return [partitionOfSlot(slotOfKey(bytes, 0, bytes.length)), bytes]
   }
   return [...keys]
@@ -511,18 +511,18 @@ test('Router.list() lists keys in order for any page size, prefix and number of 
         const clock = new SimClock()
         const fixture = new ShardFixture({ disk: new SimDisk(), clock, shards }).open()
         const other = bucketOf({ id: 9 as never })
-        for (const text of present) fixture.put(bytesOf(text), bytesOf(`value of ${text}`))
+        for (const text of present) fixture.put(toBytes(text), toBytes(`value of ${text}`))
         for (const [index, text] of gone.entries()) {
-          if (index % 2 === 0) fixture.delete(bytesOf(text))
-          else fixture.put(bytesOf(text), value, { ttlMs: 10 })
-          fixture.put(bytesOf(text), value, {}, other)
+          if (index % 2 === 0) fixture.delete(toBytes(text))
+          else fixture.put(toBytes(text), value, { ttlMs: 10 })
+          fixture.put(toBytes(text), value, {}, other)
         }
         clock.advance(20)
         const wanted = inListOrder(new Set(present).difference(new Set(gone))).filter((text) => text.startsWith(prefix))
         const found: string[] = []
         let cursor: Uint8Array | undefined
         for (let pages = 0; pages === 0 || cursor !== undefined; pages++) {
-          const page = pageOf(fixture, { limit, values, prefix: bytesOf(prefix), cursor })
+          const page = pageOf(fixture, { limit, values, prefix: toBytes(prefix), cursor })
           assert.ok(page.keys.length <= limit)
           assert.ok(
             page.keys.length > 0 || page.cursor === undefined || pages <= wanted.length,
@@ -552,7 +552,7 @@ test('Router.list(): writes and deletes between pages neither skip nor repeat ot
       const everThere = new Set<string>()
       const textAt = (index: number): string => `${index % 2 === 0 ? '{one}' : 'k'}${index}`
       for (let index = 0; index < 100; index++) {
-        fixture.put(bytesOf(textAt(index)), value)
+        fixture.put(toBytes(textAt(index)), value)
         everThere.add(textAt(index))
         if (index % 3 === 0) stays.add(textAt(index))
       }
@@ -565,16 +565,16 @@ test('Router.list(): writes and deletes between pages neither skip nor repeat ot
         cursor = page.cursor
         for (let left = random.below(10); left > 0; left--) {
           const index = random.below(140)
-          if (stays.has(textAt(index))) fixture.put(bytesOf(textAt(index)), bytesOf('changed'))
-          else if (random.chance(1, 2)) fixture.delete(bytesOf(textAt(index)))
+          if (stays.has(textAt(index))) fixture.put(toBytes(textAt(index)), toBytes('changed'))
+          else if (random.chance(1, 2)) fixture.delete(toBytes(textAt(index)))
           else {
-            fixture.put(bytesOf(textAt(index)), value)
+            fixture.put(toBytes(textAt(index)), value)
             everThere.add(textAt(index))
           }
         }
         // The last key of a page may be deleted, too.
         const last = found.at(-1)
-        if (last !== undefined && !stays.has(last)) fixture.delete(bytesOf(last))
+        if (last !== undefined && !stays.has(last)) fixture.delete(toBytes(last))
       } while (cursor !== undefined)
       assert.deepEqual(found, inListOrder(new Set(found)), 'Keys are listed in order, each once')
       assert.ok(new Set(found).isSubsetOf(everThere))
@@ -587,18 +587,18 @@ test('Router.list(): writes and deletes between pages neither skip nor repeat ot
 test('Router.list() continues only the list that made the cursor, with any page size', () => {
   const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock() }).open()
   for (let index = 0; index < 10; index++)
-    for (const name of ['tmp', 'user']) fixture.put(bytesOf(`${name}:${index}`), value)
-  const first = { prefix: bytesOf('tmp:'), limit: 2, values: false }
+    for (const name of ['tmp', 'user']) fixture.put(toBytes(`${name}:${index}`), value)
+  const first = { prefix: toBytes('tmp:'), limit: 2, values: false }
   const { cursor } = pageOf(fixture, first)
   assert.equal(pageOf(fixture, { ...first, cursor, limit: 100, r: 'all' }).keys.length, 8)
-  for (const change of [{ prefix: undefined }, { prefix: bytesOf('user:') }, { values: true }] as const) {
+  for (const change of [{ prefix: undefined }, { prefix: toBytes('user:') }, { values: true }] as const) {
     assert.throws(() => pageOf(fixture, { ...first, cursor, ...change }), { code: 'BAD_CURSOR' })
   }
 })
 
 test('Router.list() refuses modified cursors and cursors of other buckets', () => {
   const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock() }).open()
-  for (let index = 0; index < 10; index++) fixture.put(bytesOf(`{one}${index}`), value)
+  for (let index = 0; index < 10; index++) fixture.put(toBytes(`{one}${index}`), value)
   const { cursor } = pageOf(fixture, { limit: 3, values: false })
   assert.ok(cursor !== undefined)
   assert.throws(() => pageOf(fixture, { limit: 3, values: false, cursor }, bucketOf({ id: 2 as never })), {

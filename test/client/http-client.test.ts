@@ -6,7 +6,7 @@ import { type ErrorCode, type Outcome, SunwiseError } from '../../src/base/error
 import type { ListOptions } from '../../src/client/api/store.ts'
 import { unchanged } from '../../src/client/api/transport.ts'
 import { HttpClient } from '../../src/client/http-client.ts'
-import { bytesOf } from '../support/bytes.ts'
+import { toBytes } from '../support/bytes.ts'
 import { rejectsWith } from '../support/errors.ts'
 import { listen } from '../support/listen.ts'
 import { fc } from '../support/property.ts'
@@ -61,7 +61,7 @@ test('HttpClient sends context, preconditions, TTL and deadline in the documente
   await using client = new HttpClient({ endpoint: server.origin, bucket: 'default' })
   const { etag } = await client
     .bucket()
-    .put('a/b', bytesOf('1'), { context: 'c1', ttlMs: 1500, w: 'all', timeoutMs: 9000 })
+    .put('a/b', toBytes('1'), { context: 'c1', ttlMs: 1500, w: 'all', timeoutMs: 9000 })
   const sent = server.requests.at(-1)!
   assert.equal(sent.path, '/v1/kv/default/YS9i')
   const { timeout, writeId, ...others } = Object.fromEntries(sent.query)
@@ -82,10 +82,10 @@ test('HttpClient sends context, preconditions, TTL and deadline in the documente
     openFrom: '1',
   })
   assert.equal(sent.headers['sunwise-context'], 'c1')
-  await client.bucket().put('a/b', bytesOf('2'), { ifMatch: [etag!] })
+  await client.bucket().put('a/b', toBytes('2'), { ifMatch: [etag!] })
   assert.equal(server.requests.at(-1)!.headers['if-match'], `"${etag}"`)
-  await rejectsWith(client.bucket().put('a/b', bytesOf('3'), { ifMatch: [etag!] }), 'PRECONDITION_FAILED', 'none')
-  await rejectsWith(client.bucket().put('a/b', bytesOf('3'), { ifNoneMatch: '*' }), 'PRECONDITION_FAILED')
+  await rejectsWith(client.bucket().put('a/b', toBytes('3'), { ifMatch: [etag!] }), 'PRECONDITION_FAILED', 'none')
+  await rejectsWith(client.bucket().put('a/b', toBytes('3'), { ifNoneMatch: '*' }), 'PRECONDITION_FAILED')
   const failure = await client
     .bucket()
     .delete('a/b', { ifMatch: ['x'] })
@@ -107,7 +107,7 @@ test('HttpClient.batch() returns one result per operation, in order', async () =
     { op: 'get', key: raw },
     { op: 'get', key: 'absent' },
     { op: 'delete', key: raw },
-    { op: 'put', key: 'text', value: bytesOf('grüß') },
+    { op: 'put', key: 'text', value: toBytes('grüß') },
   ])
   assert.deepEqual(
     results.map((result) => Object.keys(result).join()),
@@ -188,21 +188,21 @@ test('HttpClient retries only requests that are safe to repeat (slow)', async ()
     }
   }
   failFirst(2, 'OVERLOADED')
-  await client.bucket().put('k', bytesOf('v'))
+  await client.bucket().put('k', toBytes('v'))
   assert.equal(server.requests.length, 3)
   failFirst(1, 'QUORUM_NOT_MET')
   await rejectsWith(client.deleteBucket('default'), 'QUORUM_NOT_MET', 'unknown')
   assert.equal(server.requests.length, 1, 'a write without a number is not repeated after an unknown outcome')
   failFirst(1, 'QUORUM_NOT_MET', { outcome: 'none' })
-  await client.bucket().put('k', bytesOf('x'))
+  await client.bucket().put('k', toBytes('x'))
   assert.equal(server.requests.length, 2)
   failFirst(1, 'QUORUM_NOT_MET')
   assert.equal((await client.bucket().get('k'))?.values.length, 1, 'a read is repeated')
   failFirst(1, 'STORE_FULL')
-  await rejectsWith(client.bucket().put('k', bytesOf('y')), 'STORE_FULL', 'none')
+  await rejectsWith(client.bucket().put('k', toBytes('y')), 'STORE_FULL', 'none')
   assert.equal(server.requests.length, 1, 'an error that is not retryable is not retried')
   failFirst(1000, 'OVERLOADED')
-  await rejectsWith(client.bucket().put('k', bytesOf('z')), 'OVERLOADED', 'none')
+  await rejectsWith(client.bucket().put('k', toBytes('z')), 'OVERLOADED', 'none')
   assert.equal(server.requests.length, 5, 'attempts are bounded')
 })
 
@@ -221,9 +221,9 @@ test('HttpClient calls settle by their deadline with the correct outcome', async
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin, timeoutMs: 60 })
   // Connects first. After a timeout while connecting, the outcome would be `none`.
-  await client.bucket().put('k', bytesOf('v'), { timeoutMs: 30_000 })
+  await client.bucket().put('k', toBytes('v'), { timeoutMs: 30_000 })
   server.intercept = () => true
-  await rejectsWith(client.bucket().put('k', bytesOf('v')), 'TIMEOUT', 'unknown')
+  await rejectsWith(client.bucket().put('k', toBytes('v')), 'TIMEOUT', 'unknown')
   await rejectsWith(client.bucket().get('k'), 'TIMEOUT', 'none')
   await rejectsWith(client.bucket().get('k', { timeoutMs: 0 }), 'BAD_TIMEOUT', 'none')
 })
@@ -261,9 +261,9 @@ test('An aborted HttpClient request ends and leaves no abort listener', async ()
     controller.abort()
     return true
   }
-  await rejectsWith(client.bucket().put('k', bytesOf('v'), { signal }), 'ABORTED', 'unknown')
+  await rejectsWith(client.bucket().put('k', toBytes('v'), { signal }), 'ABORTED', 'unknown')
   assert.equal(listeners, 0)
-  await rejectsWith(client.bucket().put('k', bytesOf('v'), { signal }), 'ABORTED', 'none')
+  await rejectsWith(client.bucket().put('k', toBytes('v'), { signal }), 'ABORTED', 'none')
 })
 
 test('HttpClient reports that nothing was written when no server listens', async () => {
@@ -271,7 +271,7 @@ test('HttpClient reports that nothing was written when no server listens', async
   const port = await listen(listener)
   await new Promise((resolve) => listener.close(resolve))
   await using client = new HttpClient({ endpoint: `http://127.0.0.1:${port}`, attemptsMax: 2 })
-  await rejectsWith(client.bucket().put('k', bytesOf('v')), 'NOT_READY', 'none')
+  await rejectsWith(client.bucket().put('k', toBytes('v')), 'NOT_READY', 'none')
 })
 
 test('HttpClient reports a write as unknown if each attempt loses its connection, and retries a read (slow)', async () => {
@@ -281,7 +281,7 @@ test('HttpClient reports a write as unknown if each attempt loses its connection
     response.socket!.destroy()
     return true
   }
-  await rejectsWith(client.bucket().put('k', bytesOf('v')), 'NOT_READY', 'unknown')
+  await rejectsWith(client.bucket().put('k', toBytes('v')), 'NOT_READY', 'unknown')
   assert.equal(server.requests.length, 5)
   let left = 2
   server.intercept = (_, response) => {
@@ -308,7 +308,7 @@ test('HttpClient maps unexpected responses to error codes', async () => {
       response.end(body)
       return true
     }
-    await rejectsWith(client.bucket().put('k', bytesOf('v')), code, outcome)
+    await rejectsWith(client.bucket().put('k', toBytes('v')), code, outcome)
   }
   server.intercept = (_, response) => {
     response.writeHead(200, { 'content-type': 'application/json' })
@@ -374,7 +374,7 @@ test('HttpClient resets the connection of a timed-out write, so that it cannot a
   const port = await listen(server)
   try {
     await using client = new HttpClient({ endpoint: `http://127.0.0.1:${port}` })
-    await rejectsWith(client.bucket().put(bytesOf('k'), bytesOf('v'), { timeoutMs: 500 }), 'TIMEOUT', 'unknown')
+    await rejectsWith(client.bucket().put(toBytes('k'), toBytes('v'), { timeoutMs: 500 }), 'TIMEOUT', 'unknown')
     await until('the server sees the end', () => ended.length > 0)
     assert.deepEqual(ended, ['ECONNRESET'])
   } finally {
@@ -386,7 +386,7 @@ test('HttpClient sends no key or bucket name that a proxy could rewrite', async 
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin })
   for (const key of ['user:42', '..', 'a.', 'a//b', 'a%2Fb', 'a\\b', 'a;b', 'a+b', 'a b', '\u00fc']) {
-    await client.bucket().put(key, bytesOf(key))
+    await client.bucket().put(key, toBytes(key))
     const { path, query } = server.requests.at(-1)!
     const segment = /^\/v1\/kv\/default\/([\w:-]+)$/.exec(path)![1]!
     assert.equal(query.has('key64') ? Buffer.from(segment, 'base64url').toString() : segment, key)

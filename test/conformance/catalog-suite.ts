@@ -4,7 +4,7 @@ import { type TestContext, test } from 'node:test'
 import { AssertionError } from '../../src/base/assert.ts'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import type { Catalog, CatalogEdit } from '../../src/env.ts'
-import { bytesOf, textOf } from '../support/bytes.ts'
+import { textOf, toBytes } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
 
 export type CatalogUnderTest = {
@@ -21,7 +21,7 @@ export type CatalogUnderTest = {
 
 export type CatalogMaker = (t: TestContext) => Promise<CatalogUnderTest> | CatalogUnderTest
 
-const put = (key: string, value: string): CatalogEdit => ({ op: 'put', key, value: bytesOf(value) })
+const put = (key: string, value: string): CatalogEdit => ({ op: 'put', key, value: toBytes(value) })
 const remove = (key: string): CatalogEdit => ({ op: 'delete', key })
 const rowsOf = (catalog: Catalog, prefix: string): [string, string][] =>
   catalog.scan(prefix).map(([key, value]) => [key, textOf(value)!])
@@ -144,7 +144,7 @@ export function catalogSuite(name: string, makeCatalog: CatalogMaker): void {
   })
 
   on('values are copied on the way in, before commit() returns, and on the way out', async (under) => {
-    const value = bytesOf('mine')
+    const value = toBytes('mine')
     const done = new Promise<void>((resolve) => under.catalog.commit([{ op: 'put', key: 'a', value }], () => resolve()))
     value.fill(0)
     under.settle?.()

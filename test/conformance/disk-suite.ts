@@ -7,7 +7,7 @@ import { type TestContext, test } from 'node:test'
 import { AssertionError } from '../../src/base/assert.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
 import type { Disk, DiskFile, Done } from '../../src/env.ts'
-import { bytesOf, textOf } from '../support/bytes.ts'
+import { textOf, toBytes } from '../support/bytes.ts'
 import { hasCode } from '../support/errors.ts'
 import { fc } from '../support/property.ts'
 
@@ -77,7 +77,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
   }
   const writeText = (disk: Disk, path: string, text: string): DiskFile => {
     const file = disk.createNow(path)
-    file.writeNow(bytesOf(text), 0, bytesOf(text).length, 0)
+    file.writeNow(toBytes(text), 0, toBytes(text).length, 0)
     return file
   }
   const readText = (disk: Disk, path: string): string => {
@@ -92,7 +92,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
     writeText(disk, 'a', 'before').close()
     const file = disk.openNow('a')
     assert.equal(file.path, 'a')
-    file.writeNow(bytesOf('AFTER'), 0, 5, 1)
+    file.writeNow(toBytes('AFTER'), 0, 5, 1)
     file.close()
     assert.equal(readText(disk, 'a'), 'bAFTER')
   })
@@ -107,7 +107,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
   on('createNow() creates a file, or opens it as it is', ({ disk }) => {
     const file = disk.createNow('a')
     assert.equal(file.sizeNow(), 0)
-    file.writeNow(bytesOf('kept'), 0, 4, 0)
+    file.writeNow(toBytes('kept'), 0, 4, 0)
     file.close()
     const again = disk.createNow('a')
     assert.equal(again.sizeNow(), 4)
@@ -123,7 +123,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
     const buffer = new Uint8Array(bytes).fill(1)
     assert.equal(file.readNow(buffer, 0, bytes, 0), bytes)
     assert.ok(buffer.every((byte) => byte === 0))
-    file.writeNow(bytesOf('x'), 0, 1, bytes - 1)
+    file.writeNow(toBytes('x'), 0, 1, bytes - 1)
     await done(under, (callback) => file.sync(callback))
     file.close()
     assert.deepEqual(under.disk.listNow(''), ['a'])
@@ -183,11 +183,11 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
 
   on('writes grow the file, and a gap reads as zeros', (under) => {
     const file = under.disk.createNow('a')
-    file.writeNow(bytesOf('xxabcxx'), 2, 5, 0)
+    file.writeNow(toBytes('xxabcxx'), 2, 5, 0)
     assert.equal(file.sizeNow(), 3)
-    file.writeNow(bytesOf('..def..'), 2, 5, 1000)
+    file.writeNow(toBytes('..def..'), 2, 5, 1000)
     assert.equal(file.sizeNow(), 1003)
-    file.writeNow(bytesOf(''), 0, 0, 5000)
+    file.writeNow(toBytes(''), 0, 0, 5000)
     assert.equal(file.sizeNow(), 1003)
     file.close()
     assert.equal(readText(under.disk, 'a'), `abc${'\0'.repeat(997)}def`)
@@ -195,7 +195,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
 
   on('reads and writes work on shared memory', async (under) => {
     const shared = new Uint8Array(new SharedArrayBuffer(64))
-    shared.set(bytesOf('shared'), 8)
+    shared.set(toBytes('shared'), 8)
     const file = under.disk.createNow('a')
     file.writeNow(shared, 8, 14, 0)
     file.writeNow(shared, 8, 14, 6)
@@ -252,7 +252,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
   on('two objects of one file see the same bytes', ({ disk }) => {
     const one = disk.createNow('a')
     const other = disk.openNow('a')
-    one.writeNow(bytesOf('one'), 0, 3, 0)
+    one.writeNow(toBytes('one'), 0, 3, 0)
     const buffer = new Uint8Array(3)
     assert.equal(other.readNow(buffer, 0, 3, 0), 3)
     assert.equal(textOf(buffer), 'one')
@@ -264,7 +264,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
   on('what was written survives the death of the process without a sync', async (under) => {
     under.disk.makeDirectoryNow('d')
     const file = writeText(under.disk, 'd/a', 'written')
-    file.writeNow(bytesOf('!'), 0, 1, 7)
+    file.writeNow(toBytes('!'), 0, 1, 7)
     writeText(under.disk, 'd/b', 'renamed')
     await done(under, (callback) => under.disk.rename('d/b', 'd/c', callback))
     writeText(under.disk, 'd/e', 'removed')
@@ -282,7 +282,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
     await done(under, (callback) => file.sync(callback))
     await done(under, (callback) => under.disk.syncDirectory('d/e', callback))
     const made = await created(under, 'd/made', 2000)
-    made.writeNow(bytesOf('ok'), 0, 2, 1998)
+    made.writeNow(toBytes('ok'), 0, 2, 1998)
     await done(under, (callback) => made.sync(callback))
     const disk = under.powerCut()
     assert.equal(readText(disk, 'd/e/a'), 'x'.repeat(3000))
@@ -490,10 +490,10 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
       errors.push(error)
       return isCoded('DISK_FULL', file.path)(error)
     }
-    assert.throws(() => file.writeNow(bytesOf('more'), 0, 4, 0), keep)
-    assert.throws(() => file.writeNow(bytesOf('more'), 0, 4, 0), keep)
+    assert.throws(() => file.writeNow(toBytes('more'), 0, 4, 0), keep)
+    assert.throws(() => file.writeNow(toBytes('more'), 0, 4, 0), keep)
     // The error is not cached: each write tries the disk again.
-    assert.throws(() => file.writeNow(bytesOf('more'), 0, 4, 0), keep)
+    assert.throws(() => file.writeNow(toBytes('more'), 0, 4, 0), keep)
     assert.equal(new Set(errors).size, 3)
     file.close()
   })
@@ -501,7 +501,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
   on('any other error of a write is final for the file', async (under, t) => {
     const file = under.broken?.('write')
     if (typeof file !== 'object') return t.skip(file ?? 'this disk has no broken files')
-    const bad = bytesOf('not what this file takes')
+    const bad = toBytes('not what this file takes')
     assert.throws(() => file.writeNow(bad, 0, bad.length, 0), isCoded('DISK_FAILED', file.path))
     await assertFinal(under, file)
   })
@@ -525,7 +525,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
 
   /** Checks that every write and sync fails with DISK_FAILED, while reads still work. */
   const assertFinal = async (under: DiskUnderTest, file: DiskFile): Promise<void> => {
-    const good = bytesOf('0')
+    const good = toBytes('0')
     for (let tries = 0; tries < 2; tries++) {
       assert.throws(() => file.writeNow(good, 0, 1, 0), isCoded('DISK_FAILED', file.path))
       await assert.rejects(

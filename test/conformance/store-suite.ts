@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { inspect } from 'node:util'
 import type { AvailableBucket, Entry, Store } from '../../src/client/api/store.ts'
 import { ofAnyKind, propertiesOf } from '../support/buckets.ts'
-import { bytesOf } from '../support/bytes.ts'
+import { toBytes } from '../support/bytes.ts'
 import { rejectsWith } from '../support/errors.ts'
 
 const textsOf = (entry: Entry | undefined): string[] => (entry?.values ?? []).map((value) => value.text()).sort()
@@ -33,7 +33,7 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     assert.equal(Object.getPrototypeOf(entry.value), Uint8Array.prototype)
     assert.equal(entry.text(), 'Grüße')
     assert.deepEqual([entry.key, entry.contentType], ['entry', 'text/plain'])
-    assert.deepEqual(entry.keyBytes, bytesOf('entry'))
+    assert.deepEqual(entry.keyBytes, toBytes('entry'))
     assert.ok(entry.expiresAtMs! > Date.now() && entry.expiresAtMs! <= Date.now() + 3_600_000)
     assert.deepEqual(
       [entry.etag, entry.context, entry.expiresAtMs, 1],
@@ -114,8 +114,8 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
 
   storeTest('keys are text or bytes, and both name the same key', async (store) => {
     await store.put('grüße', 'by text')
-    assert.equal((await store.get(bytesOf('grüße')))!.text(), 'by text')
-    assert.equal((await store.get(bytesOf('grüße')))!.key, 'grüße')
+    assert.equal((await store.get(toBytes('grüße')))!.text(), 'by text')
+    assert.equal((await store.get(toBytes('grüße')))!.key, 'grüße')
     const binary = Uint8Array.of(0, 255, 10)
     await store.put(binary, 'binary')
     const entry = (await store.get(binary))!
@@ -173,7 +173,7 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
       listed.push(entry.key)
     }
     assert.deepEqual(listed.sort(), keys.sort())
-    const without = await Array.fromAsync(store.list({ prefix: bytesOf('list/'), values: false }))
+    const without = await Array.fromAsync(store.list({ prefix: toBytes('list/'), values: false }))
     assert.deepEqual(without.map(({ key }) => key).sort(), keys)
     assert.ok(without.every((found) => !('value' in found)))
     assert.equal((await Array.fromAsync(store.list({ prefix: 'list/', limit: 7 }))).length, 7)

@@ -10,10 +10,10 @@ import { encodeIncrement } from '../../src/model/versions/counter.ts'
 import { addDotDigest, digestText } from '../../src/model/versions/digest.ts'
 import { HostCatalog } from '../../src/os/catalog.ts'
 import { EnvelopeType, peerMessageOf } from '../../src/threads/envelope-format.ts'
-import { bytesOf, textOf, toHex } from '../support/bytes.ts'
+import { textOf, toBytes, toHex } from '../support/bytes.ts'
 import { temporaryPath } from '../support/temporary-directory.ts'
 
-const [key, value] = [bytesOf('key'), bytesOf('value')]
+const [key, value] = [toBytes('key'), toBytes('value')]
 
 test('Format of bulk loads: the encoding is fixed', (t) => {
   const bodyOf = ({ u8, bodyStart, bodyEnd }: { u8: Uint8Array; bodyStart: number; bodyEnd: number }): string =>
@@ -40,7 +40,7 @@ test('Format of the small parts of messages: the encoding is fixed', (t) => {
     envelope: toHex(peerMessageOf({ type: EnvelopeType.spread, id: 7, parts: [key, value] })),
     increment: toHex(encodeIncrement({ by: '-1', min: '2', max: '3' })),
     digest: digestText(sum),
-    partitions: [key, bytesOf('a{tag}b')].map(partitionOfKey).join(),
+    partitions: [key, toBytes('a{tag}b')].map(partitionOfKey).join(),
   })
 })
 

@@ -37,7 +37,7 @@ import { createRing, HeaderWord, ringHeaderBytes } from '../../src/threads/ring/
 import { RingConsumer } from '../../src/threads/ring/ring-consumer.ts'
 import { RingProducer } from '../../src/threads/ring/ring-producer.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
-import { bytesOf } from '../support/bytes.ts'
+import { toBytes } from '../support/bytes.ts'
 import { logDirectory, seal } from '../support/engine/sim-store.ts'
 import { readLog, StoreFixture } from '../support/engine/store-fixture.ts'
 import { sendCopy } from '../support/ring-send.ts'
@@ -49,7 +49,7 @@ const equal = (a: Uint8Array, b: Uint8Array): boolean => Buffer.compare(a, b) ==
 const isAmong = (input: Uint8Array, inputs: readonly Uint8Array[]): boolean => inputs.some((one) => equal(one, input))
 
 fuzz('a context is accepted only as it was given out', () => {
-  const key = bytesOf('user:42')
+  const key = toBytes('user:42')
   const tokenOf = (vector: Vector, dot?: VectorEntry): Uint8Array => {
     const into = new Uint8Array(contextBytes(vector.length, dot === undefined ? 1 : 7))
     const seen = { vector, dot, lastBlindStamp: dot && { timeUs: 1.7e15, id: 5 } }
@@ -77,11 +77,11 @@ fuzz('a context is accepted only as it was given out', () => {
 
 fuzz('a cursor is accepted only as it was given out', () => {
   const codec = new CursorCodec(siphash)
-  const scopeOf = (bucketId: number) => ({ bucketId, prefix: bytesOf('a'), values: false })
+  const scopeOf = (bucketId: number) => ({ bucketId, prefix: toBytes('a'), values: false })
   const inputs = [
     codec.encode(scopeOf(3), { partition: 0, after: undefined }),
-    codec.encode(scopeOf(3), { partition: 1023, after: bytesOf('a') }),
-    codec.encode(scopeOf(3), { partition: 7, after: bytesOf('a key of some length, with / and %') }),
+    codec.encode(scopeOf(3), { partition: 1023, after: toBytes('a') }),
+    codec.encode(scopeOf(3), { partition: 7, after: toBytes('a key of some length, with / and %') }),
   ]
   const ofOtherBucket = codec.encode(scopeOf(4), { partition: 1, after: undefined })
   return {
@@ -222,7 +222,7 @@ fuzz('a log of any bytes gives records that were written, in their order, or LOG
   source.makeDirectoryNow(logDirectory)
   const fixture = new StoreFixture(source).open()
   for (let write = 0; write < 24; write++) {
-    fixture.put(`key${write % 5}`, bytesOf(`value ${write}`), { sync: write % 3 === 0 })
+    fixture.put(`key${write % 5}`, toBytes(`value ${write}`), { sync: write % 3 === 0 })
     if (write % 2 === 0) fixture.store.commit()
   }
   fixture.close()

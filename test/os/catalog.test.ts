@@ -11,13 +11,13 @@ import type { CatalogEdit } from '../../src/env.ts'
 import { catalogCommitsPendingMax, HostCatalog } from '../../src/os/catalog.ts'
 import { checkCatalogFile } from '../../src/os/catalog-file.ts'
 import { catalogSuite } from '../conformance/catalog-suite.ts'
-import { bytesOf } from '../support/bytes.ts'
+import { toBytes } from '../support/bytes.ts'
 import { lacksFile, lacksWrapper, withTmpfs } from '../support/facilities.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { TestProcess } from '../support/test-process.ts'
 import { scale } from '../tier.ts'
 
-const put = (key: string, value: string): CatalogEdit => ({ op: 'put', key, value: bytesOf(value) })
+const put = (key: string, value: string): CatalogEdit => ({ op: 'put', key, value: toBytes(value) })
 
 function commit(catalog: HostCatalog, edits: readonly CatalogEdit[]): Promise<SunwiseError | undefined> {
   return new Promise((resolve) => catalog.commit(edits, resolve))

@@ -109,9 +109,9 @@ test('Package: the install has at most 70 packages and 46 MB, and 7 MB of source
   const { packages } = JSON.parse(readFileSync(join(modules, '.package-lock.json'), 'utf8'))
   const files = readdirSync(modules, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile())
   const paths = files.map((file) => join(file.parentPath, file.name))
-  const bytesOf = (some: string[]): number => some.reduce((sum, path) => sum + statSync(path).size, 0)
-  const mapBytes = bytesOf(paths.filter((path) => path.startsWith(installed) && path.endsWith('.map')))
-  const bytes = bytesOf(paths) - mapBytes
+  const sizeOf = (some: string[]): number => some.reduce((sum, path) => sum + statSync(path).size, 0)
+  const mapBytes = sizeOf(paths.filter((path) => path.startsWith(installed) && path.endsWith('.map')))
+  const bytes = sizeOf(paths) - mapBytes
   const size = `${Object.keys(packages).length} packages, ${bytes} bytes, and ${mapBytes} of source maps`
   t.diagnostic(size)
   assert.ok(Object.keys(packages).length <= 70 && bytes <= 46e6 && mapBytes <= 7e6, size)

@@ -57,7 +57,7 @@ import { ActorRegistry } from '../../src/model/versions/actor-registry.ts'
 import type { VectorEntry } from '../../src/model/versions/version-set.ts'
 import { acceptorOf, ClusterSim, idOf, nameOf } from '../sim/cluster/cluster-sim.ts'
 import type { SimNode } from '../sim/cluster/sim-node.ts'
-import { bytesOf, textOf } from '../support/bytes.ts'
+import { textOf, toBytes } from '../support/bytes.ts'
 
 const responseTimeoutMs = 6000
 const pauseMs = 600_000
@@ -216,8 +216,8 @@ class Scenario {
     }
     const { bucket } = this.#cluster
     const said = this.#wait<WriteResponse>(at, ({ router }, done) => {
-      if (value === undefined) router.mutate(bucket, { op: 'delete', key: bytesOf(key), options }, done)
-      else router.mutate(bucket, { op: 'put', key: bytesOf(key), value: bytesOf(value), options }, done)
+      if (value === undefined) router.mutate(bucket, { op: 'delete', key: toBytes(key), options }, done)
+      else router.mutate(bucket, { op: 'put', key: toBytes(key), value: toBytes(value), options }, done)
     })
     if (typeof said === 'string') return [said]
     return [`ok${said.siblings > 1 ? `, ${said.siblings} siblings` : ''}; ${receiptText(said.receipt)}`]
@@ -226,7 +226,7 @@ class Scenario {
   #get(at: string, key: string, words: readonly string[]): string[] {
     const options = { r: levelOf(words, 'r'), timeoutMs: 3000 }
     const said = this.#wait<ReadResponse>(at, ({ router }, done) =>
-      router.get(this.#cluster.bucket, bytesOf(key), options, done),
+      router.get(this.#cluster.bucket, toBytes(key), options, done),
     )
     if (typeof said === 'string') return [said]
     const name = words[words.indexOf('as') + 1]
@@ -238,9 +238,9 @@ class Scenario {
   #batch(at: string, texts: readonly string[]): string[] {
     const operations = texts.map((text): DataOperation => {
       const [op, key = '', value = ''] = text.split(' ')
-      if (op === 'put') return { op, key: bytesOf(key), value: bytesOf(value) }
+      if (op === 'put') return { op, key: toBytes(key), value: toBytes(value) }
       if (op !== 'get' && op !== 'delete') throw new Error(`No such operation: ${text}`)
-      return { op, key: bytesOf(key) }
+      return { op, key: toBytes(key) }
     })
     const said = this.#wait<readonly DataOperationResult[]>(at, ({ router }, done) =>
       router.batch(this.#cluster.bucket, operations, { timeoutMs: 3000 }, done),
@@ -253,7 +253,7 @@ class Scenario {
     const after = words[words.indexOf('with') + 1]
     if (words.includes('with') && this.#cursors.get(after!) === undefined) throw new Error(`No cursor "${after}"`)
     const options = {
-      prefix: bytesOf(words.find((word) => word.startsWith('prefix='))?.slice('prefix='.length) ?? ''),
+      prefix: toBytes(words.find((word) => word.startsWith('prefix='))?.slice('prefix='.length) ?? ''),
       limit: numberOf(words, 'limit') ?? 100,
       values: words.includes('values'),
       r: levelOf(words, 'r'),

@@ -4,7 +4,7 @@ import { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { Disk, DiskFile } from '../../src/env.ts'
 import { diskSuite } from '../conformance/disk-suite.ts'
-import { bytesOf, textOf } from '../support/bytes.ts'
+import { textOf, toBytes } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 import { type DiskCallKind, diskCallKinds, SimCrash, SimDisk, type SimDiskOptions, sectorBytes } from './sim-disk.ts'
@@ -16,7 +16,7 @@ test('SimDisk: reads report the bytes that the file has, and an asynchronous one
     readTime: { block: (bytes) => blocked.push(bytes), delay: (bytes, finish) => delayed.push({ bytes, finish }) },
   })
   const file = disk.createNow('file')
-  file.writeNow(bytesOf('0123456789'), 0, 10, 0)
+  file.writeNow(toBytes('0123456789'), 0, 10, 0)
   const buffer = new Uint8Array(8)
   file.readNow(buffer, 0, 8, 0)
   disk.readHandleNow(file.handle, buffer, 0, 8, 7)
@@ -59,7 +59,7 @@ for (const completions of ['immediate', 'queued'] as const) {
 const fail = (): never => assert.fail('The callback must not run')
 
 function write(file: DiskFile, text: string, at = 0): void {
-  file.writeNow(bytesOf(text), 0, text.length, at)
+  file.writeNow(toBytes(text), 0, text.length, at)
 }
 
 /** Returns the error code of an operation on a disk with immediate callbacks. */
@@ -106,7 +106,7 @@ function fatesOf(prepare: () => SimDisk, path: string, seeds = 200): Set<string>
   for (let seed = 0; seed < seeds; seed++) {
     const disk = prepare()
     disk.crash(new SeededRandom(seed))
-    fates.add(disk.paths().includes(path) ? textOf(disk.bytesOf(path)) : '-')
+    fates.add(disk.paths().includes(path) ? textOf(disk.contentsOf(path)) : '-')
   }
   return fates
 }
@@ -142,7 +142,7 @@ test('a power cut tears only the last sector of a write, and leaves the new byte
     const { disk, file } = diskWith(sectors('a', 'a'))
     write(file, sectors('b') + 'b'.repeat(200), 0)
     disk.crash(new SeededRandom(seed))
-    const found = textOf(disk.bytesOf('a'))
+    const found = textOf(disk.contentsOf('a'))
     assert.match(found, /^(a{512}|b{512})b{0,200}a{312,512}$/)
     torn.add(found.slice(sectorBytes).lastIndexOf('b') + 1)
   }
@@ -166,13 +166,13 @@ test('a power cut leaves a file at its durable size or a later one, with zeros f
     write(file, 'b'.repeat(900), 100)
     write(file, 'c'.repeat(600), 1000)
     disk.crash(new SeededRandom(seed))
-    const found = textOf(disk.bytesOf('a'))
+    const found = textOf(disk.contentsOf('a'))
     sizes.add(found.length)
     assert.match(found, /^a{100}[b\0]*[c\0]*$/)
     if (found.includes('\0')) zeros++
     // Truncated content must not reappear when the file grows again.
     write(disk.openNow('a'), 'end', found.length + 100)
-    assert.equal(textOf(disk.bytesOf('a')).slice(found.length), `${'\0'.repeat(100)}end`)
+    assert.equal(textOf(disk.contentsOf('a')).slice(found.length), `${'\0'.repeat(100)}end`)
   }
   assert.deepEqual(
     [...sizes].sort((a, b) => a - b),
@@ -210,7 +210,7 @@ test('a pending sync covers only the writes that finished before its call', () =
   write(file, sectors('c'), sectorBytes)
   disk.drain(random)
   assert.equal(textOf(disk.durableBytesOf('a')), sectors('b', '\0'))
-  assert.equal(textOf(disk.bytesOf('a')), sectors('c', 'c'))
+  assert.equal(textOf(disk.contentsOf('a')), sectors('c', 'c'))
 })
 
 test('each unsynced directory entry independently survives a power cut or not', () => {
@@ -258,7 +258,7 @@ test('an unsynced removal does not undo a later durable creation of the same nam
     disk.crash(new SeededRandom(seed))
     assert.deepEqual(disk.listNow(''), ['a', 'd'])
     assert.deepEqual(disk.listNow('d'), ['e'])
-    assert.equal(disk.bytesOf('a').length, 2)
+    assert.equal(disk.contentsOf('a').length, 2)
     disk.restore(image)
     assert.equal(
       resultOf((done) => disk.syncDirectory('', done)),
@@ -311,7 +311,7 @@ test('a killed process keeps its finished writes and loses its open files and ca
     disk.drain(new SeededRandom(seed))
     assert.equal(disk.pendingOperations, 0)
     assert.throws(() => write(file, 'zombie'), SimCrash)
-    if (disk.paths().length > 0) assert.equal(textOf(disk.bytesOf('a')), 'written')
+    if (disk.paths().length > 0) assert.equal(textOf(disk.contentsOf('a')), 'written')
   }
 })
 
@@ -336,12 +336,12 @@ test('an error of a sync loses its pages: they stay readable, but no later sync 
     )
     return { disk, file: again }
   }
-  assert.equal(textOf(prepare().disk.bytesOf('a')), sectors('b', 'a'))
+  assert.equal(textOf(prepare().disk.contentsOf('a')), sectors('b', 'a'))
   assert.equal(textOf(prepare().disk.durableBytesOf('a')), sectors('a', 'a'))
   const { disk } = prepare()
   assert.equal(disk.isSynced('a'), false)
   disk.dropCaches()
-  assert.equal(textOf(disk.bytesOf('a')), sectors('a', 'a'))
+  assert.equal(textOf(disk.contentsOf('a')), sectors('a', 'a'))
   const fates = fatesOf(() => prepare().disk, 'a')
   assert.deepEqual([...fates].sort(), [sectors('a', 'a'), sectors('b', 'a')])
   // Writing to the sector again makes all of it durable.
@@ -395,7 +395,7 @@ test('a lying sync reports success but saves nothing, and a later honest sync sa
   for (let seed = 0; seed < 40; seed++) {
     disk.restore(image)
     disk.crash(new SeededRandom(seed))
-    fates.add(`${disk.paths().join()} ${textOf(disk.bytesOf('a'))}`)
+    fates.add(`${disk.paths().join()} ${textOf(disk.contentsOf('a'))}`)
   }
   assert.ok(fates.has('a old') && fates.has('a,b new'))
   disk.restore(image)
@@ -503,7 +503,7 @@ test('a failed write leaves the requested number of bytes, or a random number by
     codeOf(() => write(file, 'bbbbbb')),
     'DISK_FULL',
   )
-  assert.equal(textOf(disk.bytesOf('a')), 'bbbaaaaa')
+  assert.equal(textOf(disk.contentsOf('a')), 'bbbaaaaa')
   const counts = new Set<number>()
   for (let seed = 0; seed < 60; seed++) {
     const { disk: other, file: broken } = diskWith('aaaa', { random: new SeededRandom(seed) })
@@ -512,7 +512,7 @@ test('a failed write leaves the requested number of bytes, or a random number by
       codeOf(() => write(broken, 'bbbb')),
       'DISK_FAILED',
     )
-    counts.add([...textOf(other.bytesOf('a'))].filter((letter) => letter === 'b').length)
+    counts.add([...textOf(other.contentsOf('a'))].filter((letter) => letter === 'b').length)
   }
   assert.deepEqual([...counts].sort(), [0, 1, 2, 3, 4])
 })
@@ -552,7 +552,7 @@ test('capacity: a full disk fails with DISK_FULL, and preallocated files stay wr
   disk.crash(new SeededRandom(1))
   const total = disk
     .paths()
-    .reduce((sum, path) => sum + Math.ceil(disk.bytesOf(path).length / sectorBytes) * sectorBytes, 0)
+    .reduce((sum, path) => sum + Math.ceil(disk.contentsOf(path).length / sectorBytes) * sectorBytes, 0)
   assert.equal(disk.usedBytes, total)
 })
 
@@ -561,14 +561,14 @@ test('flipBit() and truncate() change what readers get and what a power cut leav
   write(file, 'c', 600)
   disk.flipBit('a', 0, 1)
   disk.flipBit('a', 600, 0)
-  assert.equal(disk.bytesOf('a')[0], 'a'.charCodeAt(0) ^ 2)
-  assert.equal(disk.bytesOf('a')[600], 'c'.charCodeAt(0) ^ 1)
+  assert.equal(disk.contentsOf('a')[0], 'a'.charCodeAt(0) ^ 2)
+  assert.equal(disk.contentsOf('a')[600], 'c'.charCodeAt(0) ^ 1)
   const image = disk.snapshot()
   for (let seed = 0; seed < 20; seed++) {
     disk.restore(image)
     disk.crash(new SeededRandom(seed))
-    assert.equal(disk.bytesOf('a')[0], 'a'.charCodeAt(0) ^ 2)
-    assert.ok(['`', 'b'].includes(String.fromCharCode(disk.bytesOf('a')[600]!)))
+    assert.equal(disk.contentsOf('a')[0], 'a'.charCodeAt(0) ^ 2)
+    assert.ok(['`', 'b'].includes(String.fromCharCode(disk.contentsOf('a')[600]!)))
   }
   disk.restore(image)
   disk.truncate('a', 700)
@@ -577,10 +577,10 @@ test('flipBit() and truncate() change what readers get and what a power cut leav
   const again = disk.openNow('a')
   write(again, 'end', 900)
   disk.crash(new SeededRandom(3))
-  assert.ok([700, 903].includes(disk.bytesOf('a').length))
+  assert.ok([700, 903].includes(disk.contentsOf('a').length))
   assert.ok(
     disk
-      .bytesOf('a')
+      .contentsOf('a')
       .subarray(700, 900)
       .every((byte) => byte === 0),
     'Truncated bytes do not return',
@@ -599,9 +599,9 @@ test('snapshot() and restore() copy the whole state, including the page cache', 
   const outcomes = (): string[] =>
     Array.from({ length: 30 }, (_, seed) => {
       disk.restore(image)
-      assert.equal(textOf(disk.bytesOf('a')), sectors('b'))
+      assert.equal(textOf(disk.contentsOf('a')), sectors('b'))
       disk.crash(new SeededRandom(seed))
-      const found = disk.paths().map((path) => `${path}=${disk.bytesOf(path)[0]}`)
+      const found = disk.paths().map((path) => `${path}=${disk.contentsOf(path)[0]}`)
       // Changes must not affect the image.
       if (disk.paths().includes('a')) disk.flipBit('a', 0, 7)
       return found.join()
@@ -679,12 +679,12 @@ function runProgram(disk: SimDisk, known: { log: string; manifest: string }): vo
 function checkProgram(disk: SimDisk, known: { log: string; manifest: string }, context: string): void {
   const paths = disk.paths()
   if (paths.includes('log/1')) {
-    const log = textOf(disk.bytesOf('log/1'))
+    const log = textOf(disk.contentsOf('log/1'))
     assert.ok(log.startsWith(known.log), context)
   } else if (known.manifest !== 'round 3') assert.equal(known.log, '', context)
   if (known.manifest === '') return
   assert.ok(paths.includes('manifest'), context)
-  const [, round] = textOf(disk.bytesOf('manifest')).match(/^round ([1-3])$/) ?? []
+  const [, round] = textOf(disk.contentsOf('manifest')).match(/^round ([1-3])$/) ?? []
   assert.ok(Number(round) >= Number(known.manifest.slice(6)), `${context}: manifest ${round}, known ${known.manifest}`)
 }
 
@@ -771,7 +771,7 @@ test('the same seed gives the same run (slow)', () => {
       try {
         if (choice < 2) files.set(path, disk.createNow(path))
         else if (choice < 6)
-          files.get(path)?.writeNow(bytesOf(path.repeat(2000)), 0, random.below(2000), random.below(3000))
+          files.get(path)?.writeNow(toBytes(path.repeat(2000)), 0, random.below(2000), random.below(3000))
         else if (choice < 7) files.get(path)?.sync(note)
         else if (choice < 8) disk.syncDirectory('', note)
         else if (choice < 9) disk.rename(path, random.pick(['a', 'b', 'c']), note)
@@ -784,7 +784,7 @@ test('the same seed gives the same run (slow)', () => {
       } catch (error) {
         trace.push((error as SunwiseError).code)
       }
-      for (const found of disk.paths()) trace.push(`${found} ${disk.bytesOf(found).join('')}`)
+      for (const found of disk.paths()) trace.push(`${found} ${disk.contentsOf(found).join('')}`)
     }
     return trace.join('\n')
   }
@@ -822,13 +822,13 @@ test('synced data survives any sequence of writes, syncs, kills and power cuts (
           }
         } else if (action.kind === 'sync') {
           file.sync((error) => assert.equal(error, undefined))
-          allowed = [...disk.bytesOf('a')].map((byte) => new Set([byte]))
+          allowed = [...disk.contentsOf('a')].map((byte) => new Set([byte]))
         } else {
-          const before = disk.bytesOf('a')
+          const before = disk.contentsOf('a')
           if (action.kind === 'crash') disk.crash(random)
           else disk.kill(random)
           file = disk.openNow('a')
-          const after = disk.bytesOf('a')
+          const after = disk.contentsOf('a')
           if (action.kind === 'kill') assert.deepEqual(after, before)
           else {
             for (let at = 0; at < after.length; at++) {

@@ -564,7 +564,7 @@ export class SimDisk implements Disk {
   // For checkers. These do not count as calls.
 
   /** Returns the content of a file as readers see it. */
-  bytesOf(path: string): Uint8Array {
+  contentsOf(path: string): Uint8Array {
     const node = this.#file('inspect', path)
     return node.live.slice(0, node.liveBytes)
   }

@@ -3,7 +3,7 @@
 const encoder = new TextEncoder()
 const decoder = new TextDecoder()
 
-export const bytesOf = (text: string): Uint8Array => encoder.encode(text)
+export const toBytes = (text: string): Uint8Array => encoder.encode(text)
 
 export function textOf(bytes: Uint8Array): string
 export function textOf(bytes: Uint8Array | undefined): string | undefined

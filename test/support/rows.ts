@@ -3,18 +3,18 @@ import { ByteWriter } from '../../src/base/bytes.ts'
 import type { ScanRequest } from '../../src/buckets/router/scan.ts'
 import { visitRows, writeRow } from '../../src/cluster/bulk/rows.ts'
 import { partitionsOfPrefix, scanWindowMax } from '../../src/cluster/bulk/scan-cursor.ts'
-import { bytesOf, textOf } from './bytes.ts'
+import { textOf, toBytes } from './bytes.ts'
 
 /** Returns the request for the first page of a prefix, unless `options` has a cursor. */
 export function scanRequestOf(text: string, options: Partial<ScanRequest> = {}): ScanRequest {
-  const prefix = bytesOf(text)
+  const prefix = toBytes(text)
   const cursor = { partitions: partitionsOfPrefix(prefix), window: scanWindowMax }
   return { cursor, prefix, r: 'quorum', localFallback: false, timeoutMs: 5000, into: new ByteWriter(), ...options }
 }
 
-export function rowsOfKeys(keys: readonly string[], value: Uint8Array = bytesOf('v')): Uint8Array {
+export function rowsOfKeys(keys: readonly string[], value: Uint8Array = toBytes('v')): Uint8Array {
   const rows = new ByteWriter()
-  for (const key of keys) writeRow(rows, bytesOf(key), [{ value, contentType: 'a/b', expiresAtMs: undefined }])
+  for (const key of keys) writeRow(rows, toBytes(key), [{ value, contentType: 'a/b', expiresAtMs: undefined }])
   return rows.written
 }
 

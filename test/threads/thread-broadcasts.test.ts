@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { Channel } from '../../src/cluster/replica/peer-network.ts'
 import { ThreadLimits } from '../../src/config.ts'
-import { bytesOf, textOf } from '../../src/model/redis/binary-text.ts'
+import { textOf, toBytes } from '../../src/model/redis/binary-text.ts'
 import { BroadcastKind } from '../../src/server/broadcasts.ts'
 import {
   type BroadcastPeers,
@@ -78,14 +78,14 @@ class Cluster {
     for (const name of names) {
       this.threads.get(name)!.listen(BroadcastKind.pubsub, (message) => {
         this.heard.push(`${name} ${message.map(textOf).join()}`)
-        return [bytesOf(name)]
+        return [toBytes(name)]
       })
     }
   }
 
   send(from: string, awaited: 'node' | 'cluster', ...texts: string[]) {
     const outcome: { error?: SunwiseError | undefined; responses?: string[] | undefined } = {}
-    this.threads.get(from)!.send(BroadcastKind.pubsub, texts.map(bytesOf), awaited, (error, parts) => {
+    this.threads.get(from)!.send(BroadcastKind.pubsub, texts.map(toBytes), awaited, (error, parts) => {
       outcome.error = error
       outcome.responses = parts?.map(textOf).sort()
     })
@@ -125,7 +125,7 @@ test('a thread gets only the messages of the kinds that it listens to', () => {
   const cluster = new Cluster()
   cluster.listen('a1', 'a2', 'b1')
   for (const name of ['a2', 'b1', 'b2'])
-    cluster.threads.get(name)!.listen(BroadcastKind.scripts, () => [bytesOf('other')])
+    cluster.threads.get(name)!.listen(BroadcastKind.scripts, () => [toBytes('other')])
   cluster.threads.get('b1')!.listen(BroadcastKind.scripts, undefined)
   const outcome = cluster.send('a1', 'cluster', 'x')
   cluster.run()

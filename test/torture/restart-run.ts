@@ -281,7 +281,7 @@ export class RestartRun implements AsyncDisposable {
     for (let key = group * groupKeys; key < (group + 1) * groupKeys; key++) {
       const row = shown.get(nameOf(key))
       shown.delete(nameOf(key))
-      const write = row === undefined ? undefined : this.#values.writeOf(bytesOf(row))
+      const write = row === undefined ? undefined : this.#values.writeOf(toBytes(row))
       const problem = this.witness.verify(key, write, { fromMs, toMs })
       if (problem !== undefined) this.#note(`In a list, ${nameOf(key)}: key ${problem}`)
     }
@@ -336,7 +336,7 @@ export class RestartRun implements AsyncDisposable {
 type ListedRow = { readonly key: string; readonly value?: string; readonly value64?: string }
 type ListedPage = { readonly keys: readonly ListedRow[]; readonly complete: boolean; readonly cursor?: string }
 
-const bytesOf = ({ value, value64 }: ListedRow): Buffer =>
+const toBytes = ({ value, value64 }: ListedRow): Buffer =>
   value64 === undefined ? Buffer.from(value ?? '') : Buffer.from(value64, 'base64url')
 const nameOf = (key: number): string => `{${Math.floor(key / groupKeys)}}${key % groupKeys}`
 const pathOf = (key: number): string => `/v1/kv/default/${encodeURIComponent(nameOf(key))}`

@@ -31,7 +31,7 @@ const bytesMin = 1 << 10
  * Returns the bytes of a size class. There are four classes per power of two, so at most a fifth is
  * wasted.
  */
-function bytesOf(size: number): number {
+function sizeOfClass(size: number): number {
   return (bytesMin / 4) * (4 + (size % 4)) * 2 ** Math.floor(size / 4)
 }
 
@@ -59,7 +59,7 @@ export class PoolingAllocator implements BufferAllocator {
     const size = sizeOf(bytes)
     const kept = this.#free[size]?.pop()
     if (kept !== undefined) this.freeBytes -= kept.length
-    const buffer = kept ?? new Uint8Array(bytesOf(size))
+    const buffer = kept ?? new Uint8Array(sizeOfClass(size))
     this.#allocated.set(buffer.buffer, buffer)
     return buffer
   }

@@ -7,7 +7,7 @@ import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
 import { BucketLimits, ConnectionLimits } from '../../config.ts'
-import { bytesOf, textOf } from '../../model/redis/binary-text.ts'
+import { textOf, toBytes } from '../../model/redis/binary-text.ts'
 import {
   brackets,
   type CollectionType,
@@ -31,7 +31,7 @@ import {
 } from '../../model/versions/merging/edit.ts'
 import { isExpired } from '../../model/versions/merging/expiry.ts'
 import { plainCounterOf, type Siblings, stateOf } from '../../model/versions/merging/state-codec.ts'
-import { bytesOfValue, type FieldValue, StateView } from '../../model/versions/merging/view.ts'
+import { type FieldValue, StateView, valueToBytes } from '../../model/versions/merging/view.ts'
 import type { Mutation } from '../../model/versions/mutation.ts'
 import { noId } from '../../model/versions/stamp.ts'
 import type { Version } from '../../model/versions/version-set.ts'
@@ -59,7 +59,7 @@ export function mergedVersions(set: Siblings, nowMs: number, asStrings = false):
   // read.
   const counter = set.versions.length === 1 ? plainCounterOf(set.versions[0]!.value) : undefined
   if (counter !== undefined && (counter.expiresAtMs === 0 || counter.expiresAtMs > nowMs))
-    return merged(bytesOfValue(counter.total), DefaultType.json, counter.expiresAtMs, counter.stampUs)
+    return merged(valueToBytes(counter.total), DefaultType.json, counter.expiresAtMs, counter.stampUs)
   const state = stateOf(set, nowMs)
   if (state === undefined) return undefined
   const view = new StateView(state)
@@ -69,7 +69,7 @@ export function mergedVersions(set: Siblings, nowMs: number, asStrings = false):
   // The type `string` is any plain value or counter. Its state has one field, with an empty name.
   const [, first] = fields[0]!
   const stringType = typeof first === 'bigint' ? DefaultType.json : first.contentType || DefaultType.bytes
-  const value = type === 'string' ? bytesOfValue(first) : jsonOf(type, fields, asStrings)
+  const value = type === 'string' ? valueToBytes(first) : jsonOf(type, fields, asStrings)
   const contentType = type === 'string' ? stringType : type === 'hash' ? hashContentType : setContentType
   return merged(value, contentType, state.expiry.atMs, state.stampUs)
 }
@@ -92,13 +92,13 @@ function jsonOf(
     const isJson = !asStrings && (typeof value === 'bigint' || value.isJson)
     return `${encodeString(name, work)}:${isJson ? text : encodeString(text, work)}`
   })
-  return bytesOf(`${brackets[type][0]}${entries.join(',')}${brackets[type][1]}`)
+  return toBytes(`${brackets[type][0]}${entries.join(',')}${brackets[type][1]}`)
 }
 
 /** Returns the JSON of the totals of an edit's increments, by field. */
 export function totalsJsonOf(names: readonly string[], totals: readonly bigint[]): Uint8Array {
   const work = unlimited()
-  return bytesOf(`{${names.map((name, at) => `${encodeString(name, work)}:${totals[at]}`).join(',')}}`)
+  return toBytes(`{${names.map((name, at) => `${encodeString(name, work)}:${totals[at]}`).join(',')}}`)
 }
 
 /**
@@ -158,7 +158,7 @@ function fieldPutsOf(json: Uint8Array): Map<string, FieldEdit> | undefined {
     else {
       const text = decodeString(textOf(value.subarray(1, -1)), work)
       if (text === undefined) return undefined
-      fields.set(name, fieldPut(bytesOf(text)))
+      fields.set(name, fieldPut(toBytes(text)))
     }
   }
   return fields
@@ -186,7 +186,7 @@ function incrementOf(operand: Uint8Array, expiresAtMs: number): Edit | SunwiseEr
   return { ...noEdit, type: 'string', fields, expiresAtMs, needsSafeTotals: by.endsWith(safeSuffix) }
 }
 
-const displayed = (binaryText: string): string => new TextDecoder().decode(bytesOf(binaryText))
+const displayed = (binaryText: string): string => new TextDecoder().decode(toBytes(binaryText))
 const badEdit = (message: string): SunwiseError => new SunwiseError('BAD_REQUEST', message)
 
 function tooLarge(bytes: number): SunwiseError {

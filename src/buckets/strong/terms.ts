@@ -34,7 +34,7 @@ export type Term = {
 /** Maximum memory for the unconfirmed keys of all terms. Beyond it, a term ends instead. */
 const unconfirmedBytesMax = 4 * 1024 * 1024
 /** Estimates the memory of an entry in `unconfirmed`. */
-const bytesOf = (name: string): number => 64 + name.length
+const sizeOfEntry = (name: string): number => 64 + name.length
 
 type Parts = Pick<CoordinatorParts, 'routes' | 'routing' | 'promises'> & {
   readonly localShards: Pick<LocalShards, 'isResyncing'>
@@ -105,15 +105,15 @@ export class Terms {
   markUnconfirmed(term: Term, name: string): void {
     if (term.unconfirmed.has(name)) return
     // Ending the term is safe without the mark, because the next term writes every key again.
-    if (this.#unconfirmedBytes + bytesOf(name) > unconfirmedBytesMax) term.hasEnded = true
+    if (this.#unconfirmedBytes + sizeOfEntry(name) > unconfirmedBytesMax) term.hasEnded = true
     else {
       term.unconfirmed.add(name)
-      this.#unconfirmedBytes += bytesOf(name)
+      this.#unconfirmedBytes += sizeOfEntry(name)
     }
   }
 
   /** Records that a majority has accepted a key's latest record. */
   confirm(term: Term, name: string): void {
-    if (term.unconfirmed.delete(name)) this.#unconfirmedBytes -= bytesOf(name)
+    if (term.unconfirmed.delete(name)) this.#unconfirmedBytes -= sizeOfEntry(name)
   }
 }

@@ -80,7 +80,7 @@ export class UndoLogs {
           metadata: { ...metadata, replyCache: [] },
         }
         log.states.set(text, state)
-        this.#count(log, bytesOf(state))
+        this.#count(log, sizeOfState(state))
       }
     }
     this.#shrink()
@@ -117,12 +117,12 @@ export class UndoLogs {
     for (const [text, state] of log.states) {
       if (!isAfter(state.key, after) || !hasPrefix(state.key, prefix)) {
         log.states.delete(text)
-        this.#count(log, -bytesOf(state))
+        this.#count(log, -sizeOfState(state))
       } else if (upTo === undefined || !isAfter(state.key, upTo)) wanted.push(state)
     }
     wanted.sort((a, b) => compareKeys(a.key, b.key))
     let count = 0
-    for (let bytes = 0; count < wanted.length && bytes < responseBytesMax; count++) bytes += bytesOf(wanted[count]!)
+    for (let bytes = 0; count < wanted.length && bytes < responseBytesMax; count++) bytes += sizeOfState(wanted[count]!)
     const isCut = count < wanted.length
     // Without `upTo`, the list has reached the end of the partition, and needs the log no longer.
     if (upTo === undefined && !isCut) this.#drop(log)
@@ -155,7 +155,7 @@ function placeOf({ bucketId, partition }: UndoScope): number {
   return bucketId * Limits.partitions + partition
 }
 
-function bytesOf({ key, content }: KeyState): number {
+function sizeOfState({ key, content }: KeyState): number {
   return overheadBytes + key.length + (content?.value.length ?? 0)
 }
 

@@ -46,7 +46,7 @@ export const RETRY_PAUSE_MS = { first: 50, max: 2_000 } as const
 /** Errors that would meet all further rows too, although a retry does not help. */
 const fatalErrors: readonly ErrorCode[] = ['BUCKET_NOT_FOUND', 'STORE_FULL']
 
-const bytesOf = (rows: readonly Row[]): number => rows.reduce((sum, { bytes }) => sum + bytes.length, 0)
+const sizeOfRows = (rows: readonly Row[]): number => rows.reduce((sum, { bytes }) => sum + bytes.length, 0)
 
 export async function postRows(
   client: HttpClient,
@@ -86,7 +86,7 @@ export class RowSender {
       for (const { value } of values) this.#options.checkValueBytes(value.length)
       this.#gathered.push({ partition: partitionOfKey(key), key, bytes: page.subarray(start, end) })
     })
-    if (this.#gathered.length >= rowsWrittenMax || bytesOf(this.#gathered) >= PAGE_BYTES.min) await this.#flush()
+    if (this.#gathered.length >= rowsWrittenMax || sizeOfRows(this.#gathered) >= PAGE_BYTES.min) await this.#flush()
   }
 
   /** Sends the last rows, and waits for all responses. @throws if the store has failed as a whole */
@@ -101,7 +101,7 @@ export class RowSender {
 
   async #flush(): Promise<void> {
     for (const rows of pagesOf(this.#gathered.splice(0).sort(compareRows))) {
-      const bytes = bytesOf(rows)
+      const bytes = sizeOfRows(rows)
       while (!this.#hasCapacity(bytes)) await Promise.race(this.#endings())
       if (this.#fatal !== undefined) throw this.#fatal
       this.#start(rows, bytes)
@@ -193,6 +193,6 @@ function halvesOf(rows: readonly Row[]): (readonly Row[])[] {
 /** Halves rows until each part fits into a page, or is one row. */
 function pagesOf(rows: readonly Row[]): (readonly Row[])[] {
   if (rows.length === 0) return []
-  const fits = rows.length === 1 || (rows.length <= rowsWrittenMax && bytesOf(rows) <= PAGE_BYTES.max)
+  const fits = rows.length === 1 || (rows.length <= rowsWrittenMax && sizeOfRows(rows) <= PAGE_BYTES.max)
   return fits ? [rows] : halvesOf(rows).flatMap(pagesOf)
 }

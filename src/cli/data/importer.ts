@@ -35,7 +35,7 @@ const recordErrors: readonly ErrorCode[] = ['VALUE_TOO_LARGE', 'VERSION_SET_TOO_
 
 type Pending = { readonly ordinal: number; readonly name: string; readonly record: ImportRecord }
 
-function bytesOf({ key, value, siblings = [] }: ImportRecord): number {
+function sizeOfRecord({ key, value, siblings = [] }: ImportRecord): number {
   return siblings.reduce((sum, sibling) => sum + sibling.value.length, key.length + value.length)
 }
 
@@ -105,7 +105,7 @@ export class Importer {
    */
   async add(ordinal: number, record: ImportRecord): Promise<void> {
     const name = Buffer.from(record.key).toString('latin1')
-    const bytes = bytesOf(record)
+    const bytes = sizeOfRecord(record)
     const isAlone = record.siblings !== undefined
     if (isAlone || this.#buildingBytes + bytes > BATCH_BYTES) await this.#flush()
     this.#check()
@@ -259,7 +259,7 @@ export class Importer {
   #settle(pending: Pending, error: SunwiseError | undefined): void {
     if (error === undefined) {
       this.counts.stored++
-      this.counts.bytes += bytesOf(pending.record)
+      this.counts.bytes += sizeOfRecord(pending.record)
     } else if (error.outcome === 'none') this.counts.failed++
     else this.counts.unknown++
     this.#options.onResult?.(pending.ordinal, pending.record, error)

@@ -170,13 +170,13 @@ export class Items {
 }
 
 function withKey(key: string, value: Value): Buffer {
-  const plain = plainBytesOf(value)
+  const plain = toPlainBytes(value)
   const header = `${JSON.stringify([key, plain === undefined])}\n`
   return Buffer.concat([Buffer.from(header), plain ?? Buffer.from(JSON.stringify(value))])
 }
 
 /** Returns the bytes of text or of a buffer, and undefined for any other value. */
-function plainBytesOf(value: Value): Uint8Array | undefined {
+function toPlainBytes(value: Value): Uint8Array | undefined {
   if (typeof value === 'string') return Buffer.from(value)
   if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength)
   // `instanceof` would miss the buffers of test runners, which have their own classes.

@@ -5,7 +5,7 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { ClearOptions, PutOptions } from './store.ts'
-import { bytesOfKey } from './to-bytes.ts'
+import { keyToBytes } from './to-bytes.ts'
 import type { WriteRequest } from './transport.ts'
 
 const conditionAdvice =
@@ -67,6 +67,6 @@ export function requireCondition(check: PutOptions, index: number): void {
 
 /** @throws BAD_REQUEST unless the options have either a prefix or `all: true` */
 export function requireSelection({ prefix, all }: ClearOptions): void {
-  const isExplicit = prefix === undefined ? all === true : !all && bytesOfKey(prefix).length > 0
+  const isExplicit = prefix === undefined ? all === true : !all && keyToBytes(prefix).length > 0
   if (!isExplicit) refuse('Cannot tell which keys to clear', prefixAdvice)
 }

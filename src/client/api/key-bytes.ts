@@ -8,7 +8,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { quote } from '../../base/suggestion.ts'
 import { Limits } from '../../config.ts'
 import { bucketNameRule, isBucketName } from '../../model/names.ts'
-import { type BytesLike, bytesOfKey as bytesOfAnyKey } from './to-bytes.ts'
+import { keyToBytes as anyKeyToBytes, type BytesLike } from './to-bytes.ts'
 
 /**
  * Decodes `bytes` if they are UTF-8, else returns undefined. `Buffer.from(text)` restores `bytes`.
@@ -22,8 +22,8 @@ export function textOfBytes(bytes: Uint8Array): string | undefined {
  * Returns the bytes of a key. @throws SunwiseError `BAD_KEY` if it is empty, too long or of a wrong
  * type
  */
-export function bytesOfKey(key: string | BytesLike): Uint8Array {
-  const bytes = bytesOfAnyKey(key)
+export function keyToBytes(key: string | BytesLike): Uint8Array {
+  const bytes = anyKeyToBytes(key)
   if (bytes.length === 0 || bytes.length > Limits.keyBytesMax) {
     throw new SunwiseError('BAD_KEY', `The key has ${bytes.length} bytes; expected 1 to ${Limits.keyBytesMax}`)
   }
@@ -32,7 +32,7 @@ export function bytesOfKey(key: string | BytesLike): Uint8Array {
 
 /** Returns a key for an error message. */
 export const quotedKey = (key: string | BytesLike): string =>
-  quote(typeof key === 'string' ? key : Buffer.from(bytesOfAnyKey(key)).toString())
+  quote(typeof key === 'string' ? key : Buffer.from(anyKeyToBytes(key)).toString())
 
 const plainSegment = /^[A-Za-z0-9_:-]+$/
 
@@ -43,9 +43,9 @@ const plainSegment = /^[A-Za-z0-9_:-]+$/
  * @throws SunwiseError `BAD_KEY`
  */
 export function keyTarget(key: string | BytesLike, query = ''): string {
-  const text = typeof key === 'string' ? key : Buffer.from(bytesOfKey(key)).toString('latin1')
+  const text = typeof key === 'string' ? key : Buffer.from(keyToBytes(key)).toString('latin1')
   if (text.length <= Limits.keyBytesMax && plainSegment.test(text)) return query === '' ? text : `${text}?${query}`
-  return `${Buffer.from(bytesOfKey(key)).toString('base64url')}?key64=1${query === '' ? '' : '&'}${query}`
+  return `${Buffer.from(keyToBytes(key)).toString('base64url')}?key64=1${query === '' ? '' : '&'}${query}`
 }
 
 /**

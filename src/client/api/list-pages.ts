@@ -8,7 +8,7 @@ import { Limits } from '../../config.ts'
 import { performance } from '../../os/real-time.ts'
 import { checkTimeout, degradedReporterOf, keysMaxOf } from './option-checks.ts'
 import type { ListOptions } from './store.ts'
-import { ownBytesOfKey } from './to-bytes.ts'
+import { keyToOwnBytes } from './to-bytes.ts'
 import type { Page, PageRequest, Transport } from './transport.ts'
 
 /** Keys in the first page of a list with values, whose sizes are not known yet. */
@@ -64,7 +64,7 @@ export class ListPages {
   constructor(transport: Pick<Transport, 'list'>, options: ListOptions, cursor?: Page['cursor']) {
     const { r, values = true, signal } = options
     const [prefix, gt, gte, lt, lte] = [options.prefix, options.gt, options.gte, options.lt, options.lte].map((key) =>
-      key === undefined ? undefined : ownBytesOfKey(key),
+      key === undefined ? undefined : keyToOwnBytes(key),
     )
     const range = { prefix, gt, gte, lt, lte, reverse: Boolean(options.reverse) }
     this.cursor = cursor

@@ -7,7 +7,7 @@ import type { Receipt } from '../../model/requests.ts'
 import { keyMember, quotedKey, textOfBytes } from './key-bytes.ts'
 import type { Entry, Key, KeyEvent, ListedEntry, ListedKey, StoredValue, Written } from './store.ts'
 import { TextDecoder } from './text-codecs.ts'
-import { bytesOfKey } from './to-bytes.ts'
+import { keyToBytes } from './to-bytes.ts'
 import { decodeValue, formOfStored, parseStored } from './value-decoding.ts'
 
 /** Contexts are bytes in this process and text in HTTP requests. */
@@ -99,7 +99,7 @@ export class ValueResult implements StoredValue {
 }
 
 function textOfKey(key: Key): string {
-  const text = typeof key === 'string' ? key : textOfBytes(bytesOfKey(key))
+  const text = typeof key === 'string' ? key : textOfBytes(keyToBytes(key))
   if (text === undefined) throw new SunwiseError('BAD_KEY', 'The key is not UTF-8 and has no text; use keyBytes')
   return text
 }
@@ -159,7 +159,7 @@ export class ListedResult extends ValueResult implements ListedEntry {
   }
 
   get keyBytes(): Uint8Array {
-    return bytesOfKey(this.#key)
+    return keyToBytes(this.#key)
   }
 
   get values(): readonly StoredValue[] {

@@ -18,22 +18,22 @@ const shortTextMax = 64
 const pooledTextMax = 4096
 
 /** Returns the bytes of a key. Does not check the length. @throws BAD_KEY */
-export function bytesOfKey(key: string | BytesLike): Uint8Array {
-  return bytesOf(key, 'key', 'BAD_KEY')
+export function keyToBytes(key: string | BytesLike): Uint8Array {
+  return toBytes(key, 'key', 'BAD_KEY')
 }
 
 /**
- * Like `bytesOfKey`, but always returns a copy. Use it if the key is needed after the call returns,
+ * Like `keyToBytes`, but always returns a copy. Use it if the key is needed after the call returns,
  * because the caller may change its buffer by then.
  */
-export function ownBytesOfKey(key: string | BytesLike): Uint8Array {
-  const bytes = bytesOfKey(key)
+export function keyToOwnBytes(key: string | BytesLike): Uint8Array {
+  const bytes = keyToBytes(key)
   return typeof key === 'string' ? bytes : copyOf(bytes)
 }
 
 /** Returns a key that stays the same when the application reuses its buffer. */
 export const ownKeyOf = (key: string | BytesLike): string | Uint8Array =>
-  typeof key === 'string' ? key : ownBytesOfKey(key)
+  typeof key === 'string' ? key : keyToOwnBytes(key)
 
 /**
  * Returns the bytes of a value. They are a view of the caller's memory, or for a string possibly of
@@ -41,7 +41,7 @@ export const ownKeyOf = (key: string | BytesLike): string | Uint8Array =>
  *
  * @throws BAD_REQUEST
  */
-export function bytesOfValue(value: string | BytesLike): Uint8Array {
+export function valueToBytes(value: string | BytesLike): Uint8Array {
   // V8 keeps only short arrays on its heap. Allocating any other takes longer than the rest of a
   // put.
   if (typeof value === 'string' && value.length > shortTextMax && value.length <= pooledTextMax) {
@@ -49,7 +49,7 @@ export function bytesOfValue(value: string | BytesLike): Uint8Array {
     // Only ASCII fits.
     if (encoder.encodeInto(value, bytes).read === value.length) return bytes
   }
-  return bytesOf(value, 'value', 'BAD_REQUEST')
+  return toBytes(value, 'value', 'BAD_REQUEST')
 }
 
 /** Returns the error for a string with an unpaired surrogate, which has no UTF-8 form. */
@@ -57,8 +57,8 @@ export function malformedText(name: string, code: ErrorCode): SunwiseError {
   return new SunwiseError(code, `The ${name} is not a well-formed string: it has an unpaired surrogate`)
 }
 
-function bytesOf(data: string | BytesLike, name: string, code: ErrorCode): Uint8Array {
-  return typeof data === 'string' ? bytesOfText(data, name, code) : bytesOfBuffer(data, name, code, 'a string or bytes')
+function toBytes(data: string | BytesLike, name: string, code: ErrorCode): Uint8Array {
+  return typeof data === 'string' ? textToBytes(data, name, code) : bufferToBytes(data, name, code, 'a string or bytes')
 }
 
 /**
@@ -66,7 +66,7 @@ function bytesOf(data: string | BytesLike, name: string, code: ErrorCode): Uint8
  *
  * @throws SunwiseError with `code`
  */
-export function bytesOfBuffer(data: BytesLike, name: string, code: ErrorCode, expected = 'bytes'): Uint8Array {
+export function bufferToBytes(data: BytesLike, name: string, code: ErrorCode, expected = 'bytes'): Uint8Array {
   if (data instanceof Uint8Array && data.length > 0) return data
   // `instanceof` would fail for objects of test runners and vm contexts, which have their own
   // classes.
@@ -82,7 +82,7 @@ export function bytesOfBuffer(data: BytesLike, name: string, code: ErrorCode, ex
   return isView ? new Uint8Array(buffer, data.byteOffset, data.byteLength) : new Uint8Array(buffer)
 }
 
-/** Whether `bytesOfValue` accepts the value. Returns false for strings. */
+/** Whether `valueToBytes` accepts the value. Returns false for strings. */
 export function isBytesLike(value: unknown): value is BytesLike {
   return typeof value === 'object' && value !== null && (ArrayBuffer.isView(value) || isBuffer(value))
 }
@@ -92,7 +92,7 @@ function isBuffer(value: unknown): value is ArrayBufferLike {
   return tag === '[object ArrayBuffer]' || tag === '[object SharedArrayBuffer]'
 }
 
-function bytesOfText(text: string, name: string, code: ErrorCode): Uint8Array {
+function textToBytes(text: string, name: string, code: ErrorCode): Uint8Array {
   const bytes = text.length > shortTextMax ? undefined : new Uint8Array(text.length)
   for (let index = 0; bytes !== undefined && index < text.length; index++) {
     const unit = text.charCodeAt(index)

@@ -9,7 +9,7 @@ import { DefaultType } from '../../model/versions/content-types.ts'
 import { ValueResult } from './results.ts'
 import type { StoredValue, Value } from './store.ts'
 import { TextEncoder } from './text-codecs.ts'
-import { type BytesLike, bytesOfValue, isBytesLike } from './to-bytes.ts'
+import { type BytesLike, isBytesLike, valueToBytes } from './to-bytes.ts'
 import { formOfStored } from './value-decoding.ts'
 
 const depthMax = 1000
@@ -35,8 +35,8 @@ export function contentTypeOf(value: Value): string | undefined {
  * BAD_REQUEST
  */
 export function encodeValue(value: Value): Uint8Array {
-  if (isPlain(value)) return bytesOfValue(value)
-  return value instanceof ValueResult ? value.value : bytesOfValue(jsonOf(value))
+  if (isPlain(value)) return valueToBytes(value)
+  return value instanceof ValueResult ? value.value : valueToBytes(jsonOf(value))
 }
 
 /**

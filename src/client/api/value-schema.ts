@@ -25,7 +25,7 @@ import type {
   StoredValue,
   Value,
 } from './store.ts'
-import { bytesOfKey } from './to-bytes.ts'
+import { keyToBytes } from './to-bytes.ts'
 import { isSameJson, keepUnseen } from './unseen-fields.ts'
 import { decodeValue, formOfStored } from './value-decoding.ts'
 import { encodeReplacement, encodeValue } from './value-encoding.ts'
@@ -190,7 +190,7 @@ function refusal(
   if (issues.length > texts.length) texts.push(`and ${issues.length - texts.length} more`)
   const message =
     what + (texts.length === 0 ? '' : `: ${texts.join('; ')}`) + (advice === undefined ? '' : `. ${advice}`)
-  return new SunwiseError(code, message, { cause, extra: { key: shownKey(bytesOfKey(key)), issues } })
+  return new SunwiseError(code, message, { cause, extra: { key: shownKey(keyToBytes(key)), issues } })
 }
 
 function textOfIssue({ path = [], message }: SchemaIssue): string {

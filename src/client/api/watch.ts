@@ -5,7 +5,7 @@ import { checkSignal } from '../../base/option-validator.ts'
 import { dateNow, performance, sleep } from '../../os/real-time.ts'
 import { degradedReporterOf, optionsOf } from './option-checks.ts'
 import type { WatchOptions } from './store.ts'
-import { ownBytesOfKey } from './to-bytes.ts'
+import { keyToOwnBytes } from './to-bytes.ts'
 import type { KeyChange, Transport, WatchRequest } from './transport.ts'
 import { WatchedKeys } from './watched-keys.ts'
 
@@ -28,7 +28,7 @@ function requestOf(options: WatchOptions): Omit<WatchRequest, 'degradedMsMax'> {
     throw new SunwiseError('BAD_REQUEST', `The option onReady is of type ${typeof onReady}; expected a function`)
   if (typeof timeoutMs !== 'number' || !(timeoutMs > 0))
     throw new SunwiseError('BAD_TIMEOUT', `The timeoutMs ${String(timeoutMs)} is not a positive number or Infinity`)
-  return { key: ownBytesOfKey(key ?? prefix ?? ''), isPrefix: key === undefined, values, signal }
+  return { key: keyToOwnBytes(key ?? prefix ?? ''), isPrefix: key === undefined, values, signal }
 }
 
 /** See `Bucket.watch`. */

@@ -73,12 +73,12 @@ export function encodeTopology(topology: Topology): Uint8Array {
 function formOf(topology: Topology): Form {
   const present = forms.get(topology)
   if (present !== undefined) return present
-  const form = { bytes: bytesOf(topology), digest: undefined }
+  const form = { bytes: encodeWhole(topology), digest: undefined }
   forms.set(topology, form)
   return form
 }
 
-function bytesOf(topology: Topology): Uint8Array {
+function encodeWhole(topology: Topology): Uint8Array {
   const { members, partitions } = topology
   const writer = new VarintWriter(9 * partitions.length)
   const memberIndexes = memberIndexesOf(members)

@@ -9,7 +9,7 @@ import { FrameKind } from '../../engine/frames/frame.ts'
 import { frameBytesOf, writeNotificationFrame } from '../../engine/notifications/notification-messages.ts'
 import { NotificationSubscriber, type NotificationSubscriberOptions } from '../../engine/notifications/subscriber.ts'
 import type { Shards } from '../../env.ts'
-import { bytesOf } from '../../model/redis/binary-text.ts'
+import { toBytes } from '../../model/redis/binary-text.ts'
 import { partitionOfSlot, shardOfPartition, slotOfKey, slotOfTag } from '../../model/slots.ts'
 
 /** Returns the subscriber. The caller must pass it each `notification` frame that a shard sends. */
@@ -22,7 +22,7 @@ export function subscriberOfShards(
   return new NotificationSubscriber({
     ...options,
     peersOf: ({ key, isPrefix }) => {
-      const slot = (isPrefix ? slotOfTag : slotOfKey)(bytesOf(key), 0, key.length)
+      const slot = (isPrefix ? slotOfTag : slotOfKey)(toBytes(key), 0, key.length)
       // The slot is negative for a prefix without a complete hash tag.
       return slot < 0 ? all : single[shardOfPartition(partitionOfSlot(slot), shards.count)]!
     },

@@ -17,7 +17,7 @@ import { wallClockOf } from '../../cluster/time/store-clock.ts'
 import { ThreadLimits } from '../../config.ts'
 import type { Later, NotificationSource } from '../../engine/notifications/topic.ts'
 import type { Clock } from '../../env.ts'
-import { bytesOf } from '../../model/redis/binary-text.ts'
+import { toBytes } from '../../model/redis/binary-text.ts'
 import type { DataRequests, ListPage, ReadResponse, ResolvedBucket } from '../../model/requests.ts'
 import { checkList, checkRead } from '../checks.ts'
 import { SharedRequests } from './shared-requests.ts'
@@ -130,13 +130,13 @@ export class Watchers {
       clock: this.#clock,
       changes: this.#budgets.changes,
       memos: this.#budgets.memos,
-      isInternal: (key) => key[0] === '\xff' && checkInternalKey(bucket, bytesOf(key)) !== undefined,
+      isInternal: (key) => key[0] === '\xff' && checkInternalKey(bucket, toBytes(key)) !== undefined,
       read: (key, done) =>
-        this.#reads.request(`${id} ${key}`, (got) => router.get(watched.bucket, bytesOf(key), {}, got), done),
+        this.#reads.request(`${id} ${key}`, (got) => router.get(watched.bucket, toBytes(key), {}, got), done),
       list: (prefix, cursor, done) => {
         // A delete that reached only one replica would hide a key from the list, although a read
         // may still return its value. So deleted keys are listed too, and the read of each decides.
-        const options = { prefix: bytesOf(prefix), cursor, limit: pageKeys, values: false, withDeleted: true }
+        const options = { prefix: toBytes(prefix), cursor, limit: pageKeys, values: false, withDeleted: true }
         const name = `${id} ${cursor?.join() ?? ''} ${prefix}`
         this.#lists.request(name, (listed) => router.list(watched.bucket, options, listed), done)
       },

@@ -46,7 +46,7 @@ export type NotificationMessage = {
   readonly items: readonly NotificationItem[]
 }
 
-export const bytesOfItem = ({ key }: NotificationItem): number => itemHeadBytes + key.length
+export const sizeOfItem = ({ key }: NotificationItem): number => itemHeadBytes + key.length
 
 export function encodeNotificationMessage({ type, session, sequence, number, items }: NotificationMessage): Uint8Array {
   const writer = new ByteWriter()

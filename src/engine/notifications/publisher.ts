@@ -7,12 +7,12 @@
  * subscriber renews it, so that a subscriber that has crashed leaves no subscriptions behind.
  */
 import {
-  bytesOfItem,
   encodeNotificationMessage,
   ItemKind,
   messageBytesFull,
   type NotificationItem,
   type NotificationMessage,
+  sizeOfItem,
 } from './notification-messages.ts'
 import type { Later, NotificationListener, NotificationSource, Topic } from './topic.ts'
 
@@ -119,7 +119,7 @@ export class NotificationPublisher<Peer> {
 
   #add(session: Session<Peer>, item: NotificationItem): void {
     session.items.push(item)
-    session.bytes += bytesOfItem(item)
+    session.bytes += sizeOfItem(item)
     if (session.bytes >= messageBytesFull) this.#send(session)
     else this.#setDue(session)
   }

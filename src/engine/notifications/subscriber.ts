@@ -16,12 +16,12 @@
  */
 import type { Random } from '../../env.ts'
 import {
-  bytesOfItem,
   encodeNotificationMessage,
   ItemKind,
   messageBytesFull,
   type NotificationItem,
   type NotificationMessage,
+  sizeOfItem,
 } from './notification-messages.ts'
 import type { Later, NotificationListener, NotificationSource, Topic } from './topic.ts'
 
@@ -276,7 +276,7 @@ function takeItems<Peer>({ removed, unsent }: Session<Peer>): NotificationItem[]
     const item = { kind: isPrefix ? ItemKind.prefix : ItemKind.key, id: shared.id, bucketId, key }
     unsent.delete(shared)
     items.push(item)
-    bytes += bytesOfItem(item)
+    bytes += sizeOfItem(item)
   }
   return items
 }

@@ -146,7 +146,7 @@ export class PartitionCompare {
     const stable = this.#joinStable(partition, payload)
     return encodeSummary({
       generation: partitions.resyncGeneration(partition),
-      root: bytesOf(partitions.trees.treeOf(partition)?.root()),
+      root: encodeHashes(partitions.trees.treeOf(partition)?.root()),
       stable,
       dotSet: dotSet.encode(this.#store.actors),
       seen,
@@ -160,7 +160,7 @@ export class PartitionCompare {
 
   #children(partition: number, payload: Uint8Array): Uint8Array {
     const nodes = treeNodesIn(payload, treeNodes - treeLeaves)
-    return bytesOf(this.#store.partitions.trees.treeOf(partition)?.children(nodes))
+    return encodeHashes(this.#store.partitions.trees.treeOf(partition)?.children(nodes))
   }
 
   #leafKeys(partition: number, payload: Uint8Array, done: Done): undefined {
@@ -281,7 +281,7 @@ export class PartitionCompare {
   readonly #indexOf = (low: number, high: number): number => this.#store.actors.indexOf(low, high)
 }
 
-function bytesOf(hashes: Int32Array | undefined): Uint8Array {
+function encodeHashes(hashes: Int32Array | undefined): Uint8Array {
   return hashes === undefined ? noBytes : new Uint8Array(hashes.buffer, hashes.byteOffset, hashes.byteLength)
 }
 

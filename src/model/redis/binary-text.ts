@@ -9,7 +9,7 @@ import { pooledBytes } from '../../base/memory/byte-pool.ts'
 export const textOf: (bytes: Uint8Array) => string = keyText
 
 /** Converts binary text to bytes. The result is pooled memory (base/memory/byte-pool.ts). */
-export function bytesOf(text: string): Uint8Array {
+export function toBytes(text: string): Uint8Array {
   const bytes = pooledBytes(text.length)
   for (let index = 0; index < text.length; index++) bytes[index] = text.charCodeAt(index)
   return bytes

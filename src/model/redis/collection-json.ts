@@ -5,7 +5,7 @@
  * `JSON.parse` cannot read the whole value: it would move fields that look like integers to the
  * front, and build whatever an HTTP client has nested there.
  */
-import { bytesOf, textOf } from './binary-text.ts'
+import { textOf, toBytes } from './binary-text.ts'
 import { isUtf8, utf8LengthAt } from './values.ts'
 import { WorkCost, type WorkMeter } from './work.ts'
 
@@ -26,7 +26,7 @@ const separatorOf = (type: CollectionType, index: number): string => (type === '
 export function encodeString(item: string, work: WorkMeter): string {
   work.spend(WorkCost.byte * item.length)
   if (!needsEscape.test(item)) return `"${item}"`
-  const json = textOf(jsonBytesOf(JSON.stringify(item)))
+  const json = textOf(jsonToBytes(JSON.stringify(item)))
   work.spend(WorkCost.member + 2 * WorkCost.byte * json.length)
   return json
 }
@@ -35,8 +35,8 @@ export function encodeString(item: string, work: WorkMeter): string {
 const needsEscape = /[^ !#-[\]-~]/
 
 /** `json` is binary text. */
-function jsonBytesOf(json: string): Uint8Array {
-  const bytes = bytesOf(json)
+function jsonToBytes(json: string): Uint8Array {
+  const bytes = toBytes(json)
   if (isUtf8(bytes)) return bytes
   const escaped = new Uint8Array(6 * bytes.length)
   let end = 0

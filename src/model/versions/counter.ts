@@ -43,7 +43,7 @@ export function amountOf(by: string): bigint | undefined {
 
 /** Returns the operand of an increment. It does not check the fields. */
 export function encodeIncrement({ by, min, max }: IncrementFields): Uint8Array {
-  return bytesOf(min === undefined && max === undefined ? by : `${by}:${min ?? ''}:${max ?? ''}`)
+  return toBytes(min === undefined && max === undefined ? by : `${by}:${min ?? ''}:${max ?? ''}`)
 }
 
 /** Splits the operand of an increment. It does not check the fields. */
@@ -52,9 +52,9 @@ export function decodeIncrement(operand: Uint8Array): IncrementFields {
   return { by, min: min || undefined, max: max || undefined }
 }
 
-export const encodeCounter = (total: bigint): Uint8Array => bytesOf(String(total))
+export const encodeCounter = (total: bigint): Uint8Array => toBytes(String(total))
 
-function bytesOf(text: string): Uint8Array {
+function toBytes(text: string): Uint8Array {
   const bytes = new Uint8Array(text.length)
   for (let index = 0; index < text.length; index++) bytes[index] = text.charCodeAt(index)
   return bytes

@@ -3,7 +3,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { StoreBucket, type StoreState } from '../../client/api/bucket.ts'
 import type { BucketOptions, InputOf, Key } from '../../client/api/store.ts'
-import { type BytesLike, bytesOfBuffer, bytesOfKey, malformedText } from '../../client/api/to-bytes.ts'
+import { type BytesLike, bufferToBytes, keyToBytes, malformedText } from '../../client/api/to-bytes.ts'
 import { isTracing, newTrace, recordAttempts, traceSync } from '../../client/api/tracing.ts'
 import { Limits } from '../../config.ts'
 import type { ResolvedBucket } from '../../model/requests.ts'
@@ -42,7 +42,7 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
 
   #getSync(key: Key): Uint8Array | undefined {
     const bucket = this.#transport.bucket()
-    const keyBytes = typeof key === 'string' ? keyScratch : bytesOfKey(key)
+    const keyBytes = typeof key === 'string' ? keyScratch : keyToBytes(key)
     const bytes = typeof key === 'string' ? this.#keyInto(key) : keyBytes.length
     checkKeyBytes(bytes)
     const value = this.#embedded.parts.reads.get(bucket.id, keyBytes, bytes)
@@ -61,9 +61,9 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
   }
 
   #getInto(key: Key, into: BytesLike): number {
-    const target = bytesOfBuffer(into, 'target', 'BAD_REQUEST')
+    const target = bufferToBytes(into, 'target', 'BAD_REQUEST')
     const bucket = this.#transport.bucket()
-    const keyBytes = typeof key === 'string' ? keyScratch : bytesOfKey(key)
+    const keyBytes = typeof key === 'string' ? keyScratch : keyToBytes(key)
     const bytes = typeof key === 'string' ? this.#keyInto(key) : keyBytes.length
     checkKeyBytes(bytes)
     const length = this.#embedded.parts.reads.getInto(bucket.id, keyBytes, bytes, target)

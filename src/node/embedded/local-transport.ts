@@ -4,7 +4,7 @@ import { type Outcome, SunwiseError } from '../../base/errors.ts'
 import { addAbortListener, removeAbortListener } from '../../client/api/abort-listeners.ts'
 import type { FoundValues, TransportWriteResponse } from '../../client/api/results.ts'
 import type { BatchOptions, GetOptions, Key } from '../../client/api/store.ts'
-import { bytesOfKey, ownBytesOfKey } from '../../client/api/to-bytes.ts'
+import { keyToBytes, keyToOwnBytes } from '../../client/api/to-bytes.ts'
 import { type CallTrace, recordAttempts } from '../../client/api/tracing.ts'
 import {
   type Committed,
@@ -60,7 +60,7 @@ export class LocalTransport implements Transport {
       const { r, timeoutMs, signal } = request
       const options = request === noOptions ? noOptions : { r, timeoutMs }
       const bucket = this.#beginRequest()
-      let bytes = bytesOfKey(key)
+      let bytes = keyToBytes(key)
       let hasEnded = false
       const { counters, recordedCall } = this.embedded
       const startedAtMs = counters.beginCall()
@@ -78,7 +78,7 @@ export class LocalTransport implements Transport {
       }
       this.embedded.parts.router.get(bucket, bytes, options, signal === undefined ? done : abortable(signal, done))
       // The key is recorded when the call ends. By then, the application's buffer may hold anything.
-      if (!hasEnded && typeof key !== 'string') bytes = ownBytesOfKey(key)
+      if (!hasEnded && typeof key !== 'string') bytes = keyToOwnBytes(key)
     })
   }
 
@@ -96,7 +96,7 @@ export class LocalTransport implements Transport {
     return new Promise((resolve, reject) => {
       const options = writeOptionsOf(request)
       const bucket = this.#beginRequest()
-      const write = { op, key: ownBytesOfKey(key), value, options }
+      const write = { op, key: keyToOwnBytes(key), value, options }
       const done = this.#settling(Counted[op], bucket, write, request, resultOf, resolve, reject)
       this.embedded.parts.router.mutate(bucket, write, done)
     })
@@ -237,7 +237,7 @@ class RouterOperation {
 
   constructor({ op, key, value, write }: OperationOrCheck) {
     this.op = op
-    this.key = ownBytesOfKey(key)
+    this.key = keyToOwnBytes(key)
     this.value = value
     this.options = op === 'get' ? undefined : writeOptionsOf(write)
   }

@@ -6,7 +6,7 @@ import { lastExpiryOf } from '../../base/key-state.ts'
 import type { StreamEvent, WatchRequest } from '../../client/api/transport.ts'
 import type { WatchConsumer, WatcherEvent } from '../../cluster/watch/watcher.ts'
 import type { Watch } from '../../cluster/watch/watchers.ts'
-import { bytesOf } from '../../model/redis/binary-text.ts'
+import { toBytes } from '../../model/redis/binary-text.ts'
 
 /** The watcher pauses when this many events, or values of this size, wait for the application. */
 const queuedMax = { events: 64, bytes: 256 * 1024 }
@@ -76,7 +76,7 @@ export class LocalWatch implements WatchConsumer, AsyncIterableIterator<StreamEv
     for (const { value } of copies) this.#bytes += value.length
     return {
       type: 'change',
-      key: bytesOf(key).slice(),
+      key: toBytes(key).slice(),
       etag,
       siblings: values.length,
       isDegraded: receipt.degraded,

@@ -47,12 +47,12 @@ export function planDocument(
   }
   if (isRefusal(plan)) return { ...head, isPossible: false, ...explainedWithNames(plan, topology) }
   const replicaBytes = replicaBytesOf(topology, reports)
-  const bytesOf = (replicas: number): number | null =>
+  const sizeOfReplicas = (replicas: number): number | null =>
     replicaBytes === undefined ? null : Math.round(replicas * replicaBytes)
   // Nodes that have yet to join come last.
   const nameOf = (nodeId: string): string => topology.members.find((each) => each.nodeId === nodeId)?.name ?? '~'
   const nodes = plan.nodes
-    .map((share) => ({ ...share, bytes: bytesOf(share.receives) }))
+    .map((share) => ({ ...share, bytes: sizeOfReplicas(share.receives) }))
     .sort((a, b) => compareNames(nameOf(a.nodeId), nameOf(b.nodeId)))
   const risks = [...siteRisks(topology, plan), ...plan.risks, ...nodes.flatMap((node) => diskRisk(node, reports))].map(
     (risk) => explainedWithNames(risk, topology),
@@ -64,7 +64,7 @@ export function planDocument(
     isSafe: risks.length === 0,
     risks,
     replicasToMove: plan.replicasToMove,
-    bytesToMove: bytesOf(plan.replicasToMove),
+    bytesToMove: sizeOfReplicas(plan.replicasToMove),
     etaMs: replicaBytes === undefined ? null : Math.round(durationMsOf(most, (replicaBytes / bytesPerSecond) * 1000)),
     nodes,
   }

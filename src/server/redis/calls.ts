@@ -4,7 +4,7 @@ import { checkKey } from '../../cluster/checks.ts'
 import { Limits } from '../../config.ts'
 import type { Role } from '../../model/names.ts'
 import { wrongArity } from '../../model/redis/arguments.ts'
-import { bytesOf } from '../../model/redis/binary-text.ts'
+import { toBytes } from '../../model/redis/binary-text.ts'
 import { type Args, hasArity, keysOf } from '../../model/redis/command.ts'
 import { Refusal } from '../../model/redis/reply.ts'
 import type { Command, CommandCall, RedisClient } from './client.ts'
@@ -39,7 +39,7 @@ export function namesCommand(client: RedisClient, args: Args): boolean {
  * put them into a hash table, which is slow for very long strings (model/redis/work.ts).
  */
 function longKeyRefusal(keys: readonly string[]): Refusal | undefined {
-  for (const key of keys) if (key.length > Limits.keyBytesMax) return refusalOf(checkKey(bytesOf(key)))
+  for (const key of keys) if (key.length > Limits.keyBytesMax) return refusalOf(checkKey(toBytes(key)))
   return undefined
 }
 

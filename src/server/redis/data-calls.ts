@@ -18,7 +18,7 @@
 
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { Limits, RedisLimits } from '../../config.ts'
-import { bytesOf, textOf } from '../../model/redis/binary-text.ts'
+import { textOf, toBytes } from '../../model/redis/binary-text.ts'
 import type { DataCommand } from '../../model/redis/command.ts'
 import { encodeCommandSequence, repliesIn, runCommands, unitsMaxOf } from '../../model/redis/command-sequence.ts'
 import { Keyspace, type KeyspaceOptions, replyTooLarge } from '../../model/redis/keyspace.ts'
@@ -134,7 +134,7 @@ function distinctKeysOf(calls: readonly DataCall[]): readonly string[] {
 export function checksOf(watched: readonly Watched[]): CheckOperation[] {
   return watched.map(({ key, etag }) => ({
     op: 'check',
-    key: bytesOf(key),
+    key: toBytes(key),
     options: etag === undefined ? { ifNoneMatch: '*' } : { ifMatch: [etag] },
   }))
 }
@@ -149,7 +149,7 @@ function read(client: RedisClient, bucket: ResolvedBucket, run: DataRun, isHeavy
   const { calls, watched } = run
   const keys = distinctKeysOf(calls)
   if (keys.length === 1 && watched.length === 0) {
-    return client.server.services.router.get(bucket, bytesOf(keys[0]!), readOptionsOf(client), (error, response) =>
+    return client.server.services.router.get(bucket, toBytes(keys[0]!), readOptionsOf(client), (error, response) =>
       done(response === undefined ? refusalOf(error) : runReads(client, run, isHeavy, () => contentIn(response))),
     )
   }
@@ -199,7 +199,7 @@ async function fetch(
     // A watched key that is also read gets no check, or it would count twice towards the limit of
     // operations. Its ETag is compared below instead.
     const checks = checksOf(watched.filter(({ key }) => !keys.includes(key)))
-    const operations = [...keys.map((key) => ({ op: 'get', key: bytesOf(key) }) as const), ...checks]
+    const operations = [...keys.map((key) => ({ op: 'get', key: toBytes(key) }) as const), ...checks]
     const { results } = await settled<TransactionResponse>((done) =>
       router.transact(bucket, operations, readOptionsOf(client), done),
     )
@@ -215,7 +215,7 @@ async function fetch(
   let bytes = 0
   await inParts(client, 'read', keys, async (key) => {
     const response = await settled<ReadResponse>((done) =>
-      router.get(bucket, bytesOf(key), readOptionsOf(client), done),
+      router.get(bucket, toBytes(key), readOptionsOf(client), done),
     )
     contents.set(key, contentIn(response))
     bytes += response.values[0]?.value.length ?? 0
@@ -238,7 +238,7 @@ function write(client: RedisClient, bucket: ResolvedBucket, run: DataRun, isHeav
   // a check without a condition. If possible, the request's key is not watched, because it would
   // count twice towards the limit of operations, and fail a transaction of 256 keys.
   const own = watched.length === 0 ? keys : keys.filter((key) => !watched.some((each) => each.key === key))
-  for (let at = 1; at < own.length; at++) checks.push({ op: 'check', key: bytesOf(own[at]!), options: noOptions })
+  for (let at = 1; at < own.length; at++) checks.push({ op: 'check', key: toBytes(own[at]!), options: noOptions })
   const value = encodeCommandSequence({
     version: client.version,
     seed: newSeed(),
@@ -249,7 +249,7 @@ function write(client: RedisClient, bucket: ResolvedBucket, run: DataRun, isHeav
     calls,
   })
   const request = {
-    key: bytesOf(own[0] ?? keys[0]!),
+    key: toBytes(own[0] ?? keys[0]!),
     checks,
     value,
     neverGrows: calls.every(({ command }) => command.neverGrows),
@@ -308,7 +308,7 @@ async function writeAvailable(
       ...(content && { contentType: content.contentType, ...expiry }),
     }
     const op = content === undefined ? 'delete' : 'put'
-    return settled((done) => router.mutate(bucket, { op, key: bytesOf(key), value: content?.value, options }, done))
+    return settled((done) => router.mutate(bucket, { op, key: toBytes(key), value: content?.value, options }, done))
   })
   return replies
 }
@@ -366,7 +366,7 @@ async function writeMerging(
       // 0 means never. Infinity keeps the router from applying the bucket's default time to live.
       const expiry = edit.expiresAtMs === 0 ? { ttlMs: Number.POSITIVE_INFINITY } : { expiresAtMs: edit.expiresAtMs }
       const options = { ...writeOptionsOf(client), ...expiry }
-      const write = { op: 'edit', key: bytesOf(key), edit, options } as const
+      const write = { op: 'edit', key: toBytes(key), edit, options } as const
       keyspace.correct(
         replies,
         key,

@@ -2,7 +2,7 @@
  * Describes a Redis command to the counters of the load (../load/load-recorder.ts), without its
  * values.
  */
-import { bytesOf } from '../../model/redis/binary-text.ts'
+import { toBytes } from '../../model/redis/binary-text.ts'
 import type { RecordedRequest } from '../load/load-format.ts'
 import { clientAddressOf } from '../load/load-recorder.ts'
 import type { Command, CommandCall, RedisClient } from './client.ts'
@@ -105,7 +105,7 @@ export class RecordedCommand implements RecordedRequest {
   }
 
   keyAt(index: number): Uint8Array {
-    return this.#keyCall?.key ?? bytesOf(this.#load!.keys[index]!)
+    return this.#keyCall?.key ?? toBytes(this.#load!.keys[index]!)
   }
 
   readsAt(): boolean {

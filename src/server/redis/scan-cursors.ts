@@ -15,7 +15,7 @@
 import { randomInt } from 'node:crypto'
 import type { CursorPosition } from '../../cluster/cursor.ts'
 import { Limits, RedisLimits } from '../../config.ts'
-import { bytesOf, textOf } from '../../model/redis/binary-text.ts'
+import { textOf, toBytes } from '../../model/redis/binary-text.ts'
 import { settled } from '../../os/settled.ts'
 import { BroadcastKind, type Broadcasts, type Parts } from '../broadcasts.ts'
 import { UserCache } from './user-cache.ts'
@@ -75,11 +75,11 @@ export class ScanCursors {
     // Each page gets a new cursor. If the used ones stayed, one long scan would evict the cursors of
     // the user's other scans. A cursor that is sent twice only repeats some keys.
     this.#entries.delete(user, cursor)
-    return bytesOf(entry.after)
+    return toBytes(entry.after)
   }
 
   async #takeFromOthers(user: string, database: number, cursor: number): Promise<Uint8Array | undefined> {
-    const message = [user, String(database), String(cursor)].map(bytesOf)
+    const message = [user, String(database), String(cursor)].map(toBytes)
     return (
       await settled<Parts>((done) => this.#broadcasts.send(BroadcastKind.scanCursors, message, 'cluster', done))
     )[0]

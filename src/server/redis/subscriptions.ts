@@ -16,7 +16,7 @@
 import { ByteWriter, copyOf } from '../../base/bytes.ts'
 import { anonymous } from '../../cluster/topology/requester.ts'
 import { RedisLimits } from '../../config.ts'
-import { bytesOf, textOf } from '../../model/redis/binary-text.ts'
+import { textOf, toBytes } from '../../model/redis/binary-text.ts'
 import { matchesGlob } from '../../model/redis/glob.ts'
 import { Refusal, type Reply, type RespVersion, replyBytes, writeReply } from '../../model/redis/reply.ts'
 import { BroadcastKind, type Broadcasts, type Parts } from '../broadcasts.ts'
@@ -166,10 +166,10 @@ export class Subscriptions {
     // would crash this thread.
     if (byName === undefined || rest.length === 0) return []
     const operation = head![0]
-    if (operation === Operation.count) return rest.map((name) => bytesOf(String(byName.get(textOf(name))?.size ?? 0)))
+    if (operation === Operation.count) return rest.map((name) => toBytes(String(byName.get(textOf(name))?.size ?? 0)))
     const name = textOf(rest[0]!)
-    if (operation === Operation.list) return [...byName.keys()].filter((each) => each.startsWith(name)).map(bytesOf)
-    return rest.length === 2 ? [bytesOf(String(this.#publish(kind, name, rest[1]!)))] : []
+    if (operation === Operation.list) return [...byName.keys()].filter((each) => each.startsWith(name)).map(toBytes)
+    return rest.length === 2 ? [toBytes(String(this.#publish(kind, name, rest[1]!)))] : []
   }
 
   #publish(kind: Kind, channel: string, payload: Uint8Array): number {

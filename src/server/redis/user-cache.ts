@@ -8,13 +8,13 @@ type Entries<Key, Value> = { bytes: number; readonly byKey: Map<Key, Value> }
 
 export class UserCache<Key, Value> {
   readonly #bytesMax: number
-  readonly #bytesOf: (value: Value) => number
+  readonly #sizeOf: (value: Value) => number
   readonly #users = new Map<string, Entries<Key, Value>>()
   #bytes = 0
 
-  constructor(bytesMax: number, bytesOf: (value: Value) => number) {
+  constructor(bytesMax: number, sizeOf: (value: Value) => number) {
     this.#bytesMax = bytesMax
-    this.#bytesOf = bytesOf
+    this.#sizeOf = sizeOf
   }
 
   get(user: string, key: Key): Value | undefined {
@@ -27,8 +27,8 @@ export class UserCache<Key, Value> {
     const entries = this.#users.get(user) ?? { bytes: 0, byKey: new Map() }
     this.#users.set(user, entries)
     entries.byKey.set(key, value)
-    entries.bytes += this.#bytesOf(value)
-    this.#bytes += this.#bytesOf(value)
+    entries.bytes += this.#sizeOf(value)
+    this.#bytes += this.#sizeOf(value)
     while (this.#bytes > this.#bytesMax) {
       const [largest, { byKey }] = this.#users.entries().reduce((a, b) => (b[1].bytes > a[1].bytes ? b : a))
       this.delete(largest, byKey.keys().next().value!)
@@ -40,8 +40,8 @@ export class UserCache<Key, Value> {
     const value = entries?.byKey.get(key)
     if (entries === undefined || value === undefined) return
     entries.byKey.delete(key)
-    entries.bytes -= this.#bytesOf(value)
-    this.#bytes -= this.#bytesOf(value)
+    entries.bytes -= this.#sizeOf(value)
+    this.#bytes -= this.#sizeOf(value)
     if (entries.byKey.size === 0) this.#users.delete(user)
   }
 

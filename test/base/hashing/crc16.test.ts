@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { crc16, crc16Without } from '../../../src/base/hashing/crc16.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 
 test('crc16() gives the golden vectors of the Redis Cluster specification', () => {
-  const of = (text: string): number => crc16(bytesOf(text), 0, bytesOf(text).length)
+  const of = (text: string): number => crc16(toBytes(text), 0, toBytes(text).length)
   assert.equal(of('123456789'), 12739)
   assert.equal(of(''), 0)
   assert.equal(of('foo'), 44950)
@@ -13,7 +13,7 @@ test('crc16() gives the golden vectors of the Redis Cluster specification', () =
 })
 
 test('crc16() reads only the range it is given', () => {
-  assert.equal(crc16(bytesOf('xx123456789yy'), 2, 11), 12739)
+  assert.equal(crc16(toBytes('xx123456789yy'), 2, 11), 12739)
 })
 
 /** Bitwise reference implementation. */

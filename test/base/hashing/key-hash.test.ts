@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { KeyHash } from '../../../src/base/hashing/key-hash.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 
 test('KeyHash.update() depends on seed, bucket, length and every byte', () => {
   const seen = new Set<string>()
@@ -12,10 +12,10 @@ test('KeyHash.update() depends on seed, bucket, length and every byte', () => {
   const first = new KeyHash({ low: 1, high: 2 })
   let count = 0
   for (const key of ['', 'a', 'b', 'aa', 'a\0', '\0', '\0\0', 'abcd', 'abce', 'abcde', 'xbcde']) {
-    add(first, 0, bytesOf(key))
-    add(first, 1, bytesOf(key))
-    add(new KeyHash({ low: 1, high: 3 }), 0, bytesOf(key))
-    add(new KeyHash({ low: 2, high: 2 }), 0, bytesOf(key))
+    add(first, 0, toBytes(key))
+    add(first, 1, toBytes(key))
+    add(new KeyHash({ low: 1, high: 3 }), 0, toBytes(key))
+    add(new KeyHash({ low: 2, high: 2 }), 0, toBytes(key))
     count += 4
   }
   assert.equal(seen.size, count)
@@ -27,7 +27,7 @@ test('KeyHash.update() spreads sequential keys evenly, by the low and high bits 
   const keys = 100_000
   const counts = [0, 1, 2, 3].map(() => new Uint32Array(buckets))
   for (let index = 0; index < keys; index++) {
-    const key = bytesOf(`user:${index}`)
+    const key = toBytes(`user:${index}`)
     hash.update(7, key, 0, key.length)
     counts[0]![hash.low & 255]!++
     counts[1]![hash.low >>> 24]!++

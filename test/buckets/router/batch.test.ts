@@ -12,7 +12,7 @@ import type {
   WriteResponse,
 } from '../../../src/model/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { scale } from '../../tier.ts'
 
 const receipt = { acks: 1, replicas: 1, degraded: false, durable: true, epoch: 1 }
@@ -83,7 +83,7 @@ test('runBatch() applies operations on one key in request order, whatever the or
     const wanted: (string | undefined)[] = []
     const operations = Array.from({ length: 1 + random.below(60) }, (_, index): DataOperation => {
       const name = `key${random.below(5)}`
-      const key = bytesOf(name)
+      const key = toBytes(name)
       const draw = random.below(3)
       if (draw === 0) {
         wanted[index] = model.get(name)
@@ -94,7 +94,7 @@ test('runBatch() applies operations on one key in request order, whatever the or
         return { op: 'delete', key }
       }
       model.set(name, `${index}`)
-      return { op: 'put', key, value: bytesOf(`${index}`) }
+      return { op: 'put', key, value: toBytes(`${index}`) }
     })
     const said = start(map, operations)
     while (map.waiting.length > 0) map.waiting.splice(random.below(map.waiting.length), 1)[0]!()
@@ -112,7 +112,7 @@ test('runBatch() calls back once when all operations complete synchronously', ()
   const map = new SlowMap()
   map.isAtOnce = true
   const operations = Array.from({ length: Limits.batchOperationsMax }, (_, index): DataOperation => {
-    return { op: 'put', key: bytesOf(`key${index % 7}`), value: bytesOf(`${index}`) }
+    return { op: 'put', key: toBytes(`key${index % 7}`), value: toBytes(`${index}`) }
   })
   assert.equal(start(map, operations).times, 1)
   assert.equal(
@@ -125,9 +125,9 @@ test('runBatch() calls back once when all operations complete synchronously', ()
 test('runBatch(): operations not started by the deadline fail with TIMEOUT and outcome none', () => {
   const map = new SlowMap()
   const clock = new SimClock()
-  const key = bytesOf('key')
-  const put = (text: string): DataOperation => ({ op: 'put', key, value: bytesOf(text) })
-  const said = start(map, [put('first'), put('second'), { op: 'get', key: bytesOf('other') }], clock, 100)
+  const key = toBytes('key')
+  const put = (text: string): DataOperation => ({ op: 'put', key, value: toBytes(text) })
+  const said = start(map, [put('first'), put('second'), { op: 'get', key: toBytes('other') }], clock, 100)
   clock.advanceTo(clock.monotonicMs() + 101)
   for (const action of map.waiting.splice(0)) action()
   assert.equal(said.times, 1)
@@ -143,7 +143,7 @@ test('runBatch(): refuses reads beyond the response limit', () => {
   map.values.set('key', new Uint8Array(Limits.responseBytesMax / 2))
   const said = start(
     map,
-    Array.from({ length: 4 }, (): DataOperation => ({ op: 'get', key: bytesOf('key') })),
+    Array.from({ length: 4 }, (): DataOperation => ({ op: 'get', key: toBytes('key') })),
   )
   assert.deepEqual(
     said.results!.map((result) => ('error' in result ? result.error.code : 'ok')),
@@ -153,10 +153,10 @@ test('runBatch(): refuses reads beyond the response limit', () => {
 
 test('runBatch() copies the keys and values of waiting operations', () => {
   const map = new SlowMap()
-  const key = bytesOf('key')
-  const value = bytesOf('second')
+  const key = toBytes('key')
+  const value = toBytes('second')
   start(map, [
-    { op: 'put', key, value: bytesOf('first') },
+    { op: 'put', key, value: toBytes('first') },
     { op: 'put', key, value },
   ])
   key.fill(0x78)
@@ -183,9 +183,9 @@ test('runBatch() applies the options of the batch unless an operation sets its o
     write: noting,
   }
   const operations: DataOperation[] = [
-    { op: 'get', key: bytesOf('a') },
-    { op: 'put', key: bytesOf('b'), value: bytesOf('v'), options: { w: 'one', contentType: 'text/plain' } },
-    { op: 'delete', key: bytesOf('c') },
+    { op: 'get', key: toBytes('a') },
+    { op: 'put', key: toBytes('b'), value: toBytes('v'), options: { w: 'one', contentType: 'text/plain' } },
+    { op: 'delete', key: toBytes('c') },
   ]
   const signal = { aborted: false }
   const levels = { r: 'all', w: 2, durability: 'os', timeoutMs: 50, signal, user: 'ada' } as const

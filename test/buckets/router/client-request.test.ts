@@ -12,12 +12,12 @@ import { hashContentType } from '../../../src/model/versions/collection-format.t
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { usedArrayBufferBytes } from '../../support/array-buffers.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { bucketOf, ShardFixture } from '../../support/engine/shard-fixture.ts'
 import { lacksMemoryUsage } from '../../support/facilities.ts'
 
 const buckets = [bucketOf(), bucketOf({ id: 2 as never, consistency: 'strong' })]
-const key = bytesOf('key')
+const key = toBytes('key')
 const open = (): ShardFixture =>
   new ShardFixture({ disk: new SimDisk(), clock: new SimClock(), segmentBytes: 32 * 1024 }).open()
 
@@ -67,12 +67,12 @@ test('Router: a borrowed response equals an own one during its callback, and onl
   for (const bucket of buckets) {
     const read = (name: string, options: ReadOptions) => {
       const seen: ReadResponse[] = []
-      fixture.router.get(bucket, bytesOf(name), options, (_, response) => seen.push(response!, plain(response!)))
+      fixture.router.get(bucket, toBytes(name), options, (_, response) => seen.push(response!, plain(response!)))
       return { response: seen[0]!, copy: seen[1]! }
     }
     const sizes = { first: 5, second: 5, empty: 0, largest: scratchBytesMax, beyond: scratchBytesMax + 1 }
     for (const [name, bytes] of Object.entries(sizes))
-      fixture.put(bytesOf(name), new Uint8Array(bytes).fill(name.length), { ttlMs: bytes || undefined }, bucket)
+      fixture.put(toBytes(name), new Uint8Array(bytes).fill(name.length), { ttlMs: bytes || undefined }, bucket)
     const names = [...Object.keys(sizes), 'absent']
     const own = names.map((name) => read(name, {}))
     const borrowed = names.map((name) => read(name, { borrows: true }))
@@ -86,7 +86,7 @@ test('Router: a borrowed response equals an own one during its callback, and onl
 
 test('Router: a hash has its index only with isStoredForm', () => {
   const fixture = open()
-  const json = bytesOf('{"a":"b"}')
+  const json = toBytes('{"a":"b"}')
   const stored = Uint8Array.of(1, 1, 0, 0, 0, 1, 0, 0, 0, ...json)
   const valuesOf = (response: ReadResponse) => response.values.map(({ value }) => Uint8Array.from(value))
   for (const bucket of buckets) {

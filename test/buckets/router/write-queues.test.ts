@@ -10,17 +10,17 @@ import type {
 } from '../../../src/model/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { bucketOf, ShardFixture, send, strongBucket } from '../../support/engine/shard-fixture.ts'
 
-const key = bytesOf('key')
+const key = toBytes('key')
 const mergingBucket = bucketOf({ conflict: 'merge' })
 
 function start(bucket: ResolvedBucket) {
   const clock = new SimClock()
   const fixture = new ShardFixture({ disk: new SimDisk(), clock, segmentBytes: 2 ** 18 }).open()
   const write = (op: 'put' | 'increment', text: string, options: WriteRequestOptions = {}) =>
-    send<WriteResponse>((done) => fixture.router.mutate(bucket, { op, key, value: bytesOf(text), options }, done))
+    send<WriteResponse>((done) => fixture.router.mutate(bucket, { op, key, value: toBytes(text), options }, done))
   return { clock, fixture, write, value: () => textOf(fixture.get(key, bucket).values[0]!.value) }
 }
 
@@ -92,7 +92,7 @@ test('WriteQueues: no part starts after its deadline, and a patient write keeps 
 
 test("WriteQueues: a read in a client's batch sees the waiting writes before it", () => {
   const { fixture } = start(mergingBucket)
-  const increment = { op: 'increment', key, value: bytesOf('1') } as const
+  const increment = { op: 'increment', key, value: toBytes('1') } as const
   const operations = [increment, increment, increment, { op: 'get', key } as const, increment]
   const { response } = fixture.wait<readonly DataOperationResult[]>((done) =>
     fixture.router.batch(mergingBucket, operations, {}, done),
@@ -106,7 +106,7 @@ test("WriteQueues: a read in a client's batch sees the waiting writes before it"
 function startSmall() {
   const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock(), segmentBytes: 2 ** 14 }).open()
   const put = (text: string, options: WriteRequestOptions = {}) =>
-    ({ op: 'put', key, value: bytesOf(text), options }) as const
+    ({ op: 'put', key, value: toBytes(text), options }) as const
   const run = (...operations: DataOperation[]) =>
     fixture
       .wait<readonly DataOperationResult[]>((done) => fixture.router.batch(mergingBucket, operations, {}, done))

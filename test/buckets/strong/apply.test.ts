@@ -32,13 +32,13 @@ import type { VersionSet } from '../../../src/model/versions/version-set.ts'
 import { operationOf, putOf, requestOf, writerOf } from '../../model/versions/strong/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { applyEntry, bytesOfFrame, entryOf, mergeEntry, writeEntry } from '../../support/engine/request-frames.ts'
 import { clusterKey, directoryOf, type Result, ShardFixture, strongBucket } from '../../support/engine/shard-fixture.ts'
 import { seal } from '../../support/engine/sim-store.ts'
 
 const [a, b, c] = ['{tag}a', '{tag}b', '{tag}c'] as const
-const partition = partitionOfKey(bytesOf(a))
+const partition = partitionOfKey(toBytes(a))
 const segmentBytes = 16384
 const filler = new Uint8Array(3000)
 
@@ -66,7 +66,7 @@ class Run {
   /** Returns the values of keys, with '-' for none. */
   values(...keys: string[]): string {
     return keys
-      .map((key) => textOf(this.fixture.get(bytesOf(key), strongBucket).values[0]?.value ?? bytesOf('-')))
+      .map((key) => textOf(this.fixture.get(toBytes(key), strongBucket).values[0]?.value ?? toBytes('-')))
       .join(' ')
   }
 
@@ -75,8 +75,8 @@ class Run {
     const { fixture } = this
     const { error, response } =
       text === undefined
-        ? fixture.delete(bytesOf(key), options, strongBucket)
-        : fixture.put(bytesOf(key), bytesOf(text), options, strongBucket)
+        ? fixture.delete(toBytes(key), options, strongBucket)
+        : fixture.put(toBytes(key), toBytes(text), options, strongBucket)
     return error?.code ?? response!.etag
   }
 
@@ -89,12 +89,12 @@ class Run {
 
   /** Returns the key of the record for an idempotency key with the tag of the test's keys. */
   recordKeyOf(idempotencyKey: string): Uint8Array {
-    return recordKeyOf(new SipHash(clusterKey), '', idempotencyKey, bytesOf(a))
+    return recordKeyOf(new SipHash(clusterKey), '', idempotencyKey, toBytes(a))
   }
 
   isInMemory(name: Key): boolean {
     const { store, replica } = this.fixture
-    const key = typeof name === 'string' ? bytesOf(name) : name
+    const key = typeof name === 'string' ? toBytes(name) : name
     return (
       store.find(
         partition,
@@ -108,7 +108,7 @@ class Run {
   }
 
   isInTables(name: Key): boolean {
-    const key = typeof name === 'string' ? bytesOf(name) : name
+    const key = typeof name === 'string' ? toBytes(name) : name
     return this.fixture.store.tables.finder.seek(partition, strongBucket.id, key, 0, key.length, []) !== Seek.absent
   }
 
@@ -116,7 +116,7 @@ class Run {
   flush(...keys: Key[]): void {
     for (let writes = 0; keys.some((key) => this.isInMemory(key)); writes++) {
       assert.ok(writes < 2000, 'A flush happens')
-      assert.ifError(this.fixture.put(bytesOf(`other ${++this.#numbers}`), filler).error)
+      assert.ifError(this.fixture.put(toBytes(`other ${++this.#numbers}`), filler).error)
       this.fixture.tick()
     }
   }
@@ -124,7 +124,7 @@ class Run {
   /** Overwrites another key until every segment has been recycled. */
   recycle(): void {
     for (let writes = 0; writes < 100; writes++) {
-      assert.ifError(this.fixture.put(bytesOf('hot'), filler).error)
+      assert.ifError(this.fixture.put(toBytes('hot'), filler).error)
       this.fixture.tick()
     }
   }
@@ -173,8 +173,8 @@ class Run {
 
 const put = (key: string, text: string): TransactOperation => ({
   op: 'put',
-  key: bytesOf(key),
-  value: bytesOf(text),
+  key: toBytes(key),
+  value: toBytes(text),
 })
 
 test('Steps: a transaction is all or nothing, at whichever call the power is cut (slow)', () => {
@@ -211,10 +211,10 @@ test('Steps: a transaction checks and changes keys that are only in tables', () 
   const etag = run.write(a, '1')!
   run.write(b, '2')
   run.flush(a, b)
-  const create = run.transact([put(c, '3'), { op: 'check', key: bytesOf(b), options: { ifNoneMatch: '*' } }])
+  const create = run.transact([put(c, '3'), { op: 'check', key: toBytes(b), options: { ifNoneMatch: '*' } }])
   assert.deepEqual([create.error?.code, create.error?.extra?.['operation']], ['PRECONDITION_FAILED', 1])
   run.flush(a, b)
-  assert.ifError(run.transact([{ op: 'delete', key: bytesOf(a), options: { ifMatch: [etag] } }, put(b, '4')]).error)
+  assert.ifError(run.transact([{ op: 'delete', key: toBytes(a), options: { ifMatch: [etag] } }, put(b, '4')]).error)
   run.cutPower()
   assert.equal(run.values(a, b, c), '- 4 -')
 })
@@ -373,7 +373,7 @@ function setOf({ set: bytes }: KeyedSet): VersionSet {
 }
 
 const textsOf = (records: readonly KeyedSet[]): string[] =>
-  records.map((record) => textOf(contentOf(setOf(record))?.value ?? bytesOf('-')))
+  records.map((record) => textOf(contentOf(setOf(record))?.value ?? toBytes('-')))
 
 test('Steps: a leader builds on the later of its own record and that of other replicas', () => {
   const [one, other] = [new Replica(), new Replica(10)]
@@ -409,7 +409,7 @@ test('Steps: a read writes a record of its own term again only if that is unconf
   const replica = new Replica()
   replica.run(1, requestOf(putOf(a, '1')))
   const read = applyEntry(requestOf(operationOf('get', a)))
-  const unconfirmed = entryOf(FrameKind.read, bytesOf(a), new Uint8Array(0))
+  const unconfirmed = entryOf(FrameKind.read, toBytes(a), new Uint8Array(0))
   assert.deepEqual(textsOf(replica.step(1, { entries: [read] })), [])
   assert.deepEqual(textsOf(replica.step(1, { entries: [read, unconfirmed] })), ['1'])
 })
@@ -469,12 +469,12 @@ test('Steps: with full memory and disk, deletes of large values in tables need o
   const [led, merged, available, read] = [named('led'), named('merged'), named('available'), named('read', 80)]
   const value = 'x'.repeat(filler.length)
   const write = (key: string, parts: Partial<Mutation>): void => {
-    const entry = writeEntry(bytesOf(key), clock.epochMs(), { ...parts, isBlind: true }, { durability: 'sync' })
+    const entry = writeEntry(toBytes(key), clock.epochMs(), { ...parts, isBlind: true }, { durability: 'sync' })
     assert.ifError(fixture.run(entry).error)
   }
   for (const key of [...led, ...read]) node.run(1, requestOf(putOf(key, value)))
   for (const key of merged) node.merge(other.run(1, requestOf(putOf(key, value))))
-  for (const key of available) write(key, { operand: bytesOf(value) })
+  for (const key of available) write(key, { operand: toBytes(value) })
   node.run(1, requestOf(putOf(a, '1')))
   node.flush(a, ...led, ...merged, ...read)
   node.idle(10_000)
@@ -490,15 +490,15 @@ test('Steps: with full memory and disk, deletes of large values in tables need o
   assert.ok(fixture.store.log.position - before < 2 * segmentBytes, 'The log has no copies of the values')
   node.cutPower()
   assert.match(node.values(...led, ...merged), /^[- ]+$/)
-  for (const key of available) assert.deepEqual(node.fixture.get(bytesOf(key)).values, [])
+  for (const key of available) assert.deepEqual(node.fixture.get(toBytes(key)).values, [])
 })
 
 test('Steps: a step is refused if its values from tables would take half of the memory', () => {
   const run = new Run()
   const keys = Array.from({ length: 60 }, (_, index) => `{tag}${index}`)
-  for (const key of keys) assert.ifError(run.fixture.put(bytesOf(key), filler, {}, strongBucket).error)
+  for (const key of keys) assert.ifError(run.fixture.put(toBytes(key), filler, {}, strongBucket).error)
   run.flush(...keys)
-  const deletes = keys.map((key): TransactOperation => ({ op: 'delete', key: bytesOf(key) }))
+  const deletes = keys.map((key): TransactOperation => ({ op: 'delete', key: toBytes(key) }))
   assert.equal(run.transact(deletes).error?.code, 'REQUEST_TOO_LARGE')
   assert.ifError(run.transact(deletes.slice(0, 5)).error)
 })
@@ -509,10 +509,10 @@ test('Steps: a shard refuses malformed requests, intents and sets', () => {
   const intent = { key: intentKeyOf(partition), mutation: putOf(a, 'no intent').mutation }
   replica.run(1, requestOf(intent))
   const malformed: StepParts[] = [
-    { entries: [...entries, entryOf(FrameKind.apply, bytesOf(a), filler)] },
+    { entries: [...entries, entryOf(FrameKind.apply, toBytes(a), filler)] },
     { entries: [applyEntry(requestOf(putOf(a, '1'), putOf('{other}', '2')))] },
     { kind: StepKind.installIntent },
-    { entries, known: [{ key: bytesOf(a), set: filler }] },
+    { entries, known: [{ key: toBytes(a), set: filler }] },
   ]
   for (const parts of malformed) assert.equal(replica.attempt(1, parts).code, 'UNPROCESSABLE')
   assert.equal(replica.isInMemory(a), false)

@@ -16,13 +16,13 @@ import type {
   WriteRequestOptions,
 } from '../../../src/model/requests.ts'
 import { bucketOf } from '../../support/bucket.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { CoordinatorFixture } from '../coordinator-fixture.ts'
 
 const available = bucketOf({ replicationFactor: 3 })
 const strong = bucketOf({ replicationFactor: 3, consistency: 'strong' })
-const key = bytesOf('{tag}a')
-const value = bytesOf('value')
+const key = toBytes('{tag}a')
+const value = toBytes('value')
 const get: TransactOperation = { op: 'get', key }
 
 /** Returns the error with which the router refuses a request at once. */
@@ -79,8 +79,8 @@ test('Checks: a strong bucket refuses contexts, levels above a majority, and res
 
 test('checkTransaction() names the operation that it refuses, and explains tags', () => {
   const refusalOf = (operation: TransactOperation) => checkTransaction(strong, [get, operation], {})
-  assert.equal(refusalOf({ op: 'get', key: bytesOf('b{tag}') }), undefined)
-  const crossing = refusalOf({ op: 'get', key: bytesOf('{other}a') })
+  assert.equal(refusalOf({ op: 'get', key: toBytes('b{tag}') }), undefined)
+  const crossing = refusalOf({ op: 'get', key: toBytes('{other}a') })
   assert.deepEqual([crossing?.code, crossing?.extra?.['operation']], ['CROSS_SLOT', 1])
   assert.match(crossing!.message, /same tag/)
   const invalid = refusalOf({ op: 'put', key, value, options: { ttlMs: -1 } })

@@ -20,15 +20,15 @@ import {
   transact,
   withStranded,
 } from '../../sim/cluster/strong/strong-cluster.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 
 const [a, b] = ['{key}a', '{key}b']
-const termAt = ({ node }: SimNode): number => node.promises.of(partitionOfKey(bytesOf(key)))
-const get = (name: string): TransactOperation => ({ op: 'get', key: bytesOf(name) })
+const termAt = ({ node }: SimNode): number => node.promises.of(partitionOfKey(toBytes(key)))
+const get = (name: string): TransactOperation => ({ op: 'get', key: toBytes(name) })
 const put = (name: string, value: string): TransactOperation => ({
   op: 'put',
-  key: bytesOf(name),
-  value: bytesOf(value),
+  key: toBytes(name),
+  value: toBytes(value),
 })
 
 function restart({ sim }: SimClient, node: SimNode): void {
@@ -143,7 +143,7 @@ test('LeaderProposal: a record that all replicas have is not read while an inten
   transact(
     client,
     next,
-    { op: 'put', key: bytesOf(a), value: bytesOf('created'), options: { ifNoneMatch: '*' } },
+    { op: 'put', key: toBytes(a), value: toBytes('created'), options: { ifNoneMatch: '*' } },
     put(b, 'new'),
   )
   sim.pass(50)
@@ -198,7 +198,7 @@ test('LeaderProposal: with full replicas, a record is written again if a former 
   const { sim, client, leader, second, third } = simCluster('former replica', { nodes: 4 })
   const other = sim.nodes.find((node) => !sim.replicasOf(key).includes(node))!
   const moved = (state: PartitionState, partition: number): PartitionState =>
-    partition === partitionOfKey(bytesOf(key))
+    partition === partitionOfKey(toBytes(key))
       ? { ...state, new: [other, second, third].map(({ nodeId }) => nodeId) }
       : state
   requestChange(leader, (before) => nextOf(before, { partitions: before.partitions.map(moved) }))

@@ -20,7 +20,7 @@ import { requestBytes, writeRequest } from '../../../src/model/versions/strong/r
 import { SimClock } from '../../sim/sim-clock.ts'
 import { usedArrayBufferBytes } from '../../support/array-buffers.ts'
 import { bucketOf } from '../../support/bucket.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { lacksMemoryUsage } from '../../support/facilities.ts'
 
 const record = new Uint8Array(1024 * 1024)
@@ -86,8 +86,8 @@ function leaderFixture() {
     responses++
   })
   const write = (bucket: ResolvedBucket, name: string, value: Uint8Array, ...others: string[]): void => {
-    const key = bytesOf(name)
-    const checks = others.map((other) => ({ key: bytesOf(other), mutation: bareMutation('check') }))
+    const key = toBytes(name)
+    const checks = others.map((other) => ({ key: toBytes(other), mutation: bareMutation('check') }))
     const request = { writer: undefined, operations: [{ key, mutation: bareMutation('put', value) }, ...checks] }
     const entry = new RequestFrame().create(FrameKind.apply, bucket.id, key, requestBytes(request))
     writeRequest(entry.u8, entry.bodyStart, request)
@@ -102,9 +102,9 @@ const strong = (id: number): ResolvedBucket =>
 
 test('Leader: large records of small requests wait for the window of their own bucket', () => {
   const { sent, write, responses } = leaderFixture()
-  for (let index = 0; index < 10; index++) write(strong(1), `key ${index}`, bytesOf('small'))
+  for (let index = 0; index < 10; index++) write(strong(1), `key ${index}`, toBytes('small'))
   assert.equal(sent.length, 2)
-  write(strong(2), 'other', bytesOf('small'))
+  write(strong(2), 'other', toBytes('small'))
   assert.equal(sent.length, 3)
   while (sent.length > 0) sent.shift()!()
   assert.equal(responses(), 11)

@@ -3,13 +3,13 @@ import { test } from 'node:test'
 import { UndoLogs, type UndoScope } from '../../../src/buckets/strong/undo-logs.ts'
 import { emptyKeyMetadata } from '../../../src/model/versions/strong/key-metadata.ts'
 import { encodeUndoPage, encodeUndoRequest, UndoKind } from '../../../src/model/versions/strong/undo-codec.ts'
-import { bytesOf, toHex } from '../../support/bytes.ts'
+import { toBytes, toHex } from '../../support/bytes.ts'
 
 const scope = { bucketId: 2, partition: 5, term: 7 }
 const open = (logs: UndoLogs, at = scope): Uint8Array =>
-  logs.respond(at, encodeUndoRequest({ kind: UndoKind.open, token: bytesOf('nonce') }), 0)!
+  logs.respond(at, encodeUndoRequest({ kind: UndoKind.open, token: toBytes('nonce') }), 0)!
 const responds = (logs: UndoLogs, token: Uint8Array, at: UndoScope = scope, after?: Uint8Array): boolean =>
-  logs.respond(at, encodeUndoRequest({ kind: UndoKind.read, token, after, upTo: bytesOf('z') }), 0) !== undefined
+  logs.respond(at, encodeUndoRequest({ kind: UndoKind.read, token, after, upTo: toBytes('z') }), 0) !== undefined
 
 test('An undo log responds only in its term, and a late copy of its request does not replace it', () => {
   const logs = new UndoLogs()
@@ -27,7 +27,7 @@ test('An undo log responds only in its term, and a late copy of its request does
 test('An undo log refuses to repeat a page whose keys it has forgotten', () => {
   const logs = new UndoLogs()
   const token = open(logs)
-  const results = ['b', 'b', 'a'].map((after) => responds(logs, token, scope, bytesOf(after)))
+  const results = ['b', 'b', 'a'].map((after) => responds(logs, token, scope, toBytes(after)))
   assert.deepEqual(results, [true, true, false])
 })
 
@@ -36,7 +36,7 @@ test('Undo logs stay within their limit by dropping the largest', () => {
   const other = { ...scope, partition: 6 }
   const [large, small] = [open(logs), open(logs, other)]
   const content = { value: new Uint8Array(10_000), contentType: '', expiresAtMs: 0 }
-  logs.record(scope, () => [{ key: bytesOf('k'), content, metadata: emptyKeyMetadata }])
+  logs.record(scope, () => [{ key: toBytes('k'), content, metadata: emptyKeyMetadata }])
   assert.deepEqual([responds(logs, large), responds(logs, small, other)], [false, true])
 })
 

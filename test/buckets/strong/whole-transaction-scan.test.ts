@@ -8,7 +8,7 @@ import { exportRows, type ScanSegment } from '../../../src/cli/data/scanner.ts'
 import type { TransactionResponse } from '../../../src/model/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { bucketOf, ShardFixture } from '../../support/engine/shard-fixture.ts'
 import { scanRequestOf, textsOfRows } from '../../support/rows.ts'
 
@@ -29,8 +29,8 @@ class Bank {
   change(...changes: (readonly [string, string | undefined])[]): void {
     const operations = changes.map(([key, value]) =>
       value === undefined
-        ? ({ op: 'delete', key: bytesOf(key) } as const)
-        : ({ op: 'put', key: bytesOf(key), value: bytesOf(value) } as const),
+        ? ({ op: 'delete', key: toBytes(key) } as const)
+        : ({ op: 'put', key: toBytes(key), value: toBytes(value) } as const),
     )
     const { fixture } = this
     assert.ifError(

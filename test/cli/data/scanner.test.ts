@@ -7,13 +7,13 @@ import { SunwiseError } from '../../../src/base/errors.ts'
 import { ExportCounts, lineSink, openFileSink, streamSink } from '../../../src/cli/data/exporter.ts'
 import { exportRows, type ScanPlan, type ScanSegment } from '../../../src/cli/data/scanner.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { rowsOfKeys } from '../../support/rows.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 /** Has the key `small`, and then a partition of a strong bucket whose last page is interrupted once. */
 function interrupted(pages: number, tag = '{large}', valueBytes = 2 ** 20): ScanSegment {
-  const partitions = [partitionOfKey(bytesOf(tag))]
+  const partitions = [partitionOfKey(toBytes(tag))]
   let wasInterrupted = false
   const fetch: ScanSegment['fetch'] = async ({ after }) => {
     const at = after?.[0] ?? 0
@@ -51,7 +51,7 @@ test('A segment pauses for longer than its page took if the store is congested',
   const fetch: ScanSegment['fetch'] = async (cursor) => {
     await delay(times.length === 0 ? 10 : 0)
     const isFirst = times.push(performance.now()) === 1
-    const page = { rows: rowsOfKeys(['key'], bytesOf('v')), listed: 0, isDegraded: false, isStrong: false }
+    const page = { rows: rowsOfKeys(['key'], toBytes('v')), listed: 0, isDegraded: false, isStrong: false }
     return { ...page, next: isFirst ? cursor : undefined, isCongested: isFirst }
   }
   await exportRows(planOf({ partitions: [0], fetch }), lineSink(streamSink(async () => {})), new ExportCounts())

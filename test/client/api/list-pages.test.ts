@@ -7,7 +7,7 @@ import { StoreQueues } from '../../../src/client/api/back-pressure/store-queues.
 import { StoreBucket, type StoreState } from '../../../src/client/api/bucket.ts'
 import type { PageRequest } from '../../../src/client/api/transport.ts'
 import { performance } from '../../../src/os/real-time.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 
 /** Returns a bucket whose requests take 80 ms. Each character is a page with that key, or none for `-`. */
 function bucketWith(t: TestContext, pages: string) {
@@ -22,7 +22,7 @@ function bucketWith(t: TestContext, pages: string) {
     async list(request: PageRequest) {
       spend(request)
       const at = Number(request.cursor ?? 0)
-      const keys = pages[at] === '-' ? [] : [{ key: bytesOf(pages[at]!), response: undefined }]
+      const keys = pages[at] === '-' ? [] : [{ key: toBytes(pages[at]!), response: undefined }]
       return { keys, cursor: at + 1 < pages.length ? `${at + 1}` : undefined }
     },
     async batch(operations: readonly unknown[], request: PageRequest) {

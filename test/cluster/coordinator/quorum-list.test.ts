@@ -14,11 +14,11 @@ import type { ListRequestOptions, Receipt } from '../../../src/model/requests.ts
 import { partitionOfKey } from '../../../src/model/slots.ts'
 import { setOf, versionOf } from '../../model/versions/sets.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { bucketOf } from '../../support/engine/shard-fixture.ts'
 
 const keyOfPartition = new Map(
-  Array.from({ length: 20_000 }, (_, index) => bytesOf(`key${index}`)).map((key) => [partitionOfKey(key), key]),
+  Array.from({ length: 20_000 }, (_, index) => toBytes(`key${index}`)).map((key) => [partitionOfKey(key), key]),
 )
 
 /**
@@ -75,7 +75,7 @@ test('QuorumList: after a round without keys, one more round reads all other par
 })
 
 test('QuorumList: the first page of a prefix reads all partitions in one round, and later pages read few', () => {
-  const prefix = bytesOf('key')
+  const prefix = toBytes('key')
   const first = listFrom('self', 10, keyOfPartition, { prefix })
   assert.deepEqual(first.rounds, [1024])
   assert.deepEqual(listFrom('self', 10, keyOfPartition, { prefix, cursor: first.found!.cursor! }).rounds, [64])
@@ -121,7 +121,7 @@ function listFromSets(coveredBy: (node: string, partitions: readonly number[]) =
     replicas: { of: (node) => ({ page: pageOf(node) }) as Replica },
     routing: () => routing as Routing,
     clusterKey: new Uint8Array(16),
-  }).list(bucketOf(), { prefix: bytesOf('key'), limit: 10, values: false, r: 'quorum' }, (error, found) =>
+  }).list(bucketOf(), { prefix: toBytes('key'), limit: 10, values: false, r: 'quorum' }, (error, found) =>
     Object.assign(result, { error, found }),
   )
   for (let index = 0; index < Math.min(responses.length, 100); index++) responses[index]!()
@@ -176,10 +176,10 @@ function listDiffering(later: number, timeoutMs: number) {
     ({ withValues, after }, _, done) => {
       const writer = new ByteWriter()
       for (let index = 0; index < 3; index++) {
-        if (after !== undefined && Buffer.compare(bytesOf(`{t}${index}`), after) <= 0) continue
+        if (after !== undefined && Buffer.compare(toBytes(`{t}${index}`), after) <= 0) continue
         const counter = node === 'b' && index === later ? 2 : 1
-        const version = versionOf(0, counter, { value: withValues ? bytesOf(`value ${counter}`) : bytesOf('') })
-        writeEntry(writer, bytesOf(`{t}${index}`), 0, 4, encodeSet(setOf([version], [{ actor: 0, counter }]), actors))
+        const version = versionOf(0, counter, { value: withValues ? toBytes(`value ${counter}`) : toBytes('') })
+        writeEntry(writer, toBytes(`{t}${index}`), 0, 4, encodeSet(setOf([version], [{ actor: 0, counter }]), actors))
       }
       const entries = writer.toBytes()
       sent.push(entries)
@@ -198,7 +198,7 @@ function listDiffering(later: number, timeoutMs: number) {
     replicas: { of: (node) => ({ page: pageOf(node) }) as Replica },
     routing: () => routing as Routing,
     clusterKey: new Uint8Array(16),
-  }).list(bucketOf(), { prefix: bytesOf('{t}'), limit: 9, values: true, r: 'quorum', timeoutMs }, (_error, found) => {
+  }).list(bucketOf(), { prefix: toBytes('{t}'), limit: 9, values: true, r: 'quorum', timeoutMs }, (_error, found) => {
     page = found
   })
   for (let index = 0; index < responses.length; index++) {
@@ -256,7 +256,7 @@ test('QuorumList: records the wait for a replica that has not responded, until t
     }
   }
   const bucket = bucketOf()
-  lists.list(bucket, { prefix: bytesOf('key'), limit: 10, values: false, r: 'quorum' }, assert.ifError)
+  lists.list(bucket, { prefix: toBytes('key'), limit: 10, values: false, r: 'quorum' }, assert.ifError)
   pass(9)
   held[0]!()
   pass(9)
@@ -285,7 +285,7 @@ test('QuorumList asks no further replica of a round from before a fence', () => 
     routing: () => routing as Routing,
     clusterKey: new Uint8Array(16),
   })
-  lists.list(bucketOf(), { prefix: bytesOf('key'), limit: 10, values: false, r: 'quorum' }, assert.ifError)
+  lists.list(bucketOf(), { prefix: toBytes('key'), limit: 10, values: false, r: 'quorum' }, assert.ifError)
   routing = routingAt(2, ['d', 'e', 'f'])
   asked.get('b')!(new SunwiseError('WRONG_EPOCH', 'The request is behind'), undefined)
   clock.advance(100)

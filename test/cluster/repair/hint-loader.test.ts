@@ -6,11 +6,11 @@ import type { HintCursor, HintPage, ListedHint } from '../../../src/cluster/repa
 import { Limits } from '../../../src/config.ts'
 import { encodeHintKey } from '../../../src/engine/shard/hint-record.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/model/slots.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 
 const partitionOf = ({ key }: ListedHint): number => partitionOfSlot(slotOfKey(key, 0, key.length))
 const hints = Array.from({ length: 60 }, (_, index): ListedHint => {
-  return { target: 'n1', bucketId: 1, key: bytesOf(`k${index}`), storedAtMs: 0, set: new Uint8Array(0) }
+  return { target: 'n1', bucketId: 1, key: toBytes(`k${index}`), storedAtMs: 0, set: new Uint8Array(0) }
 }).sort((a, b) => partitionOf(a) - partitionOf(b) || Buffer.compare(encodeHintKey(a), encodeHintKey(b)))
 
 /** Shards that respond at once, with at most 4 hints or 200 partitions per page. */

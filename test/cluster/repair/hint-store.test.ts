@@ -21,7 +21,7 @@ import { add, emptyVersionSet } from '../../../src/model/versions/version-set.ts
 import { entriesIn } from '../../sim/cluster/packets.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { bucketOf, ShardFixture } from '../../support/engine/shard-fixture.ts'
 import { replicasOf } from '../replicas-double.ts'
 
@@ -39,7 +39,7 @@ function setOf(value: string, actorLow: number): Uint8Array {
     stamp: undefined,
     isBlind: false,
     contentType: 'text/plain',
-    value: bytesOf(value),
+    value: toBytes(value),
   }
   return encodeSet(add(emptyVersionSet, version), actors)
 }
@@ -169,7 +169,7 @@ class HintFixture {
 
   keep(target: string, key: string, set: Uint8Array, durability: 'sync' | 'os' = 'sync'): boolean | SunwiseError {
     let said: boolean | SunwiseError | undefined
-    this.hints.keep(target, bucketId, bytesOf(key), set, durability, (error, isDurable) => {
+    this.hints.keep(target, bucketId, toBytes(key), set, durability, (error, isDurable) => {
       said = error ?? isDurable
     })
     this.fixture.settle()
@@ -178,7 +178,7 @@ class HintFixture {
   }
 
   missed(target: string, key: string): void {
-    this.hints.missed(target, bucketId, bytesOf(key))
+    this.hints.missed(target, bucketId, toBytes(key))
     this.fixture.settle()
   }
 
@@ -226,7 +226,7 @@ test('HintStore: a fallback acknowledges with the requested durability and survi
   const node = new HintFixture('fallback')
   node.alive.delete('n1')
   let hasResponse = false
-  node.hints.keep('n1', bucketId, bytesOf('a'), setOf('one', 1), 'os', (error, isDurable) => {
+  node.hints.keep('n1', bucketId, toBytes('a'), setOf('one', 1), 'os', (error, isDurable) => {
     assert.equal(error, undefined)
     assert.equal(isDurable, false)
     hasResponse = true
@@ -265,13 +265,13 @@ test('HintStore: merges new hints with stored ones that are not loaded yet', () 
 test('HintStore: a replica stores only the key of a hint and sends the current versions', () => {
   const node = new HintFixture('own')
   node.alive.delete('n2')
-  node.fixture.put(bytesOf('a'), bytesOf('first'))
+  node.fixture.put(toBytes('a'), toBytes('first'))
   node.missed('n2', 'a')
   const writes = node.fixture.store.log.groups
   node.missed('n2', 'a')
   assert.equal(node.fixture.store.log.groups, writes, 'Further writes of a key add no hint')
   node.restart()
-  node.fixture.put(bytesOf('a'), bytesOf('second'))
+  node.fixture.put(toBytes('a'), toBytes('second'))
   node.alive.add('n2')
   assert.deepEqual(node.drain(), ['n2 a second'])
   assert.equal(node.records(), 0)
@@ -282,7 +282,7 @@ test('HintStore: keeps a write that arrives while an earlier hint for its key is
   node.keep('n1', 'a', setOf('one', 1))
   node.pass()
   const [first] = node.sent.splice(0)
-  node.hints.missed('n1', bucketId, bytesOf('a'))
+  node.hints.missed('n1', bucketId, toBytes('a'))
   node.keep('n1', 'a', setOf('two', 2))
   node.respond(first!)
   assert.equal(node.hints.count, 1)
@@ -291,7 +291,7 @@ test('HintStore: keeps a write that arrives while an earlier hint for its key is
   node.keep('n1', 'b', setOf('one', 1))
   node.pass()
   node.receive(node.sent.pop()!)
-  node.hints.missed('n1', bucketId, bytesOf('b'))
+  node.hints.missed('n1', bucketId, toBytes('b'))
   node.fixture.settle()
   assert.equal(node.hints.count, 1)
   assert.equal(node.records(), 1)
@@ -356,7 +356,7 @@ test("HintStore: beyond its bytes a replica's hint is dropped and counted, a fal
   assert.deepEqual([node.hints.count, droppedFull], [kept, 20 - kept])
   assert.ok(droppedFull > 0)
   const { dirty, behind } = Object.groupBy(
-    Array.from({ length: 20 }, (_, index) => node.tracker.statusOf(partitionOfKey(bytesOf(`k${index}`)), 'n1').state),
+    Array.from({ length: 20 }, (_, index) => node.tracker.statusOf(partitionOfKey(toBytes(`k${index}`)), 'n1').state),
     (state) => state,
   )
   assert.deepEqual([dirty?.length, behind?.length], [droppedFull, kept], 'A dropped hint makes its partition dirty')
@@ -371,7 +371,7 @@ test('HintStore: loads more hints from disk as it delivers those in memory (slow
   node.alive.delete('n1')
   const keys = Array.from({ length: 700 }, (_, index) => `k${index}`)
   for (const key of keys)
-    node.hints.keep('n1', bucketId, bytesOf(key), setOf(key, 1), 'os', (error) => assert.equal(error, undefined))
+    node.hints.keep('n1', bucketId, toBytes(key), setOf(key, 1), 'os', (error) => assert.equal(error, undefined))
   node.fixture.settle()
   node.options = { bytesMax: 60_000 }
   node.restart('kill')
@@ -422,7 +422,7 @@ test('HintStore: keeps an old hint that only a fallback has until one replica ac
   node.respond(sent!)
   assert.equal(node.hints.count, 0)
   assert.equal(node.hints.counters.droppedOld, 1)
-  assert.equal(node.tracker.statusOf(partitionOfKey(bytesOf('a')), 'n1').state, 'dirty')
+  assert.equal(node.tracker.statusOf(partitionOfKey(toBytes('a')), 'n1').state, 'dirty')
 })
 
 test('HintStore: keeps the only copy of a write when its key is missed again after a restart', () => {
@@ -442,7 +442,7 @@ test('HintStore: keeps the only copy of a write when its key is missed again aft
 test('HintStore: keeps hints of a deleted bucket if the shard refuses, without deep recursion (slow)', () => {
   const node = new HintFixture('refused')
   node.alive.delete('n1')
-  for (let index = 0; index < 5000; index++) node.hints.missed('n1', bucketId, bytesOf(`${index}`))
+  for (let index = 0; index < 5000; index++) node.hints.missed('n1', bucketId, toBytes(`${index}`))
   node.fixture.settle()
   node.isBucketKnown = false
   node.isBucketRetired = true
@@ -475,7 +475,7 @@ test('HintStore: hints for a former replica go to the current replicas', () => {
   const node = new HintFixture('moved')
   node.alive.delete('n1')
   node.keep('n1', 'a', setOf('one', 1))
-  node.fixture.put(bytesOf('b'), bytesOf('own'))
+  node.fixture.put(toBytes('b'), toBytes('own'))
   node.missed('n1', 'b')
   node.epoch = 2
   node.writers = ['n0', 'n2', 'n3']
@@ -484,7 +484,7 @@ test('HintStore: hints for a former replica go to the current replicas', () => {
   assert.equal(node.records(), 0)
   let own: Uint8Array | undefined
   replicasOf('n0', node.fixture.replica).own.read(
-    { bucketId, key: bytesOf('a') },
+    { bucketId, key: toBytes('a') },
     { purpose: 'client', timeoutMs: 1000 },
     (_, held) => {
       own = held?.set

@@ -5,13 +5,13 @@ import { chunksOf } from '../../../src/cluster/repair/page-chunks.ts'
 import { writeEntry } from '../../../src/engine/storage/page-entries.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
 import { nativeCrc32 as crc32 } from '../../../src/os/native-codecs.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 
-const partitions = ['{a}', '{b}', '{c}', '{d}'].map((tag) => partitionOfKey(bytesOf(tag)))
+const partitions = ['{a}', '{b}', '{c}', '{d}'].map((tag) => partitionOfKey(toBytes(tag)))
 
 function entriesOf(...keys: string[]): { entries: Uint8Array; checksum: number } {
   const writer = new ByteWriter()
-  for (const key of keys) writeEntry(writer, bytesOf(key), 0, key.length, Uint8Array.of(1))
+  for (const key of keys) writeEntry(writer, toBytes(key), 0, key.length, Uint8Array.of(1))
   const entries = writer.toBytes()
   return { entries, checksum: crc32(entries, 0, entries.length) }
 }

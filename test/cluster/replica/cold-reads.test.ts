@@ -15,13 +15,13 @@ import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { bucketOf, type Result, ShardFixture, send } from '../../support/engine/shard-fixture.ts'
 import { tableJobs } from '../../support/engine/sim-store.ts'
 import { replicasOf } from '../replicas-double.ts'
 
 const keys = 200
-const keyOf = (index: number): Uint8Array => bytesOf(`{${index % 7}}key${index}`)
+const keyOf = (index: number): Uint8Array => toBytes(`{${index % 7}}key${index}`)
 const valueText = (index: number, version = 'first'): string => `${version} ${index} ${'v'.repeat(1200)}`
 const textIn = (response: ReadResponse | undefined): string => textOf(response!.values[0]!.value)
 
@@ -59,7 +59,7 @@ class ColdShard {
   }
 
   put(index: number, version: string): void {
-    const write = { op: 'put', key: keyOf(index), value: bytesOf(valueText(index, version)) } as const
+    const write = { op: 'put', key: keyOf(index), value: toBytes(valueText(index, version)) } as const
     const result = send<WriteResponse>((done) => this.fixture.router.mutate(bucketOf(), write, done))
     assert.equal(this.finish(result).error, undefined)
   }
@@ -139,7 +139,7 @@ test('A cold read in a batch stays before a later write of its key, also if tabl
   shard.held = []
   const operations = [
     { op: 'get', key: keyOf(3) },
-    { op: 'put', key: keyOf(3), value: bytesOf('second') },
+    { op: 'put', key: keyOf(3), value: toBytes('second') },
   ] as const
   const result = send<readonly DataOperationResult[]>((done) =>
     shard.fixture.router.batch(bucketOf(), operations, { timeoutMs: 600_000 }, done),
@@ -168,7 +168,7 @@ test('A cold read continues if a compaction closes its table, and reports no dam
 test('A cold read of a damaged block fails, and starts a check of the table', () => {
   const shard = new ColdShard()
   for (const path of shard.disk.paths()) {
-    const at = path.startsWith('tables/') ? Buffer.from(shard.disk.bytesOf(path)).indexOf(valueText(3)) : -1
+    const at = path.startsWith('tables/') ? Buffer.from(shard.disk.contentsOf(path)).indexOf(valueText(3)) : -1
     if (at >= 0) shard.disk.flipBit(path, at + 100, 2)
   }
   assert.equal(shard.finish(shard.get(3)).error?.code, 'TABLE_CORRUPT')
@@ -223,7 +223,7 @@ test('A cold read fails if its partition is dropped meanwhile (slow)', () => {
 test('A list fails if a resync of its partition begins meanwhile', () => {
   const shard = new ColdShard()
   const partition = partitionOfKey(keyOf(3))
-  const range = { partitions: [partition], bucketId: bucketOf().id, prefix: bytesOf(''), after: undefined }
+  const range = { partitions: [partition], bucketId: bucketOf().id, prefix: toBytes(''), after: undefined }
   const request = { ...range, limit: 10, bytesMax: 10_000, withValues: false }
   const page = send<StoredPage>((done) => shard.fixture.replica.list(request, 600_000, done))
   new PartitionFlags(shard.fixture.memories[0]!.tables.control).setResyncing(partition, true)

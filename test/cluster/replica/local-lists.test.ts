@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { LocalShards, type LocalShardsOptions, type StoredPage } from '../../../src/cluster/replica/local-shards.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { send } from '../../support/engine/shard-fixture.ts'
 
 test('A refused list asks for the repair of all its partitions that lost data, not only of the first', () => {
@@ -14,7 +14,7 @@ test('A refused list asks for the repair of all its partitions that lost data, n
     refused: (partition: number) => refused.push(partition),
     hashSeed: { low: 5, high: 6 },
   } as unknown as LocalShardsOptions)
-  const range = { partitions: [4, 5, 6, 7], bucketId: 1, prefix: bytesOf(''), after: undefined }
+  const range = { partitions: [4, 5, 6, 7], bucketId: 1, prefix: toBytes(''), after: undefined }
   const page = send<StoredPage>((done) =>
     shards.list({ ...range, limit: 1, bytesMax: 100, withValues: false }, 9, done),
   )

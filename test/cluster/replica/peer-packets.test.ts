@@ -12,7 +12,7 @@ import { RequestFlag, type RequestFrame } from '../../../src/engine/frames/reque
 import { ResponseFrame } from '../../../src/engine/frames/response-frame.ts'
 import { framesIn } from '../../sim/cluster/packets.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { type EntryFields, entryOf } from '../../support/engine/request-frames.ts'
 
 const ack = new ResponseFrame().create(0, 0)
@@ -51,7 +51,7 @@ class Fixture {
   /** Submits an entry with a new key and a timeout of 100 ms. */
   submit(node: string, kind: number = FrameKind.replicate, fields: EntryFields = {}, bodyBytes = 0): this {
     const deadline = this.clock.monotonicMs() + 100
-    const entry = entryOf(kind, bytesOf(`key${this.#keys++}`), new Uint8Array(bodyBytes), { deadline, ...fields })
+    const entry = entryOf(kind, toBytes(`key${this.#keys++}`), new Uint8Array(bodyBytes), { deadline, ...fields })
     const handler = handlerOf((result) =>
       this.results.push(result instanceof ResponseFrame ? 'ack' : `${(result as CallError).reason} ${result.outcome}`),
     )

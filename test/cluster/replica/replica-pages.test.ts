@@ -8,13 +8,13 @@ import {
   readPages,
 } from '../../../src/cluster/replica/replica-pages.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 
 const none = new Uint8Array(0)
 /** Most keys of these tests are in one partition. */
-const partition = partitionOfKey(bytesOf('{t}'))
+const partition = partitionOfKey(toBytes('{t}'))
 const range: PageRange = { partitions: [partition], prefix: none, after: undefined }
 
 function keyOf(number: number): string {
@@ -26,7 +26,7 @@ function entryBytes(key: string, set: Uint8Array): Uint8Array {
   const view = new DataView(bytes.buffer)
   view.setUint16(0, key.length, true)
   view.setUint32(2, set.length, true)
-  bytes.set(bytesOf(key), 6)
+  bytes.set(toBytes(key), 6)
   bytes.set(set, 6 + key.length)
   return bytes
 }
@@ -34,7 +34,7 @@ function entryBytes(key: string, set: Uint8Array): Uint8Array {
 /** Returns a page of at most `limit` keys, from a replica that has these keys. */
 function pageOf(held: readonly number[], limit: number): ReplicaPage {
   const entries = Buffer.concat(held.slice(0, limit).map((number) => entryBytes(keyOf(number), Uint8Array.of(number))))
-  return { entries, end: held.length > limit ? bytesOf(keyOf(held[limit - 1]!)) : undefined, isDurable: true }
+  return { entries, end: held.length > limit ? toBytes(keyOf(held[limit - 1]!)) : undefined, isDurable: true }
 }
 
 const heldKeys = fc
@@ -78,23 +78,23 @@ test('readPages() decodes the fixed encoding of pages between replicas', () => {
   const entries = Uint8Array.from(
     Buffer.from('0400 02000000 7b747d61 aabb 0400 00000000 7b747d62'.replaceAll(' ', ''), 'hex'),
   )
-  const pages = readPages(range, { entries, covered: 1, end: bytesOf('{t}c'), isDurable: false })
+  const pages = readPages(range, { entries, covered: 1, end: toBytes('{t}c'), isDurable: false })
   const reported = [
-    { key: bytesOf('{t}a'), set: Uint8Array.of(0xaa, 0xbb) },
-    { key: bytesOf('{t}b'), set: none },
+    { key: toBytes('{t}a'), set: Uint8Array.of(0xaa, 0xbb) },
+    { key: toBytes('{t}b'), set: none },
   ]
   assert.deepEqual(pages, [
-    { entries, end: bytesOf('{t}c'), isDurable: false, isValueless: undefined, hasSkipped: false },
+    { entries, end: toBytes('{t}c'), isDurable: false, isValueless: undefined, hasSkipped: false },
   ])
   assert.deepEqual(entriesOf(pages![0]!), reported)
 })
 
 test('readPages() returns one page per covered partition, and only the last can have an end', () => {
-  const tags = ['{a}', '{b}', '{c}', '{d}'].sort((a, b) => partitionOfKey(bytesOf(a)) - partitionOfKey(bytesOf(b)))
+  const tags = ['{a}', '{b}', '{c}', '{d}'].sort((a, b) => partitionOfKey(toBytes(a)) - partitionOfKey(toBytes(b)))
   const [first, second, third, fourth] = tags.map((tag) => `${tag}key`)
-  const requested = { ...range, partitions: tags.map((tag) => partitionOfKey(bytesOf(tag))) }
+  const requested = { ...range, partitions: tags.map((tag) => partitionOfKey(toBytes(tag))) }
   const entries = Buffer.concat([first!, third!].map((key) => entryBytes(key, Uint8Array.of(1))))
-  const held = { entries, covered: 3, end: bytesOf(`${third}s`), isDurable: true }
+  const held = { entries, covered: 3, end: toBytes(`${third}s`), isDurable: true }
   const pages = readPages(requested, held)
   const shown = pages?.map((page) => [
     entriesOf(page).map(({ key }) => Buffer.from(key).toString()),
@@ -133,17 +133,17 @@ test('readPages() refuses pages that do not match the request', () => {
   const isTaken = (requested: Partial<PageRange>, entries: Uint8Array, end?: string): boolean =>
     readPages(
       { ...range, ...requested },
-      { entries, covered: 1, end: end === undefined ? undefined : bytesOf(end), isDurable: true },
+      { entries, covered: 1, end: end === undefined ? undefined : toBytes(end), isDurable: true },
     ) !== undefined
   assert.ok(isTaken({}, two))
-  assert.ok(isTaken({ prefix: bytesOf('{t}'), after: bytesOf('{t}A') }, two, '{t}b'))
+  assert.ok(isTaken({ prefix: toBytes('{t}'), after: toBytes('{t}A') }, two, '{t}b'))
   assert.ok(isTaken({}, none), 'An empty page is valid')
   assert.ok(!isTaken({ partitions: [partition ^ 1] }, two), 'Keys of another partition')
-  assert.ok(!isTaken({ prefix: bytesOf('{t}b') }, two), 'Keys without the prefix')
-  assert.ok(!isTaken({ after: bytesOf('{t}a') }, two), 'A key at or before the cursor is refused')
+  assert.ok(!isTaken({ prefix: toBytes('{t}b') }, two), 'Keys without the prefix')
+  assert.ok(!isTaken({ after: toBytes('{t}a') }, two), 'A key at or before the cursor is refused')
   assert.ok(!isTaken({}, Buffer.concat([two, two])), 'Keys out of order')
   assert.ok(!isTaken({}, two, '{t}a'), 'An end before the last key is refused')
-  assert.ok(!isTaken({ after: bytesOf('{t}x') }, none, '{t}x'), 'An end that makes no progress is refused')
+  assert.ok(!isTaken({ after: toBytes('{t}x') }, none, '{t}x'), 'An end that makes no progress is refused')
   for (let end = 1; end < two.length; end++) {
     if (end !== two.length / 2) assert.ok(!isTaken({}, two.subarray(0, end)), `Cut off at ${end}`)
   }
@@ -177,8 +177,8 @@ test('entriesOf() copies a key that has a set, so that the key does not keep the
 })
 
 test('A key without a set keeps only the keys of its own partition in memory', () => {
-  const [first, second] = ['{a}', '{b}'].sort((a, b) => partitionOfKey(bytesOf(a)) - partitionOfKey(bytesOf(b)))
-  const partitions = [first!, second!].map((tag) => partitionOfKey(bytesOf(tag)))
+  const [first, second] = ['{a}', '{b}'].sort((a, b) => partitionOfKey(toBytes(a)) - partitionOfKey(toBytes(b)))
+  const partitions = [first!, second!].map((tag) => partitionOfKey(toBytes(tag)))
   const wanted = entryBytes(first!, none)
   const entries = Buffer.concat([wanted, entryBytes(second!.padEnd(500, 'x'), none)])
   const pages = readPages({ ...range, partitions }, { entries, covered: 2, end: undefined, isDurable: true })

@@ -12,7 +12,7 @@ import { ThreadLimits } from '../../../src/config.ts'
 import { TopicTable } from '../../../src/engine/notifications/topic-table.ts'
 import type { Callback, ReadResponse } from '../../../src/model/requests.ts'
 import { EventQueue } from '../../sim/cluster/event-queue.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { scale } from '../../tier.ts'
 
 const bucket = bucketInForce({ ...newBucketProperties, id: 1, name: 'default' }, 1024, 3)
@@ -51,7 +51,7 @@ class Fixture {
           this.counts.lists++
           this.#respond(undefined, done, () => {
             const isNext = (key: string) => key.startsWith(keyText(prefix!)) && (!cursor || key > keyText(cursor))
-            const keys = this.liveKeys().filter(isNext).slice(0, limit).map(bytesOf)
+            const keys = this.liveKeys().filter(isNext).slice(0, limit).map(toBytes)
             const listed = keys.map((key) => ({ key, response: undefined }))
             return { keys: listed, cursor: keys[limit - 1], receipt: this.#receipt }
           })
@@ -81,7 +81,7 @@ class Fixture {
 
   #read(key: string): ReadResponse {
     const { version, expiresAtMs } = this.stored.get(key) ?? {}
-    const values = this.#isLive(key) ? [{ value: bytesOf(key), contentType: 'text/plain', expiresAtMs }] : []
+    const values = this.#isLive(key) ? [{ value: toBytes(key), contentType: 'text/plain', expiresAtMs }] : []
     return { values, etag: version?.toString(), context: undefined, receipt: this.#receipt }
   }
 
@@ -89,7 +89,7 @@ class Fixture {
   write(key: string, { ttlMs = Infinity, isNoticed = true } = {}): void {
     const expiresAtMs = ttlMs === Infinity ? undefined : this.events.nowMs + ttlMs
     this.stored.set(key, { version: ++this.#version, expiresAtMs })
-    if (isNoticed) this.table.changed(1, bytesOf(key), 0, key.length)
+    if (isNoticed) this.table.changed(1, toBytes(key), 0, key.length)
   }
 
   pass(durationMs: number): void {
@@ -105,7 +105,7 @@ class Fixture {
   watch(key: string, isPrefix = true) {
     const keys = new WatchedKeys(undefined)
     const client = { key, lines: [] as string[], shown: new Map<string, number>(), takesMore: (): boolean => true }
-    const watch = this.watchers.watch(bucket, bytesOf(key), isPrefix, {
+    const watch = this.watchers.watch(bucket, toBytes(key), isPrefix, {
       refusalOf: () => this.refusal,
       take: (event) => {
         const { etag, values = [], receipt } = event.type === 'change' ? event.response : ({} as Partial<ReadResponse>)
@@ -114,7 +114,7 @@ class Fixture {
         client.lines.push(isDegraded ? `${name}?` : name)
         const change = { etag, siblings: values.length, isDegraded, found: undefined }
         for (const each of keys.take(
-          event.type === 'change' ? { ...change, ...event, key: bytesOf(event.key) } : event,
+          event.type === 'change' ? { ...change, ...event, key: toBytes(event.key) } : event,
         )) {
           const [text, version] = [keyText(each.key), Number(each.etag)]
           assert.ok(!(version < client.shown.get(text)!), `${text} goes back`)
@@ -176,7 +176,7 @@ test('Watchers of one key share a read, and the notifications of three replicas 
   fixture.write('a')
   for (let replica = 1; replica < 3; replica++) {
     fixture.pass(10)
-    fixture.table.changed(1, bytesOf('a'), 0, 1)
+    fixture.table.changed(1, toBytes('a'), 0, 1)
   }
   fixture.pass(100)
   assert.deepEqual(fixture.counts, { lists: 1, reads: 3 })
@@ -269,7 +269,7 @@ test('Watchers: a key that a degraded list lacks is reported only if it has expi
   const keys = new WatchedKeys(undefined)
   const put = { type: 'change', etag: '1', siblings: 1, isDegraded: false, found: undefined } as const
   for (const [key, expiresAtMs] of [['past', 5], ['future', 50], ['lasting']] as const)
-    keys.take({ ...put, key: bytesOf(key), expiresAtMs })
+    keys.take({ ...put, key: toBytes(key), expiresAtMs })
   const goneAfterList = (isDegraded: boolean): string[] => {
     keys.take({ type: 'reset' })
     return keys.take({ type: 'ready', isDegraded }, 10).map((each) => keyText(each.key) + (each.isDegraded ? '?' : ''))

@@ -17,7 +17,7 @@ import { Span } from '../../../src/engine/storage/record-cursor.ts'
 import type { Callback, ResolvedBucket } from '../../../src/model/requests.ts'
 import { ClusterSim } from '../../sim/cluster/cluster-sim.ts'
 import { framesIn } from '../../sim/cluster/packets.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { bytesOfFrame } from '../../support/engine/request-frames.ts'
 import { scale, seed } from '../../tier.ts'
 
@@ -93,8 +93,8 @@ function withBody(frame: RequestFrame | ResponseFrame, body: Uint8Array): Reques
 
 function request(router: Router, bucket: ResolvedBucket, random: SeededRandom, done: Callback<unknown>): void {
   const tag = random.below(40)
-  const [key, other] = [0, 1].map(() => bytesOf(`{${tag}}${random.below(2)}`)) as [Uint8Array, Uint8Array]
-  const value = bytesOf(`${random.below(100)}`)
+  const [key, other] = [0, 1].map(() => toBytes(`{${tag}}${random.below(2)}`)) as [Uint8Array, Uint8Array]
+  const value = toBytes(`${random.below(100)}`)
   const options = { timeoutMs: 1000 }
   const draw = random.below(6)
   if (draw < 2) router.get(bucket, key, options, done)

@@ -7,7 +7,7 @@ import { FrameKind } from '../../../src/engine/frames/frame.ts'
 import { Operation, OperationPool } from '../../../src/engine/frames/operation.ts'
 import type { Handler, Service } from '../../../src/engine/frames/request-frame.ts'
 import { ResponseFrame } from '../../../src/engine/frames/response-frame.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { entryOf } from '../../support/engine/request-frames.ts'
 import { scale, seed } from '../../tier.ts'
 
@@ -51,7 +51,7 @@ class World {
   submit(): void {
     const id = this.requests.length
     this.requests.push({ id, wanted: new Set(), calls: 0, hasEnded: false, responses: 0 })
-    const entry = entryOf(FrameKind.read, bytesOf(`${id}`), new Uint8Array(0))
+    const entry = entryOf(FrameKind.read, toBytes(`${id}`), new Uint8Array(0))
     try {
       this.pool.submit(entry, this.#client, id)
     } catch (error) {

@@ -14,15 +14,15 @@ import { RecordCursor, Span } from '../../../src/engine/storage/record-cursor.ts
 import { fuzz } from '../../fuzz/fuzzing.ts'
 import { setOf, versionOf } from '../../model/versions/sets.ts'
 import { putOf, writerOf } from '../../model/versions/strong/requests.ts'
-import { bytesOf, hex, toHex } from '../../support/bytes.ts'
+import { hex, toBytes, toHex } from '../../support/bytes.ts'
 import { digestOfDot } from '../../support/engine/dot-digest.ts'
 import { applyEntry, bytesOfFrame, entryOf, mergeEntry, writeEntry } from '../../support/engine/request-frames.ts'
 
-const key = bytesOf('key-1')
+const key = toBytes('key-1')
 const none = new Uint8Array(0)
 const actors = { lowOf: () => 0xa1, highOf: () => 0xa2 }
 const stamp = { timeUs: 0x1f400, id: 0x52 }
-const content = { value: bytesOf('v'), contentType: 'application/json', expiresAtMs: 0x61 }
+const content = { value: toBytes('v'), contentType: 'application/json', expiresAtMs: 0x61 }
 const set = {
   ...setOf([versionOf(0, 9, { ...content, stamp, isBlind: true })], [{ actor: 0, counter: 9 }]),
   lastBlindStamp: stamp,
@@ -55,7 +55,7 @@ const receipt = encodeReceipt(4, 3, 1, true, [
   { node: 'n2', isFallback: true, isDurable: false },
 ])
 const result = new ResponseFrame()
-  .createWith(ResponseFlag.durable | ResponseFlag.conflict, bytesOf('abc'))
+  .createWith(ResponseFlag.durable | ResponseFlag.conflict, toBytes('abc'))
   .setReceipt(receipt)
 Object.assign(result, { id: 2, closedMs: 2 ** 40 + 4, term: 5, bootId: 6 })
 const error = new SunwiseError('NOT_LEADER', 'ä', { outcome: 'none', extra: { term: 5 } })
@@ -64,7 +64,7 @@ const writer = writerOf({ id: 0x71, sequence: 0x73, openFrom: 0x72, timeMs: 0x74
 
 const golden: readonly (readonly [RequestFrame | ResponseFrame, string])[] = [
   [
-    entryOf(FrameKind.read, key, bytesOf('low.highepoc'), {
+    entryOf(FrameKind.read, key, toBytes('low.highepoc'), {
       ...fields,
       flags: RequestFlag.hasDigest | RequestFlag.inTerm,
     }),
@@ -72,7 +72,7 @@ const golden: readonly (readonly [RequestFrame | ResponseFrame, string])[] = [
   ],
   [entryOf(FrameKind.prepare, key, none, { ...fields, flags: RequestFlag.repair }), head('02', '05100000', '00')],
   [
-    writeEntry(key, 0, { operand: bytesOf('v'), contentType: '', stamp, isBlind: true }, { ...fields, flags: 0 }),
+    writeEntry(key, 0, { operand: toBytes('v'), contentType: '', stamp, isBlind: true }, { ...fields, flags: 0 }),
     `${head('03', '05000000', '28')} 01 00 0300 01000000 0000000000000000 00000000 76000000 ${stampHex}`,
   ],
   [
@@ -91,7 +91,7 @@ const golden: readonly (readonly [RequestFrame | ResponseFrame, string])[] = [
     `${head('05', '05200100', '3c')} ${recordHex}`,
   ],
   [
-    mergeEntry(key, Buffer.concat([record, bytesOf('n1')]), { ...fields, flags: RequestFlag.hint }),
+    mergeEntry(key, Buffer.concat([record, toBytes('n1')]), { ...fields, flags: RequestFlag.hint }),
     `${head('05', '05000200', '3e')} ${recordHex} 6e310000`,
   ],
   [entryOf(FrameKind.takeOver, key, none, fields), head('06', '05000000', '00')],
@@ -106,7 +106,7 @@ const golden: readonly (readonly [RequestFrame | ResponseFrame, string])[] = [
   ],
   [
     failure,
-    `81 00 0000 00000000 29000000 ${'00'.repeat(24)} ${toHex(bytesOf('["NOT_LEADER","none","\\u00e4",{"term":5}]'))} 000000`,
+    `81 00 0000 00000000 29000000 ${'00'.repeat(24)} ${toHex(toBytes('["NOT_LEADER","none","\\u00e4",{"term":5}]'))} 000000`,
   ],
 ]
 

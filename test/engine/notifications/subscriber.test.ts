@@ -7,7 +7,7 @@ import { NotificationSubscriber } from '../../../src/engine/notifications/subscr
 import type { NotificationListener, Topic } from '../../../src/engine/notifications/topic.ts'
 import { TopicTable } from '../../../src/engine/notifications/topic-table.ts'
 import { EventQueue } from '../../sim/cluster/event-queue.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 
 /** A subscriber and two publishers, with links that may lose, repeat and reorder messages. */
 class Fixture {
@@ -73,7 +73,7 @@ class Fixture {
   }
 
   change(peer: number, key: string): void {
-    this.tables[peer]!.changed(1, bytesOf(key), 0, key.length)
+    this.tables[peer]!.changed(1, toBytes(key), 0, key.length)
   }
 }
 

@@ -6,11 +6,11 @@ import { shardBacklogBytesMax, shardTurnBytes } from '../../../src/engine/shard/
 import type { ResolvedBucket, WriteOperation, WriteResponse } from '../../../src/model/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { bucketOf, type Result, ShardFixture, send, strongBucket } from '../../support/engine/shard-fixture.ts'
 
 const valueBytes = 256 * 1024
-const large = bytesOf('large')
+const large = toBytes('large')
 const touches = 64
 
 /** Queues touches of a large value, which are many turns of work. */
@@ -35,7 +35,7 @@ for (const [who, heavyUser, user, bucket] of [
 ] as const) {
   test(`Backlog: a write of ${who} passes small commands on a large value (slow)`, () => {
     const { fixture, write, heavy } = busyFixture(heavyUser)
-    const light = write({ op: 'put', key: bytesOf('small'), value: bytesOf('x'), options: { user } }, bucket)
+    const light = write({ op: 'put', key: toBytes('small'), value: toBytes('x'), options: { user } }, bucket)
     for (let round = 0; light.calls === 0 && round < 100; round++) fixture.iterate()
     assert.notEqual(light.response, undefined)
     assert.ok(countDone(heavy) <= (3 * shardTurnBytes) / valueBytes, `${countDone(heavy)} touches came first`)
@@ -46,7 +46,7 @@ for (const [who, heavyUser, user, bucket] of [
 
 test('Backlog: the commands of one key stay in order, whoever sends them (slow)', () => {
   const { fixture, write, heavy } = busyFixture('mallory')
-  write({ op: 'put', key: large, value: bytesOf('last'), options: { user: 'alice' } })
+  write({ op: 'put', key: large, value: toBytes('last'), options: { user: 'alice' } })
   fixture.settle()
   const [stored] = fixture.get(large, strongBucket).values
   assert.deepEqual([countDone(heavy), textOf(stored!.value), stored!.expiresAtMs], [touches, 'last', undefined])
@@ -55,7 +55,7 @@ test('Backlog: the commands of one key stay in order, whoever sends them (slow)'
 test('Backlog: a user gets only its share of the waiting bytes (slow)', () => {
   const { fixture, write } = busyFixture('mallory')
   const value = new Uint8Array(1024 * 1024)
-  const put = (user: string) => write({ op: 'put', key: bytesOf(user), value, options: { user } }, bucketOf())
+  const put = (user: string) => write({ op: 'put', key: toBytes(user), value, options: { user } }, bucketOf())
   const share = (ConnectionLimits.userShare * shardBacklogBytesMax) / value.length
   const puts = Array.from({ length: share + 1 }, () => put('mallory'))
   const other = put('alice')
@@ -73,7 +73,7 @@ test('Backlog: large responses wait for the earlier ones to leave, and other use
     send((done) => fixture.router.transact(strongBucket, [...gets], { user: 'mallory' }, done)),
   )
   for (let round = 0; round < 200; round++) fixture.iterateShards()
-  const light = write({ op: 'put', key: bytesOf('small'), value: bytesOf('x'), options: { user: 'alice' } })
+  const light = write({ op: 'put', key: toBytes('small'), value: toBytes('x'), options: { user: 'alice' } })
   for (let round = 0; round < 20; round++) fixture.iterateShards()
   const responseBytes = gets.length * valueBytes
   assert.ok(fixture.undeliveredBytes < 2 * shardTurnBytes + 2 * responseBytes, `${fixture.undeliveredBytes}`)

@@ -5,7 +5,7 @@ import type { Router } from '../../../src/buckets/router.ts'
 import type { WriteRequestOptions, WriteResponse } from '../../../src/model/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { bucketOf, ShardFixture, send, strongBucket } from '../../support/engine/shard-fixture.ts'
 
 /**
@@ -22,9 +22,9 @@ function openFixture(afterFrame: (frames: number, clock: SimClock) => void = () 
     afterFrame(++frames, clock)
   }
   const write = (op: 'put' | 'increment', key: string, options: WriteRequestOptions = {}) => {
-    const value = bytesOf('1')
+    const value = toBytes('1')
     return send<WriteResponse>((done) =>
-      fixture.router.mutate(strongBucket, { op, key: bytesOf(key), value, options }, done),
+      fixture.router.mutate(strongBucket, { op, key: toBytes(key), value, options }, done),
     )
   }
   return { fixture, clock, write }
@@ -47,12 +47,12 @@ test('BurstClock: a write that begins a burst after its deadline changes nothing
   fixture.iterate()
   assert.ok(results.slice(0, 64).every(({ response }) => response !== undefined))
   assert.deepEqual([results[64]!.error?.code, results[64]!.error?.outcome], ['TIMEOUT', 'none'])
-  assert.equal(fixture.get(bytesOf('key-64'), strongBucket).values.length, 0)
+  assert.equal(fixture.get(toBytes('key-64'), strongBucket).values.length, 0)
 })
 
 const operations = [
-  { op: 'get', key: bytesOf('{a}1') },
-  { op: 'delete', key: bytesOf('{a}2') },
+  { op: 'get', key: toBytes('{a}1') },
+  { op: 'delete', key: toBytes('{a}2') },
 ] as const
 
 for (const [name, start] of Object.entries<(router: Router) => void>({

@@ -13,7 +13,7 @@ import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { bucketOf, type Result, ShardFixture, send, strongBucket } from '../../support/engine/shard-fixture.ts'
 import { tableJobs } from '../../support/engine/sim-store.ts'
 import { scale } from '../../tier.ts'
@@ -143,9 +143,9 @@ class Run {
   }
 
   operation(name: string): DataOperation {
-    const key = bytesOf(name)
+    const key = toBytes(name)
     const kind = this.random.below(6)
-    const value = bytesOf(`${++this.writes} ${'v'.repeat(this.random.below(1500))}`)
+    const value = toBytes(`${++this.writes} ${'v'.repeat(this.random.below(1500))}`)
     if (kind < 2) return { op: 'get', key }
     if (kind === 2) return { op: 'put', key, value, options: {} }
     if (!isStrong(name)) return kind === 5 ? { op: 'delete', key } : { op: 'put', key, value, options: {} }
@@ -219,8 +219,8 @@ test('Shard: damage found by the slow read of a write starts a check of the tabl
   run.slowPercent = 100
   run.mayCompact = false
   const write = (index: number, options: { readonly ifNoneMatch?: '*' }): void => {
-    const value = bytesOf(`${index} ${'v'.repeat(400)}`)
-    run.batch(`{${index % 29}}key${index}`, [{ op: 'put', key: bytesOf(`{${index % 29}}key${index}`), value, options }])
+    const value = toBytes(`${index} ${'v'.repeat(400)}`)
+    run.batch(`{${index % 29}}key${index}`, [{ op: 'put', key: toBytes(`{${index % 29}}key${index}`), value, options }])
     for (let round = 0; run.busy.size > 0; round++) {
       assert.ok(round < 20_000, 'Every batch completes eventually')
       run.step()
@@ -229,7 +229,7 @@ test('Shard: damage found by the slow read of a write starts a check of the tabl
   for (let index = 0; index < 300; index++) write(index, {})
   const [path] = run.disk.paths().filter((name) => name.startsWith('tables/'))
   assert.ok(path !== undefined && tables.view.loads === 0)
-  run.disk.flipBit(path, Math.floor(run.disk.bytesOf(path).length / 3), 2)
+  run.disk.flipBit(path, Math.floor(run.disk.contentsOf(path).length / 3), 2)
   for (let index = 1; index < 300; index += 2) write(index, { ifNoneMatch: '*' })
   assert.ok(run.refused > 0 && tables.view.loads > 0)
   for (let round = 0; tables.health.damagedTables === 0; round++) {

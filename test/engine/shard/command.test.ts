@@ -9,12 +9,12 @@ import { emptyRecord } from '../../../src/engine/storage/portable-record.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/model/slots.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, fromHex, hex, toHex } from '../../support/bytes.ts'
+import { fromHex, hex, toBytes, toHex } from '../../support/bytes.ts'
 import { digestOfDot } from '../../support/engine/dot-digest.ts'
 import { bucketOf, ShardFixture, send } from '../../support/engine/shard-fixture.ts'
 
 const bucket = bucketOf({ id: 0x8000_0007 as BucketId, valueBytesMax: 0x20_0000 })
-const key = bytesOf('key-1')
+const key = toBytes('key-1')
 const ignored = (): void => {}
 const u16 = (value: number): string => toHex(Uint8Array.of(value, value >>> 8))
 const u32 = (value: number): string => toHex(Uint8Array.of(value, value >>> 8, value >>> 16, value >>> 24))
@@ -84,9 +84,9 @@ test('Command: frame kinds and header sizes have fixed values', () => {
 
 test('Command: a put with all options has a fixed encoding', () => {
   const { fixture, clock, sent } = recordingNode()
-  const { context } = fixture.put(key, bytesOf('v'), {}, bucket).response!
+  const { context } = fixture.put(key, toBytes('v'), {}, bucket).response!
   const options = { context, ttlMs: 0x100, contentType: 'x/own', durability: 'interval', w: 1 } as const
-  fixture.put(key, bytesOf('value'), options, bucket)
+  fixture.put(key, toBytes('value'), options, bucket)
   const expected = hex(
     headOf(clock, '03 11', 0, 70),
     '01 01 0900 05000000', // put; content type spelled out; stamp and context | bytes of the value
@@ -111,13 +111,13 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
   const { fixture, router, clock, sent } = recordingNode(2)
   fixture.delete(key, { durability: 'os', w: 1 }, bucketOf({ ...bucket, conflict: 'lww' }))
   fixture.wait((done) => router.get(bucket, key, { r: 1 }, done, 'after'))
-  fixture.wait((done) => router.list(bucket, { limit: 77, values: true, prefix: bytesOf('ke') }, done))
+  fixture.wait((done) => router.list(bucket, { limit: 77, values: true, prefix: toBytes('ke') }, done))
   assert.deepEqual(sent.slice(0, 3), [
     hex(headOf(clock, '03 01', 0, 20), `02 00 0000 00000000 ${u64(0)} 00000000`),
     hex(headOf(clock, '01 01', 0x4000, 12), `${u64(0)} 01000000`), // no digest | epoch
     hex(
       '10 00 0000 00000000 07000080', // list | first slot | id | bucket
-      hashOf(bucket.id, bytesOf('ke')),
+      hashOf(bucket.id, toBytes('ke')),
       `00004000 02000000 ${u32(1051)}`, // greatest response | bytes of the prefix
       `${u32(clock.monotonicMs() + 5000)} ${'00'.repeat(28)} 6b650000`, // deadline | prefix
       '11 0002', // sole, with values; for a prefix, all 512 partitions of the shard
@@ -130,11 +130,11 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
 
 test('Command: results of a shard have a fixed encoding', () => {
   const { fixture, router, clock, responses } = recordingNode()
-  fixture.put(key, bytesOf('value'), {}, bucket)
-  fixture.put(key, bytesOf('soon'), { ttlMs: 1000 }, bucket)
+  fixture.put(key, toBytes('value'), {}, bucket)
+  fixture.put(key, toBytes('soon'), { ttlMs: 1000 }, bucket)
   fixture.delete(key, {}, bucket)
-  fixture.delete(bytesOf('absent'), {}, bucket)
-  fixture.wait((done) => router.get(bucket, bytesOf('absent'), {}, done, 'after'))
+  fixture.delete(toBytes('absent'), {}, bucket)
+  fixture.wait((done) => router.get(bucket, toBytes('absent'), {}, done, 'after'))
   const head = (flags: number, bodyBytes: number): string =>
     `80 00 ${u16(flags)} 00000000 ${u32(bodyBytes)} ${'00'.repeat(24)}`
   const summary = (counter: number, isLive: boolean, expiresAtMs: number): string => {
@@ -171,7 +171,7 @@ test('Command: a write that reaches its shard after the deadline changes nothing
 function tagInPartitionBelow(partition: number): string {
   for (let index = 10; ; index++) {
     const tag = `{${index}}`
-    if (partitionOfSlot(slotOfKey(bytesOf(tag), 0, tag.length)) < partition) return tag
+    if (partitionOfSlot(slotOfKey(toBytes(tag), 0, tag.length)) < partition) return tag
   }
 }
 
@@ -180,28 +180,28 @@ test('Command: a list response contains version sets and the cursor to continue'
   const tag = tagInPartitionBelow(64)
   const names = [`${tag}a`, `${tag}b`, `${tag}c`]
   for (const name of names)
-    fixture.router.mutate(bucket, { op: 'put', key: bytesOf(name), value: bytesOf('val') }, ignored)
+    fixture.router.mutate(bucket, { op: 'put', key: toBytes(name), value: toBytes('val') }, ignored)
   fixture.router.list(bucket, { limit: 2, values: false }, ignored)
   fixture.router.list(bucket, { limit: 1, values: true }, ignored)
-  fixture.router.list(bucket, { limit: 9, values: false, prefix: bytesOf('none') }, ignored)
-  fixture.router.list(bucket, { limit: 9, values: false, prefix: bytesOf('{none}') }, ignored)
+  fixture.router.list(bucket, { limit: 9, values: false, prefix: toBytes('none') }, ignored)
+  fixture.router.list(bucket, { limit: 9, values: false, prefix: toBytes('{none}') }, ignored)
   // Each iteration does a limited amount of listing.
   fixture.iterateShards()
   fixture.iterate()
-  const of = (text: string): number => slotOfKey(bytesOf(text), 0, text.length)
+  const of = (text: string): number => slotOfKey(toBytes(text), 0, text.length)
   const partition = partitionOfSlot(of(tag))
   const entry = (text: string, counter: number, value: string): string =>
     [
       u16(text.length),
       u32(36 + 4),
-      toHex(bytesOf(text)),
+      toHex(toBytes(text)),
       `20000000 0600 0000 00000000 11 00 0000 ${u32(counter)} 0000 00 94`, // head of the record
       u32(clock.epochMs()),
-      `${toHex(bytesOf(value))}00 11111111 22222292`,
+      `${toHex(toBytes(value))}00 11111111 22222292`,
     ].join('')
-  const bare = (text: string): string => `${u16(text.length)} ${u32(0)} ${toHex(bytesOf(text))}`
+  const bare = (text: string): string => `${u16(text.length)} ${u32(0)} ${toHex(toBytes(text))}`
   const head = (bytes: number, covered: number, end = ''): string =>
-    `80 00 0000 00000000 ${u32(12 + end.length + bytes)} ${'00'.repeat(24)} ${u16(covered)} ${u16(end.length)} ${u64(0)} ${toHex(bytesOf(end))}`
+    `80 00 0000 00000000 ${u32(12 + end.length + bytes)} ${'00'.repeat(24)} ${u16(covered)} ${u16(end.length)} ${u64(0)} ${toHex(toBytes(end))}`
   assert.deepEqual(
     responses.slice(3),
     [

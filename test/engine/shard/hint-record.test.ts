@@ -14,7 +14,7 @@ import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
-import { bytesOf, textOf, toHex } from '../../support/bytes.ts'
+import { textOf, toBytes, toHex } from '../../support/bytes.ts'
 import {
   bucketOf,
   directoryOf,
@@ -24,7 +24,7 @@ import {
 } from '../../support/engine/shard-fixture.ts'
 import { seal, tableJobs } from '../../support/engine/sim-store.ts'
 
-const key = bytesOf('key')
+const key = toBytes('key')
 const partition = partitionOfSlot(slotOfKey(key, 0, key.length))
 const about = { target: 'n1', bucketId: 7, key }
 
@@ -39,7 +39,7 @@ function setOf(value: string, actorLow: number): Uint8Array {
     stamp: undefined,
     isBlind: false,
     contentType: 'text/plain',
-    value: bytesOf(value),
+    value: toBytes(value),
   }
   return encodeSet(add(emptyVersionSet, version), actors)
 }
@@ -175,7 +175,7 @@ test('Shard: a hint and the write after it share one log group and one sync', ()
   )
   const { groups, syncs } = fixture.store.log
   const hint = send<Durable>((done) => fixture.hints.keep(about, undefined, 'sync', 1000, done))
-  assert.equal(fixture.put(key, bytesOf('value')).error, undefined)
+  assert.equal(fixture.put(key, toBytes('value')).error, undefined)
   assert.equal(hint.response?.isDurable, true)
   assert.equal(fixture.store.log.groups, groups + 1)
   assert.equal(fixture.store.log.syncs, syncs + 1)
@@ -190,7 +190,7 @@ test('Shard: storing a hint does not change the counter or the dot set of its pa
     )
   }
   track()
-  fixture.put(key, bytesOf('value'))
+  fixture.put(key, toBytes('value'))
   const statsOf = (): unknown => {
     const { store } = fixture
     const dotSet = store
@@ -212,13 +212,13 @@ test('Shard: storing a hint does not change the counter or the dot set of its pa
 
 test('Shard: lists omit hints, and a hint with an invalid version set is refused', () => {
   const fixture = fixtureOf(diskOf('hints lists'))
-  fixture.put(key, bytesOf('value'))
+  fixture.put(key, toBytes('value'))
   keep(fixture)
   const { response } = fixture.wait<{ readonly keys: readonly unknown[] }>((done) =>
     fixture.router.list(bucketOf(), { limit: 10, values: false }, done),
   )
   assert.equal(response!.keys.length, 1)
-  assert.throws(() => keep(fixture, about, bytesOf('nonsense')), { code: 'UNPROCESSABLE' })
+  assert.throws(() => keep(fixture, about, toBytes('nonsense')), { code: 'UNPROCESSABLE' })
   assert.deepEqual(read(fixture), { set: undefined })
 })
 
@@ -237,7 +237,7 @@ test('Shard: memory and log reclaim the space of dropped hints (slow)', () => {
   fixture.wait((done) => fixture.replica.track(all, true, 1000, (error) => done(error, error ? undefined : true)))
   const set = setOf('v'.repeat(400), 1)
   for (let index = 0; index < 4000; index++) {
-    const hint = { ...about, key: bytesOf(`key ${index}`) }
+    const hint = { ...about, key: toBytes(`key ${index}`) }
     keep(fixture, hint, set)
     drop(fixture, hint)
     if (index % 20 === 0) {
@@ -279,7 +279,7 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
   const hintOf = (index: number): typeof about => ({
     target,
     bucketId: 7,
-    key: bytesOf(`${'k'.repeat(Limits.keyBytesMax - 5)}${String(index).padStart(5, '0')}`),
+    key: toBytes(`${'k'.repeat(Limits.keyBytesMax - 5)}${String(index).padStart(5, '0')}`),
   })
   const count = 600
   for (let index = 0; index < count; index++) {
@@ -315,7 +315,7 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
     go((done) =>
       fixture.router.mutate(
         bucketOf(),
-        { op: 'put', key: bytesOf(`other ${index % 50}`), value: new Uint8Array(1000) },
+        { op: 'put', key: toBytes(`other ${index % 50}`), value: new Uint8Array(1000) },
         done,
       ),
     )
@@ -329,8 +329,8 @@ test('Shard: changing the number of shards moves each hint with its key', () => 
   const disk = diskOf('hints dealt')
   const fixture = fixtureOf(disk)
   const keys = Array.from({ length: 60 }, (_, index) => `key ${index}`)
-  for (const text of keys) keep(fixture, { ...about, key: bytesOf(text) }, setOf(text, 1))
-  for (const text of keys.slice(0, 10)) drop(fixture, { ...about, key: bytesOf(text) })
+  for (const text of keys) keep(fixture, { ...about, key: toBytes(text) }, setOf(text, 1))
+  for (const text of keys.slice(0, 10)) drop(fixture, { ...about, key: toBytes(text) })
   fixture.close()
   const newDirectories = [0, 1, 2].map((shard) => directoryOf(shard, 1))
   for (const directory of newDirectories) disk.makeDirectoryNow(directory)
@@ -358,7 +358,7 @@ test('Shard: changing the number of shards moves each hint with its key', () => 
   const found = listed(dealt).map(({ key: of }) => textOf(of))
   assert.deepEqual(found.sort(), keys.slice(10).sort())
   for (const text of keys.slice(10)) {
-    assert.deepEqual(valuesOf(read(dealt, { ...about, key: bytesOf(text) })!.set!), [text])
+    assert.deepEqual(valuesOf(read(dealt, { ...about, key: toBytes(text) })!.set!), [text])
   }
   for (let of = 0; of < Limits.partitions; of++) {
     assert.equal(dealt.shards[shardOfPartition(of, 3)]!.store.nextCounter(of), 1)

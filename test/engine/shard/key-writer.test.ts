@@ -20,7 +20,7 @@ import type { Writer } from '../../../src/model/versions/strong/request-codec.ts
 import { operationOf, putOf, requestOf, writerOf } from '../../model/versions/strong/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf, toHex } from '../../support/bytes.ts'
+import { textOf, toBytes, toHex } from '../../support/bytes.ts'
 import { applyEntry, bytesOfFrame, entryOf, mergeEntry, writeEntry } from '../../support/engine/request-frames.ts'
 import { ShardFixture, send, strongBucket } from '../../support/engine/shard-fixture.ts'
 import { scale, seed } from '../../tier.ts'
@@ -52,7 +52,7 @@ class Node {
     this.#actor = actor
     this.#worksInPlace = worksInPlace
     this.fixture = this.#open()
-    this.fixture.replica.track([partitionOfKey(bytesOf('{shared}'))], true, 1000, assert.ifError)
+    this.fixture.replica.track([partitionOfKey(toBytes('{shared}'))], true, 1000, assert.ifError)
     this.fixture.settle()
   }
 
@@ -80,7 +80,7 @@ class Node {
   flush(): void {
     const { store } = this.fixture
     for (let index = 0, until = store.tables.flushes + 2; store.tables.flushes < until; index++) {
-      this.fixture.put(bytesOf(`filler ${index}`), new Uint8Array(3000))
+      this.fixture.put(toBytes(`filler ${index}`), new Uint8Array(3000))
       this.fixture.tick()
     }
   }
@@ -160,7 +160,7 @@ class Draws {
     const random = this.#random
     const counter = random.pick([0, -1, 7, 999_999_999, 2 ** 53 - 1, 1.5, '007', '-0', ' 1'])
     return {
-      operand: bytesOf(random.chance(1, 2) ? `${counter}` : 'v'.repeat(random.below(10))),
+      operand: toBytes(random.chance(1, 2) ? `${counter}` : 'v'.repeat(random.below(10))),
       contentType: random.pick(['', ...ContentTypes.slice(2), 'a/b', 'own/type']),
       expiresAtMs: random.chance(1, 3) ? this.#own.clock.epochMs() + random.between(-2, 20) : 0,
     }
@@ -180,7 +180,7 @@ class Draws {
       : { stamp: undefined }
     const parts = random.chance(1, 3) ? { kind: 'delete' as const, contentType: '' } : this.#content()
     const flags = isReplicated ? RequestFlag.replicated : 0
-    return writeEntry(bytesOf(key), nowMs, { ...parts, ...order }, { flags, durability: this.#durability() })
+    return writeEntry(toBytes(key), nowMs, { ...parts, ...order }, { flags, durability: this.#durability() })
   }
 
   /** Its record replaces others by its vector alone, without a blind stamp. */
@@ -190,7 +190,7 @@ class Draws {
     const edit = { ...noEdit, ...(this.#random.chance(1, 4) ? { clears: true } : increment) }
     const write = { edit, writer: 0, sequence: 0, openFrom: 0, isRepeat: false, timeUs: 1000 * nowMs, firstMs: nowMs }
     const mutation = bareMutation('edit', encodeEdit(write, 1000).slice())
-    return Object.assign(writeEntry(bytesOf(key), nowMs, mutation), { kind: FrameKind.edit })
+    return Object.assign(writeEntry(toBytes(key), nowMs, mutation), { kind: FrameKind.edit })
   }
 
   #apply(key: string, term: number): RequestFrame {
@@ -256,10 +256,10 @@ test('KeyWriter: common entries are applied in place', () => {
     assert.ok(node.wasInPlace, what)
   }
   const mutations: Partial<Mutation>[] = [
-    { kind: 'put', operand: bytesOf('v'), contentType: 'a/b' },
+    { kind: 'put', operand: toBytes('v'), contentType: 'a/b' },
     { kind: 'delete' },
-    { kind: 'put', operand: bytesOf('1'), expiresAtMs: node.clock.epochMs() + 1e6 },
-    { kind: 'increment', operand: bytesOf('-2') },
+    { kind: 'put', operand: toBytes('1'), expiresAtMs: node.clock.epochMs() + 1e6 },
+    { kind: 'increment', operand: toBytes('-2') },
   ]
   for (const [index, parts] of [...mutations, ...mutations].entries()) {
     if (index === 4) node.restart()
@@ -286,21 +286,21 @@ test('KeyWriter: common entries are applied in place', () => {
     assertReplicated('apply', (isLater) => apply('{shared}', 1 + 2 * index + isLater))
     if (parts.kind === 'increment') continue
     assertInPlace(
-      writeEntry(bytesOf('{alone}'), nowMs, { ...parts, stamp: undefined }, { flags: 0 }),
+      writeEntry(toBytes('{alone}'), nowMs, { ...parts, stamp: undefined }, { flags: 0 }),
       `write alone ${index}`,
     )
-    assertReplicated('write', () => writeEntry(bytesOf('{shared}'), nowMs, { ...parts, isBlind: true }))
+    assertReplicated('write', () => writeEntry(toBytes('{shared}'), nowMs, { ...parts, isBlind: true }))
   }
 })
 
 test('KeyWriter: a counter that is incremented in place keeps its expiry', () => {
   const node = new Node(0)
   const expiresAtMs = node.clock.epochMs() + 1000
-  const operand = bytesOf('1')
+  const operand = toBytes('1')
   node.run(applyEntry(requestOf(operationOf('put', '{alone}', { operand, expiresAtMs })), strong))
   node.run(applyEntry(requestOf(operationOf('increment', '{alone}', { operand })), strong))
   assert.ok(node.wasInPlace)
-  const [counter] = node.fixture.get(bytesOf('{alone}'), strongBucket).values
+  const [counter] = node.fixture.get(toBytes('{alone}'), strongBucket).values
   assert.deepEqual([textOf(counter?.value), counter?.expiresAtMs], ['2', expiresAtMs])
 })
 
@@ -312,18 +312,18 @@ function codesOf({ fixture }: Node, entries: readonly RequestFrame[]): (string |
 }
 
 const putEntry = (node: Node, key: string, text: string): RequestFrame =>
-  writeEntry(bytesOf(key), node.clock.epochMs(), { operand: bytesOf(text), isBlind: true })
+  writeEntry(toBytes(key), node.clock.epochMs(), { operand: toBytes(text), isBlind: true })
 
 test('Shard: a refused entry does not affect the other entries of its iteration', () => {
   const [node, undisturbed] = [new Node(0), new Node(0)]
-  const key = bytesOf('{shared}')
+  const key = toBytes('{shared}')
   const inTerm = (term: number, text: string): RequestFrame =>
     applyEntry(requestOf(putOf('{shared}', text)), { ...strong, term, flags: RequestFlag.prepared })
   const refused: [RequestFrame, string][] = [
     [entryOf(FrameKind.write, key, key, { flags: RequestFlag.replicated }), 'UNPROCESSABLE'],
     [entryOf(FrameKind.apply, key, key, { ...strong, term: 2 }), 'UNPROCESSABLE'],
     [mergeEntry(key, key), 'UNPROCESSABLE'],
-    [mergeEntry(bytesOf('{alone}'), key), 'NOT_READY'],
+    [mergeEntry(toBytes('{alone}'), key), 'NOT_READY'],
     [writeEntry(key, node.clock.epochMs() + 1, { operand: new Uint8Array(16384) }), 'VALUE_TOO_LARGE'],
     [inTerm(1, 'deposed'), 'NOT_LEADER'],
   ]
@@ -344,7 +344,7 @@ test('Shard: a full disk refuses the entries that grow, and serves the deletes a
   const { fixture, clock } = node
   const apply = (...request: Parameters<typeof operationOf>): RequestFrame =>
     applyEntry(requestOf(operationOf(...request)), strong)
-  const [operand, keys] = [bytesOf('value'), ['kept', 'deleted']]
+  const [operand, keys] = [toBytes('value'), ['kept', 'deleted']]
   codesOf(
     node,
     keys.flatMap((key) => [putEntry(node, key, 'value'), apply('put', key, { operand })]),
@@ -355,9 +355,9 @@ test('Shard: a full disk refuses the entries that grow, and serves the deletes a
   Atomics.add(words, ControlWord.diskVersion, 1)
   fixture.tick()
   const served = [
-    writeEntry(bytesOf('deleted'), clock.epochMs(), { kind: 'delete', isBlind: true }),
+    writeEntry(toBytes('deleted'), clock.epochMs(), { kind: 'delete', isBlind: true }),
     apply('delete', 'deleted'),
-    entryOf(FrameKind.read, bytesOf('kept'), noBytes, { flags: RequestFlag.afterWrites }),
+    entryOf(FrameKind.read, toBytes('kept'), noBytes, { flags: RequestFlag.afterWrites }),
     apply('get', 'kept'),
   ]
   const growing = [putEntry(node, 'kept', 'x'.repeat(100)), apply('put', 'new', { operand })]
@@ -369,7 +369,7 @@ test('Shard: a full disk refuses the entries that grow, and serves the deletes a
     served.flatMap(() => ['DISK_FULL none', 'DISK_FULL none', undefined]),
   )
   for (const bucket of [undefined, strongBucket]) {
-    const held = [...keys, 'new'].map((key) => textOf(fixture.get(bytesOf(key), bucket).values[0]?.value))
+    const held = [...keys, 'new'].map((key) => textOf(fixture.get(toBytes(key), bucket).values[0]?.value))
     assert.deepEqual(held, ['value', undefined, undefined])
   }
 })

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
 import type { DataOperation, DataOperationResult, ListPage, ListRequestOptions } from '../../../src/model/requests.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { bucketOf, send } from '../../support/engine/shard-fixture.ts'
 import { seeds } from '../../tier.ts'
 import { ListFixture } from './list-fixture.ts'
@@ -26,14 +26,14 @@ test('A list over many deleted keys ends pages early, and its cursor leads to al
     assert.equal(result.error, undefined)
     for (const each of result.response!) assert.equal('error' in each && each.error, false)
   }
-  const keyOf = (index: number): Uint8Array => bytesOf(`{one}${String(index).padStart(7, '0')}`)
+  const keyOf = (index: number): Uint8Array => toBytes(`{one}${String(index).padStart(7, '0')}`)
   const ofAll = (operationOf: (index: number) => DataOperation | undefined): void => {
     for (let first = 0; first < deadKeys; first += 1000) {
       const operations = Array.from({ length: 1000 }, (_, offset) => operationOf(first + offset))
       run(operations.filter((operation) => operation !== undefined))
     }
   }
-  ofAll((index) => ({ op: 'put', key: keyOf(index), value: bytesOf('v') }))
+  ofAll((index) => ({ op: 'put', key: keyOf(index), value: toBytes('v') }))
   const isLive = (index: number): boolean => index === deadKeys - 1 || index % liveEvery === liveEvery - 1
   const { tables } = fixture.store
   assert.ok(tables!.flushes > 2, `${tables!.flushes} flushes`)
@@ -68,7 +68,7 @@ test('A list over many deleted keys ends pages early, and its cursor leads to al
 const namesOf = (count: number): string[] => Array.from({ length: count }, (_, index) => `{t}${10_000 + index}`)
 
 function firstOf(lists: ListFixture, options: Partial<ListRequestOptions> = {}) {
-  const request = { prefix: bytesOf('{t}'), limit: 1, values: false, timeoutMs: 600_000, ...options }
+  const request = { prefix: toBytes('{t}'), limit: 1, values: false, timeoutMs: 600_000, ...options }
   const { keys, skippedKeys } = lists.wait<ListPage>((done) => lists.fixture.router.list(bucketOf(), request, done))
   return { key: keys[0] && textOf(keys[0].key), skippedKeys: skippedKeys! }
 }
@@ -104,7 +104,7 @@ test('Lists over deleted keys stay right while keys are written, deleted and flu
       lists.put([name], 5000)
       live = [...new Set([...live, name])].sort()
       const wanted = live.filter((each) => each > from)
-      const listed = lists.list('{t}', 1 + pick(3), { gt: bytesOf(from), reverse })
+      const listed = lists.list('{t}', 1 + pick(3), { gt: toBytes(from), reverse })
       assert.deepEqual(reverse ? listed.reverse() : listed, wanted, `seed ${seed}, round ${round}`)
       if (round % 10 === 0) assert.deepEqual(lists.list('', 2), live)
     }

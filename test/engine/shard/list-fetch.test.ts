@@ -1,7 +1,7 @@
 /** What lists fetch from a slow disk. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { ListFixture, type ListRange } from './list-fixture.ts'
 
 const valueBytes = 1000
@@ -34,7 +34,7 @@ function firstPage({ disk }: ListFixture, list: () => ReturnType<ListFixture['pa
 test('A list on a slow disk fetches only the blocks that its limit and its bounds need', () => {
   const names = namesOf('{one}', 200)
   const fixture = slowShard(names)
-  const [gte, lt] = [bytesOf(names[100]!), bytesOf(names[110]!)]
+  const [gte, lt] = [toBytes(names[100]!), toBytes(names[110]!)]
   const cases: [number, ListRange, string[]][] = [
     [10, {}, names.slice(0, 10)],
     [10, { reverse: true }, names.slice(-10).reverse()],

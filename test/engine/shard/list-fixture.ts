@@ -15,7 +15,7 @@ import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { bucketOf, ShardFixture, send } from '../../support/engine/shard-fixture.ts'
 import { tableJobs } from '../../support/engine/sim-store.ts'
 
@@ -142,11 +142,11 @@ export class ListFixture {
   }
 
   put(keys: readonly string[], valueBytes = 8): void {
-    this.write(keys.map((key) => ({ op: 'put', key: bytesOf(key), value: new Uint8Array(valueBytes) })))
+    this.write(keys.map((key) => ({ op: 'put', key: toBytes(key), value: new Uint8Array(valueBytes) })))
   }
 
   delete(keys: readonly string[]): void {
-    this.write(keys.map((key) => ({ op: 'delete', key: bytesOf(key) })))
+    this.write(keys.map((key) => ({ op: 'delete', key: toBytes(key) })))
   }
 
   /** Returns one page. Calls `meanwhile` between the iterations that it takes. */
@@ -157,7 +157,7 @@ export class ListFixture {
     meanwhile: () => void = () => {},
     range: ListRange = {},
   ): { readonly keys: readonly string[]; readonly cursor: Uint8Array | undefined; readonly iterations: number } {
-    const options = { ...range, prefix: bytesOf(prefix), limit, values: false, cursor, timeoutMs: 600_000 }
+    const options = { ...range, prefix: toBytes(prefix), limit, values: false, cursor, timeoutMs: 600_000 }
     const result = send<ListPage>((done) => this.fixture.router.list(bucketOf(), options, done))
     let iterations = 0
     for (; result.calls === 0; iterations++) {

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { scale } from '../../tier.ts'
 import { ListFixture } from './list-fixture.ts'
 
@@ -67,7 +67,7 @@ test('Lists: each iteration visits a bounded number of records, even for a hash 
 test('Lists with a prefix that matches no key visit a bounded number of records per iteration (slow)', () => {
   const fixture = new ListFixture({ seed: 2, segments: 60 })
   // All keys are in partitions that one command may scan.
-  const tags = Array.from({ length: 1000 }, (_, tag) => `{${tag}}`).filter((tag) => partitionOfKey(bytesOf(tag)) < 64)
+  const tags = Array.from({ length: 1000 }, (_, tag) => `{${tag}}`).filter((tag) => partitionOfKey(toBytes(tag)) < 64)
   const names = tags.slice(0, 40).flatMap((tag) => Array.from({ length: 700 }, (_, index) => `${tag}${index}`))
   fixture.put(names, 36)
   assert.ok(fixture.store.tables.flushes > 0 && fixture.store.index.entries > 1.5 * visitsPerIterationMax)

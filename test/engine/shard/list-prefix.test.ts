@@ -11,7 +11,7 @@ import type { DataOperationResult } from '../../../src/model/requests.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { bucketOf, ShardFixture, send } from '../../support/engine/shard-fixture.ts'
 import { ListFixture } from './list-fixture.ts'
 
@@ -20,7 +20,7 @@ const partitions = 40
 const tags = Array.from(
   Map.groupBy(
     Array.from({ length: 100 }, (_, tag) => `{${tag}}`),
-    (tag) => partitionOfKey(bytesOf(tag)),
+    (tag) => partitionOfKey(toBytes(tag)),
   ).values(),
   ([tag]) => tag!,
 ).slice(0, partitions)
@@ -57,7 +57,7 @@ test('The key orders of lists by prefix stay within their memory, and are droppe
   const boundBytes = listOrdersShare * 48 * 65536
   // Orders for these would take more than the bound.
   const names = Array.from({ length: 30_000 }, (_, index) => `key${index}`).filter(
-    (name) => partitionOfKey(bytesOf(name)) < 256,
+    (name) => partitionOfKey(toBytes(name)) < 256,
   )
   fixture.put(names)
   for (const prefix of ['key12', 'key345'])
@@ -74,7 +74,7 @@ test('A page whose values another replica sends ends where the page of that repl
   const lists = new ListFixture({ seed: 5, segments: 48, hasTables: false })
   lists.put(Array.from({ length: 200 }, (_, index) => `{one}${1000 + index}`))
   const { fixture } = lists
-  const range = { partitions: [partitionOfKey(bytesOf('{one}'))], prefix: bytesOf('{one}'), after: undefined }
+  const range = { partitions: [partitionOfKey(toBytes('{one}'))], prefix: toBytes('{one}'), after: undefined }
   const [withValues, valueless, keysOnly] = [{ withValues: true }, { isValueless: true }, {}].map((kind) => {
     const request = { ...range, bucketId: bucketOf().id, limit: 200, bytesMax: 2000, withValues: false, ...kind }
     return textOf(fixture.wait<StoredPage>((done) => fixture.replica.list(request, 1000, done)).response!.end!)
@@ -90,7 +90,7 @@ test('A small partition with a key order is listed in one piece, also after many
   assert.deepEqual(lists.list('{one}100', 100), names.slice(0, 10))
   lists.delete(names.slice(10, -10))
   const { fixture } = lists
-  const range = { partitions: [partitionOfKey(bytesOf('{one}'))], prefix: bytesOf('{one}'), after: undefined }
+  const range = { partitions: [partitionOfKey(toBytes('{one}'))], prefix: toBytes('{one}'), after: undefined }
   const sole = { wholePartitions: true }
   const request = {
     ...range,
@@ -138,13 +138,13 @@ test('A list by prefix reads only the tables and partitions that may have a matc
 test('One response of a replica covers all its shards, within the limits of keys and bytes', () => {
   const disk = new SimDisk({ random: new SeededRandom(4) })
   const fixture = new ShardFixture({ disk, clock: new SimClock(), shards: 3 }).open()
-  const keys = Array.from({ length: 90 }, (_, index) => bytesOf(`key${index}`))
+  const keys = Array.from({ length: 90 }, (_, index) => toBytes(`key${index}`))
   const puts = keys.map((key) => ({ op: 'put' as const, key, value: new Uint8Array(100) }))
   fixture.wait<readonly DataOperationResult[]>((done) => fixture.router.batch(bucketOf(), puts, {}, done))
   const names = keys.map((key) => textOf(key)).sort()
-  const inOrder = names.sort((a, b) => partitionOfKey(bytesOf(a)) - partitionOfKey(bytesOf(b)))
+  const inOrder = names.sort((a, b) => partitionOfKey(toBytes(a)) - partitionOfKey(toBytes(b)))
   const all = Array.from({ length: Limits.partitions }, (_, partition) => partition)
-  const range = { partitions: all, prefix: bytesOf('key'), after: undefined }
+  const range = { partitions: all, prefix: toBytes('key'), after: undefined }
   const list = (limit: number, bytesMax: number) => {
     const request = { ...range, bucketId: bucketOf().id, limit, bytesMax, withValues: true }
     const page = fixture.wait<StoredPage>((done) => fixture.replica.list(request, 1000, done)).response!
@@ -160,7 +160,7 @@ test('One response of a replica covers all its shards, within the limits of keys
 
 test('A replica does not list a partition as empty that it drops during the list', (t) => {
   // The last shard has this key. It finishes the drop while the first shard holds up the list.
-  const key = tags.map((tag) => bytesOf(tag)).find((tag) => partitionOfKey(tag) > 700)!
+  const key = tags.map((tag) => toBytes(tag)).find((tag) => partitionOfKey(tag) > 700)!
   const partition = partitionOfKey(key)
   const all = Array.from({ length: Limits.partitions }, (_, each) => each)
   const range = { partitions: all.filter((each) => each !== partition + 1), prefix: key, after: undefined }

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { scale } from '../../tier.ts'
 import { ListFixture, type ListRange } from './list-fixture.ts'
 
@@ -19,7 +19,7 @@ function checkRanges(fixture: ListFixture, present: ReadonlySet<string>, keys: n
     const [lower, upper] = [nameOf(low), nameOf(low + span)]
     const [lowerName, upperName] = [random.pick(['gt', 'gte'] as const), random.pick(['lt', 'lte'] as const)]
     const reverse = random.chance(2, 3)
-    const range: ListRange = { [lowerName]: bytesOf(lower), [upperName]: bytesOf(upper), reverse }
+    const range: ListRange = { [lowerName]: toBytes(lower), [upperName]: toBytes(upper), reverse }
     const prefix = random.pick(['{one}', '{one}', lower.slice(0, -2)])
     const wanted = sorted.filter(
       (name) =>
@@ -71,8 +71,8 @@ test('A page of a range reads a few blocks of a large tag, in both directions (s
   fixture.put(names, 200)
   const { tableCount } = fixture.store.tables
   for (const [range, wanted] of [
-    [{ reverse: true, lt: bytesOf(names[5000]!) }, names.slice(4990, 5000).reverse()],
-    [{ gte: bytesOf(names[5000]!) }, names.slice(5000, 5010)],
+    [{ reverse: true, lt: toBytes(names[5000]!) }, names.slice(4990, 5000).reverse()],
+    [{ gte: toBytes(names[5000]!) }, names.slice(5000, 5010)],
   ] as const) {
     const before = fixture.disk.readsNow
     assert.deepEqual(fixture.page('{one}', 10, undefined, undefined, range).keys, wanted)
@@ -84,10 +84,10 @@ test('A page of a range reads a few blocks of a large tag, in both directions (s
 test('The cursor of a range is refused by a list with other bounds or another direction', () => {
   const fixture = new ListFixture({ seed: 5, segments: 12, hasTables: false })
   fixture.put(namesOf(5))
-  const gt = bytesOf(nameOf(0))
+  const gt = toBytes(nameOf(0))
   const { cursor } = fixture.page('{one}', 1, undefined, undefined, { gt })
   assert.deepEqual(fixture.page('{one}', 1, cursor, undefined, { gt }).keys, [nameOf(2)])
-  for (const range of [{}, { gte: gt }, { gt, lt: bytesOf(nameOf(4)) }, { gt, reverse: true }]) {
+  for (const range of [{}, { gte: gt }, { gt, lt: toBytes(nameOf(4)) }, { gt, reverse: true }]) {
     assert.throws(() => fixture.page('{one}', 1, cursor, undefined, range), { code: 'BAD_CURSOR' })
   }
 })

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { bucketOf, ShardFixture } from '../../support/engine/shard-fixture.ts'
 
 type Page = {
@@ -30,7 +30,7 @@ test('A list whose prefix contains a whole hash tag returns all matches from one
       `{${index}`,
     ])
     names.add(name)
-    assert.equal(fixture.put(bytesOf(name), bytesOf('v')).error, undefined)
+    assert.equal(fixture.put(toBytes(name), toBytes('v')).error, undefined)
   }
   let frames = 0
   const listed = (prefix: string, limit: number): string[] => {
@@ -38,7 +38,7 @@ test('A list whose prefix contains a whole hash tag returns all matches from one
     let cursor: Uint8Array | undefined
     do {
       const { error, response } = fixture.wait<Page>((done) => {
-        fixture.router.list(bucketOf(), { prefix: bytesOf(prefix), limit, values: false, cursor }, done)
+        fixture.router.list(bucketOf(), { prefix: toBytes(prefix), limit, values: false, cursor }, done)
       })
       assert.equal(error, undefined)
       frames++
@@ -66,7 +66,7 @@ test('A list whose prefix contains a whole hash tag returns all matches from one
   const first = fixture.wait<Page>((done) => fixture.router.list(bucketOf(), { limit: 5, values: false }, done))
     .response!
   const rest = fixture.wait<Page>((done) => {
-    fixture.router.list(bucketOf(), { prefix: bytesOf('{3}'), limit: 1000, values: false, cursor: first.cursor }, done)
+    fixture.router.list(bucketOf(), { prefix: toBytes('{3}'), limit: 1000, values: false, cursor: first.cursor }, done)
   })
   assert.equal(rest.error?.code, 'BAD_CURSOR')
   fixture.close()

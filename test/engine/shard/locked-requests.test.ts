@@ -7,11 +7,11 @@ import type { TransactionResponse, TransactOperation } from '../../../src/model/
 import type { SlotLock } from '../../../src/model/versions/strong/slot-locks.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { ShardFixture, send, strongBucket } from '../../support/engine/shard-fixture.ts'
 
-const key = bytesOf('key')
-const put = (text: string): TransactOperation => ({ op: 'put', key, value: bytesOf(text) })
+const key = toBytes('key')
+const put = (text: string): TransactOperation => ({ op: 'put', key, value: toBytes(text) })
 
 function heldFixture(segmentBytes = 65536) {
   const clock = new SimClock()

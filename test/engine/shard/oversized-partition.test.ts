@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { PartitionSizeCheck, readOversizedPartition } from '../../../src/engine/shard/oversized-partition.ts'
 import { ControlWord } from '../../../src/engine/storage/shard-memory.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { lowerLimits } from '../../support/limits.ts'
 import { ListFixture } from './list-fixture.ts'
 
@@ -12,7 +12,7 @@ const namesOf = (prefix: string, count: number): string[] => Array.from({ length
 /** Returns a shard with these keys of 1 KB among others in tables, and a function that checks it. */
 function shardWith(keys: readonly string[], isReplicated = false) {
   const fixture = new ListFixture({ seed: 1, segments: 12, mayCompact: true })
-  if (isReplicated) assert.ok(fixture.store.partitions.track([partitionOfKey(bytesOf(keys[0]!))], false))
+  if (isReplicated) assert.ok(fixture.store.partitions.track([partitionOfKey(toBytes(keys[0]!))], false))
   fixture.put(keys, 1000)
   fixture.put(namesOf('other', 100), 10_000)
   const { memory } = fixture.store.options
@@ -31,7 +31,7 @@ test('A partition is oversized near the limit of a table, of memory or of the di
   {
     using _ = lowerLimits({ partitionBytesWarn: 900_000 })
     const { bytes, keys, ...found } = check()!
-    assert.deepEqual(found, { partition: partitionOfKey(bytesOf('{big\n}')), limit: 'table', tag: 'big\\x0a' })
+    assert.deepEqual(found, { partition: partitionOfKey(toBytes('{big\n}')), limit: 'table', tag: 'big\\x0a' })
     assert.ok(bytes > 1e6 && bytes < 1.2e6 && Math.abs(keys - 1000) < 200, `${keys} keys in ${bytes} bytes`)
   }
   {
@@ -45,7 +45,7 @@ test('A partition is oversized near the limit of a table, of memory or of the di
 })
 
 test('An oversized partition names no tag unless most of its keys have it (slow)', () => {
-  const tags = namesOf('', 10_000).filter((tag) => partitionOfKey(bytesOf(tag)) === 7)
+  const tags = namesOf('', 10_000).filter((tag) => partitionOfKey(toBytes(tag)) === 7)
   const { check } = shardWith(tags.flatMap((tag) => namesOf(`{${tag}}`, 100)))
   using _ = lowerLimits({ partitionBytesWarn: 300_000 })
   assert.deepEqual([check()?.partition, check()?.tag], [7, undefined])

@@ -12,19 +12,19 @@ import { shardComparesPendingMax } from '../../../src/engine/shard/partition-com
 import { partitionOfSlot, slotOfKey } from '../../../src/model/slots.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { writeEntry } from '../../support/engine/request-frames.ts'
 import { type Result, ShardFixture, send } from '../../support/engine/shard-fixture.ts'
 import { decodeListing, keysFromScratch } from '../storage/partitions/partition-scan.ts'
 
-const partition = partitionOfSlot(slotOfKey(bytesOf('{tag}'), 0, 5))
+const partition = partitionOfSlot(slotOfKey(toBytes('{tag}'), 0, 5))
 const keyCount = 5000
 /** Size of a slice in partition-passes.ts. Chunks of the hash table are always visited whole. */
 const sliceRecordsMax = 1500
 
 function write(fixture: ShardFixture, name: string, isDelete = false): void {
-  const key = bytesOf(`{tag}${name}`)
-  const parts = isDelete ? ({ kind: 'delete' } as const) : { operand: bytesOf('value') }
+  const key = toBytes(`{tag}${name}`)
+  const parts = isDelete ? ({ kind: 'delete' } as const) : { operand: toBytes('value') }
   fixture.submit(writeEntry(key, fixture.options.clock.epochMs(), parts), assert.ifError)
 }
 

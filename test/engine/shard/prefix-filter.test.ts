@@ -11,7 +11,7 @@ import { listOrderIdleMs, passEntriesMax } from '../../../src/engine/shard/sorte
 import { EntryReader, writeEntry } from '../../../src/engine/storage/page-entries.ts'
 import { encodeSet } from '../../../src/engine/storage/portable-record.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { crc32 } from '../../support/engine/sim-store.ts'
 import { scale } from '../../tier.ts'
 import { valueSet } from '../storage/tables/table-fixture.ts'
@@ -22,7 +22,7 @@ const cartsOf = (first: number, count: number): string[] =>
   Array.from({ length: count }, (_, index) => `user:${first + index}:cart`)
 
 /** Selects a quarter of the partitions, because the index takes memory for each one with a key. */
-const isEarly = (name: string): boolean => partitionOfKey(bytesOf(name)) < 256
+const isEarly = (name: string): boolean => partitionOfKey(toBytes(name)) < 256
 
 /** Returns the keys of a list, and counts its searches and the keys that it added to the filter. */
 function counted(t: TestContext, fixture: ListFixture, prefix: string) {
@@ -40,12 +40,12 @@ function ingest(fixture: ListFixture, names: readonly string[], firstCounter: nu
   const chunk = new ByteWriter()
   for (const [index, key] of names
     .toSorted()
-    .map((name) => bytesOf(name))
+    .map((name) => toBytes(name))
     .entries()) {
     const set = valueSet(key, { counter: firstCounter + index })
     writeEntry(chunk, key, 0, key.length, encodeSet(set, { lowOf: () => 9, highOf: () => 9 }))
   }
-  const partition = partitionOfKey(bytesOf(names[0]!))
+  const partition = partitionOfKey(toBytes(names[0]!))
   const request = (verb: number, words: readonly number[], bytes: Uint8Array = new Uint8Array(0)): Uint8Array => {
     const payload = new ByteWriter()
     for (const word of words) payload.u32(word)

@@ -17,12 +17,12 @@ import { emptyVersionSet, type VersionSet } from '../../../src/model/versions/ve
 import { dedupIdOf } from '../../model/versions/sets.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { mergeEntry, writeEntry } from '../../support/engine/request-frames.ts'
 import { ShardFixture } from '../../support/engine/shard-fixture.ts'
 import { lowerLimits } from '../../support/limits.ts'
 
-const key = bytesOf('key')
+const key = toBytes('key')
 const partition = partitionOfKey(key)
 const hourMs = 3_600_000
 
@@ -95,7 +95,7 @@ class Replica {
   /** Overwrites another key until all present segments are retired. */
   recycle(): void {
     for (let writes = 0; writes < 150; writes++) {
-      assert.equal(this.fixture.put(bytesOf('hot'), new Uint8Array(3000)).error, undefined)
+      assert.equal(this.fixture.put(toBytes('hot'), new Uint8Array(3000)).error, undefined)
       this.fixture.tick()
     }
     assert.ok(this.fixture.store.recycler.segments > 16)
@@ -110,7 +110,7 @@ function setOf(actor: number, text: string, stamp?: Stamp): VersionSet {
     tombstone: text === '',
     expiresAtMs: 0,
     contentType: 'application/octet-stream',
-    value: bytesOf(text),
+    value: toBytes(text),
   }
   const version = { actor, counter: 1, stamp, isBlind: stamp !== undefined, ...content }
   return { ...emptyVersionSet, versions: [version], vector: [{ actor, counter: 1 }], lastBlindStamp: stamp }
@@ -201,7 +201,7 @@ test('Shard: a merge stores a dedup id even if all versions of the key were purg
   const dedupIds = [dedupIdOf(stampAt(nowMs + 600_000, 7))]
   replica.merge({ ...deleted, dedupIds })
   replica.restart()
-  replica.write({ operand: bytesOf('newer') })
+  replica.write({ operand: toBytes('newer') })
   replica.write({ kind: 'delete', stamp: stampAt(nowMs, 7) })
   assert.deepEqual(
     replica.held.versions.map(({ tombstone }) => tombstone),

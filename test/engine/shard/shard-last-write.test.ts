@@ -7,12 +7,12 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { bucketOf, ShardFixture } from '../../support/engine/shard-fixture.ts'
 import { fc } from '../../support/property.ts'
 
 const bucket = bucketOf({ conflict: 'lww' })
-const key = bytesOf('key')
+const key = toBytes('key')
 const shown = (fixture: ShardFixture): string | undefined => {
   const { values } = fixture.get(key, bucket)
   assert.ok(values.length <= 1)
@@ -23,15 +23,15 @@ test('Shard: with lww, a write with an old context wins over higher counters of 
   const disk = new SimDisk()
   const clock = new SimClock()
   const first = new ShardFixture({ disk, clock, actor: { low: 1, high: 1 } }).open()
-  const old = first.put(key, bytesOf('first'), {}, bucket).response!.context
-  for (let write = 0; write < 5; write++) first.put(key, bytesOf(`later ${write}`), {}, bucket)
+  const old = first.put(key, toBytes('first'), {}, bucket).response!.context
+  for (let write = 0; write < 5; write++) first.put(key, toBytes(`later ${write}`), {}, bucket)
   disk.kill(new SeededRandom(1))
   const second = new ShardFixture({ disk, clock, actor: { low: 2, high: 2 } }).open()
-  second.put(key, bytesOf('last'), { context: old }, bucket)
+  second.put(key, toBytes('last'), { context: old }, bucket)
   assert.equal(shown(second), 'last')
   second.delete(key, { context: old }, bucket)
   assert.equal(shown(second), undefined)
-  second.put(key, bytesOf('again'), { context: old }, bucket)
+  second.put(key, toBytes('again'), { context: old }, bucket)
   second.close()
   assert.equal(shown(new ShardFixture({ disk, clock, actor: { low: 3, high: 3 } }).open()), 'again')
 })
@@ -61,7 +61,7 @@ test('Shard: with lww, a read returns the latest write despite clock changes and
           fixture = new ShardFixture({ disk, clock, actor: { low: ++actors, high: 1 } }).open()
         } else if (kind === 'put') {
           expected = `value ${index}`
-          contexts.push(fixture.put(key, bytesOf(expected), options, bucket).response!.context)
+          contexts.push(fixture.put(key, toBytes(expected), options, bucket).response!.context)
         } else {
           expected = undefined
           contexts.push(fixture.delete(key, { context: options.context }, bucket).response!.context)

@@ -5,10 +5,10 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { ReadResponse, WriteResponse } from '../../../src/model/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { bucketOf, ShardFixture, send } from '../../support/engine/shard-fixture.ts'
 
-const value = (index: number): Uint8Array => bytesOf(String(index).padEnd(1000, '.'))
+const value = (index: number): Uint8Array => toBytes(String(index).padEnd(1000, '.'))
 const numberOf = (response: ReadResponse): number => Number.parseInt(textOf(response.values[0]!.value), 10)
 
 /**
@@ -35,20 +35,20 @@ test('Shard.receive() keeps all commands of a burst when one of them waits for a
   // These need several segments. The first command that waits is in the middle of a burst.
   const results = Array.from({ length: 60 }, (_, index) =>
     send<WriteResponse>((done) =>
-      fixture.router.mutate(bucketOf(), { op: 'put', key: bytesOf(`key-${index}`), value: value(index) }, done),
+      fixture.router.mutate(bucketOf(), { op: 'put', key: toBytes(`key-${index}`), value: value(index) }, done),
     ),
   )
   settle()
   for (const [index, { error, calls }] of results.entries()) {
     assert.equal(error, undefined)
     assert.equal(calls, 1)
-    assert.equal(numberOf(fixture.get(bytesOf(`key-${index}`))), index)
+    assert.equal(numberOf(fixture.get(toBytes(`key-${index}`))), index)
   }
 })
 
 test('Shard.receive() applies commands on one key in order while they wait for a segment', () => {
   const { fixture, settle } = openFixture()
-  const key = bytesOf('key')
+  const key = toBytes('key')
   const results = Array.from({ length: 60 }, (_, index) =>
     index % 7 === 2
       ? send<WriteResponse>((done) => fixture.router.mutate(bucketOf(), { op: 'delete', key }, done))
@@ -65,7 +65,7 @@ test('Shard.receive() refuses each waiting command exactly once when the disk is
   disk.fail({ kind: 'create', error: 'ENOSPC', times: Number.POSITIVE_INFINITY })
   const results = Array.from({ length: 60 }, (_, index) =>
     send<WriteResponse>((done) =>
-      fixture.router.mutate(bucketOf(), { op: 'put', key: bytesOf(`key-${index}`), value: value(index) }, done),
+      fixture.router.mutate(bucketOf(), { op: 'put', key: toBytes(`key-${index}`), value: value(index) }, done),
     ),
   )
   settle()
@@ -76,6 +76,6 @@ test('Shard.receive() refuses each waiting command exactly once when the disk is
     assert.equal(error?.outcome, 'none')
   }
   for (const [index, { error }] of results.entries()) {
-    assert.equal(fixture.get(bytesOf(`key-${index}`)).values.length, error === undefined ? 1 : 0)
+    assert.equal(fixture.get(toBytes(`key-${index}`)).values.length, error === undefined ? 1 : 0)
   }
 })

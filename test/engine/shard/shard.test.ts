@@ -11,7 +11,7 @@ import { MemoryBudget } from '../../../src/engine/storage/space/memory-budget.ts
 import type { ReadResponse, WriteRequestOptions, WriteResponse } from '../../../src/model/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import {
   bucketOf,
   type Result,
@@ -22,7 +22,7 @@ import {
 } from '../../support/engine/shard-fixture.ts'
 
 const bucket = bucketOf()
-const key = bytesOf('key')
+const key = toBytes('key')
 
 function openFixture(options: Partial<ShardFixtureOptions> = {}): {
   fixture: ShardFixture
@@ -42,7 +42,7 @@ const sendPut = (
   options: WriteRequestOptions = {},
   of = key,
 ): Result<WriteResponse> =>
-  send((done) => fixture.router.mutate(bucket, { op: 'put', key: of, value: bytesOf(text), options }, done))
+  send((done) => fixture.router.mutate(bucket, { op: 'put', key: of, value: toBytes(text), options }, done))
 const sendDelete = (fixture: ShardFixture, options: WriteRequestOptions = {}): Result<WriteResponse> =>
   send((done) => fixture.router.mutate(bucket, { op: 'delete', key, options }, done))
 const textsOf = ({ values }: ReadResponse): string[] => values.map(({ value }) => textOf(value)).sort()
@@ -54,10 +54,10 @@ const codeOf = ({ error }: Result<unknown>): string | undefined =>
 
 test('Shard: commands of one iteration share one write and one sync, and get responses afterwards', () => {
   const { fixture, disk } = openFixture()
-  fixture.put(key, bytesOf('before'))
+  fixture.put(key, toBytes('before'))
   const { write, sync } = disk.calls
   const results = Array.from({ length: 50 }, (_, index) =>
-    sendPut(fixture, `value ${index}`, {}, bytesOf(`key ${index}`)),
+    sendPut(fixture, `value ${index}`, {}, toBytes(`key ${index}`)),
   )
   assert.ok(results.every(({ calls }) => calls === 0))
   fixture.iterate()
@@ -77,7 +77,7 @@ test('Shard: readers see a synced write only after its sync, and responses keep 
     sendPut(fixture, 'first'),
     sendDelete(fixture),
     sendPut(fixture, 'second'),
-    sendPut(fixture, 'other', {}, bytesOf('o')),
+    sendPut(fixture, 'other', {}, toBytes('o')),
   ]
   fixture.iterate()
   assert.ok(disk.pendingOperations > 0, 'A sync is under way')
@@ -113,14 +113,14 @@ test('Shard: writes below sync are synced until the catalog has noted that such 
     assert.equal(first.response?.receipt.durable, !unsyncedRecorded)
     assert.equal(disk.calls.sync - sync, unsyncedRecorded ? 0 : 1)
     assert.equal(fixture.shards[0]!.unsyncedRecorded, true, 'The shard asked to record that it has unsynced writes')
-    assert.equal(fixture.put(key, bytesOf('second'), { durability: 'os' }).response?.receipt.durable, false)
-    assert.equal(fixture.put(key, bytesOf('third'), { durability: 'sync' }).response?.receipt.durable, true)
+    assert.equal(fixture.put(key, toBytes('second'), { durability: 'os' }).response?.receipt.durable, false)
+    assert.equal(fixture.put(key, toBytes('third'), { durability: 'sync' }).response?.receipt.durable, true)
   }
 })
 
 test('Shard: writes below sync are synced after the interval', () => {
   const { fixture, disk, clock } = openFixture({ unsyncedRecorded: true })
-  fixture.put(key, bytesOf('value'), { durability: 'interval' })
+  fixture.put(key, toBytes('value'), { durability: 'interval' })
   const { sync } = disk.calls
   clock.advance(100)
   fixture.tick()
@@ -132,7 +132,7 @@ test('Shard: writes below sync are synced after the interval', () => {
 test('Shard: preconditions see earlier commands of the same iteration', () => {
   const { fixture } = openFixture()
   const write = (text: string | undefined, options: WriteRequestOptions): Result<WriteResponse> => {
-    const operation = text === undefined ? ({ op: 'delete' } as const) : ({ op: 'put', value: bytesOf(text) } as const)
+    const operation = text === undefined ? ({ op: 'delete' } as const) : ({ op: 'put', value: toBytes(text) } as const)
     return send((done) => fixture.router.mutate(strongBucket, { ...operation, key, options }, done))
   }
   const results = [
@@ -152,7 +152,7 @@ test('Shard: preconditions see earlier commands of the same iteration', () => {
 test('Shard: If-Match accepts only the current etag of a value that exists', () => {
   const { fixture, clock } = openFixture()
   const put = (text: string, options: WriteRequestOptions = {}) =>
-    fixture.put(key, bytesOf(text), options, strongBucket)
+    fixture.put(key, toBytes(text), options, strongBucket)
   const first = put('one').response!.etag!
   const second = put('two', { ifMatch: ['ffffffffffffffff', first] }).response!.etag!
   assert.notEqual(first, second)
@@ -173,26 +173,26 @@ test('Shard: If-Match accepts only the current etag of a value that exists', () 
 
 test('Shard: a write with a context replaces the versions it covers and keeps the others', () => {
   const { fixture } = openFixture()
-  const context = fixture.put(key, bytesOf('base')).response!.context!
-  assert.equal(fixture.put(key, bytesOf('a'), { context }).response!.siblings, 1)
-  assert.equal(fixture.put(key, bytesOf('b'), { context }).response!.siblings, 2)
+  const context = fixture.put(key, toBytes('base')).response!.context!
+  assert.equal(fixture.put(key, toBytes('a'), { context }).response!.siblings, 1)
+  assert.equal(fixture.put(key, toBytes('b'), { context }).response!.siblings, 2)
   const both = fixture.get(key)
   assert.deepEqual(textsOf(both), ['a', 'b'])
   assert.equal(fixture.delete(key, { context }).response!.siblings, 2, 'A delete that saw neither')
   assert.deepEqual(textsOf(fixture.get(key)), ['a', 'b'])
-  assert.equal(fixture.put(key, bytesOf('merged'), { context: both.context }).response!.siblings, 1)
+  assert.equal(fixture.put(key, toBytes('merged'), { context: both.context }).response!.siblings, 1)
   assert.deepEqual(textsOf(fixture.get(key)), ['merged'])
   // A write without a context replaces all versions.
-  fixture.put(key, bytesOf('c'), { context })
-  assert.equal(fixture.put(key, bytesOf('blind')).response!.siblings, 1)
+  fixture.put(key, toBytes('c'), { context })
+  assert.equal(fixture.put(key, toBytes('blind')).response!.siblings, 1)
   assert.deepEqual(textsOf(fixture.get(key)), ['blind'])
 })
 
 test('Shard: a context with an unknown actor is accepted and survives a restart', () => {
   const { fixture: other } = openFixture({ actor: { low: 77, high: 78 } })
-  const context = other.put(key, bytesOf('elsewhere')).response!.context!
+  const context = other.put(key, toBytes('elsewhere')).response!.context!
   const { fixture, disk, clock } = openFixture()
-  const written = fixture.put(key, bytesOf('here'), { context }).response!
+  const written = fixture.put(key, toBytes('here'), { context }).response!
   assert.equal(written.siblings, 1)
   const { context: seen } = fixture.get(key)
   assert.deepEqual(seen, written.context)
@@ -202,15 +202,15 @@ test('Shard: a context with an unknown actor is accepted and survives a restart'
 
 test('Shard: a context with unknown writes of its own actor is refused, and requests a new actor', () => {
   const { fixture: ahead } = openFixture()
-  for (let write = 0; write < 5; write++) ahead.put(key, bytesOf('lost'))
+  for (let write = 0; write < 5; write++) ahead.put(key, toBytes('lost'))
   const context = ahead.get(key).context!
   const { fixture } = openFixture()
-  assert.equal(codeOf(fixture.put(key, bytesOf('value'), { context })), 'NOT_READY none')
+  assert.equal(codeOf(fixture.put(key, toBytes('value'), { context })), 'NOT_READY none')
   assert.equal(fixture.actorIsStale, 1)
   assert.equal(codeOf(fixture.delete(key, { context })), 'NOT_READY none', 'A delete of a missing key is refused, too')
   assert.equal(fixture.actorIsStale, 2)
   assert.deepEqual(textsOf(fixture.get(key)), [])
-  assert.equal(fixture.put(key, bytesOf('value')).error, undefined, 'Writes without a context still succeed')
+  assert.equal(fixture.put(key, toBytes('value')).error, undefined, 'Writes without a context still succeed')
 })
 
 test('Shard: deleting an absent key writes nothing', () => {
@@ -219,7 +219,7 @@ test('Shard: deleting an absent key writes nothing', () => {
   const absent = fixture.delete(key).response!
   assert.deepEqual([absent.etag, absent.context, absent.siblings], [undefined, undefined, 0])
   assert.equal(disk.calls.write, write)
-  fixture.put(key, bytesOf('value'))
+  fixture.put(key, toBytes('value'))
   const gone = fixture.delete(key).response!
   assert.ok(gone.etag !== undefined && gone.context !== undefined)
   const again = fixture.delete(key).response!
@@ -229,22 +229,22 @@ test('Shard: deleting an absent key writes nothing', () => {
 
 test('Shard: at the cap of siblings, a write that adds one is refused, a merging write succeeds', () => {
   const { fixture } = openFixture({ segmentBytes: 65536 })
-  const context = fixture.put(key, bytesOf('base')).response!.context!
+  const context = fixture.put(key, toBytes('base')).response!.context!
   for (let sibling = 0; sibling < BucketLimits.siblingsMax; sibling++) {
-    assert.equal(fixture.put(key, bytesOf(`${sibling}`), { context }).error, undefined)
+    assert.equal(fixture.put(key, toBytes(`${sibling}`), { context }).error, undefined)
   }
   assert.equal(fixture.get(key).values.length, BucketLimits.siblingsMax)
-  assert.equal(codeOf(fixture.put(key, bytesOf('one more'), { context })), 'TOO_MANY_SIBLINGS none')
+  assert.equal(codeOf(fixture.put(key, toBytes('one more'), { context })), 'TOO_MANY_SIBLINGS none')
   assert.equal(fixture.get(key).values.length, BucketLimits.siblingsMax)
   const { context: all } = fixture.get(key)
-  assert.equal(fixture.put(key, bytesOf('merged'), { context: all }).response!.siblings, 1)
+  assert.equal(fixture.put(key, toBytes('merged'), { context: all }).response!.siblings, 1)
 })
 
 test('Shard: a write is refused when the siblings together would be too large (slow)', () => {
   const valueBytesMax = Limits.valueBytesDefault
   const { fixture } = openFixture({ segmentBytes: 16 * 1024 * 1024, segments: 12 })
   const value = new Uint8Array(valueBytesMax - 100)
-  const context = fixture.put(key, bytesOf('base')).response!.context!
+  const context = fixture.put(key, toBytes('base')).response!.context!
   let taken = 0
   for (;;) {
     const result = fixture.put(key, value, { context })
@@ -261,7 +261,7 @@ test('Shard: a write is refused when the siblings together would be too large (s
 test('Shard: a value expires on time for readers, and becomes a tombstone after the grace period', () => {
   const { fixture, clock } = openFixture()
   const expiresAtMs = clock.epochMs() + 1000
-  assert.equal(fixture.put(key, bytesOf('value'), { ttlMs: 1000 }).response!.expiresAtMs, expiresAtMs)
+  assert.equal(fixture.put(key, toBytes('value'), { ttlMs: 1000 }).response!.expiresAtMs, expiresAtMs)
   assert.equal(fixture.get(key).values[0]!.expiresAtMs, expiresAtMs)
   clock.advance(999)
   assert.deepEqual(textsOf(fixture.get(key)), ['value'])
@@ -287,7 +287,7 @@ test('Shard: keys of a deleted bucket are removed from memory and stay away afte
   const { fixture, disk, clock } = openFixture({ retiredBuckets })
   const other = bucketOf({ id: 2 as never })
   for (let index = 0; index < 40; index++) {
-    fixture.put(bytesOf(`key${index}`), bytesOf('value'), {}, index % 2 === 0 ? bucket : other)
+    fixture.put(toBytes(`key${index}`), toBytes('value'), {}, index % 2 === 0 ? bucket : other)
   }
   const { store } = fixture
   assert.equal(store.index.entries, 40)
@@ -295,7 +295,7 @@ test('Shard: keys of a deleted bucket are removed from memory and stay away afte
   store.reclaimRetired()
   for (let tick = 0; tick < 200; tick++) fixture.tick()
   assert.equal(store.index.entries, 20)
-  for (let index = 0; index < 40; index += 2) assert.deepEqual(textsOf(fixture.get(bytesOf(`key${index}`))), ['value'])
+  for (let index = 0; index < 40; index += 2) assert.deepEqual(textsOf(fixture.get(toBytes(`key${index}`))), ['value'])
   fixture.close()
   const next = openFixture({ disk, clock, retiredBuckets }).fixture
   assert.equal(next.store.index.entries, 20)
@@ -303,18 +303,18 @@ test('Shard: keys of a deleted bucket are removed from memory and stay away afte
 
 test('Shard: after a log failure writes fail with its code, reads succeed, and it is reported once', () => {
   const { fixture, disk } = openFixture()
-  fixture.put(key, bytesOf('kept'))
+  fixture.put(key, toBytes('kept'))
   disk.fail({ kind: 'sync', error: 'EIO' })
   const uncertain = [
     sendPut(fixture, 'doubtful'),
     sendDelete(fixture),
-    sendPut(fixture, 'another', {}, bytesOf('other')),
+    sendPut(fixture, 'another', {}, toBytes('other')),
   ]
   fixture.settle()
   assert.deepEqual(uncertain.map(codeOf), new Array(3).fill('DISK_FAILED unknown'))
   for (let attempt = 0; attempt < 3; attempt++) {
-    assert.equal(codeOf(fixture.put(key, bytesOf('later'))), 'DISK_FAILED none')
-    assert.equal(codeOf(fixture.delete(bytesOf('absent'))), 'DISK_FAILED none')
+    assert.equal(codeOf(fixture.put(key, toBytes('later'))), 'DISK_FAILED none')
+    assert.equal(codeOf(fixture.delete(toBytes('absent'))), 'DISK_FAILED none')
     fixture.tick()
   }
   assert.equal(fixture.failures.length, 1)
@@ -339,7 +339,7 @@ test('Shard: a response with STORE_FULL advises a memory size, whatever the expi
   t.mock.getter(MemoryBudget.prototype, 'memoryMiBWanted', () => 70_000)
   t.mock.method(fixture.store, 'allocate', () => 0)
   fixture.store.refusal = new SunwiseError('STORE_FULL', 'No memory')
-  const [lasting, expiring] = [{}, { ttlMs: 60_000 }].map((options) => fixture.put(key, bytesOf('v'), options).error!)
+  const [lasting, expiring] = [{}, { ttlMs: 60_000 }].map((options) => fixture.put(key, toBytes('v'), options).error!)
   assert.match(lasting!.message, /start with --memory 70000mb$/)
   assert.equal(expiring!.message, lasting!.message)
 })

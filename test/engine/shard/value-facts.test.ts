@@ -2,20 +2,20 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { WriteResponse } from '../../../src/model/requests.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { bucketOf, send } from '../../support/engine/shard-fixture.ts'
 import { ListFixture } from './list-fixture.ts'
 
 test('Shard: siblings of the same millisecond have its time, and are not copies of one write', () => {
   const { fixture } = new ListFixture({ seed: 1, segments: 12, hasTables: false })
   const { clock } = fixture.options
-  const key = bytesOf('key')
-  const first = fixture.put(key, bytesOf('first')).response!
+  const key = toBytes('key')
+  const first = fixture.put(key, toBytes('first')).response!
   assert.equal(first.modifiedAtMs, clock.epochMs())
   clock.advance(7)
   const { context } = first
-  const left = fixture.put(key, bytesOf('left'), { context }).response!
-  assert.equal(fixture.put(key, bytesOf('right'), { context }).response!.siblings, 2)
+  const left = fixture.put(key, toBytes('left'), { context }).response!
+  assert.equal(fixture.put(key, toBytes('right'), { context }).response!.siblings, 2)
   assert.deepEqual(
     fixture.get(key).values.map(({ modifiedAtMs }) => modifiedAtMs),
     [clock.epochMs(), clock.epochMs()],
@@ -23,7 +23,7 @@ test('Shard: siblings of the same millisecond have its time, and are not copies 
   fixture.delete(key, { context: left.context })
   assert.deepEqual(
     fixture.get(key).values.map(({ value }) => value),
-    [bytesOf('right')],
+    [toBytes('right')],
   )
 })
 
@@ -32,7 +32,7 @@ test('Shard: a delete finds a value that is only in a table, without blocking on
   const readPolicy = { mayWait: () => !isSlow, begin: () => 0, end: () => false }
   const lists = new ListFixture({ seed: 2, segments: 12, readPolicy })
   lists.put(['fast', 'slow', 'gone'])
-  lists.fixture.put(bytesOf('expired'), bytesOf('v'), { ttlMs: 5 })
+  lists.fixture.put(toBytes('expired'), toBytes('v'), { ttlMs: 5 })
   lists.put(
     Array.from({ length: 4000 }, (_, index) => `filler ${index}`),
     200,
@@ -44,7 +44,7 @@ test('Shard: a delete finds a value that is only in a table, without blocking on
   )
   const existed = (key: string): boolean | undefined => {
     const result = send<WriteResponse>((done) =>
-      lists.fixture.router.mutate(bucketOf(), { op: 'delete', key: bytesOf(key) }, done),
+      lists.fixture.router.mutate(bucketOf(), { op: 'delete', key: toBytes(key) }, done),
     )
     for (let round = 0; result.calls === 0 && round < 1000; round++) lists.step()
     return result.response?.existed

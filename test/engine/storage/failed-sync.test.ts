@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { ShardFixture } from '../../support/engine/shard-fixture.ts'
 import { scale } from '../../tier.ts'
 import { logWorkload } from './workload/storage-workload.ts'
@@ -18,23 +18,23 @@ test('Store: a value read as durable after a failed sync and a restart survives 
     const disk = new SimDisk({ random: new SeededRandom(seed) })
     const clock = new SimClock()
     const fixture = new ShardFixture({ disk, clock }).open()
-    assert.equal(fixture.put(bytesOf('early'), bytesOf('value')).error, undefined)
+    assert.equal(fixture.put(toBytes('early'), toBytes('value')).error, undefined)
     disk.fail({ kind: 'sync', error: 'EIO' })
-    const { error } = fixture.put(bytesOf('key'), bytesOf('in doubt'))
+    const { error } = fixture.put(toBytes('key'), toBytes('in doubt'))
     assert.equal(error?.outcome, 'unknown')
     disk.kill(new SeededRandom(seed))
 
     const next = new ShardFixture({ disk, clock, actor: { low: 2, high: 2 } }).open()
-    const read = next.get(bytesOf('key'))
+    const read = next.get(toBytes('key'))
     assert.ok(read.receipt.durable)
     const seen = read.values.map(({ value }) => textOf(value))
     for (let write = 0; write < 5; write++) {
-      assert.ok(next.put(bytesOf(`later ${write}`), bytesOf('value')).response?.receipt.durable)
+      assert.ok(next.put(toBytes(`later ${write}`), toBytes('value')).response?.receipt.durable)
     }
     disk.crash(new SeededRandom(seed))
 
     const last = new ShardFixture({ disk, clock, actor: { low: 3, high: 3 } }).open()
-    const values = (key: string): string[] => last.get(bytesOf(key)).values.map(({ value }) => textOf(value))
+    const values = (key: string): string[] => last.get(toBytes(key)).values.map(({ value }) => textOf(value))
     assert.deepEqual(values('early'), ['value'])
     for (let write = 0; write < 5; write++) assert.deepEqual(values(`later ${write}`), ['value'], `later ${write}`)
     assert.deepEqual(values('key'), seen, 'Values that were served as durable survive')

@@ -15,7 +15,7 @@ import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { bucketOf, directoryOf, type Result, ShardFixture, send } from '../../support/engine/shard-fixture.ts'
 import { tableJobs } from '../../support/engine/sim-store.ts'
 import { fc } from '../../support/property.ts'
@@ -60,7 +60,7 @@ class PinRun {
     this.catalog = new SimCatalog({ random: this.random.fork('catalog'), completions })
     this.jobs = new SimJobs(this.disk, tableJobs)
     this.keys = Array.from({ length: 400 }, (_, index) => ({
-      name: bytesOf(`{${index % 29}}key${index}`),
+      name: toBytes(`{${index % 29}}key${index}`),
       states: [''],
       context: undefined,
       pending: undefined,
@@ -120,7 +120,7 @@ class PinRun {
     const result = send<WriteResponse>((done) =>
       isDelete
         ? this.fixture.router.mutate(bucketOf(), { op: 'delete', key: key.name, options }, done)
-        : this.fixture.router.mutate(bucketOf(), { op: 'put', key: key.name, value: bytesOf(next), options }, done),
+        : this.fixture.router.mutate(bucketOf(), { op: 'put', key: key.name, value: toBytes(next), options }, done),
     )
     key.pending = { result, next }
     this.collect()
@@ -189,7 +189,7 @@ class PinRun {
       for (const { segment, bytes, head } of segments) {
         this.live(random.below(random.pick([20, 100])))
         const path = `${directoryOf(shard)}/${segmentFileName(segment)}`
-        put(image, path, head ?? disk.bytesOf(path).subarray(0, bytes))
+        put(image, path, head ?? disk.contentsOf(path).subarray(0, bytes))
         if (head === undefined) tally.segments++
       }
     }
@@ -200,7 +200,7 @@ class PinRun {
     for (const tableId of random.shuffle(ids)) {
       this.live(random.below(60))
       const path = `tables/${tableFileName(tableId)}`
-      put(image, path, disk.bytesOf(path))
+      put(image, path, disk.contentsOf(path))
       tally.tables++
     }
     if (this.fixture.shards.some(({ store }) => store.tables.files.removalsDeferred > 0)) tally.removalsDeferred++

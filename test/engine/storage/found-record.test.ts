@@ -4,7 +4,7 @@ import { FoundRecord, KeptRecords } from '../../../src/engine/storage/found-reco
 import { encodeRecord } from '../../../src/engine/storage/record.ts'
 import { emptyVersionSet } from '../../../src/model/versions/version-set.ts'
 
-const bytesOf = ({ u8, at, bytes }: FoundRecord): Uint8Array => u8.slice(at, at + bytes)
+const toBytes = ({ u8, at, bytes }: FoundRecord): Uint8Array => u8.slice(at, at + bytes)
 
 describe('KeptRecords', () => {
   it('keeps records from tables intact while later lookups overwrite their block', () => {
@@ -19,9 +19,9 @@ describe('KeptRecords', () => {
         const key = Buffer.from(`key ${command} ${index}`)
         encodeRecord(u8, i32, 16, 0, 1, key, 0, key.length, emptyVersionSet)
         found.inBuffer(u8, i32, 16)
-        return { expected: bytesOf(found), copy: kept.keep(found) }
+        return { expected: toBytes(found), copy: kept.keep(found) }
       })
-      for (const { expected, copy } of records) assert.deepEqual(bytesOf(copy), expected)
+      for (const { expected, copy } of records) assert.deepEqual(toBytes(copy), expected)
       assert.equal(
         kept.copiedBytes,
         records.reduce((sum, { expected }) => sum + expected.length, 0),

@@ -16,7 +16,7 @@ import { noBlocks } from '../../../src/engine/storage/tables/reads/loaded-blocks
 import { partitionOfSlot, slotOfKey } from '../../../src/model/slots.ts'
 import { emptyKeyMetadata, encodeKeyMetadata } from '../../../src/model/versions/strong/key-metadata.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { logDirectory } from '../../support/engine/sim-store.ts'
 import { StoreFixture } from '../../support/engine/store-fixture.ts'
 
@@ -39,7 +39,7 @@ const counters = new Int32Array(Limits.partitions)
 const target = new Int32Array(256)
 
 const records = Array.from({ length: 8192 }, (_, index) => {
-  const key = bytesOf(`key ${index}`)
+  const key = toBytes(`key ${index}`)
   const stamp = { timeUs: 1000 * nowMs, id: 2 ** 50 }
   const tombstone = index % 3 === 1
   const expiresAtMs = index % 3 === 2 ? 2 * nowMs : 0

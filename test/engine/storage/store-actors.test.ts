@@ -8,7 +8,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { LogActors } from '../../../src/engine/storage/log/log-actors.ts'
 import { createShardMemory } from '../../../src/engine/storage/shard-memory.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { logDirectory } from '../../support/engine/sim-store.ts'
 import { StoreFixture } from '../../support/engine/store-fixture.ts'
 
@@ -21,11 +21,11 @@ const newDisk = (): SimDisk => {
 test('ShardStore.actorIndex() logs an actor again if the group that defined it was dropped', () => {
   const disk = newDisk()
   const fixture = new StoreFixture(disk).open()
-  fixture.put('first', bytesOf('value'))
+  fixture.put('first', toBytes('value'))
   fixture.store.commit()
   const foreign = fixture.store.actors.indexOf(7, 8)
   disk.fail({ kind: 'write', error: 'ENOSPC' })
-  assert.equal(typeof fixture.put('dropped', bytesOf('value')), 'number')
+  assert.equal(typeof fixture.put('dropped', toBytes('value')), 'number')
   fixture.store.commit()
   assert.equal(fixture.failures.length, 1)
   // The next group refers to the actor, too, so the log must define it again.
@@ -39,7 +39,7 @@ test('ShardStore.actorIndex() logs an actor again if the group that defined it w
     stamp: undefined,
     isBlind: false,
     contentType: 'application/octet-stream',
-    value: bytesOf('value'),
+    value: toBytes('value'),
   }
   const vector = [
     { actor: own, counter },
@@ -67,7 +67,7 @@ test('ShardStore.actorIndex() logs an actor again if the group that defined it w
 test('ShardStore.changeActor() works with a full log, and the next record uses the new actor', () => {
   const disk = newDisk()
   const fixture = new StoreFixture(disk, { segments: 8 }).open()
-  fixture.put('old', bytesOf('value'))
+  fixture.put('old', toBytes('value'))
   fixture.store.commit()
   disk.fail({ kind: 'create', error: 'ENOSPC', times: Number.POSITIVE_INFINITY })
   let filled = 0
@@ -79,7 +79,7 @@ test('ShardStore.changeActor() works with a full log, and the next record uses t
   fixture.store.changeActor({ low: 9, high: 9 })
   disk.heal()
   fixture.store.tick(1_000, 1_000)
-  assert.equal(typeof fixture.put('new', bytesOf('value')), 'number')
+  assert.equal(typeof fixture.put('new', toBytes('value')), 'number')
   fixture.close()
   const next = new StoreFixture(disk, { actor: { low: 9, high: 9 } }).open()
   const idOf = (key: string): number => next.store.actors.lowOf(next.get(key)!.versions[0]!.actor)

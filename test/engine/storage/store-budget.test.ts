@@ -6,7 +6,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { Durability } from '../../../src/config.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { ShardFixture } from '../../support/engine/shard-fixture.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
@@ -40,7 +40,7 @@ function tick(fixture: ShardFixture, ticks = 1): void {
 }
 
 const textAt = (fixture: ShardFixture, key: string): string | undefined => {
-  const [first] = fixture.get(bytesOf(key)).values
+  const [first] = fixture.get(toBytes(key)).values
   return first === undefined ? undefined : textOf(first.value)
 }
 
@@ -49,7 +49,7 @@ type Refusal = { readonly code: ErrorCode; readonly outcome: string } | undefine
 /** Puts a value, and retries while the store is overloaded. Returns a final refusal. */
 function put(fixture: ShardFixture, key: string, text: string): Refusal {
   for (let attempt = 0; ; attempt++) {
-    const { error } = fixture.put(bytesOf(key), bytesOf(text))
+    const { error } = fixture.put(toBytes(key), toBytes(text))
     if (error === undefined) return undefined
     assert.equal(error.outcome, 'none', error.message)
     if (error.code !== 'OVERLOADED') return { code: error.code, outcome: error.outcome }
@@ -114,7 +114,7 @@ test('Store: at its memory budget every key can be deleted, and the space is usa
       const held = fill(fixture, [40, 300, 2000][round]!)
       assert.ok(held.size > 10)
       for (const key of held.keys()) {
-        const { error } = fixture.delete(bytesOf(key))
+        const { error } = fixture.delete(toBytes(key))
         assert.equal(error, undefined, `Deleting ${key} in round ${round}: ${error?.message}`)
         assert.equal(textAt(fixture, key), undefined)
       }
@@ -122,7 +122,7 @@ test('Store: at its memory budget every key can be deleted, and the space is usa
       for (const key of held.keys()) assert.equal(textAt(fixture, key), undefined)
       const again = fill(fixture, [40, 300, 2000][round]!)
       assertHolds(fixture, again)
-      for (const key of again.keys()) assert.equal(fixture.delete(bytesOf(key)).error, undefined)
+      for (const key of again.keys()) assert.equal(fixture.delete(toBytes(key)).error, undefined)
       tick(fixture, 50)
     }
     fixture.close()
@@ -159,7 +159,7 @@ test('Store: putting and deleting new keys never fills it, because tombstones ar
   const writes = 4000 * scale
   for (let write = 0; write < writes; write++) {
     assert.equal(put(fixture, `{one}${write}`, 'v'.repeat(write % 200)), undefined)
-    if (write >= 5) assert.equal(fixture.delete(bytesOf(`{one}${write - 5}`)).error, undefined)
+    if (write >= 5) assert.equal(fixture.delete(toBytes(`{one}${write - 5}`)).error, undefined)
     if (write % 4 === 0) tick(fixture)
   }
   assert.ok(fixture.store.index.entries < 500, 'Tombstones go')
@@ -179,7 +179,7 @@ test('Store: random writes near the memory budget never block the store or lose 
       for (let write = 0; write < 400; write++) {
         const key = `{one}${random.below(120)}`
         if (random.chance(1, 6)) {
-          const { error } = fixture.delete(bytesOf(key))
+          const { error } = fixture.delete(toBytes(key))
           assert.equal(error, undefined, `A delete is always admitted: ${error?.message}`)
           held.delete(key)
         } else {
@@ -196,7 +196,7 @@ test('Store: random writes near the memory budget never block the store or lose 
       const next = openFixture('os', disk, 2).fixture
       assertHolds(next, held, keys)
       // After a restart, too, all keys can be deleted and a new one written.
-      for (const key of held.keys()) assert.equal(next.delete(bytesOf(key)).error, undefined)
+      for (const key of held.keys()) assert.equal(next.delete(toBytes(key)).error, undefined)
       tick(next, 30)
       assert.equal(put(next, '{one}last', 'value'), undefined)
     }),

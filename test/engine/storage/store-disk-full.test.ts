@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
 import { ShardFixture } from '../../support/engine/shard-fixture.ts'
 import { logDirectory } from '../../support/engine/sim-store.ts'
 import { StoreFixture } from '../../support/engine/store-fixture.ts'
@@ -29,7 +29,7 @@ for (const segmentsThatFit of [6, 9, 14]) {
     let refusal: string | undefined
     for (let index = 0; refusal === undefined; index++) {
       assert.ok(index < 5000, 'The disk fills up')
-      const { error } = fixture.put(bytesOf(`{one}key ${index}`), bytesOf(value))
+      const { error } = fixture.put(toBytes(`{one}key ${index}`), toBytes(value))
       if (error === undefined) held.add(`{one}key ${index}`)
       else if (error.code === 'OVERLOADED') pass(fixture)
       else {
@@ -39,7 +39,7 @@ for (const segmentsThatFit of [6, 9, 14]) {
     }
     assert.equal(refusal, 'DISK_FULL')
     for (let index = 0; index < held.size; index += 2) {
-      const { error } = fixture.delete(bytesOf(`{one}key ${index}`))
+      const { error } = fixture.delete(toBytes(`{one}key ${index}`))
       assert.equal(error, undefined, `Delete ${index} of ${held.size} has space`)
       held.delete(`{one}key ${index}`)
       if (index % 16 === 0) pass(fixture)
@@ -47,7 +47,7 @@ for (const segmentsThatFit of [6, 9, 14]) {
     for (let index = held.size; index > 0; index--) pass(fixture)
     const wanted = Math.floor(held.size / 4)
     for (let index = 0; index < wanted; index++) {
-      const { error } = fixture.put(bytesOf(`{one}new ${index}`), bytesOf(value))
+      const { error } = fixture.put(toBytes(`{one}new ${index}`), toBytes(value))
       if (error?.code === 'OVERLOADED') pass(fixture)
       else {
         assert.equal(error, undefined, `Put ${index} of ${wanted} has space`)
@@ -57,7 +57,7 @@ for (const segmentsThatFit of [6, 9, 14]) {
     assert.ok([...held].filter((key) => key.startsWith('{one}new')).length > wanted / 2)
     fixture.close()
     const again = new ShardFixture(options).open()
-    for (const key of held) assert.equal(textOf(again.get(bytesOf(key)).values[0]!.value), value, key)
+    for (const key of held) assert.equal(textOf(again.get(toBytes(key)).values[0]!.value), value, key)
   })
 }
 
@@ -67,7 +67,7 @@ test('Store: a write that a full disk refused with outcome none stays absent whe
     const disk = new SimDisk({ capacityBytes: 64 * 1024 })
     disk.makeDirectoryNow(logDirectory)
     const fixture = new StoreFixture(disk, options).open()
-    fixture.put('first', bytesOf(value))
+    fixture.put('first', toBytes(value))
     fixture.store.commit()
     fixture.put('zeros', new Uint8Array(100 * 1024))
     fixture.store.commit()

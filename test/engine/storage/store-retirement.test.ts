@@ -15,7 +15,7 @@ import {
 import { type RecoveredLog, recoverLog } from '../../../src/engine/storage/log/log-recovery.ts'
 import { Arena, createArenaMemory, slabWordMask, wordsPerSlabBits } from '../../../src/engine/storage/memory/arena.ts'
 import { SimDisk, sectorBytes } from '../../sim/sim-disk.ts'
-import { bytesOf, toHex } from '../../support/bytes.ts'
+import { toBytes, toHex } from '../../support/bytes.ts'
 import { logDirectory, seal } from '../../support/engine/sim-store.ts'
 import { readLog, StoreFixture } from '../../support/engine/store-fixture.ts'
 
@@ -23,7 +23,7 @@ const keys = ['a', 'b', 'c', 'd']
 const options = { segments: 12, budgetBytes: 15 * 8192 }
 
 function put(fixture: StoreFixture, key: string, version: number, sync: boolean, bytes = 600): void {
-  const ordinal = fixture.put(key, bytesOf(`${version}:${'x'.repeat(bytes)}`), { sync })
+  const ordinal = fixture.put(key, toBytes(`${version}:${'x'.repeat(bytes)}`), { sync })
   assert.equal(typeof ordinal, 'number', `Version ${version} of ${key} is staged`)
   fixture.store.commit()
   assert.equal(fixture.published, (ordinal as number) + 1, 'The record is published at once')
@@ -208,7 +208,7 @@ test('Store: a log opens after a power cut tears the first groups in a reused se
     const key = keys[version % keys.length]!
     const before = imagesOf(disk)
     const sync = version % syncEvery === 0
-    const ordinal = fixture.put(key, bytesOf(`${version}:${'y'.repeat(version % 3 === 0 ? 600 : 60)}`), { sync })
+    const ordinal = fixture.put(key, toBytes(`${version}:${'y'.repeat(version % 3 === 0 ? 600 : 60)}`), { sync })
     assert.equal(typeof ordinal, 'number')
     fixture.store.commit()
     if (sync) synced.set(key, version)
@@ -292,7 +292,7 @@ test('Store: segments are retired oldest first, so a restart loses no value and 
   overwriteUntil(() => log.segmentsUsed === 2)
   for (const key of ['{one}kept', '{one}deleted']) put(fixture, key, 1, true)
   overwriteUntil(() => log.segmentsUsed === 3)
-  assert.equal(typeof fixture.put('{one}deleted', bytesOf(''), { sync: true, tombstone: true }), 'number')
+  assert.equal(typeof fixture.put('{one}deleted', toBytes(''), { sync: true, tombstone: true }), 'number')
   overwriteUntil(() => recycler.segments === 3)
   assert.equal(fixture.get('{one}deleted'), undefined, 'The tombstone was dropped')
   fixture.close()

@@ -12,7 +12,7 @@ import {
   setContentType,
   withoutIndex,
 } from '../../../src/model/versions/collection-format.ts'
-import { bytesOf, hex, toHex } from '../../support/bytes.ts'
+import { hex, toBytes, toHex } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 import { scale, seed } from '../../tier.ts'
 import { Database, storedHashOf, storedOf, storedSetOf } from './database.ts'
@@ -24,10 +24,10 @@ test('Collections: golden vectors', () => {
     ['b', '1'],
     ['a', '\xff'],
   ])
-  assert.equal(toHex(hash), hex('01 02000000', '09000000 01000000', toHex(bytesOf('{"b":"1","a":"\\udcff"}'))))
+  assert.equal(toHex(hash), hex('01 02000000', '09000000 01000000', toHex(toBytes('{"b":"1","a":"\\udcff"}'))))
   const set = storedSetOf(['a', '\xc3\xa9', ''])
-  assert.equal(toHex(set), hex('01 03000000', '0a000000 01000000 05000000', toHex(bytesOf('["a","é",""]'))))
-  assert.equal(toHex(storedFormOf('set', bytesOf('[ ]'), new WorkMeter())), hex('01 00000000', '5b 20 5d'))
+  assert.equal(toHex(set), hex('01 03000000', '0a000000 01000000 05000000', toHex(toBytes('["a","é",""]'))))
+  assert.equal(toHex(storedFormOf('set', toBytes('[ ]'), new WorkMeter())), hex('01 00000000', '5b 20 5d'))
 })
 
 test('Collections: edits act like those of a Map, and equal fields give equal bytes (slow)', () => {
@@ -67,13 +67,13 @@ test('Collections: edits act like those of a Map, and equal fields give equal by
 
 test('Collections: a put keeps its bytes, and the first write indexes JSON of another form', () => {
   const forged = storedHashOf([['a', '1']])
-  for (const value of [...['', '{}', '{"a":1}', '{"a": "1"}', '{"a":"0","a":"1"}'].map(bytesOf), forged]) {
+  for (const value of [...['', '{}', '{"a":1}', '{"a": "1"}', '{"a":"0","a":"1"}'].map(toBytes), forged]) {
     const stored = storedFormOf('hash', value, new WorkMeter())
     assert.deepEqual([indexedCountOf(stored), toHex(withoutIndex(hashContentType, stored))], [0, toHex(value)])
   }
-  assert.equal(indexedCountOf(storedFormOf('hash', bytesOf('{"a":"1"}'), new WorkMeter(10))), 0)
+  assert.equal(indexedCountOf(storedFormOf('hash', toBytes('{"a":"1"}'), new WorkMeter(10))), 0)
   const database = new Database()
-  database.put('h', hashContentType, storedFormOf('hash', bytesOf('{"b": "0", "a": "1", "b": "2"}'), new WorkMeter()))
+  database.put('h', hashContentType, storedFormOf('hash', toBytes('{"b": "0", "a": "1", "b": "2"}'), new WorkMeter()))
   database.check(['hget h b', '2'], ['hlen h', 2], ['hset h c 3', 1])
   assert.deepEqual(database.shown('h'), [hashContentType, '{"b":"2","a":"1","c":"3"}'])
   assert.equal(indexedCountOf(database.contents.get('h')!.value), 3)

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { RedisLimits } from '../../../src/config.ts'
-import { bytesOf, textOf } from '../../../src/model/redis/binary-text.ts'
+import { textOf, toBytes } from '../../../src/model/redis/binary-text.ts'
 import { encodeCommandSequence, runCommandSequence } from '../../../src/model/redis/command-sequence.ts'
 import { dataCommands } from '../../../src/model/redis/data-commands.ts'
 import { stampOfBallot } from '../../../src/model/versions/ballot.ts'
@@ -27,7 +27,7 @@ function requestOf(keys: string, ...lines: string[]): StepRequest {
     at < keys.length - 1 ? bareMutation('check') : bareMutation('commandSequence', sequenceOf(...lines))
   return {
     writer: undefined,
-    operations: [...keys].map((key, at) => ({ key: bytesOf(key), mutation: mutationAt(at) })),
+    operations: [...keys].map((key, at) => ({ key: toBytes(key), mutation: mutationAt(at) })),
   }
 }
 

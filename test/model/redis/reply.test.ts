@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ByteWriter } from '../../../src/base/bytes.ts'
-import { bytesOf, textOf } from '../../../src/model/redis/binary-text.ts'
+import { textOf, toBytes } from '../../../src/model/redis/binary-text.ts'
 import {
   mapOf,
   nullArray,
@@ -19,7 +19,7 @@ const vectors: readonly [Reply, string, string?][] = [
   [ok, '+OK|'],
   [new Refusal('ERR a\r\n+b'), '-ERR a  +b|'],
   [-(2n ** 63n), ':-9223372036854775808|'],
-  [['a\xff', bytesOf('b'), 7, []], '*4|$2|a\xff|$1|b|:7|*0|'],
+  [['a\xff', toBytes('b'), 7, []], '*4|$2|a\xff|$1|b|:7|*0|'],
   [null, '$-1|', '_|'],
   [nullArray, '*-1|', '_|'],
   [mapOf(['a', 1]), '*2|$1|a|:1|', '%1|$1|a|:1|'],
@@ -45,6 +45,6 @@ test('writeReply: encodes each type within the size that replyBytes gives', () =
 test('Binary text keeps every byte, at any length', () => {
   for (const length of [0, 12, 13, 8192, 20_000]) {
     const bytes = Uint8Array.from({ length }, (_, at) => at * 7)
-    assert.deepEqual([...bytesOf(textOf(bytes))], [...bytes])
+    assert.deepEqual([...toBytes(textOf(bytes))], [...bytes])
   }
 })

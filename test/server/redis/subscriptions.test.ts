@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { RedisLimits } from '../../../src/config.ts'
-import { bytesOf, textOf } from '../../../src/model/redis/binary-text.ts'
+import { textOf, toBytes } from '../../../src/model/redis/binary-text.ts'
 import type { Refusal } from '../../../src/model/redis/reply.ts'
 import type { BroadcastListener } from '../../../src/server/broadcasts.ts'
 import { Kind, Operation, type Subscriber, Subscriptions } from '../../../src/server/redis/subscriptions.ts'
@@ -14,7 +14,7 @@ function setUp() {
     },
   })
   const publish = (channel: string, payload = 'x') =>
-    listener?.([Uint8Array.of(Operation.publish, Kind.channel), bytesOf(channel), bytesOf(payload)]).map(textOf)
+    listener?.([Uint8Array.of(Operation.publish, Kind.channel), toBytes(channel), toBytes(payload)]).map(textOf)
   /** Subscribes to further names until the table refuses. */
   const fill = (client: Subscriber, kind: Kind, nameOf: (index: number) => string): string => {
     try {

@@ -36,7 +36,7 @@ import { partitionOfKey } from '../../../src/model/slots.ts'
 import { ActorRegistry } from '../../../src/model/versions/actor-registry.ts'
 import { join, returnedVersions, type Version, type VersionSet } from '../../../src/model/versions/version-set.ts'
 import { isAtRest } from '../../cluster/topology/transition-invariants.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { type Counts, sumOfCounts } from '../../support/counts.ts'
 import { enableExpensiveChecks } from '../../support/expensive-checks.ts'
 import { lowerLimits } from '../../support/limits.ts'
@@ -780,7 +780,7 @@ export class ClusterSim {
     // After a rollback, a node has old data until it serves.
     const mayBeOld = (node: SimNode): boolean => this.#isRollingBack && node.nodeId === this.victimId
     for (const node of this.replicasOf(key)) {
-      node.inspect(ofBucket, bytesOf(key), (bytes) => {
+      node.inspect(ofBucket, toBytes(key), (bytes) => {
         if (sets.size === 0) this.#recordDots(ofBucket, key, bytes)
         const set = decodeSet(bytes, 0, bytes.length, this.#actors.indexOf)
         if (typeof set === 'string' || !node.isUp || !isStable(node) || mayBeOld(node)) return
@@ -995,7 +995,7 @@ export class ClusterSim {
   /** Overwrites a key that no client uses. It has the hash tag of `key`. */
   #churn(key: string, writesLeft: number): void {
     if (writesLeft === 0) return
-    const write = { op: 'put', key: bytesOf(`${key} churn`), value: new Uint8Array(churn.valueBytes) } as const
+    const write = { op: 'put', key: toBytes(`${key} churn`), value: new Uint8Array(churn.valueBytes) } as const
     // A replica assigns the dot itself, so no late message holds it up.
     this.replicasOf(key)
       .find((node) => node.isUp && node.node.topology !== undefined)
@@ -1427,7 +1427,7 @@ export class ClusterSim {
       const beganMs = this.events.nowMs
       const at = this.random.pick(this.nodes)
       at.act((node) =>
-        node.router.get(node.bucket(bucket.id)!, bytesOf(key), { r: 'quorum', timeoutMs: 5000 }, (error, response) => {
+        node.router.get(node.bucket(bucket.id)!, toBytes(key), { r: 'quorum', timeoutMs: 5000 }, (error, response) => {
           if (error !== undefined) throw new Error(`A read of a quorum failed when all was healed: ${error.message}`)
           const shown = this.valuesOf(response!)
           const endedMs = this.events.nowMs
@@ -1510,7 +1510,7 @@ export class ClusterSim {
       pending++
       const at = this.random.pick(this.nodes)
       at.act((node) =>
-        node.router.get(node.bucket(bucket.id)!, bytesOf(key), { r: 'all', timeoutMs: 5000 }, (error, response) => {
+        node.router.get(node.bucket(bucket.id)!, toBytes(key), { r: 'all', timeoutMs: 5000 }, (error, response) => {
           pending--
           if (error !== undefined)
             throw new Error(`A read of all replicas failed when all was healed: ${error.message}`)
@@ -1638,7 +1638,7 @@ export class ClusterSim {
     }
     at.act((node) =>
       node.replicas.own.read(
-        { bucketId: ofBucket, key: bytesOf(key) },
+        { bucketId: ofBucket, key: toBytes(key) },
         { purpose: isForRepair ? 'repair' : 'client', timeoutMs: 1000 },
         done,
       ),
@@ -1676,7 +1676,7 @@ function numberOf(value: Uint8Array): number {
 }
 
 function partitionOf(key: string): number {
-  return partitionOfKey(bytesOf(key))
+  return partitionOfKey(toBytes(key))
 }
 
 /** Returns the id of a node. `n3` has the id 4, since 0 is not valid. */

@@ -1,7 +1,7 @@
 /** A simulated cluster with one partition that is many times larger than the memory of a node. */
 import assert from 'node:assert/strict'
 import { partitionOfKey } from '../../../src/model/slots.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { passUntilRepairRests } from './repair/repair-rest.ts'
 import { partFromData, SimClient } from './sim-client.ts'
@@ -21,7 +21,7 @@ const limitMs = 600_000
 export class LargePartition implements Disposable {
   readonly sim: ClusterSim
   readonly client: SimClient
-  readonly partition = partitionOfKey(bytesOf(keyOf(0)))
+  readonly partition = partitionOfKey(toBytes(keyOf(0)))
   readonly keys: readonly string[]
   readonly #valueBytes: number
   #written = 0

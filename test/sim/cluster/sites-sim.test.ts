@@ -8,7 +8,7 @@ import { FrameKind } from '../../../src/engine/frames/frame.ts'
 import { ReceivedPacket } from '../../../src/engine/frames/packet.ts'
 import { RequestFrame } from '../../../src/engine/frames/request-frame.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { cases, seed as firstSeed } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { tapData } from './message-tap.ts'
@@ -221,7 +221,7 @@ test('Strong buckets that span three sites survive the loss of any (slow)', () =
 
 test('A leader is not displaced because the link to it is slow', () => {
   const { sim, client } = inSites('far leader', [2, 2, 1], { consistency: 'strong', spans: true, linkMs: 150 })
-  const partition = partitionOfKey(bytesOf('key'))
+  const partition = partitionOfKey(toBytes('key'))
   const [leader] = sim.replicasOf('key') as [SimNode]
   client.put(leader, 'key', 'first')
   const term = leader.node.promises.of(partition)

@@ -14,7 +14,7 @@ import { type Watch, Watchers } from '../../../src/cluster/watch/watchers.ts'
 import { ThreadLimits } from '../../../src/config.ts'
 import type { ClusterMember } from '../../../src/member/member.ts'
 import type { ReadResponse } from '../../../src/model/requests.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import { acksAt } from './checkers/acks.ts'
 import { HistoryViolation } from './checkers/history.ts'
 import type { ClusterSim } from './cluster-sim.ts'
@@ -54,7 +54,7 @@ class SimWatcher {
     const key = this.#random.pick(sim.keys)
     this.isPrefix = this.#random.chance(3, 4)
     this.key = this.isPrefix ? this.#random.pick(['', '', key.slice(0, 3), key.slice(0, -1)]) : key
-    this.#keys = new WatchedKeys(this.isPrefix ? undefined : bytesOf(key))
+    this.#keys = new WatchedKeys(this.isPrefix ? undefined : toBytes(key))
   }
 
   covers(key: string): boolean {
@@ -76,7 +76,7 @@ class SimWatcher {
     this.connection = connection
     this.#connectedMs = events.nowMs
     at.act((member) => {
-      connection.watch = this.#hubOf(at).watch(member.bucket(bucket.id)!, bytesOf(this.key), this.isPrefix, {
+      connection.watch = this.#hubOf(at).watch(member.bucket(bucket.id)!, toBytes(this.key), this.isPrefix, {
         take: (event) => this.#take(connection, event),
         fail: (error) => {
           const isOfDamage = damageCodes.has(error.code) && this.#sim.victimId !== undefined
@@ -137,7 +137,7 @@ function changeOf({ key, response }: Extract<WatcherEvent, { type: 'change' }>) 
   const found = values.length > 0 ? response : undefined
   return {
     type: 'change',
-    key: bytesOf(key),
+    key: toBytes(key),
     etag,
     siblings: values.length,
     isDegraded: receipt.degraded,

@@ -31,7 +31,7 @@ import type {
   Receipt,
 } from '../../../src/model/requests.ts'
 import { deleteBucket, putBucket } from '../../cluster/topology/bucket-changes.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { toBytes } from '../../support/bytes.ts'
 import {
   type AvailableTaskContext,
   type ClientMemory,
@@ -359,7 +359,7 @@ export class Workload {
   }
 
   #operationOf(drawn: Drawn, { repeats }: Attempt): DataOperation {
-    const key = bytesOf(drawn.key)
+    const key = toBytes(drawn.key)
     if (drawn.write === undefined) return { op: 'get', key }
     const { kind, id } = drawn.write
     const options =
@@ -451,7 +451,7 @@ export class Workload {
 
   /** Returns a value that ends with the write id. Leading spaces make it large. */
   #valueOf(id: number): Uint8Array {
-    return bytesOf(String(id).padStart(this.#sim.options.valueBytes ?? valueBytesDefault))
+    return toBytes(String(id).padStart(this.#sim.options.valueBytes ?? valueBytesDefault))
   }
 
   #takeWrite(attempt: Attempt, drawn: DrawnWrite, result: DataOperationResult): void {

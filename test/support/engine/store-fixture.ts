@@ -23,7 +23,7 @@ import { ShardStore } from '../../../src/engine/storage/store.ts'
 import type { Disk } from '../../../src/env.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/model/slots.ts'
 import type { VersionSet } from '../../../src/model/versions/version-set.ts'
-import { bytesOf, textOf } from '../bytes.ts'
+import { textOf, toBytes } from '../bytes.ts'
 import {
   closeStore,
   logDirectory,
@@ -113,7 +113,7 @@ export class StoreFixture {
     { sync = false, purpose = 'grow' as AllocationKind, bucketId = 1 } = {},
   ): number | SunwiseError {
     const { store } = this
-    const keyBytes = bytesOf(key)
+    const keyBytes = toBytes(key)
     const slot = slotOfKey(keyBytes, 0, keyBytes.length)
     const partition = partitionOfSlot(slot)
     this.#hash.update(bucketId, keyBytes, 0, keyBytes.length)
@@ -142,7 +142,7 @@ export class StoreFixture {
 
   /** Returns the version set that readers see, or `undefined` if there is no record. */
   get(key: string, bucketId = 1): VersionSet | undefined {
-    const keyBytes = bytesOf(key)
+    const keyBytes = toBytes(key)
     this.#hash.update(bucketId, keyBytes, 0, keyBytes.length)
     const address = this.store.index.find(this.partitionOf(key), this.#hash.low, bucketId, keyBytes, 0, keyBytes.length)
     return address === 0 ? undefined : this.#setAt(address)
@@ -155,7 +155,7 @@ export class StoreFixture {
   }
 
   partitionOf(key: string): number {
-    const keyBytes = bytesOf(key)
+    const keyBytes = toBytes(key)
     return partitionOfSlot(slotOfKey(keyBytes, 0, keyBytes.length))
   }
 

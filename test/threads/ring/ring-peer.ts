@@ -81,7 +81,7 @@ export class Draw {
   }
 }
 
-const bytesOf = (traffic: Traffic, draw: Draw, sequence: number): number => {
+const sizeOf = (traffic: Traffic, draw: Draw, sequence: number): number => {
   if (traffic.largeEvery > 0 && sequence % traffic.largeEvery === traffic.largeEvery - 1) return traffic.largeBytes
   return draw.upTo(traffic.bytesMax)
 }
@@ -165,7 +165,7 @@ export async function produce(region: RingRegion, bell: Bell, traffic: Traffic):
     if (producer.publish()) bell.ring()
   }
   for (let sequence = 0; sequence < traffic.messages; sequence++) {
-    const bytes = bytesOf(traffic, lengths, sequence)
+    const bytes = sizeOf(traffic, lengths, sequence)
     total += bytes
     // Most messages wait for space in the ring buffer. Some, and all large ones, may queue.
     const mayQueue = bytes > producer.frameBytesMax || moods.upTo(7) === 0
@@ -209,7 +209,7 @@ export class CheckingConsumer {
   }
 
   readonly #take = (u8: Uint8Array, i32: Int32Array, start: number, bytes: number): void => {
-    assert.equal(bytes, bytesOf(this.#traffic, this.#lengths, this.messages), `length of message ${this.messages}`)
+    assert.equal(bytes, sizeOf(this.#traffic, this.#lengths, this.messages), `length of message ${this.messages}`)
     check(u8, i32, start, bytes, this.messages)
     this.messages++
     this.bytes += bytes

@@ -144,7 +144,8 @@ export class QueuedTransport implements Transport {
         return await run({
           deferWrite: (left, bytes, commit) => (writes.isOverfull ? writes.wait(left, bytes, commit, true) : undefined),
           read: (send) => writes.trackUntimed(send(this.#transport)),
-          write: (sent, send) => writes.track(send(this.#transport), costOf(sent.length, bytesOf(sent)), timeoutMs),
+          write: (sent, send) =>
+            writes.track(send(this.#transport), costOf(sent.length, sizeOfOperations(sent)), timeoutMs),
         })
       } finally {
         this.#store.release(sizeOf(key))
@@ -170,7 +171,7 @@ export class QueuedTransport implements Transport {
     const queue = operations.every(({ op }) => op === 'get' || op === 'check')
       ? this.#queues.scans
       : this.#queues.writes
-    const bytes = bytesOf(operations)
+    const bytes = sizeOfOperations(operations)
     const cost = costOf(Math.max(1, operations.length), bytes)
     if (!queue.isBlocked) return queue.track(send(operations, request), cost, this.#limitOf(request), failureOf)
     const copies = operations.map(
@@ -204,7 +205,7 @@ const sizeOf = (key: Key): number => (typeof key === 'string' ? key.length : key
 /** The memory of an operation of a batch, without its key and value. */
 const operationBytes = 256
 
-function bytesOf(operations: readonly OperationOrCheck[]): number {
+function sizeOfOperations(operations: readonly OperationOrCheck[]): number {
   let bytes = 0
   for (const { key, value } of operations) bytes += operationBytes + key.length + (value?.length ?? 0)
   return bytes

@@ -32,7 +32,7 @@ type JsonKey = JsonValue & { key?: string; key64?: string; values?: JsonValue[] 
 
 const pageKeys = 100
 
-const bytesOf = (text: string | undefined, base64: string | undefined): Bytes =>
+const toBytes = (text: string | undefined, base64: string | undefined): Bytes =>
   text === undefined ? decodeBase64(base64!) : utf8Of(text)
 
 /**
@@ -44,9 +44,9 @@ export async function listKeys(bucket: string, prefix: string, cursor: string | 
   const page = await getJson<{ keys: JsonKey[]; cursor?: string }>(`/v1/kv/${bucket}`, { query, signal })
   const keys = page.keys.map(
     (listed): ListedKeyJson => ({
-      key: formatKey(bytesOf(listed.key, listed.key64)),
+      key: formatKey(toBytes(listed.key, listed.key64)),
       siblings: listed.values?.length ?? 1,
-      bytes: (listed.values ?? [listed]).reduce((sum, { value, value64 }) => sum + bytesOf(value, value64).length, 0),
+      bytes: (listed.values ?? [listed]).reduce((sum, { value, value64 }) => sum + toBytes(value, value64).length, 0),
       expiresAtMs: listed.expiresAtMs,
     }),
   )

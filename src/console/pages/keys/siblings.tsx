@@ -117,7 +117,7 @@ function Merge({ rows, format, ...props }: Props & { rows: readonly DifferenceRo
           {...props}
           base={base}
           submitLabel="Save merged value"
-          bytesOf={() => parseDraft(text, format, base.bytes)}
+          toBytes={() => parseDraft(text, format, base.bytes)}
         >
           <div class="value-bar">
             <div>

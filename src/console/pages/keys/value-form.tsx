@@ -56,12 +56,12 @@ type FormProps = KeyProps & {
   base: LoadedValue
   submitLabel: string
   /** Returns the bytes to save, or why there are none. */
-  bytesOf(): Bytes | string
+  toBytes(): Bytes | string
   onCancel?(): void
   children: ComponentChildren
 }
 
-export function ValueForm({ target, version, base, submitLabel, bytesOf, children, ...on }: FormProps) {
+export function ValueForm({ target, version, base, submitLabel, toBytes, children, ...on }: FormProps) {
   const isNew = version.values.length === 0
   const [typedType, setContentType] = useState<string>()
   const contentType = typedType ?? base.contentType
@@ -70,7 +70,7 @@ export function ValueForm({ target, version, base, submitLabel, bytesOf, childre
   const [isChanged, markChanged] = useChanged(target, version)
   const overwrites = isChanged && !keepsSiblings(target.bucket)
   const save = useAction(async () => {
-    const bytes = bytesOf()
+    const bytes = toBytes()
     if (typeof bytes === 'string') throw new Error(bytes)
     const chosen = expiry === 'ttl' ? ttl.trim() : expiry === 'never' ? 'none' : isNew ? '' : undefined
     const value = { ...base, bytes, contentType: contentType.trim(), ttl: chosen }
@@ -169,7 +169,7 @@ export function ValueEditor(props: KeyProps & { onCancel(): void }) {
   const [draft, setDraft] = useState(() => firstDraftOf(source))
   /** The type of the loaded file, if the browser knows it. */
   const [fileType, setFileType] = useState('')
-  const bytesOf = (): Bytes | string => (draft ? parseDraft(draft.text, draft.format, source) : source)
+  const toBytes = (): Bytes | string => (draft ? parseDraft(draft.text, draft.format, source) : source)
   const convert = useAction(async (input: Format | File) => {
     if (input instanceof File) {
       const valueBytesMax = sizeLimitsOf(props.target.bucket).put
@@ -180,7 +180,7 @@ export function ValueEditor(props: KeyProps & { onCancel(): void }) {
       return setDraft(firstDraftOf(bytes))
     }
     if (draft!.text === '') return setDraft({ format: input, text: '' })
-    const bytes = bytesOf()
+    const bytes = toBytes()
     if (typeof bytes === 'string') throw new Error(bytes)
     if (!editFormatsOf([bytes]).includes(input))
       throw new Error(`This value cannot be edited as ${input === 'json' ? 'JSON' : 'text'}`)
@@ -190,7 +190,7 @@ export function ValueEditor(props: KeyProps & { onCancel(): void }) {
   const contentType = fileType || (stored?.contentType ?? newTypes[draft?.format ?? 'hex'])
   const base = { bytes: source, ...stored, contentType }
   return (
-    <ValueForm {...props} base={base} submitLabel="Save" bytesOf={bytesOf}>
+    <ValueForm {...props} base={base} submitLabel="Save" toBytes={toBytes}>
       <div class="value-bar">
         {draft ? (
           <FormatChoice formats={['json', 'text', 'hex']} value={draft.format} onChange={convert.run} />

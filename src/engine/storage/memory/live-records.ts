@@ -15,7 +15,7 @@ const noValues = (): ValueCounts => ({ keys: 0, bytes: 0, expiringKeys: 0, expir
 
 export class LiveRecords {
   readonly #arena: Arena
-  readonly #bytesOf: Float64Array
+  readonly #bytesBySegment: Float64Array
   readonly #expiringOf: Int32Array
   readonly #tombstonesOf: Int32Array
   /** For each segment, the counts by bucket id. */
@@ -29,7 +29,7 @@ export class LiveRecords {
 
   constructor(arena: Arena) {
     this.#arena = arena
-    this.#bytesOf = new Float64Array(arena.segments)
+    this.#bytesBySegment = new Float64Array(arena.segments)
     this.#expiringOf = new Int32Array(arena.segments)
     this.#tombstonesOf = new Int32Array(arena.segments)
     this.#valuesOf = Array.from({ length: arena.segments }, () => new Map())
@@ -49,8 +49,8 @@ export class LiveRecords {
   }
 
   /** Returns the bytes of live records in a segment. */
-  bytesOf(segment: number): number {
-    return this.#bytesOf[segment]!
+  sizeOfSegment(segment: number): number {
+    return this.#bytesBySegment[segment]!
   }
 
   /** Counts a record that the index points to from now on. */
@@ -65,10 +65,10 @@ export class LiveRecords {
 
   /** Subtracts all records of a segment, since the index has no more entries for it. */
   removeSegment(segment: number): void {
-    this.bytes -= this.#bytesOf[segment]!
+    this.bytes -= this.#bytesBySegment[segment]!
     this.expiring -= this.#expiringOf[segment]!
     this.tombstones -= this.#tombstonesOf[segment]!
-    this.#bytesOf[segment] = 0
+    this.#bytesBySegment[segment] = 0
     this.#expiringOf[segment] = 0
     this.#tombstonesOf[segment] = 0
     this.#valuesOf[segment]!.clear()
@@ -97,7 +97,7 @@ export class LiveRecords {
     const segment = this.#arena.segmentOfAddress(address)
     const bytes = sign * recordBytesAt(this.#arena.i32[slab]!, at)
     this.bytes += bytes
-    this.#bytesOf[segment]! += bytes
+    this.#bytesBySegment[segment]! += bytes
     const flags = recordFlags(this.#arena.u8[slab]!, at)
     if (sign > 0 && flags & (RecordFlag.tombstone | RecordFlag.expiry)) this.transientAdded++
     if (isClientValue(this.#arena.u8[slab]!, at))

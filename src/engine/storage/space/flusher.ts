@@ -153,7 +153,7 @@ export class Flusher {
     if (!this.#store.index.hasCapacity() || log.segmentsUsed >= allowed) return true
     // If the recycler cannot free memory, a flush must. Otherwise writers would wait forever.
     if (!this.#store.recycler.willHelp) return true
-    const live = segments.reduce((sum, segment) => sum + this.#store.live.bytesOf(segment), 0)
+    const live = segments.reduce((sum, segment) => sum + this.#store.live.sizeOfSegment(segment), 0)
     return live >= liveShareMin * segments.length * this.#store.arena.segmentBytes
   }
 
@@ -247,7 +247,7 @@ export class Flusher {
     if (freeBytes === undefined) return segments
     let leftBytes = freeBytes / flushSpaceFactor
     const end = segments.findIndex((segment) => {
-      leftBytes -= this.#store.live.bytesOf(segment)
+      leftBytes -= this.#store.live.sizeOfSegment(segment)
       return leftBytes < 0
     })
     return end < 0 ? segments : segments.slice(0, end)

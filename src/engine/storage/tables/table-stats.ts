@@ -132,7 +132,7 @@ function bandStart(band: number, bands: number, partitions: number): number {
 }
 
 /** Estimates how many bytes of its file belong to a row. */
-export function bytesOfRow(stats: StatsById, row: PartitionRange & { readonly tableId: string }): number {
+export function sizeOfRow(stats: StatsById, row: PartitionRange & { readonly tableId: string }): number {
   return rangeBytes(statsOf(stats, row), row.firstPartition, row.endPartition)
 }
 

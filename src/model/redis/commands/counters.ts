@@ -2,7 +2,7 @@
 import { counterOf, isInRange } from '../../versions/counter.ts'
 import type { Content } from '../../versions/mutation.ts'
 import { bigIntegerOf, notAnInteger } from '../arguments.ts'
-import { bytesOf, textOf } from '../binary-text.ts'
+import { textOf, toBytes } from '../binary-text.ts'
 import type { Args } from '../command.ts'
 import { decimalBytesMax, decimalOf, sumText, zero } from '../decimal.ts'
 import type { Keyspace } from '../keyspace.ts'
@@ -19,7 +19,7 @@ export function checkedSum(a: bigint, b: bigint): bigint {
 }
 
 function numberContent({ defaultExpiryMs }: Keyspace, text: string, current: Content | undefined): Content {
-  return { expiresAtMs: current?.expiresAtMs ?? defaultExpiryMs, contentType: 'application/json', value: bytesOf(text) }
+  return { expiresAtMs: current?.expiresAtMs ?? defaultExpiryMs, contentType: 'application/json', value: toBytes(text) }
 }
 
 function increment(keyspace: Keyspace, key: string, amount: bigint): bigint {

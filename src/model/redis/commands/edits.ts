@@ -5,7 +5,7 @@
 import { noBytes } from '../../../base/bytes.ts'
 import { type FieldEdit, fieldIncrement, fieldPut, fieldRemoval } from '../../versions/merging/edit.ts'
 import type { MergingType } from '../../versions/merging/state.ts'
-import { bytesOf } from '../binary-text.ts'
+import { toBytes } from '../binary-text.ts'
 import type { Args, CommandEdit, Merging } from '../command.ts'
 
 const noFields: CommandEdit['fields'] = []
@@ -22,7 +22,7 @@ const ofFields = (type: MergingType, fieldsOf: (args: Args) => (readonly [string
 })
 
 function stringPut(key: string, text: string, setsExpiry = true): CommandEdit {
-  return { key, type: 'string', clears: true, fields: [['', fieldPut(bytesOf(text))]], setsExpiry }
+  return { key, type: 'string', clears: true, fields: [['', fieldPut(toBytes(text))]], setsExpiry }
 }
 
 const hasOption = (args: Args, first: number, options: RegExp): boolean =>
@@ -34,7 +34,7 @@ export const counterEdit = (amountOf: (args: Args) => bigint): Merging =>
 export const hashIncrementEdit = ofFields('hash', (args) => [[args[2]!, fieldIncrement(BigInt(args[3]!))]])
 
 export const hashSetEdit = ofFields('hash', (args) =>
-  groupsOf(args, 2, 2).map(([field, value]) => [field!, fieldPut(bytesOf(value!))]),
+  groupsOf(args, 2, 2).map(([field, value]) => [field!, fieldPut(toBytes(value!))]),
 )
 
 export const setAddEdit = ofFields('set', (args) => args.slice(2).map((member) => [member, fieldPut(noBytes)]))

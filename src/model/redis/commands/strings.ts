@@ -2,7 +2,7 @@
 import { pooledBytes } from '../../../base/memory/byte-pool.ts'
 import type { Content } from '../../versions/mutation.ts'
 import { bigIntegerOf, integerOf, syntaxError, wrongArity } from '../arguments.ts'
-import { bytesOf } from '../binary-text.ts'
+import { toBytes } from '../binary-text.ts'
 import { type Args, allKeys, type KeyPositions, twoKeys } from '../command.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { ok, Refusal, type Reply } from '../reply.ts'
@@ -14,7 +14,7 @@ import { type CommandEntry, commandsOf } from './group.ts'
 import { lcs } from './lcs.ts'
 
 function put(keyspace: Keyspace, key: string, text: string, expiresAtMs = keyspace.defaultExpiryMs): Reply {
-  keyspace.set(key, stringContent(bytesOf(text), expiresAtMs))
+  keyspace.set(key, stringContent(toBytes(text), expiresAtMs))
   return ok
 }
 
@@ -99,7 +99,7 @@ function overwrite(
   keyspace.work.spend(WorkCost.byte * size)
   const value = pooledBytes(size)
   if (current !== undefined) value.set(current.value)
-  value.set(bytesOf(text), offset)
+  value.set(toBytes(text), offset)
   keyspace.set(key, stringContent(value, current?.expiresAtMs ?? keyspace.defaultExpiryMs))
   return size
 }

@@ -37,7 +37,7 @@ import {
 export type FieldValue = Item | bigint
 
 /** Returns the bytes that a client reads. A total is decimal text. */
-export const bytesOfValue = (value: FieldValue): Uint8Array =>
+export const valueToBytes = (value: FieldValue): Uint8Array =>
   typeof value === 'bigint' ? encodeCounter(value) : value.value
 
 /** Returns a value as an integer, or undefined if it is none. A missing value counts as 0. */

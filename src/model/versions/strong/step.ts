@@ -368,14 +368,14 @@ class Step {
   /** Applies all changes, or none if their records do not fit into this step. */
   #commit(changes: Changes): boolean {
     let bytes = this.#bytes
-    for (const [entry, state] of changes) bytes += bytesOf(entry, state) - (this.#written.get(entry) ?? 0)
+    for (const [entry, state] of changes) bytes += sizeOfState(entry, state) - (this.#written.get(entry) ?? 0)
     // A single record is exempt from the limit, because it may have been written when its bucket
     // had a higher one.
     if (bytes > this.#input.bytesMax && this.#written.size + changes.size > 1) return false
     this.#bytes = bytes
     for (const [entry, state] of changes) {
       entry.state = state
-      this.#written.set(entry, bytesOf(entry, state))
+      this.#written.set(entry, sizeOfState(entry, state))
     }
     return true
   }
@@ -403,7 +403,7 @@ function failure(code: ErrorCode, operation: number, { content, metadata }: KeyS
   return { code, isFinal: true, operation, etag: content && metadata.etag, closedMs: 0 }
 }
 
-function bytesOf({ overheadBytes }: Entry, { key, content, metadata }: KeyState): number {
+function sizeOfState({ overheadBytes }: Entry, { key, content, metadata }: KeyState): number {
   const contentBytes = content === undefined ? 0 : content.value.length + content.contentType.length
   return overheadBytes + key.length + contentBytes + metadataBytes(metadata)
 }

@@ -157,11 +157,11 @@ export class StatusMonitor {
   describe(sinceMs: number | undefined): NodeDescription {
     this.#detect()
     const controls = this.#controls()
-    const bytesOf = (word: number): number =>
+    const sizeAt = (word: number): number =>
       1024 * controls.reduce((sum, control) => sum + (Atomics.load(control, word) >>> 0), 0)
     const figures: NodeFigures = {
       ...this.#options.metrics.figures(),
-      dataBytes: bytesOf(ControlWord.liveKiB) + bytesOf(ControlWord.tableKiB),
+      dataBytes: sizeAt(ControlWord.liveKiB) + sizeAt(ControlWord.tableKiB),
       ledPartitions: this.member?.ledPartitions ?? Limits.partitions,
       startedMs: 1000 * Math.floor((this.#nowMs - this.#hostClock.monotonicMs() + this.#startedMs) / 1000),
     }

@@ -15,7 +15,7 @@ export type BulkRequest<Result> = {
   readonly timeoutMs: number
   readonly run: (timeoutMs: number) => Promise<Result>
   /** Returns the memory that the response needs. */
-  readonly bytesOf: (result: Result) => number
+  readonly sizeOf: (result: Result) => number
   /**
    * Set if the request writes, and so must not run twice. Returns the result without the values that
    * were read, because the client must learn of its writes even if those values find no memory.
@@ -87,7 +87,7 @@ class BulkRun<Result> {
   }
 
   #reserve(result: Result): boolean {
-    this.#bytes = this.#bulk.bytesOf(result)
+    this.#bytes = this.#bulk.sizeOf(result)
     return this.#request.reserveResponse(this.#bytes)
   }
 

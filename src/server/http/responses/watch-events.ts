@@ -7,7 +7,7 @@
  */
 import { lastExpiryOf } from '../../../base/key-state.ts'
 import type { WatcherEvent } from '../../../cluster/watch/watcher.ts'
-import { bytesOf } from '../../../model/redis/binary-text.ts'
+import { toBytes } from '../../../model/redis/binary-text.ts'
 import type { ReadResponse } from '../../../model/requests.ts'
 import { smallBufferBytes } from '../../admission.ts'
 import type { SharedBudget } from '../../shared-budget.ts'
@@ -81,6 +81,6 @@ function changeText(key: string, response: ReadResponse, form: EventForm): strin
     state = `,"etag":"${etag}"${values.length > 1 ? `,"siblings":${values.length}` : ''}`
     if (expiresAtMs !== undefined) state += `,"expiresAtMs":${expiresAtMs}`
   }
-  const data = `{${keyMember(bytesOf(key))}${state}${receiptMembers(receipt, (form & withReceipts) !== 0)}}`
+  const data = `{${keyMember(toBytes(key))}${state}${receiptMembers(receipt, (form & withReceipts) !== 0)}}`
   return eventText(values.length > 0 ? 'put' : 'delete', data)
 }

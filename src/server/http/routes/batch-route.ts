@@ -257,7 +257,7 @@ export function runOperations<Own extends SentResult>(
     timeoutMs: request.leftMs,
     run,
     // Values beyond the limit are not sent (`ResultWriter`).
-    bytesOf: (results) => Math.min(recordReads(httpContext, results), Limits.responseBytesMax),
+    sizeOf: (results) => Math.min(recordReads(httpContext, results), Limits.responseBytesMax),
     withoutValues: operations.some(({ op }) => op !== 'get' && op !== 'check') ? withoutValues : undefined,
   }
   runBulk(request, bulk, done)

@@ -82,7 +82,7 @@ function clear(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly
       return settled((done) => router.batch(bucket, operations, options, done))
     }
     // Deletes return no values, so they need no memory for reads.
-    const bulk = { expectedBytes: 0, operations: operations.length, timeoutMs: leftMs(), run: batch, bytesOf: () => 0 }
+    const bulk = { expectedBytes: 0, operations: operations.length, timeoutMs: leftMs(), run: batch, sizeOf: () => 0 }
     runBulk(request, { ...bulk, withoutValues: (results) => results }, (failure, results) => {
       if (results === undefined) return fail(failure)
       counters.batch(bucket.id, results)

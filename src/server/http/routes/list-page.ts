@@ -27,7 +27,7 @@ export function listedText(listed: ListResponseKey): string {
 const listedItem = (listed: ListResponseKey, index: number): string => (index === 0 ? '' : ',') + listedText(listed)
 
 /** Returns the memory that a page uses while it is written. */
-function bytesOf(page: ListPage): number {
+function sizeOf(page: ListPage): number {
   return page.keys.reduce(
     (sum, { key, response }) =>
       sum + key.length + (response ? valueBytesOf(response) + readObjectBytes : keyObjectBytes),
@@ -71,7 +71,7 @@ export function requestPage(
   const run = (timeoutMs: number): Promise<ListPage> =>
     request.httpContext.services.list(request.user, bucket, { ...options, timeoutMs })
   const { timeoutMs = Limits.timeoutMsDefault } = options
-  runBulk(request, { expectedBytes: pageBytesMax(options), operations: 1, timeoutMs, run, bytesOf }, done)
+  runBulk(request, { expectedBytes: pageBytesMax(options), operations: 1, timeoutMs, run, sizeOf }, done)
 }
 
 export function listOptionsOf(

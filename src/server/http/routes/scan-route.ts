@@ -85,8 +85,8 @@ export const scanRoute: Route = {
       if (isCongested) headers.push('Sunwise-Congested', '1')
       request.respond(200, headers, rows)
     }
-    const bytesOf = ({ rows }: ScanPage): number => rows.buffer.byteLength
+    const sizeOf = ({ rows }: ScanPage): number => rows.buffer.byteLength
     const expectedBytes = rowsPageBytes + Limits.listResponseBytesMax
-    runBulk(request, { expectedBytes, operations: 1, timeoutMs, run, bytesOf }, responding(request, respond))
+    runBulk(request, { expectedBytes, operations: 1, timeoutMs, run, sizeOf }, responding(request, respond))
   },
 }

@@ -73,5 +73,5 @@ function writePage(request: NodeHttpRequest, bucket: ResolvedBucket, page: Buffe
     respondWith(request, { ...counts, failures: problems })
   })
   const cost = { expectedBytes: 0, operations: 1, timeoutMs: request.leftMs }
-  runBulk(request, { ...cost, run, bytesOf: () => 0, withoutValues: (written) => written }, respond)
+  runBulk(request, { ...cost, run, sizeOf: () => 0, withoutValues: (written) => written }, respond)
 }

@@ -110,7 +110,7 @@ function flagOf(name: string, text: string): boolean {
   return text === '1' ? true : refuse('BAD_REQUEST', name, text, '1')
 }
 
-function bytesOf(name: string, text: string): Uint8Array {
+function toBytes(name: string, text: string): Uint8Array {
   if (text.includes('+')) refuse('BAD_KEY', name, text, 'unambiguous: write %2B for a plus and %20 for a space')
   const scratch = new Uint8Array(Limits.keyBytesMax)
   const bytes = decodePercent(text, 0, text.length, scratch)
@@ -119,7 +119,7 @@ function bytesOf(name: string, text: string): Uint8Array {
     : scratch.slice(0, bytes)
 }
 
-function bytesOfBase64(name: string, text: string): Uint8Array {
+function base64ToBytes(name: string, text: string): Uint8Array {
   const bytes = decodeBase64Url(text)
   if (bytes !== undefined && bytes.length <= Limits.keyBytesMax) return bytes
   return refuse('BAD_KEY', name, text, `base64url of at most ${Limits.keyBytesMax} bytes`)
@@ -179,10 +179,10 @@ const parameterTypes = {
   // `incrementOperand` checks the parts of an increment together.
   counter: { schema: { type: 'string' }, parse: (_name, text) => text },
   identity: { schema: writeId, parse: writeIdOf },
-  key: { schema: { type: 'string' }, parse: bytesOf },
+  key: { schema: { type: 'string' }, parse: toBytes },
   // Like `key`, but without a base64url variant. That would be named `key64`, which is already a
   // flag.
-  escapedKey: { schema: { type: 'string' }, parse: bytesOf },
+  escapedKey: { schema: { type: 'string' }, parse: toBytes },
   limit: { schema: { type: 'integer', minimum: 1, maximum: Limits.listLimitMax }, parse: limitOf },
   cursor: { schema: base64url, parse: cursorOf },
 } satisfies Readonly<Record<string, ParameterType>>
@@ -200,7 +200,7 @@ function parametersByName(route?: CallName): ReadonlyMap<string, Parameter> {
     parameters.set(http, { option, schema: { ...schema, description: optionDescriptions[option] }, parse })
     if (type !== 'key') continue
     const schema64 = { ...base64url, description: `The same as base64url, instead of ${http}` }
-    parameters.set(`${http}64`, { option, schema: schema64, parse: bytesOfBase64 })
+    parameters.set(`${http}64`, { option, schema: schema64, parse: base64ToBytes })
   }
   return parameters
 }

@@ -13,7 +13,7 @@
 
 import type { ClusterLeaders, RedisAddress } from '../../../cluster/admin-requests.ts'
 import { Limits } from '../../../config.ts'
-import { bytesOf } from '../../../model/redis/binary-text.ts'
+import { toBytes } from '../../../model/redis/binary-text.ts'
 import { mapOf, ok, type Reply } from '../../../model/redis/reply.ts'
 import { partitionOfKey, slotOfKey } from '../../../model/slots.ts'
 import { settled } from '../../../os/settled.ts'
@@ -46,7 +46,7 @@ export async function leadersOf(client: RedisClient): Promise<ClusterLeaders> {
 /** Returns the live nodes, with the client's master first. */
 async function shardOf(client: RedisClient): Promise<{ readonly epoch: number; readonly nodes: readonly ShardNode[] }> {
   const { epoch, nodes, leaders } = await leadersOf(client)
-  const host = bytesOf((client.socket.remoteAddress ?? '').replace(mappedPrefix, ''))
+  const host = toBytes((client.socket.remoteAddress ?? '').replace(mappedPrefix, ''))
   // Hashes the client's address as if it were a key, and takes the leader of that partition.
   const master = leaders[partitionOfKey(host)]
   const described = nodes.map(({ nodeId, host, port }) => {
@@ -115,7 +115,7 @@ export const clusterCommands: readonly ServerCommand[] = [
     arity: 3,
     syntax: 'key',
     summary: 'Returns the slot of a key.',
-    serve: (_client, args) => slotOfKey(bytesOf(args[2]!), 0, args[2]!.length),
+    serve: (_client, args) => slotOfKey(toBytes(args[2]!), 0, args[2]!.length),
   },
   {
     ...common,

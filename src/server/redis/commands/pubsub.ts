@@ -7,7 +7,7 @@
  * (../heavy-work.ts).
  */
 import { RedisLimits } from '../../../config.ts'
-import { bytesOf, textOf } from '../../../model/redis/binary-text.ts'
+import { textOf, toBytes } from '../../../model/redis/binary-text.ts'
 import type { Args } from '../../../model/redis/command.ts'
 import { matchesGlob } from '../../../model/redis/glob.ts'
 import { Refusal, type Reply } from '../../../model/redis/reply.ts'
@@ -37,7 +37,7 @@ function broadcast(
   texts: readonly string[],
   combine: (responses: string[]) => Reply,
 ): Reply | Promise<Reply> {
-  const message = [Uint8Array.of(operation, kind), ...texts.map(bytesOf)]
+  const message = [Uint8Array.of(operation, kind), ...texts.map(toBytes)]
   let reply: Reply | undefined
   let settle = (settled: Reply): void => {
     reply = settled

@@ -17,7 +17,7 @@ import { type CursorPosition, positionIn } from '../../../cluster/cursor.ts'
 import { Limits, RedisLimits } from '../../../config.ts'
 import type { Role } from '../../../model/names.ts'
 import { cursorOf, patternOf, type ScanOptions, scanOptionsOf } from '../../../model/redis/arguments.ts'
-import { bytesOf, textOf } from '../../../model/redis/binary-text.ts'
+import { textOf, toBytes } from '../../../model/redis/binary-text.ts'
 import type { Args } from '../../../model/redis/command.ts'
 import { matchesGlob } from '../../../model/redis/glob.ts'
 import { replyTooLarge } from '../../../model/redis/keyspace.ts'
@@ -85,7 +85,7 @@ export async function countKeys(client: RedisClient): Promise<number> {
 
 /** Returns bytes with which all matches of a pattern begin. */
 function prefixOf(pattern = ''): Uint8Array {
-  return bytesOf(pattern.slice(0, Limits.keyBytesMax).split(/[*?[\\]/, 1)[0]!)
+  return toBytes(pattern.slice(0, Limits.keyBytesMax).split(/[*?[\\]/, 1)[0]!)
 }
 
 function matching(keys: readonly ListResponseKey[], { pattern, type }: Search, work: WorkMeter): string[] {
@@ -176,7 +176,7 @@ async function scan(client: RedisClient, args: Args): Promise<Reply> {
   if (!hasAdvanced(next)) return [String(server.scanCursors.add(user, database, next)), keys]
   // The cursor is the start of a partition, so the next call returns all keys of that partition.
   // Leave them out here, or the client would get them twice.
-  return [String(next.partition), keys.filter((key) => partitionOfKey(bytesOf(key)) < next.partition)]
+  return [String(next.partition), keys.filter((key) => partitionOfKey(toBytes(key)) < next.partition)]
 }
 
 async function allKeys(client: RedisClient, args: Args): Promise<Reply> {

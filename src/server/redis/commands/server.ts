@@ -6,7 +6,7 @@
 import { SunwiseError, withOutcome } from '../../../base/errors.ts'
 import { Limits, RedisLimits } from '../../../config.ts'
 import { integerOf, patternOf, syntaxError } from '../../../model/redis/arguments.ts'
-import { bytesOf } from '../../../model/redis/binary-text.ts'
+import { toBytes } from '../../../model/redis/binary-text.ts'
 import type { Args } from '../../../model/redis/command.ts'
 import { matchesGlob } from '../../../model/redis/glob.ts'
 import { mapOf, ok, Refusal, type Reply } from '../../../model/redis/reply.ts'
@@ -87,7 +87,7 @@ async function memoryUsage(client: RedisClient, args: Args): Promise<Reply> {
     throw syntaxError
   const bucket = findBucket(client)
   if (bucket === undefined) return null
-  const key = bytesOf(args[2]!)
+  const key = toBytes(args[2]!)
   const { values } = await settled<ReadResponse>((done) =>
     client.server.services.router.get(bucket, key, { isStoredForm: true }, done),
   )

@@ -13,7 +13,7 @@
 
 import { SunwiseError } from '../../../base/errors.ts'
 import { Limits, RedisLimits } from '../../../config.ts'
-import { bytesOf } from '../../../model/redis/binary-text.ts'
+import { toBytes } from '../../../model/redis/binary-text.ts'
 import { allKeys } from '../../../model/redis/command.ts'
 import { replyTooLarge } from '../../../model/redis/keyspace.ts'
 import { nullArray, ok, Refusal, type Reply, replyBytes, status } from '../../../model/redis/reply.ts'
@@ -267,7 +267,7 @@ async function watch(client: RedisClient, [, ...keys]: readonly string[]): Promi
       throw new Refusal(`ERR cannot watch more than ${watched.length} keys`)
     }
     const found =
-      bucket && (await settled<ReadResponse>((done) => server.services.router.get(bucket, bytesOf(key), {}, done)))
+      bucket && (await settled<ReadResponse>((done) => server.services.router.get(bucket, toBytes(key), {}, done)))
     // If the connection has closed during the read, the transaction has ended, and nothing would
     // release a new reservation.
     const refusal = client.transaction === transaction ? reserve(client, transaction, key.length) : undefined

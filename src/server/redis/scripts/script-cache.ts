@@ -15,7 +15,7 @@
  */
 import { randomUUID } from 'node:crypto'
 import { RedisLimits } from '../../../config.ts'
-import { bytesOf, textOf } from '../../../model/redis/binary-text.ts'
+import { textOf, toBytes } from '../../../model/redis/binary-text.ts'
 import { Refusal } from '../../../model/redis/reply.ts'
 import { settled } from '../../../os/settled.ts'
 import { BroadcastKind, type Broadcasts, type Parts } from '../../broadcasts.ts'
@@ -39,7 +39,7 @@ export class ScriptCache {
 
   constructor(broadcasts: Broadcasts) {
     this.#broadcasts = broadcasts
-    broadcasts.listen(BroadcastKind.scripts, (message) => this.#receive(message.map(textOf)).map(bytesOf))
+    broadcasts.listen(BroadcastKind.scripts, (message) => this.#receive(message.map(textOf)).map(toBytes))
   }
 
   // Methods that use only this thread's cache.
@@ -96,7 +96,7 @@ export class ScriptCache {
   }
 
   async #send(operation: Operation, user: string, texts: readonly string[]): Promise<string[]> {
-    const message = [operation, user, ...texts].map(bytesOf)
+    const message = [operation, user, ...texts].map(toBytes)
     return (await settled<Parts>((done) => this.#broadcasts.send(BroadcastKind.scripts, message, 'cluster', done))).map(
       textOf,
     )

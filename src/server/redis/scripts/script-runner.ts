@@ -18,7 +18,7 @@
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import { ClusterLimits, Limits, RedisLimits } from '../../../config.ts'
-import { bytesOf } from '../../../model/redis/binary-text.ts'
+import { toBytes } from '../../../model/redis/binary-text.ts'
 import { Refusal } from '../../../model/redis/reply.ts'
 import type {
   ETag,
@@ -239,7 +239,7 @@ export class ScriptRunner {
       }
     } finally {
       // Release the slot lock. If this request is lost, the lock expires.
-      const check = (key: string): TransactOperation[] => [{ op: 'check', key: bytesOf(key), options: {} }]
+      const check = (key: string): TransactOperation[] => [{ op: 'check', key: toBytes(key), options: {} }]
       if (lockedKey !== undefined) void this.#transact(bucket!, check(lockedKey), ending)
     }
   }
@@ -251,7 +251,7 @@ export class ScriptRunner {
   ): Promise<Copy> {
     const copy: Copy = { contents: new Map(keys.map((key) => [key, undefined])), etags: new Map(), bytes: 0 }
     if (bucket === undefined) return copy
-    const gets = keys.map((key) => ({ op: 'get', key: bytesOf(key) }) as const)
+    const gets = keys.map((key) => ({ op: 'get', key: toBytes(key) }) as const)
     const response = await this.#transact(bucket, gets, options)
     if (response instanceof SunwiseError) throw notApplied(response)
     for (const [index, result] of response.results.entries()) {
@@ -376,11 +376,11 @@ function commitOf(key: string, etag: ETag | undefined, changes: TaskResult['chan
   const condition: { ifMatch?: ETag[]; ifNoneMatch?: '*' } =
     etag === undefined ? { ifNoneMatch: '*' } : { ifMatch: [etag] }
   const content = changes.get(key)
-  if (content === undefined) return { op: changes.has(key) ? 'delete' : 'check', key: bytesOf(key), options: condition }
+  if (content === undefined) return { op: changes.has(key) ? 'delete' : 'check', key: toBytes(key), options: condition }
   const { value, contentType, expiresAtMs } = content
   // 0 means never. Infinity keeps the router from applying the bucket's default time to live.
   const expiry = expiresAtMs === 0 ? { ttlMs: Number.POSITIVE_INFINITY } : { expiresAtMs }
-  return { op: 'put', key: bytesOf(key), value, options: { ...condition, ...expiry, contentType } }
+  return { op: 'put', key: toBytes(key), value, options: { ...condition, ...expiry, contentType } }
 }
 
 /**

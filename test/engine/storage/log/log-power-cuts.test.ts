@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { SimCrash, SimDisk } from '../../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../../support/bytes.ts'
+import { textOf, toBytes } from '../../../support/bytes.ts'
 import { logDirectory } from '../../../support/engine/sim-store.ts'
 import { decodeLogged, readLog, StoreFixture } from '../../../support/engine/store-fixture.ts'
 import { cases, seed as firstSeed } from '../../../tier.ts'
@@ -75,7 +75,7 @@ class LogHistory {
 
   #write(fixture: StoreFixture, sync: boolean): void {
     const number = ++this.#number
-    const value = bytesOf(`${number} ${'x'.repeat(this.#random.between(this.#valueBytes >> 1, this.#valueBytes))}`)
+    const value = toBytes(`${number} ${'x'.repeat(this.#random.between(this.#valueBytes >> 1, this.#valueBytes))}`)
     assert.equal(typeof fixture.put(`{one}${number}`, value, { sync }), 'number')
     fixture.store.commit()
     this.#writes.push({ number, sequence: fixture.store.log.writtenEnd.sequence })

@@ -5,7 +5,7 @@ import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { retirementMarker, sealGroup, secondMarkerOffset } from '../../../../src/engine/storage/log/log-group.ts'
 import { Arena, createArenaMemory } from '../../../../src/engine/storage/memory/arena.ts'
 import { SimDisk, type SimDiskImage } from '../../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../../support/bytes.ts'
+import { textOf, toBytes } from '../../../support/bytes.ts'
 import { logDirectory, seal } from '../../../support/engine/sim-store.ts'
 import { decodeLogged, type LogReading, readLog, StoreFixture } from '../../../support/engine/store-fixture.ts'
 import { fc } from '../../../support/property.ts'
@@ -29,7 +29,7 @@ type Group = {
 function groupsOf(disk: SimDisk): Group[] {
   const groups: Group[] = []
   for (const path of disk.paths().filter((name) => name.startsWith(`${logDirectory}/`))) {
-    const bytes = disk.bytesOf(path)
+    const bytes = disk.contentsOf(path)
     const view = new DataView(bytes.buffer)
     const u32 = (at: number): number => view.getUint32(at, true)
     let sequence = 0
@@ -90,7 +90,7 @@ function sampleLog(sync: 'each' | 'sometimes' | 'never', preallocate = false): S
       const length = group % 3 === 0 ? bulkBytes : random.below(60)
       const value = `value ${written.length} ${'v'.repeat(length)}`
       const key = `{one}${random.below(60)}`
-      assert.equal(typeof fixture.put(key, bytesOf(value), { sync: isSynced }), 'number')
+      assert.equal(typeof fixture.put(key, toBytes(value), { sync: isSynced }), 'number')
       written.push(`${key}=${value}`)
     }
     fixture.store.commit()
@@ -167,7 +167,7 @@ test('Log recovery: truncating the last file at any byte keeps all complete grou
     const sample = sampleLog(sync)
     const { disk, groups } = sample
     const path = groups.at(-1)!.path
-    const length = disk.bytesOf(path).length
+    const length = disk.contentsOf(path).length
     for (let cut = length; cut >= 0; cut -= sync === 'sometimes' || scale > 1 ? 1 : 7) {
       disk.truncate(path, cut)
       const kept = groups.filter((group) => group.path !== path || group.end <= cut)
@@ -185,7 +185,7 @@ test('Log recovery: a flipped bit is corruption in a synced group, otherwise the
     const { disk, groups } = sample
     let flipped = 0
     for (const group of groups) {
-      const bytes = disk.bytesOf(group.path)
+      const bytes = disk.contentsOf(group.path)
       for (let offset = group.start; offset < group.end; offset++) {
         // In long values, a sample of bits is enough.
         const isBulk = bytes[offset] === 0x76 && bytes[offset - 1] === 0x76 && bytes[offset + 1] === 0x76
@@ -205,7 +205,7 @@ test('Log recovery: a flipped bit is corruption in a synced group, otherwise the
 
 /** Overwrites bytes of a file directly on the disk. */
 function smash(disk: SimDisk, path: string, start: number, bytes: Uint8Array): void {
-  const present = disk.bytesOf(path)
+  const present = disk.contentsOf(path)
   for (let offset = start; offset < Math.min(start + bytes.length, present.length); offset++) {
     for (let bit = 0; bit < 8; bit++) {
       if (((present[offset]! ^ bytes[offset - start]!) >>> bit) & 1) disk.flipBit(path, offset, bit)
@@ -232,14 +232,14 @@ test('Log recovery: damaged sectors are reported or end the log, and never creat
         const sample = samples[kind]!
         const { disk } = sample
         disk.restore(sample.image)
-        const intact = new Map(disk.paths().map((path) => [path, disk.bytesOf(path)]))
+        const intact = new Map(disk.paths().map((path) => [path, disk.contentsOf(path)]))
         for (const damage of damages) {
           const path = `${logDirectory}/0000${damage.file}.wal`
           const length = damage.sectors * 512
           const bytes = new Uint8Array(length)
           if (damage.with === 'ones') bytes.fill(0xff)
           if (damage.with === 'noise') new SeededRandom(damage.sector).fill(bytes)
-          if (damage.with === 'neighbour') bytes.set(disk.bytesOf(path).subarray(512, 512 + length))
+          if (damage.with === 'neighbour') bytes.set(disk.contentsOf(path).subarray(512, 512 + length))
           smash(disk, path, damage.sector * 512, bytes)
         }
         const reading = readLog(disk, { arena })
@@ -248,7 +248,7 @@ test('Log recovery: damaged sectors are reported or end the log, and never creat
         for (const [index, value] of values.entries()) assert.equal(value, sample.written[index])
         if (reading.error !== undefined) return
         // Without an error, every group that the intact part of the log calls synced is there.
-        const present = new Map(disk.paths().map((path) => [path, disk.bytesOf(path)]))
+        const present = new Map(disk.paths().map((path) => [path, disk.contentsOf(path)]))
         const isBroken = ({ path, start, end }: Group): boolean =>
           Buffer.compare(present.get(path)!.subarray(start, end), intact.get(path)!.subarray(start, end)) !== 0
         const broken = sample.groups.find(isBroken)
@@ -348,7 +348,7 @@ test('Log recovery: records dropped after a torn group stay dropped across resta
       for (let write = 0; write < writes; write++) {
         const key = `{one}${write}`
         const value = `start ${start} ${'w'.repeat(200)}`
-        assert.equal(typeof fixture.put(key, bytesOf(value), { sync: write % 3 === 0 }), 'number')
+        assert.equal(typeof fixture.put(key, toBytes(value), { sync: write % 3 === 0 }), 'number')
         fixture.store.commit()
         expected = [...expected, `${key}=${value}`]
       }
@@ -367,7 +367,7 @@ test('Log recovery: old groups in a recycled file are ignored (slow)', () => {
   const write = (): void => {
     iteration++
     assert.equal(
-      typeof fixture.put(`{one}${iteration % 4}`, bytesOf(`iteration ${iteration} ${'x'.repeat(iteration % 300)}`), {
+      typeof fixture.put(`{one}${iteration % 4}`, toBytes(`iteration ${iteration} ${'x'.repeat(iteration % 300)}`), {
         sync: true,
       }),
       'number',
@@ -406,7 +406,7 @@ for (const { files, recycled } of [
     const write = (sync: boolean): void => {
       iteration++
       assert.equal(
-        typeof fixture.put(`{one}${iteration % 4}`, bytesOf(`${iteration} ${'x'.repeat(700)}`), { sync }),
+        typeof fixture.put(`{one}${iteration % 4}`, toBytes(`${iteration} ${'x'.repeat(700)}`), { sync }),
         'number',
       )
       fixture.store.commit()
@@ -637,7 +637,7 @@ for (const { who, secret, code } of [
       fixture.store.tick(iteration * 20, 1)
     }
     for (const key of ['a', 'b', 'c']) {
-      fixture.put(key, bytesOf('small'), { sync: true })
+      fixture.put(key, toBytes('small'), { sync: true })
       fixture.store.commit()
     }
     disk.kill(new SeededRandom(2))

@@ -15,7 +15,7 @@ import { partitionOfSlot, shardOfPartition } from '../../../../src/model/slots.t
 import type { ActorId } from '../../../../src/model/versions/version-set.ts'
 import { SimClock } from '../../../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../../../sim/sim-disk.ts'
-import { bytesOf, textOf, toHex } from '../../../support/bytes.ts'
+import { textOf, toBytes, toHex } from '../../../support/bytes.ts'
 import { bucketOf, directoryOf, ShardFixture } from '../../../support/engine/shard-fixture.ts'
 import { seal } from '../../../support/engine/sim-store.ts'
 import { fc } from '../../../support/property.ts'
@@ -39,12 +39,12 @@ function openFixture(disk: SimDisk, shape: Shape, actor: number, clock = new Sim
 function write(fixture: ShardFixture, random: SeededRandom, writes: number): void {
   const bucket = [bucketOf(), bucketOf({ id: 7 as never, conflict: 'siblings' })]
   for (let left = writes; left > 0; left--) {
-    const key = bytesOf(random.pick(keys))
+    const key = toBytes(random.pick(keys))
     // An actor of another node makes the actor tables of the shards differ.
     if (left % 16 === 0) {
       const other = openFixture(new SimDisk(), { shards: 1, segmentBytes: 8192 }, random.between(50, 60))
-      const { context } = other.put(key, bytesOf('elsewhere')).response!
-      assert.equal(fixture.put(key, bytesOf('here'), { context }).error, undefined)
+      const { context } = other.put(key, toBytes('elsewhere')).response!
+      assert.equal(fixture.put(key, toBytes('here'), { context }).error, undefined)
       continue
     }
     const draw = random.below(10)
@@ -54,13 +54,13 @@ function write(fixture: ShardFixture, random: SeededRandom, writes: number): voi
       // Two writes with the same context become siblings.
       const { context } = fixture.get(key, of)
       for (const text of ['one', 'two']) {
-        fixture.put(key, bytesOf(`${text} ${left}`), context === undefined ? {} : { context }, of)
+        fixture.put(key, toBytes(`${text} ${left}`), context === undefined ? {} : { context }, of)
       }
     } else {
       const options = { ttlMs: draw === 4 ? 1e9 : undefined, contentType: draw === 5 ? 'text/x-own; a=b' : undefined }
       const { error } = fixture.put(
         key,
-        random.chance(1, 5) ? new Uint8Array(0) : bytesOf('v'.repeat(random.below(900))),
+        random.chance(1, 5) ? new Uint8Array(0) : toBytes('v'.repeat(random.below(900))),
         options,
         of,
       )
@@ -74,7 +74,7 @@ function stateOf(fixture: ShardFixture): Map<string, unknown> {
   const state = new Map<string, unknown>()
   for (const bucket of [bucketOf(), bucketOf({ id: 7 as never })]) {
     for (const key of keys) {
-      const { values, etag, context }: ReadResponse = fixture.get(bytesOf(key), bucket)
+      const { values, etag, context }: ReadResponse = fixture.get(toBytes(key), bucket)
       const seen = values.map(({ value, contentType, expiresAtMs }) => [textOf(value), contentType, expiresAtMs])
       state.set(`${bucket.id} ${key}`, { seen, etag, context: context && toHex(context) })
     }
@@ -215,14 +215,14 @@ function leaveOnlyCounters(disk: SimDisk, shape: Shape, actor: number, clock: Si
     actor: actorOf(actor),
   })
   const { store } = fixture.open().shards[0]!
-  assert.equal(fixture.put(bytesOf('gone'), bytesOf('value')).error, undefined)
-  assert.equal(fixture.delete(bytesOf('gone')).error, undefined)
+  assert.equal(fixture.put(toBytes('gone'), toBytes('value')).error, undefined)
+  assert.equal(fixture.delete(toBytes('gone')).error, undefined)
   for (let write = 0; store.recycler.segments < 6; write++) {
-    assert.equal(fixture.put(bytesOf(`{one}${write % 8}`), new Uint8Array(800)).error, undefined)
+    assert.equal(fixture.put(toBytes(`{one}${write % 8}`), new Uint8Array(800)).error, undefined)
     clock.advance(20)
     fixture.tick()
   }
-  assert.equal(fixture.get(bytesOf('gone')).etag, undefined)
+  assert.equal(fixture.get(toBytes('gone')).etag, undefined)
   return fixture
 }
 
@@ -246,7 +246,7 @@ test('reshardLogs() preserves the counters of the current actor when others exce
   const others = openFixture(disk, shape, 100, clock)
   for (let actor = 100; actor < 180; actor++) {
     others.store.changeActor(actorOf(actor))
-    for (const key of keys.slice(0, 30)) assert.equal(others.put(bytesOf(key), bytesOf('value')).error, undefined)
+    for (const key of keys.slice(0, 30)) assert.equal(others.put(toBytes(key), toBytes('value')).error, undefined)
   }
   others.close()
   assert.ok(
@@ -337,15 +337,15 @@ test('reshardLogs() refuses a damaged log; with salvage it skips the damage and 
   assert.ok(salvaged.skipped[0]!.from <= 3000 && salvaged.skipped[0]!.to > 3000)
   adopt(disk)
   const fixture = openFixture(disk, to, 9)
-  assert.ok(keys.filter((key) => fixture.get(bytesOf(key)).etag !== undefined).length > 20)
+  assert.ok(keys.filter((key) => fixture.get(toBytes(key)).etag !== undefined).length > 20)
 })
 
 test('reshardLogs() does not change the old logs, not even a torn start', () => {
   const shape = { shards: 1, segmentBytes: 16384 }
   const { disk } = sample(shape, 9)
   const paths = disk.paths().filter((path) => path.startsWith('log/'))
-  disk.createNow('log/0/00063.wal').writeNow(disk.bytesOf(paths[0]!), 0, 40, 0)
-  const contents = (): Uint8Array[] => [...paths, 'log/0/00063.wal'].map((path) => disk.bytesOf(path))
+  disk.createNow('log/0/00063.wal').writeNow(disk.contentsOf(paths[0]!), 0, 40, 0)
+  const contents = (): Uint8Array[] => [...paths, 'log/0/00063.wal'].map((path) => disk.contentsOf(path))
   const before = contents()
   assert.equal(deal(disk, shape, shape, true).error, undefined)
   assert.deepEqual(contents(), before)
@@ -356,12 +356,12 @@ test('reshardLogs() fails with BAD_CONFIG if a record does not fit into the new 
   const disk = new SimDisk()
   const fixture = openFixture(disk, from, 1)
   // It is smaller than a new segment, but a shard with such segments would refuse it.
-  assert.equal(fixture.put(bytesOf('large'), new Uint8Array(10_000)).error, undefined)
+  assert.equal(fixture.put(toBytes('large'), new Uint8Array(10_000)).error, undefined)
   fixture.close()
   const { error } = deal(disk, from, { shards: 1, segmentBytes: 16384 })
   assert.equal(error?.code, 'BAD_CONFIG')
   assert.match(error.message, /--value-max/)
-  assert.equal(openFixture(disk, from, 1).get(bytesOf('large')).values[0]!.value.length, 10_000)
+  assert.equal(openFixture(disk, from, 1).get(toBytes('large')).values[0]!.value.length, 10_000)
 })
 
 test('reshardLogs() creates no files for empty logs', () => {

@@ -3,12 +3,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ShardStore } from '../../../../src/engine/storage/store.ts'
 import { partitionOfKey } from '../../../../src/model/slots.ts'
-import { bytesOf } from '../../../support/bytes.ts'
+import { toBytes } from '../../../support/bytes.ts'
 import { SmallDiskNode } from '../workload/small-disk-node.ts'
 
 const KiB = 1024
 const segmentBytes = 16 * KiB
-const partition = partitionOfKey(bytesOf('{tag}'))
+const partition = partitionOfKey(toBytes('{tag}'))
 
 test('Store: flushing the whole log after a start keeps dot counters through a power cut (slow)', () => {
   let leastUsed = Number.POSITIVE_INFINITY

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { segmentFileName } from '../../../../src/engine/storage/log/commit-log.ts'
 import { SimDisk, sectorBytes } from '../../../sim/sim-disk.ts'
-import { bytesOf } from '../../../support/bytes.ts'
+import { toBytes } from '../../../support/bytes.ts'
 import { logDirectory } from '../../../support/engine/sim-store.ts'
 import { readLog, StoreFixture } from '../../../support/engine/store-fixture.ts'
 
@@ -12,7 +12,7 @@ const pathOf = (segment: number): string => `${logDirectory}/${segmentFileName(s
 
 /** Writes one group. */
 function write(fixture: StoreFixture, key: string, value: string, sync = false): void {
-  assert.equal(typeof fixture.put(key, bytesOf(value), { sync }), 'number')
+  assert.equal(typeof fixture.put(key, toBytes(value), { sync }), 'number')
   fixture.store.commit()
 }
 
@@ -26,7 +26,7 @@ function cutPower(disk: SimDisk, fixture: StoreFixture, work: () => void, from: 
   work()
   assert.equal(fixture.store.log.syncs, syncs, 'Setup: nothing was synced')
   const path = pathOf(fixture.store.log.written.at(-1)!.segment)
-  const bytes = disk.bytesOf(path)
+  const bytes = disk.contentsOf(path)
   disk.restore(image)
   disk.crash(new SeededRandom(1))
   const file = disk.openNow(path)

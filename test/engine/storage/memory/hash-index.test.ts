@@ -22,7 +22,7 @@ import {
   type ShardMemory,
   ShardState,
 } from '../../../../src/engine/storage/shard-memory.ts'
-import { bytesOf } from '../../../support/bytes.ts'
+import { toBytes } from '../../../support/bytes.ts'
 import { encodeSimple } from '../../../support/engine/simple-record.ts'
 import { fc } from '../../../support/property.ts'
 import { scale } from '../../../tier.ts'
@@ -54,7 +54,7 @@ class Fixture {
 
   /** Writes a record with a key and no value. */
   record(key: string, bucketId = 1): number {
-    const keyBytes = bytesOf(key)
+    const keyBytes = toBytes(key)
     const bytes = simpleRecordBytes(0, keyBytes.length, 0, 0)
     if ((this.#next % segmentBytes) + bytes > segmentBytes)
       this.#next += segmentBytes - (this.#next % segmentBytes) + 64
@@ -90,7 +90,7 @@ class Fixture {
   }
 
   find(partition: number, hash: number, key: string, bucketId = 1): number {
-    const keyBytes = bytesOf(key)
+    const keyBytes = toBytes(key)
     return this.index.find(partition, hash, bucketId, keyBytes, 0, keyBytes.length)
   }
 
@@ -115,7 +115,7 @@ class Fixture {
 
   /** Reads a key as a reader on another thread does. */
   read(partition: number, hash: number, key: string): number {
-    const keyBytes = bytesOf(key)
+    const keyBytes = toBytes(key)
     return this.reader.readRecord(partition, hash, 1, keyBytes, 0, keyBytes.length, this.#copy)
   }
 

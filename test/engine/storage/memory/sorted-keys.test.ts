@@ -12,7 +12,7 @@ import {
   simpleRecordBytes,
 } from '../../../../src/engine/storage/record.ts'
 import { createShardMemory } from '../../../../src/engine/storage/shard-memory.ts'
-import { bytesOf, textOf } from '../../../support/bytes.ts'
+import { textOf, toBytes } from '../../../support/bytes.ts'
 import { encodeSimple } from '../../../support/engine/simple-record.ts'
 import { scale } from '../../../tier.ts'
 
@@ -41,7 +41,7 @@ class Keys {
   }
 
   #record({ name, bucketId }: Entry): number {
-    const key = bytesOf(name)
+    const key = toBytes(name)
     const bytes = simpleRecordBytes(0, key.length, 0, 0)
     if ((this.#next % segmentBytes) + bytes > segmentBytes)
       this.#next += segmentBytes - (this.#next % segmentBytes) + 64
@@ -76,7 +76,7 @@ class Keys {
   }
 
   #find({ name, bucketId, hash }: Entry): void {
-    const key = bytesOf(name)
+    const key = toBytes(name)
     assert.ok(this.index.find(partition, hash, bucketId, key, 0, key.length) > 0)
   }
 
@@ -97,10 +97,10 @@ class Keys {
 /** Returns the names of both buckets. Each has those in [low, high). */
 function namesIn(keys: Keys, order: SortedKeys, low = '', high?: string): string[] {
   const names: string[] = []
-  const end = high === undefined ? undefined : bytesOf(high)
+  const end = high === undefined ? undefined : toBytes(high)
   for (const bucketId of [1, 2]) {
     for (let leaf = 0; leaf < order.leaves; leaf++) {
-      for (const address of order.recordsOf(leaf, bucketId, bytesOf(low), end)) names.push(keys.nameAt(address))
+      for (const address of order.recordsOf(leaf, bucketId, toBytes(low), end)) names.push(keys.nameAt(address))
     }
   }
   return names

@@ -17,13 +17,13 @@ import { SimCatalog } from '../../../sim/sim-catalog.ts'
 import { SimClock } from '../../../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../../../sim/sim-disk.ts'
 import { SimJobs } from '../../../sim/sim-jobs.ts'
-import { bytesOf, textOf } from '../../../support/bytes.ts'
+import { textOf, toBytes } from '../../../support/bytes.ts'
 import { bucketOf, ShardFixture, send } from '../../../support/engine/shard-fixture.ts'
 import { hashSeed, tableJobs } from '../../../support/engine/sim-store.ts'
 import { scale } from '../../../tier.ts'
 import { treeFromScratch, visitPartition } from './partition-scan.ts'
 
-const moved = partitionOfKey(bytesOf('{given}'))
+const moved = partitionOfKey(toBytes('{given}'))
 const segmentBytes = 16384
 
 /** A node that shares some partitions with other nodes. */
@@ -108,7 +108,7 @@ class DropRun {
 
   put(name: string, value: string, values: Map<string, string>): void {
     const result = send<WriteResponse>((done) =>
-      this.fixture.router.mutate(bucketOf(), { op: 'put', key: bytesOf(name), value: bytesOf(value) }, done),
+      this.fixture.router.mutate(bucketOf(), { op: 'put', key: toBytes(name), value: toBytes(value) }, done),
     )
     // If memory is full, the write waits for a flush.
     for (this.fixture.iterate(); result.calls === 0; this.fixture.iterate()) this.rest(0.1)
@@ -119,7 +119,7 @@ class DropRun {
 
   /** Writes to the dropped partition and to others, far more than memory holds. */
   fill(count: number): void {
-    const others = Array.from({ length: 6 }, (_, tag) => partitionOfKey(bytesOf(`{${tag}}`)))
+    const others = Array.from({ length: 6 }, (_, tag) => partitionOfKey(toBytes(`{${tag}}`)))
     assert.ok(!others.includes(moved))
     assert.ok(this.store.partitions.track([moved, ...new Set(others)], true))
     for (let index = 0; index < count; index++) {
@@ -142,7 +142,7 @@ class DropRun {
   }
 
   valueOf(name: string): string | undefined {
-    const { values } = this.fixture.get(bytesOf(name))
+    const { values } = this.fixture.get(toBytes(name))
     assert.ok(values.length <= 1)
     return values[0] === undefined ? undefined : textOf(values[0].value)
   }
@@ -162,7 +162,7 @@ class DropRun {
 }
 
 function hintOf(index: number) {
-  return { target: 'n1', bucketId: 1, key: bytesOf(`{given}${index}`) }
+  return { target: 'n1', bucketId: 1, key: toBytes(`{given}${index}`) }
 }
 
 for (const hasTables of [true, false]) {
@@ -196,14 +196,14 @@ test('ShardStore.drop(): partitions without hints leave the tables in one commit
   run.fill(400)
   run.rest(20)
   const { tables, partitions } = run.store
-  const dropped = [moved, ...['{0}', '{1}'].map((tag) => partitionOfKey(bytesOf(tag)))]
+  const dropped = [moved, ...['{0}', '{1}'].map((tag) => partitionOfKey(toBytes(tag)))]
   const { version, compactions } = tables
   run.until('dropped', () => partitions.drop(dropped))
   run.until('gone', () => dropped.every((each) => partitions.dropped.isGone(each)))
   assert.deepEqual([tables.version - version, tables.compactions - compactions], [1, 0])
   run.crash()
   assert.equal(run.recordsLeft(), 0)
-  run.check(new Map([...run.kept].filter(([name]) => !dropped.includes(partitionOfKey(bytesOf(name))))))
+  run.check(new Map([...run.kept].filter(([name]) => !dropped.includes(partitionOfKey(toBytes(name))))))
 })
 
 test('PartitionTrees: the build of a small partition skips its empty leaves (slow)', (t) => {
@@ -255,8 +255,8 @@ test('Store: a dropped partition accepts writes again once its old data is gone 
   const run = new DropRun('alone')
   run.fill(400)
   run.until('dropped', () => run.store.partitions.drop([moved]))
-  assert.equal(run.fixture.put(bytesOf('{given}1'), bytesOf('early')).error?.code, 'NOT_READY')
-  run.until('taken', () => run.fixture.put(bytesOf('{given}1'), bytesOf('late')).error === undefined)
+  assert.equal(run.fixture.put(toBytes('{given}1'), toBytes('early')).error?.code, 'NOT_READY')
+  run.until('taken', () => run.fixture.put(toBytes('{given}1'), toBytes('late')).error === undefined)
   assert.equal(run.recordsLeft(), 1)
   run.crash()
   assert.equal(run.valueOf('{given}1'), 'late')

@@ -20,7 +20,7 @@ import { SimCatalog } from '../../../sim/sim-catalog.ts'
 import { SimClock } from '../../../sim/sim-clock.ts'
 import { SimDisk } from '../../../sim/sim-disk.ts'
 import { SimJobs } from '../../../sim/sim-jobs.ts'
-import { bytesOf } from '../../../support/bytes.ts'
+import { toBytes } from '../../../support/bytes.ts'
 import { isWholeTree } from '../../../support/engine/hash-trees.ts'
 import { mergeEntry, writeEntry } from '../../../support/engine/request-frames.ts'
 import { ShardFixture } from '../../../support/engine/shard-fixture.ts'
@@ -71,7 +71,7 @@ class Run {
     this.disk = new SimDisk({ random: this.random.fork('disk'), completions: 'queued' })
     this.catalog = new SimCatalog({ random: this.random.fork('catalog'), completions: 'immediate' })
     const tag = this.random.pick(tags)
-    this.keys = Array.from({ length: keys }, (_, index) => bytesOf(`{${tag}}${index}`.padEnd(keyBytes, '.')))
+    this.keys = Array.from({ length: keys }, (_, index) => toBytes(`{${tag}}${index}`.padEnd(keyBytes, '.')))
     this.partition = partitionOfSlot(slotOfKey(this.keys[0]!, 0, this.keys[0]!.length))
     this.start()
   }

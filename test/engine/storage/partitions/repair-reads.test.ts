@@ -15,14 +15,14 @@ import { SimCatalog } from '../../../sim/sim-catalog.ts'
 import { SimClock } from '../../../sim/sim-clock.ts'
 import { SimDisk } from '../../../sim/sim-disk.ts'
 import { SimJobs } from '../../../sim/sim-jobs.ts'
-import { bytesOf } from '../../../support/bytes.ts'
+import { toBytes } from '../../../support/bytes.ts'
 import { writeEntry } from '../../../support/engine/request-frames.ts'
 import { bucketOf, ShardFixture, send, strongBucket } from '../../../support/engine/shard-fixture.ts'
 import { crc32, hashSeed, tableJobs } from '../../../support/engine/sim-store.ts'
 import { decodeListing, keysFromScratch, treeFromScratch } from './partition-scan.ts'
 
-const partition = partitionOfKey(bytesOf('{tag}'))
-const keyOf = (index: number, bytes = 0): Uint8Array => bytesOf(`{tag}${String(index).padStart(10, '0')}`.padEnd(bytes))
+const partition = partitionOfKey(toBytes('{tag}'))
+const keyOf = (index: number, bytes = 0): Uint8Array => toBytes(`{tag}${String(index).padStart(10, '0')}`.padEnd(bytes))
 const range = (length: number, step = 1): number[] => Array.from({ length }, (_, index) => index * step)
 /** The actor of another node, which has written the keys of transfers. */
 const peer = { lowOf: () => 77, highOf: () => 5 }
@@ -259,7 +259,7 @@ test('Builds and listings: a flush in the middle of a step loses no key', () => 
   assert.equal(run.trees.treeOf(partition), undefined)
   // The step pauses until a table has all these keys, and memory has none.
   run.store.passes.isReading = true
-  for (let index = 0; run.store.index.entriesOf(partition) > 0; index++) run.write(bytesOf(`{other}${index}`), 2000)
+  for (let index = 0; run.store.index.entriesOf(partition) > 0; index++) run.write(toBytes(`{other}${index}`), 2000)
   run.store.passes.isReading = false
   run.until(() => !run.trees.isBuilding(partition))
   assert.deepEqual(run.build(), [])
@@ -313,12 +313,12 @@ test('Builds and listings: tables get a leaf index when their store joins a clus
 
 test('Builds and listings: deleting a bucket drops only the trees that have its keys', () => {
   const run = withLongKeys(10)
-  const other = partitionOfKey(bytesOf('{other}'))
+  const other = partitionOfKey(toBytes('{other}'))
   run.track(other)
   run.build()
   run.step(other)
   const doomed = bucketOf({ id: strongBucket.id })
-  assert.ifError(run.fixture.put(bytesOf('{other}'), bytesOf('value'), {}, doomed).error)
+  assert.ifError(run.fixture.put(toBytes('{other}'), toBytes('value'), {}, doomed).error)
   run.retiredBuckets.add(doomed.id)
   run.store.reclaimRetired()
   assert.equal(run.trees.treeOf(other), undefined)

@@ -37,7 +37,7 @@ test('DiskReserve: creates a durable reserve at the first start and reuses it at
   const disk = new SimDisk({ capacityBytes: 8 * MiB })
   assert.equal(reserveOn(disk).reserve.reserveBytes, reserveBytes)
   disk.crash(new SeededRandom(1))
-  assert.equal(disk.bytesOf(reservePath).length, reserveBytes)
+  assert.equal(disk.contentsOf(reservePath).length, reserveBytes)
   const creations = disk.calls.create
   assert.equal(reserveOn(disk).reserve.reserveBytes, reserveBytes)
   assert.equal(disk.calls.create, creations, 'The reserve file is not created again')
@@ -78,7 +78,7 @@ test('DiskReserve: replaces a reserve of the wrong size', () => {
     const disk = new SimDisk({ capacityBytes: 8 * MiB })
     disk.create(reservePath, bytes, (_error, file) => file!.close())
     assert.equal(reserveOn(disk).reserve.reserveBytes, reserveBytes)
-    assert.equal(disk.bytesOf(reservePath).length, reserveBytes)
+    assert.equal(disk.contentsOf(reservePath).length, reserveBytes)
   }
 })
 

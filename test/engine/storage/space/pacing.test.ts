@@ -9,14 +9,14 @@ import { SimCatalog } from '../../../sim/sim-catalog.ts'
 import { SimClock } from '../../../sim/sim-clock.ts'
 import { SimDisk } from '../../../sim/sim-disk.ts'
 import { SimJobs } from '../../../sim/sim-jobs.ts'
-import { bytesOf } from '../../../support/bytes.ts'
+import { toBytes } from '../../../support/bytes.ts'
 import { writeEntry } from '../../../support/engine/request-frames.ts'
 import { ShardFixture } from '../../../support/engine/shard-fixture.ts'
 import { logDirectory, tableJobs } from '../../../support/engine/sim-store.ts'
 import { StoreFixture } from '../../../support/engine/store-fixture.ts'
 
 const value = new Uint8Array(1000)
-const key = bytesOf('key')
+const key = toBytes('key')
 
 function openShard(segmentBytes = 64 * 1024, segments = 24) {
   const [disk, clock, random] = [new SimDisk(), new SimClock(), new SeededRandom('pacing')]
@@ -33,7 +33,7 @@ function openShard(segmentBytes = 64 * 1024, segments = 24) {
   }
   const beginFlush = (): void => {
     for (let index = 0; !fixture.store.isFlushing; index++) {
-      fixture.put(bytesOf(`{filler}${index}`), value)
+      fixture.put(toBytes(`{filler}${index}`), value)
       fixture.tick()
     }
   }
@@ -44,7 +44,7 @@ test('Recycler: keeps pace with overwrites between two ticks, so writers never w
   const { fixture, store } = openShard(256 * 1024)
   fixture.tick()
   for (let index = 0; index < 8000; index++) {
-    assert.equal(fixture.put(bytesOf(`{hot}${index % 500}`), value).error, undefined)
+    assert.equal(fixture.put(toBytes(`{hot}${index % 500}`), value).error, undefined)
     assert.ok(store.log.segmentsUsed < store.budget.segmentsAllowed() - 4, `Memory ran short at write ${index}`)
   }
   assert.ok(store.recycler.segments > 15)
@@ -55,7 +55,7 @@ test('Recycler: a quiet shard gives back the log files of expired keys, and reco
   const { disk, random, fixture, store, pass } = openShard(64 * 1024, 64)
   const logFiles = (): number => disk.paths().filter((path) => path.endsWith('.wal')).length
   fixture.put(key, value)
-  for (let index = 0; index < 1000; index++) fixture.put(bytesOf(`{old}${index}`), value, { ttlMs: 1000 })
+  for (let index = 0; index < 1000; index++) fixture.put(toBytes(`{old}${index}`), value, { ttlMs: 1000 })
   assert.ok(logFiles() > 16 && store.tables.flushes === 0)
   pass(240_000)
   assert.ok(logFiles() <= 5, `${logFiles()} files are left`)
@@ -66,9 +66,9 @@ test('Recycler: a quiet shard gives back the log files of expired keys, and reco
 
 test('Purger: deleted and expired keys leave memory although it is not short', () => {
   const { fixture, store, pass } = openShard()
-  for (const name of ['kept', 'deleted']) fixture.put(bytesOf(name), value)
-  fixture.put(bytesOf('expired'), value, { ttlMs: 1000 })
-  fixture.delete(bytesOf('deleted'))
+  for (const name of ['kept', 'deleted']) fixture.put(toBytes(name), value)
+  fixture.put(toBytes('expired'), value, { ttlMs: 1000 })
+  fixture.delete(toBytes('deleted'))
   pass(Limits.expiryGraceMs + 60_000)
   assert.deepEqual([store.index.entries, store.recycler.segments, store.isAtRest], [1, 0, true])
 })
@@ -108,7 +108,7 @@ test('Purger: keeps a tombstone until it is on stable storage', () => {
 
 test('A compaction keeps a tombstone while an older run has the value (slow)', () => {
   const { fixture, store, pass } = openShard()
-  const keyOf = (round: number, index: number) => bytesOf(`{all}${round}:${index}`)
+  const keyOf = (round: number, index: number) => toBytes(`{all}${round}:${index}`)
   const fill = (round: number, flushes: number): void => {
     const goal = store.tables.flushes + flushes
     for (let index = 0; store.tables.flushes < goal; index++) {
@@ -130,11 +130,11 @@ test('A compaction right after a flush keeps the tombstones that another replica
   const { fixture, store, jobs, random, pass, beginFlush } = openShard()
   // The flush removes the keys of this partition from memory late.
   const names = Array.from({ length: 2000 }, (_, index) => `{root}${index}`)
-  fixture.replica.track([partitionOfKey(bytesOf(names[0]!))], true, 1000, (error) => assert.equal(error, undefined))
+  fixture.replica.track([partitionOfKey(toBytes(names[0]!))], true, 1000, (error) => assert.equal(error, undefined))
   fixture.settle()
   const { clock } = fixture.options
   for (const name of names) {
-    const entry = writeEntry(bytesOf(name.padEnd(100)), clock.epochMs(), { kind: 'delete', isBlind: false })
+    const entry = writeEntry(toBytes(name.padEnd(100)), clock.epochMs(), { kind: 'delete', isBlind: false })
     fixture.submit(entry, assert.ifError)
     fixture.settle()
   }

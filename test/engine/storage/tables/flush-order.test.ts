@@ -12,7 +12,7 @@ import { partitionOfSlot, slotOfKey } from '../../../../src/model/slots.ts'
 import { SimCatalog } from '../../../sim/sim-catalog.ts'
 import { SimDisk } from '../../../sim/sim-disk.ts'
 import { SimJobs } from '../../../sim/sim-jobs.ts'
-import { bytesOf, textOf } from '../../../support/bytes.ts'
+import { textOf, toBytes } from '../../../support/bytes.ts'
 import {
   logDirectory,
   recoverStore,
@@ -63,13 +63,13 @@ class SlowStore {
 
   /** Writes a key and waits for the acknowledgement. All keys are in one partition. */
   put(name: string): void {
-    const key = bytesOf(`{one}${name}`)
+    const key = toBytes(`{one}${name}`)
     const text = `${++this.#writes}:`.padEnd(900, 'x')
     const slot = slotOfKey(key, 0, key.length)
     const partition = partitionOfSlot(slot)
     this.#hash.update(1, key, 0, key.length)
     const counter = this.store.nextCounter(partition)
-    const set = valueSet(bytesOf(text), { counter })
+    const set = valueSet(toBytes(text), { counter })
     const named = {
       ...set,
       versions: set.versions.map((version) => ({ ...version, actor: this.store.actor })),
@@ -133,7 +133,7 @@ class SlowStore {
   }
 
   #get(name: string): string | undefined {
-    const key = bytesOf(`{one}${name}`)
+    const key = toBytes(`{one}${name}`)
     const partition = partitionOfSlot(slotOfKey(key, 0, key.length))
     this.#hash.update(1, key, 0, key.length)
     const address = this.store.index.find(partition, this.#hash.low, 1, key, 0, key.length)

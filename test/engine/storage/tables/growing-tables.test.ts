@@ -197,11 +197,11 @@ test('Growing tables: the bytes that a checkpoint has pinned outlast later pages
   tables.files.pin()
   const stats = tables.snapshot.stats[0]!
   const files = filesOf(`tables/${stats.tableId}.sst`, stats)
-  const pinned = files.map(({ path }) => disk.bytesOf(path))
+  const pinned = files.map(({ path }) => disk.contentsOf(path))
   assert.ifError(fixture.ingest(pageOf(tag, 2)))
   fixture.rest()
   assert.deepEqual(
-    files.map(({ path, bytes }) => disk.bytesOf(path).slice(0, bytes)),
+    files.map(({ path, bytes }) => disk.contentsOf(path).slice(0, bytes)),
     pinned,
   )
   tables.files.release()

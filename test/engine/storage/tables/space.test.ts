@@ -14,7 +14,7 @@ import { SimCatalog } from '../../../sim/sim-catalog.ts'
 import { SimClock } from '../../../sim/sim-clock.ts'
 import { SimDisk } from '../../../sim/sim-disk.ts'
 import { SimJobs } from '../../../sim/sim-jobs.ts'
-import { bytesOf } from '../../../support/bytes.ts'
+import { toBytes } from '../../../support/bytes.ts'
 import { bucketOf, ShardFixture } from '../../../support/engine/shard-fixture.ts'
 import { tableJobs } from '../../../support/engine/sim-store.ts'
 import { scale } from '../../../tier.ts'
@@ -60,7 +60,7 @@ class SpaceRun {
 
   get tableBytes(): number {
     let bytes = 0
-    for (const path of this.disk.paths()) if (path.endsWith('.sst')) bytes += this.disk.bytesOf(path).length
+    for (const path of this.disk.paths()) if (path.endsWith('.sst')) bytes += this.disk.contentsOf(path).length
     return bytes
   }
 
@@ -80,12 +80,12 @@ class SpaceRun {
   put(key: string, ttlMs?: number, bucket = bucketOf()): void {
     const value = new Uint8Array(valueBytes)
     this.random.fill(value)
-    this.#until(() => this.fixture.put(bytesOf(key), value, ttlMs === undefined ? {} : { ttlMs }, bucket))
+    this.#until(() => this.fixture.put(toBytes(key), value, ttlMs === undefined ? {} : { ttlMs }, bucket))
     this.live.set(key, ttlMs === undefined ? recordBytes : 0)
   }
 
   delete(key: string): void {
-    this.#until(() => this.fixture.delete(bytesOf(key)))
+    this.#until(() => this.fixture.delete(toBytes(key)))
     this.live.delete(key)
   }
 

@@ -18,7 +18,7 @@ import { SimCatalog } from '../../../sim/sim-catalog.ts'
 import { SimClock } from '../../../sim/sim-clock.ts'
 import { SimDisk } from '../../../sim/sim-disk.ts'
 import { SimJobs } from '../../../sim/sim-jobs.ts'
-import { bytesOf, textOf } from '../../../support/bytes.ts'
+import { textOf, toBytes } from '../../../support/bytes.ts'
 import { bucketOf, ShardFixture } from '../../../support/engine/shard-fixture.ts'
 import { tableJobs } from '../../../support/engine/sim-store.ts'
 import { scale } from '../../../tier.ts'
@@ -109,7 +109,7 @@ class DamageRun {
   write(index: number): boolean {
     const name = this.nameOf(index)
     const value = `${++this.writes} ${'v'.repeat(this.random.between(100, 400))}`
-    const { error } = this.fixture.put(bytesOf(name), bytesOf(value), { durability: 'os' })
+    const { error } = this.fixture.put(toBytes(name), toBytes(value), { durability: 'os' })
     this.pass()
     if (error !== undefined) {
       assert.equal(error.code, 'TABLE_CORRUPT', error.message)
@@ -145,7 +145,7 @@ class DamageRun {
   /** Flips a bit of the first table. `part`: position from 0 to 1. */
   damage(part: number): void {
     const path = this.paths[0]!
-    this.disk.flipBit(path, Math.floor(this.disk.bytesOf(path).length * part), 2)
+    this.disk.flipBit(path, Math.floor(this.disk.contentsOf(path).length * part), 2)
   }
 
   /**
@@ -156,7 +156,7 @@ class DamageRun {
     const damaged: string[] = []
     for (const [name, value] of this.values) {
       try {
-        const { values } = this.fixture.get(bytesOf(name))
+        const { values } = this.fixture.get(toBytes(name))
         const seen = values.map((version) => textOf(version.value))
         assert.ok(seen.includes(value), `${name} shows ${seen.map((text) => text.slice(0, 10))}`)
       } catch (error) {
@@ -180,7 +180,7 @@ test('Tables: after a bit flip, each key returns its value or TABLE_CORRUPT, als
   assert.ok(paths.length >= 1 && run.tables.flushes >= 2)
   let detected = 0
   for (const path of paths) {
-    const { length } = run.disk.bytesOf(path)
+    const { length } = run.disk.contentsOf(path)
     const locations = Math.ceil(8 * scale)
     for (let location = 0; location < locations; location++) {
       const offset = run.random.below(length)
@@ -274,7 +274,7 @@ test('Tables: a table that was missing at start is not used or compacted before 
   const run = new DamageRun('healed', { tags: 6 })
   run.fill(300)
   const path = run.paths[0]!
-  const whole = run.disk.bytesOf(path).slice()
+  const whole = run.disk.contentsOf(path).slice()
   run.disk.flipBit(path, Math.floor(whole.length / 3), 2)
   run.restart()
   run.readAll()
@@ -343,7 +343,7 @@ test('Tables: a table with read errors is retried, and marked as damaged only if
     // Writes enough new data to trigger a compaction, which then fails.
     run.disk.fail({ kind: 'read', error: 'EIO', path, nth: 1, times: isLasting ? 1_000_000 : 2 })
     for (let index = 0; index < 300; index++) {
-      const { error } = run.fixture.put(bytesOf(`{${index % 40}}other ${index}`), bytesOf('x'.repeat(300)), {
+      const { error } = run.fixture.put(toBytes(`{${index % 40}}other ${index}`), toBytes('x'.repeat(300)), {
         durability: 'os',
       })
       if (error !== undefined) assert.equal(error.code, 'DISK_FAILED', error.message)
@@ -430,7 +430,7 @@ test('Tables: a shard records damage of a shared table only for its own partitio
   const run = new DamageRun('two shards')
   run.fill(300)
   run.reshard(2)
-  const whole = run.disk.bytesOf(run.paths[0]!).slice()
+  const whole = run.disk.contentsOf(run.paths[0]!).slice()
   const scrub = (): void => {
     run.restart()
     for (const { store } of run.fixture.shards) {
@@ -438,7 +438,7 @@ test('Tables: a shard records damage of a shared table only for its own partitio
       assert.ok(hasRow, 'Both shards use the table')
     }
     for (const name of run.values.keys())
-      run.fixture.wait((done) => run.fixture.router.get(bucketOf(), bytesOf(name), {}, done))
+      run.fixture.wait((done) => run.fixture.router.get(bucketOf(), toBytes(name), {}, done))
     run.rest(5)
   }
   run.damage(1 / 8)
@@ -482,6 +482,6 @@ test('damageEdit() writes a stable catalog row, and damageOf() rejects other for
     { firstPartition: 3, endPartition: 4, detail: 'block 7 is damaged' },
   ])
   for (const text of ['', '{}', '{"format":1,"damage":[]}']) {
-    assert.throws(() => damageOf(edit.key, bytesOf(text)), { code: 'CATALOG_CORRUPT' })
+    assert.throws(() => damageOf(edit.key, toBytes(text)), { code: 'CATALOG_CORRUPT' })
   }
 })

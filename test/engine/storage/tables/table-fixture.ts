@@ -99,7 +99,7 @@ export function writeTable(
   }
   const written = writer.finish()
   file.close()
-  assert.equal(written.fileBytes, disk.bytesOf(path).length)
+  assert.equal(written.fileBytes, disk.contentsOf(path).length)
   return { disk, path, written }
 }
 

@@ -11,7 +11,7 @@ import { SimCatalog } from '../../../sim/sim-catalog.ts'
 import { SimClock } from '../../../sim/sim-clock.ts'
 import { SimDisk } from '../../../sim/sim-disk.ts'
 import { SimJobs } from '../../../sim/sim-jobs.ts'
-import { bytesOf, textOf } from '../../../support/bytes.ts'
+import { textOf, toBytes } from '../../../support/bytes.ts'
 import { ShardFixture } from '../../../support/engine/shard-fixture.ts'
 import { tableJobs } from '../../../support/engine/sim-store.ts'
 
@@ -56,7 +56,7 @@ class LimitRun {
     for (const { flushes } = this.tables; this.tables.flushes < flushes + times; ) {
       const name = `{one}key ${this.values.size}`
       const value = `${name} ${'v'.repeat(this.random.between(200, 600))}`
-      const { error } = this.fixture.put(bytesOf(name), bytesOf(value), { durability: 'os' })
+      const { error } = this.fixture.put(toBytes(name), toBytes(value), { durability: 'os' })
       if (error === undefined) this.values.set(name, value)
       else assert.match(error.code, /^(STORE_FULL|OVERLOADED)$/)
       this.pass(20)
@@ -76,7 +76,7 @@ class LimitRun {
 
   check(): void {
     for (const [name, value] of this.values) {
-      assert.equal(textOf(this.fixture.get(bytesOf(name)).values[0]!.value), value, name)
+      assert.equal(textOf(this.fixture.get(toBytes(name)).values[0]!.value), value, name)
     }
     const files = this.disk.paths().filter((path) => path.endsWith('.sst'))
     assert.equal(files.length, this.tables.tableCount, 'The outputs of the refused compaction are deleted')

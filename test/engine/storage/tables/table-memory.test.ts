@@ -16,7 +16,7 @@ import { SimCatalog } from '../../../sim/sim-catalog.ts'
 import { SimClock } from '../../../sim/sim-clock.ts'
 import { SimDisk } from '../../../sim/sim-disk.ts'
 import { SimJobs } from '../../../sim/sim-jobs.ts'
-import { bytesOf, textOf } from '../../../support/bytes.ts'
+import { textOf, toBytes } from '../../../support/bytes.ts'
 import { ShardFixture } from '../../../support/engine/shard-fixture.ts'
 import { tableJobs } from '../../../support/engine/sim-store.ts'
 import { defaultStats } from './default-stats.ts'
@@ -77,7 +77,7 @@ class MemoryRun {
   /** Writes a value, retrying on OVERLOADED. Returns any other error. */
   put(name: string, value: string): SunwiseError | undefined {
     for (let attempt = 0; ; attempt++) {
-      const { error } = this.fixture.put(bytesOf(name), bytesOf(value))
+      const { error } = this.fixture.put(toBytes(name), toBytes(value))
       this.pass(20)
       if (error === undefined) this.values.set(name, value)
       if (error?.code !== 'OVERLOADED') return error
@@ -96,7 +96,7 @@ class MemoryRun {
 
   check(): void {
     for (const [name, value] of this.values) {
-      assert.equal(textOf(this.fixture.get(bytesOf(name)).values[0]!.value), value, name)
+      assert.equal(textOf(this.fixture.get(toBytes(name)).values[0]!.value), value, name)
     }
   }
 }
@@ -125,7 +125,7 @@ test('Store: writes fail with STORE_FULL when index memory is used up, until key
 
   const names = [...run.values.keys()]
   for (const name of names.slice(0, names.length / 2)) {
-    assert.equal(run.fixture.delete(bytesOf(name)).error, undefined, 'A delete is always admitted')
+    assert.equal(run.fixture.delete(toBytes(name)).error, undefined, 'A delete is always admitted')
     run.values.delete(name)
     run.pass(20)
   }
@@ -149,7 +149,7 @@ test('Store: table caches leave enough space for filters and indexes to double (
   run.fixture.close()
   for (let budgetBytes = 40_000; budgetBytes < 60_000; budgetBytes += 1_000) {
     run.start({ budgetBytes })
-    for (let index = 0; index < 50; index++) run.fixture.get(bytesOf(nameOf(index)))
+    for (let index = 0; index < 50; index++) run.fixture.get(toBytes(nameOf(index)))
     run.pass(600)
     const { bytesUsed } = run.tables
     const { cacheBytes } = run.tables.view
@@ -168,7 +168,7 @@ test('Store: table caches leave space for the hash trees of all partitions once 
     run.fixture.close()
     run.start({ budgetBytes: budgetMiB * 2 ** 20 })
     if (hasTree) run.store.partitions.trees.build(0, () => {})
-    for (let index = 0; index < 50; index++) run.fixture.get(bytesOf(`{one}${index}`))
+    for (let index = 0; index < 50; index++) run.fixture.get(toBytes(`{one}${index}`))
     run.pass(600)
     return run.tables.view.cacheBytes > 0
   }

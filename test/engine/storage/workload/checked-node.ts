@@ -21,7 +21,7 @@ import type { SimCatalog } from '../../../sim/sim-catalog.ts'
 import { SimClock } from '../../../sim/sim-clock.ts'
 import { SimCrash, type SimDisk } from '../../../sim/sim-disk.ts'
 import { SimJobs } from '../../../sim/sim-jobs.ts'
-import { bytesOf, textOf } from '../../../support/bytes.ts'
+import { textOf, toBytes } from '../../../support/bytes.ts'
 import {
   bucketOf,
   directoryOf,
@@ -134,9 +134,9 @@ export class CheckedNode {
       versions.push({ write, text, expiresAtMs: this.clock.epochMs() + (options.ttlMs ?? Infinity) })
     const state: KeyState = { write, versions, status: 'pending' }
     key.states.push(state)
-    const change = text === undefined ? ({ op: 'delete' } as const) : ({ op: 'put', value: bytesOf(text) } as const)
+    const change = text === undefined ? ({ op: 'delete' } as const) : ({ op: 'put', value: toBytes(text) } as const)
     const result = send<WriteResponse>((done) =>
-      this.fixture.router.mutate(key.bucket, { ...change, key: bytesOf(key.name), options }, done),
+      this.fixture.router.mutate(key.bucket, { ...change, key: toBytes(key.name), options }, done),
     )
     this.#pending.push({ key, state, options, result })
     return result
@@ -148,7 +148,7 @@ export class CheckedNode {
     const { hasPendingWrite, bucket } = key
     const allowed = key.allowed(after)
     const startMs = this.clock.epochMs()
-    const result = send<ReadResponse>((done) => this.fixture.router.get(bucket, bytesOf(key.name), {}, done))
+    const result = send<ReadResponse>((done) => this.fixture.router.get(bucket, toBytes(key.name), {}, done))
     const mayWait = exceedsMemory || bucket.consistency === 'strong'
     assert.ok(result.calls === 1 || mayWait, 'A read of memory gets a response at once')
     this.#runUntil('Every read completes eventually', () => result.calls > 0)

@@ -28,7 +28,7 @@ import {
   plainCounterOf,
   stateOf,
 } from '../../../../src/model/versions/merging/state-codec.ts'
-import { bytesOfValue, StateView } from '../../../../src/model/versions/merging/view.ts'
+import { StateView, valueToBytes } from '../../../../src/model/versions/merging/view.ts'
 import { type WriteNumber, WriteNumbers } from '../../../../src/model/write-numbers.ts'
 import { sumOfCounts } from '../../../support/counts.ts'
 import { lowerLimits } from '../../../support/limits.ts'
@@ -112,7 +112,7 @@ function shown(...keys: Key[]): string {
     const state = stateOf(siblingsOf(key), lastMs)!
     const view = new StateView(state)
     if (view.type === undefined || isExpired(state, lastMs)) return 'absent'
-    const fields = view.fieldsOf(view.type).map(([name, value]) => `${name}=${Buffer.from(bytesOfValue(value))}`)
+    const fields = view.fieldsOf(view.type).map(([name, value]) => `${name}=${Buffer.from(valueToBytes(value))}`)
     return `${view.type} ${fields}${state.expiry.atMs === 0 ? '' : ' expires'}`
   })
   assert.equal(text, reversed)

@@ -10,7 +10,7 @@ import {
   encodeResponse,
   type StepRequest,
 } from '../../../../src/model/versions/strong/request-codec.ts'
-import { bytesOf, toHex } from '../../../support/bytes.ts'
+import { toBytes, toHex } from '../../../support/bytes.ts'
 import { encodeRequest } from '../../../support/engine/request-frames.ts'
 import { operationOf, requestOf, writerOf } from './requests.ts'
 
@@ -18,7 +18,7 @@ const etag = { term: 1, sequence: 2 }
 const etagHex = '0100000000000000 0200000000000000'
 const get = operationOf('get', 'k')
 const getHex = '04 00 0000 00000000 0000000000000000 00000000'
-const decodeForKey = (bytes: Uint8Array) => decodeRequest(bytesOf('k'), bytes)
+const decodeForKey = (bytes: Uint8Array) => decodeRequest(toBytes('k'), bytes)
 
 function assertBytes<Value>(
   encode: (value: Value) => Uint8Array,
@@ -38,7 +38,7 @@ test('writeRequest() is part of the peer protocol: its bytes never change', () =
   const numbers = '0100000001000000 0300000000000000 0200000000000000 0400000000000000'
   for (const [flags, parts, recordKey] of [
     ['01', {}, ''],
-    ['03', { recordKey: bytesOf('r') }, '01000000 72'],
+    ['03', { recordKey: toBytes('r') }, '01000000 72'],
     ['05', { isRepeat: true }, ''],
   ] as const) {
     const writer = writerOf({ id: 2 ** 32 + 1, sequence: 3, openFrom: 2, timeMs: 4, ...parts })
@@ -57,7 +57,7 @@ test('writeRequest() is part of the peer protocol: its bytes never change', () =
 
 test('encodeResponse() is stored and sent to peers: its bytes never change', () => {
   const absent = { existed: false, etag: undefined, modifiedAtMs: undefined, expiresAtMs: 0, returned: undefined }
-  const returned = { contentType: 'a/b', value: bytesOf('v') }
+  const returned = { contentType: 'a/b', value: toBytes('v') }
   assertBytes(
     encodeResponse,
     decodeResponse,
@@ -77,10 +77,10 @@ test('encodeIntent() is stored and sent to peers: its bytes never change', () =>
     encodeIntent,
     decodeIntent,
     [
-      { key: bytesOf('a'), content: undefined, metadata: emptyKeyMetadata },
+      { key: toBytes('a'), content: undefined, metadata: emptyKeyMetadata },
       {
-        key: bytesOf('b'),
-        content: { expiresAtMs: 4, contentType: 'a/b', value: bytesOf('v') },
+        key: toBytes('b'),
+        content: { expiresAtMs: 4, contentType: 'a/b', value: toBytes('v') },
         metadata: emptyKeyMetadata,
       },
     ],

@@ -1,7 +1,7 @@
 /** Builds requests to strong buckets for tests. */
 import { bareMutation, type Mutation, type MutationKind } from '../../../../src/model/versions/mutation.ts'
 import type { StepRequest, StrongOperation, Writer } from '../../../../src/model/versions/strong/request-codec.ts'
-import { bytesOf } from '../../../support/bytes.ts'
+import { toBytes } from '../../../support/bytes.ts'
 
 export const nowMs = 1_700_000_000_000
 
@@ -10,11 +10,11 @@ export function writerOf(parts: Partial<Writer> = {}): Writer {
 }
 
 export function operationOf(kind: MutationKind, key: string, parts: Partial<Mutation> = {}): StrongOperation {
-  return { key: bytesOf(key), mutation: { ...bareMutation(kind), ...parts } }
+  return { key: toBytes(key), mutation: { ...bareMutation(kind), ...parts } }
 }
 
 export function putOf(key: string, text: string, parts: Partial<Mutation> = {}): StrongOperation {
-  return operationOf('put', key, { operand: bytesOf(text), ...parts })
+  return operationOf('put', key, { operand: toBytes(text), ...parts })
 }
 
 /** Returns a request without a writer. */

@@ -15,7 +15,7 @@ import {
 } from '../../../../src/model/versions/strong/request-codec.ts'
 import { isSettled, runStep } from '../../../../src/model/versions/strong/step.ts'
 import { emptyVersionSet, metadataHeadBytes, type VersionSet } from '../../../../src/model/versions/version-set.ts'
-import { bytesOf, textOf } from '../../../support/bytes.ts'
+import { textOf, toBytes } from '../../../support/bytes.ts'
 import { scale, seed } from '../../../tier.ts'
 import { nowMs, operationOf, putOf, requestOf, writerOf } from './requests.ts'
 
@@ -257,7 +257,7 @@ test('runStep() keeps the responses of its own requests, and a key stays small a
   const keys = new Keys()
   const incrementBy = (id: number): StepRequest => ({
     writer: writerOf({ id, timeMs: nowMs + id }),
-    operations: [operationOf('increment', 'a', { operand: bytesOf('1') })],
+    operations: [operationOf('increment', 'a', { operand: toBytes('1') })],
   })
   const burst = Array.from({ length: 1000 }, (_, id) => incrementBy(id))
   const totals = keys.step(...burst).responses.map(summaryOf)
@@ -272,8 +272,8 @@ test('runStep() keeps the responses of its own requests, and a key stays small a
 test('runStep() writes an idempotency record atomically with its keys, and leaves their reply caches empty', () => {
   const keys = new Keys()
   const keyed = (record: string, id: number): StepRequest => ({
-    writer: writerOf({ id, recordKey: bytesOf(record) }),
-    operations: [operationOf('increment', 'a', { operand: bytesOf('1') })],
+    writer: writerOf({ id, recordKey: toBytes(record) }),
+    operations: [operationOf('increment', 'a', { operand: toBytes('1') })],
   })
   const run = (...requests: StepRequest[]): unknown[] => {
     const { responses, written, isAtomic } = keys.step(...requests)

@@ -9,7 +9,7 @@ import { ScriptRunner } from '../../../../src/server/redis/scripts/script-runner
 import type { Services } from '../../../../src/server/services.ts'
 import { SimClock } from '../../../sim/sim-clock.ts'
 import { SimDisk } from '../../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../../support/bytes.ts'
+import { textOf, toBytes } from '../../../support/bytes.ts'
 import { ShardFixture, strongBucket } from '../../../support/engine/shard-fixture.ts'
 
 const clock = new SimClock()
@@ -42,11 +42,11 @@ const runner = new ScriptRunner({
   authenticator: { version: 0 },
 } as unknown as Services)
 const read = (key: string): string | undefined => {
-  const [stored] = fixture.get(bytesOf(key), strongBucket).values
+  const [stored] = fixture.get(toBytes(key), strongBucket).values
   return stored && textOf(stored.value)
 }
 const write = (key: string, text: string): undefined =>
-  void assert.ifError(fixture.put(bytesOf(key), bytesOf(text), {}, strongBucket).error)
+  void assert.ifError(fixture.put(toBytes(key), toBytes(text), {}, strongBucket).error)
 
 function run(source: string, keys: readonly string[], check = (): void => {}, queue = 'slot'): Promise<unknown> {
   const job = { version: 2, calls: [{ script: scriptOf(source), keys, args: [], access: 'write' }] } as const

@@ -8,7 +8,7 @@
 import assert from 'node:assert/strict'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { RepairLimits } from '../../../../src/config.ts'
-import { bytesOf } from '../../../support/bytes.ts'
+import { toBytes } from '../../../support/bytes.ts'
 import type { ClusterSim } from '../cluster-sim.ts'
 import { passUntilRepairRests } from '../repair/repair-rest.ts'
 import type { SimNode } from '../sim-node.ts'
@@ -92,9 +92,9 @@ export class SlowDisks {
     // The ballast has the hash tag of a client's key, and lies beside it in the tables.
     const neighbour = sim.keys[index % sim.keys.length]!
     // A document, so that a merging bucket takes it too.
-    const value = bytesOf(JSON.stringify({ ballast: 'x'.repeat(ballast.valueBytes) }))
+    const value = toBytes(JSON.stringify({ ballast: 'x'.repeat(ballast.valueBytes) }))
     const options = { contentType: 'application/json' }
-    const write = { op: 'put', key: bytesOf(`${neighbour} ballast ${index}`), value, options } as const
+    const write = { op: 'put', key: toBytes(`${neighbour} ballast ${index}`), value, options } as const
     const at = sim.replicasOf(neighbour).find((node) => node.isUp && node.node.topology !== undefined)
     if (at === undefined) return done()
     at.act(({ router }) => router.mutate(sim.bucket, write, () => this.#writeBallast(count - 1, done)))

@@ -18,7 +18,7 @@ import type { LifeState } from '../../../../src/member/life/member-life.ts'
 import type { Callback, ResolvedBucket } from '../../../../src/model/requests.ts'
 import { ClusterAdmin } from '../../../../src/node/member/cluster-admin.ts'
 import { isAtRest } from '../../../cluster/topology/transition-invariants.ts'
-import { bytesOf } from '../../../support/bytes.ts'
+import { toBytes } from '../../../support/bytes.ts'
 import { lowerLimits } from '../../../support/limits.ts'
 import { acceptorOf, idOf } from '../cluster-sim.ts'
 import { EventQueue } from '../event-queue.ts'
@@ -163,14 +163,14 @@ export class LifeNode implements SimHost {
 
   /** Writes a key to a quorum. The key is its own value. */
   put(key: string, bucket = this.#bucket): Reply<unknown> {
-    const write = { op: 'put', key: bytesOf(key), value: bytesOf(key), options: { w: 'quorum' } } as const
+    const write = { op: 'put', key: toBytes(key), value: toBytes(key), options: { w: 'quorum' } } as const
     return this.#request((done) => this.#router().mutate(bucket, write, done))
   }
 
   /** Reads whether a key has its value. */
   has(key: string, r: 'one' | 'quorum' | 'all' = 'quorum'): Reply<boolean> {
     return this.#request((done) =>
-      this.#router().get(this.#bucket, bytesOf(key), { r }, (error, found) =>
+      this.#router().get(this.#bucket, toBytes(key), { r }, (error, found) =>
         done(
           error,
           found?.values.some(({ value }) => Buffer.from(value).toString() === key),

@@ -44,7 +44,7 @@ function damage({ disk }: SimNode, every: number, from = 100, share = 1): void {
   const tables = disk.paths().filter((path) => path.endsWith('.sst'))
   assert.ok(tables.length > 0, 'The shard has tables')
   for (const path of tables) {
-    const { length } = disk.bytesOf(path)
+    const { length } = disk.contentsOf(path)
     for (let offset = from; offset < length * share; offset += every) disk.flipBit(path, offset, offset % 8)
   }
 }
@@ -444,7 +444,7 @@ for (const met of ['by the compaction', 'by reads']) {
 function damageValue({ disk }: SimNode, key: string): boolean {
   let isHit = false
   for (const path of disk.paths().filter((each) => each.endsWith('.sst'))) {
-    const offset = Buffer.from(disk.bytesOf(path)).indexOf(contentOf(key))
+    const offset = Buffer.from(disk.contentsOf(path)).indexOf(contentOf(key))
     if (offset < 0) continue
     disk.flipBit(path, offset, 0)
     isHit = true
@@ -552,7 +552,7 @@ test('Regression: table files that disappear under a running node are replaced w
 function locationOf(node: SimNode, key: string): [path: string, offset: number] {
   const locations = tablesOf(node).map((path): [string, number] => [
     path,
-    Buffer.from(node.disk.bytesOf(path)).indexOf(contentOf(key)),
+    Buffer.from(node.disk.contentsOf(path)).indexOf(contentOf(key)),
   ])
   return locations.find(([, offset]) => offset >= 0)!
 }
@@ -569,7 +569,7 @@ const readErrors: Readonly<Record<string, (node: SimNode) => void>> = {
   'a block and the index (slow)': (node) => {
     const [path, offset] = locationOf(node, keys[0]!)
     node.disk.breakSector(path, offset)
-    node.disk.breakSector(path, node.disk.bytesOf(path).length - 1)
+    node.disk.breakSector(path, node.disk.contentsOf(path).length - 1)
   },
 }
 

@@ -498,7 +498,7 @@ test('Regression: flipped bits. A replica with damaged tables reports them until
   const tables = bad!.disk.paths().filter((path) => path.endsWith('.sst'))
   assert.ok(tables.length > 0)
   for (const path of tables) {
-    const { length } = bad!.disk.bytesOf(path)
+    const { length } = bad!.disk.contentsOf(path)
     for (let offset = 100; offset < length; offset += 2000) bad!.disk.flipBit(path, offset, offset % 8)
   }
   const saidOf = (each: string): string => {

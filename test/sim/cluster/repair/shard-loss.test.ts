@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { decodePartitionMessage } from '../../../../src/cluster/replica/partition-messages.ts'
 import { dataBodyStart } from '../../../../src/cluster/replica/peer-network.ts'
 import { partitionOfKey } from '../../../../src/model/slots.ts'
-import { bytesOf } from '../../../support/bytes.ts'
+import { toBytes } from '../../../support/bytes.ts'
 import { ClusterSim } from '../cluster-sim.ts'
 import { tapData } from '../message-tap.ts'
 import { SimClient } from '../sim-client.ts'
@@ -75,7 +75,7 @@ test('Cluster: a full disk does not leave a partition without its dot set', () =
   replica!.disk.fail({ kind: 'write', error: 'ENOSPC', nth: 1 })
   const client = new SimClient(sim).start()
   sim.pass(5000)
-  assert.notEqual(replica!.shard.store.dotSetOf(partitionOfKey(bytesOf(key))), undefined)
+  assert.notEqual(replica!.shard.store.dotSetOf(partitionOfKey(toBytes(key))), undefined)
   assert.equal(client.put(replica!, key, 'value', { w: 'all' }).receipt.acks, 3)
   sim.dispose()
 })
@@ -90,7 +90,7 @@ test('Cluster: a shard that ends during a flush recovers the records from its lo
       const each = `{tag}key${number}`
       router.mutate(
         sim.bucket,
-        { op: 'put', key: bytesOf(each), value: bytesOf('value'.padEnd(1000)), options: { timeoutMs: 1000 } },
+        { op: 'put', key: toBytes(each), value: toBytes('value'.padEnd(1000)), options: { timeoutMs: 1000 } },
         (error) => {
           if (error === undefined) written.push(each)
           sim.events.after(5, () => write(number + 1))
@@ -117,7 +117,7 @@ test('Cluster: a former sole node restored from an old copy resyncs before it se
   sim.join('n1')
   sim.pass(300)
   sim.join('n2')
-  const partition = partitionOfKey(bytesOf(key))
+  const partition = partitionOfKey(toBytes(key))
   const isReached = (): boolean =>
     sim.assignmentOf(key).stage === 'writeBothReadNew' && first!.node.topology!.epoch === sim.topology.epoch
   assert.ok(sim.passUntil(isReached, 3_600_000))

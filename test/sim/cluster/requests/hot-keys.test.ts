@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import type { DataOperationResult, WriteRequestOptions } from '../../../../src/model/requests.ts'
-import { bytesOf, textOf } from '../../../support/bytes.ts'
+import { textOf, toBytes } from '../../../support/bytes.ts'
 import { scale, seed } from '../../../tier.ts'
 import { ClusterSim } from '../cluster-sim.ts'
 import { type Attempt, SimClient } from '../sim-client.ts'
@@ -31,7 +31,7 @@ function start(kind: keyof typeof kinds, name: string = kind) {
     node: sim.replicasOf(key)[1]!,
     increment(at: SimNode, options: WriteRequestOptions = {}): Attempt {
       const attempt: Attempt = { error: undefined, response: undefined, isDone: false }
-      const write = { op: 'increment', key: bytesOf(key), value: bytesOf('1'), options } as const
+      const write = { op: 'increment', key: toBytes(key), value: toBytes('1'), options } as const
       at.act(({ router }) =>
         router.mutate(sim.bucket, write, (error, response) =>
           Object.assign(attempt, { error, response, isDone: true }),
@@ -51,10 +51,10 @@ for (const kind of ['available', 'merging', 'strong'] as const) {
   test(`Hot keys: the puts of a batch keep their order and share messages, in a bucket that is ${kind} (slow)`, () => {
     using cluster = start(kind)
     const { sim, client, node } = cluster
-    const put = (index: number) => ({ op: 'put', key: bytesOf(key), value: bytesOf(`v${index}`) }) as const
+    const put = (index: number) => ({ op: 'put', key: toBytes(key), value: toBytes(`v${index}`) }) as const
     const operations = [
       ...Array.from({ length: 600 }, (_, index) => put(index)),
-      { op: 'get', key: bytesOf(key) } as const,
+      { op: 'get', key: toBytes(key) } as const,
       put(600),
     ]
     const sentBefore = sim.network.sent

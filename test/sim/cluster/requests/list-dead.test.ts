@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { RequestFlag } from '../../../../src/engine/frames/request-frame.ts'
 import type { Callback, ListPage, ListRequestOptions, WriteRequestOptions } from '../../../../src/model/requests.ts'
-import { bytesOf, textOf } from '../../../support/bytes.ts'
+import { textOf, toBytes } from '../../../support/bytes.ts'
 import { ClusterSim, type ClusterSimOptions } from '../cluster-sim.ts'
 import { tapData } from '../message-tap.ts'
 import { SimClient } from '../sim-client.ts'
@@ -40,7 +40,7 @@ class Cluster implements Disposable {
   }
 
   list(at: SimNode, options: Partial<ListRequestOptions> = {}): string[] {
-    const request = { prefix: bytesOf('{t}'), limit: 1, values: false, ...options }
+    const request = { prefix: toBytes('{t}'), limit: 1, values: false, ...options }
     const page = this.call<ListPage>((done) => at.act(({ router }) => router.list(this.sim.bucket, request, done)))
     const { cursor } = page
     return [...page.keys.map(({ key }) => textOf(key)), ...(cursor ? this.list(at, { ...options, cursor }) : [])]
@@ -101,7 +101,7 @@ test('Dead keys: a merging key is listed if it is dead on each replica, but thei
   const { sim, client, nodes } = cluster
   const [east, west] = nodes
   const edit = (at: SimNode, changes: object, options: WriteRequestOptions = {}): void => {
-    const write = { op: 'edit', key: bytesOf(keys[0]!), value: bytesOf(JSON.stringify(changes)), options } as const
+    const write = { op: 'edit', key: toBytes(keys[0]!), value: toBytes(JSON.stringify(changes)), options } as const
     cluster.call((done) => at.act(({ router }) => router.mutate(sim.bucket, write, done)))
   }
   edit(east, { add: ['x'] }, { ttlMs: 3000, w: 'all' })

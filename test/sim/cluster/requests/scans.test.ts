@@ -12,7 +12,7 @@ import { Congestion } from '../../../../src/cluster/replica/congestion.ts'
 import { PartitionDotSets } from '../../../../src/engine/storage/log/partition-dot-sets.ts'
 import { PartitionTrees } from '../../../../src/engine/storage/partitions/partition-trees.ts'
 import { partitionOfKey } from '../../../../src/model/slots.ts'
-import { bytesOf } from '../../../support/bytes.ts'
+import { toBytes } from '../../../support/bytes.ts'
 import { scanRequestOf, textsOfRows } from '../../../support/rows.ts'
 import { seeds } from '../../../tier.ts'
 import type { ClusterSim } from '../cluster-sim.ts'
@@ -21,9 +21,9 @@ import type { SimNode } from '../sim-node.ts'
 import { isolate, key, refuseRecords, simCluster, transact, withStranded } from '../strong/strong-cluster.ts'
 
 const [a, b, tag] = ['{key}a', '{key}b', '{key}']
-const partition = partitionOfKey(bytesOf(key))
+const partition = partitionOfKey(toBytes(key))
 const available = { consistency: 'available' } as const
-const put = (name: string, value: string) => ({ op: 'put', key: bytesOf(name), value: bytesOf(value) }) as const
+const put = (name: string, value: string) => ({ op: 'put', key: toBytes(name), value: toBytes(value) }) as const
 
 function pageAt(sim: ClusterSim, at: SimNode, request: ScanRequest): ScanPage | SunwiseError {
   let result: ScanPage | SunwiseError | undefined
@@ -101,7 +101,7 @@ test('Scans: a deleted sibling is not shown by a replica that has all dots, but 
   client.put(leader, b, 'next', { w: 'all' })
   tapData(sim, ({ to, type }) => type !== 'compare' && (to !== third.name || type !== 'replicate'))
   const { context } = client.put(leader, a, 'deleted', base)
-  const late = { bucketId: sim.bucket.id, key: bytesOf(a), set: sim.held(leader, a), durability: 'sync' } as const
+  const late = { bucketId: sim.bucket.id, key: toBytes(a), set: sim.held(leader, a), durability: 'sync' } as const
   // The third replica writes the tombstone before it has the sibling, and misses the record that removes that.
   const accept = refuseRecords(a, third)
   client.delete(third, a, { context })
@@ -174,14 +174,14 @@ test('Scans: only the partitions of a strong bucket that have records need a lea
   const { mock } = t.mock.method(UndoLogs.prototype, 'respond')
   assert.deepEqual(scan(sim, second, { r: 'all' }, '').values.sort(), ['first', 'second'])
   const asked = new Set(mock.calls.map((call) => call.arguments[0].partition))
-  assert.deepEqual(asked, new Set([partition, partitionOfKey(bytesOf('other'))]))
+  assert.deepEqual(asked, new Set([partition, partitionOfKey(toBytes('other'))]))
 })
 
 test('Scans: a transaction that its dead leader left half done is shown whole (slow)', () => {
   const { sim, client, leader, second, third } = simCluster('half done')
   client.put(leader, a, 'moved')
   const accept = refuseRecords(b, second, third)
-  transact(client, leader, { op: 'delete', key: bytesOf(a) }, put(b, 'moved'))
+  transact(client, leader, { op: 'delete', key: toBytes(a) }, put(b, 'moved'))
   sim.pass(100)
   leader.kill()
   sim.pass(100)

@@ -12,7 +12,7 @@ import { decodeSummary } from '../../../../src/engine/shard/partition-summary.ts
 import { ReadResult } from '../../../../src/engine/storage/memory/memtable-reader.ts'
 import { partitionOfKey } from '../../../../src/model/slots.ts'
 import { DotSet } from '../../../../src/model/versions/dot-set.ts'
-import { bytesOf } from '../../../support/bytes.ts'
+import { toBytes } from '../../../support/bytes.ts'
 import type { ClusterSim } from '../cluster-sim.ts'
 import { Channel, tap, tapData } from '../message-tap.ts'
 import { diskFull, partFromData, refuseEntries, requestChange, type SimClient } from '../sim-client.ts'
@@ -20,7 +20,7 @@ import type { SimNode } from '../sim-node.ts'
 import { isolate, key, refuseRecords, simCluster, spread, transact, withStranded } from './strong-cluster.ts'
 
 const [a, b] = ['{key}a', '{key}b']
-const partition = partitionOfKey(bytesOf(key))
+const partition = partitionOfKey(toBytes(key))
 /** Rounds run, but no exchanges do. */
 const options = { stabilityPauseMs: 100 }
 const heldBy = (client: SimClient, nodes: readonly SimNode[]) => nodes.map((node) => client.held(node, a))
@@ -156,7 +156,7 @@ test('Chosen records: a record that all replicas have is not chosen while an int
     isInstalling ||= kind === FrameKind.step && stepKind === StepKind.installIntent
     return isInstalling ? 'silent' : undefined
   })
-  const puts = [a, b].map((name) => ({ op: 'put', key: bytesOf(name), value: bytesOf('new') }) as const)
+  const puts = [a, b].map((name) => ({ op: 'put', key: toBytes(name), value: toBytes('new') }) as const)
   transact(client, next, ...puts)
   assert.ok(sim.passUntil(() => isInstalling, 1000))
   accept()

@@ -7,7 +7,7 @@ import { encodeCommandSequence, repliesIn } from '../../../../src/model/redis/co
 import { dataCommands } from '../../../../src/model/redis/data-commands.ts'
 import type { CommandSequenceRequest, TransactRequestOptions } from '../../../../src/model/requests.ts'
 import type { Result } from '../../../linearizability/model.ts'
-import { bytesOf } from '../../../support/bytes.ts'
+import { toBytes } from '../../../support/bytes.ts'
 import type { Response, StrongOperation } from './strong-history.ts'
 import type { Task, TaskContext, TaskKind } from './strong-tasks.ts'
 
@@ -58,8 +58,8 @@ export function commandSequenceOf(
   const calls = operations.map(({ command }) => ({ command: dataCommands.get(command![0]!)!, args: command! }))
   const [first, ...others] = new Set(operations.map(({ key }) => key))
   return {
-    key: bytesOf(first!),
-    checks: others.map((key) => ({ op: 'check', key: bytesOf(key), options: {} })),
+    key: toBytes(first!),
+    checks: others.map((key) => ({ op: 'check', key: toBytes(key), options: {} })),
     value: encodeCommandSequence({ version: 2, seed: 0, valueBytesMax, mayStop: false, isHeavy: false, calls }),
     neverGrows: calls.every(({ command }) => command.neverGrows),
     options,

@@ -5,7 +5,7 @@ import { keyText } from '../../../../src/base/bytes.ts'
 import type { SunwiseError } from '../../../../src/base/errors.ts'
 import { FrameKind } from '../../../../src/engine/frames/frame.ts'
 import type { TransactOperation } from '../../../../src/model/requests.ts'
-import { bytesOf, textOf } from '../../../support/bytes.ts'
+import { textOf, toBytes } from '../../../support/bytes.ts'
 import { ClusterSim, type ClusterSimOptions } from '../cluster-sim.ts'
 import { diskFull, refuseEntries, SimClient } from '../sim-client.ts'
 import type { SimNode } from '../sim-node.ts'
@@ -60,7 +60,7 @@ export function refuseRecords(name: string, ...nodes: SimNode[]): () => void {
 export function spread({ sim }: SimClient, name: string, from: SimNode, ...nodes: SimNode[]): void {
   const request = {
     bucketId: sim.bucket.id,
-    key: bytesOf(name),
+    key: toBytes(name),
     set: sim.held(from, name),
     durability: 'sync',
   } as const

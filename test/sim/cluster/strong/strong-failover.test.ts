@@ -7,7 +7,7 @@ import { FrameKind } from '../../../../src/engine/frames/frame.ts'
 import { encodeCommandSequence } from '../../../../src/model/redis/command-sequence.ts'
 import { dataCommands } from '../../../../src/model/redis/data-commands.ts'
 import { partitionOfKey } from '../../../../src/model/slots.ts'
-import { bytesOf, textOf } from '../../../support/bytes.ts'
+import { textOf, toBytes } from '../../../support/bytes.ts'
 import type { ClusterSim } from '../cluster-sim.ts'
 import { tapData } from '../message-tap.ts'
 import { partFromData, requestChange, type SimClient } from '../sim-client.ts'
@@ -18,7 +18,7 @@ const [a, b] = ['{key}a', '{key}b']
 
 /** Reads a key in a transaction, which only a leader serves. Returns undefined if that fails. */
 function readFromLeader(client: SimClient, at: SimNode, name: string): string | undefined {
-  const attempt = transact(client, at, { op: 'get', key: bytesOf(name) })
+  const attempt = transact(client, at, { op: 'get', key: toBytes(name) })
   assert.ok(client.sim.passUntil(() => 'read' in attempt, 5000))
   return attempt.read?.[0]
 }
@@ -28,7 +28,7 @@ function readFromLeader(client: SimClient, at: SimNode, name: string): string | 
  * the second one the leader.
  */
 function assertLeads(sim: ClusterSim, expected: SimNode): void {
-  const term = expected.node.promises.of(partitionOfKey(bytesOf(key)))
+  const term = expected.node.promises.of(partitionOfKey(toBytes(key)))
   assert.equal(sim.replicasOf(key)[positionOf(term)]!.name, expected.name)
 }
 
@@ -113,7 +113,7 @@ test('Strong failover: a new leader completes a transaction of which only one ke
   for (const name of [a, b]) client.put(leader, name, 'old')
   sim.pass(10)
   const release = tapData(sim, ({ type, entry }) => type !== 'replicate' || textOf(entry!.key) !== b)
-  transact(client, leader, ...[a, b].map((name) => ({ op: 'put', key: bytesOf(name), value: bytesOf('new') }) as const))
+  transact(client, leader, ...[a, b].map((name) => ({ op: 'put', key: toBytes(name), value: toBytes('new') }) as const))
   sim.pass(50)
   leader.kill()
   release()
@@ -125,7 +125,7 @@ test('Strong failover: a Redis INCR counts once if its node repeats it at a new 
   const { sim, client, leader, third } = simCluster('repeated command')
   const calls = [{ command: dataCommands.get('incr')!, args: ['incr', a] }]
   const value = encodeCommandSequence({ version: 2, seed: 0, valueBytesMax: 99, mayStop: false, isHeavy: false, calls })
-  const request = { key: bytesOf(a), checks: [], value, neverGrows: false, options: {} }
+  const request = { key: toBytes(a), checks: [], value, neverGrows: false, options: {} }
   tapData(sim, ({ type, from }) => type !== 'applyResult' || from !== leader.name)
   let outcome = 'pending'
   third.act(({ router }) =>
@@ -162,7 +162,7 @@ test('Strong failover: during a move, a write also needs a majority of the new r
   const { sim, client, leader } = simCluster('both majorities', { nodes: 5 })
   const joining = sim.nodes.filter((node) => !sim.replicasOf(key).includes(node))
   const moved = (state: PartitionState, partition: number): PartitionState =>
-    partition === partitionOfKey(bytesOf(key))
+    partition === partitionOfKey(toBytes(key))
       ? { ...state, new: [leader, ...joining].map(({ nodeId }) => nodeId) }
       : state
   // Without transfers and exchanges, the move stays in its first stage.

@@ -21,7 +21,7 @@ import type {
   TransactRequestOptions,
 } from '../../../../src/model/requests.ts'
 import { isWrite, type Result } from '../../../linearizability/model.ts'
-import { bytesOf } from '../../../support/bytes.ts'
+import { toBytes } from '../../../support/bytes.ts'
 import type { ClusterSim, ClusterSimOptions } from '../cluster-sim.ts'
 import type { SimNode } from '../sim-node.ts'
 import { type Feature, graceMs } from '../workload.ts'
@@ -310,7 +310,7 @@ export class StrongWorkload {
     this.#sim.anyServing()?.request(timeoutsMs[0]!, (node, timeoutMs) => {
       const bucket = node.bucket(id)
       if (bucket !== undefined)
-        node.router.get(bucket, bytesOf(key), { r: 'one', timeoutMs }, (_, found) => found && check(found))
+        node.router.get(bucket, toBytes(key), { r: 'one', timeoutMs }, (_, found) => found && check(found))
     })
   }
 
@@ -359,12 +359,12 @@ function send(
 
 function operationOf(operation: StrongOperation): TransactOperation {
   const { op, ifMatch, ifNoneMatch, ttlMs } = operation
-  const key = bytesOf(operation.key)
+  const key = toBytes(operation.key)
   if (op === 'get') return { op, key }
   if (op === 'check') return { op, key, options: { ifMatch, ifNoneMatch } }
   const options = { ifMatch, ifNoneMatch, ttlMs: op === 'touch' ? (ttlMs ?? Infinity) : ttlMs }
-  if (op === 'increment') return { op, key, options, value: bytesOf(String(operation.by)) }
-  return { op, key, options, value: op === 'put' ? bytesOf(operation.value) : undefined }
+  if (op === 'increment') return { op, key, options, value: toBytes(String(operation.by)) }
+  return { op, key, options, value: op === 'put' ? toBytes(operation.value) : undefined }
 }
 
 function resultOf(result: TransactOperationResult): Result {

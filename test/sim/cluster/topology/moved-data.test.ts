@@ -83,16 +83,16 @@ test('Moves: after a join and a leave all data is intact, and former replicas ha
   const value = 'v'.repeat(200)
   for (const key of keys) client.put(sim.random.pick(sim.nodes.slice(0, 3)), key, value, { w: 'all' })
   sim.pass(30_000)
-  const bytesOf = ({ shard: { store } }: SimNode): number => store.tables.fileBytes
+  const sizeOf = ({ shard: { store } }: SimNode): number => store.tables.fileBytes
   const old = sim.nodes.slice(0, 3)
-  const before = old.map(bytesOf)
+  const before = old.map(sizeOf)
   for (const node of old) assert.deepEqual(recordsOf(client, node), { held: keys.length, others: 0 })
   change(client, sim.nodes[0]!, { type: 'join', nodeId: idOf('n3'), address: 'n3' })
   rest(client)
   untilDeleted(client)
   sim.pass(30_000)
   for (const [index, node] of old.entries()) {
-    const share = bytesOf(node) / before[index]!
+    const share = sizeOf(node) / before[index]!
     t.diagnostic(`${node.name} has ${Math.round(100 * share)} % of its bytes, ${recordsOf(client, node).held} keys`)
     assert.ok(share > 0.6 && share < 0.9, `${node.name} has ${share} of what it had`)
   }

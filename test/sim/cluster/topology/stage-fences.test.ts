@@ -8,7 +8,7 @@ import { nextOf, type Stage } from '../../../../src/cluster/topology/topology.ts
 import { topologyLogCodec } from '../../../../src/cluster/topology/topology-log-messages.ts'
 import { RequestFlag } from '../../../../src/engine/frames/request-frame.ts'
 import { partitionOfKey } from '../../../../src/model/slots.ts'
-import { bytesOf } from '../../../support/bytes.ts'
+import { toBytes } from '../../../support/bytes.ts'
 import { ClusterSim } from '../cluster-sim.ts'
 import { Channel, tap, tapData } from '../message-tap.ts'
 import { partFromData, requestChange, SimClient } from '../sim-client.ts'
@@ -20,7 +20,7 @@ function beforeMove(seed: string) {
   // A drives the moves, so it is never behind.
   const a = sim.nodes.find(({ nodeId }) => nodeId === sim.topology.voters[0])!
   const key = Array.from({ length: 100 }, (_, index) => `key${index}`).find((each) => sim.replicasOf(each)[0] === a)!
-  const partition = partitionOfKey(bytesOf(key))
+  const partition = partitionOfKey(toBytes(key))
   const [, b, c] = sim.replicasOf(key) as [SimNode, SimNode, SimNode]
   const [d, x] = sim.nodes.filter((node) => ![a, b, c].includes(node)) as [SimNode, SimNode]
   client.put(a, key, 'early', { w: 'all' })
@@ -61,7 +61,7 @@ test('Fences: a read at streaming does not miss a write at cleanUp (slow)', () =
   )
   let read: string | undefined
   x.act(({ router }) =>
-    router.get(sim.bucket, bytesOf(key), { r: 'quorum', timeoutMs: 5000 }, (error, response) => {
+    router.get(sim.bucket, toBytes(key), { r: 'quorum', timeoutMs: 5000 }, (error, response) => {
       read = error?.message ?? response!.values.map(({ value }) => Buffer.from(value)).join()
     }),
   )
@@ -69,7 +69,7 @@ test('Fences: a read at streaming does not miss a write at cleanUp (slow)', () =
   let listed: string | undefined
   const options = { r: 'quorum', timeoutMs: 5000, limit: 10, values: false } as const
   x.act(({ router }) =>
-    router.list(sim.bucket, { ...options, prefix: bytesOf(added) }, (error, page) => {
+    router.list(sim.bucket, { ...options, prefix: toBytes(added) }, (error, page) => {
       listed = error?.message ?? page!.keys.map((each) => Buffer.from(each.key)).join()
     }),
   )

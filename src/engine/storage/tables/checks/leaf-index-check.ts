@@ -46,7 +46,7 @@ export class LeafIndexCheck {
     const buffer = this.#block
     let sum = 0
     for (let block = index.firstBlock; block < index.endBlock; block++) {
-      const bytes = index.bytesOf(block)
+      const bytes = index.sizeOfBlock(block)
       throttle(bytes)
       buffer.end = 0
       buffer.append(bytes / 4)

@@ -62,12 +62,12 @@ import { clip, type PartitionRange, partitionsOf } from '../partition-range.ts'
 import { purgeableShare } from '../purge-times.ts'
 import { levelMax, type TableManifest, type TableRow } from '../table-manifest.ts'
 import {
-  bytesOfRow,
   deadPerByteOf,
   isEmptyIn,
   partitionBytes,
   rangeBytes,
   type StatsById,
+  sizeOfRow,
   statsOf,
   type TableStats,
 } from '../table-stats.ts'
@@ -199,7 +199,7 @@ export function fullCompaction(
     ...range,
     reason,
     inputs,
-    inputBytes: inputs.reduce((sum, row) => sum + bytesOfRow(stats, row), 0),
+    inputBytes: inputs.reduce((sum, row) => sum + sizeOfRow(stats, row), 0),
     hiddenBytes: 0,
     outputLevel: Math.max(...inputs.map(({ level }) => level)),
     outputSequence: inputs[0]!.sequence,

@@ -5,7 +5,7 @@
 
 import { sumOf } from '../../../../base/collections/sum.ts'
 import type { StatsById, TableStats } from '../table-stats.ts'
-import { bytesOfRow, statsOf } from '../table-stats.ts'
+import { sizeOfRow, statsOf } from '../table-stats.ts'
 import type { Compaction } from './compaction-policy.ts'
 
 /**
@@ -43,7 +43,7 @@ export function deadBytesAfter(
   let dead = 0
   for (const row of compaction.inputs) {
     const table = statsOf(stats, row)
-    dead += table.deadBytes * (bytesOfRow(stats, row) / table.fileBytes)
+    dead += table.deadBytes * (sizeOfRow(stats, row) / table.fileBytes)
   }
   const deadPerByte = Math.max(0, dead - Math.max(0, compaction.inputBytes - allBytes)) / allBytes
   return outputBytes.map((bytes) => Math.round(bytes * deadPerByte))

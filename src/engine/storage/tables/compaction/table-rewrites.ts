@@ -157,9 +157,9 @@ export class TableRewrites {
     const [rows, { stats }] = [this.#options.rows(), this.#options]
     for (const first of [...ready.filter((partition) => partition >= this.#firstChoice), ...ready]) {
       let last = first
-      let bytes = this.#bytesOf(first)
+      let bytes = this.#sizeOfPartition(first)
       for (let next = first + 1; next < rows.endPartition && (!damaged.has(next) || salvageable.has(next)); next++) {
-        bytes += this.#bytesOf(next)
+        bytes += this.#sizeOfPartition(next)
         if (bytes > compactionDefaults.sliceBytesMin) break
         if (damaged.has(next)) last = next
       }
@@ -189,8 +189,8 @@ export class TableRewrites {
     const firstPartition = Math.min(...(later.length > 0 ? later : wanted))
     const bytesMax = Math.min(compactionDefaults.sliceBytesMax, freeBytes ?? Number.POSITIVE_INFINITY)
     let endPartition = firstPartition + 1
-    for (let bytes = this.#bytesOf(firstPartition); wanted.has(endPartition); endPartition++) {
-      bytes += this.#bytesOf(endPartition)
+    for (let bytes = this.#sizeOfPartition(firstPartition); wanted.has(endPartition); endPartition++) {
+      bytes += this.#sizeOfPartition(endPartition)
       if (bytes > bytesMax) break
     }
     const compaction = fullCompaction('index', rows.rows, stats, { firstPartition, endPartition })
@@ -199,7 +199,7 @@ export class TableRewrites {
     return undefined
   }
 
-  #bytesOf(partition: number): number {
+  #sizeOfPartition(partition: number): number {
     const { rows, stats } = this.#options
     return rows()
       .rowsOf(partition)

@@ -69,13 +69,13 @@ export class LeafIndex {
     return (this.#meta[this.#offsets + block]! >>> 0) * 4
   }
 
-  bytesOf(block: number): number {
+  sizeOfBlock(block: number): number {
     return this.offsetOf(block + 1) - this.offsetOf(block)
   }
 
   /** Whether a buffer has this block at `word`, undamaged. `u8` and `i32` are views of it. */
   isIntact(block: number, u8: Uint8Array, i32: Int32Array, word: number, crc32: Crc32): boolean {
-    const end = word + this.bytesOf(block) / 4
+    const end = word + this.sizeOfBlock(block) / 4
     if (i32[word + 1] !== this.#meta[MetaWord.tableIdLow] || i32[word + 2] !== block) return false
     if (i32[word]! >>> 0 !== crc32(u8, 4 * word + 4, 4 * end)) return false
     let next = word + leafBlockHeaderWords
@@ -101,8 +101,8 @@ export function isLeafDirectoryValid(meta: Int32Array, start: number, end: numbe
     if (index.firstBlock !== block || index.endBlock > blocks || index.offsetOf(block) !== offset) return false
     if (index.endBlock > block !== index.entries > 0) return false
     for (; block < index.endBlock; block++) {
-      if (index.bytesOf(block) < 4 * leafBlockHeaderWords) return false
-      offset += index.bytesOf(block)
+      if (index.sizeOfBlock(block) < 4 * leafBlockHeaderWords) return false
+      offset += index.sizeOfBlock(block)
     }
   }
   return block === blocks && offset === end

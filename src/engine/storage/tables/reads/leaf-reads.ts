@@ -71,7 +71,7 @@ export class LeafReads {
       for (const { index } of sources) {
         const block = index.blockOf(leaves[count]!)
         const distance = count === 0 ? Number.POSITIVE_INFINITY : block - index.blockOf(leaves[count - 1]!)
-        if (distance > 0) bytes += index.bytesOf(block) + (distance > 1 ? seekBytes : 0)
+        if (distance > 0) bytes += index.sizeOfBlock(block) + (distance > 1 ? seekBytes : 0)
       }
       // Leaves in blocks that are read anyway cost nothing, even if the first leaf exceeds the limit.
       if (bytes > bytesMax && bytes > bytesBefore && count > 0) break
@@ -175,7 +175,7 @@ export class LeafGroup {
     const { leaves } = this
     for (let at = 0; at < leaves.length; at = positionOfLeaf(leaves, index.endLeafOf(leaves[at]!)))
       blocks.push(index.blockOf(leaves[at]!))
-    const u8 = new Uint8Array(blocks.reduce((sum, block) => sum + index.bytesOf(block), 0))
+    const u8 = new Uint8Array(blocks.reduce((sum, block) => sum + index.sizeOfBlock(block), 0))
     const i32 = new Int32Array(u8.buffer)
     const cursor = { u8, i32, actorIndices: indicesOf(table.actors, actors), word: 0, end: 0 }
     const readFrom = (first: number, start: number): void => {
@@ -194,7 +194,7 @@ export class LeafGroup {
           // What a truncated file lacks has stayed zeros, and fails the check too.
           if (!index.isIntact(block, u8, i32, word, crc32))
             return done(tableCorrupt(file.path, index.damageOf(block)), end)
-          const words = index.bytesOf(block) / 4
+          const words = index.sizeOfBlock(block) / 4
           i32.copyWithin(cursor.end, word + leafBlockHeaderWords, word + words)
           cursor.end += words - leafBlockHeaderWords
         }

@@ -62,7 +62,7 @@ test('checkTable() finds every flipped bit, names its partition and checks the o
 test('checkTable() names every damaged partition', () => {
   const table = writeTable(entries)
   // Each partition has its own blocks. The fill byte of a value locates its partition.
-  const bytes = Buffer.from(table.disk.bytesOf(table.path))
+  const bytes = Buffer.from(table.disk.contentsOf(table.path))
   const wanted = [1, 4]
   for (const partition of wanted) {
     const at = bytes.indexOf(Buffer.alloc(300, partition * 12 + 11))
@@ -104,7 +104,7 @@ test('checkTable() rethrows disk errors and errors from throttle()', () => {
 
 test('checkTable() finds a wrong filter or record count even if all checksums match', () => {
   const table = writeTable(entries)
-  const whole = Buffer.from(table.disk.bytesOf(table.path))
+  const whole = Buffer.from(table.disk.contentsOf(table.path))
   const { metaOffset, metaBytes } = footOf(table)
   const forged = (change: (words: Int32Array) => void): TableCheck => {
     const meta = Uint8Array.from(whole.subarray(metaOffset, metaOffset + metaBytes))

@@ -4,7 +4,7 @@ import { SunwiseError } from '../../../../../src/base/errors.ts'
 import { PoolingAllocator } from '../../../../../src/base/memory/buffer-allocator.ts'
 import { type CompactionInput, compact } from '../../../../../src/engine/storage/tables/compaction/compaction.ts'
 import { SimDisk } from '../../../../sim/sim-disk.ts'
-import { bytesOf } from '../../../../support/bytes.ts'
+import { toBytes } from '../../../../support/bytes.ts'
 import { crc32 } from '../../../../support/engine/sim-store.ts'
 import { actors, tableId, valueSet, writeTable } from '../table-fixture.ts'
 
@@ -30,8 +30,8 @@ for (const failingPath of paths) {
   test(`compact() reports that "${failingPath}" cannot be closed, and removes exactly its own files`, (t) => {
     const disk = new SimDisk()
     disk.makeDirectoryNow('tables')
-    const set = valueSet(bytesOf('value'))
-    const entries = [0, 1].map((partition) => ({ partition, bucketId: 1, key: bytesOf('key'), set }))
+    const set = valueSet(toBytes('value'))
+    const entries = [0, 1].map((partition) => ({ partition, bucketId: 1, key: toBytes('key'), set }))
     writeTable(entries, { disk, path: 'tables/old' })
     const input: CompactionInput = {
       runs: [{ path: 'tables/old', tableId, firstPartition: 0, endPartition: 2, actorIndices: undefined }],

@@ -10,7 +10,7 @@ import { ControlWord, ShardState } from '../../../../../src/engine/storage/shard
 import { type CompactionInput, compact } from '../../../../../src/engine/storage/tables/compaction/compaction.ts'
 import { MemoryDeletions } from '../../../../../src/engine/storage/tables/compaction/memory-deletions.ts'
 import { SimDisk } from '../../../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../../../support/bytes.ts'
+import { textOf, toBytes } from '../../../../support/bytes.ts'
 import { crc32, logDirectory } from '../../../../support/engine/sim-store.ts'
 import { StoreFixture } from '../../../../support/engine/store-fixture.ts'
 import { actors, compareEntries, type Entry, readAll, tableId, valueSet, writeTable } from '../table-fixture.ts'
@@ -27,7 +27,7 @@ function storeOfKeys(): StoreFixture {
   Atomics.store(new Int32Array(fixture.memory.control), ControlWord.state, ShardState.up)
   for (const [index, key] of keys.entries()) {
     if (!isDeleted(index) && !isOverwritten(index)) continue
-    const ordinal = fixture.put(key, bytesOf('new'), { tombstone: isDeleted(index) })
+    const ordinal = fixture.put(key, toBytes('new'), { tombstone: isDeleted(index) })
     assert.equal(typeof ordinal, 'number', String(ordinal))
     if (index % 100 === 0) fixture.store.commit()
   }
@@ -41,8 +41,8 @@ const entriesOf = (fixture: StoreFixture): Entry[] =>
     .map((key) => ({
       partition: fixture.partitionOf(key),
       bucketId: 1,
-      key: bytesOf(key),
-      set: valueSet(bytesOf('old')),
+      key: toBytes(key),
+      set: valueSet(toBytes('old')),
     }))
     .sort(compareEntries)
 

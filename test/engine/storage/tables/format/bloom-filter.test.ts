@@ -9,11 +9,11 @@ import {
   filterSeed,
   mayContain,
 } from '../../../../../src/engine/storage/tables/format/bloom-filter.ts'
-import { bytesOf } from '../../../../support/bytes.ts'
+import { toBytes } from '../../../../support/bytes.ts'
 
 function hashOf(text: string): KeyHash {
   const hash = new KeyHash(filterSeed)
-  const bytes = bytesOf(text)
+  const bytes = toBytes(text)
   hash.update(1, bytes, 0, bytes.length)
   return hash
 }

@@ -12,7 +12,7 @@ import { indexBytesOf } from '../../../../../src/engine/storage/tables/table-mem
 import { emptyVersionSet } from '../../../../../src/model/versions/version-set.ts'
 import { nativeCrc32 as crc32 } from '../../../../../src/os/native-codecs.ts'
 import { SimDisk } from '../../../../sim/sim-disk.ts'
-import { bytesOf } from '../../../../support/bytes.ts'
+import { toBytes } from '../../../../support/bytes.ts'
 import { seed } from '../../../../tier.ts'
 import {
   actors,
@@ -41,7 +41,7 @@ function describe({ leaf, bucketId, u8, keyStart, keyEnd, digest, condition }: L
 
 /** Describes the entries in the leaf blocks of a partition, in their order. */
 function indexed(table: Table, partition: number): string[] {
-  const u8 = new Uint8Array(table.disk.bytesOf(table.path))
+  const u8 = new Uint8Array(table.disk.contentsOf(table.path))
   const i32 = new Int32Array(u8.buffer)
   const index = new LeafIndex(metaOf(table), partition)
   const entry = new LeafEntry()
@@ -80,7 +80,7 @@ function entriesOf(counts: readonly number[], keyBytesMax: number): Entry[] {
     Array.from({ length: count }, (_, index) => ({
       partition,
       bucketId: random.pick([1, 1, 2, hintBucketId]),
-      key: bytesOf(`${index}`.padEnd(random.below(keyBytesMax), '.')),
+      key: toBytes(`${index}`.padEnd(random.below(keyBytesMax), '.')),
       set: anySet(),
     })),
   )
@@ -124,7 +124,7 @@ test('Leaf index: adds at most 6 % to a table with values of 1 KB, and a tenth o
     const entries = Array.from({ length: 3000 }, (_, index) => ({
       partition: 7,
       bucketId: 1,
-      key: bytesOf(`session:${String(index).padStart(16, '0')}`),
+      key: toBytes(`session:${String(index).padStart(16, '0')}`),
       set: valueSet(value, { expiresAtMs }),
     }))
     const [without, withIndex] = [false, true].map((hasLeafIndex) => writeTable(entries, { hasLeafIndex }).written)
@@ -148,14 +148,14 @@ test('checkTable() finds a flipped bit in any byte of a leaf block, and names it
 
 test('checkTable() finds a leaf index that has valid checksums, but differs from the records', () => {
   const tableWith = (options: Parameters<typeof valueSet>[1]): Table =>
-    writeTable([{ partition: 3, bucketId: 1, key: bytesOf('key'), set: valueSet(noValue, options) }], {
+    writeTable([{ partition: 3, bucketId: 1, key: toBytes('key'), set: valueSet(noValue, options) }], {
       hasLeafIndex: true,
     })
   for (const other of [{ counter: 2, expiresAtMs: 5 }, { expiresAtMs: 6 }]) {
     const table = tableWith({ expiresAtMs: 5 })
     const index = new LeafIndex(metaOf(table), 3)
     const [start, end] = [index.offsetOf(0), index.offsetOf(1)]
-    const bytes = tableWith(other).disk.bytesOf(table.path)
+    const bytes = tableWith(other).disk.contentsOf(table.path)
     withFile(table.disk, table.path, (file) => file.writeNow(bytes, start, end, start))
     assert.match(findingsOf(table)[0]!.detail, /does not match its records/)
   }

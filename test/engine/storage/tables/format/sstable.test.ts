@@ -267,7 +267,7 @@ function smallTable(): Table {
 test('SSTable: every flipped bit in a small table is detected (slow)', () => {
   const table = smallTable()
   const wanted = readAll(table)
-  const bytes = table.disk.bytesOf(table.path).length
+  const bytes = table.disk.contentsOf(table.path).length
   let detected = 0
   for (let offset = 0; offset < bytes; offset++) {
     for (let flipped = 0; flipped < 8; flipped++) {
@@ -283,7 +283,7 @@ test('SSTable: every flipped bit in a small table is detected (slow)', () => {
 
 test('SSTable: a truncated file is detected (slow)', () => {
   const table = smallTable()
-  const whole = table.disk.bytesOf(table.path)
+  const whole = table.disk.contentsOf(table.path)
   for (let bytes = whole.length - 1; bytes >= 0; bytes -= bytes > 300 ? 13 : 1) {
     table.disk.truncate(table.path, bytes)
     assert.throws(() => readAll(table), hasCode('TABLE_CORRUPT'), `${bytes} bytes`)
@@ -385,7 +385,7 @@ test('SSTable: the file format does not change', () => {
   ]
   const { disk, path } = writeTable(entries, { hasLeafIndex: true })
   assert.equal(
-    Buffer.from(disk.bytesOf(path)).toString('base64'),
+    Buffer.from(disk.contentsOf(path)).toString('base64'),
     'U1dUMQgAAADvzauJZ0UjAQAAAAAAAAAAAAAAAAAAAAB/iFAIXAAAAAAAAAACAAIA782riQAAAAAkAAAAIAAFAAEAAAARAAAAAQAAAAAAAABhbH' +
       'BoYQAAAG9uZQAcAAAAIAAEAAEAAAADAAAABwAAAAAAAABiZXRhAAAJALDKSvNMAAAAAAAAAAEABADvzauJAQAAADAAAABAAAUAAgAAADUAAAAB' +
       'AAAAAAAAAGdhbW1hAAAAAFBcGKMBAAB0aHJlZQAAAAAAAACJz3lX782riQAAAAAwiQQAAQAAAMpzC9iBj1qiYmV0YQEAAAAAAAAAAAAAAAcAAA' +

@@ -7,7 +7,7 @@ import {
   type RecordSource,
 } from '../../../../../src/engine/storage/tables/reads/merging-iterator.ts'
 import { descends, expire, type Vector, type VersionSet } from '../../../../../src/model/versions/version-set.ts'
-import { bytesOf } from '../../../../support/bytes.ts'
+import { toBytes } from '../../../../support/bytes.ts'
 import { fc } from '../../../../support/property.ts'
 import { scale } from '../../../../tier.ts'
 import { compareEntries, type Entry, entryAt, recordOf, valueSet } from '../table-fixture.ts'
@@ -152,7 +152,7 @@ const versionSet: fc.Arbitrary<VersionSet> = fc
   })
   .map(({ vector, shown, kinds, keptUntilMs }) => {
     const seen = vector.map((counter, actor) => ({ actor, counter })).filter(({ counter }) => counter > 0)
-    if (seen.length === 0) return valueSet(bytesOf('alone'))
+    if (seen.length === 0) return valueSet(toBytes('alone'))
     const actors = [...new Set(shown.map((index) => seen[index % seen.length]!.actor))].sort()
     const versions = actors.map((actor) => {
       const { counter } = seen.find((entry) => entry.actor === actor)!
@@ -166,7 +166,7 @@ const versionSet: fc.Arbitrary<VersionSet> = fc
         stamp: undefined,
         isBlind: false,
         contentType: 'application/octet-stream',
-        value: tombstone ? new Uint8Array(0) : bytesOf(`${actor} ${counter}`),
+        value: tombstone ? new Uint8Array(0) : toBytes(`${actor} ${counter}`),
       }
     })
     return {
@@ -180,7 +180,7 @@ const versionSet: fc.Arbitrary<VersionSet> = fc
 const entry = fc.record({
   partition: fc.nat(2),
   bucketId: fc.constantFrom(1, 2, 3),
-  key: fc.constantFrom('a', 'b', 'c', 'aa', 'ab').map(bytesOf),
+  key: fc.constantFrom('a', 'b', 'c', 'aa', 'ab').map(toBytes),
   set: versionSet,
 })
 
@@ -215,9 +215,9 @@ test('MergingIterator: nothing in, nothing out', () => {
 })
 
 test('MergingIterator: a tombstone hides older records, and is dropped only together with them', () => {
-  const key = bytesOf('k')
+  const key = toBytes('k')
   const gone = { partition: 1, bucketId: 1, key, set: valueSet(new Uint8Array(0), { counter: 2, tombstone: true }) }
-  const old = { partition: 1, bucketId: 1, key, set: valueSet(bytesOf('old')) }
+  const old = { partition: 1, bucketId: 1, key, set: valueSet(toBytes('old')) }
   const runs = [gone, old].map((only) => ({ entries: [only], indices: undefined }))
   assert.deepEqual(mergeAll(runs, false).entries, [gone])
   assert.deepEqual(mergeAll(runs, true).entries, [])

@@ -14,7 +14,7 @@ import {
 } from '../../../../../src/engine/storage/tables/reads/table-view.ts'
 import { nativeCrc32 as crc32 } from '../../../../../src/os/native-codecs.ts'
 import { SimDisk } from '../../../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../../../support/bytes.ts'
+import { textOf, toBytes } from '../../../../support/bytes.ts'
 import { scale } from '../../../../tier.ts'
 import { actors, compareEntries, recordOf, valueSet, zstd } from '../table-fixture.ts'
 
@@ -53,8 +53,8 @@ class Stack {
     const entries = records.map(({ bucketId, name, value }) => ({
       partition,
       bucketId,
-      key: bytesOf(name),
-      set: valueSet(bytesOf(value)),
+      key: toBytes(name),
+      set: valueSet(toBytes(value)),
     }))
     for (const { u8, i32 } of entries.sort(compareEntries).map(recordOf)) writer.add(partition, u8, i32, 0)
     writer.finish()
@@ -68,7 +68,7 @@ class Stack {
 
   get({ bucketId, name }: Omit<Stored, 'value'>): string | undefined {
     const finder = this.#finder
-    const key = bytesOf(name)
+    const key = toBytes(name)
     if (finder.seek(partition, bucketId, key, 0, key.length) === Seek.absent) return undefined
     const { actor, value } = decodeRecord(finder.u8, finder.i32, finder.at).versions[0]!
     assert.equal(actor, writerIndex)
