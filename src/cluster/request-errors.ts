@@ -171,7 +171,7 @@ export function exceedsAllowance(bytes: number): SunwiseError {
 }
 
 /** Returns the size in an error of `exceedsAllowance`, or 0 for any other error. */
-export function recordBytesIn({ extra }: SunwiseError): number {
+export function sizeOfRefusedRecord({ extra }: SunwiseError): number {
   const bytes = extra?.['recordBytes']
   return typeof bytes === 'number' ? bytes >>> 0 : 0
 }

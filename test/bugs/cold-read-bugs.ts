@@ -54,7 +54,7 @@ const byTest: Record<string, readonly Row[]> = {
     ['publishes the dots of a load before its table', shared, 'this.#source.isAhead(partition)', 'false'],
   ],
   'records that differ only by an expiry never agree': [
-    ['compares tombstones by dots', versions, 'recordFlags(u8, at) & RecordFlag.tombstone', 'false'],
+    ['compares tombstones by dots', versions, 'flagsAt(u8, at) & RecordFlag.tombstone', 'false'],
     ['ignores the mark of a record in a table', finder, 'metaMayContain(i32, base, hash.low, markOf(hash))', 'false'],
     ['gives bounds for a record that its dots do not identify', reader, '|| !isKnownByDots(u8, i32, 0)', ''],
   ],

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { ConfigDefaults, Limits, PeerLimits, ThreadLimits, versionSetBytesMax } from '../../src/config.ts'
-import { recordBytesMaxOf } from '../../src/engine/storage/log/log-control.ts'
+import { sizeOfLargestRecord } from '../../src/engine/storage/log/log-control.ts'
 import { planShard } from '../../src/engine/storage/shard-memory.ts'
 import { encodeRow, rowKey } from '../../src/engine/storage/tables/table-manifest.ts'
 import { indexBytesMax, indexBytesOf } from '../../src/engine/storage/tables/table-memory.ts'
@@ -37,7 +37,7 @@ test('segmentBytesOf(): a record has space for the versions that all replicas ma
       [1, 3].map((shards) => {
         const memoryBytes = 2 * times * least * shards
         const config = { ...ConfigDefaults, directory: '', memoryBytes, shards, valueBytesMax }
-        return recordBytesMaxOf(segmentBytesOf(config))
+        return sizeOfLargestRecord(segmentBytesOf(config))
       }),
     )
     assert.ok(Math.max(...records) + MiB <= Math.min(ThreadLimits.ringMessageBytesMax, PeerLimits.messageBytesMax))

@@ -15,7 +15,7 @@ import { summarizeRecord, summarizeSet } from '../../engine/frames/write-summary
 import type { Applier } from '../../engine/shard/key-writer.ts'
 import { type BlockReason, type KeyWriter, malformed, noActorIndex, notInPlace } from '../../engine/shard/key-writer.ts'
 import { encodeSet } from '../../engine/storage/portable-record.ts'
-import { asViews, recordBytesOf } from '../../engine/storage/record.ts'
+import { asViews, sizeOfRecord } from '../../engine/storage/record.ts'
 import type { ContextEntry } from '../../model/versions/context.ts'
 import { digest, digestText } from '../../model/versions/digest.ts'
 import { apply, hasApplied, type Mutation, MutationKinds, needsStrongBucket } from '../../model/versions/mutation.ts'
@@ -180,7 +180,7 @@ export class AvailableApplier implements Applier {
       return writer.respond(flags, writer.isOldDurable, false)
     }
     if (liveVersions(next, nowMs).length >= BucketLimits.siblingsWarn) this.#counts.siblingWarnings++
-    const bytes = recordBytesOf(next, frame.keyBytes)
+    const bytes = sizeOfRecord(next, frame.keyBytes)
     const isDotAssigned = covers(next.vector, dot.actor, dot.counter)
     // `bytesMax` is this replica's share of a record. A replicated put must stay within it even if
     // it shrinks the record. Otherwise concurrent puts on different replicas could merge into a set

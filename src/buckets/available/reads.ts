@@ -78,7 +78,7 @@ class AvailableRead extends QuorumRead {
     const { record, clock } = this.parts
     const sinceUs = 1000 * (clock.epochMs() - raceMs)
     const isRecent = (position: number): boolean =>
-      record.loadBody(this.recordAt(position)) === undefined && record.stampUs > sinceUs
+      record.loadBody(this.responseAt(position)) === undefined && record.stampUs > sinceUs
     // The shortcuts for a race count the replicas of one group. A read that needs a quorum in each
     // of several sites has a group for each, and merges and repairs instead.
     return this.quorum.groups.length === 1 && positionsIn(this.votes.acks).some(isRecent)
@@ -95,7 +95,7 @@ class AvailableRead extends QuorumRead {
     if (countOf(this.votes.acks) < 2 * needed - 1) return false
     const responses: { readonly position: number; readonly stamp: Stamp }[] = []
     for (const position of positionsIn(this.votes.acks)) {
-      record.loadBody(this.recordAt(position))
+      record.loadBody(this.responseAt(position))
       if (record.set !== undefined || !record.cursor.isBlind) return false
       responses.push({ position, stamp: { ...record.cursor.stamp } })
     }
@@ -103,7 +103,7 @@ class AvailableRead extends QuorumRead {
     const holders = maskOfPositions(latest.map(({ position }) => position))
     if (!this.#outlastsMove(holders)) return false
     settledReads.median++
-    this.respondWith(this.recordAt(latest.at(-1)!.position), holders)
+    this.respondWith(this.responseAt(latest.at(-1)!.position), holders)
     return true
   }
 

@@ -17,7 +17,7 @@ import {
   noActorIndex,
 } from '../../engine/shard/key-writer.ts'
 import { decodeSet, encodeSet } from '../../engine/storage/portable-record.ts'
-import { asViews, recordBytesOf } from '../../engine/storage/record.ts'
+import { asViews, sizeOfRecord } from '../../engine/storage/record.ts'
 import { mergingContentType } from '../../model/versions/content-types.ts'
 import { digest } from '../../model/versions/digest.ts'
 import { addsFields, removesValues } from '../../model/versions/merging/edit.ts'
@@ -122,7 +122,7 @@ export class MergingApplier implements Applier {
       value: encodeState(state, editor.hasValue),
     }
     const next = add({ ...set, versions: [] }, versionOf(content, dot, { timeUs: state.stampUs, id: noId }, false))
-    const bytes = recordBytesOf(next, frame.keyBytes)
+    const bytes = sizeOfRecord(next, frame.keyBytes)
     // Each replica may use only its share of a record (`bytesMax`). Otherwise the concurrent
     // siblings of all replicas might not fit into one record. A state without a value is exempt, so
     // that a key at its limit can still be deleted.

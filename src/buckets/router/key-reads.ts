@@ -11,7 +11,7 @@ import type { SunwiseError } from '../../base/errors.ts'
 import { checkLevel, levelCodeOf } from '../../cluster/quorum.ts'
 import { epochInRoute, isOneEnough, replicasInRoute } from '../../cluster/replica/shared-routing.ts'
 import type { Peeked } from '../../cluster/replica/thread-reads.ts'
-import { recordBytesIn, waitedTooLong } from '../../cluster/request-errors.ts'
+import { sizeOfRefusedRecord, waitedTooLong } from '../../cluster/request-errors.ts'
 import { ResponseTimes } from '../../cluster/response-times.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import { KeyRecord } from '../../engine/frames/key-record.ts'
@@ -174,7 +174,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     if (this.#isLoading) return this.#onLoaded(result)
     const isResult = result instanceof ResponseFrame
     if (isResult && this.#coordinatedMs >= 0) this.reads.times.sample(this.#coordinatedMs, this.parts.clock)
-    if (!isResult && recordBytesIn(result) > 0) return this.#repeatWithMemory(recordBytesIn(result))
+    if (!isResult && sizeOfRefusedRecord(result) > 0) return this.#repeatWithMemory(sizeOfRefusedRecord(result))
     // With `same`, the replicas have confirmed this node's record, and the response has none.
     const failure = isResult ? this.reads.record.loadBody(result.has(ResponseFlag.same) ? this.#own : result) : result
     if (failure === undefined) this.onRecord(result as ResponseFrame)

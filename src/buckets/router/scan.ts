@@ -18,7 +18,7 @@ import { scopeOfLevelCode } from '../../cluster/replica/routes.ts'
 import type { ScopeKind } from '../../cluster/replica/routing.ts'
 import { Limits, RepairLimits } from '../../config.ts'
 import { EntryReader } from '../../engine/storage/page-entries.ts'
-import { recordVersionCount } from '../../engine/storage/record.ts'
+import { versionCountAt } from '../../engine/storage/record.ts'
 import type { Done } from '../../env.ts'
 import type { Callback, DataRequests, ResolvedBucket, RowValue } from '../../model/requests.ts'
 import type { RouterParts } from './client-request.ts'
@@ -176,7 +176,7 @@ export class PageScan {
   #checkSiblings(page: StoredPage): void {
     const keys = new Map<number, Uint8Array>()
     for (const entry = new EntryReader(page.entries); entry.next(); )
-      if (recordVersionCount(page.entries, entry.keyEnd) > 1) keys.set(entry.start, copyOf(entry.key))
+      if (versionCountAt(page.entries, entry.keyEnd) > 1) keys.set(entry.start, copyOf(entry.key))
     if (keys.size === 0) return this.#take(page)
     const kept = { ...page, entries: copyOf(page.entries) }
     const options = { r: this.#request.r, timeoutMs: Math.ceil(this.#leftMs / 2) }

@@ -34,7 +34,7 @@ import { intentKeyOf, isReservedKey } from '../../engine/shard/reserved-keys.ts'
 import { type FoundRecord, KeptRecords } from '../../engine/storage/found-record.ts'
 import { addressAfter, offsetInSlab } from '../../engine/storage/memory/arena.ts'
 import { decodeSet, encodeSet } from '../../engine/storage/portable-record.ts'
-import { asViews, encodeRecord, recordBytesOf } from '../../engine/storage/record.ts'
+import { asViews, encodeRecord, sizeOfRecord } from '../../engine/storage/record.ts'
 import { Span } from '../../engine/storage/record-cursor.ts'
 import type { ShardStore } from '../../engine/storage/store.ts'
 import { Seek } from '../../engine/storage/tables/reads/table-finder.ts'
@@ -392,7 +392,7 @@ export class StrongApplier implements Applier {
         ),
       }
     })
-    const bytes = sets.reduce((sum, set, index) => sum + recordBytesOf(set, loaded[index]!.key.length), 0)
+    const bytes = sets.reduce((sum, set, index) => sum + sizeOfRecord(set, loaded[index]!.key.length), 0)
     if (bytes > store.recordBytesMax)
       return new SunwiseError('VERSION_SET_TOO_LARGE', 'The step does not fit a segment')
     this.#useSequence(sequenceOfStamp(stamp))

@@ -41,7 +41,7 @@ export function writerOf(
   const nowMs = Math.floor(clock.epochMs())
   const isRepeat = identity?.isRepeat === true
   if (idempotencyKey !== undefined) {
-    const recordKey = recordKeyOf(responses.mac, user, idempotencyKey, operations[0]!.key)
+    const recordKey = idempotencyRecordKey(responses.mac, user, idempotencyKey, operations[0]!.key)
     const fingerprint = fingerprintOf(responses.mac, operations, requested)
     // The fingerprint serves as the writer's id. So a retry finds its cached response, and another
     // request with the same idempotency key finds a different id, and is refused.
@@ -53,7 +53,7 @@ export function writerOf(
 }
 
 /** Returns the key of the record for an idempotency key. `key` is any key of the request. */
-export function recordKeyOf(mac: SipHash, user: string, idempotencyKey: string, key: Uint8Array): Uint8Array {
+export function idempotencyRecordKey(mac: SipHash, user: string, idempotencyKey: string, key: Uint8Array): Uint8Array {
   const digest = new ByteWriter(16)
   // Two hashes of 64 bits make a key of 128, so that different idempotency keys do not collide.
   for (const domain of recordKeyDomains) {

@@ -68,7 +68,7 @@ export class DynamoDbItems {
   }
 
   /** @throws BAD_REQUEST if the key fields are not known, or are not the whole key of the table */
-  recordOf(item: unknown): ParsedRecord {
+  parseRecord(item: unknown): ParsedRecord {
     const json = map(item)
     if (json === undefined) return problem('is not an item of DynamoDB')
     this.#keyFields ??= onlyKeyOf(item as Members)

@@ -54,7 +54,7 @@ export class ImportFormat {
     if (etcd !== null && keyFields === undefined) this.#convert = ({ members }) => this.#etcdRecordOf(members)
     if (scan !== null) {
       const items = new DynamoDbItems(keyFields)
-      this.#convert = ({ members }) => this.#whole(members, items.recordOf(members))
+      this.#convert = ({ members }) => this.#whole(members, items.parseRecord(members))
     }
   }
 
@@ -84,7 +84,7 @@ export class ImportFormat {
     const keyFields = this.#keyFields
     if (Object.keys(first).length === 1 && isDynamoDbItem(first['Item'])) {
       const items = new DynamoDbItems(keyFields)
-      return ({ members }) => this.#whole(members['Item'], items.recordOf(members['Item']))
+      return ({ members }) => this.#whole(members['Item'], items.parseRecord(members['Item']))
     }
     if (keyFields !== undefined) return ({ text, members }) => this.#whole(members, keyedBy(keyFields, text, members))
     const pair = consulPairOf(first)
@@ -111,7 +111,7 @@ export class ImportFormat {
     if (pair.namespace !== namespace) return problem('is of another namespace or partition; import each by itself')
     if (!pair.key.isWellFormed()) return problem('the key has an unpaired surrogate')
     if (pair.flags !== 0) this.#lose('keys whose flags of Consul are not stored')
-    return recordOf(Buffer.from(pair.key), pair.value)
+    return parseRecord(Buffer.from(pair.key), pair.value)
   }
 
   /** Etcd leaves out an empty value, and the lease 0. Its HTTP gateway writes numbers as strings. */
@@ -119,7 +119,7 @@ export class ImportFormat {
     const keyBytes = typeof key === 'string' ? decodeBase64(key) : undefined
     if (keyBytes === undefined) return problem('the key is not base64')
     if (Number(lease) !== 0) this.#lose('keys that had a lease in etcd, and no longer expire with it')
-    return recordOf(keyBytes, value)
+    return parseRecord(keyBytes, value)
   }
 
   #lose(loss: string): void {
@@ -136,7 +136,7 @@ function consulPairOf(members: Members) {
   return { key, flags, value: field('Value') ?? '', namespace: [field('Partition'), field('Namespace')].join('/') }
 }
 
-function recordOf(key: Uint8Array, base64: unknown): ParsedRecord {
+function parseRecord(key: Uint8Array, base64: unknown): ParsedRecord {
   const value = typeof base64 === 'string' ? decodeBase64(base64) : undefined
   if (value === undefined) return problem('the value is not base64')
   const wrong = keyProblem(key)

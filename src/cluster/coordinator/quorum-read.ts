@@ -32,7 +32,7 @@ import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { bitOf, firstPosition, hasPosition, maskOfPositions, positionsIn, positionsMax } from '../masks.ts'
 import { suspectWaitMs } from '../quorum.ts'
 import type { PartitionRoute, RouteScope } from '../replica/routes.ts'
-import { isTransientForRead, passesSoon, recordBytesIn } from '../request-errors.ts'
+import { isTransientForRead, passesSoon, sizeOfRefusedRecord } from '../request-errors.ts'
 import { QuorumCall, type RetryRule } from './quorum-call.ts'
 import { noNodes } from './quorum-tracker.ts'
 
@@ -210,7 +210,7 @@ export class QuorumRead extends QuorumCall {
   protected receive(response: ResponseFrame | SunwiseError, position: number): void {
     if (response instanceof ResponseFrame) this.countResponse(this.#collect(response, position) ?? response, position)
     // The router repeats the read once it has memory for the record.
-    else if (recordBytesIn(response) > 0) this.finish(response)
+    else if (sizeOfRefusedRecord(response) > 0) this.finish(response)
     else this.countResponse(response, position)
   }
 
@@ -311,7 +311,7 @@ export class QuorumRead extends QuorumCall {
   /**
    * Returns the record of a replica, which may have responded only that it has the same as another.
    */
-  protected recordAt(position: number): ResponseFrame {
+  protected responseAt(position: number): ResponseFrame {
     const holder = hasPosition(this.#held, position) ? position : firstPosition(this.#held & this.#sameAs(position))
     return this.#records[holder]!
   }
@@ -375,7 +375,7 @@ export class QuorumRead extends QuorumCall {
     const sets: VersionSet[] = []
     let set = emptyVersionSet
     for (const position of positions) {
-      const own = decodedSet(this.recordAt(position).body, actors)
+      const own = decodedSet(this.responseAt(position).body, actors)
       if (own instanceof SunwiseError) return void this.fail(own)
       sets[position] = own
       set = join(set, own)

@@ -14,7 +14,7 @@ import { isSameBytes, u32Bytes } from '../../base/bytes.ts'
 import type { Durability } from '../../config.ts'
 import { CompareVerb } from '../../engine/shard/command.ts'
 import { decodeSet, emptyRecord } from '../../engine/storage/portable-record.ts'
-import { recordVersionCount } from '../../engine/storage/record.ts'
+import { versionCountAt } from '../../engine/storage/record.ts'
 import type { Clock } from '../../env.ts'
 import type { ResolvedBucket } from '../../model/requests.ts'
 import type { ActorRegistry } from '../../model/versions/actor-registry.ts'
@@ -299,8 +299,7 @@ export class ReplicaExchange {
         // A record without versions is in no tree, so the peer never requests it. It must still be
         // sent if the peer has versions, because its vector may be the only evidence that they were
         // replaced.
-        const hasNews =
-          recordVersionCount(set, 0) > 0 || (recordVersionCount(theirs, 0) > 0 && !isSameBytes(set, emptyRecord))
+        const hasNews = versionCountAt(set, 0) > 0 || (versionCountAt(theirs, 0) > 0 && !isSameBytes(set, emptyRecord))
         if (!hasNews || isThereToo) return done(isHere, true)
         peer.merge({ ...merge, set, isRelayed: this.#isRelayed }, this.#call, (error) => {
           if (error !== undefined && lacksCapacity(error.code)) this.#isOneFull = true

@@ -11,7 +11,7 @@ import type { ReceivedPacket } from '../../engine/frames/packet.ts'
 import { type Handler, RequestFlag, type RequestFrame, type Service } from '../../engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
 import { decodeList, isWithinLimits, pageBytes, writePage } from '../../engine/shard/list-codec.ts'
-import { recordHasMetadata, recordHeaderBytes } from '../../engine/storage/record.ts'
+import { hasMetadataAt, recordHeaderBytes } from '../../engine/storage/record.ts'
 import type { Clock, Crc32 } from '../../env.ts'
 import { hasPosition } from '../masks.ts'
 import { bucketNotHere, tooLate, wrongEpoch } from '../request-errors.ts'
@@ -102,7 +102,7 @@ class PeerMerge extends Operation {
       return notCompared(partition)
     }
     // Only the records of strong buckets have metadata. Other records are merged from any node.
-    if (frame.bodyBytes < recordHeaderBytes || !recordHasMetadata(frame.u8, frame.bodyStart)) return undefined
+    if (frame.bodyBytes < recordHeaderBytes || !hasMetadataAt(frame.u8, frame.bodyStart)) return undefined
     // Ignore a strong record if its sender is no longer a replica. The move has copied every record
     // that a majority accepted. Any other record may be older than a tombstone that was purged
     // since, and would bring a deleted key back.

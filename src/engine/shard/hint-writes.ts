@@ -8,7 +8,7 @@ import { hintBucketId } from '../../config.ts'
 import { ContentTypes } from '../../model/versions/content-types.ts'
 import { versionOf } from '../../model/versions/mutation.ts'
 import { noDedupIds } from '../../model/versions/version-set.ts'
-import { RecordFlag, recordBytesOf, recordFlags } from '../storage/record.ts'
+import { flagsAt, RecordFlag, sizeOfRecord } from '../storage/record.ts'
 import { isHintValue, mergeHintValues } from './hint-record.ts'
 import { type BlockReason, type KeyWriter, malformed } from './key-writer.ts'
 
@@ -42,7 +42,7 @@ export function dropHint(writer: KeyWriter): BlockReason {
   const isGone =
     bytes === 0
       ? !store.mayBeInTables(frame.partition, frame.bucketId, frame.u8, frame.keyStart, frame.keyBytes)
-      : (recordFlags(u8, at) & RecordFlag.tombstone) !== 0
+      : (flagsAt(u8, at) & RecordFlag.tombstone) !== 0
   // After a log failure, the log may hold a later hint that is not visible now but appears after a
   // restart. So attempt the write, which fails, instead of confirming the removal.
   if (!isGone || store.failure !== undefined) return stageHint(writer, undefined)
@@ -58,7 +58,7 @@ function stageHint(writer: KeyWriter, value: Uint8Array | undefined): BlockReaso
   const content = value && { expiresAtMs: 0, contentType: ContentTypes[0]!, value }
   const version = versionOf(content, dot, value && { timeUs: 1000 * Math.floor(writer.time.epochMs()), id: 0 }, false)
   const set = { versions: [version], vector: [dot], lastBlindStamp: undefined, dedupIds: noDedupIds }
-  const bytes = recordBytesOf(set, frame.keyBytes)
+  const bytes = sizeOfRecord(set, frame.keyBytes)
   if (bytes > store.recordBytesMax) {
     const message = `Cannot keep versions of ${bytes} bytes: a segment holds at most ${store.recordBytesMax}`
     return new SunwiseError('VERSION_SET_TOO_LARGE', message)

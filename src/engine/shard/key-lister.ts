@@ -19,14 +19,14 @@ import { type Arena, offsetInSlab } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
 import { compareRecords, compareTo, type SortedKeys } from '../storage/memory/sorted-keys.ts'
 import {
+  bucketIdAt,
+  hasMetadataAt,
   isLiveRecord,
+  keyEndAt,
   keyEndPadded,
-  recordBucket,
-  recordBytesAt,
-  recordHasMetadata,
+  keyStartAt,
   recordHeadBytesMax,
-  recordKeyEnd,
-  recordKeyStart,
+  sizeAt,
 } from '../storage/record.ts'
 import { compareRecordKey } from '../storage/tables/format/sstable.ts'
 import {
@@ -163,7 +163,10 @@ export class KeyLister {
     for (let position = 0; position < this.#index.directorySize(partition); )
       position = this.#index.visitChunk(partition, position, visit)
     bound = found.keepFirst(compare)
-    return found.toResident(this.#index.entriesOf(partition), bound === 0 ? undefined : keyOf(recordAt(arena, bound)))
+    return found.toResident(
+      this.#index.entriesOf(partition),
+      bound === 0 ? undefined : keyOf(listedRecordAt(arena, bound)),
+    )
   }
 
   #inOrder(order: SortedKeys, { bucketId, low, high }: KeySearch, found: ResidentCollector): Resident {
@@ -203,7 +206,7 @@ export class KeyLister {
         // So take that key's record, and leave the rest of the leaf to the next page.
         const { key } = last!
         const [greatest] = addresses
-        if (greatest !== undefined && compareKeys(keyOf(recordAt(this.#arena, greatest)), key) === 0)
+        if (greatest !== undefined && compareKeys(keyOf(listedRecordAt(this.#arena, greatest)), key) === 0)
           found.add(greatest)
         return found.toResident(visits, key)
       }
@@ -258,12 +261,12 @@ class ResidentCollector {
   }
 
   toResident(visits: number, through: Uint8Array | undefined): Resident {
-    const records = this.#addresses.map((address) => recordAt(this.#arena, address))
+    const records = this.#addresses.map((address) => listedRecordAt(this.#arena, address))
     return { records, visits, skipped: this.#skipped, through }
   }
 }
 
-function recordAt(arena: Arena, address: number): ListedRecord {
+function listedRecordAt(arena: Arena, address: number): ListedRecord {
   return { u8: arena.u8Of(address), i32: arena.i32Of(address), at: offsetInSlab(address) }
 }
 
@@ -296,9 +299,9 @@ const signOf = ({ isReverse }: BucketRange): number => (isReverse ? -1 : 1)
 
 /** Whether the record's bucket and key are in the range. */
 function isWithin(u8: Uint8Array, i32: Int32Array, at: number, range: BucketRange): boolean {
-  if (recordBucket(i32, at) !== range.bucketId) return false
-  const keyStart = recordKeyStart(at)
-  return isInRange(range, u8, keyStart, recordKeyEnd(u8, at))
+  if (bucketIdAt(i32, at) !== range.bucketId) return false
+  const keyStart = keyStartAt(at)
+  return isInRange(range, u8, keyStart, keyEndAt(u8, at))
 }
 
 /**
@@ -332,8 +335,8 @@ function mergePage(
     let order = own === undefined ? 1 : -1
     if (hasTable) {
       const { u8, at } = tables!
-      const keyStart = recordKeyStart(at)
-      const keyEnd = recordKeyEnd(u8, at)
+      const keyStart = keyStartAt(at)
+      const keyEnd = keyEndAt(u8, at)
       if (own !== undefined)
         order = sign * compareRecordKey(own.u8, own.i32, own.at, range.bucketId, u8, keyStart, keyEnd - keyStart)
       // `resident` is complete only up to `through`. Beyond it, memory may have keys that the page
@@ -348,7 +351,7 @@ function mergePage(
       return { records, visits, skipped, stoppedAt: endOfIdempotencyRecords(partition) }
     }
     if (isListed(first.u8, first.i32, first.at, range)) {
-      if (order > 0) copiedBytes += recordBytesAt(tables!.i32, tables!.at)
+      if (order > 0) copiedBytes += sizeAt(tables!.i32, tables!.at)
       last = order <= 0 ? own! : copies.copyOf(tables!)
       records.push(last as ListedRecord)
     } else {
@@ -370,13 +373,13 @@ function mergePage(
  * it. Only the records of strong buckets have key metadata.
  */
 function isIdempotencyRecord(u8: Uint8Array, at: number): boolean {
-  const keyStart = recordKeyStart(at)
-  return isIdempotencyRecordKey(u8, keyStart, recordKeyEnd(u8, at)) && recordHasMetadata(u8, at)
+  const keyStart = keyStartAt(at)
+  return isIdempotencyRecordKey(u8, keyStart, keyEndAt(u8, at)) && hasMetadataAt(u8, at)
 }
 
 /** Returns a copy of the record's key. */
 export function keyOf({ u8, at }: Pick<ListedRecord, 'u8' | 'at'>): Uint8Array {
-  return u8.slice(recordKeyStart(at), recordKeyEnd(u8, at))
+  return u8.slice(keyStartAt(at), keyEndAt(u8, at))
 }
 
 /** Advances to the next record in the range. Returns false if there is none. */
@@ -408,7 +411,7 @@ class RecordCopies {
   }
 
   copyOf({ i32, at }: MergingIterator): ListedRecord {
-    const bytes = recordBytesAt(i32, at)
+    const bytes = sizeAt(i32, at)
     if (this.#end + bytes > this.#u8.length) {
       this.#u8 = new Uint8Array(Math.max(copiesBytes, bytes))
       this.#i32 = new Int32Array(this.#u8.buffer)

@@ -26,12 +26,12 @@ import { encodeSet } from '../storage/portable-record.ts'
 import {
   asViews,
   decodeRecord,
+  flagsAt,
+  keyBytesAt,
   keyEndPadded,
+  keyStartAt,
   RecordFlag,
-  recordBytesAt,
-  recordFlags,
-  recordKeyBytes,
-  recordKeyStart,
+  sizeAt,
   withoutValues,
 } from '../storage/record.ts'
 import { RecordCursor } from '../storage/record-cursor.ts'
@@ -410,11 +410,11 @@ export class Lists {
     const entries = this.#entries
     entries.clear(entriesBytesKept)
     for (const { u8, i32, at } of chosen) {
-      const keyStart = recordKeyStart(at)
-      const keyBytes = recordKeyBytes(u8, at)
+      const keyStart = keyStartAt(at)
+      const keyBytes = keyBytesAt(u8, at)
       // The caller merges nothing and wants no values, so a key with one plain version (`simple`)
       // is sent without its set.
-      if (needsOnlyKeys && (recordFlags(u8, at) & RecordFlag.simple) !== 0) {
+      if (needsOnlyKeys && (flagsAt(u8, at) & RecordFlag.simple) !== 0) {
         writeEntry(entries, u8, keyStart, keyBytes, noBytes)
         continue
       }
@@ -466,5 +466,5 @@ function sizeOf({ records }: KeyPage, wanted: ListCommand): number {
  * that the pages of both replicas end near the same key.
  */
 function listedBytes({ u8, i32, at }: ListedRecord, { withValues, isValueless }: ListCommand): number {
-  return withValues || isValueless ? recordBytesAt(i32, at) : keyEndPadded(u8, at)
+  return withValues || isValueless ? sizeAt(i32, at) : keyEndPadded(u8, at)
 }

@@ -11,7 +11,7 @@ import { KeyHash } from '../../base/hashing/key-hash.ts'
 import { Limits } from '../../config.ts'
 import { type Arena, offsetInSlab } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
-import { recordBucket, recordKeyEnd, recordKeyStart } from '../storage/record.ts'
+import { bucketIdAt, keyEndAt, keyStartAt } from '../storage/record.ts'
 import {
   addToFilter,
   filterLineBytes,
@@ -70,9 +70,9 @@ export class PrefixFilter {
     this.#keysLeft--
     const at = offsetInSlab(address)
     const u8 = this.#arena.u8Of(address)
-    const bucketId = recordBucket(this.#arena.i32Of(address), at)
-    const keyStart = recordKeyStart(at)
-    const keyEnd = recordKeyEnd(u8, at)
+    const bucketId = bucketIdAt(this.#arena.i32Of(address), at)
+    const keyStart = keyStartAt(at)
+    const keyEnd = keyEndAt(u8, at)
     const hash = this.#hash
     for (let byte = keyStart, delimiters = 0; byte < keyEnd && delimiters < delimitersMax; byte++) {
       if (!isDelimiter(u8[byte]!)) continue

@@ -20,7 +20,7 @@ import { agreesWith, counterOf, hasValue, isDeleted, joinWithDotSet } from '../.
 import { RequestFlag } from '../frames/request-frame.ts'
 import { ResponseFlag } from '../frames/response-frame.ts'
 import { decodeSet, encodeSet, portableEnd } from '../storage/portable-record.ts'
-import { recordBytesOf } from '../storage/record.ts'
+import { sizeOfRecord } from '../storage/record.ts'
 import { RecordCursor } from '../storage/record-cursor.ts'
 import { type BlockReason, type KeyWriter, malformed, noActorIndex, notInPlace } from './key-writer.ts'
 import { needsMoreSpace } from './record-growth.ts'
@@ -123,7 +123,7 @@ export class RecordMerges {
       const stored = knowsMore ? encodeSet(withoutContent(local), store.actors) : undefined
       return this.#respondToMerge(stored, flags, writer.isOldDurable, false)
     }
-    const bytes = recordBytesOf(next, frame.keyBytes)
+    const bytes = sizeOfRecord(next, frame.keyBytes)
     if (bytes > store.recordBytesMax) {
       const message = `Cannot merge versions of ${bytes} bytes: a segment holds at most ${store.recordBytesMax}`
       return new SunwiseError('VERSION_SET_TOO_LARGE', message)

@@ -2,7 +2,7 @@
 
 import { noBytes, noWords } from '../../base/bytes.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from './memory/arena.ts'
-import { recordBytesAt } from './record.ts'
+import { sizeAt } from './record.ts'
 
 export class FoundRecord {
   /** Two views of the buffer that holds the record at byte `at`. Do not write to them. */
@@ -34,7 +34,7 @@ export class FoundRecord {
     this.u8 = u8
     this.i32 = i32
     this.at = at
-    this.bytes = recordBytesAt(i32, at)
+    this.bytes = sizeAt(i32, at)
     this.address = 0
     this.isIndexed = false
   }

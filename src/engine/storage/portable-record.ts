@@ -34,11 +34,11 @@ import {
   encodeRecord,
   firstVersionAt,
   RecordFlag,
-  recordBytesOf,
   recordHeaderBytes,
-  recordVersionCount,
   simpleValueStart,
+  sizeOfRecord,
   valuePadding,
+  versionCountAt,
 } from './record.ts'
 
 export const portableRecordVersion = 6
@@ -55,7 +55,7 @@ const wordsOf = (bytes: Uint8Array): Int32Array => new Int32Array(bytes.buffer, 
 export function encodeSet(set: VersionSet, actors: ActorTable): Uint8Array {
   const order = inIdOrder(set.vector, actors).map(({ actor }) => actor)
   const portable = renameActors(set, (actor) => order.indexOf(actor))
-  const u8 = pooledBytes(recordBytesOf(portable, 0) + actorIdBytes * order.length)
+  const u8 = pooledBytes(sizeOfRecord(portable, 0) + actorIdBytes * order.length)
   const i32 = wordsOf(u8)
   let word = encodeRecord(u8, i32, 0, portableRecordVersion, 0, noBytes, 0, 0, portable) >>> 2
   for (const actor of order) {
@@ -113,7 +113,7 @@ function hasLength(u8: Uint8Array, recordBytes: number): boolean {
   if (recordBytes < recordHeaderBytes) return false
   if (u8[12]! & RecordFlag.simple) return simpleValueStart(u8, 0) + valuePadding(u8[12]!) <= recordBytes
   let at = firstVersionAt(u8, 0)
-  for (let left = recordVersionCount(u8, 0); left > 0; left--) {
+  for (let left = versionCountAt(u8, 0); left > 0; left--) {
     if (at + 16 > recordBytes || u32At(u8, at + 12) > recordBytes) return false
     const timesBytes = (u8[at + 8]! & RecordFlag.expiry ? 8 : 0) + (u8[at + 8]! & RecordFlag.stamp ? stampBytes : 0)
     at += 16 + timesBytes + pad4(u16At(u8, at + 10)) + pad4(u32At(u8, at + 12))
@@ -123,7 +123,7 @@ function hasLength(u8: Uint8Array, recordBytes: number): boolean {
 
 /** Whether a record is the one that `encodeSet` writes for a set. Unused bits could differ. */
 function isEncodingOf(set: VersionSet, record: Int32Array, recordBytes: number): boolean {
-  if (recordBytesOf(set, 0) !== recordBytes) return false
+  if (sizeOfRecord(set, 0) !== recordBytes) return false
   const encoded = takeBuffer(recordBytes)
   encodeRecord(encoded.u8, encoded.i32, 0, portableRecordVersion, 0, noBytes, 0, 0, set)
   const words = recordBytes >>> 2

@@ -10,15 +10,15 @@ import type { Stable } from '../../model/versions/stability.ts'
 import { keptUntilMsOf, metadataPurgeTimeMs } from '../../model/versions/strong/key-metadata.ts'
 import { counterOf, descends, joinVectors, type Vector } from '../../model/versions/version-set.ts'
 import {
+  bucketIdAt,
+  dedupIdCountAt,
   dedupIdExpiresAtUs,
+  flagsAt,
+  hasMetadataAt,
   purgeTimeMs,
   RecordFlag,
-  recordBucket,
-  recordDedupIdCount,
-  recordFlags,
-  recordHasMetadata,
-  recordVectorCount,
   vectorActor,
+  vectorCountAt,
   vectorCounter,
   vectorEntryAt,
 } from './record.ts'
@@ -49,8 +49,8 @@ export function isDue(timeMs: number, horizonMs: number): boolean {
 /** Whether a record may be purged, given what is stable. */
 export function isPurgeable(u8: Uint8Array, i32: Int32Array, at: number, stable: Stable): boolean {
   if (!isDue(purgeTimeMs(u8, i32, at), stable.horizonMs)) return false
-  if (recordFlags(u8, at) & RecordFlag.simple) return isLeftOut(u8, i32, at, stable)
-  for (let index = 0; index < recordVectorCount(u8, at); index++) {
+  if (flagsAt(u8, at) & RecordFlag.simple) return isLeftOut(u8, i32, at, stable)
+  for (let index = 0; index < vectorCountAt(u8, at); index++) {
     const field = vectorEntryAt(u8, at, index)
     if (counterOf(stable.vector, vectorActor(u8, field)) < vectorCounter(u8, field)) return false
   }
@@ -59,11 +59,11 @@ export function isPurgeable(u8: Uint8Array, i32: Int32Array, at: number, stable:
 
 /** Whether a record of a partition without other replicas may be purged at `nowMs`. */
 export function isPurgeableAlone(u8: Uint8Array, i32: Int32Array, at: number, nowMs: number): boolean {
-  if ((recordFlags(u8, at) & RecordFlag.tombstone) === 0) return false
-  for (let id = recordDedupIdCount(u8, at); id > 0; id--) {
+  if ((flagsAt(u8, at) & RecordFlag.tombstone) === 0) return false
+  for (let id = dedupIdCountAt(u8, at); id > 0; id--) {
     if (dedupIdExpiresAtUs(u8, at, id) >= 1000 * nowMs) return false
   }
-  if (!recordHasMetadata(u8, at)) return true
+  if (!hasMetadataAt(u8, at)) return true
   for (versions.start(u8, at); versions.next(i32); );
   return keptUntilMsOf(u8, versions.field) <= nowMs
 }
@@ -75,11 +75,11 @@ export function isPurgeableAlone(u8: Uint8Array, i32: Int32Array, at: number, no
  * forever.
  */
 export function isLeftOut(u8: Uint8Array, i32: Int32Array, at: number, stable: Stable): boolean {
-  const flags = recordFlags(u8, at)
+  const flags = flagsAt(u8, at)
   if ((flags & (RecordFlag.tombstone | RecordFlag.expiry)) === 0) return false
   const isDeleted = (flags & RecordFlag.tombstone) !== 0
   // Hints exist only on this node.
-  if (recordBucket(i32, at) === hintBucketId) return isDeleted
+  if (bucketIdAt(i32, at) === hintBucketId) return isDeleted
   if (stable.vector.length === 0 || purgeConditionOf(u8, i32, at) === undefined) return false
   const { vector, expiresAtMs } = condition
   return (expiresAtMs === 0 || expiresAtMs < stable.horizonMs) && descends(stable.vector, vector)
@@ -90,7 +90,7 @@ export function isLeftOut(u8: Uint8Array, i32: Int32Array, at: number, stable: S
  * replaced. The next call reuses the result.
  */
 export function purgeConditionOf(u8: Uint8Array, i32: Int32Array, at: number): PurgeCondition | undefined {
-  const flags = recordFlags(u8, at)
+  const flags = flagsAt(u8, at)
   if ((flags & (RecordFlag.tombstone | RecordFlag.expiry)) === 0) return undefined
   condition.vector = noDots
   condition.expiresAtMs = 0
@@ -104,7 +104,7 @@ export function purgeConditionOf(u8: Uint8Array, i32: Int32Array, at: number): P
       condition.vector = firstDotOnly
     } else condition.vector = joinVectors(condition.vector, [{ actor, counter }])
   }
-  if (recordHasMetadata(u8, at)) {
+  if (hasMetadataAt(u8, at)) {
     condition.expiresAtMs = Math.max(condition.expiresAtMs, metadataPurgeTimeMs(u8, versions.field))
   }
   return condition

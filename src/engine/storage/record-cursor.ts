@@ -23,12 +23,12 @@ import {
   isAlteredRecord,
   keyEndPadded,
   RecordFlag,
-  recordBytesAt,
   recordHeaderBytes,
   SetFlag,
   simpleRecordBytes,
   simpleTimeMs,
   simpleValueStart,
+  sizeAt,
   stampFlagOf,
   valuePadding,
   versionHeaderBytes,
@@ -150,7 +150,7 @@ export class RecordCursor implements ActorTable {
   }
 
   #parse(u8: Uint8Array, i32: Int32Array, at: number): boolean {
-    const end = at + recordBytesAt(i32, at)
+    const end = at + sizeAt(i32, at)
     const isSimple = (u8[at + 12]! & RecordFlag.simple) !== 0
     let word = (at + keyEndPadded(u8, at)) >>> 2
     // A simple record has the flags and the type code of its version in its header.

@@ -2,11 +2,11 @@
 import { contentTypeCodeOf, mergingContentType } from '../../model/versions/content-types.ts'
 import {
   firstVersionAt,
+  flagsAt,
   isAlteredRecord,
   keyEndPadded,
   RecordFlag,
-  recordFlags,
-  recordVersionCount,
+  versionCountAt,
   versionEnd,
 } from './record.ts'
 
@@ -28,7 +28,7 @@ export class RecordVersions {
   start(u8: Uint8Array, at: number): void {
     const isSimple = (u8[at + 12]! & RecordFlag.simple) !== 0
     this.#simpleAt = isSimple ? at : -1
-    this.#left = recordVersionCount(u8, at)
+    this.#left = versionCountAt(u8, at)
     this.field = isSimple ? at + keyEndPadded(u8, at) : firstVersionAt(u8, at)
   }
 
@@ -68,8 +68,8 @@ const mergingCode = contentTypeCodeOf(mergingContentType)
  * - A sibling may have been removed there by a write that left no dot. Merging buckets have no such writes.
  */
 export function isKnownByDots(u8: Uint8Array, i32: Int32Array, at: number): boolean {
-  if (recordFlags(u8, at) & RecordFlag.tombstone) return false
-  if (recordVersionCount(u8, at) === 1) return !isAlteredRecord(u8, at)
+  if (flagsAt(u8, at) & RecordFlag.tombstone) return false
+  if (versionCountAt(u8, at) === 1) return !isAlteredRecord(u8, at)
   for (versions.start(u8, at); versions.next(i32); )
     if (versions.typeCode !== mergingCode || versions.expiresAtMs !== 0) return false
   return true

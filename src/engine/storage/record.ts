@@ -177,8 +177,8 @@ export function isLiveRecord(u8: Uint8Array, i32: Int32Array, at: number, nowMs:
 }
 
 /** Returns when the last value of the record at `at` expires. 0: never. */
-export function recordExpiry(u8: Uint8Array, i32: Int32Array, at: number): number {
-  const flags = recordFlags(u8, at)
+export function expiryAt(u8: Uint8Array, i32: Int32Array, at: number): number {
+  const flags = flagsAt(u8, at)
   if ((flags & RecordFlag.expiry) === 0) return 0
   if (flags & RecordFlag.simple) return simpleExpiry(u8, i32, at)
   const values = decodeRecord(u8, i32, at, asViews).versions.filter(({ tombstone }) => !tombstone)
@@ -191,51 +191,51 @@ export function recordExpiry(u8: Uint8Array, i32: Int32Array, at: number): numbe
  */
 export function isClientValue(u8: Uint8Array, at: number): boolean {
   const key = at + recordHeaderBytes
-  const isReserved = u8[key] === 0xff && u8[key + 1] === 0xff && u8[key + 2] === 0 && recordKeyBytes(u8, at) > 2
-  return !isReserved && (recordFlags(u8, at) & RecordFlag.tombstone) === 0
+  const isReserved = u8[key] === 0xff && u8[key + 1] === 0xff && u8[key + 2] === 0 && keyBytesAt(u8, at) > 2
+  return !isReserved && (flagsAt(u8, at) & RecordFlag.tombstone) === 0
 }
 
 /** Returns the RecordFlag bits of the record at `at`. */
-export function recordFlags(u8: Uint8Array, at: number): number {
+export function flagsAt(u8: Uint8Array, at: number): number {
   return u8[at + 12]!
 }
 
 /** Returns the number of dedup ids in the record at `at`. */
-export function recordDedupIdCount(u8: Uint8Array, at: number): number {
-  return recordFlags(u8, at) & RecordFlag.simple ? 0 : u8[at + 18]! | (u8[at + 19]! << 8)
+export function dedupIdCountAt(u8: Uint8Array, at: number): number {
+  return flagsAt(u8, at) & RecordFlag.simple ? 0 : u8[at + 18]! | (u8[at + 19]! << 8)
 }
 
 /** Returns the number of stamps between the vector and the versions of a record that is not simple. */
 function stampCountOf(u8: Uint8Array, at: number): number {
-  return (u8[at + 13]! & SetFlag.lastBlindStamp) + recordDedupIdCount(u8, at)
+  return (u8[at + 13]! & SetFlag.lastBlindStamp) + dedupIdCountAt(u8, at)
 }
 
 export function isAlteredRecord(u8: Uint8Array, at: number): boolean {
-  return (recordFlags(u8, at) & RecordFlag.simple) === 0 && (u8[at + 13]! & SetFlag.altered) !== 0
+  return (flagsAt(u8, at) & RecordFlag.simple) === 0 && (u8[at + 13]! & SetFlag.altered) !== 0
 }
 
-export function recordVersionCount(u8: Uint8Array, at: number): number {
-  return recordFlags(u8, at) & RecordFlag.simple ? 1 : u16At(u8, at + 14)
+export function versionCountAt(u8: Uint8Array, at: number): number {
+  return flagsAt(u8, at) & RecordFlag.simple ? 1 : u16At(u8, at + 14)
 }
 
 /** Whether the record at `at` has key metadata, which only records of strong buckets have. */
-export function recordHasMetadata(u8: Uint8Array, at: number): boolean {
-  return (recordFlags(u8, at) & RecordFlag.simple) === 0 && u32At(u8, at + 20) !== 0
+export function hasMetadataAt(u8: Uint8Array, at: number): boolean {
+  return (flagsAt(u8, at) & RecordFlag.simple) === 0 && u32At(u8, at + 20) !== 0
 }
 
-export function recordBytesAt(i32: Int32Array, at: number): number {
+export function sizeAt(i32: Int32Array, at: number): number {
   return i32[at >>> 2]! >>> 0
 }
 
-export function recordSlot(u8: Uint8Array, at: number): number {
+export function slotAt(u8: Uint8Array, at: number): number {
   return u8[at + 4]! | (u8[at + 5]! << 8)
 }
 
-export function recordKeyBytes(u8: Uint8Array, at: number): number {
+export function keyBytesAt(u8: Uint8Array, at: number): number {
   return u8[at + 6]! | (u8[at + 7]! << 8)
 }
 
-export function recordBucket(i32: Int32Array, at: number): number {
+export function bucketIdAt(i32: Int32Array, at: number): number {
   return i32[(at >>> 2) + 2]! >>> 0
 }
 
@@ -343,7 +343,7 @@ function typeBytesOf(version: Version): number {
 }
 
 /** Returns the size of the record that holds `set` under a key of `keyBytes`. */
-export function recordBytesOf(set: VersionSet, keyBytes: number): number {
+export function sizeOfRecord(set: VersionSet, keyBytes: number): number {
   if (isSimpleSet(set)) {
     const version = set.versions[0]!
     return simpleRecordBytes(simpleFlags(version), keyBytes, typeBytesOf(version), version.value.length)
@@ -373,7 +373,7 @@ export function encodeRecord(
   set: VersionSet,
 ): number {
   assert(set.versions.length <= 0xffff && set.vector.length <= 0xffff, 'A record must hold at most 65535 versions')
-  const recordBytes = recordBytesOf(set, keyBytes)
+  const recordBytes = sizeOfRecord(set, keyBytes)
   encodeHead(u8, i32, at, recordBytes, slot, bucketId, key, keyStart, keyBytes)
   if (isSimpleSet(set)) {
     const version = set.versions[0]!
@@ -478,7 +478,7 @@ export function decodeRecord(
   }
   let lastBlindStamp = u8[at + 13]! & SetFlag.lastBlindStamp ? stampAt(i32, word) : undefined
   if (lastBlindStamp !== undefined) word += 4
-  const dedupIds = dedupIdsAt(i32, word, recordDedupIdCount(u8, at))
+  const dedupIds = dedupIdsAt(i32, word, dedupIdCountAt(u8, at))
   word += 4 * dedupIds.length
   const versions: Version[] = []
   for (let index = 0; index < versionCount; index++) {
@@ -548,10 +548,10 @@ function findPurgeTime(u8: Uint8Array, i32: Int32Array, at: number): void {
   for (let stamps = stampCountOf(u8, at); stamps > 0; stamps--, field += stampBytes) {
     latestMs = Math.max(latestMs, Math.floor(u64At(u8, field) / 1000))
   }
-  for (let versions = recordVersionCount(u8, at); versions > 0; versions--, field = versionEnd(i32, field)) {
+  for (let versions = versionCountAt(u8, at); versions > 0; versions--, field = versionEnd(i32, field)) {
     latestMs = Math.max(latestMs, purgeTimeOfVersion(u8, field + versionHeaderBytes, u8[field + 8]!))
   }
-  purgeTime[0] = recordHasMetadata(u8, at) ? Math.max(latestMs, metadataPurgeTimeMs(u8, field)) : latestMs
+  purgeTime[0] = hasMetadataAt(u8, at) ? Math.max(latestMs, metadataPurgeTimeMs(u8, field)) : latestMs
 }
 
 /** Like `purgeTimeMs`, for one version, whose expiry and stamp start at `field`. */
@@ -633,7 +633,7 @@ function decodeSimple(u8: Uint8Array, i32: Int32Array, at: number, allocate: All
   const stamp = simpleStamp(u8, i32, at)
   const isBlind = (flags & RecordFlag.blind) !== 0
   const valueStart = simpleValueStart(u8, at)
-  const valueBytes = at + recordBytesAt(i32, at) - valuePadding(flags) - valueStart
+  const valueBytes = at + sizeAt(i32, at) - valuePadding(flags) - valueStart
   const value = copyOf(u8, valueStart, valueBytes, allocate)
   const version: Version = {
     actor,
@@ -666,13 +666,13 @@ export function translateActors(u8: Uint8Array, i32: Int32Array, at: number, ind
   // Version sets are sorted by actor index, so their order may change.
   const set = renameActors(decodeRecord(u8, i32, at), (actor) => indices[actor]!)
   const keyStart = at + recordHeaderBytes
-  const key = u8.slice(keyStart, keyStart + recordKeyBytes(u8, at))
-  const bytes = encodeRecord(u8, i32, at, recordSlot(u8, at), recordBucket(i32, at), key, 0, key.length, set)
-  assert(bytes === recordBytesAt(i32, at), 'Remapping actors must not change the length of a record')
+  const key = u8.slice(keyStart, keyStart + keyBytesAt(u8, at))
+  const bytes = encodeRecord(u8, i32, at, slotAt(u8, at), bucketIdAt(i32, at), key, 0, key.length, set)
+  assert(bytes === sizeAt(i32, at), 'Remapping actors must not change the length of a record')
 }
 
-export const recordKeyStart = (at: number): number => at + recordHeaderBytes
-export const recordKeyEnd = (u8: Uint8Array, at: number): number => at + recordHeaderBytes + recordKeyBytes(u8, at)
+export const keyStartAt = (at: number): number => at + recordHeaderBytes
+export const keyEndAt = (u8: Uint8Array, at: number): number => at + recordHeaderBytes + keyBytesAt(u8, at)
 /** Maximum size of a record's header and key. */
 export const recordHeadBytesMax = pad4(recordHeaderBytes + 0xffff)
 
@@ -684,7 +684,7 @@ export const versionValueStart = (i32: Int32Array, field: number): number =>
   versionEnd(i32, field) - pad4(versionValueBytes(i32, field))
 
 /** These read the vector of a record that is not simple. `field` is from `vectorEntryAt`. */
-export const recordVectorCount = (u8: Uint8Array, at: number): number => u16At(u8, at + 16)
+export const vectorCountAt = (u8: Uint8Array, at: number): number => u16At(u8, at + 16)
 export const vectorEntryAt = (u8: Uint8Array, at: number, index: number): number =>
   at + keyEndPadded(u8, at) + 8 * index
 export const vectorActor = (u8: Uint8Array, field: number): number => u16At(u8, field)

@@ -20,7 +20,7 @@ import { hasStoredForm } from '../../model/versions/collection-format.ts'
 import type { DotBounds } from '../../model/versions/dot-bounds.ts'
 import { MemtableReader, ReadResult } from './memory/memtable-reader.ts'
 import { SharedDots } from './partitions/shared-dots.ts'
-import { RecordFlag, recordBytesAt, simpleValueStart, valuePadding } from './record.ts'
+import { RecordFlag, simpleValueStart, sizeAt, valuePadding } from './record.ts'
 import { isKnownByDots, RecordVersions } from './record-versions.ts'
 import type { ShardMemory } from './shard-memory.ts'
 import { type LoadedBlock, noBlocks } from './tables/reads/loaded-blocks.ts'
@@ -112,7 +112,7 @@ export class ShardReader extends MemtableReader implements KeyReader {
       return this.readRecord(partition, hash, bucketId, key, keyStart, keyBytes, i32, loaded)
     if (found !== Seek.found) return resultOf(found)
     this.isFromTable = true
-    const bytes = recordBytesAt(finder.i32, finder.at)
+    const bytes = sizeAt(finder.i32, finder.at)
     copyWords(finder.i32, finder.at >>> 2, i32, 0, Math.min(bytes >>> 2, i32.length))
     this.neededBytes = bytes
     return bytes > i32.length << 2 ? ReadResult.tooSmall : bytes
@@ -191,7 +191,7 @@ export class ShardReader extends MemtableReader implements KeyReader {
     const special = RecordFlag.simple | RecordFlag.tombstone | RecordFlag.expiry
     if ((flags & special) !== RecordFlag.simple || hasStoredForm(source[record + 13]!)) return ReadResult.special
     const start = simpleValueStart(source, record)
-    const bytes = record + recordBytesAt(words, record) - valuePadding(flags) - start
+    const bytes = record + sizeAt(words, record) - valuePadding(flags) - start
     if (bytes > u8.length - at) {
       this.neededBytes = bytes
       return ReadResult.tooSmall

@@ -33,7 +33,7 @@ import { FilePin } from './file-pin.ts'
 import { FoundRecord } from './found-record.ts'
 import { CommitLog } from './log/commit-log.ts'
 import { LogActors } from './log/log-actors.ts'
-import { encodeActors, encodeTimes, isControl, recordBytesMaxOf } from './log/log-control.ts'
+import { encodeActors, encodeTimes, isControl, sizeOfLargestRecord } from './log/log-control.ts'
 import { isBefore, type LogPosition, type LogSeal, type LogSecret } from './log/log-group.ts'
 import { type Recovered, type RecoveredLog, recoverLog } from './log/log-recovery.ts'
 import { LoggedTimes } from './log/logged-times.ts'
@@ -45,7 +45,7 @@ import { StagedRecords } from './memory/staged-records.ts'
 import { Ingests } from './partitions/ingests.ts'
 import { PartitionPasses } from './partitions/partition-passes.ts'
 import { ShardPartitions } from './partitions/shard-partitions.ts'
-import { type Allocate, decodeRecord, recordBucket, recordHeaderBytes, recordKeyBytes, recordSlot } from './record.ts'
+import { type Allocate, bucketIdAt, decodeRecord, keyBytesAt, recordHeaderBytes, slotAt } from './record.ts'
 import { ControlWord } from './shard-memory.ts'
 import { Flusher } from './space/flusher.ts'
 import { type AllocationKind, MemoryBudget, type MemoryBudgetOptions } from './space/memory-budget.ts'
@@ -200,7 +200,7 @@ export class ShardStore {
 
   /** Maximum size of a record, in bytes. */
   get recordBytesMax(): number {
-    return recordBytesMaxOf(this.arena.segmentBytes)
+    return sizeOfLargestRecord(this.arena.segmentBytes)
   }
 
   // The state of writes.
@@ -353,19 +353,19 @@ export class ShardStore {
   /** Applies one record of the log to memory. Returns an error if it is an invalid control record. */
   #replay(address: number, u8: Uint8Array, i32: Int32Array, at: number, sequence: number): SunwiseError | undefined {
     if (isControl(u8, at)) return replayControl(this, u8, i32, at)
-    const partition = this.options.partitionOfSlot(recordSlot(u8, at))
+    const partition = this.options.partitionOfSlot(slotAt(u8, at))
     this.partitions.dotSets.onReplayed(partition, u8, i32, at)
     // A table has this record or a newer one. In memory it would hide records that were written to
     // tables later.
     if (sequence <= this.tables.flushedThrough) return undefined
     // All versions of a key are in one bucket, so skipping the record reveals nothing older.
-    const bucketId = recordBucket(i32, at)
+    const bucketId = bucketIdAt(i32, at)
     if (this.options.isRetiredBucket(bucketId)) return undefined
     // The recycler copied this record before the partition was dropped, and the copy reached stable
     // storage.
     if (this.partitions.dropped.has(partition) && bucketId !== hintBucketId) return undefined
     const keyStart = at + recordHeaderBytes
-    this.#hash.update(bucketId, u8, keyStart, keyStart + recordKeyBytes(u8, at))
+    this.#hash.update(bucketId, u8, keyStart, keyStart + keyBytesAt(u8, at))
     this.#indexRecord(partition, this.#hash.low, address, u8, i32, at)
     return undefined
   }
@@ -717,7 +717,7 @@ export class ShardStore {
     const byte = (address & slabWordMask) << 2
     const u8 = this.arena.u8[slab]!
     const i32 = this.arena.i32[slab]!
-    const partition = this.options.partitionOfSlot(recordSlot(u8, byte))
+    const partition = this.options.partitionOfSlot(slotAt(u8, byte))
     const old = staged.oldOf(ordinal)
     let replaced = old
     // If the key's slot in the index still has the old record, this saves a second search.
@@ -734,7 +734,7 @@ export class ShardStore {
       this.passes.published(partition, hash, address, replaced, hidden?.bytes === 0 ? undefined : hidden)
     }
     if (!this.topics.isEmpty && !isCopy)
-      this.topics.changed(recordBucket(i32, byte), u8, byte + recordHeaderBytes, recordKeyBytes(u8, byte))
+      this.topics.changed(bucketIdAt(i32, byte), u8, byte + recordHeaderBytes, keyBytesAt(u8, byte))
     if (!isCopy) this.onPublished?.(partition, address)
     staged.leave(ordinal)
   }
@@ -752,7 +752,7 @@ export class ShardStore {
     byte: number,
   ): number {
     const keyStart = byte + recordHeaderBytes
-    const old = this.index.find(partition, hash, recordBucket(i32, byte), u8, keyStart, recordKeyBytes(u8, byte))
+    const old = this.index.find(partition, hash, bucketIdAt(i32, byte), u8, keyStart, keyBytesAt(u8, byte))
     if (old !== 0) {
       this.live.remove(old)
       this.index.replaceFound(address)
@@ -767,7 +767,7 @@ export class ShardStore {
   /** Removes a record from the index, unless a newer one of its key is staged. */
   remove(address: number, hash: number): void {
     const { bucketId, u8, start, end } = this.arena.keyAt(address)
-    const partition = this.options.partitionOfSlot(recordSlot(u8, start - recordHeaderBytes))
+    const partition = this.options.partitionOfSlot(slotAt(u8, start - recordHeaderBytes))
     if (this.find(partition, hash, bucketId, u8, start, end - start) !== address) return
     if (!this.found.isIndexed) return
     this.live.remove(address)

@@ -9,7 +9,7 @@ import { KeyHash } from '../../base/hashing/key-hash.ts'
 import { Limits } from '../../config.ts'
 import { type BucketUsage, noUsage, publishUsage } from './bucket-usage.ts'
 import { slabWordMask, wordsPerSlabBits } from './memory/arena.ts'
-import { isClientValue, RecordFlag, recordBucket, recordBytesAt, recordExpiry, recordFlags } from './record.ts'
+import { bucketIdAt, expiryAt, flagsAt, isClientValue, RecordFlag, sizeAt } from './record.ts'
 import type { ShardStore } from './store.ts'
 import { filterSeed } from './tables/format/bloom-filter.ts'
 import { type BucketSample, readKeySample, type SampledKey } from './tables/format/key-sample.ts'
@@ -82,10 +82,10 @@ export class UsageEstimator {
       const u8 = arena.u8[address >>> wordsPerSlabBits]!
       const i32 = arena.i32[address >>> wordsPerSlabBits]!
       const at = (address & slabWordMask) << 2
-      if ((recordFlags(u8, at) & RecordFlag.expiry) === 0 || !isClientValue(u8, at)) return
-      const bucketId = recordBucket(i32, at)
+      if ((flagsAt(u8, at) & RecordFlag.expiry) === 0 || !isClientValue(u8, at)) return
+      const bucketId = bucketIdAt(i32, at)
       if (!tallies.has(bucketId)) tallies.set(bucketId, newTally(bucketId))
-      count(tallies.get(bucketId)!, recordBytesAt(i32, at), recordExpiry(u8, i32, at), true, nowMs)
+      count(tallies.get(bucketId)!, sizeAt(i32, at), expiryAt(u8, i32, at), true, nowMs)
     }
     for (let partitions = 0; partitions < Limits.partitions && this.#work < samplesMax; ) {
       this.#position = index.visitChunk(this.#partition, this.#position, visit)

@@ -9,7 +9,7 @@ import { assert } from '../../base/assert.ts'
 import { ClusterLimits, LoadLimits } from '../../config.ts'
 import { nativeCrc32 } from '../../os/native-codecs.ts'
 import { bucketCountersBytes } from './bucket-counters.ts'
-import { type RecordRing, recordRingBytes } from './record-ring.ts'
+import { type RecordRing, sizeOfRecordRing } from './record-ring.ts'
 
 /** What the slow log shows of a request that lists keys. */
 export type RecordedList = { readonly prefix: Uint8Array | undefined; skippedKeys: number }
@@ -80,8 +80,8 @@ export const sampleRing = { slotCount: 256, slotBytes: userAt + ClusterLimits.us
 /** A slot holds the longest user, address and start of a key. */
 export const slowRing = { slotCount: LoadLimits.slowRequestsPerTickMax, slotBytes: 1024 }
 export const samplesAt = bucketCountersBytes
-export const slowAt = samplesAt + recordRingBytes(sampleRing)
-export const loadRecorderBytes = 128 * Math.ceil((slowAt + recordRingBytes(slowRing)) / 128)
+export const slowAt = samplesAt + sizeOfRecordRing(sampleRing)
+export const loadRecorderBytes = 128 * Math.ceil((slowAt + sizeOfRecordRing(slowRing)) / 128)
 
 const checksumOf = (key: Uint8Array): number =>
   key.length > LoadLimits.shownKeyBytesMax ? nativeCrc32(key, 0, key.length) >>> 0 : 0

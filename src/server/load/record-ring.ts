@@ -12,7 +12,7 @@ export type RecordRingSize = { readonly slotCount: number; readonly slotBytes: n
 const headBytes = 8
 const Word = { written: 0, read: 1 } as const
 
-export const recordRingBytes = ({ slotCount, slotBytes }: RecordRingSize): number => headBytes + slotCount * slotBytes
+export const sizeOfRecordRing = ({ slotCount, slotBytes }: RecordRingSize): number => headBytes + slotCount * slotBytes
 
 export class RecordRing {
   /** Two views of the slots. */

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { SipHash } from '../../../src/base/hashing/siphash.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { StepKind } from '../../../src/buckets/strong/apply.ts'
-import { recordKeyOf } from '../../../src/buckets/strong/idempotency.ts'
+import { idempotencyRecordKey } from '../../../src/buckets/strong/idempotency.ts'
 import { BucketLimits, Limits } from '../../../src/config.ts'
 import { FrameKind } from '../../../src/engine/frames/frame.ts'
 import { FrameReader } from '../../../src/engine/frames/packet.ts'
@@ -88,8 +88,8 @@ class Run {
   }
 
   /** Returns the key of the record for an idempotency key with the tag of the test's keys. */
-  recordKeyOf(idempotencyKey: string): Uint8Array {
-    return recordKeyOf(new SipHash(clusterKey), '', idempotencyKey, toBytes(a))
+  idempotencyRecordKey(idempotencyKey: string): Uint8Array {
+    return idempotencyRecordKey(new SipHash(clusterKey), '', idempotencyKey, toBytes(a))
   }
 
   isInMemory(name: Key): boolean {
@@ -269,11 +269,11 @@ test('Steps: an idempotency record lasts its time, wherever it is, and whatever 
     const run = new Run()
     const etag = run.write(a, '1', once)
     if (end === 'delete') run.write(a, undefined)
-    if (end === 'expiry in a table') run.flush(a, run.recordKeyOf('once'))
+    if (end === 'expiry in a table') run.flush(a, run.idempotencyRecordKey('once'))
     run.idle(Limits.expiryGraceMs + 20_000)
     run.recycle()
     if (end === 'reshard') run.reshard()
-    else run.flush(a, run.recordKeyOf('once'))
+    else run.flush(a, run.idempotencyRecordKey('once'))
     run.cutPower()
     run.clock.advance(BucketLimits.idempotencyMs - Limits.expiryGraceMs - 60_000)
     run.idle(20_000)
@@ -295,7 +295,7 @@ test('Steps: idempotency records count as no keys, and leave the tables after th
     inTables.reduce((sum, keys) => sum + keys, live.valuesOf(strongBucket.id).keys),
     1,
   )
-  const records = texts.map((text) => run.recordKeyOf(text))
+  const records = texts.map((text) => run.idempotencyRecordKey(text))
   run.flush(...records)
   run.idle(BucketLimits.idempotencyMs - 20_000)
   assert.ok(records.every((key) => run.isInTables(key)))

@@ -11,7 +11,7 @@ const parse = (text: string, keyField?: string) =>
     ? parseImportRecord(Buffer.from(text), NOW_MS)
     : new ImportFormat('', [keyField]).parse(Buffer.from(text))
 
-function recordOf(
+function parseRecord(
   text: string,
   keyField?: string,
 ): { key: string; value: string; contentType: string | undefined; ttlMs: number | undefined } {
@@ -70,12 +70,12 @@ test('exportLine() writes a fixed format', () => {
 
 test('parseImportRecord() reads text, bytes, JSON, expiry', () => {
   const plain = { contentType: undefined, ttlMs: undefined }
-  assert.deepEqual(recordOf('{"key":"a","value":"b"}'), { key: 'a', value: 'b', ...plain })
-  assert.deepEqual(recordOf('{"key64":"_-8","value64":"/w=="}'), { key: '\xff\xef', value: '\xff', ...plain })
-  assert.deepEqual(recordOf('{"key64":"/+8=","value64":""}'), { key: '\xff\xef', value: '', ...plain })
-  assert.equal(recordOf('{"key":"a","value":"b","ttl":"5m"}').ttlMs, 300_000)
-  assert.equal(recordOf('{"key":"a","value":"b","ttl":"7ms"}').ttlMs, 7)
-  assert.equal(recordOf('{"key":"a","value":"b","expiresAtMs":null,"ttl":null,"etag":"x"}').ttlMs, undefined)
+  assert.deepEqual(parseRecord('{"key":"a","value":"b"}'), { key: 'a', value: 'b', ...plain })
+  assert.deepEqual(parseRecord('{"key64":"_-8","value64":"/w=="}'), { key: '\xff\xef', value: '\xff', ...plain })
+  assert.deepEqual(parseRecord('{"key64":"/+8=","value64":""}'), { key: '\xff\xef', value: '', ...plain })
+  assert.equal(parseRecord('{"key":"a","value":"b","ttl":"5m"}').ttlMs, 300_000)
+  assert.equal(parseRecord('{"key":"a","value":"b","ttl":"7ms"}').ttlMs, 7)
+  assert.equal(parseRecord('{"key":"a","value":"b","expiresAtMs":null,"ttl":null,"etag":"x"}').ttlMs, undefined)
   assert.deepEqual(parse(`{"key":"a","value":"b","expiresAtMs":${NOW_MS}}`), { kind: 'expired' })
   for (const wrong of [0, 1, -1, NOW_MS / 1000 - 60, NOW_MS / 1000 + 60, NOW_MS * 1000]) {
     const parsed = parse(`{"key":"a","value":"b","expiresAtMs":${wrong}}`)
@@ -103,17 +103,22 @@ test('parseImportRecord() keeps JSON values exactly as they are written', () => 
     '{"value":{"key":1}}',
   ]
   for (const source of sources) {
-    const record = recordOf(`{"other_":0,"key":"a","value": ${source} ,"ttl":"1ms"}`.replace('"other_":0,', ''))
+    const record = parseRecord(`{"other_":0,"key":"a","value": ${source} ,"ttl":"1ms"}`.replace('"other_":0,', ''))
     assert.deepEqual(record, { key: 'a', value: source, contentType: 'application/json', ttlMs: 1 })
   }
-  assert.equal(recordOf('{"val\\u0075e":[1],"key":"a"}').value, '[1]')
-  assert.equal(recordOf('{"value":[1],"value":[2],"key":"a"}').value, '[2]')
+  assert.equal(parseRecord('{"val\\u0075e":[1],"key":"a"}').value, '[1]')
+  assert.equal(parseRecord('{"value":[1],"value":[2],"key":"a"}').value, '[2]')
 })
 
 test('An import can take the key from a field and store the whole record', () => {
   const text = '{ "id" : "k" , "n": 1.50, "value64": "no base64" }'
-  assert.deepEqual(recordOf(text, 'id'), { key: 'k', value: text, contentType: 'application/json', ttlMs: undefined })
-  assert.equal(recordOf('{"id":12345678901234567890}', 'id').key, '12345678901234567890')
+  assert.deepEqual(parseRecord(text, 'id'), {
+    key: 'k',
+    value: text,
+    contentType: 'application/json',
+    ttlMs: undefined,
+  })
+  assert.equal(parseRecord('{"id":12345678901234567890}', 'id').key, '12345678901234567890')
   for (const bad of ['{"x":1}', '{"id":null}', '{"id":{}}', '{"id":""}', '{"id":"\\ud800"}', '[1]']) {
     assert.equal(parse(bad, 'id').kind, 'problem', bad)
   }

@@ -9,7 +9,7 @@ import { FakeServer } from '../../client/fake-server.ts'
 import { fc } from '../../support/property.ts'
 import { patient } from '../../support/wait.ts'
 
-const recordOf = (key: string, value: string): ImportRecord => ({
+const parseRecord = (key: string, value: string): ImportRecord => ({
   key: Buffer.from(key),
   value: Buffer.from(value),
   contentType: undefined,
@@ -24,7 +24,7 @@ async function addAll(importer: Importer, records: readonly ImportRecord[]): Pro
 }
 
 const numbered = (count: number): ImportRecord[] =>
-  Array.from({ length: count }, (_, index) => recordOf(`k${index}`, `v${index}`))
+  Array.from({ length: count }, (_, index) => parseRecord(`k${index}`, `v${index}`))
 
 test('Importer keeps the order of records of the same key with several batches in flight', async () => {
   await using server = await FakeServer.start()
@@ -40,7 +40,7 @@ test('Importer keeps the order of records of the same key with several batches i
       const importer = new Importer(client, options)
       await addAll(
         importer,
-        keys.map((key, index) => recordOf(`k${key}`, `${index}`)),
+        keys.map((key, index) => parseRecord(`k${key}`, `${index}`)),
       )
       assert.equal(importer.counts.stored, keys.length)
       assert.equal(importer.resumeAfter, keys.length)
@@ -186,7 +186,12 @@ test('Importer does not retry a record after a later one of the same key was sto
     return true
   }
   const importer = new Importer(client, options)
-  await addAll(importer, [recordOf('a', 'first'), recordOf('a', 'second'), recordOf('a', 'third'), recordOf('b', 'b')])
+  await addAll(importer, [
+    parseRecord('a', 'first'),
+    parseRecord('a', 'second'),
+    parseRecord('a', 'third'),
+    parseRecord('b', 'b'),
+  ])
   assert.deepEqual(sent, [
     ['first', 'second', 'third', 'b'],
     ['third', 'b'],
@@ -218,10 +223,10 @@ test('Importer sends large values in their own requests, and a refused one fails
   const large = Buffer.alloc(3 * 1024 * 1024, 'x')
   const importer = new Importer(client, options)
   await addAll(importer, [
-    recordOf('a', '1'),
-    { ...recordOf('large', ''), value: large },
-    { ...recordOf('huge', ''), value: large },
-    recordOf('b', '2'),
+    parseRecord('a', '1'),
+    { ...parseRecord('large', ''), value: large },
+    { ...parseRecord('huge', ''), value: large },
+    parseRecord('b', '2'),
   ])
   assert.equal(server.values.get('large')?.[0]?.value.length, large.length)
   assert.deepEqual([importer.counts.stored, importer.counts.failed], [3, 1])

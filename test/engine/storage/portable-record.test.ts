@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodeSet, encodeSet } from '../../../src/engine/storage/portable-record.ts'
-import { encodeRecord, recordBytesOf, recordHasMetadata } from '../../../src/engine/storage/record.ts'
+import { encodeRecord, hasMetadataAt, sizeOfRecord } from '../../../src/engine/storage/record.ts'
 import { RecordCursor } from '../../../src/engine/storage/record-cursor.ts'
 import { digest, readDigest } from '../../../src/model/versions/digest.ts'
 import type { ActorTable, Vector, Version, VersionSet } from '../../../src/model/versions/version-set.ts'
@@ -201,7 +201,7 @@ test('encodeSet() ends with the metadata, which needs a last blind stamp and a w
   const metadata = new Uint8Array(metadataHeadBytes).fill(0xab)
   const bytes = encodeSet({ ...plain, metadata }, here)
   assert.ok(hex(bytes).endsWith(`${hex(metadata)}00000000000000000000a0`))
-  assert.deepEqual([recordHasMetadata(bytes, 0), recordHasMetadata(encodeSet(plain, here), 0)], [true, false])
+  assert.deepEqual([hasMetadataAt(bytes, 0), hasMetadataAt(encodeSet(plain, here), 0)], [true, false])
   const decoded = (set: VersionSet, of = encodeSet(set, here)) => decodeSet(of, 0, of.length, indexHere)
   assert.deepEqual(decoded({ ...plain, metadata }), { ...plain, metadata })
   assert.deepEqual(
@@ -223,7 +223,7 @@ const wordsOf = (bytes: Uint8Array): Int32Array => new Int32Array(bytes.buffer, 
 const key = Uint8Array.of(1, 2, 3, 4, 5)
 
 function recordOf(set: VersionSet): Uint8Array {
-  const u8 = new Uint8Array(recordBytesOf(set, key.length))
+  const u8 = new Uint8Array(sizeOfRecord(set, key.length))
   encodeRecord(u8, wordsOf(u8), 0, 7, 9, key, 0, key.length, set)
   return u8
 }

@@ -10,7 +10,7 @@ import { KeyHash } from '../../../src/base/hashing/key-hash.ts'
 import { Limits } from '../../../src/config.ts'
 import { slabWordMask } from '../../../src/engine/storage/memory/arena.ts'
 import { MemtableReader } from '../../../src/engine/storage/memory/memtable-reader.ts'
-import { encodeRecord, firstVersionAt, recordBytesOf } from '../../../src/engine/storage/record.ts'
+import { encodeRecord, firstVersionAt, sizeOfRecord } from '../../../src/engine/storage/record.ts'
 import { ControlWord, ShardState } from '../../../src/engine/storage/shard-memory.ts'
 import { noBlocks } from '../../../src/engine/storage/tables/reads/loaded-blocks.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/model/slots.ts'
@@ -51,7 +51,7 @@ const records = Array.from({ length: 8192 }, (_, index) => {
     dedupIds: [],
     ...(index % 2 === 0 && { metadata: encodeKeyMetadata({ ...emptyKeyMetadata, forgottenMs: nowMs }) }),
   }
-  const u8 = new Uint8Array(recordBytesOf(set, key.length))
+  const u8 = new Uint8Array(sizeOfRecord(set, key.length))
   const i32 = new Int32Array(u8.buffer)
   const slot = slotOfKey(key, 0, key.length)
   encodeRecord(u8, i32, 0, slot, 1, key, 0, key.length, set)

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { BucketLimits, Limits } from '../../../src/config.ts'
 import { RecordTree } from '../../../src/engine/storage/partitions/record-tree.ts'
 import { isLeftOut, isPurgeable, isPurgeableAlone } from '../../../src/engine/storage/purgeable.ts'
-import { encodeRecord, purgeTimeMs, recordBytesOf } from '../../../src/engine/storage/record.ts'
+import { encodeRecord, purgeTimeMs, sizeOfRecord } from '../../../src/engine/storage/record.ts'
 import { LeafEntry } from '../../../src/engine/storage/tables/format/leaf-entry.ts'
 import { ActorRegistry } from '../../../src/model/versions/actor-registry.ts'
 import { emptyKeyMetadata, encodeKeyMetadata } from '../../../src/model/versions/strong/key-metadata.ts'
@@ -23,7 +23,7 @@ function recordOf(
   const content = { tombstone: true, expiresAtMs: 0, contentType: '', value: new Uint8Array(0) }
   const version = { actor: 0, counter: 3, stamp: undefined, isBlind: false, ...content, ...own }
   const set: VersionSet = { vector, versions: [version], lastBlindStamp: undefined, dedupIds: [], ...parts }
-  const u8 = new Uint8Array((recordBytesOf(set, key.length) + 7) & ~7)
+  const u8 = new Uint8Array((sizeOfRecord(set, key.length) + 7) & ~7)
   const i32 = new Int32Array(u8.buffer)
   encodeRecord(u8, i32, 0, 0, 1, key, 0, key.length, set)
   return { u8, i32 }

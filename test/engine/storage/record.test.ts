@@ -1,17 +1,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
+  bucketIdAt,
   copyWithoutValues,
   decodeRecord,
+  dedupIdCountAt,
   encodeRecord,
+  keyBytesAt,
   RecordFlag,
-  recordBucket,
-  recordBytesAt,
-  recordBytesOf,
-  recordDedupIdCount,
   recordHeaderBytes,
-  recordKeyBytes,
-  recordSlot,
   simpleActor,
   simpleContentType,
   simpleCounter,
@@ -19,6 +16,9 @@ import {
   simpleRecordBytes,
   simpleStamp,
   simpleValueStart,
+  sizeAt,
+  sizeOfRecord,
+  slotAt,
   valuePadding,
 } from '../../../src/engine/storage/record.ts'
 import { ContentTypes, contentTypeCodeOf } from '../../../src/model/versions/content-types.ts'
@@ -54,7 +54,7 @@ const simpleSet = (parts: Partial<Version>): VersionSet => {
 
 /** Encodes at an offset into memory filled with 0xee, to detect bytes that are left unwritten. */
 function encoded(set: VersionSet, key: Uint8Array, slot = 0, bucketId = 1, at = 12): Uint8Array {
-  const bytes = recordBytesOf(set, key.length)
+  const bytes = sizeOfRecord(set, key.length)
   const u8 = new Uint8Array(at + bytes + 8).fill(0xee)
   const i32 = new Int32Array(u8.buffer, 0, u8.length >>> 2)
   assert.equal(encodeRecord(u8, i32, at, slot, bucketId, key, 0, key.length, set), bytes)
@@ -362,12 +362,12 @@ test('Record: encoded version sets decode to the same values', () => {
       const bytes = encoded(set, key, slot, bucketId)
       const i32 = new Int32Array(bytes.buffer)
       assert.equal(bytes.length % 4, 0)
-      assert.equal(recordBytesAt(i32, 0), bytes.length)
-      assert.equal(recordSlot(bytes, 0), slot)
-      assert.equal(recordBucket(i32, 0), bucketId)
-      assert.equal(recordKeyBytes(bytes, 0), key.length)
+      assert.equal(sizeAt(i32, 0), bytes.length)
+      assert.equal(slotAt(bytes, 0), slot)
+      assert.equal(bucketIdAt(i32, 0), bucketId)
+      assert.equal(keyBytesAt(bytes, 0), key.length)
       assert.deepEqual(bytes.slice(24, 24 + key.length), Uint8Array.from(key))
-      assert.equal(recordDedupIdCount(bytes, 0), set.dedupIds.length)
+      assert.equal(dedupIdCountAt(bytes, 0), set.dedupIds.length)
       assert.deepEqual(decoded(bytes), set)
       const versions = set.versions.map((each) => ({ ...each, value: new Uint8Array(0) }))
       const copy = new Int32Array(1 + copyWithoutValues(bytes, i32, 0))

@@ -32,7 +32,7 @@ import { FrameKind } from '../../../src/engine/frames/frame.ts'
 import { Shard } from '../../../src/engine/shard/shard.ts'
 import { DiskHealth } from '../../../src/engine/storage/disk-health.ts'
 import { isRetired, type KnownBuckets, retiresMore } from '../../../src/engine/storage/known-buckets.ts'
-import { recordBytesMaxOf } from '../../../src/engine/storage/log/log-control.ts'
+import { sizeOfLargestRecord } from '../../../src/engine/storage/log/log-control.ts'
 import { ControlWord, type ShardMemory, ShardState } from '../../../src/engine/storage/shard-memory.ts'
 import { ShardReader } from '../../../src/engine/storage/shard-reader.ts'
 import type { ShardStoreOptions } from '../../../src/engine/storage/store.ts'
@@ -269,7 +269,7 @@ export class SimNode {
    * Maximum bytes of all versions of a key. Like in production, a record has space for the versions
    * of three separated replicas.
    */
-  versionSetBytesMax = Math.floor(recordBytesMaxOf(tinyMemory.segmentBytes) / 3)
+  versionSetBytesMax = Math.floor(sizeOfLargestRecord(tinyMemory.segmentBytes) / 3)
   /** Milliseconds between two exchanges. Changes apply at the next start. */
   exchangePauseMs = 100
   /** Default: twice the pause between exchanges. */

@@ -12,10 +12,10 @@ import { Arena, createArenaMemory, slabWordMask, wordsPerSlabBits } from '../../
 import {
   decodeRecord,
   encodeRecord,
-  recordBytesAt,
-  recordBytesOf,
+  keyBytesAt,
   recordHeaderBytes,
-  recordKeyBytes,
+  sizeAt,
+  sizeOfRecord,
 } from '../../../src/engine/storage/record.ts'
 import type { ShardMemory } from '../../../src/engine/storage/shard-memory.ts'
 import type { AllocationKind } from '../../../src/engine/storage/space/memory-budget.ts'
@@ -119,8 +119,8 @@ export class StoreFixture {
     this.#hash.update(bucketId, keyBytes, 0, keyBytes.length)
     const hash = this.#hash.low
     const old = store.find(partition, hash, bucketId, keyBytes, 0, keyBytes.length)
-    const bytes = recordBytesOf(set, keyBytes.length)
-    const growth = bytes - (old === 0 ? 0 : recordBytesOf(this.#setAt(old), keyBytes.length))
+    const bytes = sizeOfRecord(set, keyBytes.length)
+    const growth = bytes - (old === 0 ? 0 : sizeOfRecord(this.#setAt(old), keyBytes.length))
     const address = store.allocate(bytes, growth, purpose)
     if (address === 0) return store.refusal!
     const slab = address >>> wordsPerSlabBits
@@ -186,7 +186,7 @@ export type LogReading = {
 export function decodeLogged(record: Uint8Array): LoggedRecord {
   const i32 = new Int32Array(record.buffer)
   return {
-    key: textOf(record.subarray(recordHeaderBytes, recordHeaderBytes + recordKeyBytes(record, 0))),
+    key: textOf(record.subarray(recordHeaderBytes, recordHeaderBytes + keyBytesAt(record, 0))),
     set: decodeRecord(record, i32, 0),
   }
 }
@@ -217,7 +217,7 @@ export function readLog(
         readOnly,
         alive: () => {},
         visit: (_address, u8, i32, at) => {
-          if (!isControl(u8, at)) records.push(u8.slice(at, at + recordBytesAt(i32, at)))
+          if (!isControl(u8, at)) records.push(u8.slice(at, at + sizeAt(i32, at)))
         },
       },
       done,

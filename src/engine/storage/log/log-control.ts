@@ -28,7 +28,7 @@ import { assert } from '../../../base/assert.ts'
 import { ByteReader, ByteWriter, isSameBytes, pad4 } from '../../../base/bytes.ts'
 import { Limits } from '../../../config.ts'
 import type { ActorId } from '../../../model/versions/version-set.ts'
-import { RecordFlag, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
+import { keyBytesAt, RecordFlag, recordHeaderBytes, sizeAt } from '../record.ts'
 import { logFormatVersion } from './log-group.ts'
 import type { Times } from './logged-times.ts'
 
@@ -85,7 +85,7 @@ const segmentHeadBytes = 4096
 /**
  * Returns the size of the largest record that fits into an empty segment, whatever its head holds.
  */
-export function recordBytesMaxOf(segmentBytes: number): number {
+export function sizeOfLargestRecord(segmentBytes: number): number {
   return segmentBytes - 2 * trackedDotSetsBytesMax(segmentBytes) - segmentHeadBytes
 }
 
@@ -179,11 +179,11 @@ export function isControl(u8: Uint8Array, at: number): boolean {
 }
 
 /** Returns the kind of the control record at `at`. It is stored in place of the key's length. */
-export const controlKind = recordKeyBytes
+export const controlKind = keyBytesAt
 
 /** Returns a reader of the control record at `at`, for one of the functions below. */
 export function payloadReader(u8: Uint8Array, i32: Int32Array, at: number): ByteReader {
-  return new ByteReader(u8, at + recordHeaderBytes, at + recordBytesAt(i32, at))
+  return new ByteReader(u8, at + recordHeaderBytes, at + sizeAt(i32, at))
 }
 
 /** Returns the segment head, or undefined if the record is too short. */

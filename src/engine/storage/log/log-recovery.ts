@@ -17,7 +17,7 @@ import { SunwiseError } from '../../../base/errors.ts'
 import { StorageLimits } from '../../../config.ts'
 import type { Disk, DiskFile, Done } from '../../../env.ts'
 import { Arena, createArenaMemory } from '../memory/arena.ts'
-import { recordBytesAt, recordHeaderBytes } from '../record.ts'
+import { recordHeaderBytes, sizeAt } from '../record.ts'
 import type { LogState, RetiredSegment } from './commit-log.ts'
 import {
   cancelGroup,
@@ -401,7 +401,7 @@ class Recovery {
     const { u8, i32, start } = loaded
     const end = at + groupBytes(i32, at)
     for (let record = at + groupHeaderBytes; record < end; ) {
-      const bytes = recordBytesAt(i32, record)
+      const bytes = sizeAt(i32, record)
       if (bytes < recordHeaderBytes || (bytes & 3) !== 0 || bytes > end - record) return false
       const address = this.#options.arena.address(loaded.segment, record - start)
       this.#options.visit(address, u8, i32, record, loaded.sequence)

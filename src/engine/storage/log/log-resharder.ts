@@ -15,19 +15,19 @@ import type { Disk, DiskFile, Done } from '../../../env.ts'
 import { DotSet } from '../../../model/versions/dot-set.ts'
 import { type ActorId, type ActorTable, renameActors } from '../../../model/versions/version-set.ts'
 import {
+  bucketIdAt,
   decodeRecord,
   encodeRecord,
+  flagsAt,
+  keyBytesAt,
+  keyStartAt,
   RecordFlag,
-  recordBucket,
-  recordBytesAt,
-  recordBytesOf,
-  recordFlags,
-  recordKeyBytes,
-  recordKeyStart,
-  recordSlot,
   setSimpleActor,
   simpleActor,
   simpleCounter,
+  sizeAt,
+  sizeOfRecord,
+  slotAt,
 } from '../record.ts'
 import { segmentFileName } from './commit-log.ts'
 import {
@@ -48,7 +48,7 @@ import {
   encodeTrackedDotSets,
   isControl,
   payloadReader,
-  recordBytesMaxOf,
+  sizeOfLargestRecord,
   type TrackedDotSet,
   trackedDotSetsBytesMax,
 } from './log-control.ts'
@@ -209,14 +209,14 @@ class LogResharder {
   }
 
   #takeRecord(u8: Uint8Array, i32: Int32Array, at: number, actorMap: number[]): void {
-    const slot = recordSlot(u8, at)
+    const slot = slotAt(u8, at)
     const partition = this.#options.partitionOfSlot(slot)
     const writer = this.#writers[this.#options.shardOfSlot(slot)]!
     this.#records++
-    if (recordFlags(u8, at) & RecordFlag.simple) {
+    if (flagsAt(u8, at) & RecordFlag.simple) {
       const actor = this.#mapped(actorMap, simpleActor(u8, at))
       raiseCounter(this.#counters, partition, actor, simpleCounter(u8, i32, at))
-      const bytes = recordBytesAt(i32, at)
+      const bytes = sizeAt(i32, at)
       const to = writer.allocate(bytes)
       writer.u8.set(u8.subarray(at, at + bytes), to)
       setSimpleActor(writer.u8, to, actor)
@@ -224,9 +224,9 @@ class LogResharder {
     }
     const mapped = renameActors(decodeRecord(u8, i32, at), (actor) => this.#mapped(actorMap, actor))
     for (const entry of mapped.vector) raiseCounter(this.#counters, partition, entry.actor, entry.counter)
-    const keyBytes = recordKeyBytes(u8, at)
-    const to = writer.allocate(recordBytesOf(mapped, keyBytes))
-    encodeRecord(writer.u8, writer.i32, to, slot, recordBucket(i32, at), u8, recordKeyStart(at), keyBytes, mapped)
+    const keyBytes = keyBytesAt(u8, at)
+    const to = writer.allocate(sizeOfRecord(mapped, keyBytes))
+    encodeRecord(writer.u8, writer.i32, to, slot, bucketIdAt(i32, at), u8, keyStartAt(at), keyBytes, mapped)
   }
 
   #mapped(actorMap: readonly number[], actor: number): number {
@@ -351,7 +351,7 @@ class SegmentWriter {
    * @throws DISK_FULL, DISK_FAILED, BAD_CONFIG if the record is too large for a segment
    */
   allocate(bytes: number): number {
-    if (bytes > recordBytesMaxOf(this.u8.length)) {
+    if (bytes > sizeOfLargestRecord(this.u8.length)) {
       throw new SunwiseError(
         'BAD_CONFIG',
         `Cannot redistribute the log into segments of ${this.u8.length} bytes: one key needs ${bytes} bytes; ` +

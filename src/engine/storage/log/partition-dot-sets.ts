@@ -21,15 +21,7 @@ import { hintBucketId, Limits } from '../../../config.ts'
 import { DotSet } from '../../../model/versions/dot-set.ts'
 import type { Stable } from '../../../model/versions/stability.ts'
 import type { ActorTable } from '../../../model/versions/version-set.ts'
-import {
-  decodeRecord,
-  RecordFlag,
-  recordBucket,
-  recordFlags,
-  simpleActor,
-  simpleCounter,
-  withoutValues,
-} from '../record.ts'
+import { bucketIdAt, decodeRecord, flagsAt, RecordFlag, simpleActor, simpleCounter, withoutValues } from '../record.ts'
 import { RecordVersions } from '../record-versions.ts'
 import { type CounterEntry, type TrackedDotSet, trackedDotSetHeadBytes } from './log-control.ts'
 
@@ -205,8 +197,8 @@ export class PartitionDotSets {
 
   /** Restores the dots of a record that recovery read from the log. */
   onReplayed(partition: number, u8: Uint8Array, i32: Int32Array, at: number): void {
-    if (recordBucket(i32, at) === hintBucketId) return
-    if (recordFlags(u8, at) & RecordFlag.simple) {
+    if (bucketIdAt(i32, at) === hintBucketId) return
+    if (flagsAt(u8, at) & RecordFlag.simple) {
       const actor = simpleActor(u8, at)
       const counter = simpleCounter(u8, i32, at)
       this.recordCounter(partition, actor, counter)
@@ -232,7 +224,7 @@ export class PartitionDotSets {
   /** Adds the versions of a published record to the partition's dot set. */
   onPublished(partition: number, u8: Uint8Array, i32: Int32Array, at: number): void {
     const dotSet = this.#dotSets[partition]
-    if (dotSet === undefined || recordBucket(i32, at) === hintBucketId) return
+    if (dotSet === undefined || bucketIdAt(i32, at) === hintBucketId) return
     const versions = this.#versions
     for (versions.start(u8, at); versions.next(i32); )
       this.#recordDot(partition, dotSet, versions.actor, versions.counter)

@@ -15,7 +15,7 @@
 import { assert } from '../../../base/assert.ts'
 import { equalBytes, noBytes } from '../../../base/bytes.ts'
 import { StorageLimits } from '../../../config.ts'
-import { recordBucket, recordKeyBytes, recordKeyStart } from '../record.ts'
+import { bucketIdAt, keyBytesAt, keyStartAt } from '../record.ts'
 
 /** The shared memory of one arena; can be posted to any thread. */
 export type ArenaMemory = {
@@ -110,10 +110,10 @@ export class Arena {
     const slab = address >>> wordsPerSlabBits
     const at = (address & slabWordMask) << 2
     const key = this.#key
-    key.bucketId = recordBucket(this.i32[slab]!, at)
+    key.bucketId = bucketIdAt(this.i32[slab]!, at)
     key.u8 = this.u8[slab]!
-    key.start = recordKeyStart(at)
-    key.end = key.start + recordKeyBytes(key.u8, at)
+    key.start = keyStartAt(at)
+    key.end = key.start + keyBytesAt(key.u8, at)
     return key
   }
 
@@ -122,8 +122,8 @@ export class Arena {
     const slab = address >>> wordsPerSlabBits
     const at = (address & slabWordMask) << 2
     const u8 = this.u8[slab]!
-    if (recordBucket(this.i32[slab]!, at) !== bucketId || recordKeyBytes(u8, at) !== keyBytes) return false
-    return equalBytes(u8, recordKeyStart(at), key, keyStart, keyBytes)
+    if (bucketIdAt(this.i32[slab]!, at) !== bucketId || keyBytesAt(u8, at) !== keyBytes) return false
+    return equalBytes(u8, keyStartAt(at), key, keyStart, keyBytes)
   }
 
   /**

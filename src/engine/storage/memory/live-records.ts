@@ -5,7 +5,7 @@
  */
 
 import { ClusterLimits } from '../../../config.ts'
-import { isClientValue, RecordFlag, recordBucket, recordBytesAt, recordFlags } from '../record.ts'
+import { bucketIdAt, flagsAt, isClientValue, RecordFlag, sizeAt } from '../record.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from './arena.ts'
 
 /** Counts the client values in one bucket, in total and for the values that expire. */
@@ -95,13 +95,13 @@ export class LiveRecords {
     const slab = address >>> wordsPerSlabBits
     const at = (address & slabWordMask) << 2
     const segment = this.#arena.segmentOfAddress(address)
-    const bytes = sign * recordBytesAt(this.#arena.i32[slab]!, at)
+    const bytes = sign * sizeAt(this.#arena.i32[slab]!, at)
     this.bytes += bytes
     this.#bytesBySegment[segment]! += bytes
-    const flags = recordFlags(this.#arena.u8[slab]!, at)
+    const flags = flagsAt(this.#arena.u8[slab]!, at)
     if (sign > 0 && flags & (RecordFlag.tombstone | RecordFlag.expiry)) this.transientAdded++
     if (isClientValue(this.#arena.u8[slab]!, at))
-      this.#countValue(segment, recordBucket(this.#arena.i32[slab]!, at), sign, bytes, flags)
+      this.#countValue(segment, bucketIdAt(this.#arena.i32[slab]!, at), sign, bytes, flags)
     if (flags & RecordFlag.tombstone) {
       this.tombstones += sign
       this.#tombstonesOf[segment]! += sign

@@ -20,7 +20,7 @@
  * while they are small, into about as many as the full order needs.
  */
 import { compareBytes, noBytes } from '../../../base/bytes.ts'
-import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
+import { bucketIdAt, keyBytesAt, recordHeaderBytes } from '../record.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from './arena.ts'
 import type { HashIndex } from './hash-index.ts'
 
@@ -526,10 +526,10 @@ export function compareRecords(arena: Arena, a: number, b: number): number {
   const bU8 = arena.u8[bSlab]!
   const aAt = (a & slabWordMask) << 2
   const bAt = (b & slabWordMask) << 2
-  const aBucket = recordBucket(arena.i32[aSlab]!, aAt)
-  const bBucket = recordBucket(arena.i32[bSlab]!, bAt)
+  const aBucket = bucketIdAt(arena.i32[aSlab]!, aAt)
+  const bBucket = bucketIdAt(arena.i32[bSlab]!, bAt)
   if (aBucket !== bBucket) return aBucket - bBucket
   const aStart = aAt + recordHeaderBytes
   const bStart = bAt + recordHeaderBytes
-  return compareBytes(aU8, aStart, aStart + recordKeyBytes(aU8, aAt), bU8, bStart, bStart + recordKeyBytes(bU8, bAt))
+  return compareBytes(aU8, aStart, aStart + keyBytesAt(aU8, aAt), bU8, bStart, bStart + keyBytesAt(bU8, bAt))
 }

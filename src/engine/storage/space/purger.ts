@@ -23,17 +23,17 @@ import type { ShardPartitions } from '../partitions/shard-partitions.ts'
 import { isPurgeable, isPurgeableAlone } from '../purgeable.ts'
 import {
   asViews,
+  bucketIdAt,
   decodeRecord,
   encodeRecord,
+  flagsAt,
+  keyBytesAt,
+  keyStartAt,
   purgeTimeMs,
   RecordFlag,
-  recordBucket,
-  recordBytesOf,
-  recordFlags,
-  recordKeyBytes,
-  recordKeyStart,
-  recordSlot,
-  recordVersionCount,
+  sizeOfRecord,
+  slotAt,
+  versionCountAt,
 } from '../record.ts'
 
 /** The part of the store that the purger uses. */
@@ -180,9 +180,9 @@ export class Purger {
     this.#visited++
     // A sole replica also removes a sibling that expires before the others.
     const mayHaveExpiredSibling =
-      this.#isAlone && (recordFlags(u8, at) & RecordFlag.expiry) !== 0 && recordVersionCount(u8, at) > 1
+      this.#isAlone && (flagsAt(u8, at) & RecordFlag.expiry) !== 0 && versionCountAt(u8, at) > 1
     const isDue = mayHaveExpiredSibling || purgeTimeMs(u8, i32, at) <= this.#horizonMs
-    if (!isDue && !options.isRetiredBucket(recordBucket(i32, at))) return
+    if (!isDue && !options.isRetiredBucket(bucketIdAt(i32, at))) return
     this.#due[this.#dueEnd++] = address
     this.#due[this.#dueEnd++] = hash
   }
@@ -193,14 +193,14 @@ export class Purger {
     const u8 = arena.u8[address >>> wordsPerSlabBits]!
     const i32 = arena.i32[address >>> wordsPerSlabBits]!
     const at = (address & slabWordMask) << 2
-    const bucketId = recordBucket(i32, at)
+    const bucketId = bucketIdAt(i32, at)
     if (store.options.isRetiredBucket(bucketId)) return store.remove(address, hash)
     if (partitions.dropped.has(partition)) return
-    const hasValues = (recordFlags(u8, at) & RecordFlag.tombstone) === 0
+    const hasValues = (flagsAt(u8, at) & RecordFlag.tombstone) === 0
     // A sole replica first replaces the expired value with a tombstone in the log. Otherwise the
     // value could reappear after the node's clock is set back.
     if (hasValues && !partitions.isCompared(partition)) return this.#expire(partition, address, hash, epochMs)
-    const hidesTable = store.mayBeInTables(partition, bucketId, u8, recordKeyStart(at), recordKeyBytes(u8, at))
+    const hidesTable = store.mayBeInTables(partition, bucketId, u8, keyStartAt(at), keyBytesAt(u8, at))
     if ((hidesTable && !hasValues) || !this.isDead(partition, u8, i32, at, epochMs)) return
     if (hidesTable) return this.#expire(partition, address, hash, Number.POSITIVE_INFINITY)
     // A running flush may be writing an older version. And the delete of an absent key counts as
@@ -221,15 +221,15 @@ export class Purger {
     const before = decodeRecord(u8, i32, at, asViews)
     const set = expire(before, epochMs, Limits.expiryGraceMs)
     if (set === before || store.staged.isNearlyFull) return
-    const keyBytes = recordKeyBytes(u8, at)
-    const keyStart = recordKeyStart(at)
-    const bucketId = recordBucket(i32, at)
+    const keyBytes = keyBytesAt(u8, at)
+    const keyStart = keyStartAt(at)
+    const bucketId = bucketIdAt(i32, at)
     if (store.find(partition, hash, bucketId, u8, keyStart, keyBytes) !== address) return
-    const target = store.allocate(recordBytesOf(set, keyBytes), 0, 'delete')
+    const target = store.allocate(sizeOfRecord(set, keyBytes), 0, 'delete')
     if (target === 0) return
     const to = target >>> wordsPerSlabBits
     const toByte = (target & slabWordMask) << 2
-    encodeRecord(arena.u8[to]!, arena.i32[to]!, toByte, recordSlot(u8, at), bucketId, u8, keyStart, keyBytes, set)
+    encodeRecord(arena.u8[to]!, arena.i32[to]!, toByte, slotAt(u8, at), bucketId, u8, keyStart, keyBytes, set)
     store.stage(target, hash, false)
     this.expired++
   }

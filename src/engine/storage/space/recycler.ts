@@ -23,7 +23,7 @@ import type { FoundRecord } from '../found-record.ts'
 import { isControl } from '../log/log-control.ts'
 import { groupBytes, groupHeaderBytes, groupSequence, isGroup, type LogSeal } from '../log/log-group.ts'
 import { slabWordMask, wordsPerSlabBits } from '../memory/arena.ts'
-import { recordBucket, recordBytesAt, recordKeyBytes, recordKeyStart, recordSlot } from '../record.ts'
+import { bucketIdAt, keyBytesAt, keyStartAt, sizeAt, slotAt } from '../record.ts'
 import { freeSegments } from './flusher.ts'
 import type { PurgedStore, Purger } from './purger.ts'
 
@@ -191,7 +191,7 @@ export class Recycler {
       'A full segment must consist of its own groups',
     )
     const bytes = groupBytes(i32, at)
-    for (let record = at + groupHeaderBytes; record < at + bytes; record += recordBytesAt(i32, record)) {
+    for (let record = at + groupHeaderBytes; record < at + bytes; record += sizeAt(i32, record)) {
       if (isControl(u8, record)) continue
       const position = log.position
       const isThrough = this.#recycle(arena.address(segment, record - start), u8, i32, record, epochMs)
@@ -210,10 +210,10 @@ export class Recycler {
   #recycle(address: number, u8: Uint8Array, i32: Int32Array, at: number, epochMs: number): boolean {
     const store = this.#store
     const { arena, partitions } = store
-    const keyStart = recordKeyStart(at)
-    const keyBytes = recordKeyBytes(u8, at)
-    const bucketId = recordBucket(i32, at)
-    const partition = store.options.partitionOfSlot(recordSlot(u8, at))
+    const keyStart = keyStartAt(at)
+    const keyBytes = keyBytesAt(u8, at)
+    const bucketId = bucketIdAt(i32, at)
+    const partition = store.options.partitionOfSlot(slotAt(u8, at))
     this.#hash.update(bucketId, u8, keyStart, keyStart + keyBytes)
     const hash = this.#hash.low
     if (store.find(partition, hash, bucketId, u8, keyStart, keyBytes) !== address) return true
@@ -232,7 +232,7 @@ export class Recycler {
       return true
     }
     if (store.staged.isNearlyFull) return false
-    const bytes = recordBytesAt(i32, at)
+    const bytes = sizeAt(i32, at)
     const target = store.allocate(bytes, 0, 'recycle')
     if (target === 0) return false
     copyWords(i32, at >>> 2, arena.i32[target >>> wordsPerSlabBits]!, target & slabWordMask, bytes >>> 2)

@@ -33,7 +33,7 @@ import {
 } from '../memory/hash-index.ts'
 import { compareRecords } from '../memory/sorted-keys.ts'
 import { isPurgeable, isPurgeableAlone } from '../purgeable.ts'
-import { recordBucket, recordKeyBytes, recordKeyStart } from '../record.ts'
+import { bucketIdAt, keyBytesAt, keyStartAt } from '../record.ts'
 import { ControlWord, type ShardMemory } from '../shard-memory.ts'
 import type { BlockCodec, TableId } from './format/sstable.ts'
 import { TableWriter, type WrittenTable } from './format/sstable-writer.ts'
@@ -108,8 +108,8 @@ export function flush(input: FlushInput, world: JobWorld, tools: StorageTools): 
         writer.add(partition, u8, i32, at)
         if (writer.records % sampleEvery !== 1) continue
         sampled++
-        const keyStart = recordKeyStart(at)
-        if (finder.mayHold(partition, recordBucket(i32, at), u8, keyStart, recordKeyBytes(u8, at))) known++
+        const keyStart = keyStartAt(at)
+        if (finder.mayHold(partition, bucketIdAt(i32, at), u8, keyStart, keyBytesAt(u8, at))) known++
       }
     }
     const table = writer?.finish()
@@ -213,7 +213,7 @@ export class SegmentScanner {
 
   #add(address: number): void {
     this.#show(address)
-    if (isRetired(this.#input.buckets, recordBucket(this.i32, this.at))) return
+    if (isRetired(this.#input.buckets, bucketIdAt(this.i32, this.at))) return
     if (this.#input.dropsTombstones && this.#isPurgeable()) return
     if (this.#count === this.#addresses.length) {
       const grown = new Uint32Array(this.#count * 2)
@@ -272,17 +272,17 @@ export class SegmentScanner {
     if (this.#count === 0) return 0
     this.#show(this.#addresses[0]!)
     const { u8, i32, at } = this
-    const bucketId = recordBucket(i32, at)
+    const bucketId = bucketIdAt(i32, at)
     let common = 4 + StorageLimits.storedKeyBytesMax
     for (let position = 0; position < this.#count && common > 0; position++) {
       this.#show(this.#addresses[position]!)
-      if (recordBucket(this.i32, this.at) !== bucketId) return 0
-      const keyBytes = Math.min(recordKeyBytes(this.u8, this.at), recordKeyBytes(u8, at))
+      if (bucketIdAt(this.i32, this.at) !== bucketId) return 0
+      const keyBytes = Math.min(keyBytesAt(this.u8, this.at), keyBytesAt(u8, at))
       let same = 0
       while (
         same < keyBytes &&
         4 + same < common &&
-        this.u8[recordKeyStart(this.at) + same] === u8[recordKeyStart(at) + same]
+        this.u8[keyStartAt(this.at) + same] === u8[keyStartAt(at) + same]
       ) {
         same++
       }
@@ -300,7 +300,7 @@ export class SegmentScanner {
   }
 
   #sortByte(index: number): number {
-    if (index < 4) return (recordBucket(this.i32, this.at) >>> (24 - 8 * index)) & 0xff
-    return index - 4 < recordKeyBytes(this.u8, this.at) ? this.u8[recordKeyStart(this.at) + index - 4]! : 0
+    if (index < 4) return (bucketIdAt(this.i32, this.at) >>> (24 - 8 * index)) & 0xff
+    return index - 4 < keyBytesAt(this.u8, this.at) ? this.u8[keyStartAt(this.at) + index - 4]! : 0
   }
 }

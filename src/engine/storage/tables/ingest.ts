@@ -22,7 +22,7 @@ import { assignDots } from '../loaded-entries.ts'
 import { MemtableReader, ReadResult } from '../memory/memtable-reader.ts'
 import { EntryReader } from '../page-entries.ts'
 import { decodeSet } from '../portable-record.ts'
-import { encodeRecord, recordBytesOf } from '../record.ts'
+import { encodeRecord, sizeOfRecord } from '../record.ts'
 import { RecordCursor } from '../record-cursor.ts'
 import type { FlushInput, StorageTools } from './flush.ts'
 import { TableWriter, type WrittenTable } from './format/sstable-writer.ts'
@@ -225,7 +225,7 @@ class IngestJob {
         isNew =
           isUnseen(set, dotSet) &&
           counterOf(set.vector, actor) < nextCounter &&
-          this.#reserve(recordBytesOf(set, keyBytes)) <= recordBytesMax
+          this.#reserve(sizeOfRecord(set, keyBytes)) <= recordBytesMax
         if (isNew) encodeRecord(this.#u8, this.#i32, 0, slot, bucketId, bytes, keyStart, keyBytes, set)
       }
       if (isNew) this.#writer.add(partition, this.#u8, this.#i32, 0)

@@ -18,7 +18,7 @@ import {
   isControl,
   payloadReader,
 } from '../../../../src/engine/storage/log/log-control.ts'
-import { encodeRecord, recordBytesAt } from '../../../../src/engine/storage/record.ts'
+import { encodeRecord, sizeAt } from '../../../../src/engine/storage/record.ts'
 import { hex, toHex } from '../../../support/bytes.ts'
 import { fc } from '../../../support/property.ts'
 import { scale } from '../../../tier.ts'
@@ -128,7 +128,7 @@ test('LogControl: encoded records decode to the same values', () => {
       const actorBytes = encodeActors(first, ids)
       assert.ok(isControl(actorBytes, 0))
       assert.equal(controlKind(actorBytes, 0), ControlKind.actors)
-      assert.equal(recordBytesAt(words(actorBytes), 0), actorBytes.length)
+      assert.equal(sizeAt(words(actorBytes), 0), actorBytes.length)
       assert.deepEqual(decodeActors(payloadReader(actorBytes, words(actorBytes), 0)), { first, ids })
       const counterBytes = encodeCounters(entries)
       assert.equal(controlKind(counterBytes, 0), ControlKind.counters)

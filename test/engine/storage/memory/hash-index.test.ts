@@ -15,7 +15,7 @@ import {
   probeReachMax,
 } from '../../../../src/engine/storage/memory/hash-index.ts'
 import { MemtableReader, ReadResult } from '../../../../src/engine/storage/memory/memtable-reader.ts'
-import { recordBytesAt, simpleRecordBytes } from '../../../../src/engine/storage/record.ts'
+import { simpleRecordBytes, sizeAt } from '../../../../src/engine/storage/record.ts'
 import {
   ControlWord,
   createShardMemory,
@@ -84,7 +84,7 @@ class Fixture {
       0,
       0,
     )
-    assert.equal(recordBytesAt(i32[slab]!, at), bytes)
+    assert.equal(sizeAt(i32[slab]!, at), bytes)
     this.#next += bytes
     return address
   }

@@ -7,11 +7,11 @@ import { KeyHash } from '../../../../src/base/hashing/key-hash.ts'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { ReadResult } from '../../../../src/engine/storage/memory/memtable-reader.ts'
 import {
+  bucketIdAt,
   decodeRecord,
+  keyBytesAt,
   RecordFlag,
-  recordBucket,
   recordHeaderBytes,
-  recordKeyBytes,
 } from '../../../../src/engine/storage/record.ts'
 import type { ShardMemory } from '../../../../src/engine/storage/shard-memory.ts'
 import { partitionOfSlot, slotOfKey } from '../../../../src/model/slots.ts'
@@ -81,7 +81,7 @@ if (parentPort !== null) {
     let found = 0
     const checkRecord = (key: number, bytes: number): string | undefined => {
       const name = names[key]!
-      if (i32[0] !== bytes || recordBucket(i32, 0) !== bucketId || recordKeyBytes(u8, 0) !== name.length) {
+      if (i32[0] !== bytes || bucketIdAt(i32, 0) !== bucketId || keyBytesAt(u8, 0) !== name.length) {
         return 'a record that is not of this key'
       }
       for (let index = 0; index < name.length; index++) {

@@ -10,7 +10,7 @@ import { KeyHash } from '../../../../src/base/hashing/key-hash.ts'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { slabWordMask, wordsPerSlabBits } from '../../../../src/engine/storage/memory/arena.ts'
 import { chunkBytes } from '../../../../src/engine/storage/memory/hash-index.ts'
-import { RecordFlag, recordBytesAt, simpleRecordBytes } from '../../../../src/engine/storage/record.ts'
+import { RecordFlag, simpleRecordBytes, sizeAt } from '../../../../src/engine/storage/record.ts'
 import { ControlWord, type ShardMemory, ShardState } from '../../../../src/engine/storage/shard-memory.ts'
 import { ShardStore } from '../../../../src/engine/storage/store.ts'
 import type { Disk, DiskFile } from '../../../../src/env.ts'
@@ -192,8 +192,7 @@ class HuntedStore {
     const flags = isDelete ? RecordFlag.tombstone : 0
     const bytes = simpleRecordBytes(flags, name.length, 0, valueBytes)
     const old = store.find(partition, hash, bucketId, name, 0, name.length)
-    const oldBytes =
-      old === 0 ? 0 : recordBytesAt(store.arena.i32[old >>> wordsPerSlabBits]!, (old & slabWordMask) << 2)
+    const oldBytes = old === 0 ? 0 : sizeAt(store.arena.i32[old >>> wordsPerSlabBits]!, (old & slabWordMask) << 2)
     const address = store.allocate(bytes, bytes - oldBytes, isDelete ? 'delete' : 'grow')
     if (address === 0) {
       this.#iterate()

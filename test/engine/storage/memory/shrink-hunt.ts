@@ -10,7 +10,7 @@ import { KeyHash } from '../../../../src/base/hashing/key-hash.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from '../../../../src/engine/storage/memory/arena.ts'
 import { chunkBytes, HashIndex } from '../../../../src/engine/storage/memory/hash-index.ts'
 import { ReadResult } from '../../../../src/engine/storage/memory/memtable-reader.ts'
-import { recordHeaderBytes, recordKeyBytes, simpleRecordBytes } from '../../../../src/engine/storage/record.ts'
+import { keyBytesAt, recordHeaderBytes, simpleRecordBytes } from '../../../../src/engine/storage/record.ts'
 import {
   ControlWord,
   createShardMemory,
@@ -170,7 +170,7 @@ if (!isMainThread && parentPort !== null && (workerData as Shared | null)?.flags
     if (result === ReadResult.contended) return undefined
     if (!isThere) return result === ReadResult.absent ? undefined : `${name} was found: ${result}`
     if (result <= 0) return `${name} was missed: ${result}`
-    const found = new TextDecoder().decode(bytes.slice(recordHeaderBytes, recordHeaderBytes + recordKeyBytes(bytes, 0)))
+    const found = new TextDecoder().decode(bytes.slice(recordHeaderBytes, recordHeaderBytes + keyBytesAt(bytes, 0)))
     return found === name ? undefined : `${name} was read as ${found}`
   }
 

@@ -5,12 +5,7 @@ import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from '../../../../src/engine/storage/memory/arena.ts'
 import { HashIndex } from '../../../../src/engine/storage/memory/hash-index.ts'
 import { SortedKeys } from '../../../../src/engine/storage/memory/sorted-keys.ts'
-import {
-  recordBucket,
-  recordHeaderBytes,
-  recordKeyBytes,
-  simpleRecordBytes,
-} from '../../../../src/engine/storage/record.ts'
+import { bucketIdAt, keyBytesAt, recordHeaderBytes, simpleRecordBytes } from '../../../../src/engine/storage/record.ts'
 import { createShardMemory } from '../../../../src/engine/storage/shard-memory.ts'
 import { textOf, toBytes } from '../../../support/bytes.ts'
 import { encodeSimple } from '../../../support/engine/simple-record.ts'
@@ -89,8 +84,8 @@ class Keys {
     const u8 = this.arena.u8[address >>> wordsPerSlabBits]!
     const at = (address & slabWordMask) << 2
     const start = at + recordHeaderBytes
-    const key = textOf(u8.slice(start, start + recordKeyBytes(u8, at)))
-    return `${recordBucket(this.arena.i32[address >>> wordsPerSlabBits]!, at)} ${key}`
+    const key = textOf(u8.slice(start, start + keyBytesAt(u8, at)))
+    return `${bucketIdAt(this.arena.i32[address >>> wordsPerSlabBits]!, at)} ${key}`
   }
 }
 

@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import type { StoredHint } from '../../../../src/cluster/repair/local-hints.ts'
 import { hintBucketId } from '../../../../src/config.ts'
-import { recordBucket } from '../../../../src/engine/storage/record.ts'
+import { bucketIdAt } from '../../../../src/engine/storage/record.ts'
 import type { ShardStore } from '../../../../src/engine/storage/store.ts'
 import { LeafIndex } from '../../../../src/engine/storage/tables/format/leaf-index.ts'
 import { LeafGroup } from '../../../../src/engine/storage/tables/reads/leaf-reads.ts'
@@ -155,7 +155,7 @@ class DropRun {
   recordsLeft(): number {
     let records = 0
     visitPartition(this.store, hashSeed, moved, (_u8, i32, at) => {
-      if (recordBucket(i32, at) !== hintBucketId) records++
+      if (bucketIdAt(i32, at) !== hintBucketId) records++
     })
     return records
   }

@@ -9,7 +9,7 @@ import { KeyHash } from '../../../../src/base/hashing/key-hash.ts'
 import { hintBucketId } from '../../../../src/config.ts'
 import { slabWordMask, wordsPerSlabBits } from '../../../../src/engine/storage/memory/arena.ts'
 import { isLeftOut } from '../../../../src/engine/storage/purgeable.ts'
-import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../../../../src/engine/storage/record.ts'
+import { bucketIdAt, keyBytesAt, recordHeaderBytes } from '../../../../src/engine/storage/record.ts'
 import type { ShardStore } from '../../../../src/engine/storage/store.ts'
 import { LeafEntry } from '../../../../src/engine/storage/tables/format/leaf-entry.ts'
 import { MergingIterator } from '../../../../src/engine/storage/tables/reads/merging-iterator.ts'
@@ -43,8 +43,8 @@ export function visitPartition(
   while (iterator.next()) {
     const { u8, i32, at } = iterator
     const keyStart = at + recordHeaderBytes
-    const keyBytes = recordKeyBytes(u8, at)
-    const bucketId = recordBucket(i32, at)
+    const keyBytes = keyBytesAt(u8, at)
+    const bucketId = bucketIdAt(i32, at)
     hash.update(bucketId, u8, keyStart, keyStart + keyBytes)
     // A record in memory hides those in tables.
     if (index.find(partition, hash.low, bucketId, u8, keyStart, keyBytes) === 0) visit(u8, i32, at)

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { KeyHash } from '../../../../src/base/hashing/key-hash.ts'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { slabWordMask, wordsPerSlabBits } from '../../../../src/engine/storage/memory/arena.ts'
-import { decodeRecord, encodeRecord, recordBytesOf } from '../../../../src/engine/storage/record.ts'
+import { decodeRecord, encodeRecord, sizeOfRecord } from '../../../../src/engine/storage/record.ts'
 import { ShardStore } from '../../../../src/engine/storage/store.ts'
 import { Seek } from '../../../../src/engine/storage/tables/reads/table-finder.ts'
 import { commitTables } from '../../../../src/engine/storage/tables/table-catalog.ts'
@@ -76,7 +76,7 @@ class SlowStore {
       vector: [{ actor: this.store.actor, counter }],
     }
     const isNew = this.store.find(partition, this.#hash.low, 1, key, 0, key.length) === 0
-    const bytes = recordBytesOf(named, key.length)
+    const bytes = sizeOfRecord(named, key.length)
     const address = this.store.allocate(bytes, isNew ? bytes : 0, isNew ? 'grow' : 'delete')
     assert.notEqual(address, 0, 'There is space')
     this.store.useCounter(partition, counter)

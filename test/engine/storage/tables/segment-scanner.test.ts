@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from '../../../../src/engine/storage/memory/arena.ts'
 import { HashIndex } from '../../../../src/engine/storage/memory/hash-index.ts'
-import { recordHeaderBytes, recordKeyBytes, simpleRecordBytes } from '../../../../src/engine/storage/record.ts'
+import { keyBytesAt, recordHeaderBytes, simpleRecordBytes } from '../../../../src/engine/storage/record.ts'
 import { createShardMemory } from '../../../../src/engine/storage/shard-memory.ts'
 import { SegmentScanner } from '../../../../src/engine/storage/tables/flush.ts'
 import { encodeSimple } from '../../../support/engine/simple-record.ts'
@@ -44,7 +44,7 @@ test('SegmentScanner: returns each record once and in key order, even during a s
   const found = keys.map((_, position) => {
     scanner.moveTo(position)
     const start = scanner.at + recordHeaderBytes
-    return new TextDecoder().decode(scanner.u8.slice(start, start + recordKeyBytes(scanner.u8, scanner.at)))
+    return new TextDecoder().decode(scanner.u8.slice(start, start + keyBytesAt(scanner.u8, scanner.at)))
   })
   assert.deepEqual(found, keys)
 })

@@ -3,12 +3,12 @@ import assert from 'node:assert/strict'
 import { zstdCompressSync, zstdDecompressSync } from 'node:zlib'
 import { KeyHash } from '../../../../src/base/hashing/key-hash.ts'
 import {
+  bucketIdAt,
   decodeRecord,
   encodeRecord,
-  recordBucket,
-  recordBytesOf,
+  keyBytesAt,
   recordHeaderBytes,
-  recordKeyBytes,
+  sizeOfRecord,
 } from '../../../../src/engine/storage/record.ts'
 import { filterSeed } from '../../../../src/engine/storage/tables/format/bloom-filter.ts'
 import {
@@ -73,7 +73,7 @@ export function valueSet(
 }
 
 export function recordOf(entry: Entry): { u8: Uint8Array; i32: Int32Array } {
-  const u8 = new Uint8Array(recordBytesOf(entry.set, entry.key.length))
+  const u8 = new Uint8Array(sizeOfRecord(entry.set, entry.key.length))
   const i32 = new Int32Array(u8.buffer)
   encodeRecord(u8, i32, 0, entry.partition * 16, entry.bucketId, entry.key, 0, entry.key.length, entry.set)
   return { u8, i32 }
@@ -116,8 +116,8 @@ export function iterate(
 
 export function entryAt(source: { u8: Uint8Array; i32: Int32Array; at: number; partition: number }): Entry {
   const { u8, i32, at, partition } = source
-  const key = u8.slice(at + recordHeaderBytes, at + recordHeaderBytes + recordKeyBytes(u8, at))
-  return { partition, bucketId: recordBucket(i32, at), key, set: decodeRecord(u8, i32, at) }
+  const key = u8.slice(at + recordHeaderBytes, at + recordHeaderBytes + keyBytesAt(u8, at))
+  return { partition, bucketId: bucketIdAt(i32, at), key, set: decodeRecord(u8, i32, at) }
 }
 
 /** Reads all entries of a table with its iterator. */

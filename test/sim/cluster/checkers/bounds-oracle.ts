@@ -7,12 +7,7 @@ import { SunwiseError } from '../../../../src/base/errors.ts'
 import type { ThreadReads } from '../../../../src/cluster/replica/thread-reads.ts'
 import { KeyRecord } from '../../../../src/engine/frames/key-record.ts'
 import { RequestFlag } from '../../../../src/engine/frames/request-frame.ts'
-import {
-  recordBucket,
-  recordBytesAt,
-  recordHeaderBytes,
-  recordKeyBytes,
-} from '../../../../src/engine/storage/record.ts'
+import { bucketIdAt, keyBytesAt, recordHeaderBytes, sizeAt } from '../../../../src/engine/storage/record.ts'
 import type { ShardMemory } from '../../../../src/engine/storage/shard-memory.ts'
 import { ShardReader } from '../../../../src/engine/storage/shard-reader.ts'
 import { TableFinder, type TableFinderOptions } from '../../../../src/engine/storage/tables/reads/table-finder.ts'
@@ -88,9 +83,9 @@ export class BoundsOracle {
       if (isBegun && reader.isFromTable) this.counts.foundInTable++
       isBegun = false
       if (bounds.length === 0) return
-      record.load(bytes, words, 0, recordBytesAt(words, 0), reader.actors)
-      const key = bytes.subarray(recordHeaderBytes, recordHeaderBytes + recordKeyBytes(bytes, 0))
-      this.#add('read', node, recordBucket(words, 0), key, bounds)
+      record.load(bytes, words, 0, sizeAt(words, 0), reader.actors)
+      const key = bytes.subarray(recordHeaderBytes, recordHeaderBytes + keyBytesAt(bytes, 0))
+      this.#add('read', node, bucketIdAt(words, 0), key, bounds)
     }
   }
 

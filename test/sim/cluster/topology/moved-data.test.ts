@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import { replicasOf } from '../../../../src/cluster/topology/replica-sets.ts'
 import { changeMembers, type MemberChange } from '../../../../src/cluster/topology/transitions.ts'
 import { hintBucketId, Limits } from '../../../../src/config.ts'
-import { recordBucket } from '../../../../src/engine/storage/record.ts'
+import { bucketIdAt } from '../../../../src/engine/storage/record.ts'
 import { partitionOfKey } from '../../../../src/model/slots.ts'
 import { visitPartition } from '../../../engine/storage/partitions/partition-scan.ts'
 import { ClusterSim, type ClusterSimOptions, idOf } from '../cluster-sim.ts'
@@ -57,7 +57,7 @@ function recordsOf({ sim }: SimClient, { shard, nodeId }: SimNode): { readonly h
   for (const [partition, state] of sim.topology.partitions.entries()) {
     const where = replicasOf(state, 'stability').includes(nodeId) ? 'held' : 'others'
     visitPartition(shard.store, hashSeed, partition, (_u8, i32, at) => {
-      if (recordBucket(i32, at) !== hintBucketId) records[where]++
+      if (bucketIdAt(i32, at) !== hintBucketId) records[where]++
     })
   }
   return records

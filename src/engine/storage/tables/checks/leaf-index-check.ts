@@ -6,7 +6,7 @@ import { plainAllocator } from '../../../../base/memory/buffer-allocator.ts'
 import { hintBucketId } from '../../../../config.ts'
 import type { Crc32, DiskFile } from '../../../../env.ts'
 import type { ActorTable } from '../../../../model/versions/version-set.ts'
-import { recordBucket } from '../../record.ts'
+import { bucketIdAt } from '../../record.ts'
 import { compareEntries, entryEnd, entryLeaf, expiryMsMax, LeafEntry } from '../format/leaf-entry.ts'
 import { LeafIndex, leafBlockHeaderWords } from '../format/leaf-index.ts'
 import { metaActors } from '../format/sstable-meta.ts'
@@ -32,7 +32,7 @@ export class LeafIndexCheck {
 
   /** Call for each record of the table. */
   addRecord(partition: number, u8: Uint8Array, i32: Int32Array, at: number): void {
-    if (recordBucket(i32, at) === hintBucketId) return
+    if (bucketIdAt(i32, at) === hintBucketId) return
     const fingerprint = fingerprintOf(this.#entry.setRecord(u8, i32, at, this.#actors))
     this.#sums.set(partition, ((this.#sums.get(partition) ?? 0) + fingerprint) | 0)
   }

@@ -12,7 +12,7 @@ import { addTo, type SharedCounter } from '../../../../base/memory/shared-counte
 import { StorageLimits } from '../../../../config.ts'
 import type { DiskFile, JobWorld } from '../../../../env.ts'
 import { withFile } from '../../files.ts'
-import { RecordFlag, recordBucket, recordFlags, recordKeyBytes, recordKeyStart } from '../../record.ts'
+import { bucketIdAt, flagsAt, keyBytesAt, keyStartAt, RecordFlag } from '../../record.ts'
 import type { StorageTools } from '../flush.ts'
 import { filterSeed } from '../format/bloom-filter.ts'
 import { hasLeafIndex } from '../format/leaf-index.ts'
@@ -114,9 +114,9 @@ export function checkTable({ file, tableId, readMeta, crc32, codec, throttle, me
       from = endPartition
       while (iterator.next()) {
         const { u8, i32, at, partition } = iterator
-        const bucketId = recordBucket(i32, at)
-        const start = recordKeyStart(at)
-        const end = start + recordKeyBytes(u8, at)
+        const bucketId = bucketIdAt(i32, at)
+        const start = keyStartAt(at)
+        const end = start + keyBytesAt(u8, at)
         const order =
           partition - lastPartition || bucketId - lastBucket || compareBytes(u8, start, end, lastKey, 0, lastKeyBytes)
         if (order <= 0) {
@@ -134,7 +134,7 @@ export function checkTable({ file, tableId, readMeta, crc32, codec, throttle, me
         copyBytes(u8, start, lastKey, 0, lastKeyBytes)
         leafIndex?.addRecord(partition, u8, i32, at)
         records++
-        if (recordFlags(u8, at) & RecordFlag.tombstone) tombstones++
+        if (flagsAt(u8, at) & RecordFlag.tombstone) tombstones++
       }
     } catch (error) {
       recordProblem(corruptionOf(error), iterator.nextPartition)

@@ -15,7 +15,7 @@ import { abandon } from '../../files.ts'
 import { isRetired, type KnownBuckets } from '../../known-buckets.ts'
 import type { ReplicatedPartitions } from '../../log/partition-dot-sets.ts'
 import { MemtableReader } from '../../memory/memtable-reader.ts'
-import { recordBucket, recordKeyBytes, recordKeyStart } from '../../record.ts'
+import { bucketIdAt, keyBytesAt, keyStartAt } from '../../record.ts'
 import type { ShardMemory } from '../../shard-memory.ts'
 import type { StorageTools } from '../flush.ts'
 import type { TableId } from '../format/sstable.ts'
@@ -202,9 +202,9 @@ function deletedIn({
   const hash = new KeyHash(hashSeed)
   const reader = new MemtableReader(memory, true)
   return (partition, u8, i32, at) => {
-    const keyStart = recordKeyStart(at)
-    const keyBytes = recordKeyBytes(u8, at)
-    const bucketId = recordBucket(i32, at)
+    const keyStart = keyStartAt(at)
+    const keyBytes = keyBytesAt(u8, at)
+    const bucketId = bucketIdAt(i32, at)
     hash.update(bucketId, u8, keyStart, keyStart + keyBytes)
     return reader.isDeleted(partition, hash.low, bucketId, u8, keyStart, keyBytes)
   }

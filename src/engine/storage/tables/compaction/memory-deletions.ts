@@ -9,7 +9,7 @@
 import { Limits } from '../../../../config.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../../memory/arena.ts'
 import type { HashIndex } from '../../memory/hash-index.ts'
-import { RecordFlag, recordBucket, recordFlags, recordKeyBytes, recordKeyStart } from '../../record.ts'
+import { bucketIdAt, flagsAt, keyBytesAt, keyStartAt, RecordFlag } from '../../record.ts'
 import type { PartitionRange } from '../partition-range.ts'
 
 /** The part of the store that the counts come from. */
@@ -108,10 +108,10 @@ export class MemoryDeletions {
     const slab = address >>> wordsPerSlabBits
     const u8 = arena.u8[slab]!
     const at = (address & slabWordMask) << 2
-    if ((recordFlags(u8, at) & RecordFlag.tombstone) === 0) return
+    if ((flagsAt(u8, at) & RecordFlag.tombstone) === 0) return
     this.#falsePositives += falseShare
-    const bucketId = recordBucket(arena.i32[slab]!, at)
-    const keyBytes = recordKeyBytes(u8, at)
-    if (this.#source.mayBeInTables(this.#partition, bucketId, u8, recordKeyStart(at), keyBytes)) this.#found++
+    const bucketId = bucketIdAt(arena.i32[slab]!, at)
+    const keyBytes = keyBytesAt(u8, at)
+    if (this.#source.mayBeInTables(this.#partition, bucketId, u8, keyStartAt(at), keyBytes)) this.#found++
   }
 }

@@ -11,14 +11,7 @@
  * first, so any prefix of them is a random sample too.
  */
 import { ByteReader, ByteWriter, u32At } from '../../../../base/bytes.ts'
-import {
-  isClientValue,
-  recordBucket,
-  recordBytesAt,
-  recordExpiry,
-  recordHeaderBytes,
-  recordKeyBytes,
-} from '../../record.ts'
+import { bucketIdAt, expiryAt, isClientValue, keyBytesAt, recordHeaderBytes, sizeAt } from '../../record.ts'
 import { MetaWord } from './sstable.ts'
 
 export type SampledKey = {
@@ -46,19 +39,19 @@ export class KeySampler {
   /** Counts the record at `at`. `hash` is a 32-bit hash of its key. */
   add(partition: number, hash: number, u8: Uint8Array, i32: Int32Array, at: number): void {
     if (!isClientValue(u8, at)) return
-    let bucket = this.#buckets.get(recordBucket(i32, at))
+    let bucket = this.#buckets.get(bucketIdAt(i32, at))
     if (bucket === undefined) {
       bucket = { keys: 0, bytes: 0, samples: [] }
-      this.#buckets.set(recordBucket(i32, at), bucket)
+      this.#buckets.set(bucketIdAt(i32, at), bucket)
     }
-    const bytes = recordBytesAt(i32, at)
+    const bytes = sizeAt(i32, at)
     bucket.keys++
     bucket.bytes += bytes
     // The lowest ranks end at about 1 / sqrt(keys). Twice that leaves a margin for chance.
     const rank = (hash >>> 0) / 2 ** 32
     if (rank * rank * bucket.keys > 4) return
-    const key = new Uint8Array(u8.subarray(at + recordHeaderBytes, at + recordHeaderBytes + recordKeyBytes(u8, at)))
-    bucket.samples.push({ rank, partition, bytes, expiresAtMs: recordExpiry(u8, i32, at), key })
+    const key = new Uint8Array(u8.subarray(at + recordHeaderBytes, at + recordHeaderBytes + keyBytesAt(u8, at)))
+    bucket.samples.push({ rank, partition, bytes, expiresAtMs: expiryAt(u8, i32, at), key })
   }
 
   /** Appends the encoded sample. Call it once. */

@@ -19,7 +19,7 @@ import { addDotDigest, DigestSum, keepFromZero } from '../../../../model/version
 import { treeLeaves } from '../../../../model/versions/hash-tree.ts'
 import type { ActorTable } from '../../../../model/versions/version-set.ts'
 import { type PurgeCondition, purgeConditionOf } from '../../purgeable.ts'
-import { recordBucket, recordHeaderBytes, recordKeyBytes, recordVersionCount } from '../../record.ts'
+import { bucketIdAt, keyBytesAt, recordHeaderBytes, versionCountAt } from '../../record.ts'
 import { RecordVersions } from '../../record-versions.ts'
 
 /** Part of the protocol between nodes, and of the format of tables. It must never change. */
@@ -54,7 +54,7 @@ export class LeafEntry {
   /** Computes the entry of a record. */
   setRecord(u8: Uint8Array, i32: Int32Array, at: number, actors: ActorTable): this {
     const keyStart = at + recordHeaderBytes
-    this.#setKey(recordBucket(i32, at), u8, keyStart, keyStart + recordKeyBytes(u8, at))
+    this.#setKey(bucketIdAt(i32, at), u8, keyStart, keyStart + keyBytesAt(u8, at))
     const { digest } = this
     digest.low = digest.high = 0
     const versions = this.#versions
@@ -63,7 +63,7 @@ export class LeafEntry {
       // Signed halves are passed without heap numbers.
       addDotDigest(digest, actors.lowOf(actor) | 0, actors.highOf(actor) | 0, counter, isTombstone)
     }
-    if (recordVersionCount(u8, at) > 0) keepFromZero(digest)
+    if (versionCountAt(u8, at) > 0) keepFromZero(digest)
     this.condition = purgeConditionOf(u8, i32, at)
     return this
   }

@@ -15,7 +15,7 @@ import { hintBucketId } from '../../../../config.ts'
 import type { Crc32, Disk, DiskFile } from '../../../../env.ts'
 import { treeLeaves } from '../../../../model/versions/hash-tree.ts'
 import type { ActorId, ActorTable } from '../../../../model/versions/version-set.ts'
-import { recordBucket } from '../../record.ts'
+import { bucketIdAt } from '../../record.ts'
 import { entryEnd, entryLeaf, LeafEntry } from './leaf-entry.ts'
 import { leafBlockHeaderWords, leafBlocksFor } from './leaf-index.ts'
 import { ScratchFile } from './scratch-file.ts'
@@ -74,7 +74,7 @@ export class LeafIndexWriter {
 
   /** Adds the entry of the table's next record. @throws DISK_FULL, DISK_FAILED */
   add(partition: number, u8: Uint8Array, i32: Int32Array, at: number): void {
-    if (recordBucket(i32, at) === hintBucketId) return
+    if (bucketIdAt(i32, at) === hintBucketId) return
     const entry = this.#entry.setRecord(u8, i32, at, this.#actors)
     const { words } = entry
     const unsorted = this.#unsorted

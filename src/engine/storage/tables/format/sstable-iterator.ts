@@ -19,7 +19,7 @@ import {
   isBlock,
   isBlockInOrder,
   MetaWord,
-  recordInBlock,
+  startInBlock,
 } from './sstable.ts'
 import { blockOffset, findBlock, firstBlockOf, partitionOfBlock, tableCorrupt } from './sstable-meta.ts'
 
@@ -164,7 +164,7 @@ export class TableIterator {
 
   /** Returns where a record of the current block starts. */
   #startOf(record: number): number {
-    return recordInBlock(this.u8, this.#payload, this.#payloadEnd, this.#records, record)
+    return startInBlock(this.u8, this.#payload, this.#payloadEnd, this.#records, record)
   }
 
   /** Returns the first record of the current block that is not before a key, or else `#records`. */

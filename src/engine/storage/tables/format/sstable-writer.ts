@@ -15,14 +15,7 @@ import { type BufferAllocator, plainAllocator } from '../../../../base/memory/bu
 import { StorageLimits } from '../../../../config.ts'
 import type { Crc32, Disk, DiskFile } from '../../../../env.ts'
 import type { ActorId } from '../../../../model/versions/version-set.ts'
-import {
-  purgeTimeMs,
-  RecordFlag,
-  recordBucket,
-  recordBytesAt,
-  recordHeaderBytes,
-  recordKeyBytes,
-} from '../../record.ts'
+import { bucketIdAt, keyBytesAt, purgeTimeMs, RecordFlag, recordHeaderBytes, sizeAt } from '../../record.ts'
 import { PurgeTimeSampler } from '../purge-times.ts'
 import { bandCountOf, bucketsCountedMax, emptyBitmapOf, type TableStats } from '../table-stats.ts'
 import { addToFilter, filterLineBytes, filterLines, filterProbes, filterSeed } from './bloom-filter.ts'
@@ -178,7 +171,7 @@ export class TableWriter {
    */
   add(partition: number, u8: Uint8Array, i32: Int32Array, at: number): void {
     if (partition !== this.#partition) this.#beginPartition(partition)
-    const bytes = recordBytesAt(i32, at)
+    const bytes = sizeAt(i32, at)
     if (
       this.#blockRecords > 0 &&
       !fitsBlock(this.#blockBytes(this.#payload + bytes, this.#blockRecords + 1), this.#blockRecords + 1)
@@ -186,8 +179,8 @@ export class TableWriter {
       this.closeBlock()
     }
     const keyStart = at + recordHeaderBytes
-    const keyBytes = recordKeyBytes(u8, at)
-    const bucketId = recordBucket(i32, at)
+    const keyBytes = keyBytesAt(u8, at)
+    const bucketId = bucketIdAt(i32, at)
     if (this.#blockRecords === 0) this.#beginBlock(bytes, bucketId, u8, keyStart, keyBytes)
     else {
       const order = compareRecordKey(this.#u8, this.#i32, this.#last, bucketId, u8, keyStart, keyBytes)
@@ -410,8 +403,8 @@ export class TableWriter {
   }
 
   #rememberLastKey(): void {
-    const keyBytes = recordKeyBytes(this.#u8, this.#last)
-    const bucketId = recordBucket(this.#i32, this.#last)
+    const keyBytes = keyBytesAt(this.#u8, this.#last)
+    const bucketId = bucketIdAt(this.#i32, this.#last)
     for (let index = 0; index < 4; index++) this.#lastKey[index] = sortByte(bucketId, noBytes, 0, index)
     copyBytes(this.#u8, this.#last + recordHeaderBytes, this.#lastKey, 4, keyBytes)
     this.#lastKeyBytes = 4 + keyBytes

@@ -60,7 +60,7 @@
 import { type ByteWriter, pad4 } from '../../../../base/bytes.ts'
 import { idOf } from '../../../../base/ids.ts'
 import type { Crc32 } from '../../../../env.ts'
-import { recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../../record.ts'
+import { keyBytesAt, recordHeaderBytes, sizeAt } from '../../record.ts'
 
 export const tableFormatVersion = 8
 export const tableMagic = 0x31545753
@@ -239,7 +239,7 @@ export function blockOffsetBytes(records: number): number {
  * Returns where record `index` starts in a block with `records` records and the payload [start,
  * end).
  */
-export function recordInBlock(u8: Uint8Array, start: number, end: number, records: number, index: number): number {
+export function startInBlock(u8: Uint8Array, start: number, end: number, records: number, index: number): number {
   const at = end - blockOffsetBytes(records) + 2 * index
   return start + (u8[at]! | (u8[at + 1]! << 8)) * 4
 }
@@ -258,7 +258,7 @@ export function compareRecordKey(
 ): number {
   const bucket = i32[(at >>> 2) + 2]! >>> 0
   if (bucket !== bucketId) return bucket < bucketId ? -1 : 1
-  const own = recordKeyBytes(u8, at)
+  const own = keyBytesAt(u8, at)
   const common = own < keyBytes ? own : keyBytes
   const from = at + recordHeaderBytes
   for (let index = 0; index < common; index++) {
@@ -287,7 +287,7 @@ export function findInBlock(
   let high = records - 1
   while (low <= high) {
     const middle = (low + high) >>> 1
-    const at = recordInBlock(u8, start, end, records, middle)
+    const at = startInBlock(u8, start, end, records, middle)
     const order = compareRecordKey(u8, i32, at, bucketId, key, keyStart, keyBytes)
     if (order === 0) return at
     if (order < 0) low = middle + 1
@@ -304,14 +304,14 @@ export function isBlockInOrder(u8: Uint8Array, i32: Int32Array, start: number, e
   const recordsEnd = end - blockOffsetBytes(records)
   let next = start
   for (let index = 0; index < records; index++) {
-    const at = recordInBlock(u8, start, end, records, index)
+    const at = startInBlock(u8, start, end, records, index)
     if (at !== next || at + recordHeaderBytes > recordsEnd) return false
-    next = at + recordBytesAt(i32, at)
-    if (next > recordsEnd || recordHeaderBytes + recordKeyBytes(u8, at) > next - at) return false
+    next = at + sizeAt(i32, at)
+    if (next > recordsEnd || recordHeaderBytes + keyBytesAt(u8, at) > next - at) return false
     if (index === 0) continue
-    const before = recordInBlock(u8, start, end, records, index - 1)
+    const before = startInBlock(u8, start, end, records, index - 1)
     const bucketId = i32[(at >>> 2) + 2]! >>> 0
-    const order = compareRecordKey(u8, i32, before, bucketId, u8, at + recordHeaderBytes, recordKeyBytes(u8, at))
+    const order = compareRecordKey(u8, i32, before, bucketId, u8, at + recordHeaderBytes, keyBytesAt(u8, at))
     if (order >= 0) return false
   }
   return next === recordsEnd

@@ -11,7 +11,7 @@
 import type { KeyHash } from '../../../../base/hashing/key-hash.ts'
 import { hintBucketId } from '../../../../config.ts'
 import type { DotBounds } from '../../../../model/versions/dot-bounds.ts'
-import { recordBucket, recordHasMetadata } from '../../record.ts'
+import { bucketIdAt, hasMetadataAt } from '../../record.ts'
 import { isKnownByDots, RecordVersions } from '../../record-versions.ts'
 import { putTagged, tagAt, taggedAt } from './leaf-entry.ts'
 import { MetaWord } from './sstable.ts'
@@ -28,7 +28,7 @@ export class TableDotsBuilder {
   add(position: number, u8: Uint8Array, i32: Int32Array, at: number): boolean {
     while (this.#highest.length <= position) this.#highest.push(new Map())
     // Hints and strong records are never compared by dots, and no dot set has the dots of hints.
-    if (recordBucket(i32, at) === hintBucketId || recordHasMetadata(u8, at)) return false
+    if (bucketIdAt(i32, at) === hintBucketId || hasMetadataAt(u8, at)) return false
     if (!isKnownByDots(u8, i32, at)) return true
     const versions = this.#versions
     const highest = this.#highest[position]!

@@ -14,18 +14,18 @@ import { expire, forgetDedupIds, type VersionSet } from '../../../../model/versi
 import type { ReplicatedPartitions } from '../../log/partition-dot-sets.ts'
 import { isPurgeable, isPurgeableAlone } from '../../purgeable.ts'
 import {
+  bucketIdAt,
   decodeRecord,
+  dedupIdCountAt,
   encodeRecord,
+  flagsAt,
+  keyBytesAt,
+  keyStartAt,
   RecordFlag,
-  recordBucket,
-  recordBytesAt,
-  recordBytesOf,
-  recordDedupIdCount,
-  recordFlags,
-  recordKeyBytes,
-  recordKeyStart,
-  recordSlot,
   simpleExpiry,
+  sizeAt,
+  sizeOfRecord,
+  slotAt,
   translateActors,
   withoutValues,
 } from '../../record.ts'
@@ -182,7 +182,7 @@ export class MergingIterator {
       ;({ u8, i32, at } = this)
     }
     const { nowMs, graceMs, dropsTombstones, isRetiredBucket, replicated, isDeletedSince } = this.#options
-    if (isRetiredBucket(recordBucket(i32, at))) {
+    if (isRetiredBucket(bucketIdAt(i32, at))) {
       this.counts.retired++
       return false
     }
@@ -191,7 +191,7 @@ export class MergingIterator {
       return false
     }
     const stable = replicated?.get(this.partition)
-    if (recordDedupIdCount(u8, at) > 0) {
+    if (dedupIdCountAt(u8, at) > 0) {
       const set = decodeRecord(u8, i32, at)
       const after = forgetDedupIds(set, 1000 * (stable?.horizonMs ?? nowMs))
       if (after !== set) this.#show(after)
@@ -200,14 +200,14 @@ export class MergingIterator {
     if (stable !== undefined) {
       if (!isPurgeable(u8, i32, at, stable)) return true
       if (dropsTombstones) this.counts.droppedTombstones++
-      else if ((recordFlags(u8, at) & RecordFlag.tombstone) === 0) {
+      else if ((flagsAt(u8, at) & RecordFlag.tombstone) === 0) {
         // The record may still hide an older version, but its values can go.
         this.counts.expired++
         this.#show(expire(decodeRecord(u8, i32, at, withoutValues), Number.POSITIVE_INFINITY, 0))
       }
       return !dropsTombstones
     }
-    if (recordFlags(u8, at) & RecordFlag.expiry && this.#mayBeExpired(u8, i32, at)) {
+    if (flagsAt(u8, at) & RecordFlag.expiry && this.#mayBeExpired(u8, i32, at)) {
       const set = decodeRecord(u8, i32, at)
       const after = expire(set, nowMs, graceMs)
       if (after !== set) {
@@ -224,8 +224,8 @@ export class MergingIterator {
   }
 
   #mayBeExpired(u8: Uint8Array, i32: Int32Array, at: number): boolean {
-    if ((recordFlags(u8, at) & RecordFlag.simple) === 0) return true
-    if (recordFlags(u8, at) & RecordFlag.tombstone) return false
+    if ((flagsAt(u8, at) & RecordFlag.simple) === 0) return true
+    if (flagsAt(u8, at) & RecordFlag.tombstone) return false
     return simpleExpiry(u8, i32, at) + this.#options.graceMs <= this.#options.nowMs
   }
 
@@ -276,7 +276,7 @@ export class MergingIterator {
   }
 
   #copyOwn(u8: Uint8Array, i32: Int32Array, at: number): void {
-    const bytes = recordBytesAt(i32, at)
+    const bytes = sizeAt(i32, at)
     this.#ensureCapacity(bytes)
     this.#own.set(u8.subarray(at, at + bytes))
     this.#showOwn()
@@ -285,12 +285,12 @@ export class MergingIterator {
   /** Replaces the version set of the current record. */
   #show(set: VersionSet): void {
     const { u8, i32, at } = this
-    const keyBytes = recordKeyBytes(u8, at)
-    const keyStart = recordKeyStart(at)
+    const keyBytes = keyBytesAt(u8, at)
+    const keyStart = keyStartAt(at)
     const key = u8.slice(keyStart, keyStart + keyBytes)
-    const slot = recordSlot(u8, at)
-    const bucketId = recordBucket(i32, at)
-    this.#ensureCapacity(recordBytesOf(set, keyBytes))
+    const slot = slotAt(u8, at)
+    const bucketId = bucketIdAt(i32, at)
+    this.#ensureCapacity(sizeOfRecord(set, keyBytes))
     encodeRecord(this.#own, this.#ownWords, 0, slot, bucketId, key, 0, keyBytes, set)
     this.#showOwn()
   }
@@ -312,6 +312,6 @@ export class MergingIterator {
 
 function compareSources(a: RecordSource, b: RecordSource): number {
   if (a.partition !== b.partition) return a.partition - b.partition
-  const keyStart = recordKeyStart(b.at)
-  return compareRecordKey(a.u8, a.i32, a.at, recordBucket(b.i32, b.at), b.u8, keyStart, recordKeyBytes(b.u8, b.at))
+  const keyStart = keyStartAt(b.at)
+  return compareRecordKey(a.u8, a.i32, a.at, bucketIdAt(b.i32, b.at), b.u8, keyStart, keyBytesAt(b.u8, b.at))
 }

@@ -21,7 +21,7 @@ import { KeyHash } from '../../../../base/hashing/key-hash.ts'
 import type { Crc32, Disk } from '../../../../env.ts'
 import type { DotBounds } from '../../../../model/versions/dot-bounds.ts'
 import { SharedCache } from '../../memory/shared-cache.ts'
-import { recordBytesAt, recordHeaderBytes, translateActors } from '../../record.ts'
+import { recordHeaderBytes, sizeAt, translateActors } from '../../record.ts'
 import { filterSeed } from '../format/bloom-filter.ts'
 import {
   type BlockCodec,
@@ -313,7 +313,7 @@ export class TableFinder {
   ): boolean {
     if (!cache.find(opening, this.#hash.low | recordPieceBit)) return false
     const { i32, start } = cache
-    const bytes = recordBytesAt(i32, start)
+    const bytes = sizeAt(i32, start)
     if (bytes > cache.frameBytes || bytes < recordHeaderBytes) return false
     if (compareRecordKey(cache.u8, i32, start, bucketId, key, keyStart, keyBytes) !== 0) return false
     if (!this.#copyOut(cache, start, bytes)) return false
@@ -323,7 +323,7 @@ export class TableFinder {
 
   /** Stores the record that was found without its block, if it fits into a frame. */
   #cacheAlone(cache: SharedCache, opening: number): void {
-    const words = recordBytesAt(this.i32, this.at) >>> 2
+    const words = sizeAt(this.i32, this.at) >>> 2
     cache.insert(opening, this.#hash.low | recordPieceBit, this.i32, 0, this.i32, this.at >>> 2, words)
   }
 
@@ -403,7 +403,7 @@ export class TableFinder {
       this.blockHits++
       return false
     }
-    const bytes = recordBytesAt(i32, at)
+    const bytes = sizeAt(i32, at)
     if (bytes > blocks.frameBytes || !this.#copyOut(blocks, at, bytes)) return undefined
     this.blockHits++
     return true
@@ -495,7 +495,7 @@ export class TableFinder {
     this.at = findInBlock(this.u8, this.i32, start, end, blockRecords(words, 0), bucketId, key, keyStart, keyBytes)
     if ((headWords + payloadWords) * 4 <= frameBytes)
       this.#blocks.insert(opening, block, words, headWords, this.i32, start >>> 2, payloadWords)
-    else if (this.at >= 0 && recordBytesAt(this.i32, this.at) <= frameBytes) this.#cacheAlone(this.#blocks, opening)
+    else if (this.at >= 0 && sizeAt(this.i32, this.at) <= frameBytes) this.#cacheAlone(this.#blocks, opening)
     else if (wasLoaded || end - start <= sharedBlockBytesMax)
       this.#blocks.insertLarge(opening, block, words, headWords, this.i32, start >>> 2, payloadWords)
     return this.at >= 0

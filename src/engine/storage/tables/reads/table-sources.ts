@@ -1,6 +1,6 @@
 /** Merge inputs that iterate over a part of a table. */
 import { noBytes } from '../../../../base/bytes.ts'
-import { recordBucket } from '../../record.ts'
+import { bucketIdAt } from '../../record.ts'
 import { TableIterator, type TableIteratorOptions } from '../format/sstable-iterator.ts'
 
 /**
@@ -57,9 +57,9 @@ export class BucketSource extends TableIterator {
   override next(): boolean {
     let isThere = this.#isBegun ? super.next() : this.seek(this.#firstPartition, this.#bucketId, noBytes)
     this.#isBegun = true
-    while (isThere && recordBucket(this.i32, this.at) !== this.#bucketId) {
+    while (isThere && bucketIdAt(this.i32, this.at) !== this.#bucketId) {
       // If the record is before the bucket, seek in the same partition, otherwise in the next one.
-      const isBefore = recordBucket(this.i32, this.at) < this.#bucketId
+      const isBefore = bucketIdAt(this.i32, this.at) < this.#bucketId
       isThere = this.seek(this.partition + (isBefore ? 0 : 1), this.#bucketId, noBytes)
     }
     return isThere

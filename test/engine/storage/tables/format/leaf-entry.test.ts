@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { KeyHash } from '../../../../../src/base/hashing/key-hash.ts'
 import { SeededRandom } from '../../../../../src/base/seeded-random.ts'
-import { encodeRecord, recordBytesOf } from '../../../../../src/engine/storage/record.ts'
+import { encodeRecord, sizeOfRecord } from '../../../../../src/engine/storage/record.ts'
 import { LeafEntry } from '../../../../../src/engine/storage/tables/format/leaf-entry.ts'
 import { ActorRegistry } from '../../../../../src/model/versions/actor-registry.ts'
 import type { VersionSet } from '../../../../../src/model/versions/version-set.ts'
@@ -38,7 +38,7 @@ test('LeafEntry: hashes are invertible, so different dots of a key never collide
       lastBlindStamp: undefined,
       dedupIds: [],
     }
-    const u8 = new Uint8Array((recordBytesOf(set, key.length) + 7) & ~7)
+    const u8 = new Uint8Array((sizeOfRecord(set, key.length) + 7) & ~7)
     const i32 = new Int32Array(u8.buffer)
     encodeRecord(u8, i32, 0, 0, 1, key, 0, key.length, set)
     entry.setRecord(u8, i32, 0, actors).computeHash()
