@@ -67,7 +67,7 @@ export class AvailableApplier implements Applier {
     if (isPlain && !isReplicated && !isDelete) writer.find()
     else {
       try {
-        if (!writer.lookup()) return 'block'
+        if (!writer.lookup()) return 'needsBlock'
       } catch (error) {
         // On a single node, a plain delete must succeed even if the key's table block is damaged,
         // so that the user can get rid of the key.
@@ -128,7 +128,8 @@ export class AvailableApplier implements Applier {
     const sync = writer.mustSync()
     // A write that adds no data, or deletes an existing key, may use the space that is reserved for
     // deletes. Otherwise a full store could not be emptied.
-    if (!writer.stage(record, bytes, growth, growth <= 0 || (isDelete && (exists || isDamaged)), sync)) return 'space'
+    if (!writer.stage(record, bytes, growth, growth <= 0 || (isDelete && (exists || isDamaged)), sync))
+      return 'needsSpace'
     store.useCounter(partition, counter)
     if (isReplicated) {
       result.create(0, record.portableBytes).closedMs = closedMs
@@ -158,7 +159,7 @@ export class AvailableApplier implements Applier {
     // If the key or the client's context already covers the next counter, a version with that dot
     // would count as replaced. The shard must then take a new actor. Check this even if nothing
     // will be written, because a later write would get that counter.
-    if (this.#isCounterKnown(dot.counter, set, mutation)) return 'actor'
+    if (this.#isCounterKnown(dot.counter, set, mutation)) return 'needsActor'
     // A write with a stamp before the closed timestamp is not applied, because a tombstone that
     // would defeat it may have been purged. The response has the closed timestamp, so that the
     // coordinator can retry with a later stamp.
@@ -199,7 +200,7 @@ export class AvailableApplier implements Applier {
     }
     const growth = bytes - writer.oldMemoryBytes
     const sync = writer.mustSync()
-    if (!writer.stage(next, bytes, growth, growth <= 0 || (isDelete && oldBytes > 0), sync)) return 'space'
+    if (!writer.stage(next, bytes, growth, growth <= 0 || (isDelete && oldBytes > 0), sync)) return 'needsSpace'
     if (isDotAssigned) store.useCounter(partition, dot.counter)
     this.#describe(next, actor, nowMs)
     return writer.respond(flags, sync, true)

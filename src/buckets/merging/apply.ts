@@ -55,7 +55,7 @@ export class MergingApplier implements Applier {
     // version with a new dot, and the deleted values would return.
     if (frame.has(RequestFlag.resyncing) || store.partitions.resyncGeneration(partition) !== 0)
       return new SunwiseError('RESYNCING', `Partition ${partition} lost data on this node and is being repaired`)
-    if (!writer.lookup()) return 'block'
+    if (!writer.lookup()) return 'needsBlock'
     const mutation = decodeMutation(frame.body)
     const edits = mutation && decodeEdits(mutation.operand)
     if (edits === undefined) return malformed('edit')
@@ -80,7 +80,7 @@ export class MergingApplier implements Applier {
     // If the key already covers the next counter, the new version would count as replaced. The
     // shard must then take a new actor, as it must when the counters of the edits would overflow.
     if (covers(set.vector, actor, dot.counter) || !Number.isSafeInteger(countersPerDot * (dot.counter + 1)))
-      return 'actor'
+      return 'needsActor'
     const clockMs = Math.floor(writer.time.epochMs())
     const closedMs = writer.closedMs(clockMs)
     // If this node's clock is behind the horizon, values that expired before the horizon must still
@@ -133,7 +133,7 @@ export class MergingApplier implements Applier {
     // that is reserved for deletes, or a full store could not be emptied.
     const isRemoval = store.found.bytes > 0 && !writes.some(({ edit }) => addsFields(edit))
     const sync = writer.mustSync()
-    if (!writer.stage(next, bytes, growth, growth <= 0 || isRemoval, sync)) return 'space'
+    if (!writer.stage(next, bytes, growth, growth <= 0 || isRemoval, sync)) return 'needsSpace'
     store.useCounter(partition, dot.counter)
     const record = frame.has(RequestFlag.replicated) ? encodeSet(next, actors) : noBytes
     result.createWith(0, encodeOutcomes(outcomes, digest(next, actors), record))

@@ -148,7 +148,7 @@ export class StrongApplier implements Applier {
     // Refuse a late step of an earlier term, which must not write after the steps of a later one.
     if (term > 0 && term < this.#terms[partition]!) return laterLeader(this.#terms[partition]!)
     this.#terms[partition] = term
-    if (this.#store.staged.isNearlyFull) return 'sync'
+    if (this.#store.staged.isNearlyFull) return 'needsSync'
     const blockReason = frame.kind === FrameKind.apply ? this.#applyInPlace() : notInPlace
     if (blockReason !== notInPlace) return blockReason
     const beganMs = clock.monotonicMs()
@@ -163,7 +163,7 @@ export class StrongApplier implements Applier {
     const writer = this.#writer
     const { store, frame, record } = writer
     const { term, partition } = frame
-    if (!writer.lookup()) return 'block'
+    if (!writer.lookup()) return 'needsBlock'
     // Reserved keys hold intents and idempotency records, which only the general path handles.
     if (!writer.loadOld() || isReservedKey(frame.u8, frame.keyStart)) return notInPlace
     const exists = record.count > 0
@@ -176,7 +176,7 @@ export class StrongApplier implements Applier {
     if (term > oldTerm && !frame.has(RequestFlag.prepared)) return this.#askToPrepare()
     const counter = store.nextCounter(partition)
     // A version whose dot the key already covers would count as replaced, so take a new actor.
-    if (record.covers(store.actor, counter)) return 'actor'
+    if (record.covers(store.actor, counter)) return 'needsActor'
     // A single node has no term. It keeps that of the record, which may have been written in a
     // cluster, so that the key's ballots still grow.
     const ballotTerm = term > 0 ? term : oldTerm
@@ -199,7 +199,8 @@ export class StrongApplier implements Applier {
     // use the space that is reserved for deletes.
     const grows = !record.isTombstone && record.value.length > oldLength
     const isNew = !exists || (store.found.isInTable && !record.isTombstone)
-    if (!writer.stage(record, bytes, grows ? bytes - writer.oldMemoryBytes : 0, !grows && !isNew, true)) return 'space'
+    if (!writer.stage(record, bytes, grows ? bytes - writer.oldMemoryBytes : 0, !grows && !isNew, true))
+      return 'needsSpace'
     store.useCounter(partition, counter)
     const { response } = this.#inPlace
     const result = (term > 0 ? this.#response : writer.result).create(ResponseFlag.response, response.length)
@@ -293,7 +294,7 @@ export class StrongApplier implements Applier {
       this.#hash.update(bucketId, key, 0, key.length)
       const hash = this.#hash.low
       if (store.lookup(partition, hash, bucketId, key, 0, key.length, this.#writer.parts.blocks()) === Seek.waits)
-        return 'block'
+        return 'needsBlock'
       // A small request may name hundreds of large values, and could exhaust the shard's memory.
       // Only values from tables count, because only they are copied.
       if (store.found.isInTable && this.#kept.copiedBytes + store.found.bytes > store.options.budgetBytes / 2) {
@@ -379,7 +380,7 @@ export class StrongApplier implements Applier {
     const counter = store.nextCounter(partition)
     const loaded = writes.map(({ key }) => step.keys.get(keyText(key))!)
     // A version whose dot the key already covers would count as replaced, so take a new actor.
-    if (loaded.some(({ set }) => covers(set.vector, store.actor, counter))) return 'actor'
+    if (loaded.some(({ set }) => covers(set.vector, store.actor, counter))) return 'needsActor'
     const sets = writes.map(({ content, metadata }, index): VersionSet => {
       const dot = { actor: store.actor, counter: counter + index }
       return {
@@ -410,7 +411,7 @@ export class StrongApplier implements Applier {
         old.bytes === 0 || (old.isInTable && writes[at]!.content !== undefined && !isReservedKey(key)),
     )
     let address = store.allocate(bytes, grows ? growthBytes : 0, grows || isNew ? 'grow' : 'delete')
-    if (address === 0) return 'space'
+    if (address === 0) return 'needsSpace'
     for (const [index, { key, hash, old }] of loaded.entries()) {
       const u8 = store.arena.u8Of(address)
       const i32 = store.arena.i32Of(address)

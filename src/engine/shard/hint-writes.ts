@@ -20,7 +20,7 @@ export function keepHint(writer: KeyWriter): BlockReason {
   const { store, frame } = writer
   assert(frame.bucketId === hintBucketId, 'A hint must be in the hint bucket')
   if (!isHintValue(frame.body)) return malformed('record')
-  if (!writer.lookup()) return 'block'
+  if (!writer.lookup()) return 'needsBlock'
   const [old] = store.setOf(store.found).versions
   const existing = old?.tombstone === false ? old.value : undefined
   const value = existing === undefined ? frame.body : mergeHintValues(existing, frame.body)
@@ -67,7 +67,7 @@ function stageHint(writer: KeyWriter, value: Uint8Array | undefined): BlockReaso
   // A tombstone needs no sync (see `dropHint`). It may also use the space that is reserved for
   // deletes, as may a hint that does not grow.
   const sync = value !== undefined && writer.mustSync()
-  if (!writer.stage(set, bytes, growth, value === undefined || growth <= 0, sync)) return 'space'
+  if (!writer.stage(set, bytes, growth, value === undefined || growth <= 0, sync)) return 'needsSpace'
   writer.result.create(0, 0)
   return writer.respond(0, sync, true)
 }

@@ -18,12 +18,14 @@ import { BurstClock } from './burst-clock.ts'
 import type { ShardClock, ShardResponses } from './shard-responses.ts'
 
 /**
- * Why a request was not applied. `block`: a table block must be read first. `space`: the store has
- * no space for the record (see `ShardStore.refusal`). `actor`: the node must take a new actor
- * first. `sync`: too many records wait for the disk. An error: the request has failed.
- * Undefined: it was applied.
+ * Why a request was not applied. Undefined if it was applied, and an error if it has failed.
+ *
+ * - `needsBlock`: a block of a table must be read first.
+ * - `needsSpace`: the store has no space for the record (see `ShardStore.refusal`).
+ * - `needsSync`: too many records wait for the disk.
+ * - `needsActor`: the node must take a new actor first.
  */
-export type BlockReason = 'block' | 'space' | 'sync' | 'actor' | SunwiseError | undefined
+export type BlockReason = 'needsBlock' | 'needsSpace' | 'needsSync' | 'needsActor' | SunwiseError | undefined
 
 /** Applies the requests that assign dots, for one kind of bucket. */
 export type Applier = {

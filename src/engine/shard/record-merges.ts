@@ -46,7 +46,7 @@ export class RecordMerges {
     if (dotSet === undefined) {
       return new SunwiseError('NOT_READY', `Cannot merge into partition ${partition}: it is not marked as replicated`)
     }
-    if (!writer.lookup()) return 'block'
+    if (!writer.lookup()) return 'needsBlock'
     const blockReason = writer.loadOld() ? this.#replaceOld(dotSet) : notInPlace
     return blockReason === notInPlace ? this.#mergeDecoded(dotSet) : blockReason
   }
@@ -99,7 +99,7 @@ export class RecordMerges {
     // The other replica knows a write of this node's actor that is missing here, for example after
     // a restore of old files. The node needs a new actor, or it would assign the same dot to
     // another write.
-    if (counterOf(incoming.vector, store.actor) >= store.nextCounter(partition)) return 'actor'
+    if (counterOf(incoming.vector, store.actor) >= store.nextCounter(partition)) return 'needsActor'
     // An exchange appends the other replica's dot set to the record. It shows which local versions
     // that replica has deleted, even if it has purged their tombstones.
     const theirs = recordEnd === bodyEnd ? undefined : DotSet.decode(u8, pad4(recordEnd), bodyEnd, indexOf)
@@ -164,7 +164,7 @@ export class RecordMerges {
     // Always sync a strong record. A read counts every replica that returns the record towards its
     // majority. If a crash then undid the record here, a later read could return an older value.
     const sync = hasBallot || writer.mustSync()
-    if (!writer.stage(next, bytes, isNeeded ? 0 : bytes - oldMemoryBytes, frees, sync)) return 'space'
+    if (!writer.stage(next, bytes, isNeeded ? 0 : bytes - oldMemoryBytes, frees, sync)) return 'needsSpace'
     return this.#respondToMerge(causalContext, flags, sync, true)
   }
 

@@ -296,10 +296,10 @@ export class Shard {
     if (blockReason === undefined) {
       if (kind === FrameKind.read) this.counts.shardThreadReads++
       else if (kind !== FrameKind.keepHint && kind !== FrameKind.dropHint) this.counts.writes++
-    } else if (blockReason === 'block') this.#waiting.waitFor('block', thread, u8, i32, start)
-    else if (blockReason === 'space') this.#parkOrRefuse(thread, id, u8, start)
-    else if (blockReason === 'sync') this.#waiting.park(thread, u8, start)
-    else if (blockReason === 'actor') this.#refuseStale(thread, id)
+    } else if (blockReason === 'needsBlock') this.#waiting.waitFor('block', thread, u8, i32, start)
+    else if (blockReason === 'needsSpace') this.#parkOrRefuse(thread, id, u8, start)
+    else if (blockReason === 'needsSync') this.#waiting.park(thread, u8, start)
+    else if (blockReason === 'needsActor') this.#refuseStale(thread, id)
     else this.#refuse(thread, id, blockReason)
   }
 
@@ -357,7 +357,7 @@ export class Shard {
   #get(): BlockReason {
     const { writer, store } = this
     const { frame, thread } = writer
-    if (!writer.lookup()) return 'block'
+    if (!writer.lookup()) return 'needsBlock'
     const { u8, i32, at, bytes, address, isIndexed } = store.found
     store.workBytes += bytes
     // The shard does not know which single records are synced. So it reports a record as durable
@@ -377,7 +377,7 @@ export class Shard {
   #whyNoDots(): BlockReason {
     const { deadline, partition } = this.writer.frame
     const { partitions } = this.store
-    if (this.#control[ControlWord.needsNewActor] === 1) return 'actor'
+    if (this.#control[ControlWord.needsNewActor] === 1) return 'needsActor'
     // A frame has only the low 32 bits of its deadline. `| 0` keeps the difference right when they
     // wrap around.
     if (((deadline - this.writer.time.monotonicMs()) | 0) < 0) {
