@@ -3,7 +3,7 @@
  * Each row replaces all values of its key, and is synced on a majority at least.
  *
  * The page is not trusted, so all of it is checked before the first write. Then a load
- * (cluster/bulk/loads.ts) stores what it can as tables, and the remaining rows are put. A row can be
+ * (cluster/bulk/bulk-loads.ts) stores what it can as tables, and the remaining rows are put. A row can be
  * written any number of times, so the client repeats those that have failed.
  */
 import { keyText } from '../base/bytes.ts'
@@ -29,7 +29,7 @@ import { checkInternalKey } from './router.ts'
 export type CheckedRow = ParsedRow & { readonly index: number; readonly bytes: number }
 
 export type RowWriteOptions = Pick<WriteRequestOptions, 'user' | 'signal'> & {
-  readonly router: Pick<DataRequests, 'mutate' | 'load'>
+  readonly router: Pick<DataRequests, 'mutate' | 'bulkLoad'>
   readonly clock: Clock
   readonly bucket: ResolvedBucket
   readonly timeoutMs: number
@@ -135,7 +135,7 @@ class PageWrite {
       } else this.#puts.push(row)
     }
     if (bytes < loadBytesMin) return this.#putRest(loadable)
-    router.load(bucket, loadable, timeoutMs / 2, (_error, outcome) => {
+    router.bulkLoad(bucket, loadable, timeoutMs / 2, (_error, outcome) => {
       if (outcome === undefined) return this.#putRest(loadable)
       const { heldKeys, isCongested } = outcome
       const held = heldKeys.size === 0 ? [] : loadable.filter(({ key }) => heldKeys.has(keyText(key)))

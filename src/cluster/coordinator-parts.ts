@@ -32,8 +32,8 @@ export type CoordinatorOptions = {
   readonly routes: Routes
   readonly replicas: { of(node: string): Service }
   readonly hints: HintSink
-  /** Runs `load` requests (bulk/loads.ts). Without it, they are refused. */
-  readonly loads?: Service
+  /** Runs `load` requests (bulk/bulk-loads.ts). Without it, they are refused. */
+  readonly bulkLoads?: Service
   /**
    * The terms below which this node refuses the leaders of strong buckets (replica/acceptor.ts).
    */

@@ -17,8 +17,8 @@ import { ChosenRecords } from '../buckets/strong/chosen-records.ts'
 import type { LeadershipOptions } from '../buckets/strong/leadership.ts'
 import { Promises } from '../buckets/strong/promises.ts'
 import { leaderOf } from '../buckets/strong/term.ts'
+import { BulkLoads } from '../cluster/bulk/bulk-loads.ts'
 import { type Confirm, ConfirmCall } from '../cluster/bulk/confirm.ts'
-import { Loads } from '../cluster/bulk/loads.ts'
 import { ClusterPeers, type PeerSettings } from '../cluster/cluster-peers.ts'
 import { QuorumList } from '../cluster/coordinator/quorum-list.ts'
 import { DataChannel } from '../cluster/data-channel.ts'
@@ -154,7 +154,7 @@ export class ClusterMember {
   readonly reports: Reports
   readonly #options: ClusterMemberOptions
   readonly #lists: QuorumList
-  readonly #loads: Loads
+  readonly #bulkLoads: BulkLoads
   readonly #chosenRecords: ChosenRecords
   readonly #resyncList: ResyncList
   readonly #data: DataChannel
@@ -287,7 +287,7 @@ export class ClusterMember {
     const { hints, replicaManager, transfers, backlogs, siteLags } = this.repair
 
     // The requests of clients.
-    this.#loads = new Loads({ ...options, self, routing, replicas, localShards, congestion })
+    this.#bulkLoads = new BulkLoads({ ...options, self, routing, replicas, localShards, congestion })
     this.coordinator = new Coordinator({
       ...options,
       self,
@@ -299,7 +299,7 @@ export class ClusterMember {
       bucketOf,
       hints,
       reachability,
-      loads: this.#loads,
+      bulkLoads: this.#bulkLoads,
     })
     const { replicaWaits } = this.coordinator.parts
     this.#lists = new QuorumList({ self, clock, routing, replicas, clusterKey, replicaWaits })
@@ -352,7 +352,7 @@ export class ClusterMember {
       congestion,
       leader: this.coordinator.kinds.strong.leader,
       relays: this.coordinator.relays,
-      loads: this.#loads.receiver,
+      bulkLoads: this.#bulkLoads.receiver,
     })
     this.#data = new DataChannel({
       clock,
@@ -468,7 +468,7 @@ export class ClusterMember {
   /** Number of unfinished requests, including completed writes that still wait for replicas. */
   get pendingCount(): number {
     const { pendingCount, siteLinks } = this.coordinator
-    return pendingCount + siteLinks.pendingCount + this.#lists.pendingCount + this.#loads.pendingCount
+    return pendingCount + siteLinks.pendingCount + this.#lists.pendingCount + this.#bulkLoads.pendingCount
   }
 
   /** Whether any work is left that advances on ticks. */
@@ -635,7 +635,7 @@ export class ClusterMember {
     this.localShards.tick()
     this.coordinator.tick()
     this.#lists.tick()
-    this.#loads.receiver.tick(nowMs)
+    this.#bulkLoads.receiver.tick(nowMs)
     this.router.tick()
     this.notifications.tick()
     this.peers.packets.tick()

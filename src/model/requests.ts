@@ -378,8 +378,8 @@ export type DataRequests = {
    * The request is copied before the call returns.
    */
   runCommandSequence(bucket: ResolvedBucket, request: CommandSequenceRequest, done: Callback<Uint8Array>): void
-  /** Stores checked rows of an available bucket as tables (cluster/bulk/loads.ts). After an error, put them. */
-  load(bucket: ResolvedBucket, rows: readonly ParsedRow[], timeoutMs: number, done: Callback<LoadOutcome>): void
+  /** Stores checked rows of an available bucket as tables (cluster/bulk/bulk-loads.ts). After an error, put them. */
+  bulkLoad(bucket: ResolvedBucket, rows: readonly ParsedRow[], timeoutMs: number, done: Callback<BulkOutcome>): void
   list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>): void
 }
 
@@ -402,7 +402,7 @@ export type RowValue = {
 
 export type ParsedRow = { readonly partition: number; readonly key: Uint8Array; readonly values: readonly RowValue[] }
 
-export type LoadOutcome = {
+export type BulkOutcome = {
   /** The dots that a first replica has assigned. */
   readonly ranges: DotRange[]
   /** The keys that a replica may have had before, as `keyText`. They still need a put. */

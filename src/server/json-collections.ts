@@ -18,7 +18,7 @@ export function withJsonCollections(store: DataRequests): DataRequests {
     batch: (bucket, operations, options, done) => store.batch(bucket, indexed(bucket, operations), options, done),
     transact: (bucket, operations, options, done) => store.transact(bucket, indexed(bucket, operations), options, done),
     list: (bucket, options, done) => store.list(bucket, options, done),
-    load: (bucket, rows, timeoutMs, done) => store.load(bucket, rows, timeoutMs, done),
+    bulkLoad: (bucket, rows, timeoutMs, done) => store.bulkLoad(bucket, rows, timeoutMs, done),
     runCommandSequence: (bucket, request, done) => store.runCommandSequence(bucket, request, done),
   }
 }

@@ -1,7 +1,7 @@
 /** Golden vectors of formats that have no test file of their own. ./declared-formats.test.ts says how to add one. */
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { encodeLoad, encodeOutcome, encodeStep } from '../../src/cluster/bulk/load-codec.ts'
+import { encodeBulkLoad, encodeOutcome, encodeStep } from '../../src/cluster/bulk/bulk-codec.ts'
 import { encodeReceipt } from '../../src/cluster/receipts.ts'
 import { dataMessage } from '../../src/cluster/replica/peer-network.ts'
 import { open } from '../../src/index.ts'
@@ -21,7 +21,7 @@ test('Format of bulk loads: the encoding is fixed', (t) => {
   const row = { partition: 9, key, values: [{ value, contentType: 'x/y', expiresAtMs: 9000 }] }
   const ranges = [{ low: 1, high: 2, partition: 9, first: 3, count: 4 }]
   t.assert.snapshot({
-    load: bodyOf(encodeLoad(1, [row], { timeUs: 5000, id: 6 }, 7)),
+    load: bodyOf(encodeBulkLoad(1, [row], { timeUs: 5000, id: 6 }, 7)),
     chunk: bodyOf(encodeStep(1, 9, { id: 5, index: 6, checksum: 7, entries: value })),
     commit: bodyOf(encodeStep(1, 9, { id: 5, index: 6, epoch: 7, stampMs: 8, ranges })),
     outcome: bodyOf(encodeOutcome({ ranges, heldKeys: new Set(['key']), isCongested: true })),

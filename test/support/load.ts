@@ -1,12 +1,12 @@
 /** One step of a client. `count` numbers its steps from 0. The result `'done'` ends the client. */
-export type LoadStep = (client: number, count: number) => Promise<unknown>
+export type BulkStep = (client: number, count: number) => Promise<unknown>
 
 /** Runs concurrent clients, each one step after the other, until the load is stopped. */
 export class Load implements AsyncDisposable {
   readonly #clients: readonly Promise<void>[]
   #isStopped = false
 
-  constructor(clients: number, step: LoadStep) {
+  constructor(clients: number, step: BulkStep) {
     this.#clients = Array.from({ length: clients }, async (_, client) => {
       for (let count = 0; !this.#isStopped; count++) if ((await step(client, count)) === 'done') return
     })

@@ -20,7 +20,7 @@ export function availableCoordinator(parts: CoordinatorParts): BucketCoordinator
   return {
     serviceOf(frame) {
       if (frame.isPlainRead) return reads
-      return frame.kind === FrameKind.write ? writes : frame.kind === FrameKind.load ? parts.loads : undefined
+      return frame.kind === FrameKind.write ? writes : frame.kind === FrameKind.load ? parts.bulkLoads : undefined
     },
     scopeOf: scopeOfLevelCode,
   }

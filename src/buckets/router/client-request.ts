@@ -26,7 +26,7 @@ export type RouterServices = ResponseBuilderOptions & {
    */
   readonly service: Service
   /** Runs loads on a single node, which has no coordinator. */
-  readonly loads?: Service
+  readonly bulkLoads?: Service
   /** Durability for buckets that set none. */
   readonly durability: Durability
   /** Called for each degraded response. A page of a list is one read. */

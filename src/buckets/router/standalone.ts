@@ -2,8 +2,8 @@
  * A node that is in no cluster: a topology with one member, which holds every partition forever.
  */
 
+import { BulkLoads } from '../../cluster/bulk/bulk-loads.ts'
 import type { Confirm } from '../../cluster/bulk/confirm.ts'
-import { Loads } from '../../cluster/bulk/loads.ts'
 import { QuorumList } from '../../cluster/coordinator/quorum-list.ts'
 import { OwnReplica } from '../../cluster/replica/own-replica.ts'
 import type { Routing } from '../../cluster/replica/routing.ts'
@@ -65,8 +65,11 @@ export function standalone(
   }
 }
 
-/** Returns the `loads` of its router. They need no ticks, because none of their frames can be lost. */
-export function standaloneLoads(parts: Pick<RouterServices, 'clock' | 'random' | 'localShards'>, crc32: Crc32): Loads {
+/** Returns the `bulkLoads` of its router. They need no ticks, because none of their frames can be lost. */
+export function standaloneBulkLoads(
+  parts: Pick<RouterServices, 'clock' | 'random' | 'localShards'>,
+  crc32: Crc32,
+): BulkLoads {
   const own = new OwnReplica(parts)
-  return new Loads({ ...parts, self, crc32, routing: () => routing, replicas: { own, of: () => own } })
+  return new BulkLoads({ ...parts, self, crc32, routing: () => routing, replicas: { own, of: () => own } })
 }

@@ -37,8 +37,8 @@ export type PeerRequestServerOptions = {
   readonly leader: Service
   /** Runs requests with the flag `relay` (../coordinator/replications.ts). */
   readonly relays: Service
-  /** Runs `load` requests (../bulk/load-receiver.ts). */
-  readonly loads: Service
+  /** Runs `load` requests (../bulk/bulk-receiver.ts). */
+  readonly bulkLoads: Service
   readonly server: Pick<ReplicaServer, 'bootIdOf'>
   /**
    * Called if another node needs a partition that lost data here. Its resync then starts at once.
@@ -163,7 +163,7 @@ export class PeerRequestServer {
     // peer.
     const responder = packets.responderOf(peer)
     if (refusal !== undefined) return responder.onResult(refusal, id)
-    if (kind === FrameKind.load) return this.#options.loads.submit(frame, responder, id)
+    if (kind === FrameKind.load) return this.#options.bulkLoads.submit(frame, responder, id)
     if (kind === FrameKind.list) return this.#list(packet, frame, timeoutMs, responder)
     if (kind === FrameKind.read && frame.has(RequestFlag.repair))
       return this.#readForRepair(frame, timeoutMs, responder)

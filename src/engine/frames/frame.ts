@@ -32,7 +32,7 @@ export const FrameKind = {
   drop: 19,
   // To a publisher (engine/notifications/notification-messages.ts), which responds with `notification`.
   subscribe: 20,
-  // Many new keys, to be stored as tables (cluster/bulk/load-codec.ts).
+  // Many new keys, to be stored as tables (cluster/bulk/bulk-codec.ts).
   load: 21,
   // Between the threads of a member (threads/request-link.ts, threads/thread-broadcasts.ts).
   request: 29,

@@ -55,7 +55,7 @@
  *     ingest      u32 id, u8 1 if all its transfers belong to moves
  *                 -> empty, once the table is durable
  *     load        in place of `ingest`: u32 id, u64 time of the stamp in ms | ranges of dots
- *                 (engine/storage/loaded-entries.ts), or none if the shard must assign them
+ *                 (engine/storage/bulk-entries.ts), or none if the shard must assign them
  *                 -> the ranges that it has assigned, once the table is durable
  *     unmerged    u32 id
  *                 -> u32 bucketId | the next entries of that bucket that the table lacks.

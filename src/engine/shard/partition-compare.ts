@@ -15,8 +15,8 @@ import { SunwiseError } from '../../base/errors.ts'
 import { DotSet, type DotSetFault } from '../../model/versions/dot-set.ts'
 import { treeLeaves, treeNodes } from '../../model/versions/hash-tree.ts'
 import { decodeStable, encodeAttested, encodeStable } from '../../model/versions/stability.ts'
-import { decodeRanges, encodeRanges } from '../storage/loaded-entries.ts'
-import { ShardLoad } from '../storage/partitions/shard-load.ts'
+import { decodeRanges, encodeRanges } from '../storage/bulk-entries.ts'
+import { BulkIngest } from '../storage/partitions/bulk-ingest.ts'
 import type { ShardStore } from '../storage/store.ts'
 import { CompareVerb, ResyncAction, Trace } from './command.ts'
 import { resyncActionIn, traceCountIn, treeNodesIn } from './command-codec.ts'
@@ -120,7 +120,7 @@ export class PartitionCompare {
         ingests.commit(id, reader.u8() === 1, (error) => done(error, noBytes))
         return undefined
       case CompareVerb.load: {
-        const load = new ShardLoad(
+        const load = new BulkIngest(
           this.#store,
           reader.u64(),
           decodeRanges(reader.view(reader.remaining))!,

@@ -6,7 +6,7 @@
  *
  * A command on a **cold** key needs a table block that is slow to read. Only later commands on keys
  * with the same hash wait behind it. This keeps commands on one key in order. A key is also cold
- * while a load writes it into a table (engine/storage/partitions/shard-load.ts).
+ * while a load writes it into a table (engine/storage/partitions/bulk-ingest.ts).
  *
  * On a single node, a strong request also waits while a script has locked its **slot**, the group
  * of keys that hash to the same number.

@@ -64,7 +64,7 @@ class Fixture {
     clock: this.clock,
     routing: this.#routing,
     routes: new Routes('self', this.#routing),
-    loads: { submit: () => assert.fail() },
+    bulkLoads: { submit: () => assert.fail() },
     relays: { submit: () => assert.fail('No entry is from another site') },
     replicas: replicasOf('self', this.#shards, {
       promises: this.#promises,

@@ -87,7 +87,7 @@ export class ControlledRouter implements DataRequests {
     this.#run(options, done, (node, respond) => node.list(bucket, options, this.#replacingReceipt(respond)))
   }
 
-  load(): void {
+  bulkLoad(): void {
     throw new Error('Only real nodes and the cluster simulator load tables')
   }
 

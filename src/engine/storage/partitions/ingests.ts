@@ -4,7 +4,7 @@
  *
  *   receiving    collects chunks in shared memory
  *   waiting      for its turn, for a flush, and a while if compactions are behind
- *   locking      only for a load (shard-load.ts): until its dots are synced, and earlier writes visible
+ *   locking      only for a load (bulk-ingest.ts): until its dots are synced, and earlier writes visible
  *   writing      a job writes the keys that are new to the shard as a table (tables/ingest.ts)
  *   committing   one catalog commit adds the table, or extends a growing one (tables/growing-tables.ts)
  *   settling     syncs the log, so that its position shows the change (repair/rollback-check.ts)
@@ -37,7 +37,7 @@ import type { LoggedTimes } from '../log/logged-times.ts'
 import { EntryReader } from '../page-entries.ts'
 import type { Chunk, SeenWrites } from '../tables/ingest.ts'
 import type { PreparedFlush } from '../tables/tables.ts'
-import type { ShardLoad } from './shard-load.ts'
+import type { BulkIngest } from './bulk-ingest.ts'
 import type { PartitionedStore, ShardPartitions } from './shard-partitions.ts'
 
 /** Size of a received table: this share of a shard's memory, at most `ingestBytesMax`. */
@@ -77,7 +77,7 @@ type Ingest = {
   readonly dotSets: Map<number, DotSet | undefined>
   done: Done | undefined
   isMove: boolean
-  load: ShardLoad | undefined
+  load: BulkIngest | undefined
   prepared: PreparedFlush | undefined
   /** The log position and staged ordinal that must be synced and published to end the phase. */
   syncTarget: { readonly position: number | undefined; readonly ordinal: number } | undefined
@@ -188,7 +188,7 @@ export class Ingests {
    *
    * @throws NOT_READY
    */
-  commit(id: number, isMove: boolean, done: Done, load?: ShardLoad): void {
+  commit(id: number, isMove: boolean, done: Done, load?: BulkIngest): void {
     const ingest = this.#ingestAt(id, 'receiving')
     ingest.chunks.sort((a, b) => a.partition - b.partition || a.bucketId - b.bucketId || a.start - b.start)
     ingest.phase = 'waiting'
@@ -280,7 +280,7 @@ export class Ingests {
     else this.#lock(ingest, ingest.load)
   }
 
-  #lock(ingest: Ingest, load: ShardLoad): void {
+  #lock(ingest: Ingest, load: BulkIngest): void {
     const refusal = load.refusal(ingest)
     if (refusal !== undefined) return this.#fail(ingest, refusal)
     this.#active = ingest

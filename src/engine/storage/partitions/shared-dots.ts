@@ -56,7 +56,7 @@ export type DotsSource = {
   readonly actors: () => ActorTable
   /** Undefined if the partition has no dot set, may have lost data, or may have purged a dot that its dot set lacks. */
   readonly completeDotSetOf: (partition: number) => DotSet | undefined
-  /** Whether the dot set may cover records that readers cannot see yet (shard-load.ts). */
+  /** Whether the dot set may cover records that readers cannot see yet (bulk-ingest.ts). */
   readonly isAhead: (partition: number) => boolean
   readonly stableOf: (partition: number) => Vector
 }

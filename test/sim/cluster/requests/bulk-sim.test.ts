@@ -1,4 +1,4 @@
-/** The pages of a restore (src/cluster/bulk/loads.ts), against faults and the writes of other clients. */
+/** The pages of a restore (src/cluster/bulk/bulk-loads.ts), against faults and the writes of other clients. */
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { checkRows, type WrittenRows, writeRows } from '../../../../src/buckets/row-writes.ts'

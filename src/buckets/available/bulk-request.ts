@@ -1,27 +1,27 @@
-/** Turns rows into the request frame of a load (cluster/bulk/loads.ts), with one stamp for all. */
+/** Turns rows into the request frame of a load (cluster/bulk/bulk-loads.ts), with one stamp for all. */
 
-import { emptyOutcome, encodeLoad, readOutcome } from '../../cluster/bulk/load-codec.ts'
+import { emptyOutcome, encodeBulkLoad, readOutcome } from '../../cluster/bulk/bulk-codec.ts'
 import { storeTimeOffsetMsOf } from '../../cluster/time/store-clock.ts'
 import { handlerOf } from '../../engine/frames/operation.ts'
 import { ResponseFrame } from '../../engine/frames/response-frame.ts'
-import type { Callback, LoadOutcome, ParsedRow, ResolvedBucket } from '../../model/requests.ts'
+import type { BulkOutcome, Callback, ParsedRow, ResolvedBucket } from '../../model/requests.ts'
 import { noId } from '../../model/versions/stamp.ts'
 import { type RouterParts, settingsHashOf } from '../router/client-request.ts'
 import { noWriteOptions } from '../router/mutations.ts'
 
-export function requestLoad(
-  { clock, member, mutations, service, loads = service }: RouterParts,
+export function requestBulkLoad(
+  { clock, member, mutations, service, bulkLoads = service }: RouterParts,
   bucket: ResolvedBucket,
   rows: readonly ParsedRow[],
   timeoutMs: number,
-  done: Callback<LoadOutcome>,
+  done: Callback<BulkOutcome>,
 ): void {
   // A single node orders writes itself, so its stamps only tell the time.
   const stamp =
     member === undefined
       ? { timeUs: 1000 * Math.floor(clock.epochMs()), id: noId }
       : mutations.stampOf(noWriteOptions, undefined)
-  const frame = encodeLoad(bucket.id, rows, stamp, storeTimeOffsetMsOf(clock))
+  const frame = encodeBulkLoad(bucket.id, rows, stamp, storeTimeOffsetMsOf(clock))
   const nowMs = clock.monotonicMs()
   frame.began = nowMs
   frame.deadline = Math.ceil(nowMs + timeoutMs)
@@ -32,6 +32,6 @@ export function requestLoad(
     readOutcome(result, outcome)
     done(undefined, outcome)
   })
-  loads.submit(frame, handler, 0)
+  bulkLoads.submit(frame, handler, 0)
   frame.release()
 }

@@ -6,7 +6,7 @@
  *   2. All other replicas, in every site, get those keys with their dots.
  *
  * So a load that fails halfway leaves what failed puts would leave, and exchanges repair that.
- * engine/storage/partitions/shard-load.ts has the rules for the dots.
+ * engine/storage/partitions/bulk-ingest.ts has the rules for the dots.
  *
  * A load succeeds only if all replicas have synced it within one epoch. It has no levels, hints or
  * retries, because after any failure its caller puts the rows (buckets/row-writes.ts). Nor has it a
@@ -20,7 +20,7 @@ import { RepairLimits } from '../../config.ts'
 import { handlerOf } from '../../engine/frames/operation.ts'
 import { type Handler, RequestFrame, type Service } from '../../engine/frames/request-frame.ts'
 import { ResponseFrame } from '../../engine/frames/response-frame.ts'
-import { assignDots, type EntrySpan } from '../../engine/storage/loaded-entries.ts'
+import { assignDots, type EntrySpan } from '../../engine/storage/bulk-entries.ts'
 import { EntryReader } from '../../engine/storage/page-entries.ts'
 import type { Crc32, Done } from '../../env.ts'
 import type { DotRange } from '../../model/versions/dot-set.ts'
@@ -28,10 +28,10 @@ import { idOfHash } from '../../model/versions/stamp.ts'
 import { nodesOf } from '../quorum.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { PageChunk } from '../replica/shard-ingest.ts'
-import { decodeLoad, emptyOutcome, encodeOutcome, encodeStep, type LoadStep, readOutcome } from './load-codec.ts'
-import { cannotLoad, LoadReceiver, type LoadReceiverOptions } from './load-receiver.ts'
+import { type BulkStep, decodeBulkLoad, emptyOutcome, encodeOutcome, encodeStep, readOutcome } from './bulk-codec.ts'
+import { BulkReceiver, type BulkReceiverOptions, cannotLoad } from './bulk-receiver.ts'
 
-export type LoadsOptions = LoadReceiverOptions & {
+export type BulkLoadsOptions = BulkReceiverOptions & {
   readonly self: string
   readonly crc32: Crc32
   readonly replicas: { of(node: string): Service }
@@ -40,15 +40,15 @@ export type LoadsOptions = LoadReceiverOptions & {
 /** The bytes of a load in flight to one replica. The requests of clients queue behind them. */
 const windowBytes = 2 * RepairLimits.transferChunkBytesMax
 
-export class Loads implements Service {
-  readonly receiver: LoadReceiver
-  readonly #options: LoadsOptions
+export class BulkLoads implements Service {
+  readonly receiver: BulkReceiver
+  readonly #options: BulkLoadsOptions
   /** Each has a copy of its page. Loads beyond `ingestsMax` are refused. */
   #running = 0
 
-  constructor(options: LoadsOptions) {
+  constructor(options: BulkLoadsOptions) {
     this.#options = options
-    this.receiver = new LoadReceiver(options)
+    this.receiver = new BulkReceiver(options)
   }
 
   get pendingCount(): number {
@@ -60,7 +60,7 @@ export class Loads implements Service {
     if (this.#running >= RepairLimits.ingestsMax) return handler.onResult(cannotLoad('too many loads run'), token)
     this.#running++
     const copy = new RequestFrame().copy(frame)
-    const load = new Load(this.#options, this.receiver, copy)
+    const load = new BulkLoad(this.#options, this.receiver, copy)
     load.run((error) => {
       this.#running--
       copy.release()
@@ -69,9 +69,9 @@ export class Loads implements Service {
   }
 }
 
-class Load {
+class BulkLoad {
   readonly outcome = emptyOutcome()
-  readonly #options: LoadsOptions
+  readonly #options: BulkLoadsOptions
   readonly #receiver: Service
   readonly #frame: RequestFrame
   readonly #routing: Routing
@@ -80,12 +80,12 @@ class Load {
   /** The replicas of each partition, beginning with the one that assigns the dots. */
   readonly #replicas: ReadonlyMap<number, readonly string[]>
 
-  constructor(options: LoadsOptions, receiver: Service, frame: RequestFrame) {
+  constructor(options: BulkLoadsOptions, receiver: Service, frame: RequestFrame) {
     this.#options = options
     this.#receiver = receiver
     this.#frame = frame
     this.#routing = options.routing()
-    const { stampMs, spans } = decodeLoad(frame.body)
+    const { stampMs, spans } = decodeBulkLoad(frame.body)
     this.#stampMs = stampMs
     this.#spans = spans
     this.#replicas = new Map(spans.map(({ partition }) => [partition, this.#replicasOf(partition)]))
@@ -162,7 +162,7 @@ class Load {
     const sendWindow: Done = (error) => {
       if (error !== undefined) return done(error)
       if (next === chunks.length) return this.#send(node, chunks[0]!.partition, commit, done)
-      const window: (PageChunk & LoadStep)[] = []
+      const window: (PageChunk & BulkStep)[] = []
       for (let bytes = 0; next < chunks.length && bytes < windowBytes; bytes += chunks[next++]!.entries.length)
         window.push({ ...chunks[next]!, id, index: next })
       forAll(window, (step, sent) => this.#send(node, step.partition, step, sent), sendWindow)
@@ -170,7 +170,7 @@ class Load {
     sendWindow(undefined)
   }
 
-  #send(node: string, partition: number, step: LoadStep, done: Done): void {
+  #send(node: string, partition: number, step: BulkStep, done: Done): void {
     const { self, replicas } = this.#options
     const handler = handlerOf((result) => {
       if (!(result instanceof ResponseFrame)) return done(result)

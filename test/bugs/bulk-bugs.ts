@@ -1,26 +1,27 @@
 /** Deliberate bugs in the loads of a restore. */
+
+import { BulkIngest } from '../../src/engine/storage/partitions/bulk-ingest.ts'
 import { Ingests } from '../../src/engine/storage/partitions/ingests.ts'
-import { ShardLoad } from '../../src/engine/storage/partitions/shard-load.ts'
 import type { Bug } from './bug.ts'
 import { wrap } from './inject.ts'
 
-const loads = (name: string) => ({ file: 'test/sim/cluster/requests/loads-sim.test.ts', name: `Loads: ${name}` })
-const shardLoad = 'src/engine/storage/partitions/shard-load.ts'
+const loads = (name: string) => ({ file: 'test/sim/cluster/requests/bulk-sim.test.ts', name: `Loads: ${name}` })
+const bulkIngest = 'src/engine/storage/partitions/bulk-ingest.ts'
 
 export const bugs: readonly Bug[] = [
   {
     name: 'loads a table before its dots are in the log',
-    patch: { file: shardLoad, find: 'this.#writeLog(() => store.logControl(', replace: 'true || $&' },
+    patch: { file: bulkIngest, find: 'this.#writeLog(() => store.logControl(', replace: 'true || $&' },
     test: loads('the dots of a failed load become stable, so tombstones can be purged'),
   },
   {
     name: 'loads a table on other replicas without its dots',
-    plant: () => wrap(ShardLoad, 'addDots', () => {}),
+    plant: () => wrap(BulkIngest, 'addDots', () => {}),
     test: loads('all replicas of two sites have the rows in tables, durably, and without gaps'),
   },
   {
     name: 'loads a table whose stamp is before the horizon',
-    patch: { file: shardLoad, find: 'this.#stampMs < closedMs', replace: 'false' },
+    patch: { file: bulkIngest, find: 'this.#stampMs < closedMs', replace: 'false' },
     test: loads('a load that the horizon has passed brings no deleted key back'),
   },
   {
@@ -31,7 +32,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'loads a table without reporting the keys of other replicas',
     patch: {
-      file: 'src/cluster/bulk/load-receiver.ts',
+      file: 'src/cluster/bulk/bulk-receiver.ts',
       find: 'outcome.heldKeys.add(',
       replace: 'if (ranges.length === 0) $&',
     },
@@ -39,7 +40,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'loads a table with the entries that the first replica has dropped',
-    patch: { file: 'src/cluster/bulk/loads.ts', find: 'heldKeys.size === 0', replace: 'true' },
+    patch: { file: 'src/cluster/bulk/bulk-loads.ts', find: 'heldKeys.size === 0', replace: 'true' },
     test: loads('a key keeps its value if the put after the load never comes'),
   },
   {

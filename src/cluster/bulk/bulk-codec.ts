@@ -1,5 +1,5 @@
 /**
- * The bodies of `load` frames (loads.ts). engine/storage/loaded-entries.ts has the entries and the ranges.
+ * The bodies of `load` frames (bulk-loads.ts). engine/storage/bulk-entries.ts has the entries and the ranges.
  *
  *   router to coordinator    u64 time of the stamp in ms | { u16 partition, u32 size, entries }*
  *   coordinator to replica   u64 id of the load, u32 index of the frame | chunk or commit
@@ -15,31 +15,36 @@ import { FrameKind } from '../../engine/frames/frame.ts'
 import { RequestFlag, RequestFrame } from '../../engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
 import {
+  bulkEntryOverheadMax,
   decodeRanges,
   type EntrySpan,
   encodeRanges,
-  loadedEntryOverheadMax,
-  writeLoadedEntry,
-} from '../../engine/storage/loaded-entries.ts'
-import type { LoadOutcome, ParsedRow } from '../../model/requests.ts'
+  writeBulkEntry,
+} from '../../engine/storage/bulk-entries.ts'
+import type { BulkOutcome, ParsedRow } from '../../model/requests.ts'
 import type { DotRange } from '../../model/versions/dot-set.ts'
 import type { Stamp } from '../../model/versions/stamp.ts'
 
-export type LoadChunk = { readonly checksum: number; readonly entries: Uint8Array }
-export type LoadCommit = { readonly epoch: number; readonly stampMs: number; readonly ranges: readonly DotRange[] }
-export type LoadStep = { readonly id: number; readonly index: number } & (LoadChunk | LoadCommit)
+export type BulkChunk = { readonly checksum: number; readonly entries: Uint8Array }
+export type BulkCommit = { readonly epoch: number; readonly stampMs: number; readonly ranges: readonly DotRange[] }
+export type BulkStep = { readonly id: number; readonly index: number } & (BulkChunk | BulkCommit)
 
 const spanHeadBytes = 6
 const stepHeadBytesMax = 25
 
-export const emptyOutcome = (): LoadOutcome => ({ ranges: [], heldKeys: new Set(), isCongested: false })
+export const emptyOutcome = (): BulkOutcome => ({ ranges: [], heldKeys: new Set(), isCongested: false })
 
 /** Returns the frame of a router, for sorted rows with one value each. `offsetMs` turns wall time into store time. */
-export function encodeLoad(bucketId: number, rows: readonly ParsedRow[], stamp: Stamp, offsetMs: number): RequestFrame {
+export function encodeBulkLoad(
+  bucketId: number,
+  rows: readonly ParsedRow[],
+  stamp: Stamp,
+  offsetMs: number,
+): RequestFrame {
   let bytesMax = 8
   for (const { key, values } of rows)
     bytesMax +=
-      spanHeadBytes + loadedEntryOverheadMax + key.length + values[0]!.contentType.length + values[0]!.value.length
+      spanHeadBytes + bulkEntryOverheadMax + key.length + values[0]!.contentType.length + values[0]!.value.length
   return frameOf(bucketId, RequestFlag.changes, bytesMax, (writer, body) => {
     writer.u64(Math.floor(stamp.timeUs / 1000))
     for (let at = 0; at < rows.length; ) {
@@ -50,7 +55,7 @@ export function encodeLoad(bucketId: number, rows: readonly ParsedRow[], stamp: 
       while (rows[at]?.partition === partition && writer.length - start < RepairLimits.transferChunkBytesMax) {
         const { key, values } = rows[at++]!
         const { value, contentType, expiresAtMs: wallMs } = values[0]!
-        writeLoadedEntry(
+        writeBulkEntry(
           writer,
           key,
           { value, contentType, expiresAtMs: wallMs === undefined ? 0 : wallMs + offsetMs },
@@ -62,7 +67,7 @@ export function encodeLoad(bucketId: number, rows: readonly ParsedRow[], stamp: 
   })
 }
 
-export function decodeLoad(body: Uint8Array): { readonly stampMs: number; readonly spans: readonly EntrySpan[] } {
+export function decodeBulkLoad(body: Uint8Array): { readonly stampMs: number; readonly spans: readonly EntrySpan[] } {
   const reader = new ByteReader(body)
   const stampMs = reader.u64()
   const spans: EntrySpan[] = []
@@ -75,7 +80,7 @@ export function decodeLoad(body: Uint8Array): { readonly stampMs: number; readon
   return { stampMs, spans }
 }
 
-export function encodeStep(bucketId: number, partition: number, step: LoadStep): RequestFrame {
+export function encodeStep(bucketId: number, partition: number, step: BulkStep): RequestFrame {
   const rest = 'entries' in step ? step.entries : encodeRanges(step.ranges)
   // With the flag `repair`, its round trip does not count as the latency of a client.
   const frame = frameOf(bucketId, RequestFlag.repair, stepHeadBytesMax + rest.length, (writer) => {
@@ -94,7 +99,7 @@ export function encodeStep(bucketId: number, partition: number, step: LoadStep):
 }
 
 /** Returns undefined if the body is malformed. The entries are a view. */
-export function decodeStep(body: Uint8Array): LoadStep | undefined {
+export function decodeStep(body: Uint8Array): BulkStep | undefined {
   const reader = new ByteReader(body)
   const head = { id: reader.u64(), index: reader.u32() }
   if (reader.u8() === 0) {
@@ -106,7 +111,7 @@ export function decodeStep(body: Uint8Array): LoadStep | undefined {
   return reader.failed || ranges === undefined ? undefined : { ...commit, ranges }
 }
 
-export function encodeOutcome({ ranges, heldKeys, isCongested }: LoadOutcome): ResponseFrame {
+export function encodeOutcome({ ranges, heldKeys, isCongested }: BulkOutcome): ResponseFrame {
   const writer = new ByteWriter()
   writer.bytes(encodeRanges(ranges))
   for (const key of heldKeys) writer.text(key)
@@ -114,7 +119,7 @@ export function encodeOutcome({ ranges, heldKeys, isCongested }: LoadOutcome): R
 }
 
 /** Adds the outcome of a response to `into`. Returns false if it is malformed. */
-export function readOutcome(response: ResponseFrame, into: LoadOutcome): boolean {
+export function readOutcome(response: ResponseFrame, into: BulkOutcome): boolean {
   const reader = new ByteReader(response.body)
   const ranges = decodeRanges(reader.view())
   into.ranges.push(...(ranges ?? []))

@@ -1,5 +1,5 @@
 /**
- * A replica's side of loads (loads.ts). It passes the chunks to one ingest in each of their shards,
+ * A replica's side of loads (bulk-loads.ts). It passes the chunks to one ingest in each of their shards,
  * and commits these when the coordinator has sent all.
  */
 import { ByteWriter, keyText } from '../../base/bytes.ts'
@@ -8,19 +8,19 @@ import { forAll } from '../../base/for-all.ts'
 import { RepairLimits } from '../../config.ts'
 import type { Handler, RequestFrame, Service } from '../../engine/frames/request-frame.ts'
 import { ResponseFrame } from '../../engine/frames/response-frame.ts'
-import { decodeRanges, encodeRanges } from '../../engine/storage/loaded-entries.ts'
+import { decodeRanges, encodeRanges } from '../../engine/storage/bulk-entries.ts'
 import type { Clock, Done, Random } from '../../env.ts'
-import type { LoadOutcome } from '../../model/requests.ts'
+import type { BulkOutcome } from '../../model/requests.ts'
 import type { Congestion } from '../replica/congestion.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { Routing } from '../replica/routing.ts'
 import { ShardIngest, type UnmergedEntry } from '../replica/shard-ingest.ts'
 import { wrongEpoch } from '../request-errors.ts'
-import { decodeStep, emptyOutcome, encodeOutcome, type LoadChunk, type LoadCommit } from './load-codec.ts'
+import { type BulkChunk, type BulkCommit, decodeStep, emptyOutcome, encodeOutcome } from './bulk-codec.ts'
 import { rowsPageBytes } from './rows.ts'
 
-export type LoadReceiverOptions = {
+export type BulkReceiverOptions = {
   readonly clock: Clock
   readonly random: Random
   readonly routing: () => Routing
@@ -30,7 +30,7 @@ export type LoadReceiverOptions = {
   readonly congestion?: Pick<Congestion, 'recordChunk'>
 }
 
-type IncomingLoad = {
+type IncomingBulkLoad = {
   readonly deadlineMs: number
   /** By shard. */
   readonly ingests: Map<number, ShardIngest>
@@ -50,12 +50,12 @@ const accepted = new ResponseFrame().create(0, 0)
 export const cannotLoad = (why: string): SunwiseError =>
   new SunwiseError('NOT_READY', `Cannot load the rows: ${why}; put them instead`, { outcome: 'unknown' })
 
-export class LoadReceiver implements Service {
-  readonly #options: LoadReceiverOptions
+export class BulkReceiver implements Service {
+  readonly #options: BulkReceiverOptions
   /** The loads whose commit has not arrived, by id. */
-  readonly #incoming = new Map<number, IncomingLoad>()
+  readonly #incoming = new Map<number, IncomingBulkLoad>()
 
-  constructor(options: LoadReceiverOptions) {
+  constructor(options: BulkReceiverOptions) {
     this.#options = options
   }
 
@@ -86,7 +86,7 @@ export class LoadReceiver implements Service {
     for (const [id, load] of this.#incoming) if (nowMs > load.deadlineMs) this.#discard(id, load)
   }
 
-  #begin(id: number, frame: RequestFrame): IncomingLoad | undefined {
+  #begin(id: number, frame: RequestFrame): IncomingBulkLoad | undefined {
     if (this.#incoming.size >= incomingMax) return undefined
     const deadlineMs = frame.deadlineMs(this.#options.clock.monotonicMs())
     return this.#incoming
@@ -94,7 +94,7 @@ export class LoadReceiver implements Service {
       .get(id)
   }
 
-  #add(load: IncomingLoad, { bucketId, partition, bytes }: RequestFrame, chunk: LoadChunk, done: Done): void {
+  #add(load: IncomingBulkLoad, { bucketId, partition, bytes }: RequestFrame, chunk: BulkChunk, done: Done): void {
     const { localShards, random } = this.#options
     load.bytes += bytes
     if (load.bytes > loadBytesMax) return done(cannotLoad('they are too large'))
@@ -106,7 +106,7 @@ export class LoadReceiver implements Service {
     ingest.add(bucketId, { ...chunk, partition }, done)
   }
 
-  #commit(load: IncomingLoad, commit: LoadCommit, outcome: LoadOutcome, done: Done): void {
+  #commit(load: IncomingBulkLoad, commit: BulkCommit, outcome: BulkOutcome, done: Done): void {
     const { congestion, clock } = this.#options
     const refusal = this.#refusal(load, commit)
     if (refusal !== undefined) return done(refusal)
@@ -121,7 +121,7 @@ export class LoadReceiver implements Service {
     )
   }
 
-  #refusal({ partitions }: IncomingLoad, { epoch, ranges }: LoadCommit): SunwiseError | undefined {
+  #refusal({ partitions }: IncomingBulkLoad, { epoch, ranges }: BulkCommit): SunwiseError | undefined {
     const { routing, localShards } = this.#options
     if (routing().epoch !== epoch) return wrongEpoch()
     if (partitions.values().some((each) => localShards.isResyncing(each))) return cannotLoad('the replica lacks data')
@@ -130,10 +130,10 @@ export class LoadReceiver implements Service {
   }
 
   #commitShard(
-    load: IncomingLoad,
+    load: IncomingBulkLoad,
     shard: number,
-    { stampMs, ranges }: LoadCommit,
-    outcome: LoadOutcome,
+    { stampMs, ranges }: BulkCommit,
+    outcome: BulkOutcome,
     done: Done,
   ): void {
     const { localShards, replicas } = this.#options
@@ -154,12 +154,12 @@ export class LoadReceiver implements Service {
     })
   }
 
-  #discard(id: number, { ingests }: IncomingLoad): void {
+  #discard(id: number, { ingests }: IncomingBulkLoad): void {
     this.#incoming.delete(id)
     for (const ingest of ingests.values()) ingest.discard()
   }
 
-  #leftMs({ deadlineMs }: IncomingLoad): number {
+  #leftMs({ deadlineMs }: IncomingBulkLoad): number {
     return Math.max(1, Math.ceil(deadlineMs - this.#options.clock.monotonicMs()))
   }
 }

@@ -1,6 +1,6 @@
 /**
  * What an ingest (ingests.ts) does in addition if its chunks are new writes, which a load brings
- * (cluster/bulk/loads.ts).
+ * (cluster/bulk/bulk-loads.ts).
  *
  * **The first replica assigns the dots**, under its own actor, as it does for a put. They are in its
  * dot set and on stable storage before the job begins. A dot whose entry never reaches the table is
@@ -27,7 +27,7 @@ import type { Received } from '../tables/ingest.ts'
 import type { PartitionedStore, ShardPartitions } from './shard-partitions.ts'
 
 /** The part of the store that this class uses. */
-export type LoadingStore = PartitionedStore & {
+export type BulkIngestStore = PartitionedStore & {
   readonly options: { readonly hashSeed: HashSeed }
   readonly actor: number
   readonly times: LoggedTimes
@@ -37,18 +37,18 @@ export type LoadingStore = PartitionedStore & {
 
 type Entries = Pick<Received, 'bytes' | 'chunks'>
 
-export class ShardLoad {
+export class BulkIngest {
   readonly isFirst: boolean
   ranges: readonly DotRange[]
   /** The position up to which the log has the reserved dots. */
   logPosition: number | undefined
-  readonly #store: LoadingStore
+  readonly #store: BulkIngestStore
   readonly #stampMs: number
   readonly #epochMs: () => number
   #keyHashes: Set<number> | undefined
 
   /** Without `ranges`, this is the first replica. `epochMs` is the clock of its attestations. */
-  constructor(store: LoadingStore, stampMs: number, ranges: readonly DotRange[], epochMs: () => number) {
+  constructor(store: BulkIngestStore, stampMs: number, ranges: readonly DotRange[], epochMs: () => number) {
     this.#store = store
     this.#stampMs = stampMs
     this.#epochMs = epochMs

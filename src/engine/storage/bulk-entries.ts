@@ -1,5 +1,5 @@
 /**
- * Writes the entries (page-entries.ts) of a load (cluster/bulk/loads.ts). Each is the portable
+ * Writes the entries (page-entries.ts) of a load (cluster/bulk/bulk-loads.ts). Each is the portable
  * record of one new value. It begins without a dot, and gets one in place once a replica has reserved
  * a range of them:
  *
@@ -28,14 +28,14 @@ import {
 export type EntrySpan = { readonly partition: number; readonly start: number; readonly end: number }
 
 /** An entry needs at most this much beside its key, its type and its value. */
-export const loadedEntryOverheadMax = 72
+export const bulkEntryOverheadMax = 72
 
-const head = new Uint8Array(loadedEntryOverheadMax)
+const head = new Uint8Array(bulkEntryOverheadMax)
 const headWords = new Int32Array(head.buffer)
 const zeros = new Uint8Array(4 + actorIdBytes)
 
 /** Appends an entry. It is a blind write, unless the stamp has `noId`, as on a single node. */
-export function writeLoadedEntry(
+export function writeBulkEntry(
   into: ByteWriter,
   key: Uint8Array,
   { value, contentType, expiresAtMs }: Pick<Version, 'value' | 'contentType' | 'expiresAtMs'>,
