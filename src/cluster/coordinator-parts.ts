@@ -37,7 +37,7 @@ export type CoordinatorOptions = {
   /**
    * The terms below which this node refuses the leaders of strong buckets (replica/acceptor.ts).
    */
-  readonly promises: Pick<Acceptor, 'of' | 'highestOf' | 'learn' | 'promise'>
+  readonly promisedTerms: Pick<Acceptor, 'of' | 'highestOf' | 'learn' | 'promise'>
   /** Returns a bucket of the current topology. The object is the same until a bucket changes. */
   readonly bucketOf: (id: number) => ResolvedBucket | undefined
   /** Durability of repairs in buckets that do not set one. */

@@ -15,7 +15,7 @@ import { KeyInspector } from '../buckets/key-inspector.ts'
 import { Router } from '../buckets/router.ts'
 import { ChosenRecords } from '../buckets/strong/chosen-records.ts'
 import type { LeadershipOptions } from '../buckets/strong/leadership.ts'
-import { Promises } from '../buckets/strong/promises.ts'
+import { PromisedTerms } from '../buckets/strong/promised-terms.ts'
 import { leaderOf } from '../buckets/strong/term.ts'
 import { BulkLoads } from '../cluster/bulk/bulk-loads.ts'
 import { type Confirm, ConfirmCall } from '../cluster/bulk/confirm.ts'
@@ -141,7 +141,7 @@ export class ClusterMember {
   readonly topologyLog: TopologyLog
   readonly localShards: LocalShards
   readonly replicas: Replicas
-  readonly promises: Promises
+  readonly promisedTerms: PromisedTerms
   readonly coordinator: Coordinator
   /** Runs requests on this thread, without waiting for the node to catch up. */
   readonly router: Router
@@ -194,13 +194,13 @@ export class ClusterMember {
       isResyncPending: (partition) => this.repair.replicaManager.isResyncPending(partition),
       refused: repairFirst,
       readForRepair: (bytes) => budget.charge('reads', bytes),
-      promised: (partition) => this.promises.of(partition),
+      promised: (partition) => this.promisedTerms.of(partition),
       proofOf: (bucketId, partition) => this.#chosenRecords.proofOf(bucketId, partition),
     })
     this.localShards = localShards
     this.#chosenRecords = new ChosenRecords({ clock, localShards })
-    const promises = new Promises({ catalog, routing, advance: (done) => this.peers.rollback.advance(done) })
-    this.promises = promises
+    const promisedTerms = new PromisedTerms({ catalog, routing, advance: (done) => this.peers.rollback.advance(done) })
+    this.promisedTerms = promisedTerms
     const routes = new Routes(self, routing)
     this.#routes = routes
     this.#resyncList = new ResyncList(catalog)
@@ -213,7 +213,7 @@ export class ClusterMember {
       routing: () => this.#routing,
       epoch: () => (this.#routing ?? this.topologyLog.topology!).epoch,
       routes,
-      promises,
+      promisedTerms,
       congestion,
       localShards,
       resyncList: this.#resyncList,
@@ -260,7 +260,7 @@ export class ClusterMember {
       clock,
       routing,
       localShards,
-      promises,
+      promisedTerms,
       packets,
       calls,
       budget,
@@ -295,7 +295,7 @@ export class ClusterMember {
       routes,
       replicas,
       localShards,
-      promises,
+      promisedTerms,
       bucketOf,
       hints,
       reachability,
@@ -329,7 +329,7 @@ export class ClusterMember {
       routing,
       replicas,
       localShards,
-      promises,
+      promisedTerms,
       repairFirst,
       isCopying: (partition) => transfers.isCopying(partition),
       bootId: () => this.peers.bootId,
@@ -344,7 +344,7 @@ export class ClusterMember {
       routes,
       replicas,
       packets,
-      promises,
+      promisedTerms,
       repairFirst,
       isRetiredBucket: isRetired,
       oversized: this.repair.oversized,
@@ -548,7 +548,7 @@ export class ClusterMember {
   leadersOf(partition: number): readonly string[] {
     const { nodes, candidates: mask } = this.#routes.of(partition, 'strong')
     const candidates = nodesIn(nodes, mask)
-    const leader = nodes[leaderOf(this.#routes, partition, this.promises.of(partition))]
+    const leader = nodes[leaderOf(this.#routes, partition, this.promisedTerms.of(partition))]
     return candidates.toSorted((a, b) => Number(b === leader) - Number(a === leader))
   }
 

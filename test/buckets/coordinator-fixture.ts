@@ -21,7 +21,7 @@ import { DigestSum } from '../../src/model/versions/digest.ts'
 import { apply } from '../../src/model/versions/mutation.ts'
 import { decodeMutation } from '../../src/model/versions/mutation-codec.ts'
 import { emptyVersionSet } from '../../src/model/versions/version-set.ts'
-import { promisesOf } from '../cluster/replicas-double.ts'
+import { promisedTermsOf } from '../cluster/replicas-double.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { bucketOf } from '../support/bucket.ts'
 
@@ -141,7 +141,7 @@ export class CoordinatorFixture {
         missedHere: (node) => this.hinted.push(`exchange with ${node}`),
         keep: (node) => this.hinted.push(`set for ${node}`),
       },
-      promises: promisesOf(),
+      promisedTerms: promisedTermsOf(),
       reachability: { requested: () => {}, isSlow: () => false },
       bucketOf: () => this.bucket,
       pendingBytesMax,

@@ -2,7 +2,7 @@
 
 import { StepKind } from '../../src/buckets/strong/apply.ts'
 import { Prepares } from '../../src/buckets/strong/prepare.ts'
-import { Promises } from '../../src/buckets/strong/promises.ts'
+import { PromisedTerms } from '../../src/buckets/strong/promised-terms.ts'
 import { hasLeader, nextTerm, positionOf } from '../../src/buckets/strong/term.ts'
 import { Terms } from '../../src/buckets/strong/terms.ts'
 import { Replications } from '../../src/cluster/coordinator/replications.ts'
@@ -59,7 +59,7 @@ export const bugs: readonly Bug[] = [
     name: 'does not sync a promise to another leader',
     plant: () => {
       const isReading = during(OwnReplica, 'submit')
-      wrap(Promises, 'promise', (original, partition, term, done) =>
+      wrap(PromisedTerms, 'promise', (original, partition, term, done) =>
         isReading() ? done(undefined) : original(partition, term, done),
       )
     },

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict'
-import { Promises } from '../../src/buckets/strong/promises.ts'
+import { PromisedTerms } from '../../src/buckets/strong/promised-terms.ts'
 import { RepairBudget } from '../../src/cluster/repair/repair-budget.ts'
 import { Replicas, type ReplicasOptions } from '../../src/cluster/replica/replicas.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 
 /** Returns the promises of a node whose partitions have not moved since epoch 1. */
-export function promisesOf(catalog = new SimCatalog()): Promises {
-  return new Promises({ catalog, routing: () => ({ changedAt: () => 1 }), advance: (done) => done(undefined) })
+export function promisedTermsOf(catalog = new SimCatalog()): PromisedTerms {
+  return new PromisedTerms({ catalog, routing: () => ({ changedAt: () => 1 }), advance: (done) => done(undefined) })
 }
 
 /** Returns the replicas as `self` sees them. `shards` has only the calls that the test expects. */
@@ -23,7 +23,7 @@ export function replicasOf(
     hints: { keep: () => assert.fail('This node is no fallback') },
     calls: { request: () => assert.fail('No peer is called') },
     packets: { submit: () => assert.fail('No entry goes to a peer') },
-    promises: promisesOf(),
+    promisedTerms: promisedTermsOf(),
     budget: new RepairBudget(new SimClock(), 1e12),
     routing: () => ({ epoch: 1, epochsAt: () => ({ epoch: 1, minEpoch: 1 }) }),
     ...parts,

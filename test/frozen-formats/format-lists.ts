@@ -32,7 +32,7 @@ export const goldenTitle =
 
 export const goldenFiles: readonly string[] = [
   'test/base/hashing/crc16.test.ts',
-  'test/buckets/strong/promises.test.ts',
+  'test/buckets/strong/promised-terms.test.ts',
   'test/buckets/strong/undo-logs.test.ts',
   'test/cli/backup/backup-format.test.ts',
   'test/engine/frames/packet.test.ts',

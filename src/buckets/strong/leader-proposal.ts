@@ -55,7 +55,7 @@ import { emptyRecord } from '../../engine/storage/portable-record.ts'
 import { Span } from '../../engine/storage/record-cursor.ts'
 import { StepKind } from './apply.ts'
 import type { Prepares } from './prepare.ts'
-import { notLeader } from './promises.ts'
+import { notLeader } from './promised-terms.ts'
 import type { Term, Terms } from './terms.ts'
 
 /**
@@ -221,7 +221,9 @@ export class LeaderProposal extends Operation {
     const token = this.tokenFor(0)
     this.#kind = StepKind.claimIntent
     this.#enter('promising')
-    this.#parts.promises.promise(this.queue.partition, this.term.number, (error) => this.onResult(error ?? done, token))
+    this.#parts.promisedTerms.promise(this.queue.partition, this.term.number, (error) =>
+      this.onResult(error ?? done, token),
+    )
   }
 
   #enter(phase: Phase): void {
@@ -529,14 +531,14 @@ export class LeaderProposal extends Operation {
 
   /** Returns whether the proposal may continue. Fails it after an error, or if its term is over. */
   #continues(error: SunwiseError | undefined): boolean {
-    const { terms, promises } = this.#parts
+    const { terms, promisedTerms } = this.#parts
     const { partition } = this.queue
     // The shard has found a later term, for example in a record that repair has copied here. Learn
     // that term. Otherwise this node would still regard itself as the leader, and its next term
     // would depose the later leader.
     if (error?.code === 'NOT_LEADER' && this.#phase === 'stepping')
-      promises.learn(partition, Number(error.extra?.['term'] ?? 0))
-    const failure = terms.current(partition) === this.term ? error : notLeader(partition, promises.of(partition))
+      promisedTerms.learn(partition, Number(error.extra?.['term'] ?? 0))
+    const failure = terms.current(partition) === this.term ? error : notLeader(partition, promisedTerms.of(partition))
     if (failure !== undefined) this.#fail(failure)
     return failure === undefined
   }

@@ -230,7 +230,7 @@ class LeaderRequest extends Operation {
   #isProtected(position: number, nowMs: number): boolean {
     if (hasPosition(this.#failing, position)) return false
     const { partition } = this.frame
-    const term = this.#parts.promises.of(partition)
+    const term = this.#parts.promisedTerms.of(partition)
     return (
       this.#requests.backoff.protects(partition, term, nowMs) &&
       leaderOf(this.#parts.routes, partition, term) === position
@@ -239,7 +239,7 @@ class LeaderRequest extends Operation {
 
   #send(nowMs: number): void {
     const { frame } = this
-    const { routes, promises, pauses, replicas } = this.#parts
+    const { routes, promisedTerms, pauses, replicas } = this.#parts
     if (this.isAborted()) return this.#fail(new SunwiseError('ABORTED', 'The client stopped waiting for the request'))
     // After a pause of this process, the client may have disconnected unnoticed and retried on
     // another node, and the cached reply may have expired. The write could then apply twice. So it
@@ -254,7 +254,7 @@ class LeaderRequest extends Operation {
       const minority = routes.notMet(route.nodes, route.groups, quorumLevel, this.#health.up, 'none')
       return plan === 'wait' ? this.#wait(minority, nowMs) : this.#fail(minority)
     }
-    const term = promises.of(frame.partition)
+    const term = promisedTerms.of(frame.partition)
     const position = this.#choose(leaderOf(routes, frame.partition, term), nowMs)
     if (position < 0) return this.#wait(this.#failure, nowMs)
     assert(hasPosition(route.candidates, position), 'Only a candidate may be asked to lead')
@@ -305,7 +305,7 @@ class LeaderRequest extends Operation {
   }
 
   protected override tick(nowMs: number): void {
-    const { promises, routes, reachability } = this.#parts
+    const { promisedTerms, routes, reachability } = this.#parts
     const { partition } = this.frame
     const { nodes } = this.#refresh()
     const position = this.#position
@@ -313,7 +313,7 @@ class LeaderRequest extends Operation {
     // Keep expecting responses from the leader. Otherwise a leader that has responded to other
     // calls since, and then stopped, would not be detected as slow.
     if (position >= 0) reachability.requested(nodes[position]!)
-    const term = promises.of(partition)
+    const term = promisedTerms.of(partition)
     const isOvertaken = position >= 0 && term > this.#term && leaderOf(routes, partition, term) !== position
     if (this.#deadlineMs <= nowMs) this.#fail(this.#timedOut())
     else if (position >= 0 && hasPosition(this.#avoided, position) && !this.#isProtected(position, nowMs))
@@ -361,7 +361,7 @@ class LeaderRequest extends Operation {
     // If this node has learned a later term, it can ask that term's leader at once. Otherwise the
     // leader is just changing, so wait a moment. A replica that fails for a reason of its own, such
     // as its disk, is passed over, and the next one may depose it.
-    if (result.code === 'NOT_LEADER' && this.#parts.promises.of(frame.partition) > this.#term) this.#send(nowMs)
+    if (result.code === 'NOT_LEADER' && this.#parts.promisedTerms.of(frame.partition) > this.#term) this.#send(nowMs)
     else if (result.code === 'NOT_LEADER' || (isTransient(result) && ++this.#transients < transientsMax))
       this.#wait(result, nowMs)
     else if (concernsOneReplica(result) && !this.#isFullEverywhere(result)) {

@@ -31,7 +31,7 @@ import { decodeRequest, isSingleRequest, keysOfRequest } from '../../model/versi
 import { SlotLocks, slotLockKeyOf } from '../../model/versions/strong/slot-locks.ts'
 import { LeaderProposal, type LedRequest, mayGrow, type ProposalParts, type Queue } from './leader-proposal.ts'
 import { Leadership, type LeadershipOptions } from './leadership.ts'
-import { notLeader } from './promises.ts'
+import { notLeader } from './promised-terms.ts'
 import { type Term, Terms } from './terms.ts'
 
 export type LeaderOptions = LeadershipOptions & {
@@ -131,14 +131,14 @@ export class Leader implements Service {
   /** Runs an `apply` request as the leader of its partition, or a `takeOver` request. */
   submit(frame: RequestFrame, handler: Handler, token: number): void {
     if (frame.kind === FrameKind.takeOver) return this.leadership.takeOver(frame, handler, token)
-    const { bucketOf, refusal, promises } = this.#parts
+    const { bucketOf, refusal, promisedTerms } = this.#parts
     const { partition, bucketId } = frame
     const bucket = bucketOf(bucketId)
     // `false`: the sender may have learned of a new bucket before this node, so it should retry.
     if (bucket?.consistency !== 'strong')
       return handler.onResult(bucket ? malformed() : bucketNotHere(bucketId, false), token)
     const problem = this.leadership.isTransferring(partition)
-      ? notLeader(partition, promises.of(partition))
+      ? notLeader(partition, promisedTerms.of(partition))
       : (refusal(frame.bytes) ?? this.#terms.take(partition, frame.term, frame.silent))
     if (problem !== undefined) handler.onResult(problem, token)
     else this.#requests.submit(frame, handler, token)
@@ -253,11 +253,11 @@ export class Leader implements Service {
    * for the proposals of other keys.
    */
   #startFirst(queue: WaitingQueue): boolean {
-    const { clock, promises } = this.#parts
+    const { clock, promisedTerms } = this.#parts
     const { partition, waiting } = queue
     const term = this.#terms.current(partition)
     if (term === undefined) {
-      refuse(waiting.splice(0), notLeader(partition, promises.of(partition)))
+      refuse(waiting.splice(0), notLeader(partition, promisedTerms.of(partition)))
       return true
     }
     const first = waiting[0]!

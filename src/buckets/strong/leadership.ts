@@ -81,10 +81,10 @@ export class Leadership {
   }
 
   #leads(partition: number): boolean {
-    const { routes, routing, promises } = this.#parts
+    const { routes, routing, promisedTerms } = this.#parts
     // Otherwise each epoch would compute the routes of all partitions, even on an idle node.
     if (!routing().holds(partition)) return false
-    const leader = leaderOf(routes, partition, promises.of(partition))
+    const leader = leaderOf(routes, partition, promisedTerms.of(partition))
     return leader >= 0 && bitOf(leader) === routes.of(partition, 'strong').self
   }
 
@@ -131,9 +131,9 @@ export class Leadership {
    * partition is not moving.
    */
   #successorOf(partition: number): string | undefined {
-    const { routes, promises } = this.#parts
+    const { routes, promisedTerms } = this.#parts
     // A partition without any term has never had a leader, so there is nothing to hand over.
-    if (promises.highestOf(partition) === 0 || !this.#leads(partition)) return undefined
+    if (promisedTerms.highestOf(partition) === 0 || !this.#leads(partition)) return undefined
     const { nodes, candidates, self, groups } = routes.of(partition, 'strong')
     const preferred = firstPosition(candidates)
     return preferred < 0 || bitOf(preferred) === self || groups.length > 1 ? undefined : nodes[preferred]
@@ -168,14 +168,14 @@ export class Leadership {
   }
 
   #ask(partition: number, nowMs: number): void {
-    const { routes, promises, replicas, clock } = this.#parts
+    const { routes, promisedTerms, replicas, clock } = this.#parts
     const node = this.#successorOf(partition)
     if (node === undefined) return void this.#transfers.delete(partition)
     this.#transfers.set(partition, { untilMs: nowMs + pauseMsMax, isAsked: true })
     // The request concerns all buckets, so it has the bucket id 0. Its key only selects the
     // partition.
     const frame = new RequestFrame().create(FrameKind.takeOver, 0, intentKeyOf(partition), 0)
-    frame.term = promises.of(partition)
+    frame.term = promisedTerms.of(partition)
     // A replica takes a new term only if the leader is named as silent, so this node names itself.
     frame.silent = routes.of(partition, 'strong').self
     frame.deadline = nowMs + takeOverMsMax
@@ -187,7 +187,7 @@ export class Leadership {
       if (result instanceof ResponseFrame) {
         // The term is stored, so that this node does not count itself as the leader after a
         // restart.
-        promises.promise(partition, result.term, () => {})
+        promisedTerms.promise(partition, result.term, () => {})
         preferred.returnedMs = clock.monotonicMs()
       } else if (result.code !== 'NOT_LEADER') preferred.healthySinceMs = clock.monotonicMs()
     })
@@ -200,8 +200,8 @@ export class Leadership {
    * replicas.
    */
   takeOver({ partition, term: known, silent }: RequestFrame, handler: Handler, token: number): void {
-    const { promises, localShards } = this.#parts
-    promises.learn(partition, known)
+    const { promisedTerms, localShards } = this.#parts
+    promisedTerms.learn(partition, known)
     // A leader stores each record first, so a full one would fail writes that the others can take.
     const isFit = localShards.readerOf(partition).isFull !== true && this.#reachesAll(partition)
     const problem = isFit ? this.#terms.take(partition, known, silent, true) : wrongEpoch()
@@ -209,7 +209,7 @@ export class Leadership {
     const { number } = this.#terms.current(partition)!
     // Store the term before responding. Otherwise the old leader would store a term that this node
     // could forget in a restart.
-    promises.promise(partition, number, (error) => {
+    promisedTerms.promise(partition, number, (error) => {
       const result = new ResponseFrame().create(0, 0)
       result.term = number
       handler.onResult(error ?? result, token)

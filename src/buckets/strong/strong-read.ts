@@ -60,14 +60,14 @@ export class StrongRead extends QuorumRead {
 
   protected override beforeCalls(): void {
     const { frame } = this
-    const { routing, promises } = this.parts
+    const { routing, promisedTerms } = this.parts
     this.#isMoving = this.quorum.route.groups.length > 1
     this.#stage = routing().changedAt(frame.partition)
     this.#chosen = 0
-    frame.term = promises.highestOf(frame.partition)
+    frame.term = promisedTerms.highestOf(frame.partition)
     // The router has read the record earlier. Promises only grow, so the current one is at least
     // the one that held then.
-    this.#promisedMax = this.isPreRead ? promises.of(frame.partition) : 0
+    this.#promisedMax = this.isPreRead ? promisedTerms.of(frame.partition) : 0
   }
 
   protected override receive(response: ResponseFrame | SunwiseError, position: number): void {

@@ -12,7 +12,7 @@ import { bitOf, firstPosition, hasPosition } from '../../cluster/masks.ts'
 import type { LocalShards } from '../../cluster/replica/local-shards.ts'
 import { wrongEpoch } from '../../cluster/request-errors.ts'
 import { Limits } from '../../config.ts'
-import { notLeader } from './promises.ts'
+import { notLeader } from './promised-terms.ts'
 import { epochOf, leaderOf, nextTerm } from './term.ts'
 
 export type Term = {
@@ -36,7 +36,7 @@ const unconfirmedBytesMax = 4 * 1024 * 1024
 /** Estimates the memory of an entry in `unconfirmed`. */
 const sizeOfEntry = (name: string): number => 64 + name.length
 
-type Parts = Pick<CoordinatorParts, 'routes' | 'routing' | 'promises'> & {
+type Parts = Pick<CoordinatorParts, 'routes' | 'routing' | 'promisedTerms'> & {
   readonly localShards: Pick<LocalShards, 'isResyncing'>
 }
 
@@ -55,7 +55,7 @@ export class Terms {
   /** Returns the term in which this node leads now, if any. */
   current(partition: number): Term | undefined {
     const term = this.#terms[partition]
-    return term?.hasEnded === false && term.number === this.#parts.promises.of(partition) ? term : undefined
+    return term?.hasEnded === false && term.number === this.#parts.promisedTerms.of(partition) ? term : undefined
   }
 
   /**
@@ -65,15 +65,15 @@ export class Terms {
    * sender.
    */
   take(partition: number, known: number, silent: number, isTransfer = false): SunwiseError | undefined {
-    const { routes, routing, promises, localShards } = this.#parts
-    promises.learn(partition, known)
+    const { routes, routing, promisedTerms, localShards } = this.#parts
+    promisedTerms.learn(partition, known)
     // A replica that lost data has also lost its promises, so it could take the same term twice.
     if (localShards.isResyncing(partition)) {
       return new SunwiseError('RESYNCING', `Partition ${partition} may lack data on this node and is being repaired`)
     }
     if (this.current(partition) !== undefined) return undefined
     const { self, candidates, nodes } = routes.of(partition, 'strong')
-    const promised = promises.of(partition)
+    const promised = promisedTerms.of(partition)
     const leader = leaderOf(routes, partition, promised)
     // This node does not know the term's epoch yet, or is not among the replicas that may lead.
     if (leader < 0 || (candidates & self) === 0) return wrongEpoch()
@@ -85,7 +85,7 @@ export class Terms {
     const before = this.#terms[partition]
     const number = nextTerm(promised, firstPosition(self))
     assert(number > (before?.number ?? 0), 'A leader must never take a term twice')
-    promises.learn(partition, number)
+    promisedTerms.learn(partition, number)
     // The new term writes every key again before it uses it, so the old marks only take memory.
     if (before !== undefined) for (const name of before.unconfirmed) this.confirm(before, name)
     this.#terms[partition] = {

@@ -5,7 +5,7 @@ import type { Done } from '../../env.ts'
 /**
  * The part of a replica that promises terms to the leaders of strong buckets, like an acceptor in
  * Paxos. After such a **promise**, the replica refuses the leaders of all lower terms.
- * buckets/strong/promises.ts implements it, and describes each method.
+ * buckets/strong/promised-terms.ts implements it, and describes each method.
  */
 export type Acceptor = {
   of(partition: number): number

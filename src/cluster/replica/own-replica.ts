@@ -28,22 +28,22 @@ export type OwnReplicaOptions = {
   /** These three are undefined outside of a cluster, where no call needs them. */
   readonly budget?: ReadBudget
   readonly hints?: Pick<HintSink, 'keep'>
-  readonly promises?: Pick<Acceptor, 'learn' | 'admit' | 'hasPromised' | 'promise'>
+  readonly promisedTerms?: Pick<Acceptor, 'learn' | 'admit' | 'hasPromised' | 'promise'>
 }
 
 export class OwnReplica extends Replica {
   protected readonly isRemote = false
   readonly #shards: OwnReplicaOptions['localShards']
   readonly #hints: OwnReplicaOptions['hints']
-  readonly #promises: OwnReplicaOptions['promises']
+  readonly #promisedTerms: OwnReplicaOptions['promisedTerms']
   readonly #budget: OwnReplicaOptions['budget']
   readonly #trees: OwnTrees | undefined
 
-  constructor({ clock, localShards, hints, promises, budget }: OwnReplicaOptions) {
+  constructor({ clock, localShards, hints, promisedTerms, budget }: OwnReplicaOptions) {
     super(clock)
     this.#shards = localShards
     this.#hints = hints
-    this.#promises = promises
+    this.#promisedTerms = promisedTerms
     this.#budget = budget
     this.#trees = budget && new OwnTrees(clock, localShards, budget)
   }
@@ -57,7 +57,7 @@ export class OwnReplica extends Replica {
     const { kind } = frame
     if (kind === FrameKind.prepare) return this.#prepare(frame, handler, token)
     if (kind === FrameKind.replicate && frame.has(RequestFlag.hint)) return this.#keepHint(frame, handler, token)
-    if (kind === FrameKind.read && frame.hasTerm) this.#promises!.learn(frame.partition, frame.term)
+    if (kind === FrameKind.read && frame.hasTerm) this.#promisedTerms!.learn(frame.partition, frame.term)
     this.#shards.submit(frame, handler, token)
   }
 
@@ -66,16 +66,16 @@ export class OwnReplica extends Replica {
    * a former leader could still get a write accepted that the new leader has not seen.
    */
   #prepare(frame: RequestFrame, handler: Handler, token: number): void {
-    const promises = this.#promises!
+    const promisedTerms = this.#promisedTerms!
     const { partition, term } = frame
-    const refusal = promises.admit(partition, term)
+    const refusal = promisedTerms.admit(partition, term)
     if (refusal !== undefined) return handler.onResult(refusal, token)
-    if (promises.hasPromised(partition, term)) this.#shards.submit(frame, handler, token)
+    if (promisedTerms.hasPromised(partition, term)) this.#shards.submit(frame, handler, token)
     else this.#promiseFirst(new RequestFrame().copy(frame), handler, token)
   }
 
   #promiseFirst(frame: RequestFrame, handler: Handler, token: number): void {
-    this.#promises!.promise(frame.partition, frame.term, (error) => {
+    this.#promisedTerms!.promise(frame.partition, frame.term, (error) => {
       if (error === undefined) this.#shards.submit(frame, handler, token)
       else handler.onResult(withOutcome(error, 'none'), token)
       frame.release()

@@ -31,7 +31,7 @@ export type PeerPacketsOptions = {
   /** Returns the epoch by which this node routes. */
   readonly epoch: () => number
   readonly routes: Pick<Routes, 'minEpochOf'>
-  readonly promises: Pick<Acceptor, 'learn'>
+  readonly promisedTerms: Pick<Acceptor, 'learn'>
   readonly congestion: Pick<Congestion, 'recordLatency'>
   readonly defer: Defer
   /** Queues a copy of a packet for a node. Returns false if it cannot be sent now. */
@@ -249,7 +249,7 @@ export class PeerPackets {
     const { term, partition } = response.extra ?? {}
     const isTerm = Number.isInteger(term) && isU53(term as number) && Number.isInteger(partition)
     if (isTerm && (partition as number) >>> 0 < Limits.partitions)
-      this.#options.promises.learn(partition as number, term as number)
+      this.#options.promisedTerms.learn(partition as number, term as number)
     this.#calls.end(id, refusedBy(peer.node, response))
   }
 

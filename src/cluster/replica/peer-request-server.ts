@@ -32,7 +32,7 @@ export type PeerRequestServerOptions = {
   readonly routes: Routes
   readonly replicas: Pick<Replicas, 'own'>
   readonly packets: Pick<PeerPackets, 'respond' | 'responderOf'>
-  readonly promises: Pick<Acceptor, 'admit'>
+  readonly promisedTerms: Pick<Acceptor, 'admit'>
   /** Runs `apply` and `takeOver` requests (buckets/strong/leader.ts). */
   readonly leader: Service
   /** Runs requests with the flag `relay` (../coordinator/replications.ts). */
@@ -116,9 +116,9 @@ class PeerMerge extends Operation {
    * it may have lost that promise.
    */
   #whyNotAccepted(): SunwiseError | undefined {
-    const { replicas, promises } = this.#options
+    const { replicas, promisedTerms } = this.#options
     const partition = this.#partition
-    if (!replicas.own.isResyncing(partition)) return promises.admit(partition, this.#term)
+    if (!replicas.own.isResyncing(partition)) return promisedTerms.admit(partition, this.#term)
     return new SunwiseError(
       'RESYNCING',
       `Partition ${partition} may have lost promises on this node and is being repaired`,

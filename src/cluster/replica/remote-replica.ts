@@ -24,7 +24,7 @@ export type RemoteReplicaOptions = {
   readonly packets: Pick<PeerPackets, 'submit'>
   readonly calls: Pick<PeerCalls, 'request'>
   readonly routing: () => Pick<Routing, 'epoch' | 'epochsAt'>
-  readonly promises: Pick<Acceptor, 'adopt'>
+  readonly promisedTerms: Pick<Acceptor, 'adopt'>
   readonly localShards: Pick<LocalShards, 'isResyncing'>
 }
 
@@ -63,7 +63,7 @@ export class RemoteReplica extends Replica {
    * fails, the summary is left out, so that the resync cannot end without the promise.
    */
   summarize(requests: readonly SummaryRequest[], call: ReplicaCall, done: Callback<readonly Summary[]>): void {
-    const { calls, localShards, promises } = this.#options
+    const { calls, localShards, promisedTerms } = this.#options
     const partitions = requests.map(({ partition }) => partition)
     const message = { ...this.#headOf(partitions, call), type: 'summarize', requests } as const
     calls.request(this.#node, message, call, (error, response) => {
@@ -78,7 +78,7 @@ export class RemoteReplica extends Replica {
       for (const summary of response.summaries) {
         const { partition, promised } = summary
         if (!localShards.isResyncing(partition)) settle(summary)
-        else promises.adopt(partition, promised, (failure) => settle(failure === undefined ? summary : undefined))
+        else promisedTerms.adopt(partition, promised, (failure) => settle(failure === undefined ? summary : undefined))
       }
       settle()
     })

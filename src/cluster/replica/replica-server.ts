@@ -24,7 +24,7 @@ import type { Replicas } from './replicas.ts'
 import type { Routing } from './routing.ts'
 
 export type ReplicaServerOptions = {
-  readonly promises: Pick<Acceptor, 'highestOf'>
+  readonly promisedTerms: Pick<Acceptor, 'highestOf'>
   /** Returns a random number that changes with each start of the node. */
   readonly bootId: () => number
   readonly replicas: Pick<Replicas, 'own'>
@@ -93,7 +93,7 @@ export class ReplicaServer {
   }
 
   #summarize(from: string, message: PartitionRequest<'summarize'>, call: ReplicaCall): void {
-    const { replicas, repairFirst, promises } = this.#options
+    const { replicas, repairFirst, promisedTerms } = this.#options
     const requests = message.requests.filter((request) => this.#whyNotCompared(message, request) === undefined)
     for (const { partition } of requests) if (replicas.own.isResyncing(partition)) repairFirst(partition)
     const runs = new Map(requests.map(({ partition }) => [partition, this.#runOf(partition)]))
@@ -107,7 +107,7 @@ export class ReplicaServer {
         // partition was reset during the query, its old summary must not get the new id, or the
         // peer would take the lost keys for deleted.
         if (run !== runs.get(partition) || bytes > summariesBytesMax) return []
-        return { ...summary, bootId: (run + generation) >>> 0, promised: promises.highestOf(partition) }
+        return { ...summary, bootId: (run + generation) >>> 0, promised: promisedTerms.highestOf(partition) }
       })
       this.#respond(from, { ...this.#headOf(message), type: 'summarizeResponse', summaries })
     })

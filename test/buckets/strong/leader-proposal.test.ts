@@ -23,7 +23,7 @@ import {
 import { toBytes } from '../../support/bytes.ts'
 
 const [a, b] = ['{key}a', '{key}b']
-const termAt = ({ node }: SimNode): number => node.promises.of(partitionOfKey(toBytes(key)))
+const termAt = ({ node }: SimNode): number => node.promisedTerms.of(partitionOfKey(toBytes(key)))
 const get = (name: string): TransactOperation => ({ op: 'get', key: toBytes(name) })
 const put = (name: string, value: string): TransactOperation => ({
   op: 'put',

@@ -57,7 +57,7 @@ function leaderFixture() {
     budget: new ByteBudget(2 ** 30),
     refusal: () => undefined,
     bucketOf: () => strong(1),
-    promises: {
+    promisedTerms: {
       of: (partition) => terms.get(partition) ?? 0,
       highestOf: () => assert.fail(),
       learn: (partition, term) => void terms.set(partition, Math.max(term, terms.get(partition) ?? 0)),

@@ -88,7 +88,7 @@ class HintFixture {
       random: new SeededRandom(`start ${starts++}`),
       epoch: () => this.epoch,
       routes: { minEpochOf: () => this.epoch },
-      promises: { learn: () => {} },
+      promisedTerms: { learn: () => {} },
       congestion: { recordLatency: () => {} },
       // `settle` sends the packets.
       defer: () => {},

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { notLeader } from '../../../src/buckets/strong/promises.ts'
+import { notLeader } from '../../../src/buckets/strong/promised-terms.ts'
 import type { CallError } from '../../../src/cluster/replica/peer-calls.ts'
 import { PeerPackets } from '../../../src/cluster/replica/peer-packets.ts'
 import { FrameKind } from '../../../src/engine/frames/frame.ts'
@@ -38,7 +38,7 @@ class Fixture {
     random: new SeededRandom('packets'),
     epoch: () => this.epoch,
     routes: { minEpochOf: (partition) => partition },
-    promises: { learn: (...term) => this.learned.push(term) },
+    promisedTerms: { learn: (...term) => this.learned.push(term) },
     congestion: { recordLatency: (latencyMs) => this.latencies.push(latencyMs) },
     defer: (run) => this.#deferred.push(run),
     send: (node, bytes) => {

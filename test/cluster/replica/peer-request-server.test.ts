@@ -17,7 +17,7 @@ import { emptyRecord } from '../../../src/engine/storage/portable-record.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { type EntryFields, entryOf } from '../../support/engine/request-frames.ts'
-import { promisesOf, replicasOf } from '../replicas-double.ts'
+import { promisedTermsOf, replicasOf } from '../replicas-double.ts'
 
 const floor = firstTerm(1)
 const first = nextTerm(floor, 0)
@@ -33,11 +33,11 @@ class Fixture {
   isResyncing = false
   isHeld = true
   epoch = 1
-  readonly #promises = promisesOf(this.catalog)
+  readonly #promisedTerms = promisedTermsOf(this.catalog)
   readonly #shards = new LocalShards({
     clock: this.clock,
     hashSeed: { low: 1, high: 2 },
-    promised: (partition: number) => this.#promises.of(partition),
+    promised: (partition: number) => this.#promisedTerms.of(partition),
     readerOf: () => ({ readRecord: () => ReadResult.contended, isResyncing: () => this.isResyncing }),
     shards: {
       count: 1,
@@ -67,7 +67,7 @@ class Fixture {
     bulkLoads: { submit: () => assert.fail() },
     relays: { submit: () => assert.fail('No entry is from another site') },
     replicas: replicasOf('self', this.#shards, {
-      promises: this.#promises,
+      promisedTerms: this.#promisedTerms,
       hints: { keep: (target, ...rest) => this.results.push(`hint for ${target}`) && rest[4](undefined, true) },
     }),
     packets: {
@@ -76,7 +76,7 @@ class Fixture {
     },
     crc32: () => assert.fail('No list is for a transfer'),
     congestion: { recordChunk: () => assert.fail('No list is for a transfer') },
-    promises: this.#promises,
+    promisedTerms: this.#promisedTerms,
     leader: { submit: () => this.results.push('leader') },
     server: { bootIdOf: () => assert.fail('No read is for a repair') },
     repairFirst: () => {},

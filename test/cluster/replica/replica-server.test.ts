@@ -40,7 +40,7 @@ class Fixture {
     resetsOf: () => this.resets,
     repairFirst: () => {},
     isCopying: (partition) => this.isCopying && partition === 3,
-    promises: { highestOf: () => 77, isLatest: () => true },
+    promisedTerms: { highestOf: () => 77, isLatest: () => true },
     isRetiredBucket: () => false,
     routing: () =>
       ({ epoch: 1, accepts: () => true, holds: (partition: number) => partition < 5 }) as unknown as Routing,

@@ -224,9 +224,9 @@ test('A leader is not displaced because the link to it is slow', () => {
   const partition = partitionOfKey(toBytes('key'))
   const [leader] = sim.replicasOf('key') as [SimNode]
   client.put(leader, 'key', 'first')
-  const term = leader.node.promises.of(partition)
+  const term = leader.node.promisedTerms.of(partition)
   for (const at of sim.nodes) client.put(at, 'key', at.name)
-  assert.equal(leader.node.promises.of(partition), term)
+  assert.equal(leader.node.promisedTerms.of(partition), term)
 })
 
 test('The home moves without a failed request, also with writes that have not crossed yet (slow)', () => {

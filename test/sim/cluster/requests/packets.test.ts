@@ -234,7 +234,7 @@ test('Packets: a strong read asks more than a majority once a replica has promis
     const [at, ...others] = fixture.nodes
     const partition = partitionOfKey(Buffer.from('key0'))
     for (const { node } of isOwn ? [at] : others)
-      node.promises.learn(partition, nextTerm(node.promises.of(partition), 0))
+      node.promisedTerms.learn(partition, nextTerm(node.promisedTerms.of(partition), 0))
     assert.deepEqual(fixture.read(at, ['key0', 'key1']).map(textOf), ['old', 'old'])
     const asked = fixture.packets.flatMap(({ frames }) =>
       frames.filter((frame) => frame instanceof RequestFrame).map(keyOf),

@@ -98,7 +98,7 @@ function shareDots(sim: ClusterSim, from: SimNode, ...nodes: SimNode[]): void {
 function replaceLeader({ sim, client, leader, second, third }: ReturnType<typeof simCluster>): [SimNode, SimNode] {
   isolate(sim, leader)
   client.put(second, b, 'begins a term')
-  const next = sim.replicasOf(key)[positionOf(second.node.promises.of(partition))]!
+  const next = sim.replicasOf(key)[positionOf(second.node.promisedTerms.of(partition))]!
   return next === second ? [second, third] : [third, second]
 }
 

@@ -28,7 +28,7 @@ function readFromLeader(client: SimClient, at: SimNode, name: string): string | 
  * the second one the leader.
  */
 function assertLeads(sim: ClusterSim, expected: SimNode): void {
-  const term = expected.node.promises.of(partitionOfKey(toBytes(key)))
+  const term = expected.node.promisedTerms.of(partitionOfKey(toBytes(key)))
   assert.equal(sim.replicasOf(key)[positionOf(term)]!.name, expected.name)
 }
 

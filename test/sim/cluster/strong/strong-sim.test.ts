@@ -145,7 +145,7 @@ test('Strong buckets: a term that only the receiver of a request knows does not 
 
 test('Strong buckets: a node that can send but hears nothing does not depose the leader', () => {
   const { sim, client, leader, second, third } = simCluster('deaf')
-  const termAt = ({ node }: SimNode): number => node.promises.of(partitionOfKey(Buffer.from(key)))
+  const termAt = ({ node }: SimNode): number => node.promisedTerms.of(partitionOfKey(Buffer.from(key)))
   const term = termAt(leader)
   for (const other of [leader, second]) sim.network.cut(other.name, third.name)
   // Its requests to the second replica would make that one take over.
@@ -362,13 +362,13 @@ test('Strong buckets: a write waits for a slot lock until its commit, or for a s
   sim.pass(100)
   assert.deepEqual(client.values(leader, key), ['waiting'])
 
-  const term = leader.node.promises.of(partitionOfKey(get.key))
+  const term = leader.node.promisedTerms.of(partitionOfKey(get.key))
   transact(get, 2, false)
   second.kill()
   const beganMs = sim.events.nowMs
   client.put(third, key, 'later')
   assert.ok(Math.abs(sim.events.nowMs - beganMs - BucketLimits.slotLockMs) < 200, `${sim.events.nowMs - beganMs} ms`)
-  assert.equal(leader.node.promises.of(partitionOfKey(get.key)), term)
+  assert.equal(leader.node.promisedTerms.of(partitionOfKey(get.key)), term)
 })
 
 test('Strong buckets: replicas send no idempotency records for a list (slow)', () => {

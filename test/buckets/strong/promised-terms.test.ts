@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
-import { Promises } from '../../../src/buckets/strong/promises.ts'
+import { PromisedTerms } from '../../../src/buckets/strong/promised-terms.ts'
 import { firstTerm, nextTerm } from '../../../src/buckets/strong/term.ts'
 import { Limits } from '../../../src/config.ts'
 import type { Done } from '../../../src/env.ts'
@@ -17,15 +17,15 @@ class Fixture {
   readonly results: string[] = []
   epoch = 1
   advance = (done: Done): void => done(undefined)
-  readonly promises = this.restart()
+  readonly promisedTerms = this.restart()
 
-  restart(): Promises {
+  restart(): PromisedTerms {
     const routing = () => ({ changedAt: () => this.epoch, writersOf: () => [] })
-    return new Promises({ catalog: this.catalog, routing, advance: (done) => this.advance(done) })
+    return new PromisedTerms({ catalog: this.catalog, routing, advance: (done) => this.advance(done) })
   }
 
   promise(partition: number, term: number): void {
-    this.promises.promise(partition, term, (error) => this.results.push(error?.code ?? `${partition}`))
+    this.promisedTerms.promise(partition, term, (error) => this.results.push(error?.code ?? `${partition}`))
   }
 }
 
@@ -45,7 +45,7 @@ test('Promises: a promise is confirmed only once it is stored, and waiting promi
 
 test('Promises: a term that was only learned, or whose commit failed, is stored before it is promised', () => {
   const fixture = new Fixture()
-  fixture.promises.learn(1, first)
+  fixture.promisedTerms.learn(1, first)
   fixture.catalog.fail({ error: 'ENOSPC' })
   for (const stored of [floor, first]) {
     fixture.promise(1, first)
@@ -64,24 +64,24 @@ test('Promises: nothing is stored or promised before the rollback mark has advan
 
 test('Promises.admit() refuses earlier terms and earlier stages, separately for each partition', () => {
   const fixture = new Fixture()
-  const laterThan = (partition: number, term: number) => fixture.promises.admit(partition, term)?.extra?.['term']
+  const laterThan = (partition: number, term: number) => fixture.promisedTerms.admit(partition, term)?.extra?.['term']
   assert.deepEqual([laterThan(1, second), laterThan(1, second), laterThan(1, first)], [undefined, undefined, second])
   assert.equal(laterThan(2, first), undefined)
-  assert.equal(fixture.promises.highestOf(1), second)
+  assert.equal(fixture.promisedTerms.highestOf(1), second)
   fixture.epoch++
   assert.equal(laterThan(1, second), firstTerm(2))
 })
 
 test('Promises.adopt() durably refuses every leader of that round', () => {
   const fixture = new Fixture()
-  fixture.promises.adopt(1, second, (error) => fixture.results.push(error?.code ?? 'adopted'))
+  fixture.promisedTerms.adopt(1, second, (error) => fixture.results.push(error?.code ?? 'adopted'))
   assert.equal(fixture.results.length, 0)
   fixture.catalog.drain()
   assert.deepEqual(fixture.results, ['adopted'])
-  const promises = fixture.restart()
+  const promisedTerms = fixture.restart()
   const last = nextTerm(first, 2 * Limits.replicasMax - 1)
-  assert.equal(promises.admit(1, last)?.code, 'NOT_LEADER')
-  assert.equal(promises.admit(1, nextTerm(last, 0)), undefined)
+  assert.equal(promisedTerms.admit(1, last)?.code, 'NOT_LEADER')
+  assert.equal(promisedTerms.admit(1, nextTerm(last, 0)), undefined)
 })
 
 test('Promises: a row has exactly these bytes, and a damaged one stops the node', () => {

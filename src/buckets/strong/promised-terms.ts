@@ -3,17 +3,17 @@
  * lower terms. Before the replica returns a record to a leader, it stores the promise of that
  * leader's term durably, as an acceptor does in Paxos (Lamport, "Paxos Made Simple", 2001).
  *
- * Promises that wait at the same time share one commit of their row (promises-format.ts).
+ * Promises that wait at the same time share one commit of their row (promised-terms-format.ts).
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { Acceptor } from '../../cluster/replica/acceptor.ts'
 import type { Routing } from '../../cluster/replica/routing.ts'
 import type { Catalog, Done } from '../../env.ts'
-import { promisesEdit, readPromises } from './promises-format.ts'
+import { promisedTermsEdit, readPromisedTerms } from './promised-terms-format.ts'
 import { endOfRound, firstTerm } from './term.ts'
 
-export type PromisesOptions = {
+export type PromisedTermsOptions = {
   readonly catalog: Pick<Catalog, 'get' | 'commit'>
   readonly routing: () => Pick<Routing, 'changedAt'>
   /**
@@ -24,8 +24,8 @@ export type PromisesOptions = {
   readonly advance: (done: Done) => void
 }
 
-export class Promises implements Acceptor {
-  readonly #options: PromisesOptions
+export class PromisedTerms implements Acceptor {
+  readonly #options: PromisedTermsOptions
   /** The highest term by partition: in memory, and in the catalog. */
   readonly #known: Float64Array
   #stored: Float64Array
@@ -37,9 +37,9 @@ export class Promises implements Acceptor {
   #isStoring = false
 
   /** @throws CATALOG_CORRUPT */
-  constructor(options: PromisesOptions) {
+  constructor(options: PromisedTermsOptions) {
     this.#options = options
-    this.#stored = readPromises(options.catalog)
+    this.#stored = readPromisedTerms(options.catalog)
     this.#known = this.#stored.slice()
   }
 
@@ -106,7 +106,7 @@ export class Promises implements Acceptor {
         if (this.#waiting.length > 0) this.#store()
       }
       if (error !== undefined) end(error)
-      else this.#options.catalog.commit([promisesEdit(terms)], end)
+      else this.#options.catalog.commit([promisedTermsEdit(terms)], end)
     })
   }
 }

@@ -1,7 +1,7 @@
 /**
- * Stores the terms that a node has promised (promises.ts).
+ * Stores the terms that a node has promised (promised-terms.ts).
  *
- *   catalog row `promises`: u8 version (2) | u64 term for each partition, little-endian
+ *   catalog row `promisedTerms`: u8 version (2) | u64 term for each partition, little-endian
  *   No row: nothing was promised.
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
@@ -12,7 +12,7 @@ import type { Catalog, CatalogEdit } from '../../env.ts'
 const rowKey = 'promises'
 const version = 2
 
-export function promisesEdit(terms: Float64Array): CatalogEdit {
+export function promisedTermsEdit(terms: Float64Array): CatalogEdit {
   const writer = new ByteWriter(1 + terms.byteLength)
   writer.u8(version)
   for (const term of terms) writer.u64(term)
@@ -20,7 +20,7 @@ export function promisesEdit(terms: Float64Array): CatalogEdit {
 }
 
 /** @throws CATALOG_CORRUPT */
-export function readPromises(catalog: Pick<Catalog, 'get'>): Float64Array {
+export function readPromisedTerms(catalog: Pick<Catalog, 'get'>): Float64Array {
   const row = catalog.get(rowKey)
   if (row === undefined) return new Float64Array(Limits.partitions)
   const reader = new ByteReader(row, 1)
