@@ -12,7 +12,7 @@ import { Relays } from '../cluster/coordinator/replications.ts'
 import { type CoordinatorOptions, type CoordinatorParts, noSettlements } from '../cluster/coordinator-parts.ts'
 import { countOf } from '../cluster/masks.ts'
 import { checkLevel, levelCodeOf } from '../cluster/quorum.ts'
-import type { ScopeKind } from '../cluster/replica/routing.ts'
+import type { ScopeKind } from '../cluster/replica/replica-map.ts'
 import { ReplicaWaits } from '../cluster/replica-waits.ts'
 import { bucketNotHere, bucketsChanged } from '../cluster/request-errors.ts'
 import { ResponseTimes } from '../cluster/response-times.ts'
@@ -115,13 +115,13 @@ export class Coordinator implements Service {
     const service = coordinator.serviceOf(frame)
     const problem = this.#checkLevel(frame, bucket)
     if (problem !== undefined || service === undefined) return handler.onResult(problem ?? bucketsChanged(), token)
-    // Most requests would start at once in either queue, so their route need not be looked up.
+    // Most requests would start at once in either queue, so their replica plan need not be looked up.
     const isPlain = frame.bytes <= smallFrameBytesMax && this.waitingCount === 0
     if (isPlain && hasCapacity(this.parts.budget, frame.bytes, Share.far)) return service.submit(frame, handler, token)
     // Loads have their own limits. In a queue, they would fill the window for the writes of other clients.
     if (frame.kind === FrameKind.load) return service.submit(frame, handler, token)
     // Both are bit masks of replicas: those that a write goes to, and those in this site.
-    const { writers, near } = this.parts.routes.of(frame.partition, coordinator.scopeOf(frame.level))
+    const { writers, near } = this.parts.replicaPlans.of(frame.partition, coordinator.scopeOf(frame.level))
     const queue = (writers & ~near) === 0 ? this.#near : this.#far
     queue.submit(service, frame, handler, token)
   }
@@ -134,7 +134,7 @@ export class Coordinator implements Service {
     // Only a number of replicas can be too high. 0 and the codes above `replicasMax` stand for
     // named levels, such as `quorum`, which adapt to the number of replicas.
     if (level <= 1 || level > Limits.replicasMax) return undefined
-    const { groups, readGroups } = this.parts.routes.of(partition, 'site')
+    const { groups, readGroups } = this.parts.replicaPlans.of(partition, 'site')
     const isRead = kind === FrameKind.read
     // A request must meet its level in each group of replicas, so the smallest one decides. While a
     // partition moves, its old replicas are one group and its new ones another.

@@ -5,8 +5,8 @@
 import { type ErrorCode, SunwiseError } from '../base/errors.ts'
 import { nodesOf } from '../cluster/quorum.ts'
 import type { ReplicaReadResponse } from '../cluster/replica/replica.ts'
+import type { ReplicaMap } from '../cluster/replica/replica-map.ts'
 import type { Replicas } from '../cluster/replica/replicas.ts'
-import type { Routing } from '../cluster/replica/routing.ts'
 import { Limits } from '../config.ts'
 import { decodedSet } from '../engine/frames/key-record.ts'
 import type { Clock } from '../env.ts'
@@ -34,7 +34,7 @@ export type InspectedReplica = {
 export type KeyInspectorOptions = {
   readonly clock: Clock
   readonly replicas: Pick<Replicas, 'of'>
-  readonly routing: () => Routing
+  readonly replicaMap: () => ReplicaMap
   readonly actors: ActorRegistry
 }
 
@@ -55,11 +55,14 @@ export class KeyInspector {
    * deadline are reported with `TIMEOUT`.
    */
   inspect(bucket: ResolvedBucket, key: Uint8Array, done: Callback<readonly InspectedReplica[]>): void {
-    const routing = this.#options.routing()
+    const replicaMap = this.#options.replicaMap()
     if (this.#pending >= inspectionsMax)
       return done(new SunwiseError('OVERLOADED', 'Too many keys are inspected at once; try again'), undefined)
     const partition = partitionOfKey(key)
-    const nodes = nodesOf([routing.readersOf(partition, 'everySite'), ...routing.writersOf(partition, 'everySite')])
+    const nodes = nodesOf([
+      replicaMap.readersOf(partition, 'everySite'),
+      ...replicaMap.writersOf(partition, 'everySite'),
+    ])
     const results: InspectedReplica[] = []
     let left = nodes.length
     this.#pending++
@@ -74,8 +77,8 @@ export class KeyInspector {
   }
 
   #read(bucket: ResolvedBucket, key: Uint8Array, nodeId: string, done: (result: InspectedReplica) => void): void {
-    const { routing, replicas } = this.#options
-    if (!routing().isAlive(nodeId)) return done({ nodeId, error: 'TIMEOUT' })
+    const { replicaMap, replicas } = this.#options
+    if (!replicaMap().isAlive(nodeId)) return done({ nodeId, error: 'TIMEOUT' })
     replicas.of(nodeId).read({ bucketId: bucket.id, key }, call, (error, response) => {
       done(response === undefined ? { nodeId, error: error!.code } : this.#describe(bucket, nodeId, response))
     })

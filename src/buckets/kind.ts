@@ -17,7 +17,7 @@
  */
 
 import type { QuorumList } from '../cluster/coordinator/quorum-list.ts'
-import type { ScopeKind } from '../cluster/replica/routing.ts'
+import type { ScopeKind } from '../cluster/replica/replica-map.ts'
 import type { RequestFrame, Service } from '../engine/frames/request-frame.ts'
 import type {
   Callback,

@@ -22,7 +22,7 @@ import { RollbackCheck, type RollbackCheckOptions } from './repair/rollback-chec
 import { PeerCalls } from './replica/peer-calls.ts'
 import { afterChannel, Channel, type ChannelHandlers, framed, PeerNetwork } from './replica/peer-network.ts'
 import { PeerPackets, type PeerPacketsOptions } from './replica/peer-packets.ts'
-import type { Routing } from './replica/routing.ts'
+import type { ReplicaMap } from './replica/replica-map.ts'
 import { UnreadableMessages } from './replica/unreadable-messages.ts'
 
 /** The options that the member passes on from its caller. */
@@ -46,7 +46,7 @@ export type ClusterPeersOptions = PeerSettings &
   Omit<PeerPacketsOptions, 'send'> &
   Omit<RollbackCheckOptions, 'calls' | 'isUrgent' | 'send'> & {
     /** Returns undefined while no topology is in use. */
-    readonly routing: () => Routing | undefined
+    readonly replicaMap: () => ReplicaMap | undefined
     /** Stores which partitions need a resync after the rollback check has found a loss of data. */
     readonly resyncList: Pick<ResyncList, 'tick'>
   }
@@ -76,7 +76,7 @@ export class ClusterPeers {
 
   /** @throws CATALOG_CORRUPT, DISK_FAILED */
   constructor(options: ClusterPeersOptions) {
-    const { self, clock, pauses, random, catalog, time, routing } = options
+    const { self, clock, pauses, random, catalog, time, replicaMap } = options
     const { isAlive } = this
     const nowMs = clock.monotonicMs()
     this.#options = options
@@ -99,7 +99,7 @@ export class ClusterPeers {
       refuted: (incarnation) => storeIncarnation(catalog, incarnation),
       // Gossip forgets a node that is down unless it is wanted. Until this node has a topology, it
       // cannot tell who the members are, so it keeps all.
-      isWanted: (other) => routing() === undefined || network.members.has(other),
+      isWanted: (other) => replicaMap() === undefined || network.members.has(other),
       expected: () => network.members,
     })
     this.reachability = new Reachability({
@@ -107,7 +107,7 @@ export class ClusterPeers {
       membership: this.membership,
       pauses,
       ping: (to) => network.send(to, Channel.ping, noBytes),
-      isFar: (other) => routing()?.siteOf(other) !== routing()?.siteOf(self),
+      isFar: (other) => replicaMap()?.siteOf(other) !== replicaMap()?.siteOf(self),
     })
     this.stalledDisks = new StalledDisks({
       self,

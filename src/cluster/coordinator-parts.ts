@@ -15,8 +15,8 @@ import type { ResolvedBucket } from '../model/requests.ts'
 import type { ActorRegistry } from '../model/versions/actor-registry.ts'
 import type { Acceptor } from './replica/acceptor.ts'
 import type { HintSink } from './replica/replica.ts'
-import type { Routes } from './replica/routes.ts'
-import type { Routing } from './replica/routing.ts'
+import type { ReplicaMap } from './replica/replica-map.ts'
+import type { ReplicaPlans } from './replica/replica-plan.ts'
 import type { ReplicaWaits } from './replica-waits.ts'
 import type { ResponseTimes } from './response-times.ts'
 import type { SiteLinks } from './site-links.ts'
@@ -28,8 +28,8 @@ export type CoordinatorOptions = {
   readonly pauses: PauseMonitor
   readonly random: Random
   /** Returns the current topology. */
-  readonly routing: () => Routing
-  readonly routes: Routes
+  readonly replicaMap: () => ReplicaMap
+  readonly replicaPlans: ReplicaPlans
   readonly replicas: { of(node: string): Service }
   readonly hints: HintSink
   /** Runs `load` requests (bulk/bulk-loads.ts). Without it, they are refused. */

@@ -25,8 +25,8 @@ import {
   senderRunIn,
 } from './replica/peer-network.ts'
 import type { PeerRequestServer } from './replica/peer-request-server.ts'
+import type { ReplicaMap } from './replica/replica-map.ts'
 import type { ReplicaServer } from './replica/replica-server.ts'
-import type { Routing } from './replica/routing.ts'
 
 export type DataChannelOptions = {
   readonly clock: Clock
@@ -35,7 +35,7 @@ export type DataChannelOptions = {
   readonly requestServer: PeerRequestServer
   readonly replicaServer: ReplicaServer
   /** Returns undefined while no topology is in use. */
-  readonly routing: () => Routing | undefined
+  readonly replicaMap: () => ReplicaMap | undefined
   /** Called for each packet with requests. */
   readonly wake: () => void
 }
@@ -99,7 +99,7 @@ export class DataChannel {
     if (epoch === undefined) return undefined
     network.remember(from)
     // The stored topology is on hold until the rollback check has a verdict.
-    const isChecking = this.#options.routing() === undefined
+    const isChecking = this.#options.replicaMap() === undefined
     // A sender with a newer epoch has the topology that this node lacks.
     const isAhead = senderEpoch > epoch
     if (isAhead && !isChecking) this.#options.topologyLog.recordEpoch(senderEpoch, from.address)
@@ -115,14 +115,14 @@ export class DataChannel {
    * it are refused at once instead of timing out.
    */
   returned(address: string, bytes: Uint8Array): void {
-    const routing = this.#options.routing()
+    const replicaMap = this.#options.replicaMap()
     const { network, packets, calls } = this.#peers
     const nodeId = network.memberAt(address)
-    if (routing === undefined || nodeId === undefined) return
+    if (replicaMap === undefined || nodeId === undefined) return
     if (channelOfMessage(bytes) !== Channel.data) return
     const packet = new ReceivedPacket()
     if (packet.load(bytes, dataBodyStart)) return packets.returned(nodeId, packet)
     const message = decodePartitionMessage(bytes.subarray(dataBodyStart))
-    if (message && isPartitionRequest(message)) calls.receive(nodeId, partitionRefusal(message, routing.epoch))
+    if (message && isPartitionRequest(message)) calls.receive(nodeId, partitionRefusal(message, replicaMap.epoch))
   }
 }

@@ -1,6 +1,6 @@
 /**
  * Represents sets of replicas as bit masks, so that a request needs no arrays. Bit N stands for the
- * node at **position** N of a list, usually that of a route (replica/routes.ts). With the nodes a,
+ * node at **position** N of a list, usually that of a replica plan (replica/replica-plan.ts). With the nodes a,
  * b and c, the mask 0b101 has a and c.
  */
 

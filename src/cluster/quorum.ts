@@ -95,7 +95,7 @@ export const suspectWaitMs = 1000
 /** The pause before a request tries again. A new epoch spreads faster than this. */
 export const retryDelayMs = 50
 
-export type QuorumPlan = 'proceed' | 'degrade' | 'wait' | 'fail'
+export type QuorumDecision = 'proceed' | 'degrade' | 'wait' | 'fail'
 
 /**
  * Decides what a request does now. With the replicas A, B and C, of which A is up:
@@ -115,13 +115,13 @@ export type QuorumPlan = 'proceed' | 'degrade' | 'wait' | 'fail'
  * waited for suspects, and `leftMs` the time until its deadline. Without that wait, a node that is
  * slow for a moment would fail requests while another node restarts.
  */
-export function planQuorum(
+export function decideQuorum(
   groups: readonly number[],
   level: number,
   health: ReplicaHealth,
   waitedMs: number,
   leftMs: number,
-): QuorumPlan {
+): QuorumDecision {
   const able = health.up & ~health.refused
   const counted = countedGroups(groups, level, health)
   if (meetsLevel(counted, level, able)) return counted === groups ? 'proceed' : 'degrade'

@@ -6,7 +6,7 @@
  *    12 count x { u8 flags: 1 fallback, 2 durable | u32 length, node } padded
  *
  * Most requests have one of a few receipts. So the coordinator caches their bytes
- * (replica/routes.ts), and the router caches the decoded objects by the hash.
+ * (replica/replica-plan.ts), and the router caches the decoded objects by the hash.
  */
 import { AsciiStringCache } from '../base/ascii-string-cache.ts'
 import { ByteReader, ByteWriter, pad4 } from '../base/bytes.ts'

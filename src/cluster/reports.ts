@@ -13,7 +13,7 @@ import { loadReportShape, loadScopeShape } from './load-report.ts'
 import type { PeerCalls, SideCalls } from './replica/peer-calls.ts'
 import { taskKinds } from './status.ts'
 
-/** A node, or a site (./replica/routing.ts). */
+/** A node, or a site (./replica/replica-map.ts). */
 const target = v.pipe(v.string(), v.maxLength(RepairLimits.hintTargetBytesMax))
 
 const backlogShape = v.object({

@@ -3,7 +3,7 @@
  */
 import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
 import { preferQuorumLevel } from './quorum.ts'
-import type { Routing } from './replica/routing.ts'
+import type { ReplicaMap } from './replica/replica-map.ts'
 
 /** Why a replica cannot store data until an operator acts, by error code. */
 const capacityTexts: Readonly<Partial<Record<ErrorCode, string>>> = {
@@ -54,12 +54,12 @@ export function quorumNotMet(
  */
 export function withSiteAdvice(
   error: SunwiseError,
-  routing: Routing,
+  replicaMap: ReplicaMap,
   replicas: readonly string[],
   isStrong: boolean,
 ): SunwiseError {
   const site = error.extra?.['site']
-  if (typeof site !== 'string' || routing.isSiteAlive(site) || !replicas.every((node) => routing.isGone(node)))
+  if (typeof site !== 'string' || replicaMap.isSiteAlive(site) || !replicas.every((node) => replicaMap.isGone(node)))
     return error
   const message = isStrong
     ? `Cannot reach the site "${site}", which is the home of the strong buckets. Retry when it is back, or read ` +

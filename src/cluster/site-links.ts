@@ -19,14 +19,14 @@ import type { Clock } from '../env.ts'
 import { preferQuorumLevel } from './quorum.ts'
 import { CallError } from './replica/peer-calls.ts'
 import { type HintSink, hintRequestOf } from './replica/replica.ts'
-import type { Routes, SiteReplicas } from './replica/routes.ts'
-import type { Routing } from './replica/routing.ts'
+import type { ReplicaMap } from './replica/replica-map.ts'
+import type { ReplicaPlans, SiteReplicas } from './replica/replica-plan.ts'
 
 export type SiteLinksOptions = {
   readonly self: string
   readonly clock: Clock
-  readonly routing: () => Pick<Routing, 'isAlive'>
-  readonly routes: Pick<Routes, 'relayOf' | 'avoidRelay'>
+  readonly replicaMap: () => Pick<ReplicaMap, 'isAlive'>
+  readonly replicaPlans: Pick<ReplicaPlans, 'relayOf' | 'avoidRelay'>
   readonly replicas: { of(node: string): Service }
   readonly hints: Pick<HintSink, 'missed' | 'keep'>
 }
@@ -67,12 +67,12 @@ class CrossSiteWrite extends Operation {
     // A relay that responds but refuses, for example because it is full, still counts as alive. So
     // it would be chosen for the next record again.
     if (result instanceof CallError && result.reason === 'refused')
-      this.#options.routes.avoidRelay(this.site, this.relay)
+      this.#options.replicaPlans.avoidRelay(this.site, this.relay)
     this.#giveUp()
   }
 
   protected override tick(): void {
-    if (!this.#options.routing().isAlive(this.relay)) return this.#giveUp()
+    if (!this.#options.replicaMap().isAlive(this.relay)) return this.#giveUp()
     if (this.#isSent) return
     this.#isSent = true
     this.call(this.#options.replicas.of(this.relay), this.frame)
@@ -131,7 +131,7 @@ export class SiteLinks {
     const { target } = site
     const link = this.#links.get(target) ?? this.#open(target)
     const hasCapacity = link.running.length < RepairLimits.siteWritesPendingMax && link.budget!.admits(frame.bytes)
-    const relay = hasCapacity ? this.#options.routes.relayOf(site) : undefined
+    const relay = hasCapacity ? this.#options.replicaPlans.relayOf(site) : undefined
     if (relay === undefined) return storeHint(this.#options, frame, target, holder)
     const write = link.take()
     write.site = site

@@ -39,11 +39,11 @@ import {
 import type { Defer } from '../cluster/replica/peer-packets.ts'
 import { PeerRequestServer } from '../cluster/replica/peer-request-server.ts'
 import type { HintSink } from '../cluster/replica/replica.ts'
+import { ReplicaPlans } from '../cluster/replica/replica-plan.ts'
 import { ReplicaServer } from '../cluster/replica/replica-server.ts'
 import { Replicas } from '../cluster/replica/replicas.ts'
-import { Routes } from '../cluster/replica/routes.ts'
-import type { SharedRouting } from '../cluster/replica/shared-routing.ts'
-import { TopologyRouting } from '../cluster/replica/topology-routing.ts'
+import type { SharedReplicaMap } from '../cluster/replica/shared-replica-map.ts'
+import { TopologyReplicaMap } from '../cluster/replica/topology-replica-map.ts'
 import { type GatheredReports, type NodeDescription, type ReportRequest, Reports } from '../cluster/reports.ts'
 import { type BarredVoters, barredError, barredVotersOf } from '../cluster/topology/barred-voters.ts'
 import { bucketInForce } from '../cluster/topology/buckets.ts'
@@ -107,7 +107,7 @@ export interface ClusterMemberOptions extends LeadershipOptions, PeerSettings, R
    */
   readonly describe: (sinceMs: number | undefined, load: ReportRequest['load']) => NodeDescription
   /** Shows all threads of this node which requests need no other node. */
-  readonly sharedRouting: SharedRouting
+  readonly sharedReplicaMap: SharedReplicaMap
   /** Lets the requests and responses of one turn of the event loop share a packet. */
   readonly defer: Defer
   /** Allocates memory for values and contexts of responses. Default: a new array for each. */
@@ -159,12 +159,12 @@ export class ClusterMember {
   readonly #resyncList: ResyncList
   readonly #data: DataChannel
   readonly #handlers: ChannelHandlers
-  readonly #routes: Routes
-  #routing: TopologyRouting | undefined
+  readonly #replicaPlans: ReplicaPlans
+  #replicaMap: TopologyReplicaMap | undefined
   #isFounding = false
   #buckets: ReadonlyMap<number, ResolvedBucket> = new Map()
   /**
-   * False while `sharedRouting` still omits partitions that this node will serve. `tick` then
+   * False while `sharedReplicaMap` still omits partitions that this node will serve. `tick` then
    * publishes again.
    */
   #isAllPublished = true
@@ -179,11 +179,11 @@ export class ClusterMember {
   constructor(options: ClusterMemberOptions) {
     const { nodeId: self, clock, random, catalog, crc32, clusterKey } = options
     this.#options = options
-    options.sharedRouting.clusterKey = clusterKey
+    options.sharedReplicaMap.clusterKey = clusterKey
     const nowMs = clock.monotonicMs()
-    const routing = (): TopologyRouting => this.#routing!
+    const replicaMap = (): TopologyReplicaMap => this.#replicaMap!
     const bucketOf = (id: number): ResolvedBucket | undefined => this.#buckets.get(id)
-    const isRetired = (id: number): boolean => !this.#buckets.has(id) && isRetiredBucket(routing().topology, id)
+    const isRetired = (id: number): boolean => !this.#buckets.has(id) && isRetiredBucket(replicaMap().topology, id)
     const repairFirst = (partition: number): void => this.repair.exchanges.repairFirst(partition)
 
     // This node's own data.
@@ -199,10 +199,14 @@ export class ClusterMember {
     })
     this.localShards = localShards
     this.#chosenRecords = new ChosenRecords({ clock, localShards })
-    const promisedTerms = new PromisedTerms({ catalog, routing, advance: (done) => this.peers.rollback.advance(done) })
+    const promisedTerms = new PromisedTerms({
+      catalog,
+      replicaMap,
+      advance: (done) => this.peers.rollback.advance(done),
+    })
     this.promisedTerms = promisedTerms
-    const routes = new Routes(self, routing)
-    this.#routes = routes
+    const replicaPlans = new ReplicaPlans(self, replicaMap)
+    this.#replicaPlans = replicaPlans
     this.#resyncList = new ResyncList(catalog)
 
     // The other nodes, and the agreement with them on the topology.
@@ -210,9 +214,9 @@ export class ClusterMember {
     this.peers = new ClusterPeers({
       ...options,
       self,
-      routing: () => this.#routing,
-      epoch: () => (this.#routing ?? this.topologyLog.topology!).epoch,
-      routes,
+      replicaMap: () => this.#replicaMap,
+      epoch: () => (this.#replicaMap ?? this.topologyLog.topology!).epoch,
+      replicaPlans,
       promisedTerms,
       congestion,
       localShards,
@@ -258,7 +262,7 @@ export class ClusterMember {
     const replicas = new Replicas({
       self,
       clock,
-      routing,
+      replicaMap,
       localShards,
       promisedTerms,
       packets,
@@ -270,8 +274,8 @@ export class ClusterMember {
     this.repair = new Repair({
       ...options,
       self,
-      routing,
-      routes,
+      replicaMap,
+      replicaPlans,
       replicas,
       localShards,
       budget,
@@ -287,12 +291,12 @@ export class ClusterMember {
     const { hints, replicaManager, transfers, backlogs, siteLags } = this.repair
 
     // The requests of clients.
-    this.#bulkLoads = new BulkLoads({ ...options, self, routing, replicas, localShards, congestion })
+    this.#bulkLoads = new BulkLoads({ ...options, self, replicaMap, replicas, localShards, congestion })
     this.coordinator = new Coordinator({
       ...options,
       self,
-      routing,
-      routes,
+      replicaMap,
+      replicaPlans,
       replicas,
       localShards,
       promisedTerms,
@@ -302,10 +306,10 @@ export class ClusterMember {
       bulkLoads: this.#bulkLoads,
     })
     const { replicaWaits } = this.coordinator.parts
-    this.#lists = new QuorumList({ self, clock, routing, replicas, clusterKey, replicaWaits })
-    this.inspector = new KeyInspector({ clock, routing, replicas, actors: this.coordinator.parts.actors })
+    this.#lists = new QuorumList({ self, clock, replicaMap, replicas, clusterKey, replicaWaits })
+    this.inspector = new KeyInspector({ clock, replicaMap, replicas, actors: this.coordinator.parts.actors })
     this.confirm = (request, done) => {
-      const parts = { self, clock, routing: routing(), replicas, congestion, tracker: this.repair.tracker }
+      const parts = { self, clock, replicaMap: replicaMap(), replicas, congestion, tracker: this.repair.tracker }
       new ConfirmCall(parts, request, done).run()
     }
     this.router = new Router({
@@ -319,14 +323,14 @@ export class ClusterMember {
     this.notifications = new MemberNotifications({
       ...options,
       self,
-      routing,
+      replicaMap,
       readScopeOf: (id) => this.coordinator.readScopeOf(id),
       send: (to, bytes) => network.send(to, Channel.notifications, bytes),
     })
 
     // The requests of other nodes.
     const replicaServer = new ReplicaServer({
-      routing,
+      replicaMap,
       replicas,
       localShards,
       promisedTerms,
@@ -340,8 +344,8 @@ export class ClusterMember {
     const requestServer = new PeerRequestServer({
       clock,
       crc32,
-      routing,
-      routes,
+      replicaMap,
+      replicaPlans,
       replicas,
       packets,
       promisedTerms,
@@ -360,7 +364,7 @@ export class ClusterMember {
       replicaServer,
       peers: this.peers,
       topologyLog: this.topologyLog,
-      routing: () => this.#routing,
+      replicaMap: () => this.#replicaMap,
       wake: () => this.wake(),
     })
     this.reports = new Reports({
@@ -370,7 +374,7 @@ export class ClusterMember {
       report: ({ startsRepair, sinceMs, load }) => {
         if (startsRepair === true) backlogs.repairAll()
         const description = options.describe(sinceMs, load)
-        return { ...description, epoch: routing().epoch, backlogs: backlogs.list(), lags: siteLags.list() }
+        return { ...description, epoch: replicaMap().epoch, backlogs: backlogs.list(), lags: siteLags.list() }
       },
       send: (to, bytes) => network.send(to, Channel.reports, bytes),
     })
@@ -391,9 +395,9 @@ export class ClusterMember {
         this.#isChecking || this.topologyLog.receive(from.address, afterChannel(message), clock.monotonicMs()),
       [Channel.moves]: (from, message) => this.repair.moves.receive(from.nodeId, afterChannel(message)),
       [Channel.reports]: (from, message) =>
-        this.#routing === undefined || this.reports.receive(network.remember(from), afterChannel(message)),
+        this.#replicaMap === undefined || this.reports.receive(network.remember(from), afterChannel(message)),
       [Channel.notifications]: (from, message) =>
-        this.#routing === undefined || this.notifications.receive(network.remember(from), afterChannel(message)),
+        this.#replicaMap === undefined || this.notifications.receive(network.remember(from), afterChannel(message)),
     }
   }
 
@@ -411,7 +415,7 @@ export class ClusterMember {
 
   /** Whether the stored topology is on hold until the rollback check has a verdict. */
   get #isChecking(): boolean {
-    return this.#routing === undefined && this.topologyLog.topology !== undefined
+    return this.#replicaMap === undefined && this.topologyLog.topology !== undefined
   }
 
   /** Whether this node lost data that other replicas have not restored yet. */
@@ -437,7 +441,7 @@ export class ClusterMember {
       stored()
       this.#begin()
     })
-    if (this.#routing === undefined) return
+    if (this.#replicaMap === undefined) return
     this.#invalidate()
     this.#retrack()
   }
@@ -451,7 +455,7 @@ export class ClusterMember {
    * The topology in use. Undefined until this node learns of one. Until then it serves no requests.
    */
   get topology(): Topology | undefined {
-    return this.#routing?.topology
+    return this.#replicaMap?.topology
   }
 
   /** Whether only routine work was done lately. An idle node gains nothing from frequent ticks. */
@@ -546,9 +550,9 @@ export class ClusterMember {
    * Returns the replicas that may lead a partition. The leader of the highest known term is first.
    */
   leadersOf(partition: number): readonly string[] {
-    const { nodes, candidates: mask } = this.#routes.of(partition, 'strong')
+    const { nodes, candidates: mask } = this.#replicaPlans.of(partition, 'strong')
     const candidates = nodesIn(nodes, mask)
-    const leader = nodes[leaderOf(this.#routes, partition, this.promisedTerms.of(partition))]
+    const leader = nodes[leaderOf(this.#replicaPlans, partition, this.promisedTerms.of(partition))]
     return candidates.toSorted((a, b) => Number(b === leader) - Number(a === leader))
   }
 
@@ -586,16 +590,16 @@ export class ClusterMember {
   }
 
   #retrack(): void {
-    this.#options.sharedRouting.clear()
+    this.#options.sharedReplicaMap.clear()
     this.repair.replicaManager.retrack()
-    this.#publishRouting()
+    this.#publishReplicaMap()
   }
 
-  #publishRouting(): void {
-    const { sharedRouting, nodeId } = this.#options
+  #publishReplicaMap(): void {
+    const { sharedReplicaMap, nodeId } = this.#options
     const { topology } = this
     if (topology === undefined) return
-    this.#isAllPublished = sharedRouting.publish(
+    this.#isAllPublished = sharedReplicaMap.publish(
       topology,
       nodeId,
       (partition) => !this.repair.replicaManager.isResyncPending(partition),
@@ -625,7 +629,7 @@ export class ClusterMember {
     }
     this.topologyLog.tick(nowMs)
     this.#barredSinceMs = this.barredVoters && (this.#barredSinceMs ?? nowMs)
-    if (this.#routing === undefined) {
+    if (this.#replicaMap === undefined) {
       const { founds } = this.#options
       if (founds !== undefined && !this.#isFounding) this.#found(founds)
       return
@@ -641,7 +645,7 @@ export class ClusterMember {
     this.peers.packets.tick()
     this.peers.calls.tick()
     this.repair.tick(nowMs)
-    if (!this.#isAllPublished) this.#publishRouting()
+    if (!this.#isAllPublished) this.#publishReplicaMap()
   }
 
   /** Creates the cluster. `tick` retries if this fails, for example because the disk is full. */
@@ -654,11 +658,11 @@ export class ClusterMember {
 
   /** Switches to another topology. */
   #adopt(topology: Topology, before: Topology | undefined): void {
-    const { valueBytesMax = Limits.valueBytesDefault, sharedRouting } = this.#options
+    const { valueBytesMax = Limits.valueBytesDefault, sharedReplicaMap } = this.#options
     this.wake()
-    // Other threads respond from their own replica as long as `sharedRouting` allows it. Stop them
+    // Other threads respond from their own replica as long as `sharedReplicaMap` allows it. Stop them
     // first, or they could respond under the old epoch while this node acts under the new one.
-    sharedRouting.clear()
+    sharedReplicaMap.clear()
     const { buckets, replicationFactor } = topology
     if (buckets !== before?.buckets || replicationFactor !== before.replicationFactor) {
       this.#buckets = new Map(
@@ -667,12 +671,18 @@ export class ClusterMember {
       this.#chosenRecords.setBuckets(this.#buckets.values())
     }
     const { network, membership, reachability, stalledDisks } = this.peers
-    this.#routing = new TopologyRouting(topology, this.#options.nodeId, reachability, stalledDisks, this.#routing)
+    this.#replicaMap = new TopologyReplicaMap(
+      topology,
+      this.#options.nodeId,
+      reachability,
+      stalledDisks,
+      this.#replicaMap,
+    )
     this.peers.adopt(topology)
     this.coordinator.kinds.strong.leader.retain((id) => this.#buckets.has(id))
     this.repair.replicaManager.adopt(topology)
     this.repair.transfers.adopt(topology)
-    this.#publishRouting()
+    this.#publishReplicaMap()
     this.notifications.adopt(topology, before)
     for (const { nodeId } of before?.members ?? []) {
       if (!network.members.has(nodeId) && nodeId !== this.#options.nodeId) membership.forget(nodeId)

@@ -59,6 +59,6 @@ export type BucketInForce = TopologyBucket & {
   readonly valueBytesMax: number
   /** The bucket's own setting, if it has one. */
   readonly ownValueBytesMax?: number
-  /** The cluster's setting, which limits `r` and `w`. Only the routing knows a key's replicas. */
+  /** The cluster's setting, which limits `r` and `w`. Only the replica map knows a key's replicas. */
   readonly replicationFactor: number
 }

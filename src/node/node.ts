@@ -14,7 +14,7 @@ import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
 import type { Upgrade } from '../cluster/cluster-upgrade.ts'
 import { readResyncList } from '../cluster/repair/resync-list-format.ts'
-import { SharedRouting } from '../cluster/replica/shared-routing.ts'
+import { SharedReplicaMap } from '../cluster/replica/shared-replica-map.ts'
 import { StoreClock, wallClockOf } from '../cluster/time/store-clock.ts'
 import { TimeAgreement } from '../cluster/time/time-agreement.ts'
 import { anonymous } from '../cluster/topology/requester.ts'
@@ -226,7 +226,7 @@ export class Node {
       logger: options.logger,
     })
     const status = SharedStatus.create()
-    const replicas = new SharedArrayBuffer(SharedRouting.bytes)
+    const replicas = new SharedArrayBuffer(SharedReplicaMap.bytes)
     this.#memberMemory = options.isMember === true ? { status, replicas } : undefined
   }
 
@@ -412,8 +412,8 @@ export class Node {
   }
 
   /** Where the member publishes which reads the workers may serve themselves. */
-  get sharedRouting(): SharedRouting {
-    return new SharedRouting(this.#memberMemory!.replicas)
+  get sharedReplicaMap(): SharedReplicaMap {
+    return new SharedReplicaMap(this.#memberMemory!.replicas)
   }
 
   // The control socket, and the checks of files that it offers.

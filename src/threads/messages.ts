@@ -90,7 +90,7 @@ export type ShardInit = {
 /** Shared memory in which the node thread shows the state of the cluster to all workers. */
 export type MemberInit = {
   readonly nodeId: string
-  /** Formats: shared-status.ts and cluster/replica/shared-routing.ts. */
+  /** Formats: shared-status.ts and cluster/replica/shared-replica-map.ts. */
   readonly status: SharedArrayBuffer
   readonly replicas: SharedArrayBuffer
 }

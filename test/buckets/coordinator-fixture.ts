@@ -7,9 +7,9 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { Coordinator } from '../../src/buckets/coordinator.ts'
 import { Router } from '../../src/buckets/router.ts'
 import type { LocalShards } from '../../src/cluster/replica/local-shards.ts'
-import { Routes } from '../../src/cluster/replica/routes.ts'
-import type { Routing } from '../../src/cluster/replica/routing.ts'
-import { SharedRouting } from '../../src/cluster/replica/shared-routing.ts'
+import type { ReplicaMap } from '../../src/cluster/replica/replica-map.ts'
+import { ReplicaPlans } from '../../src/cluster/replica/replica-plan.ts'
+import { SharedReplicaMap } from '../../src/cluster/replica/shared-replica-map.ts'
 import { FrameKind } from '../../src/engine/frames/frame.ts'
 import { KeyRecord } from '../../src/engine/frames/key-record.ts'
 import { type Handler, RequestFlag, RequestFrame } from '../../src/engine/frames/request-frame.ts'
@@ -102,7 +102,7 @@ export class CoordinatorFixture {
   /** For each request that has ended: the nodes in its receipt, or its error. */
   readonly results: string[] = []
 
-  readonly routing = (): Routing => ({
+  readonly replicaMap = (): ReplicaMap => ({
     epoch: this.epoch,
     siteOf: () => 'default',
     readersOf: () => this.groups[0]!,
@@ -124,7 +124,7 @@ export class CoordinatorFixture {
 
   constructor(self = 'a', pendingBytesMax = 10_000) {
     this.self = self
-    const { clock, random, routing } = this
+    const { clock, random, replicaMap } = this
     const entriesOf = ({ kind }: RequestFrame): AskedEntries =>
       kind === FrameKind.read ? this.reads : kind === FrameKind.replicate ? this.merges : this.writes
     const localShards = { hashOf: ({ slot }) => slot } as LocalShards
@@ -133,8 +133,8 @@ export class CoordinatorFixture {
       ...common,
       self,
       pauses: new PauseMonitor(clock),
-      routing,
-      routes: new Routes(self, routing),
+      replicaMap,
+      replicaPlans: new ReplicaPlans(self, replicaMap),
       replicas: { of: (node) => ({ submit: (...call) => entriesOf(call[0]).add(node, ...call) }) },
       hints: {
         missed: (node) => this.hinted.push(`key for ${node}`),
@@ -151,7 +151,7 @@ export class CoordinatorFixture {
       ...common,
       member: self,
       // It is empty, so every request needs the coordinator.
-      sharedRouting: new SharedRouting(),
+      sharedReplicaMap: new SharedReplicaMap(),
       service: this.coordinator,
       lists: { list: () => assert.fail('No list is expected') },
     })

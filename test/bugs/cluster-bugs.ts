@@ -70,7 +70,7 @@ export const bugs: readonly Bug[] = [
     plant: () => wrapFunction(ackGroups, (original, ...args) => original(...args).slice(0, 1)),
     // The new replicas would otherwise still get each write, which nearly always hides the bug.
     patch: {
-      file: 'src/cluster/replica/routes.ts',
+      file: 'src/cluster/replica/replica-plan.ts',
       find: 'nodes.filter((node) => asked.has(siteOf(node)))',
       replace: 'nodesOf(writers)',
     },

@@ -7,8 +7,8 @@ import { Replications } from '../../src/cluster/coordinator/replications.ts'
 import { LocalShards } from '../../src/cluster/replica/local-shards.ts'
 import { PeerPackets } from '../../src/cluster/replica/peer-packets.ts'
 import { mergePages } from '../../src/cluster/replica/replica-pages.ts'
-import { SharedRouting } from '../../src/cluster/replica/shared-routing.ts'
-import { TopologyRouting } from '../../src/cluster/replica/topology-routing.ts'
+import { SharedReplicaMap } from '../../src/cluster/replica/shared-replica-map.ts'
+import { TopologyReplicaMap } from '../../src/cluster/replica/topology-replica-map.ts'
 import { RequestFlag } from '../../src/engine/frames/request-frame.ts'
 import { positionBefore } from '../../src/engine/shard/key-range.ts'
 import { ShardReader } from '../../src/engine/storage/shard-reader.ts'
@@ -41,8 +41,8 @@ export const bugs: readonly Bug[] = [
   {
     name: 'lets workers read partitions that moved away',
     plant() {
-      const returned = new WeakMap<SharedRouting, number[]>()
-      wrap(SharedRouting, 'at', function (original, partition) {
+      const returned = new WeakMap<SharedReplicaMap, number[]>()
+      wrap(SharedReplicaMap, 'at', function (original, partition) {
         const words = returned.get(this) ?? []
         returned.set(this, words)
         words[partition] = original(partition) || (words[partition] ?? 0)
@@ -122,7 +122,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'accepts requests of any epoch',
-    plant: () => wrap(TopologyRouting, 'accepts', () => true),
+    plant: () => wrap(TopologyReplicaMap, 'accepts', () => true),
     test: topologyRegression('cached ownership. A coordinator with an old epoch is refused until it updates'),
   },
   {
@@ -162,13 +162,13 @@ export const bugs: readonly Bug[] = [
   {
     name: 'lists from the live replicas, however few',
     plant: () =>
-      withOptions(QuorumList, ({ routing }) => ({
-        routing: () =>
-          overriding(routing(), {
+      withOptions(QuorumList, ({ replicaMap }) => ({
+        replicaMap: () =>
+          overriding(replicaMap(), {
             readersOf: (partition, scope) =>
-              routing()
+              replicaMap()
                 .readersOf(partition, scope)
-                .filter((node) => routing().isAlive(node)),
+                .filter((node) => replicaMap().isAlive(node)),
           }),
       })),
     test: listsTest('a page fails with the partition that lacks replicas, unless r requests fewer'),

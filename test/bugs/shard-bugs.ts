@@ -1,7 +1,7 @@
 /** Deliberate bugs in the commands, lists and memory of a shard. */
 
 import { AvailableRequests } from '../../src/buckets/available/request.ts'
-import { isSoleHolder } from '../../src/cluster/replica/shared-routing.ts'
+import { isSoleHolder } from '../../src/cluster/replica/shared-replica-map.ts'
 import { FrameKind } from '../../src/engine/frames/frame.ts'
 import { RequestFrame } from '../../src/engine/frames/request-frame.ts'
 import { DeadRanges } from '../../src/engine/shard/dead-ranges.ts'
@@ -64,7 +64,7 @@ function writeAlone(): void {
   withArguments(AvailableRequests, (parts) => {
     const isAlone = (): boolean => {
       const key = mutating()?.[1].key
-      return key !== undefined && isSoleHolder(parts.sharedRouting.at(partitionOfKey(key)))
+      return key !== undefined && isSoleHolder(parts.sharedReplicaMap.at(partitionOfKey(key)))
     }
     return [
       overriding(parts, {

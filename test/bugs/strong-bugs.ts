@@ -9,7 +9,7 @@ import { Replications } from '../../src/cluster/coordinator/replications.ts'
 import { encodeReceipt } from '../../src/cluster/receipts.ts'
 import { LocalShards } from '../../src/cluster/replica/local-shards.ts'
 import { OwnReplica } from '../../src/cluster/replica/own-replica.ts'
-import { Routes } from '../../src/cluster/replica/routes.ts'
+import { ReplicaPlans } from '../../src/cluster/replica/replica-plan.ts'
 import { FrameKind } from '../../src/engine/frames/frame.ts'
 import { KeyRecord } from '../../src/engine/frames/key-record.ts'
 import { RequestFlag } from '../../src/engine/frames/request-frame.ts'
@@ -84,11 +84,9 @@ export const bugs: readonly Bug[] = [
     name: 'needs a majority of only one group during a move',
     plant: () => {
       const isAccepting = during(Replications, 'replicate')
-      wrap(Routes, 'of', (original, partition, scope) => {
-        const route = original(partition, scope)
-        return isAccepting()?.[0].hasTerm
-          ? overriding(route, { groups: [route.readers], writers: route.readers })
-          : route
+      wrap(ReplicaPlans, 'of', (original, partition, scope) => {
+        const plan = original(partition, scope)
+        return isAccepting()?.[0].hasTerm ? overriding(plan, { groups: [plan.readers], writers: plan.readers }) : plan
       })
     },
     test: strongFailover('during a move, a write also needs a majority of the new replicas'),

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { QuorumPlan } from '../../src/cluster/quorum.ts'
+import type { QuorumDecision } from '../../src/cluster/quorum.ts'
 import {
   acksNeeded,
   acksOfLevel,
   checkLevel,
+  decideQuorum,
   levelCodeOf,
   meetsLevel,
-  planQuorum,
   preferQuorumLevel,
   quorumLevel,
   ReplicaHealth,
@@ -64,9 +64,9 @@ test('meetsLevel() needs the acks of a level in every group', () => {
   }
 })
 
-test('planQuorum() decides as the table in its description says', () => {
+test('decideQuorum() decides as the table in its description says', () => {
   const [b, c] = [0b010, 0b100]
-  const rows: [Partial<ReplicaHealth>, atQuorum: QuorumPlan, atPreferQuorum: QuorumPlan][] = [
+  const rows: [Partial<ReplicaHealth>, atQuorum: QuorumDecision, atPreferQuorum: QuorumDecision][] = [
     [{ up: b }, 'proceed', 'proceed'],
     [{ suspect: b }, 'wait', 'wait'],
     [{ gone: b | c }, 'fail', 'degrade'],
@@ -75,15 +75,15 @@ test('planQuorum() decides as the table in its description says', () => {
   ]
   for (const [others, ...expected] of rows) {
     const health = { ...new ReplicaHealth(), ...others, up: 0b001 | (others.up ?? 0) }
-    const plans = [quorumLevel, preferQuorumLevel].map((level) => planQuorum([0b111], level, health, 0, 5000))
-    assert.deepEqual(plans, expected, JSON.stringify(others))
+    const decisions = [quorumLevel, preferQuorumLevel].map((level) => decideQuorum([0b111], level, health, 0, 5000))
+    assert.deepEqual(decisions, expected, JSON.stringify(others))
   }
 })
 
-test('planQuorum() waits for a suspect for a second, for a replica to be gone until the deadline, and never beyond it', () => {
+test('decideQuorum() waits for a suspect for a second, for a replica to be gone until the deadline, and never beyond it', () => {
   const health = { ...new ReplicaHealth(), up: 0b001, suspect: 0b110 }
   const planOf = (level: number, waitedMs: number, leftMs: number) =>
-    planQuorum([0b111], level, health, waitedMs, leftMs)
+    decideQuorum([0b111], level, health, waitedMs, leftMs)
   assert.equal(planOf(quorumLevel, suspectWaitMs - 1, 5000), 'wait')
   assert.equal(planOf(quorumLevel, suspectWaitMs, 5000), 'fail')
   assert.equal(planOf(preferQuorumLevel, suspectWaitMs, 5000), 'wait')

@@ -7,7 +7,7 @@ import { SimClock } from '../sim/sim-clock.ts'
 
 /** Returns the promises of a node whose partitions have not moved since epoch 1. */
 export function promisedTermsOf(catalog = new SimCatalog()): PromisedTerms {
-  return new PromisedTerms({ catalog, routing: () => ({ changedAt: () => 1 }), advance: (done) => done(undefined) })
+  return new PromisedTerms({ catalog, replicaMap: () => ({ changedAt: () => 1 }), advance: (done) => done(undefined) })
 }
 
 /** Returns the replicas as `self` sees them. `shards` has only the calls that the test expects. */
@@ -25,7 +25,7 @@ export function replicasOf(
     packets: { submit: () => assert.fail('No entry goes to a peer') },
     promisedTerms: promisedTermsOf(),
     budget: new RepairBudget(new SimClock(), 1e12),
-    routing: () => ({ epoch: 1, epochsAt: () => ({ epoch: 1, minEpoch: 1 }) }),
+    replicaMap: () => ({ epoch: 1, epochsAt: () => ({ epoch: 1, minEpoch: 1 }) }),
     ...parts,
   })
 }

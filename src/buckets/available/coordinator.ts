@@ -8,7 +8,7 @@
 
 import { Replications } from '../../cluster/coordinator/replications.ts'
 import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
-import { scopeOfLevelCode } from '../../cluster/replica/routes.ts'
+import { scopeOfLevelCode } from '../../cluster/replica/replica-plan.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import type { BucketCoordinator } from '../kind.ts'
 import { AvailableReads } from './reads.ts'

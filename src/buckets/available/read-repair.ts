@@ -16,18 +16,18 @@ import { QuorumCall } from '../../cluster/coordinator/quorum-call.ts'
 import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
 import { bitOf, countOf, hasPosition, nodesIn, positionsIn } from '../../cluster/masks.ts'
 import { acksOfGroups } from '../../cluster/quorum.ts'
-import type { PartitionRoute } from '../../cluster/replica/routes.ts'
+import type { ReplicaPlan } from '../../cluster/replica/replica-plan.ts'
 import { lacksCapacity, passesSoon } from '../../cluster/request-errors.ts'
 import { DurabilityNumber } from '../../config.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import { type Handler, RequestFrame } from '../../engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
 
-/** What a read has found. Its masks refer to `route`. */
+/** What a read has found. Its masks refer to `plan`. */
 export type Divergence = {
   /** The merged record. It is valid only until the repair has started. */
   readonly record: Uint8Array
-  readonly route: PartitionRoute
+  readonly plan: ReplicaPlan
   /**
    * The groups of replicas that must each meet the level, whether the read has degraded, and the
    * replicas that it must not use.
@@ -76,14 +76,14 @@ export class ReadRepair extends QuorumCall {
   }
 
   protected begin(): void {
-    const { route, groups, excluded, current, durable, stale } = this.#divergence!
+    const { plan, groups, excluded, current, durable, stale } = this.#divergence!
     const nowMs = this.#parts.clock.monotonicMs()
     assert((stale & current) === 0, 'A replica must not be both stale and current')
     this.#full = 0
     this.count()
     this.timer.start(nowMs, this.frame.deadlineMs(nowMs))
     this.timer.hedgeAt(nowMs + slowMs)
-    this.quorum.select(route, groups, this.frame.level, excluded)
+    this.quorum.select(plan, groups, this.frame.level, excluded)
     for (const position of positionsIn(current))
       this.votes.ackUnasked(position, hasPosition(durable, position) ? ResponseFlag.durable : 0)
     // The read has already waited for silent replicas, so the repair skips `awaitQuorum`.
@@ -116,13 +116,13 @@ export class ReadRepair extends QuorumCall {
   }
 
   protected onQuorum(): void {
-    const { route } = this.quorum
+    const { plan } = this.quorum
     // A replica that a move still fills may have got the record too, but serves no reads.
-    const acks = this.votes.acks & route.readers
+    const acks = this.votes.acks & plan.readers
     const { isDegraded, withOtherVersions } = this.#divergence!
     const repaired = countOf(acks & withOtherVersions & ~this.#full)
-    const receipt = route.receiptOf(
-      route.readers,
+    const receipt = plan.receiptOf(
+      plan.readers,
       acks,
       this.votes.durable,
       isDegraded || this.quorum.isDegraded(this.votes.acks),
@@ -163,9 +163,9 @@ export class ReadRepair extends QuorumCall {
   }
 
   #tooFullToAgree(full: number): SunwiseError {
-    const { route, nodes, groups, level } = this.quorum
+    const { plan, nodes, groups, level } = this.quorum
     const needed = acksOfGroups(groups, level)
-    const [acks, replicas] = [countOf(this.votes.acks), countOf(route.readers)]
+    const [acks, replicas] = [countOf(this.votes.acks), countOf(plan.readers)]
     const why = `they differ, and ${nodesIn(nodes, full).join(', ')} cannot store the newer version (${this.#fullCode})`
     const { isForWrite } = this.#divergence!
     const [action, advice] = isForWrite ? ['write to', 'See "sunwise status"'] : ['read from', 'Read with a lower r']

@@ -47,25 +47,23 @@ class AvailableRead extends QuorumRead {
   }
 
   protected override onAgreement(acks: number): void {
-    const { route } = this.quorum
+    const { plan } = this.quorum
     if (this.#outlastsMove(acks)) this.respondWith(this.agreedBy(acks), acks)
-    else if (shortGroups(route.groups, quorumLevel, acks) & route.readers & ~this.votes.acks) this.awaitAnother()
+    else if (shortGroups(plan.groups, quorumLevel, acks) & plan.readers & ~this.votes.acks) this.awaitAnother()
     else this.reconcile()
   }
 
   /** Whether the partition moves, and the read promises that no later one goes back. */
   get #needsNewReplicas(): boolean {
-    const { route, wanted, level } = this.quorum
+    const { plan, wanted, level } = this.quorum
     const isMajority = (group: number): boolean => 2 * acksOfLevel(level, countOf(group)) > countOf(group)
-    return route.groups.length > wanted.length && this.isRequest && level !== 1 && wanted.every(isMajority)
+    return plan.groups.length > wanted.length && this.isRequest && level !== 1 && wanted.every(isMajority)
   }
 
   /** Whether a record on these replicas is still on a quorum when the readers have changed. */
   #outlastsMove(holders: number): boolean {
     const { quorum } = this
-    return (
-      meetsLevel(quorum.route.groups, quorumLevel, holders) || !this.#needsNewReplicas || quorum.isDegraded(holders)
-    )
+    return meetsLevel(quorum.plan.groups, quorumLevel, holders) || !this.#needsNewReplicas || quorum.isDegraded(holders)
   }
 
   protected override onDifference(): void {
@@ -109,7 +107,7 @@ class AvailableRead extends QuorumRead {
 
   protected override reconcile(): void {
     const { actors } = this.parts
-    const { route, wanted, level } = this.quorum
+    const { plan, wanted, level } = this.quorum
     const { acks, durable } = this.votes
     // Only the router has the record.
     if (this.agreedBy(acks) === undefined) return this.askAgain(acks)
@@ -122,9 +120,9 @@ class AvailableRead extends QuorumRead {
     const differs = (position: number): boolean => !isSameDigest(digest(sets[position]!, actors), digest(set, actors))
     const divergence = {
       record: this.result.body,
-      route,
+      plan,
       // A new group may have fewer replicas than a numeric level requires.
-      groups: this.#needsNewReplicas ? route.groups.filter((group) => meetsLevel([group], level, group)) : wanted,
+      groups: this.#needsNewReplicas ? plan.groups.filter((group) => meetsLevel([group], level, group)) : wanted,
       isDegraded: this.quorum.isDegraded(acks),
       excluded: this.excluded,
       current: acks & ~stale,

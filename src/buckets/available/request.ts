@@ -78,12 +78,12 @@ class KeyWrite extends ClientRequest<WriteResponse> {
 
   onResult(result: ResponseFrame | SunwiseError): void {
     if (!(result instanceof ResponseFrame)) return this.deliver(result, undefined)
-    const { responses, sharedRouting, onDegraded } = this.parts
+    const { responses, sharedReplicaMap, onDegraded } = this.parts
     const { id } = this.bucket
     // Even if the caller needs no response, a receipt must be read to count degraded writes. The
     // receipt lists the replicas that have acknowledged, and a single node sends none.
     if (result.receiptBytes === 0 && !this.#needsResponse) return this.deliver(undefined, undefined)
-    const confirmation = responses.confirmationOf(result, sharedRouting.at(this.#partition))
+    const confirmation = responses.confirmationOf(result, sharedReplicaMap.at(this.#partition))
     if (confirmation.isDegraded) onDegraded?.('write')
     if (!this.#needsResponse) return this.deliver(undefined, undefined)
     const response = new SummaryResponse(

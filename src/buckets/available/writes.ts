@@ -31,7 +31,7 @@ import {
 import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
 import { countOf, hasPosition } from '../../cluster/masks.ts'
 import { eachLevel } from '../../cluster/quorum.ts'
-import type { PartitionRoute } from '../../cluster/replica/routes.ts'
+import type { ReplicaPlan } from '../../cluster/replica/replica-plan.ts'
 import { ResponseTimes } from '../../cluster/response-times.ts'
 import { BucketLimits } from '../../config.ts'
 import { decodedSet } from '../../engine/frames/key-record.ts'
@@ -69,13 +69,13 @@ class NearestFirst implements AssignerPolicy {
   /** The replica that has assigned a dot. If the write needs another, it is asked first. */
   primary: string | undefined = undefined
 
-  candidatesOf(route: PartitionRoute): number {
-    return route.writers
+  candidatesOf(plan: ReplicaPlan): number {
+    return plan.writers
   }
 
-  choose(mask: number, { route, health }: QuorumTracker): number {
-    const primary = this.primary === undefined ? -1 : route.nodes.indexOf(this.primary)
-    return primary >= 0 && hasPosition(mask, primary) ? primary : route.firstOf(mask, health.stalled)
+  choose(mask: number, { plan, health }: QuorumTracker): number {
+    const primary = this.primary === undefined ? -1 : plan.nodes.indexOf(this.primary)
+    return primary >= 0 && hasPosition(mask, primary) ? primary : plan.firstOf(mask, health.stalled)
   }
 }
 
@@ -104,9 +104,9 @@ class Write implements WriteOwner {
     this.#summary.release()
   }
 
-  run(nowMs: number, route: PartitionRoute): void {
+  run(nowMs: number, plan: ReplicaPlan): void {
     // A single replica recognizes an earlier attempt by itself.
-    if (this.write.frame.has(RequestFlag.repeat) && countOf(route.writers) > 1) this.#findEarlierAttempt()
+    if (this.write.frame.has(RequestFlag.repeat) && countOf(plan.writers) > 1) this.#findEarlierAttempt()
     else this.write.assignDot(nowMs)
   }
 

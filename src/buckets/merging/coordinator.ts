@@ -6,7 +6,7 @@
 import { QuorumRead } from '../../cluster/coordinator/quorum-read.ts'
 import { Replications } from '../../cluster/coordinator/replications.ts'
 import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
-import { scopeOfLevelCode } from '../../cluster/replica/routes.ts'
+import { scopeOfLevelCode } from '../../cluster/replica/replica-plan.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import { AvailableReads } from '../available/reads.ts'
 import type { BucketCoordinator } from '../kind.ts'

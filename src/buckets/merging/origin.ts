@@ -13,7 +13,7 @@ import type { QuorumTracker } from '../../cluster/coordinator/quorum-tracker.ts'
 import type { AssignerPolicy } from '../../cluster/coordinator/replicated-write.ts'
 import type { Votes } from '../../cluster/coordinator/votes.ts'
 import { bitOf, firstPosition } from '../../cluster/masks.ts'
-import type { PartitionRoute } from '../../cluster/replica/routes.ts'
+import type { ReplicaPlan } from '../../cluster/replica/replica-plan.ts'
 import type { ResponseFrame } from '../../engine/frames/response-frame.ts'
 
 /**
@@ -43,19 +43,19 @@ export class OriginPolicy implements AssignerPolicy {
    * Excludes replicas that are still being filled. A late hint may have brought them a value that
    * was deleted since, and an edit would copy that value into a new version.
    */
-  candidatesOf({ writers, readers }: PartitionRoute): number {
+  candidatesOf({ writers, readers }: ReplicaPlan): number {
     return writers & readers
   }
 
   choose(mask: number, quorum: QuorumTracker, votes: Votes): number {
     if (this.#awaited(quorum, votes) !== 0) return -1
-    const nearest = mask & quorum.route.near || mask
+    const nearest = mask & quorum.plan.near || mask
     return firstPosition(nearest & ~quorum.health.stalled || nearest)
   }
 
   chooseResend(askedMs: number, nowMs: number, quorum: QuorumTracker, votes: Votes): number {
     if (nowMs < askedMs + resendMs) return -1
-    return firstPosition(this.#awaited(quorum, votes) & votes.waiting & ~quorum.route.self)
+    return firstPosition(this.#awaited(quorum, votes) & votes.waiting & ~quorum.plan.self)
   }
 
   onResponse(response: ResponseFrame | SunwiseError, position: number): void {

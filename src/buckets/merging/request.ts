@@ -104,7 +104,7 @@ class KeyEdit extends ClientRequest<WriteResponse> {
       const error = code === 'VERSION_SET_TOO_LARGE' ? new SunwiseError(code, recordTooLarge, { outcome }) : result
       return this.deliver(error, undefined)
     }
-    const { responses, sharedRouting, onDegraded } = this.parts
+    const { responses, sharedReplicaMap, onDegraded } = this.parts
     const isHedged = result.has(ResponseFlag.hedged)
     const outcome = decodeOutcome(result.u8, result.bodyStart, result.bodyEnd)
     if (typeof outcome !== 'object') return this.deliver(this.#errorOf(outcome, isHedged), undefined)
@@ -114,7 +114,7 @@ class KeyEdit extends ClientRequest<WriteResponse> {
     if (outcome.isPartial && isHedged) return this.deliver(new SunwiseError('TIMEOUT', unevenHedge), undefined)
     const { existed, exists, digest, totals } = outcome
     const siblings = exists ? 1 : 0
-    const confirmation = responses.confirmationOf(result, sharedRouting.at(this.frame.partition))
+    const confirmation = responses.confirmationOf(result, sharedReplicaMap.at(this.frame.partition))
     const ofWrite = confirmation.receiptFor(ReceiptUse.write, siblings)
     // The flag says that the read before the edit was degraded, so the edit may have missed
     // acknowledged writes. The acks of the write do not show that.

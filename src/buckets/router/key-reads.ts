@@ -9,7 +9,7 @@
 import { copyOf } from '../../base/bytes.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { checkLevel, levelCodeOf } from '../../cluster/quorum.ts'
-import { epochInRoute, isOneEnough, replicasInRoute } from '../../cluster/replica/shared-routing.ts'
+import { epochInWord, isOneEnough, replicasInWord } from '../../cluster/replica/shared-replica-map.ts'
 import type { Peeked } from '../../cluster/replica/thread-reads.ts'
 import { sizeOfRefusedRecord, waitedTooLong } from '../../cluster/request-errors.ts'
 import { ResponseTimes } from '../../cluster/response-times.ts'
@@ -38,7 +38,7 @@ export type ReadOrder = 'before' | 'after' | undefined
 export class KeyRead extends ClientRequest<ReadResponse> {
   protected readonly reads: KeyReads
   protected options!: ReadOptions
-  /** The partition's word in the shared routing when the read began. */
+  /** The partition's word in the shared replica map when the read began. */
   protected routeWord = 0
   /** Whether the read waits for this thread to load a block. The frame may then have an earlier deadline. */
   #isLoading = false
@@ -85,7 +85,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     frame.flags = reads.flagsOf(routeWord, level) | (way === 'ordered' ? RequestFlag.afterWrites : 0)
     frame.setDigest(0, 0)
     // The coordinator counts this node's record only if the epoch is still the same.
-    frame.digestEpoch = epochInRoute(routeWord)
+    frame.digestEpoch = epochInWord(routeWord)
     this.options = options
     this.routeWord = routeWord
     this.#isEnough = reads.isEnough(routeWord, level)
@@ -156,7 +156,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     const { service, localShards, clock } = this.parts
     if (!this.#isLoading) return service.submit(frame, this, 0)
     this.#deadline = frame.deadline
-    if (replicasInRoute(this.routeWord) > 1) {
+    if (replicasInWord(this.routeWord) > 1) {
       const nowMs = clock.monotonicMs()
       frame.deadline = Math.ceil(nowMs + Math.min(this.reads.times.hedgeMs, (frame.deadlineMs(nowMs) - nowMs) / 2))
     }
@@ -183,12 +183,12 @@ export class KeyRead extends ClientRequest<ReadResponse> {
 
   #onLoaded(result: ResponseFrame | SunwiseError): void {
     const { frame, reads } = this
-    const { sharedRouting, member, clock } = this.parts
+    const { sharedReplicaMap, member, clock } = this.parts
     this.#isLoading = false
     frame.deadline = this.#deadline
-    // If the routing has changed meanwhile, the partition may have been dropped, and the key would
+    // If the replica map has changed meanwhile, the partition may have been dropped, and the key would
     // then seem absent.
-    const isValid = result instanceof ResponseFrame && sharedRouting.at(frame.partition) === this.routeWord
+    const isValid = result instanceof ResponseFrame && sharedReplicaMap.at(frame.partition) === this.routeWord
     if (member === undefined || (isValid && this.#isEnough)) return this.onResult(result)
     if (!(result instanceof ResponseFrame)) frame.flags |= RequestFlag.hedged
     else if (isValid && reads.record.loadBody(result) === undefined && reads.mayUseRecord())
@@ -232,7 +232,7 @@ export class KeyReads {
     this.#reads = new ClientRequestPool(() => new Read(parts, this))
   }
 
-  /** Whether this node's replica is enough for a level. `routeWord` is from the shared routing. */
+  /** Whether this node's replica is enough for a level. `routeWord` is from the shared replica map. */
   isEnough(routeWord: number, level: QuorumLevel): boolean {
     return isOneEnough(routeWord, level)
   }
@@ -265,10 +265,10 @@ export class KeyReads {
     order: ReadOrder,
     hasMemory = false,
   ): void {
-    const { sharedRouting, localShards, responses, member } = this.parts
+    const { sharedReplicaMap, localShards, responses, member } = this.parts
     const { record, format } = this
     const partition = partitionOfKey(key)
-    const routeWord = sharedRouting.at(partition)
+    const routeWord = sharedReplicaMap.at(partition)
     const level = options.r ?? bucket.r
     const isEnough = this.isEnough(routeWord, level)
     // A node outside a cluster is the only replica, so it can never meet a higher level.
@@ -280,9 +280,10 @@ export class KeyReads {
     let peeked: Peeked = mayPeek
       ? localShards.reads.peek(record, partition, bucket.id, key, 0, key.length, responses.allocate, wanted)
       : 'needsShard'
-    // Check the routing again. It changes before a partition is dropped, so an unchanged word
+    // Check the replica map again. It changes before a partition is dropped, so an unchanged word
     // proves that the read saw the partition's data.
-    if (peeked === 'found' && (sharedRouting.at(partition) !== routeWord || !this.mayUseRecord())) peeked = 'needsShard'
+    if (peeked === 'found' && (sharedReplicaMap.at(partition) !== routeWord || !this.mayUseRecord()))
+      peeked = 'needsShard'
     if (peeked === 'found' && isEnough) {
       const confirmation = responses.own(routeWord, this.isDurable(partition))
       const response = responses.ofRecord(bucket, key, 0, key.length, partition, record, confirmation, format, options)

@@ -10,7 +10,7 @@ import { ScratchBytes, scratchBytesMax } from '../../base/memory/scratch-bytes.t
 import type { FoundPage } from '../../cluster/found.ts'
 import { ListedRecords } from '../../cluster/listed-records.ts'
 import { Confirmation, ReceiptCache, ReceiptUse } from '../../cluster/receipts.ts'
-import { epochInRoute, replicasInRoute, type SharedRouting } from '../../cluster/replica/shared-routing.ts'
+import { epochInWord, replicasInWord, type SharedReplicaMap } from '../../cluster/replica/shared-replica-map.ts'
 import { wallMsOf } from '../../cluster/time/store-clock.ts'
 import type { KeyRecord } from '../../engine/frames/key-record.ts'
 import { ResponseFlag, type ResponseFrame } from '../../engine/frames/response-frame.ts'
@@ -66,7 +66,7 @@ export type ResponseBuilderOptions = {
   /** Id of this node in its cluster. Undefined if it is in none. */
   readonly member: string | undefined
   readonly clock: Clock
-  readonly sharedRouting: SharedRouting
+  readonly sharedReplicaMap: SharedReplicaMap
   /** Allocates memory for values and contexts of responses. Default: a new array for each. */
   readonly allocate?: Allocate | undefined
 }
@@ -105,7 +105,7 @@ export class ResponseBuilder {
    * cluster's key after its start.
    */
   get mac(): SipHash {
-    this.#knownMac ??= new SipHash(this.#options.sharedRouting.clusterKey)
+    this.#knownMac ??= new SipHash(this.#options.sharedReplicaMap.clusterKey)
     return this.#knownMac
   }
 
@@ -118,10 +118,10 @@ export class ResponseBuilder {
       : this.own(routeWord, result.has(ResponseFlag.durable))
   }
 
-  /** Returns the confirmation of this node alone. `routeWord` is from the shared routing. */
+  /** Returns the confirmation of this node alone. `routeWord` is from the shared replica map. */
   own(routeWord: number, durable: boolean): Confirmation {
-    const epoch = epochInRoute(routeWord)
-    const replicas = replicasInRoute(routeWord)
+    const epoch = epochInWord(routeWord)
+    const replicas = replicasInWord(routeWord)
     if (this.#ownEpoch !== epoch) this.#own = []
     this.#ownEpoch = epoch
     const at = 2 * replicas + (durable ? 1 : 0)

@@ -14,8 +14,8 @@ import { positionIn } from '../../cluster/cursor.ts'
 import { ListedRecords } from '../../cluster/listed-records.ts'
 import { levelCodeOf } from '../../cluster/quorum.ts'
 import { type StoredPage, upTo } from '../../cluster/replica/local-shards.ts'
-import { scopeOfLevelCode } from '../../cluster/replica/routes.ts'
-import type { ScopeKind } from '../../cluster/replica/routing.ts'
+import type { ScopeKind } from '../../cluster/replica/replica-map.ts'
+import { scopeOfLevelCode } from '../../cluster/replica/replica-plan.ts'
 import { Limits, RepairLimits } from '../../config.ts'
 import { EntryReader } from '../../engine/storage/page-entries.ts'
 import { versionCountAt } from '../../engine/storage/record.ts'
@@ -86,7 +86,7 @@ export class PageScan {
   readonly #request: ScanRequest
   readonly #done: Callback<ScanPage>
   readonly #deadlineMs: number
-  /** The routing word of each confirmed partition. While it is the same, no new epoch has begun. */
+  /** The replica map word of each confirmed partition. While it is the same, no new epoch has begun. */
   readonly #words = new Map<number, number>()
   /** Number of partitions that are read to their end. The next one continues after `#after`. */
   #ended = 0
@@ -116,8 +116,8 @@ export class PageScan {
   }
 
   run(): void {
-    const { sharedRouting, confirm } = this.#parts
-    const words = new Map(this.#unread.map((partition) => [partition, sharedRouting.at(partition)]))
+    const { sharedReplicaMap, confirm } = this.#parts
+    const words = new Map(this.#unread.map((partition) => [partition, sharedReplicaMap.at(partition)]))
     const partitions = this.#unread.filter((partition) => words.get(partition) !== 0)
     const level = levelCodeOf(this.#request.r)
     const { scope = scopeOfLevelCode(level) } = this.#rules
@@ -144,7 +144,7 @@ export class PageScan {
   }
 
   readonly #isConfirmed = (partition: number): boolean =>
-    this.#parts.sharedRouting.at(partition) === this.#words.get(partition)
+    this.#parts.sharedReplicaMap.at(partition) === this.#words.get(partition)
 
   #read(): void {
     const wanted = this.#unread.slice(0, this.#isHalfFull ? 1 : undefined)

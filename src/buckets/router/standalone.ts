@@ -6,8 +6,8 @@ import { BulkLoads } from '../../cluster/bulk/bulk-loads.ts'
 import type { Confirm } from '../../cluster/bulk/confirm.ts'
 import { QuorumList } from '../../cluster/coordinator/quorum-list.ts'
 import { OwnReplica } from '../../cluster/replica/own-replica.ts'
-import type { Routing } from '../../cluster/replica/routing.ts'
-import { SharedRouting } from '../../cluster/replica/shared-routing.ts'
+import type { ReplicaMap } from '../../cluster/replica/replica-map.ts'
+import { SharedReplicaMap } from '../../cluster/replica/shared-replica-map.ts'
 import { ThreadLimits } from '../../config.ts'
 import type { Crc32 } from '../../env.ts'
 import { defaultSiteName } from '../../model/names.ts'
@@ -17,7 +17,7 @@ const self = 'this node'
 const replicas = [self]
 const epoch = 1
 
-const routing: Routing = {
+const replicaMap: ReplicaMap = {
   epoch,
   siteOf: () => defaultSiteName,
   readersOf: () => replicas,
@@ -40,7 +40,7 @@ const routing: Routing = {
 export function standalone(
   { clock, localShards }: Pick<RouterServices, 'clock' | 'localShards'>,
   clusterKey: Uint8Array,
-): Pick<RouterServices, 'member' | 'sharedRouting' | 'service'> & {
+): Pick<RouterServices, 'member' | 'sharedReplicaMap' | 'service'> & {
   readonly lists: QuorumList
   readonly confirm: Confirm
 } {
@@ -51,14 +51,14 @@ export function standalone(
     self,
     clock,
     clusterKey,
-    routing: () => routing,
+    replicaMap: () => replicaMap,
     replicas: { of: () => own },
     listsMax,
   })
   const confirm: Confirm = ({ partitions }, done) => done(undefined, { partitions, isCongested: false })
   return {
     member: undefined,
-    sharedRouting: SharedRouting.ofOne(clusterKey, epoch),
+    sharedReplicaMap: SharedReplicaMap.ofOne(clusterKey, epoch),
     service: localShards,
     lists,
     confirm,
@@ -71,5 +71,5 @@ export function standaloneBulkLoads(
   crc32: Crc32,
 ): BulkLoads {
   const own = new OwnReplica(parts)
-  return new BulkLoads({ ...parts, self, crc32, routing: () => routing, replicas: { own, of: () => own } })
+  return new BulkLoads({ ...parts, self, crc32, replicaMap: () => replicaMap, replicas: { own, of: () => own } })
 }

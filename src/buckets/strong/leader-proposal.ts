@@ -41,8 +41,8 @@ import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import type { Replications } from '../../cluster/coordinator/replications.ts'
 import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
 import { countOf } from '../../cluster/masks.ts'
-import { planQuorum, quorumLevel, suspectWaitMs } from '../../cluster/quorum.ts'
-import { healthOf } from '../../cluster/replica/routing.ts'
+import { decideQuorum, quorumLevel, suspectWaitMs } from '../../cluster/quorum.ts'
+import { healthOf } from '../../cluster/replica/replica-map.ts'
 import { lacksCapacity } from '../../cluster/request-errors.ts'
 import { DurabilityNumber, Limits } from '../../config.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
@@ -278,7 +278,7 @@ export class LeaderProposal extends Operation {
 
   #step(kind: number, isPrepared: boolean): void {
     const { queue, term } = this
-    const { routes, localShards } = this.#parts
+    const { replicaPlans, localShards } = this.#parts
     assert(kind === StepKind.claimIntent || queue.openIn === term, 'A term must begin by claiming the intent')
     this.nextAttempt()
     this.#kind = kind
@@ -288,7 +288,7 @@ export class LeaderProposal extends Operation {
     const frame = single ?? this.#stepRequest()
     // Skip the prepare if this node is the only replica. The keys of an intent need none either,
     // because nothing else is written to them until the intent is deleted.
-    if (isPrepared || this.#followsIntent || countOf(routes.of(queue.partition, 'strong').writers) === 1)
+    if (isPrepared || this.#followsIntent || countOf(replicaPlans.of(queue.partition, 'strong').writers) === 1)
       frame.flags |= RequestFlag.prepared
     frame.bytesMax = this.bytesMax
     this.#enter('stepping')
@@ -342,7 +342,7 @@ export class LeaderProposal extends Operation {
     if (result.has(ResponseFlag.needsPrepare)) {
       assert(!this.#followsIntent, 'The keys of an intent must need no prepare')
       this.#keys = this.#single === undefined ? this.#keysOfStep() : undefined
-      this.#groups = this.#parts.routes.of(this.queue.partition, 'strong').groups
+      this.#groups = this.#parts.replicaPlans.of(this.queue.partition, 'strong').groups
       return this.#beginRound('preparing', (this.#keys?.length ?? 1) * this.#groups.length)
     }
     this.hold(this.#stepped.copy(result).capacity)
@@ -514,8 +514,8 @@ export class LeaderProposal extends Operation {
   #abortReason(nowMs: number): SunwiseError | undefined {
     if (this.#deadlineMs <= nowMs)
       return new SunwiseError('TIMEOUT', 'The replicas did not respond before the deadline')
-    const { routes, routing, pauses } = this.#parts
-    const { nodes, groups, candidates } = routes.of(this.queue.partition, 'strong')
+    const { replicaPlans, replicaMap, pauses } = this.#parts
+    const { nodes, groups, candidates } = replicaPlans.of(this.queue.partition, 'strong')
     // `skipsDiskTimeout`: this node's previous term already ended this way. A disk that is always
     // slow would otherwise end every term.
     if (pauses.awakeMs - this.#diskSinceMs > diskMsMax && !this.term.skipsDiskTimeout && countOf(candidates) > 2) {
@@ -524,9 +524,10 @@ export class LeaderProposal extends Operation {
     }
     // A proposal does not wait for suspect replicas to return, so it passes that wait as already
     // spent. The coordinators of its requests do wait, and may try another leader meanwhile.
-    const health = healthOf(routing(), nodes)
-    if (planQuorum(groups, quorumLevel, health, suspectWaitMs, this.#deadlineMs - nowMs) === 'proceed') return undefined
-    return routes.notMet(nodes, groups, quorumLevel, health.up, 'none')
+    const health = healthOf(replicaMap(), nodes)
+    if (decideQuorum(groups, quorumLevel, health, suspectWaitMs, this.#deadlineMs - nowMs) === 'proceed')
+      return undefined
+    return replicaPlans.notMet(nodes, groups, quorumLevel, health.up, 'none')
   }
 
   /** Returns whether the proposal may continue. Fails it after an error, or if its term is over. */

@@ -23,9 +23,9 @@ import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, hasPosition, maskOf, nodesIn } from '../../cluster/masks.ts'
 import type { Reachability } from '../../cluster/membership/reachability.ts'
 import { holdsBack } from '../../cluster/pause-guard.ts'
-import { bypassedReplicas, planQuorum, quorumLevel, ReplicaHealth, retryDelayMs } from '../../cluster/quorum.ts'
-import type { PartitionRoute } from '../../cluster/replica/routes.ts'
-import { healthOf } from '../../cluster/replica/routing.ts'
+import { bypassedReplicas, decideQuorum, quorumLevel, ReplicaHealth, retryDelayMs } from '../../cluster/quorum.ts'
+import { healthOf } from '../../cluster/replica/replica-map.ts'
+import type { ReplicaPlan } from '../../cluster/replica/replica-plan.ts'
 import { newLeader } from '../../cluster/replica-waits.ts'
 import { concernsOneReplica, isTransient, lacksCapacity, tooLate } from '../../cluster/request-errors.ts'
 import { Limits } from '../../config.ts'
@@ -101,8 +101,8 @@ class LeaderRequest extends Operation {
   #askedMs = 0
   /** When to make the next attempt, unless a failure or a new term causes one earlier. */
   #retryAtMs = 0
-  /** The route to which the masks refer. */
-  #route!: PartitionRoute
+  /** The replica plan to which the masks refer. */
+  #plan!: ReplicaPlan
   readonly #health = new ReplicaHealth()
   /** The replicas that were asked to lead the request, and failed or stayed silent. */
   #silent = 0
@@ -136,7 +136,7 @@ class LeaderRequest extends Operation {
     this.#startedMs = nowMs
     this.#deadlineMs = frame.deadlineMs(nowMs)
     this.#askedMs = isWrite ? frame.beganMs(nowMs) : Number.POSITIVE_INFINITY
-    this.#route = this.#parts.routes.of(frame.partition, 'strong')
+    this.#plan = this.#parts.replicaPlans.of(frame.partition, 'strong')
     this.#silent = this.#failing = this.#transients = this.#timeouts = this.#unknown = 0
     this.#failure = undefined
     this.#isWriter = false
@@ -194,28 +194,28 @@ class LeaderRequest extends Operation {
   }
 
   /**
-   * Updates the route and the health of the replicas. If the route has changed, the masks are
+   * Updates the replica plan and the health of the replicas. If the replica plan has changed, the masks are
    * translated, because the same position may now name another node.
    */
-  #refresh(): PartitionRoute {
-    const { routes, routing } = this.#parts
-    const route = routes.of(this.frame.partition, 'strong')
-    if (route !== this.#route) {
-      const { nodes } = this.#route
-      this.#silent = maskOf(route.nodes, nodesIn(nodes, this.#silent))
-      this.#failing = maskOf(route.nodes, nodesIn(nodes, this.#failing))
-      if (this.#position >= 0) this.#position = route.nodes.indexOf(nodes[this.#position]!)
-      this.#route = route
+  #refresh(): ReplicaPlan {
+    const { replicaPlans, replicaMap } = this.#parts
+    const plan = replicaPlans.of(this.frame.partition, 'strong')
+    if (plan !== this.#plan) {
+      const { nodes } = this.#plan
+      this.#silent = maskOf(plan.nodes, nodesIn(nodes, this.#silent))
+      this.#failing = maskOf(plan.nodes, nodesIn(nodes, this.#failing))
+      if (this.#position >= 0) this.#position = plan.nodes.indexOf(nodes[this.#position]!)
+      this.#plan = plan
     }
-    healthOf(routing(), route.nodes, this.#health)
-    return route
+    healthOf(replicaMap(), plan.nodes, this.#health)
+    return plan
   }
 
   /**
    * The replicas that cannot be reached, or are slow (cluster/membership/reachability.ts: isSlow).
    */
   get #seemSilent(): number {
-    const { nodes } = this.#route
+    const { nodes } = this.#plan
     let mask = ~this.#health.up
     for (let position = 0; position < nodes.length; position++)
       if (this.#parts.reachability.isSlow(nodes[position]!)) mask |= bitOf(position)
@@ -223,7 +223,7 @@ class LeaderRequest extends Operation {
   }
 
   get #avoided(): number {
-    return this.#seemSilent | bypassedReplicas(this.#route.groups, quorumLevel, this.#health)
+    return this.#seemSilent | bypassedReplicas(this.#plan.groups, quorumLevel, this.#health)
   }
 
   /** Whether a replica is the leader, and so new that it must not be deposed yet (backoff.ts). */
@@ -233,31 +233,31 @@ class LeaderRequest extends Operation {
     const term = this.#parts.promisedTerms.of(partition)
     return (
       this.#requests.backoff.protects(partition, term, nowMs) &&
-      leaderOf(this.#parts.routes, partition, term) === position
+      leaderOf(this.#parts.replicaPlans, partition, term) === position
     )
   }
 
   #send(nowMs: number): void {
     const { frame } = this
-    const { routes, promisedTerms, pauses, replicas } = this.#parts
+    const { replicaPlans, promisedTerms, pauses, replicas } = this.#parts
     if (this.isAborted()) return this.#fail(new SunwiseError('ABORTED', 'The client stopped waiting for the request'))
     // After a pause of this process, the client may have disconnected unnoticed and retried on
     // another node, and the cached reply may have expired. The write could then apply twice. So it
     // waits until the listeners have read their sockets.
     if (holdsBack(pauses.lastPause, this.#askedMs, nowMs)) return this.#wait(tooLate(), nowMs)
-    const route = this.#refresh()
+    const plan = this.#refresh()
     // If a leader may have applied the request, failing now would leave its outcome unknown. So the
     // request waits for suspect replicas until its deadline.
     const waitedMs = this.#unknown > 0 ? 0 : nowMs - this.#startedMs
-    const plan = planQuorum(route.groups, quorumLevel, this.#health, waitedMs, this.#deadlineMs - nowMs)
-    if (plan !== 'proceed') {
-      const minority = routes.notMet(route.nodes, route.groups, quorumLevel, this.#health.up, 'none')
-      return plan === 'wait' ? this.#wait(minority, nowMs) : this.#fail(minority)
+    const decision = decideQuorum(plan.groups, quorumLevel, this.#health, waitedMs, this.#deadlineMs - nowMs)
+    if (decision !== 'proceed') {
+      const minority = replicaPlans.notMet(plan.nodes, plan.groups, quorumLevel, this.#health.up, 'none')
+      return decision === 'wait' ? this.#wait(minority, nowMs) : this.#fail(minority)
     }
     const term = promisedTerms.of(frame.partition)
-    const position = this.#choose(leaderOf(routes, frame.partition, term), nowMs)
+    const position = this.#choose(leaderOf(replicaPlans, frame.partition, term), nowMs)
     if (position < 0) return this.#wait(this.#failure, nowMs)
-    assert(hasPosition(route.candidates, position), 'Only a candidate may be asked to lead')
+    assert(hasPosition(plan.candidates, position), 'Only a candidate may be asked to lead')
     frame.term = this.#term = term
     this.#position = position
     this.#attempt = (this.#attempt + 1) & attemptsMask
@@ -265,10 +265,10 @@ class LeaderRequest extends Operation {
     // Wait for `resendMs` plus the age of the request, so that the intervals double.
     this.#retryAtMs = 2 * nowMs - this.#startedMs + resendMs
     this.#unknown++
-    const isLocal = bitOf(position) === route.self
+    const isLocal = bitOf(position) === plan.self
     // This node's own leader counts the request in the same budget.
     this.count(!isLocal)
-    this.call(isLocal ? this.#requests.leader : replicas.of(route.nodes[position]!), frame, this.#attempt)
+    this.call(isLocal ? this.#requests.leader : replicas.of(plan.nodes[position]!), frame, this.#attempt)
   }
 
   /**
@@ -278,7 +278,7 @@ class LeaderRequest extends Operation {
   #choose(leader: number, nowMs: number): number {
     const { frame } = this
     const { up, stalled } = this.#health
-    const { candidates, self } = this.#route
+    const { candidates, self } = this.#plan
     // The term is from a phase of a move that this node does not know yet, so it names no leader.
     if (leader < 0) return -1
     frame.silent = 0
@@ -305,7 +305,7 @@ class LeaderRequest extends Operation {
   }
 
   protected override tick(nowMs: number): void {
-    const { promisedTerms, routes, reachability } = this.#parts
+    const { promisedTerms, replicaPlans, reachability } = this.#parts
     const { partition } = this.frame
     const { nodes } = this.#refresh()
     const position = this.#position
@@ -314,7 +314,7 @@ class LeaderRequest extends Operation {
     // calls since, and then stopped, would not be detected as slow.
     if (position >= 0) reachability.requested(nodes[position]!)
     const term = promisedTerms.of(partition)
-    const isOvertaken = position >= 0 && term > this.#term && leaderOf(routes, partition, term) !== position
+    const isOvertaken = position >= 0 && term > this.#term && leaderOf(replicaPlans, partition, term) !== position
     if (this.#deadlineMs <= nowMs) this.#fail(this.#timedOut())
     else if (position >= 0 && hasPosition(this.#avoided, position) && !this.#isProtected(position, nowMs))
       this.#tryAnother(nowMs)
@@ -324,14 +324,14 @@ class LeaderRequest extends Operation {
   #recordWait(nowMs: number): void {
     // A write that waits for its number is explained by the open writes of its partition.
     if (this.#retryAtMs === Number.POSITIVE_INFINITY) return
-    const { routes, replicaWaits } = this.#parts
-    const { nodes, candidates } = this.#route
+    const { replicaPlans, replicaWaits } = this.#parts
+    const { nodes, candidates } = this.#plan
     const missing = candidates & ~this.#health.up
     let position = this.#position
     // Between two attempts, the request waits for a majority, for a busy leader, or else for a new one.
     if (position < 0 && 2 * countOf(missing) >= countOf(candidates)) position = firstPosition(missing)
     if (position < 0 && this.#failure?.code === 'OVERLOADED')
-      position = leaderOf(routes, this.frame.partition, this.#term)
+      position = leaderOf(replicaPlans, this.frame.partition, this.#term)
     replicaWaits.record(this.frame, position < 0 ? newLeader : nodes[position]!, this.tickedMs, nowMs)
   }
 
@@ -344,7 +344,7 @@ class LeaderRequest extends Operation {
     this.#refresh()
     // An error of an earlier attempt must not disturb the current one. Its success counts, above.
     if (attempt !== this.#attempt) return
-    // The replica has left the route meanwhile, so its error says nothing about the current ones.
+    // The replica has left the replica plan meanwhile, so its error says nothing about the current ones.
     if (this.#position < 0) return this.#wait(result, nowMs)
     this.#failure = result
     // `lateMs`: the leader has refused the request as expired by its own clock. If the request has
@@ -409,10 +409,7 @@ class LeaderRequest extends Operation {
   #isFullEverywhere({ code, extra }: SunwiseError): boolean {
     const { frame } = this
     // After the replication factor was lowered, a partition keeps its replicas until it has moved.
-    const replicas = Math.max(
-      this.#parts.bucketOf(frame.bucketId)?.replicationFactor ?? 0,
-      countOf(this.#route.readers),
-    )
+    const replicas = Math.max(this.#parts.bucketOf(frame.bucketId)?.replicationFactor ?? 0, countOf(this.#plan.readers))
     const tried = countOf(this.#silent) + 1
     // Say a write has failed because B and C are full, but its record remains on the leader A. A
     // must replicate that record before it serves the key again, and B and C keep refusing it. If

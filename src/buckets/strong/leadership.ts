@@ -13,7 +13,7 @@ import { ExponentialBackoff } from '../../base/backoff.ts'
 import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
 import { bitOf, firstPosition } from '../../cluster/masks.ts'
 import type { LocalShards } from '../../cluster/replica/local-shards.ts'
-import { healthOf } from '../../cluster/replica/routing.ts'
+import { healthOf } from '../../cluster/replica/replica-map.ts'
 import { wrongEpoch } from '../../cluster/request-errors.ts'
 import { Limits } from '../../config.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
@@ -81,11 +81,11 @@ export class Leadership {
   }
 
   #leads(partition: number): boolean {
-    const { routes, routing, promisedTerms } = this.#parts
-    // Otherwise each epoch would compute the routes of all partitions, even on an idle node.
-    if (!routing().holds(partition)) return false
-    const leader = leaderOf(routes, partition, promisedTerms.of(partition))
-    return leader >= 0 && bitOf(leader) === routes.of(partition, 'strong').self
+    const { replicaPlans, replicaMap, promisedTerms } = this.#parts
+    // Otherwise each epoch would compute the replica plans of all partitions, even on an idle node.
+    if (!replicaMap().holds(partition)) return false
+    const leader = leaderOf(replicaPlans, partition, promisedTerms.of(partition))
+    return leader >= 0 && bitOf(leader) === replicaPlans.of(partition, 'strong').self
   }
 
   /**
@@ -114,9 +114,9 @@ export class Leadership {
   }
 
   tick(nowMs: number): void {
-    const routing = this.#parts.routing()
+    const replicaMap = this.#parts.replicaMap()
     for (const [node, preferred] of this.#preferred) {
-      if (!routing.isAlive(node) || routing.isStalled(node)) preferred.healthySinceMs = nowMs
+      if (!replicaMap.isAlive(node) || replicaMap.isStalled(node)) preferred.healthySinceMs = nowMs
     }
     if (nowMs >= this.#scanAtMs) this.#scan(nowMs)
     for (const [partition, transfer] of this.#transfers) {
@@ -131,10 +131,10 @@ export class Leadership {
    * partition is not moving.
    */
   #successorOf(partition: number): string | undefined {
-    const { routes, promisedTerms } = this.#parts
+    const { replicaPlans, promisedTerms } = this.#parts
     // A partition without any term has never had a leader, so there is nothing to hand over.
     if (promisedTerms.highestOf(partition) === 0 || !this.#leads(partition)) return undefined
-    const { nodes, candidates, self, groups } = routes.of(partition, 'strong')
+    const { nodes, candidates, self, groups } = replicaPlans.of(partition, 'strong')
     const preferred = firstPosition(candidates)
     return preferred < 0 || bitOf(preferred) === self || groups.length > 1 ? undefined : nodes[preferred]
   }
@@ -144,8 +144,8 @@ export class Leadership {
    * cannot reach the new leader would depose it again at its next request.
    */
   #reachesAll(partition: number): boolean {
-    const { nodes, writers } = this.#parts.routes.of(partition, 'strong')
-    return (healthOf(this.#parts.routing(), nodes).up & writers) === writers
+    const { nodes, writers } = this.#parts.replicaPlans.of(partition, 'strong')
+    return (healthOf(this.#parts.replicaMap(), nodes).up & writers) === writers
   }
 
   #scan(nowMs: number): void {
@@ -168,7 +168,7 @@ export class Leadership {
   }
 
   #ask(partition: number, nowMs: number): void {
-    const { routes, promisedTerms, replicas, clock } = this.#parts
+    const { replicaPlans, promisedTerms, replicas, clock } = this.#parts
     const node = this.#successorOf(partition)
     if (node === undefined) return void this.#transfers.delete(partition)
     this.#transfers.set(partition, { untilMs: nowMs + pauseMsMax, isAsked: true })
@@ -177,7 +177,7 @@ export class Leadership {
     const frame = new RequestFrame().create(FrameKind.takeOver, 0, intentKeyOf(partition), 0)
     frame.term = promisedTerms.of(partition)
     // A replica takes a new term only if the leader is named as silent, so this node names itself.
-    frame.silent = routes.of(partition, 'strong').self
+    frame.silent = replicaPlans.of(partition, 'strong').self
     frame.deadline = nowMs + takeOverMsMax
     // After a failure, the replica must be healthy for a whole wait again. NOT_LEADER is exempt,
     // because it says only that another node has taken a term meanwhile.

@@ -68,7 +68,7 @@ class Prepare extends QuorumRead {
     // The partition must not have moved since the record was written. Otherwise a replica of
     // another stage (a phase of a move, or the time between moves) may have a later record that
     // none of the current replicas has seen.
-    return epochOf(record.term) === epochOf(this.frame.term) && this.quorum.route.groups.length === 1
+    return epochOf(record.term) === epochOf(this.frame.term) && this.quorum.plan.groups.length === 1
   }
 
   protected override reconcile(): void {
@@ -78,7 +78,7 @@ class Prepare extends QuorumRead {
 
   /** `holders` are the replicas that have `latest`. */
   #respond(holders: number, latest: ResponseFrame): void {
-    this.finish((holders & this.quorum.route.self) === 0 ? latest : this.result.create(ResponseFlag.same, 0))
+    this.finish((holders & this.quorum.plan.self) === 0 ? latest : this.result.create(ResponseFlag.same, 0))
   }
 }
 

@@ -8,14 +8,14 @@
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { Acceptor } from '../../cluster/replica/acceptor.ts'
-import type { Routing } from '../../cluster/replica/routing.ts'
+import type { ReplicaMap } from '../../cluster/replica/replica-map.ts'
 import type { Catalog, Done } from '../../env.ts'
 import { promisedTermsEdit, readPromisedTerms } from './promised-terms-format.ts'
 import { endOfRound, firstTerm } from './term.ts'
 
 export type PromisedTermsOptions = {
   readonly catalog: Pick<Catalog, 'get' | 'commit'>
-  readonly routing: () => Pick<Routing, 'changedAt'>
+  readonly replicaMap: () => Pick<ReplicaMap, 'changedAt'>
   /**
    * Announces a new generation, a counter of this node's starts and votes, to the other members
    * (rollback-check.ts). They can then detect a rollback to an older disk, which makes this node
@@ -46,7 +46,7 @@ export class PromisedTerms implements Acceptor {
   /** Returns the lowest term that this replica does not refuse. */
   of(partition: number): number {
     // Each change of the partition's replicas ends all earlier terms, without any stored promise.
-    const first = firstTerm(this.#options.routing().changedAt(partition))
+    const first = firstTerm(this.#options.replicaMap().changedAt(partition))
     return Math.max(first, this.#known[partition]!)
   }
 

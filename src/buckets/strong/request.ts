@@ -137,7 +137,7 @@ class StrongRequest extends ClientRequest<unknown> {
 
   onResult(result: ResponseFrame | SunwiseError): void {
     if (!(result instanceof ResponseFrame)) return this.deliver(result, undefined)
-    const { responses, sharedRouting } = this.parts
+    const { responses, sharedReplicaMap } = this.parts
     const setsExpiry = this.#expiries !== none
     // A success need not be decoded if the caller ignores it.
     if (this.build === undefined && !setsExpiry && isSuccessAt(result.u8, result.bodyStart))
@@ -149,7 +149,7 @@ class StrongRequest extends ClientRequest<unknown> {
     else
       this.deliver(
         undefined,
-        this.build?.(results, responses.confirmationOf(result, sharedRouting.at(this.#partition))),
+        this.build?.(results, responses.confirmationOf(result, sharedReplicaMap.at(this.#partition))),
       )
   }
 

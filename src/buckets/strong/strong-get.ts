@@ -7,7 +7,7 @@
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { quorumLevel } from '../../cluster/quorum.ts'
-import { isSoleHolder } from '../../cluster/replica/shared-routing.ts'
+import { isSoleHolder } from '../../cluster/replica/shared-replica-map.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import { digestWithTermBytes, RequestFlag, type RequestFrame } from '../../engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'

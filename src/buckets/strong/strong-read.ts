@@ -60,9 +60,9 @@ export class StrongRead extends QuorumRead {
 
   protected override beforeCalls(): void {
     const { frame } = this
-    const { routing, promisedTerms } = this.parts
-    this.#isMoving = this.quorum.route.groups.length > 1
-    this.#stage = routing().changedAt(frame.partition)
+    const { replicaMap, promisedTerms } = this.parts
+    this.#isMoving = this.quorum.plan.groups.length > 1
+    this.#stage = replicaMap().changedAt(frame.partition)
     this.#chosen = 0
     frame.term = promisedTerms.highestOf(frame.partition)
     // The router has read the record earlier. Promises only grow, so the current one is at least
@@ -82,7 +82,7 @@ export class StrongRead extends QuorumRead {
   }
 
   protected override onAgreement(acks: number): void {
-    const { clock, routing, record, settledReads } = this.parts
+    const { clock, replicaMap, record, settledReads } = this.parts
     // Undefined: the replicas agree with the record that the router has read, and found settled. A
     // record is not settled if it belongs to a transaction or has expired. Only a leader decides
     // then.
@@ -94,10 +94,10 @@ export class StrongRead extends QuorumRead {
     // then moving, and its new replicas may have accepted later records.
     const isProved = (this.#chosen & acks) !== 0 && epochOf(this.#promisedMax) <= this.#stage
     // If the stage has changed during the read, other replicas may have accepted later records.
-    const isChosen = (isChosenByTerm || isProved) && routing().changedAt(this.frame.partition) === this.#stage
+    const isChosen = (isChosenByTerm || isProved) && replicaMap().changedAt(this.frame.partition) === this.#stage
     // The router has read this node's replica without looking for a proof, and this node may have
     // the only one. So ask that replica again before turning to the leader.
-    if (!isChosen && this.isPreRead) return this.askAgain(this.quorum.route.self)
+    if (!isChosen && this.isPreRead) return this.askAgain(this.quorum.plan.self)
     if (!isChosen || (agreed !== undefined && !record.isSettled(clock))) return this.#askLeader()
     if (!isChosenByTerm) settledReads.proof++
     this.respondWith(agreed, acks)

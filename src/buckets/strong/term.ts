@@ -12,7 +12,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { firstPosition, hasPosition } from '../../cluster/masks.ts'
-import type { Routes } from '../../cluster/replica/routes.ts'
+import type { ReplicaPlans } from '../../cluster/replica/replica-plan.ts'
 
 const stageUnit = 2 ** 30
 const roundUnit = 2 ** 4
@@ -45,10 +45,10 @@ export function positionOf(term: number): number {
  * Returns the position of a term's leader, or of the preferred candidate if the term has none. -1
  * if the term is of a stage that this node does not know yet.
  */
-export function leaderOf(routes: Routes, partition: number, term: number): number {
-  if (epochOf(term) !== routes.changedAt(partition)) return -1
+export function leaderOf(replicaPlans: ReplicaPlans, partition: number, term: number): number {
+  if (epochOf(term) !== replicaPlans.changedAt(partition)) return -1
   // The candidates are the replicas that may lead. The first one is preferred.
-  const { candidates } = routes.of(partition, 'strong')
+  const { candidates } = replicaPlans.of(partition, 'strong')
   const isNamed = hasLeader(term) && hasPosition(candidates, positionOf(term))
   return isNamed ? positionOf(term) : firstPosition(candidates)
 }

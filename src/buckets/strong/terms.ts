@@ -36,7 +36,7 @@ const unconfirmedBytesMax = 4 * 1024 * 1024
 /** Estimates the memory of an entry in `unconfirmed`. */
 const sizeOfEntry = (name: string): number => 64 + name.length
 
-type Parts = Pick<CoordinatorParts, 'routes' | 'routing' | 'promisedTerms'> & {
+type Parts = Pick<CoordinatorParts, 'replicaPlans' | 'replicaMap' | 'promisedTerms'> & {
   readonly localShards: Pick<LocalShards, 'isResyncing'>
 }
 
@@ -65,22 +65,22 @@ export class Terms {
    * sender.
    */
   take(partition: number, known: number, silent: number, isTransfer = false): SunwiseError | undefined {
-    const { routes, routing, promisedTerms, localShards } = this.#parts
+    const { replicaPlans, replicaMap, promisedTerms, localShards } = this.#parts
     promisedTerms.learn(partition, known)
     // A replica that lost data has also lost its promises, so it could take the same term twice.
     if (localShards.isResyncing(partition)) {
       return new SunwiseError('RESYNCING', `Partition ${partition} may lack data on this node and is being repaired`)
     }
     if (this.current(partition) !== undefined) return undefined
-    const { self, candidates, nodes } = routes.of(partition, 'strong')
+    const { self, candidates, nodes } = replicaPlans.of(partition, 'strong')
     const promised = promisedTerms.of(partition)
-    const leader = leaderOf(routes, partition, promised)
+    const leader = leaderOf(replicaPlans, partition, promised)
     // This node does not know the term's epoch yet, or is not among the replicas that may lead.
     if (leader < 0 || (candidates & self) === 0) return wrongEpoch()
     // `silent` has positions among the replicas of the sender's stage (a phase of a move, or the
     // time between moves). In another stage they name other replicas, so the wrong leader could be
     // deposed.
-    const displaces = epochOf(known) === routing().changedAt(partition) && hasPosition(silent, leader)
+    const displaces = epochOf(known) === replicaMap().changedAt(partition) && hasPosition(silent, leader)
     if (bitOf(leader) !== self && !displaces) return notLeader(partition, promised)
     const before = this.#terms[partition]
     const number = nextTerm(promised, firstPosition(self))

@@ -26,7 +26,7 @@ import type { Crc32, Done } from '../../env.ts'
 import type { DotRange } from '../../model/versions/dot-set.ts'
 import { idOfHash } from '../../model/versions/stamp.ts'
 import { nodesOf } from '../quorum.ts'
-import type { Routing } from '../replica/routing.ts'
+import type { ReplicaMap } from '../replica/replica-map.ts'
 import type { PageChunk } from '../replica/shard-ingest.ts'
 import { type BulkStep, decodeBulkLoad, emptyOutcome, encodeOutcome, encodeStep, readOutcome } from './bulk-codec.ts'
 import { BulkReceiver, type BulkReceiverOptions, cannotLoad } from './bulk-receiver.ts'
@@ -74,7 +74,7 @@ class BulkLoad {
   readonly #options: BulkLoadsOptions
   readonly #receiver: Service
   readonly #frame: RequestFrame
-  readonly #routing: Routing
+  readonly #replicaMap: ReplicaMap
   readonly #stampMs: number
   readonly #spans: readonly EntrySpan[]
   /** The replicas of each partition, beginning with the one that assigns the dots. */
@@ -84,7 +84,7 @@ class BulkLoad {
     this.#options = options
     this.#receiver = receiver
     this.#frame = frame
-    this.#routing = options.routing()
+    this.#replicaMap = options.replicaMap()
     const { stampMs, spans } = decodeBulkLoad(frame.body)
     this.#stampMs = stampMs
     this.#spans = spans
@@ -93,7 +93,9 @@ class BulkLoad {
 
   #replicasOf(partition: number): readonly string[] {
     const { self } = this.#options
-    return this.#routing.readersOf(partition, 'everySite').toSorted((a, b) => Number(b === self) - Number(a === self))
+    return this.#replicaMap
+      .readersOf(partition, 'everySite')
+      .toSorted((a, b) => Number(b === self) - Number(a === self))
   }
 
   run(done: Done): void {
@@ -110,11 +112,11 @@ class BulkLoad {
   }
 
   #refusal(): SunwiseError | undefined {
-    const routing = this.#routing
+    const replicaMap = this.#replicaMap
     for (const [partition, replicas] of this.#replicas) {
-      for (const node of nodesOf(routing.writersOf(partition, 'everySite'))) {
+      for (const node of nodesOf(replicaMap.writersOf(partition, 'everySite'))) {
         if (!replicas.includes(node)) return cannotLoad('their partition is moving')
-        if (!routing.isAlive(node) || routing.isStalled(node)) return cannotLoad('a replica is down')
+        if (!replicaMap.isAlive(node) || replicaMap.isStalled(node)) return cannotLoad('a replica is down')
       }
     }
     return undefined
@@ -157,7 +159,7 @@ class BulkLoad {
     const id = idOfHash({ low: random.u32(), high: random.u32() })
     const partitions = new Set(chunks.map(({ partition }) => partition))
     const ranges = allRanges.filter(({ partition }) => partitions.has(partition))
-    const commit = { id, index: chunks.length, epoch: this.#routing.epoch, stampMs: this.#stampMs, ranges }
+    const commit = { id, index: chunks.length, epoch: this.#replicaMap.epoch, stampMs: this.#stampMs, ranges }
     let next = 0
     const sendWindow: Done = (error) => {
       if (error !== undefined) return done(error)

@@ -14,7 +14,7 @@ import type { BulkOutcome } from '../../model/requests.ts'
 import type { Congestion } from '../replica/congestion.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import type { Replica } from '../replica/replica.ts'
-import type { Routing } from '../replica/routing.ts'
+import type { ReplicaMap } from '../replica/replica-map.ts'
 import { ShardIngest, type UnmergedEntry } from '../replica/shard-ingest.ts'
 import { wrongEpoch } from '../request-errors.ts'
 import { type BulkChunk, type BulkCommit, decodeStep, emptyOutcome, encodeOutcome } from './bulk-codec.ts'
@@ -23,7 +23,7 @@ import { rowsPageBytes } from './rows.ts'
 export type BulkReceiverOptions = {
   readonly clock: Clock
   readonly random: Random
-  readonly routing: () => Routing
+  readonly replicaMap: () => ReplicaMap
   readonly replicas: { readonly own: Pick<Replica, 'merge'> }
   readonly localShards: Pick<LocalShards, 'compare' | 'touch' | 'shardOf' | 'isResyncing'>
   /** Undefined on a single node. */
@@ -122,8 +122,8 @@ export class BulkReceiver implements Service {
   }
 
   #refusal({ partitions }: IncomingBulkLoad, { epoch, ranges }: BulkCommit): SunwiseError | undefined {
-    const { routing, localShards } = this.#options
-    if (routing().epoch !== epoch) return wrongEpoch()
+    const { replicaMap, localShards } = this.#options
+    if (replicaMap().epoch !== epoch) return wrongEpoch()
     if (partitions.values().some((each) => localShards.isResyncing(each))) return cannotLoad('the replica lacks data')
     const differing = partitions.symmetricDifference(new Set(ranges.map(({ partition }) => partition)))
     return ranges.length > 0 && differing.size > 0 ? cannotLoad('their dots are for other partitions') : undefined

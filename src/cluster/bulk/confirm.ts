@@ -23,8 +23,8 @@ import { maskOf } from '../masks.ts'
 import { meetsLevel } from '../quorum.ts'
 import type { Congestion } from '../replica/congestion.ts'
 import type { Summary } from '../replica/partition-messages.ts'
+import type { ReplicaMap, ScopeKind } from '../replica/replica-map.ts'
 import type { Replicas } from '../replica/replicas.ts'
-import type { Routing, ScopeKind } from '../replica/routing.ts'
 
 export type ConfirmRequest = {
   readonly partitions: readonly number[]
@@ -45,7 +45,7 @@ export type Confirm = (request: ConfirmRequest, done: Callback<Confirmed>) => vo
 export type ConfirmCallParts = {
   readonly self: string
   readonly clock: Clock
-  readonly routing: Routing
+  readonly replicaMap: ReplicaMap
   readonly replicas: Pick<Replicas, 'of'>
   readonly congestion: Pick<Congestion, 'recordChunk'>
   /** See repair/repair-tracker.ts. */
@@ -76,14 +76,14 @@ export class ConfirmCall {
   }
 
   run(): void {
-    const { self, routing } = this.#parts
+    const { self, replicaMap } = this.#parts
     const { partitions } = this.#request
     for (const partition of partitions) {
       this.#open.set(partition, [])
       this.#cover(partition, self)
     }
     const readers = new Set(partitions.flatMap((partition) => this.#readersOf(partition)))
-    const peers = [...readers].filter((node) => node !== self && routing.isAlive(node))
+    const peers = [...readers].filter((node) => node !== self && replicaMap.isAlive(node))
     this.#peersLeft = peers.length
     for (const peer of peers) {
       const shared = partitions.filter((partition) => this.#readersOf(partition).includes(peer))
@@ -93,7 +93,7 @@ export class ConfirmCall {
   }
 
   #readersOf(partition: number): readonly string[] {
-    return this.#parts.routing.readersOf(partition, this.#request.scope)
+    return this.#parts.replicaMap.readersOf(partition, this.#request.scope)
   }
 
   /** Runs one round with a peer. `goals` keeps its first highest dots, because later writes need not be covered. */
@@ -135,9 +135,9 @@ export class ConfirmCall {
 
   /** Returns dots that include each write which the peer has and this node may lack, if they are known. */
   #highestOf(peer: string, { partition, seen, bootId }: Summary): Vector | undefined {
-    const { tracker, routing } = this.#parts
+    const { tracker, replicaMap } = this.#parts
     if (seen === undefined) return undefined
-    const isKnown = seen.isComplete || tracker.hasReceived(partition, peer, bootId!, routing.changedAt(partition))
+    const isKnown = seen.isComplete || tracker.hasReceived(partition, peer, bootId!, replicaMap.changedAt(partition))
     return isKnown ? this.#basesOf(seen.highest) : undefined
   }
 
@@ -152,8 +152,8 @@ export class ConfirmCall {
     if (covered === undefined || !nodes.includes(node)) return
     covered.push(node)
     const { scope, level } = this.#request
-    const { routing } = this.#parts
-    const sites = scope === 'everySite' ? Map.groupBy(nodes, (each) => routing.siteOf(each)).values() : [nodes]
+    const { replicaMap } = this.#parts
+    const sites = scope === 'everySite' ? Map.groupBy(nodes, (each) => replicaMap.siteOf(each)).values() : [nodes]
     const groups = Array.from(sites, (site) => maskOf(nodes, site))
     if (meetsLevel(groups, level, maskOf(nodes, covered))) this.#open.delete(partition)
   }

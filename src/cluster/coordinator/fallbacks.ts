@@ -13,7 +13,7 @@ import type { RequestFrame } from '../../engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
 import type { ReceiptNode } from '../../model/requests.ts'
 import { hintRequestOf } from '../replica/replica.ts'
-import type { Routing } from '../replica/routing.ts'
+import type { ReplicaMap } from '../replica/replica-map.ts'
 
 /** A write asks at most this many fallbacks, however many refuse. */
 const askedMax = 16
@@ -27,7 +27,7 @@ export class Fallbacks {
   readonly covered: string[] = []
   /** Number of fallbacks that have not responded yet. */
   waiting = 0
-  readonly #routing: () => Routing
+  readonly #replicaMap: () => ReplicaMap
   readonly #frame: RequestFrame
   readonly #send: (node: string, hint: RequestFrame, index: number) => void
   readonly #calls: Call[] = []
@@ -38,11 +38,11 @@ export class Fallbacks {
    * hint that `send` sends to `receive`, with the same index.
    */
   constructor(
-    routing: () => Routing,
+    replicaMap: () => ReplicaMap,
     frame: RequestFrame,
     send: (node: string, hint: RequestFrame, index: number) => void,
   ) {
-    this.#routing = routing
+    this.#replicaMap = replicaMap
     this.#frame = frame
     this.#send = send
   }
@@ -57,13 +57,13 @@ export class Fallbacks {
   }
 
   #askFor(replica: string): void {
-    const routing = this.#routing()
+    const replicaMap = this.#replicaMap()
     // No node is asked twice: it has either failed, or a second copy on its disk would add no
     // safety.
-    const unused = routing
+    const unused = replicaMap
       .fallbacksOf(this.#frame.partition, replica)
-      .filter((node) => routing.isAlive(node) && !this.#calls.some(({ fallback }) => fallback === node))
-    const fallback = unused.find((node) => !routing.isStalled(node)) ?? unused[0]
+      .filter((node) => replicaMap.isAlive(node) && !this.#calls.some(({ fallback }) => fallback === node))
+    const fallback = unused.find((node) => !replicaMap.isStalled(node)) ?? unused[0]
     if (fallback === undefined || this.#calls.length === askedMax) return
     const hint = hintRequestOf(this.#frame, replica)
     this.waiting++

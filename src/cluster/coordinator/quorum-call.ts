@@ -4,7 +4,7 @@
  * Say a call needs two of A, B and C. It asks A and B. If B fails, or takes longer than usual, it
  * asks C too (Dean, Barroso, "The Tail at Scale", CACM 2013). If B refused only because it is at
  * another epoch, it is asked again a moment later. If no replica is left to ask, ../quorum.ts:
- * planQuorum decides whether the call waits or fails.
+ * decideQuorum decides whether the call waits or fails.
  *
  * A subclass starts the `timer`, takes these steps, and passes each response to `countResponse`:
  *
@@ -34,7 +34,7 @@ import { ResponseFrame } from '../../engine/frames/response-frame.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, hasPosition } from '../masks.ts'
 import { acksOfGroups, retryDelayMs, suspectWaitMs } from '../quorum.ts'
-import type { RouteScope } from '../replica/routes.ts'
+import type { PlanScope } from '../replica/replica-plan.ts'
 import { tooLate, wrongEpoch } from '../request-errors.ts'
 import type { ResponseTimes } from '../response-times.ts'
 import { CallTimer } from './call-timer.ts'
@@ -65,7 +65,7 @@ export abstract class QuorumCall extends Operation {
   readonly #askedMs: number[] = []
 
   /** `times` collects the response times. Without a `scope`, the request's level decides it. */
-  constructor(parts: CoordinatorParts, mayRetry: RetryRule, times?: ResponseTimes, scope?: RouteScope) {
+  constructor(parts: CoordinatorParts, mayRetry: RetryRule, times?: ResponseTimes, scope?: PlanScope) {
     super()
     this.quorum = new QuorumTracker(parts, this.frame, this.votes, scope)
     this.#parts = parts
@@ -94,13 +94,13 @@ export abstract class QuorumCall extends Operation {
     const { quorum } = this
     const waitedMs = nowMs - this.timer.beganMs
     quorum.poll()
-    const plan = quorum.plan(waitedMs, this.timer.deadlineMs - nowMs)
+    const decision = quorum.decide(waitedMs, this.timer.deadlineMs - nowMs)
     // The replicas may have seemed silent because this node itself was isolated. Its buckets and
     // its topology may then be out of date, so the call also waits briefly for the node to catch
     // up.
     const isBehind = hasWaited && waitedMs < suspectWaitMs && this.#parts.isCatchingUp?.() === true
-    if ((plan === 'wait' || isBehind) && this.postpone()) return false
-    if (plan === 'proceed' || plan === 'degrade') return true
+    if ((decision === 'wait' || isBehind) && this.postpone()) return false
+    if (decision === 'proceed' || decision === 'degrade') return true
     this.fail(quorum.notMet(quorum.health.up & ~this.votes.refused))
     return false
   }
@@ -150,7 +150,7 @@ export abstract class QuorumCall extends Operation {
 
   /** Returns the position of the replica among `mask` to ask next, or -1 to ask none now. */
   protected nextOf(mask: number): number {
-    return this.quorum.route.firstOf(mask, this.quorum.health.stalled)
+    return this.quorum.plan.firstOf(mask, this.quorum.health.stalled)
   }
 
   /**
@@ -191,7 +191,7 @@ export abstract class QuorumCall extends Operation {
   protected countResponse(response: ResponseFrame | SunwiseError, position: number): void {
     assert(this.#phase === 'calling', 'Only a call that asks replicas can get a response')
     if (response instanceof ResponseFrame) {
-      const { near, self } = this.quorum.route
+      const { near, self } = this.quorum.plan
       this.votes.ack(position, response.flags)
       // Sample only other nodes of this site. This node's own shard is much faster and other sites
       // are much slower, so both would distort the delay after which a call hedges.
@@ -244,7 +244,7 @@ export abstract class QuorumCall extends Operation {
 
   /** Retries the replicas that failed transiently. Starts over if the topology has changed. */
   protected retry(nowMs: number): void {
-    if (this.quorum.route !== this.quorum.currentRoute) this.#stopAndStartOver(nowMs)
+    if (this.quorum.plan !== this.quorum.currentRoute) this.#stopAndStartOver(nowMs)
     else this.callReplicas(this.quorum.takeRetries())
   }
 

@@ -15,7 +15,7 @@
  * If nodes are slower than usual, one more replica of each pending partition is queried, as for
  * reads (quorum-call.ts). Slow nodes are queried last for the rest of the list. An error concerns
  * only the first partition of a request. The others are read from other replicas, or in the next
- * round. ../quorum.ts: planQuorum decides whether the list waits for replicas, degrades or fails.
+ * round. ../quorum.ts: decideQuorum decides whether the list waits for replicas, degrades or fails.
  *
  * Replicas skip their **dead** (deleted or expired) keys, and send only their number. A key that no
  * replica sends is dead or missing on all, so its merged state is dead too. But say A sends a key,
@@ -68,19 +68,19 @@ import {
   acksOfGroups,
   acksOfLevel,
   countedGroups,
+  decideQuorum,
   levelCodeOf,
   meetsLevel,
-  planQuorum,
   preferQuorumLevel,
-  type QuorumPlan,
+  type QuorumDecision,
   quorumLevel,
   retryDelayMs,
 } from '../quorum.ts'
 import type { StoredPage } from '../replica/local-shards.ts'
+import { healthOf, type ReplicaMap, type ScopeKind } from '../replica/replica-map.ts'
 import { mergePages, type PageRange, type ReplicaPage, readPages } from '../replica/replica-pages.ts'
+import { scopeOfLevelCode } from '../replica/replica-plan.ts'
 import type { Replicas } from '../replica/replicas.ts'
-import { scopeOfLevelCode } from '../replica/routes.ts'
-import { healthOf, type Routing, type ScopeKind } from '../replica/routing.ts'
 import type { ReplicaWaits } from '../replica-waits.ts'
 import { isStarting, isTransientForRead, waitedTooLong, withSiteAdvice, wrongEpoch } from '../request-errors.ts'
 import {
@@ -101,7 +101,7 @@ export type QuorumListOptions = {
   readonly self: string
   readonly clock: Clock
   readonly replicas: Pick<Replicas, 'of'>
-  readonly routing: () => Routing
+  readonly replicaMap: () => ReplicaMap
   readonly clusterKey: Uint8Array
   /** Undefined outside a cluster. */
   readonly replicaWaits?: ReplicaWaits
@@ -232,9 +232,9 @@ export class QuorumList {
 
   /** Returns whether a majority of a partition's replicas in a scope can be reached. */
   hasMajority(partition: number, scope: ScopeKind): boolean {
-    const routing = this.#options.routing()
-    const readers = routing.readersOf(partition, scope)
-    return meetsLevel([maskOf(readers, readers)], quorumLevel, healthOf(routing, readers).up)
+    const replicaMap = this.#options.replicaMap()
+    const readers = replicaMap.readersOf(partition, scope)
+    return meetsLevel([maskOf(readers, readers)], quorumLevel, healthOf(replicaMap, readers).up)
   }
 
   list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<FoundPage>, rules: ListRules = {}): void {
@@ -325,22 +325,24 @@ export class QuorumList {
     list.round = []
     list.againAtMs = Number.POSITIVE_INFINITY
     list.hedgeAtMs = this.#options.clock.monotonicMs() + this.#latency.hedgeMs
-    const routing = this.#options.routing()
+    const replicaMap = this.#options.replicaMap()
     const byReaders = new Map<readonly string[], ReplicaSetRead>()
     for (let next = partition; next < Math.min(partition + window, endPartition); next++) {
-      const readers = routing.readersOf(next, list.replicaScope)
+      const readers = replicaMap.readersOf(next, list.replicaScope)
       // A replica resyncs single partitions. If this one shared its read, the list could leave that
       // replica out, and degrade, for the other partitions too.
       const mayShare = next !== list.resyncing?.partition
       let read = mayShare ? byReaders.get(readers) : undefined
       if (read === undefined) {
         read = this.#readOf(list, next, readers)
-        const plan = this.#planOf(list, read)
-        if (plan === 'wait' || plan === 'fail') {
+        const decision = this.#decide(list, read)
+        if (decision === 'wait' || decision === 'fail') {
           // The partitions before this one can be read, and may fill the page.
           if (next > partition) break
           list.round = [read]
-          return plan === 'wait' ? this.#repeatRound(list) : this.#fail(list, this.#notMet(list, read, read.health.up))
+          return decision === 'wait'
+            ? this.#repeatRound(list)
+            : this.#fail(list, this.#notMet(list, read, read.health.up))
         }
         if (mayShare) byReaders.set(readers, read)
       }
@@ -349,23 +351,23 @@ export class QuorumList {
     this.#query(list, readsOf(list))
   }
 
-  #planOf({ beganMs, deadlineMs }: List, { wanted, level, health }: ReplicaSetRead): QuorumPlan {
+  #decide({ beganMs, deadlineMs }: List, { wanted, level, health }: ReplicaSetRead): QuorumDecision {
     const nowMs = this.#options.clock.monotonicMs()
-    return planQuorum(wanted, level, health, nowMs - beganMs, deadlineMs - nowMs)
+    return decideQuorum(wanted, level, health, nowMs - beganMs, deadlineMs - nowMs)
   }
 
   #notMet(list: List, { partition, nodes: all, groups, level }: ReplicaSetRead, able: number): SunwiseError {
-    const routing = this.#options.routing()
+    const replicaMap = this.#options.replicaMap()
     const group = groups.find((each) => !meetsLevel([each], level, able)) ?? groups[0]!
     const nodes = nodesIn(all, group)
     const [acks, needed, replicas] = [countOf(group & able), acksOfLevel(level, nodes.length), nodes.length]
-    const [site, ...others] = new Set(nodes.map((node) => routing.siteOf(node)))
-    const isFar = others.length === 0 && site !== routing.siteOf(this.#options.self)
+    const [site, ...others] = new Set(nodes.map((node) => replicaMap.siteOf(node)))
+    const isFar = others.length === 0 && site !== replicaMap.siteOf(this.#options.self)
     const available = `${acks} of ${replicas} replicas${isFar ? ` in the site "${site}"` : ''} available`
     const extra = { needed, acks, replicas, partition, ...(isFar && { site }) }
     const message = `Cannot list partition ${partition}: ${available}, ${needed} required`
     const error = new SunwiseError('QUORUM_NOT_MET', message, { outcome: 'none', extra })
-    return withSiteAdvice(error, routing, nodes, list.replicaScope === 'strong')
+    return withSiteAdvice(error, replicaMap, nodes, list.replicaScope === 'strong')
   }
 
   #repeatRound(list: List): void {
@@ -375,13 +377,14 @@ export class QuorumList {
   }
 
   #readOf({ level, replicaScope, resyncing }: List, partition: number, nodes: readonly string[]): ReplicaSetRead {
-    const routing = this.#options.routing()
-    const sites = replicaScope === 'everySite' ? Map.groupBy(nodes, (node) => routing.siteOf(node)).values() : [nodes]
+    const replicaMap = this.#options.replicaMap()
+    const sites =
+      replicaScope === 'everySite' ? Map.groupBy(nodes, (node) => replicaMap.siteOf(node)).values() : [nodes]
     const wanted = Array.from(sites, (group) => maskOf(nodes, group))
-    const health = healthOf(routing, nodes)
+    const health = healthOf(replicaMap, nodes)
     if (resyncing?.partition === partition) health.resyncing = maskOf(nodes, resyncing.nodes)
     const groups = countedGroups(wanted, level, health)
-    const { epoch } = routing
+    const { epoch } = replicaMap
     return { partition, nodes, epoch, wanted, groups, level, health, asked: 0, waiting: 0, acks: 0, responses: [] }
   }
 
@@ -404,9 +407,9 @@ export class QuorumList {
     const query = { list, node, reads, range, sentMs }
     list.queries.add(query)
     // The request would carry the current epoch, and hide that an outdated one has chosen the node.
-    const routing = this.#options.routing()
+    const replicaMap = this.#options.replicaMap()
     const { epoch } = reads[0]!
-    if (epoch !== routing.epoch && partitions.some((partition) => epoch < routing.epochsAt(partition).minEpoch))
+    if (epoch !== replicaMap.epoch && partitions.some((partition) => epoch < replicaMap.epochsAt(partition).minEpoch))
       return this.#take(query, wrongEpoch())
     const timeoutMs = Math.max(1, Math.ceil(list.deadlineMs - sentMs))
     // If this node is the only replica, nothing is merged. So its shard can fill the whole page in
@@ -483,8 +486,8 @@ export class QuorumList {
   #failRound(list: List, read: ReplicaSetRead, failure: SunwiseError): void {
     // A node that timed out may still be alive, so ask it again over a new connection.
     const isTemporary = isTransientForRead(failure) || isStarting(list.level, failure) || failure.code === 'TIMEOUT'
-    healthOf(this.#options.routing(), read.nodes, read.health).refused = read.asked & ~(read.waiting | read.acks)
-    if (isTemporary || this.#planOf(list, read) !== 'fail') return this.#repeatRound(list)
+    healthOf(this.#options.replicaMap(), read.nodes, read.health).refused = read.asked & ~(read.waiting | read.acks)
+    if (isTemporary || this.#decide(list, read) !== 'fail') return this.#repeatRound(list)
     const isNotMet = failure.code === 'QUORUM_NOT_MET'
     this.#fail(list, isNotMet ? this.#notMet(list, read, read.acks) : ofPartition(read.partition, failure))
   }
@@ -493,7 +496,7 @@ export class QuorumList {
     list.hedgeAtMs = nowMs + this.#latency.hedgeMs
     for (const query of list.queries) list.slow.add(query.node)
     const lacking = readsOf(list).filter((read) => !isEnough(read))
-    for (const { nodes, health } of lacking) healthOf(this.#options.routing(), nodes, health)
+    for (const { nodes, health } of lacking) healthOf(this.#options.replicaMap(), nodes, health)
     // A request to a node that is gone may be lost, so it must be sent again if the node returns.
     // At `prefer-quorum`, a new round also decides again whether to degrade.
     const isStuck = ({ groups, level, health, waiting }: ReplicaSetRead): boolean =>

@@ -31,7 +31,7 @@ import { emptyVersionSet, join } from '../../model/versions/version-set.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { bitOf, firstPosition, hasPosition, maskOfPositions, positionsIn, positionsMax } from '../masks.ts'
 import { suspectWaitMs } from '../quorum.ts'
-import type { PartitionRoute, RouteScope } from '../replica/routes.ts'
+import type { PlanScope, ReplicaPlan } from '../replica/replica-plan.ts'
 import { isTransientForRead, passesSoon, sizeOfRefusedRecord } from '../request-errors.ts'
 import { QuorumCall, type RetryRule } from './quorum-call.ts'
 import { noNodes } from './quorum-tracker.ts'
@@ -62,7 +62,7 @@ type QuorumReadOptions = {
    * ids turns this off, because digests do not cover them, and then always calls `reconcile`.
    */
   readonly usesDigests?: boolean
-  readonly scope?: RouteScope
+  readonly scope?: PlanScope
   readonly mayRetry?: RetryRule
 }
 
@@ -137,14 +137,14 @@ export class QuorumRead extends QuorumCall {
     this.result.release()
   }
 
-  protected groupsOf(route: PartitionRoute): readonly number[] {
-    return route.readGroups
+  protected groupsOf(plan: ReplicaPlan): readonly number[] {
+    return plan.readGroups
   }
 
   #read(nowMs: number, hasWaited: boolean): void {
     const { frame, quorum } = this
-    const route = quorum.currentRoute
-    quorum.select(route, this.groupsOf(route), frame.level, this.excluded)
+    const plan = quorum.currentRoute
+    quorum.select(plan, this.groupsOf(plan), frame.level, this.excluded)
     if (!this.awaitQuorum(nowMs, hasWaited)) return
     this.#calledMs = nowMs
     this.#compared = this.#digestsOnly = this.#bounded = this.#held = 0
@@ -153,10 +153,10 @@ export class QuorumRead extends QuorumCall {
     this.#isPreRead =
       !hasWaited &&
       frame.has(RequestFlag.hasDigest) &&
-      frame.digestEpoch === route.epoch &&
-      (route.self & route.readers) !== 0
+      frame.digestEpoch === plan.epoch &&
+      (plan.self & plan.readers) !== 0
     if (this.#isPreRead) {
-      const position = firstPosition(route.self)
+      const position = firstPosition(plan.self)
       this.#digests[2 * position] = frame.digestLow
       this.#digests[2 * position + 1] = frame.digestHigh
       this.votes.ackUnasked(position, frame.has(RequestFlag.durable) ? ResponseFlag.durable : 0)
@@ -177,7 +177,7 @@ export class QuorumRead extends QuorumCall {
   }
 
   protected override nextOf(mask: number): number {
-    const slow = this.frame.has(RequestFlag.hedged) ? this.quorum.route.self : 0
+    const slow = this.frame.has(RequestFlag.hedged) ? this.quorum.plan.self : 0
     return super.nextOf(mask & ~slow || mask)
   }
 
@@ -326,8 +326,8 @@ export class QuorumRead extends QuorumCall {
    * has read itself.
    */
   protected respondWith(record: ResponseFrame | undefined, acks: number): void {
-    const { route } = this.quorum
-    const receipt = route.receiptOf(route.readers, acks, this.votes.durable, this.quorum.isDegraded(acks))
+    const { plan } = this.quorum
+    const receipt = plan.receiptOf(plan.readers, acks, this.votes.durable, this.quorum.isDegraded(acks))
     this.finish((record ?? this.result.create(ResponseFlag.same, 0)).setReceipt(receipt))
   }
 

@@ -14,16 +14,16 @@ import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { bitOf, firstPosition, maskOf, nodesIn, positionsMax } from '../masks.ts'
 import {
   countedGroups,
+  decideQuorum,
   meetsLevel,
-  planQuorum,
-  type QuorumPlan,
+  type QuorumDecision,
   ReplicaHealth,
   retryDelayMs,
   shortGroups,
   suspectWaitMs,
 } from '../quorum.ts'
-import { type PartitionRoute, type RouteScope, scopeOfLevelCode } from '../replica/routes.ts'
-import { healthOf } from '../replica/routing.ts'
+import { healthOf } from '../replica/replica-map.ts'
+import { type PlanScope, type ReplicaPlan, scopeOfLevelCode } from '../replica/replica-plan.ts'
 import type { Votes } from './votes.ts'
 
 export const noNodes: readonly string[] = []
@@ -32,9 +32,9 @@ export class QuorumTracker {
   readonly #parts: CoordinatorParts
   readonly #frame: RequestFrame
   readonly #votes: Votes
-  readonly #scope: RouteScope | undefined
+  readonly #scope: PlanScope | undefined
   readonly #health = new ReplicaHealth()
-  #route!: PartitionRoute
+  #plan!: ReplicaPlan
   #nodes = noNodes
   #level = 0
   #wanted!: readonly number[]
@@ -43,7 +43,7 @@ export class QuorumTracker {
   #hasRegrouped = false
 
   /** `frame` and `votes` are those of the call. Without a `scope`, the frame's level decides it. */
-  constructor(parts: CoordinatorParts, frame: RequestFrame, votes: Votes, scope: RouteScope | undefined) {
+  constructor(parts: CoordinatorParts, frame: RequestFrame, votes: Votes, scope: PlanScope | undefined) {
     this.#parts = parts
     this.#frame = frame
     this.#votes = votes
@@ -52,21 +52,21 @@ export class QuorumTracker {
 
   // The replicas.
 
-  /** The route that was selected. It differs from `currentRoute` once the topology has changed. */
-  get route(): PartitionRoute {
-    return this.#route
+  /** The replica plan that was selected. It differs from `currentRoute` once the topology has changed. */
+  get plan(): ReplicaPlan {
+    return this.#plan
   }
 
-  get currentRoute(): PartitionRoute {
-    return this.#parts.routes.of(this.#frame.partition, this.#scope ?? scopeOfLevelCode(this.#frame.level))
+  get currentRoute(): ReplicaPlan {
+    return this.#parts.replicaPlans.of(this.#frame.partition, this.#scope ?? scopeOfLevelCode(this.#frame.level))
   }
 
   /**
-   * Whether the route is too old to be used. A request carries this node's current epoch, so the
-   * replica cannot tell that an outdated route has chosen it.
+   * Whether the replica plan is too old to be used. A request carries this node's current epoch, so the
+   * replica cannot tell that an outdated replica plan has chosen it.
    */
   get isOutdated(): boolean {
-    return this.#route.epoch < this.#parts.routes.minEpochOf(this.#frame.partition)
+    return this.#plan.epoch < this.#parts.replicaPlans.minEpochOf(this.#frame.partition)
   }
 
   /** All masks refer to these nodes. */
@@ -95,12 +95,12 @@ export class QuorumTracker {
   /**
    * Sets the groups and the level that the call must meet, and resets the votes. `poll` follows.
    */
-  select(route: PartitionRoute, groups: readonly number[], level: number, excluded = noNodes): void {
-    this.#route = route
-    this.#nodes = route.nodes
+  select(plan: ReplicaPlan, groups: readonly number[], level: number, excluded = noNodes): void {
+    this.#plan = plan
+    this.#nodes = plan.nodes
     this.#wanted = this.#groups = groups
     this.#level = level
-    this.#votes.reset(excluded.length === 0 ? 0 : maskOf(route.nodes, excluded))
+    this.#votes.reset(excluded.length === 0 ? 0 : maskOf(plan.nodes, excluded))
   }
 
   /** Returns the position of a node. A node that is no replica gets a new one, in no group. */
@@ -110,22 +110,22 @@ export class QuorumTracker {
   }
 
   /**
-   * Switches to the write groups of the current route. All nodes keep their positions and votes.
-   * Returns false if a mask cannot hold the replicas of both routes.
+   * Switches to the write groups of the current replica plan. All nodes keep their positions and votes.
+   * Returns false if a mask cannot hold the replicas of both replica plans.
    */
   followTopology(): boolean {
-    const route = this.currentRoute
-    const nodes = [...new Set([...this.#nodes, ...route.nodes])]
+    const plan = this.currentRoute
+    const nodes = [...new Set([...this.#nodes, ...plan.nodes])]
     if (nodes.length > positionsMax) return false
-    this.#route = route
+    this.#plan = plan
     this.#nodes = nodes
-    this.#wanted = route.groups.map((group) => this.fromRoute(group))
+    this.#wanted = plan.groups.map((group) => this.fromRoute(group))
     return true
   }
 
-  /** Converts a mask of `route` to one of `nodes`. They differ after `followTopology`. */
+  /** Converts a mask of `plan` to one of `nodes`. They differ after `followTopology`. */
   fromRoute(mask: number): number {
-    return maskOf(this.#nodes, nodesIn(this.#route.nodes, mask))
+    return maskOf(this.#nodes, nodesIn(this.#plan.nodes, mask))
   }
 
   // Their health.
@@ -144,11 +144,11 @@ export class QuorumTracker {
   refresh(counted = this.#votes.acks): boolean {
     const { acks, refused, resyncing } = this.#votes
     const before = this.#groups
-    const health = healthOf(this.#parts.routing(), this.#nodes, this.#health)
+    const health = healthOf(this.#parts.replicaMap(), this.#nodes, this.#health)
     // A replica that has acknowledged counts, whatever has happened to it since.
     health.up |= acks
     health.gone &= ~acks
-    // An ack that does not count is treated as a refusal, so that the plan does not rely on it.
+    // An ack that does not count is treated as a refusal, so that the decision does not rely on it.
     health.refused = refused | (acks & ~counted)
     health.resyncing = resyncing
     this.#groups = countedGroups(this.#wanted, this.#level, health)
@@ -171,7 +171,7 @@ export class QuorumTracker {
    * Records the failure of a replica as its vote. Returns whether the call must schedule a retry.
    */
   recordFailure(failure: SunwiseError, position: number, mayRetry: boolean): boolean {
-    const isAlive = this.#parts.routing().isAlive(this.#nodes[position]!)
+    const isAlive = this.#parts.replicaMap().isAlive(this.#nodes[position]!)
     if (failure.code === 'RESYNCING') this.#votes.markResyncing(position)
     // A replica whose connection was lost has refused nothing. It may be asked again if it returns.
     if (!isAlive) this.#votes.abandon(bitOf(position))
@@ -204,19 +204,19 @@ export class QuorumTracker {
     return shortGroups(this.#groups, this.#level, mask)
   }
 
-  plan(waitedMs: number, leftMs: number): QuorumPlan {
-    return planQuorum(this.#wanted, this.#level, this.#health, waitedMs, leftMs)
+  decide(waitedMs: number, leftMs: number): QuorumDecision {
+    return decideQuorum(this.#wanted, this.#level, this.#health, waitedMs, leftMs)
   }
 
   /** Whether a call that has no replica left to ask may still meet its level by a retry. */
   mayRecover(leftMs: number): boolean {
     // Passing `suspectWaitMs` rules out a wait for suspects, which comes only before the calls.
-    return leftMs > retryDelayMs && this.plan(suspectWaitMs, leftMs) !== 'fail'
+    return leftMs > retryDelayMs && this.decide(suspectWaitMs, leftMs) !== 'fail'
   }
 
   /** Returns the error of a call that has only these acks, and has had no effect. */
   notMet(acks: number): SunwiseError {
-    return this.#parts.routes.notMet(this.#nodes, this.#groups, this.#level, acks, 'none')
+    return this.#parts.replicaPlans.notMet(this.#nodes, this.#groups, this.#level, acks, 'none')
   }
 
   /** Records the replicas that the call still needs, and that were asked or cannot be reached. */

@@ -32,7 +32,7 @@ import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, hasPosition, maskOf } from '../masks.ts'
 import { holdsBack } from '../pause-guard.ts'
 import { acksOfLevel, preferQuorumLevel, quorumLevel, suspectWaitMs } from '../quorum.ts'
-import type { PartitionRoute } from '../replica/routes.ts'
+import type { ReplicaPlan } from '../replica/replica-plan.ts'
 import { bucketsChanged, clientGone, concernsOneReplica, passesSoon, tooLate } from '../request-errors.ts'
 import type { ResponseTimes } from '../response-times.ts'
 import { QuorumCall, type RetryRule } from './quorum-call.ts'
@@ -54,7 +54,7 @@ export type WriteServices = {
 /** Decides what a write does after each step. */
 export type WriteOwner = {
   /** Called when enough replicas can be reached. It may `read`, and must then call `assignDot`. */
-  run(nowMs: number, route: PartitionRoute): void
+  run(nowMs: number, plan: ReplicaPlan): void
   onDotAssigned(result: ResponseFrame, replica: string): void
   onReplicated(result: ResponseFrame): void
   /** Called before the write responds with an error. */
@@ -68,7 +68,7 @@ export type AssignerPolicy = {
   /** The least time that another node gets to assign the dot, before the next one is asked too. */
   readonly hedgeMsMin: number
   /** Returns the replicas that may assign the dot. */
-  candidatesOf(route: PartitionRoute): number
+  candidatesOf(plan: ReplicaPlan): number
   /** Returns the position among `mask` to ask next, or -1 to ask none now. */
   choose(mask: number, quorum: QuorumTracker, votes: Votes): number
   /** Returns the position of a slow replica that gets the request of `askedMs` again, or -1. */
@@ -162,13 +162,13 @@ export class ReplicatedWrite<Owner extends WriteOwner> extends QuorumCall {
   }
 
   #runIfReachable(nowMs: number, hasWaited: boolean): void {
-    const route = this.quorum.currentRoute
-    this.quorum.select(route, route.groups, this.frame.level)
+    const plan = this.quorum.currentRoute
+    this.quorum.select(plan, plan.groups, this.frame.level)
     if (!this.awaitQuorum(nowMs, hasWaited)) return
     // The router built the mutation from the bucket's settings, such as its time to live. If this
     // node learned of new settings while the write waited, the write would store the outdated ones.
     if (hasWaited && this.#parts.bucketOf(this.frame.bucketId) !== this.#bucket) this.fail(bucketsChanged())
-    else if (this.mayTakeStamp(nowMs)) this.owner.run(nowMs, route)
+    else if (this.mayTakeStamp(nowMs)) this.owner.run(nowMs, plan)
   }
 
   /**
@@ -220,7 +220,7 @@ export class ReplicatedWrite<Owner extends WriteOwner> extends QuorumCall {
     const { level, partition } = this.frame
     // This level degrades by itself if no quorum can be reached.
     if (level === preferQuorumLevel) return this.readAt(preferQuorumLevel, deadlineMs, done)
-    const replicas = countOf(this.#parts.routes.of(partition, 'site').readers)
+    const replicas = countOf(this.#parts.replicaPlans.of(partition, 'site').readers)
     if (acksOfLevel(level, replicas) >= acksOfLevel(quorumLevel, replicas))
       return this.readAt(quorumLevel, deadlineMs, done)
     const nowMs = this.#parts.clock.monotonicMs()
@@ -254,15 +254,15 @@ export class ReplicatedWrite<Owner extends WriteOwner> extends QuorumCall {
    */
   assignDot(nowMs: number, mayDuplicate = true): void {
     const { valueBytesMax, replicationFactor } = this.#bucket
-    const route = this.quorum.currentRoute
+    const plan = this.quorum.currentRoute
     // The size limit grows with the number of replicas. After the replication factor was lowered, a
     // partition still has its former replicas until it has moved, so use the larger number.
-    const replicas = Math.max(replicationFactor, countOf(route.groups[0]!)) * (1 + route.otherSites.length)
+    const replicas = Math.max(replicationFactor, countOf(plan.groups[0]!)) * (1 + plan.otherSites.length)
     this.frame.bytesMax = versionSetBytesMax(valueBytesMax, replicas)
     this.#enter('assigning')
     this.#mayDuplicate = mayDuplicate
-    this.#assigners[0] = this.#policy.candidatesOf(route)
-    this.quorum.select(route, this.#assigners, 1)
+    this.#assigners[0] = this.#policy.candidatesOf(plan)
+    this.quorum.select(plan, this.#assigners, 1)
     this.quorum.poll()
     this.timer.hedgeAt(nowMs + this.#hedgeDelayMs)
     this.callReplicas()
@@ -281,10 +281,10 @@ export class ReplicatedWrite<Owner extends WriteOwner> extends QuorumCall {
     const isOnlyCopy = this.votes.waiting === bit && this.#outcome === 'none'
     assert(this.#mayDuplicate || isOnlyCopy, 'The write must have no duplicate')
     const nowMs = this.#parts.clock.monotonicMs()
-    const delayMs = bit === this.quorum.route.self ? ownHedgeMs : this.#hedgeDelayMs
+    const delayMs = bit === this.quorum.plan.self ? ownHedgeMs : this.#hedgeDelayMs
     this.#askedMs = nowMs
     this.timer.hedgeAt(nowMs + delayMs + transferTimeMs(this.frame.bodyBytes, this.timer.deadlineMs - nowMs))
-    // The route may be outdated, because the record is then replicated by the current one.
+    // The replica plan may be outdated, because the record is then replicated by the current one.
     this.call(this.quorum.replicaAt(position), this.frame, position)
   }
 
@@ -332,7 +332,7 @@ export class ReplicatedWrite<Owner extends WriteOwner> extends QuorumCall {
     const { code, outcome } = response
     // A replica with a slow disk refuses what it cannot queue, and another replica can then assign
     // the dot.
-    const isBusy = code === 'OVERLOADED' || (code === 'CLOSED' && bitOf(position) !== this.quorum.route.self)
+    const isBusy = code === 'OVERLOADED' || (code === 'CLOSED' && bitOf(position) !== this.quorum.plan.self)
     if (outcome !== 'none') this.#mayHaveDuplicates()
     // If the replica has certainly not applied the write, another one helps only if the error was
     // specific to this one. If it may have applied it, asking another may make a duplicate.

@@ -38,8 +38,8 @@ import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, maskOf, nodesIn, positionsIn, positionsMax } from '../masks.ts'
 import { acksOfLevel, bypassedReplicas, meetsLevel, preferQuorumLevel } from '../quorum.ts'
 import { encodeReceipt, receiptNodes } from '../receipts.ts'
-import type { RouteScope } from '../replica/routes.ts'
-import type { ScopeKind } from '../replica/routing.ts'
+import type { ScopeKind } from '../replica/replica-map.ts'
+import type { PlanScope } from '../replica/replica-plan.ts'
 import { lacksCapacity, passesSoon, type ReplicaRefusal, wrongEpoch } from '../request-errors.ts'
 import { CallTimer } from './call-timer.ts'
 import { Fallbacks } from './fallbacks.ts'
@@ -87,7 +87,7 @@ class Replication extends Operation {
   #fallbacksUntilMs = 0
   readonly #result = new ResponseFrame()
 
-  constructor(parts: CoordinatorParts, scope: RouteScope | undefined) {
+  constructor(parts: CoordinatorParts, scope: PlanScope | undefined) {
     super()
     this.#parts = parts
     this.#isRelay = scope === 'relay'
@@ -97,19 +97,19 @@ class Replication extends Operation {
   protected begin(): void {
     const { frame, holder } = this
     const nowMs = this.#parts.clock.monotonicMs()
-    const route = this.#quorum.currentRoute
-    this.#writers = route.writers
+    const plan = this.#quorum.currentRoute
+    this.#writers = plan.writers
     this.#hinted = 0
     this.#isLate = false
     this.#timer.start(nowMs, frame.deadlineMs(nowMs))
     this.#timer.hedgeAt(nowMs + lateMs)
-    this.#quorum.select(route, route.groups, frame.level)
+    this.#quorum.select(plan, plan.groups, frame.level)
     // The topology may have changed while the holder assigned the dot, so that it is no longer a
     // replica. It still needs a position for its ack.
     if (holder !== undefined) this.#votes.ackUnasked(this.#quorum.include(holder), this.holderFlags)
     // An empty record only confirms a term, so other sites do not need it.
-    for (let at = 0; at < route.relayed.length && frame.bodyBytes > emptyRecord.length; at++)
-      this.#parts.siteLinks.send(frame, route.relayed[at]!, holder)
+    for (let at = 0; at < plan.relayed.length && frame.bodyBytes > emptyRecord.length; at++)
+      this.#parts.siteLinks.send(frame, plan.relayed[at]!, holder)
     this.#quorum.poll(this.#counted)
     this.#advance()
   }
@@ -228,7 +228,7 @@ class Replication extends Operation {
   }
 
   #onQuorum(): void {
-    if (this.#quorum.route.epoch !== this.#parts.routing().epoch) return this.#followTopology()
+    if (this.#quorum.plan.epoch !== this.#parts.replicaMap().epoch) return this.#followTopology()
     const isDegraded = this.#quorum.isDegraded(this.#counted)
     // A fallback may fail synchronously. That calls this method again, which may have responded
     // already.
@@ -249,13 +249,13 @@ class Replication extends Operation {
    * one.
    */
   #askFallbacks(): 'waits' | 'done' {
-    const { clock, routing, replicas } = this.#parts
+    const { clock, replicaMap, replicas } = this.#parts
     const nowMs = clock.monotonicMs()
     if (this.#fallbacks === undefined) {
       // Wait for at most half of the remaining time. The level is met, so a slow fallback must not
       // make the write miss its deadline.
       this.#fallbacksUntilMs = nowMs + Math.min(lateMs, (this.#timer.deadlineMs - nowMs) / 2)
-      this.#fallbacks = new Fallbacks(routing, this.frame, (node, hint, index) =>
+      this.#fallbacks = new Fallbacks(replicaMap, this.frame, (node, hint, index) =>
         this.call(replicas.of(node), hint, positionsMax + index),
       )
     }
@@ -270,7 +270,7 @@ class Replication extends Operation {
   #followTopology(): void {
     // If the replicas of both epochs are too many, the write fails, and leaves hints.
     if (!this.#quorum.followTopology()) return this.#end()
-    this.#writers = this.#quorum.fromRoute(this.#quorum.route.writers)
+    this.#writers = this.#quorum.fromRoute(this.#quorum.plan.writers)
     this.#quorum.refresh(this.#counted)
     this.#advance()
   }
@@ -294,15 +294,15 @@ class Replication extends Operation {
   }
 
   #receipt(isDegraded: boolean): Span {
-    const { route, nodes } = this.#quorum
+    const { plan, nodes } = this.#quorum
     const { durable } = this.#votes
     // Ignore acks from nodes that lost the key in a later epoch.
     const acks = this.#votes.acks & this.#writers
-    if (nodes === route.nodes && this.#fallbacks === undefined)
-      return route.receiptOf(this.#writers, acks, durable, isDegraded)
+    if (nodes === plan.nodes && this.#fallbacks === undefined)
+      return plan.receiptOf(this.#writers, acks, durable, isDegraded)
     const replicas = receiptNodes(nodes, positionsIn(acks), acks, durable)
     const fallbacks = this.#fallbacks?.holders.filter(({ node }) => !nodesIn(nodes, acks).includes(node)) ?? []
-    return encodeReceipt(route.epoch, countOf(this.#writers), 0, isDegraded, [...replicas, ...fallbacks])
+    return encodeReceipt(plan.epoch, countOf(this.#writers), 0, isDegraded, [...replicas, ...fallbacks])
   }
 
   protected override tick(nowMs: number): void {
@@ -322,7 +322,7 @@ class Replication extends Operation {
   }
 
   #retry(): void {
-    if (!this.hasResponded && this.#quorum.route !== this.#quorum.currentRoute) this.#followTopology()
+    if (!this.hasResponded && this.#quorum.plan !== this.#quorum.currentRoute) this.#followTopology()
     if (this.hasResponded) return
     this.#ask(this.#quorum.takeRetries(this.#counted))
     this.#advance()
@@ -338,7 +338,8 @@ class Replication extends Operation {
   #whyNotMet(): SunwiseError {
     const { nodes, wanted, level } = this.#quorum
     const { acks } = this.#votes
-    if (this.#counted === acks) return this.#parts.routes.notMet(nodes, wanted, level, acks, 'partial', this.#refusals)
+    if (this.#counted === acks)
+      return this.#parts.replicaPlans.notMet(nodes, wanted, level, acks, 'partial', this.#refusals)
     const message =
       `Cannot replace the earlier writes of the key: ${nodesIn(nodes, acks & ~this.#counted).join(', ')} may have ` +
       'lost them, and another replica does not respond. Start that replica, or write with w=one'

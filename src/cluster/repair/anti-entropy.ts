@@ -40,7 +40,7 @@
 import { u32Bytes } from '../../base/bytes.ts'
 import { CompareVerb } from '../../engine/shard/command.ts'
 import { ActorRegistry } from '../../model/versions/actor-registry.ts'
-import type { Routing } from '../replica/routing.ts'
+import type { ReplicaMap } from '../replica/replica-map.ts'
 import {
   type Direction,
   type ExchangeOptions,
@@ -56,7 +56,7 @@ import { compareRoots } from './root-comparison.ts'
 
 export type AntiEntropyOptions = ExchangeParts & {
   readonly self: string
-  readonly routing: () => Routing
+  readonly replicaMap: () => ReplicaMap
   readonly partitions: ComparedPartitions
   readonly tracker: RepairTracker
   /** Returns the pause after this many routine exchanges, in milliseconds. */
@@ -193,9 +193,9 @@ export class AntiEntropy {
 
   /** Whether a pair gets routine exchanges now. A move compares its new replicas by itself. */
   readonly #isRoutine = ({ partition, peer }: Pair): boolean => {
-    const { partitions, routing, isMovingIn } = this.#options
+    const { partitions, replicaMap, isMovingIn } = this.#options
     const isShared = partitions.othersOf(partition).includes(peer)
-    return isShared && routing().isAlive(peer) && !partitions.isBusy(partition) && !isMovingIn(partition, peer)
+    return isShared && replicaMap().isAlive(peer) && !partitions.isBusy(partition) && !isMovingIn(partition, peer)
   }
 
   #beginDue(): void {
@@ -283,14 +283,14 @@ export class AntiEntropy {
   }
 
   #mayTry(partition: number, peer: string): boolean {
-    return this.#options.routing().isAlive(peer) && !this.#retryAtMs.has(pairName(partition, peer))
+    return this.#options.replicaMap().isAlive(peer) && !this.#retryAtMs.has(pairName(partition, peer))
   }
 
   /** Reserves a partition for a new exchange. Pass the exchange to `#compareRoots`. */
   #create({ partition, peer }: Pair, isUrgent: boolean, wanted?: Direction): ReplicaExchange {
-    const { tracker, partitions, routing, self } = this.#options
+    const { tracker, partitions, replicaMap, self } = this.#options
     const begun = tracker.begin(partition, peer, partitions.epoch)
-    const isNear = routing().siteOf(peer) === routing().siteOf(self)
+    const isNear = replicaMap().siteOf(peer) === replicaMap().siteOf(self)
     const exchange = new ReplicaExchange(begun, isUrgent, isNear ? this.#common : this.#toOtherSites, wanted)
     this.#running.set(partition, exchange)
     return exchange
@@ -316,7 +316,7 @@ export class AntiEntropy {
       this.#waiting.delete(exchange)
       this.#searching[priority].add(exchange)
       // While the exchange waited, a transfer may have begun, or the peer may have failed.
-      if (partitions.isBusy(partition) || !this.#options.routing().isAlive(peer)) exchange.cut()
+      if (partitions.isBusy(partition) || !this.#options.replicaMap().isAlive(peer)) exchange.cut()
       else exchange.search(tracker.statusOf(partition, peer).state === 'dirty')
     }
     this.#isBeginningSearches = false

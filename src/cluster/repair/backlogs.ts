@@ -9,8 +9,8 @@ import { blockedMovesOf, unsettledOf, waitsOf } from '../../cluster/topology/mov
 import { isSameSet } from '../../cluster/topology/replica-sets.ts'
 import { memberLabel } from '../../cluster/topology/topology.ts'
 import type { Clock, Logger } from '../../env.ts'
-import { siteOfTarget } from '../replica/routing.ts'
-import type { TopologyRouting } from '../replica/topology-routing.ts'
+import { siteOfTarget } from '../replica/replica-map.ts'
+import type { TopologyReplicaMap } from '../replica/topology-replica-map.ts'
 import type { RepairBacklog } from '../reports.ts'
 import type { HintStore } from './hint-store.ts'
 import type { RepairBudget } from './repair-budget.ts'
@@ -21,7 +21,7 @@ export type BacklogsOptions = {
   readonly self: string
   readonly clock: Clock
   readonly logger: Logger
-  readonly routing: () => TopologyRouting
+  readonly replicaMap: () => TopologyReplicaMap
   readonly replicaManager: Pick<ReplicaManager, 'held' | 'hasScanned' | 'isTouched' | 'leftOver'>
   readonly tracker: Pick<RepairTracker, 'statusOf' | 'markDirty'>
   readonly hints: Pick<HintStore, 'counts'>
@@ -93,10 +93,10 @@ export class Backlogs {
 
   /** Logs the work that has begun or ended since the backlogs were `before`. */
   #log(before: readonly RepairBacklog[], nowMs: number): void {
-    const { logger, routing } = this.#options
+    const { logger, replicaMap } = this.#options
     const memberOf = (target: string): string => {
       const site = siteOfTarget(target)
-      return site === undefined ? memberLabel(routing().topology.members, target) : `the site "${site}"`
+      return site === undefined ? memberLabel(replicaMap().topology.members, target) : `the site "${site}"`
     }
     for (const backlog of this.#tracked) {
       const { kind, target = '', left, sinceMs } = backlog
@@ -141,9 +141,9 @@ export class Backlogs {
   }
 
   #count(): readonly Count[] {
-    const { self, routing, replicaManager, hints } = this.#options
-    const { members } = routing().topology
-    const down = members.flatMap(({ nodeId }) => (routing().isAlive(nodeId) ? [] : [nodeId]))
+    const { self, replicaMap, replicaManager, hints } = this.#options
+    const { members } = replicaMap().topology
+    const down = members.flatMap(({ nodeId }) => (replicaMap().isAlive(nodeId) ? [] : [nodeId]))
     const resyncing = replicaManager.held
       .filter(({ isResyncing }) => isResyncing)
       .map((each) => each.others.filter((other) => !each.canResyncWithout(other)))
@@ -165,9 +165,9 @@ export class Backlogs {
   }
 
   #countMoves(): Count {
-    const { routing, moves } = this.#options
-    const { topology } = routing()
-    const isAlive = (nodeId: string): boolean => routing().isAlive(nodeId)
+    const { replicaMap, moves } = this.#options
+    const { topology } = replicaMap()
+    const isAlive = (nodeId: string): boolean => replicaMap().isAlive(nodeId)
     const unsettled = unsettledOf(topology)
     // Count the partitions that only reorder their replicas after all others have moved. The total
     // then matches what the change plan and the ring show. `leftBefore` keeps the count from rising

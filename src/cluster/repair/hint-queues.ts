@@ -9,7 +9,7 @@
 import { assert } from '../../base/assert.ts'
 import { copyOf, keyText } from '../../base/bytes.ts'
 import type { HintKey } from '../../engine/shard/hint-record.ts'
-import { siteOfTarget } from '../replica/routing.ts'
+import { siteOfTarget } from '../replica/replica-map.ts'
 import { RepairWindow } from './repair-window.ts'
 
 /** Memory per hint besides its key: two views, an object, and entries in three tables. */

@@ -46,9 +46,9 @@ import { partitionOfKey } from '../../model/slots.ts'
 import { nodesOf } from '../quorum.ts'
 import { CallError } from '../replica/peer-calls.ts'
 import type { HintSink, MergeRequest, ReplicaCall } from '../replica/replica.ts'
+import { type ReplicaMap, siteOfTarget } from '../replica/replica-map.ts'
+import type { ReplicaPlans, SiteReplicas } from '../replica/replica-plan.ts'
 import type { Replicas } from '../replica/replicas.ts'
-import type { Routes, SiteReplicas } from '../replica/routes.ts'
-import { type Routing, siteOfTarget } from '../replica/routing.ts'
 import { HintLoader } from './hint-loader.ts'
 import { type Hint, HintQueues, nextWaiting } from './hint-queues.ts'
 import { HintedCounters } from './hinted-counters.ts'
@@ -67,8 +67,8 @@ export type HintStoreOptions = {
   readonly self: string
   readonly clock: Clock
   readonly localHints: LocalHints
-  readonly routing: () => Routing
-  readonly routes: Pick<Routes, 'of' | 'relayOf' | 'avoidRelay'>
+  readonly replicaMap: () => ReplicaMap
+  readonly replicaPlans: Pick<ReplicaPlans, 'of' | 'relayOf' | 'avoidRelay'>
   /** Records what targets miss, and marks partitions dirty whose hints were dropped. */
   readonly tracker: Pick<RepairTracker, 'missed' | 'markDirty'>
   readonly budget: Pick<RepairBudget, 'throttle'>
@@ -223,8 +223,9 @@ export class HintStore implements HintSink {
   ): void {
     // A site's hint is sent to a replica that has the write (../site-links.ts). If that is this
     // node and the set cannot be stored, a hint that names only the key is enough. That cannot
-    // fail, so the caller gets no error. A route's `self` is 0 if this node is not a replica.
-    const isHeld = siteOfTarget(target) !== undefined && this.#options.routes.of(partitionOfKey(key), 'site').self !== 0
+    // fail, so the caller gets no error. A replica plan's `self` is 0 if this node is not a replica.
+    const isHeld =
+      siteOfTarget(target) !== undefined && this.#options.replicaPlans.of(partitionOfKey(key), 'site').self !== 0
     this.#store({ target, bucketId, key }, set, durability, (error, isDurable) => {
       if (error !== undefined && isHeld) this.missed(target, bucketId, key)
       done(isHeld ? undefined : error, isDurable)
@@ -301,8 +302,8 @@ export class HintStore implements HintSink {
   #deliverTo(target: string, nowMs: number): void {
     const queue = this.#hints.byTarget.get(target)
     if (queue === undefined) return
-    const routing = this.#options.routing()
-    if (!(queue.site === undefined ? routing.isAlive(target) : routing.isSiteAlive(queue.site))) {
+    const replicaMap = this.#options.replicaMap()
+    if (!(queue.site === undefined ? replicaMap.isAlive(target) : replicaMap.isSiteAlive(queue.site))) {
       queue.window.shrink()
       queue.cursor = undefined
       return
@@ -339,12 +340,12 @@ export class HintStore implements HintSink {
 
   /** Sends the data of a hint that is marked as in flight. */
   #send(hint: Hint, to: string, bucket: ResolvedBucket): void {
-    const { replicas, routes, budget, clock } = this.#options
+    const { replicas, replicaPlans, budget, clock } = this.#options
     const { revision } = hint
     const readMs = clock.monotonicMs()
     const isRelayed = siteOfTarget(to) !== undefined
     const site = isRelayed ? this.#siteOf(to, partitionOfKey(hint.key)) : undefined
-    const node = isRelayed ? site && routes.relayOf(site, hint.attempts++) : to
+    const node = isRelayed ? site && replicaPlans.relayOf(site, hint.attempts++) : to
     if (node === undefined) return this.#retryLater(hint)
     this.#readData(hint, (data) => {
       if (data === undefined) return this.#retryLater(hint)
@@ -367,7 +368,7 @@ export class HintStore implements HintSink {
         if (!(error instanceof CallError)) this.#retryLater(hint)
         // If a relay refused and its site has another, the next attempt uses that one. Any other
         // refusal counts as a response: this hint is delayed, and the next ones start.
-        else if (error.reason === 'refused' && site !== undefined && routes.avoidRelay(site, node))
+        else if (error.reason === 'refused' && site !== undefined && replicaPlans.avoidRelay(site, node))
           this.#retryLater(hint)
         else if (error.reason === 'refused') this.#responded(hint, revision, to, error)
         // A hint that timed out has waited long enough, so it may be sent again at once.
@@ -444,12 +445,12 @@ export class HintStore implements HintSink {
 
   /** Drops an old hint once a replica has its data. Exchanges then repair the target. */
   #expire(hint: Hint): void {
-    const { self, routing } = this.#options
+    const { self, replicaMap } = this.#options
     const bucket = this.#options.bucketOf(hint.bucketId)
     const replicaNodes = this.#replicasOf(hint)
     const to = replicaNodes.includes(self)
       ? self
-      : replicaNodes.find((replica) => replica !== hint.target && routing().isAlive(replica))
+      : replicaNodes.find((replica) => replica !== hint.target && replicaMap().isAlive(replica))
     // After a restart, a new write can create a hint that names only the key, while the loader has
     // not reached its record yet. That record may have a set that exists nowhere else.
     if (hint.setBytes === 0 && this.isLoading) return
@@ -559,7 +560,7 @@ export class HintStore implements HintSink {
    * Returns the replicas of a partition in the site that a target names. Undefined if it has none.
    */
   #siteOf(target: string, partition: number): SiteReplicas | undefined {
-    return this.#options.routes.of(partition, 'site').otherSites.find((site) => site.target === target)
+    return this.#options.replicaPlans.of(partition, 'site').otherSites.find((site) => site.target === target)
   }
 
   /** Returns the nodes that get a target's hints for a partition. */
@@ -568,13 +569,13 @@ export class HintStore implements HintSink {
   }
 
   #replicasOf({ bucketId, key }: HintKey): readonly string[] {
-    const { bucketOf, routing } = this.#options
-    return bucketOf(bucketId) === undefined ? [] : nodesOf(routing().writersOf(partitionOfKey(key), 'everySite'))
+    const { bucketOf, replicaMap } = this.#options
+    return bucketOf(bucketId) === undefined ? [] : nodesOf(replicaMap().writersOf(partitionOfKey(key), 'everySite'))
   }
 
   /** Whether the target still holds the key. The hint remembers that until the epoch changes. */
   #isTargetReplica(hint: Hint): boolean {
-    const { epoch } = this.#options.routing()
+    const { epoch } = this.#options.replicaMap()
     if (hint.epoch === epoch) return true
     const { target, key } = hint
     const isReplica =

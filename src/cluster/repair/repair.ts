@@ -10,7 +10,7 @@ import type { Logger } from '../../env.ts'
 import type { ClusterPeers } from '../cluster-peers.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import { Channel } from '../replica/peer-network.ts'
-import type { TopologyRouting } from '../replica/topology-routing.ts'
+import type { TopologyReplicaMap } from '../replica/topology-replica-map.ts'
 import { AntiEntropy } from './anti-entropy.ts'
 import { Backlogs } from './backlogs.ts'
 import { HintStore, type HintStoreOptions } from './hint-store.ts'
@@ -38,12 +38,12 @@ export type RepairSettings = {
 }
 
 export type RepairOptions = RepairSettings &
-  Omit<TransfersOptions, 'routing' | 'isOnResyncList'> &
-  Pick<HintStoreOptions, 'routes' | 'isRetiredBucket'> &
+  Omit<TransfersOptions, 'replicaMap' | 'isOnResyncList'> &
+  Pick<HintStoreOptions, 'replicaPlans' | 'isRetiredBucket'> &
   Pick<StabilityRoundsOptions, 'chosenRecords'> &
   Pick<SiteLagsOptions, 'links'> & {
     readonly logger: Logger
-    readonly routing: () => TopologyRouting
+    readonly replicaMap: () => TopologyReplicaMap
     readonly localShards: LocalShards
     readonly resyncList: ResyncList
     readonly peers: Pick<ClusterPeers, 'network' | 'isAlive'>
@@ -64,7 +64,7 @@ export class Repair {
   readonly #options: RepairOptions
 
   constructor(options: RepairOptions) {
-    const { self, clock, routing, routes, links, localShards, resyncList, topologyLog } = options
+    const { self, clock, replicaMap, replicaPlans, links, localShards, resyncList, topologyLog } = options
     const { network, isAlive } = options.peers
     this.#options = options
     // The tracker and the backlogs report their times to operators, so they use the wall time
@@ -93,17 +93,17 @@ export class Repair {
       tracker,
       oversized: this.oversized,
       pauseMsAfter: (exchanges) => options.exchangePauseMs * Math.max(exchanges, options.exchangesPerPauseMin ?? 1),
-      isMovingIn: (partition, peer) => isMovingIn(routing().topology.partitions[partition]!, [self, peer]),
+      isMovingIn: (partition, peer) => isMovingIn(replicaMap().topology.partitions[partition]!, [self, peer]),
       partitions: replicaManager,
       leaveToTransfer: (partition, peer) =>
-        this.transfers.takeOver(partition, routing().topology.partitions[partition]!, peer),
+        this.transfers.takeOver(partition, replicaMap().topology.partitions[partition]!, peer),
     })
     this.#stability = new StabilityRounds({
       ...options,
       isAlive,
       holdersOf: (partition) => replicaManager.holdersOf(partition),
       members: () => network.members.keys(),
-      changedAt: (partition) => routing().changedAt(partition),
+      changedAt: (partition) => replicaMap().changedAt(partition),
       pauseMs: options.stabilityPauseMs,
       onGap: (partition, peer) => this.exchanges.closeGap(partition, peer),
     })
@@ -119,7 +119,17 @@ export class Repair {
     this.moves = moves
     this.backlogs = new Backlogs({ ...options, clock: wallClock, replicaManager, tracker, hints, moves })
     const hasRestarted = topologyLog.topology !== undefined
-    this.siteLags = new SiteLags({ self, clock, routing, routes, links, hints, tracker, replicaManager, hasRestarted })
+    this.siteLags = new SiteLags({
+      self,
+      clock,
+      replicaMap,
+      replicaPlans,
+      links,
+      hints,
+      tracker,
+      replicaManager,
+      hasRestarted,
+    })
   }
 
   /** Whether any work is left that advances on ticks. */
@@ -134,7 +144,7 @@ export class Repair {
     this.hints.tick()
     this.replicaManager.tick()
     // Transfers begin only once the shards have the dot sets of the current epoch.
-    this.transfers.tick(this.replicaManager.epoch === this.#options.routing().epoch)
+    this.transfers.tick(this.replicaManager.epoch === this.#options.replicaMap().epoch)
     this.exchanges.tick()
     this.#stability.tick(nowMs)
     this.moves.tick(nowMs)

@@ -12,9 +12,9 @@
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import { siteNamesOf } from '../../cluster/topology/sites.ts'
 import type { Clock } from '../../env.ts'
-import type { Routes } from '../replica/routes.ts'
-import { targetOfSite } from '../replica/routing.ts'
-import type { TopologyRouting } from '../replica/topology-routing.ts'
+import { targetOfSite } from '../replica/replica-map.ts'
+import type { ReplicaPlans } from '../replica/replica-plan.ts'
+import type { TopologyReplicaMap } from '../replica/topology-replica-map.ts'
 import type { SiteLag } from '../reports.ts'
 import type { SiteLinks } from '../site-links.ts'
 import type { HintStore } from './hint-store.ts'
@@ -25,8 +25,8 @@ import type { ReplicaManager } from './replica-manager.ts'
 export type SiteLagsOptions = {
   readonly self: string
   readonly clock: Clock
-  readonly routing: () => TopologyRouting
-  readonly routes: Pick<Routes, 'of'>
+  readonly replicaMap: () => TopologyReplicaMap
+  readonly replicaPlans: Pick<ReplicaPlans, 'of'>
   readonly links: Pick<SiteLinks, 'oldestMsOf'>
   readonly hints: Pick<HintStore, 'oldestMs'>
   readonly tracker: Pick<RepairTracker, 'dirtyPairs' | 'lacksSinceMs' | 'markDirty'>
@@ -55,14 +55,14 @@ export class SiteLags {
   }
 
   tick(): void {
-    const { routing, replicaManager } = this.#options
+    const { replicaMap, replicaManager } = this.#options
     // Until the scan after a start has ended, it is not known which partitions have data. Meanwhile
     // `list` counts the lag from `#startedMs`.
     if (!replicaManager.hasScanned) return
     if (this.#startedMs !== undefined) this.#markUnconfirmed(replicaManager.held, this.#options.self, this.#startedMs)
     this.#startedMs = undefined
-    for (const { nodeId } of routing().topology.members) {
-      if (routing().isAlive(nodeId)) this.#reached.add(nodeId)
+    for (const { nodeId } of replicaMap().topology.members) {
+      if (replicaMap().isAlive(nodeId)) this.#reached.add(nodeId)
       else if (this.#reached.delete(nodeId)) this.#markUnconfirmed(replicaManager.held, nodeId)
     }
     if (replicaManager.held !== this.#held) this.#followTopology()
@@ -73,8 +73,8 @@ export class SiteLags {
    * writes.
    */
   #followTopology(): void {
-    const { routing, replicaManager } = this.#options
-    const { members } = routing().topology
+    const { replicaMap, replicaManager } = this.#options
+    const { members } = replicaMap().topology
     const before = this.#others
     this.#held = replicaManager.held
     this.#others = new Map(this.#held.map(({ partition, others }) => [partition, others]))
@@ -95,22 +95,22 @@ export class SiteLags {
     node: string,
     sinceMs: number = this.#options.clock.monotonicMs(),
   ): void {
-    const { routing, routes, tracker, replicaManager } = this.#options
+    const { replicaMap, replicaPlans, tracker, replicaManager } = this.#options
     // `#sites` is of the previous topology, so it still has the site of a node that was just
     // removed.
-    const own = targetOfSite(this.#sites.get(node) ?? routing().siteOf(node))
+    const own = targetOfSite(this.#sites.get(node) ?? replicaMap().siteOf(node))
     for (const { partition } of replicas.filter((each) => replicaManager.isTouched(each.partition))) {
-      for (const { target, nodes } of routes.of(partition, 'site').otherSites)
+      for (const { target, nodes } of replicaPlans.of(partition, 'site').otherSites)
         if (target !== own) for (const peer of nodes) tracker.markDirty(partition, peer, sinceMs)
     }
   }
 
   /** Returns the lag of each other site. */
   list(): readonly SiteLag[] {
-    const { self, clock, routing, links, hints } = this.#options
-    const sites = siteNamesOf(routing().topology).filter((site) => site !== routing().siteOf(self))
+    const { self, clock, replicaMap, links, hints } = this.#options
+    const sites = siteNamesOf(replicaMap().topology).filter((site) => site !== replicaMap().siteOf(self))
     if (sites.length === 0) return []
-    const { members, replicationFactor } = routing().topology
+    const { members, replicationFactor } = replicaMap().topology
     const nowMs = clock.monotonicMs()
     const [hinted, dirty] = [hints.oldestMs(), this.#oldestDirtyMs()]
     return sites.map((site) => {
@@ -129,10 +129,10 @@ export class SiteLags {
    * Returns for each site since when a majority of its replicas may lack a write that has no hint.
    */
   #oldestDirtyMs(): ReadonlyMap<string, number> {
-    const { routes, tracker } = this.#options
+    const { replicaPlans, tracker } = this.#options
     const oldest = new Map<string, number>()
     for (const partition of new Set(Array.from(tracker.dirtyPairs, (pair) => pair.partition))) {
-      for (const { target, nodes } of routes.of(partition, 'site').otherSites) {
+      for (const { target, nodes } of replicaPlans.of(partition, 'site').otherSites) {
         const timesMs = nodes.map((node) => tracker.lacksSinceMs(partition, node))
         const sinceMs = whenMajorityLacks(timesMs, nodes.length)
         oldest.set(target, Math.min(sinceMs, oldest.get(target) ?? sinceMs))

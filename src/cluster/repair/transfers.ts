@@ -40,8 +40,8 @@ import { partitionOfKey, shardOfPartition } from '../../model/slots.ts'
 import { type LocalShards, upTo } from '../replica/local-shards.ts'
 import { CallError } from '../replica/peer-calls.ts'
 import type { ReplicaCall } from '../replica/replica.ts'
+import type { ReplicaMap } from '../replica/replica-map.ts'
 import type { Replicas } from '../replica/replicas.ts'
-import type { Routing } from '../replica/routing.ts'
 import { type PageChunk, ShardIngest, type UnmergedEntry } from '../replica/shard-ingest.ts'
 import { chunksOf } from './page-chunks.ts'
 import type { RepairBudget } from './repair-budget.ts'
@@ -54,7 +54,7 @@ export type TransfersOptions = {
   readonly replicas: Pick<Replicas, 'of' | 'own'>
   readonly localShards: Pick<LocalShards, 'compare' | 'touch'>
   readonly shards: Pick<Shards, 'count'>
-  readonly routing: () => Routing
+  readonly replicaMap: () => ReplicaMap
   readonly bucketOf: (id: number) => ResolvedBucket | undefined
   /** Returns all buckets, ordered by id. */
   readonly buckets: () => Iterable<ResolvedBucket>
@@ -319,7 +319,7 @@ export class Transfers {
    * Requests the next chunk of a stream. Stores its table if no chunk is left, or its time is up.
    */
   #fetch(stream: Stream): void {
-    const { self, routing, clock } = this.#options
+    const { self, replicaMap, clock } = this.#options
     const { transfers, reached, failed } = stream
     for (; stream.at < transfers.length && clock.monotonicMs() < stream.untilMs; stream.at++) {
       const transfer = transfers[stream.at]!
@@ -336,7 +336,7 @@ export class Transfers {
       if (from !== undefined) return this.#request(stream, from, { bucketId: bucket.id, after })
       // If no other node serves the partition, this counts as a failure. If the other replicas are
       // down, the transfer waits, since an exchange could not continue either.
-      const readers = routing().readersOf(partition, 'everySite')
+      const readers = replicaMap().readersOf(partition, 'everySite')
       if (readers.every((node) => node === self)) failed.add(transfer)
       else transfer.notBeforeMs = clock.monotonicMs() + pauseMs
     }
@@ -418,11 +418,11 @@ export class Transfers {
    * of other sites count only if this site has none.
    */
   #sourcesOf(partition: number): readonly string[] {
-    const { self, routing } = this.#options
-    const alive = routing()
+    const { self, replicaMap } = this.#options
+    const alive = replicaMap()
       .readersOf(partition, 'everySite')
-      .filter((node) => node !== self && routing().isAlive(node))
-    const near = alive.filter((node) => routing().siteOf(node) === routing().siteOf(self))
+      .filter((node) => node !== self && replicaMap().isAlive(node))
+    const near = alive.filter((node) => replicaMap().siteOf(node) === replicaMap().siteOf(self))
     return near.length > 0 ? near : alive
   }
 

@@ -17,7 +17,7 @@ import type { Clock, Random } from '../../env.ts'
 import type { Acceptor } from './acceptor.ts'
 import type { Congestion } from './congestion.ts'
 import { type CallError, cannotReach, notAnswered, refusedBy } from './peer-calls.ts'
-import type { Routes } from './routes.ts'
+import type { ReplicaPlans } from './replica-plan.ts'
 
 /**
  * Calls a function later, at the latest when the thread has handled all that it has received so
@@ -28,9 +28,9 @@ export type Defer = (run: () => void) => void
 export type PeerPacketsOptions = {
   readonly clock: Clock
   readonly random: Random
-  /** Returns the epoch by which this node routes. */
+  /** Returns the epoch by which this node replica plans. */
   readonly epoch: () => number
-  readonly routes: Pick<Routes, 'minEpochOf'>
+  readonly replicaPlans: Pick<ReplicaPlans, 'minEpochOf'>
   readonly promisedTerms: Pick<Acceptor, 'learn'>
   readonly congestion: Pick<Congestion, 'recordLatency'>
   readonly defer: Defer
@@ -132,9 +132,9 @@ export class PeerPackets {
    * partitions, and must be safe for each.
    */
   #minEpochOf(frame: RequestFrame): number {
-    const { routes } = this.#options
-    if (frame.kind !== FrameKind.list) return routes.minEpochOf(frame.partition)
-    return partitionsOfList(frame).reduce((highest, each) => Math.max(highest, routes.minEpochOf(each)), 0)
+    const { replicaPlans } = this.#options
+    if (frame.kind !== FrameKind.list) return replicaPlans.minEpochOf(frame.partition)
+    return partitionsOfList(frame).reduce((highest, each) => Math.max(highest, replicaPlans.minEpochOf(each)), 0)
   }
 
   /**

@@ -19,17 +19,17 @@ import type { Acceptor } from './acceptor.ts'
 import type { Congestion } from './congestion.ts'
 import { upTo } from './local-shards.ts'
 import type { PeerPackets } from './peer-packets.ts'
+import type { ReplicaMap } from './replica-map.ts'
+import type { ReplicaPlans } from './replica-plan.ts'
 import { notCompared, type ReplicaServer } from './replica-server.ts'
 import type { Replicas } from './replicas.ts'
-import type { Routes } from './routes.ts'
-import type { Routing } from './routing.ts'
 
 export type PeerRequestServerOptions = {
   readonly clock: Clock
   readonly crc32: Crc32
   readonly congestion: Pick<Congestion, 'recordChunk'>
-  readonly routing: () => Routing
-  readonly routes: Routes
+  readonly replicaMap: () => ReplicaMap
+  readonly replicaPlans: ReplicaPlans
   readonly replicas: Pick<Replicas, 'own'>
   readonly packets: Pick<PeerPackets, 'respond' | 'responderOf'>
   readonly promisedTerms: Pick<Acceptor, 'admit'>
@@ -90,7 +90,7 @@ class PeerMerge extends Operation {
 
   #whyNotMerged(): ResponseFrame | SunwiseError | undefined {
     const { frame } = this
-    const { replicas, routes, repairFirst } = this.#options
+    const { replicas, replicaPlans, repairFirst } = this.#options
     const partition = this.#partition
     if (this.#term > 0) return this.#whyNotAccepted()
     // The flag `handoff` marks the delivery of a hint to its target. A late hint may have a value
@@ -106,7 +106,7 @@ class PeerMerge extends Operation {
     // Ignore a strong record if its sender is no longer a replica. The move has copied every record
     // that a majority accepted. Any other record may be older than a tombstone that was purged
     // since, and would bring a deleted key back.
-    const { nodes, writers } = routes.of(partition, 'everySite')
+    const { nodes, writers } = replicaPlans.of(partition, 'everySite')
     return nodes.includes(this.peer) && hasPosition(writers, nodes.indexOf(this.peer)) ? undefined : ignored
   }
 
@@ -211,9 +211,9 @@ export class PeerRequestServer {
     const request = decodeList(frame)
     if (request === undefined || !isWithinLimits(request))
       return responder.onResult(new SunwiseError('UNPROCESSABLE', 'The list is malformed'), id)
-    const routing = this.#options.routing()
+    const replicaMap = this.#options.replicaMap()
     const isRefused = (partition: number): boolean =>
-      !routing.accepts({ epoch, minEpoch: frame.minEpoch }, partition) || !routing.holds(partition)
+      !replicaMap.accepts({ epoch, minEpoch: frame.minEpoch }, partition) || !replicaMap.holds(partition)
     const partitions = upTo(request.partitions, isRefused)
     if (partitions.length === 0) return responder.onResult(wrongEpoch(), id)
     // A list for repair is a chunk of a transfer. It gets a checksum, and tells the receiver to
@@ -236,14 +236,14 @@ export class PeerRequestServer {
   }
 
   #refusal({ epoch, beganAtMs }: ReceivedPacket, frame: RequestFrame, timeoutMs: number): SunwiseError | undefined {
-    const { routes, clock, isRetiredBucket } = this.#options
-    const routing = this.#options.routing()
+    const { replicaPlans, clock, isRetiredBucket } = this.#options
+    const replicaMap = this.#options.replicaMap()
     const { partition, bucketId, minEpoch, kind } = frame
     const isHint = kind === FrameKind.replicate && frame.has(RequestFlag.hint)
-    if (epoch !== routing.epoch && !routing.accepts({ epoch, minEpoch }, partition)) return wrongEpoch()
+    if (epoch !== replicaMap.epoch && !replicaMap.accepts({ epoch, minEpoch }, partition)) return wrongEpoch()
     // The flag `hint` asks this node to store a hint for another replica, whereas `handoff`
     // delivers one. Fallbacks store such hints, and they are no replicas of the partition.
-    if (!isHint && !routes.holds(partition)) return wrongEpoch()
+    if (!isHint && !replicaPlans.holds(partition)) return wrongEpoch()
     // A `takeOver` asks this node to lead a whole partition, so its bucket id is only a
     // placeholder.
     if (kind !== FrameKind.takeOver && isRetiredBucket(bucketId)) return bucketNotHere(bucketId, true)

@@ -17,13 +17,13 @@ import type { AttestResponse, CompareRequest, CompareResponse, Summary, SummaryR
 import { type PeerCalls, refusedBy } from './peer-calls.ts'
 import type { PeerPackets } from './peer-packets.ts'
 import { Replica, type ReplicaCall } from './replica.ts'
-import type { Routing } from './routing.ts'
+import type { ReplicaMap } from './replica-map.ts'
 
 export type RemoteReplicaOptions = {
   readonly clock: Clock
   readonly packets: Pick<PeerPackets, 'submit'>
   readonly calls: Pick<PeerCalls, 'request'>
-  readonly routing: () => Pick<Routing, 'epoch' | 'epochsAt'>
+  readonly replicaMap: () => Pick<ReplicaMap, 'epoch' | 'epochsAt'>
   readonly promisedTerms: Pick<Acceptor, 'adopt'>
   readonly localShards: Pick<LocalShards, 'isResyncing'>
 }
@@ -95,8 +95,8 @@ export class RemoteReplica extends Replica {
   }
 
   #headOf(partitions: readonly number[], { timeoutMs }: ReplicaCall) {
-    const routing = this.#options.routing()
-    const minEpoch = partitions.reduce((highest, each) => Math.max(highest, routing.epochsAt(each).minEpoch), 0)
-    return { epoch: routing.epoch, minEpoch, timeoutMs }
+    const replicaMap = this.#options.replicaMap()
+    const minEpoch = partitions.reduce((highest, each) => Math.max(highest, replicaMap.epochsAt(each).minEpoch), 0)
+    return { epoch: replicaMap.epoch, minEpoch, timeoutMs }
   }
 }

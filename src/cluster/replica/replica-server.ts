@@ -20,8 +20,8 @@ import {
   type SummaryRequest,
 } from './partition-messages.ts'
 import type { ReplicaCall } from './replica.ts'
+import type { ReplicaMap } from './replica-map.ts'
 import type { Replicas } from './replicas.ts'
-import type { Routing } from './routing.ts'
 
 export type ReplicaServerOptions = {
   readonly promisedTerms: Pick<Acceptor, 'highestOf'>
@@ -39,7 +39,7 @@ export type ReplicaServerOptions = {
   readonly resetsOf: (partition: number) => number
   /** See `AttestResponse`. */
   readonly handedOverEpoch: () => number
-  readonly routing: () => Routing
+  readonly replicaMap: () => ReplicaMap
   readonly send: (node: string, bytes: Uint8Array) => boolean
 }
 
@@ -65,8 +65,8 @@ export class ReplicaServer {
 
   /** Returns why this node does not serve a request for a partition, or undefined if it does. */
   #refusal(message: PartitionRequest, partition: number): SunwiseError | undefined {
-    const routing = this.#options.routing()
-    return routing.accepts(message, partition) && routing.holds(partition) ? undefined : wrongEpoch()
+    const replicaMap = this.#options.replicaMap()
+    return replicaMap.accepts(message, partition) && replicaMap.holds(partition) ? undefined : wrongEpoch()
   }
 
   #attest(from: string, message: PartitionRequest<'attest'>, call: ReplicaCall): void {
@@ -156,11 +156,11 @@ export class ReplicaServer {
 
   /** Returns the head of a response. */
   #headOf({ requestId }: PartitionRequest) {
-    return { requestId, epoch: this.#options.routing().epoch }
+    return { requestId, epoch: this.#options.replicaMap().epoch }
   }
 
   #fail(to: string, { requestId }: PartitionRequest, error: SunwiseError): void {
-    this.#respond(to, partitionFailure(requestId, this.#options.routing().epoch, error))
+    this.#respond(to, partitionFailure(requestId, this.#options.replicaMap().epoch, error))
   }
 
   /**

@@ -186,7 +186,7 @@ export type MergeRequest = ReplicaKey & {
 export type MergeResponse = { readonly isDegraded: boolean }
 
 /**
- * Keeps hints for an unreachable replica or site (routing.ts), and delivers them when it responds
+ * Keeps hints for an unreachable replica or site (replica-map.ts), and delivers them when it responds
  * again.
  */
 export type HintSink = {

@@ -13,7 +13,7 @@ import { NotificationPublisher } from '../../engine/notifications/publisher.ts'
 import { NotificationSubscriber } from '../../engine/notifications/subscriber.ts'
 import type { Later, NotificationSource, Topic } from '../../engine/notifications/topic.ts'
 import type { Clock, Random, Shards } from '../../env.ts'
-import type { Routing, ScopeKind } from '../replica/routing.ts'
+import type { ReplicaMap, ScopeKind } from '../replica/replica-map.ts'
 import { subscriberOfShards } from './shard-notifications.ts'
 
 export type MemberNotificationsOptions = {
@@ -22,7 +22,7 @@ export type MemberNotificationsOptions = {
   readonly random: Random
   readonly defer: Later
   readonly shards: Shards
-  readonly routing: () => Pick<Routing, 'writersOf' | 'isAlive'>
+  readonly replicaMap: () => Pick<ReplicaMap, 'writersOf' | 'isAlive'>
   /** Returns which replicas the reads of a bucket use. Undefined if there is no such bucket. */
   readonly readScopeOf: (bucketId: number) => ScopeKind | undefined
   readonly send: (nodeId: string, message: Uint8Array) => void
@@ -43,7 +43,7 @@ export class MemberNotifications {
       nodeId === self ? void this.receive(self, message) : options.send(nodeId, message)
     this.#shards = subscriberOfShards(options.shards, { clock, random, later })
     this.#publisher = new NotificationPublisher({ source: this.#shards, clock, later, send })
-    const isAlive = (nodeId: string): boolean => options.routing().isAlive(nodeId)
+    const isAlive = (nodeId: string): boolean => options.replicaMap().isAlive(nodeId)
     this.#nodes = new NotificationSubscriber({
       clock,
       random,
@@ -91,10 +91,10 @@ export class MemberNotifications {
     const scope = this.#options.readScopeOf(bucketId)
     if (scope === undefined) return []
     if (!this.#replicas.has(scope)) {
-      const routing = this.#options.routing()
+      const replicaMap = this.#options.replicaMap()
       // The writers include the readers, and during a move also the new replicas that reads will
       // switch to.
-      const groups = Array.from({ length: Limits.partitions }, (_, partition) => routing.writersOf(partition, scope))
+      const groups = Array.from({ length: Limits.partitions }, (_, partition) => replicaMap.writersOf(partition, scope))
       this.#replicas.set(scope, [...new Set(groups.flat(2))])
     }
     return this.#replicas.get(scope)!

@@ -9,7 +9,7 @@ import { Worker } from 'node:worker_threads'
 import { SunwiseError } from '../../base/errors.ts'
 import { BytePool } from '../../base/memory/byte-pool.ts'
 import type { ClusterRequests } from '../../cluster/admin-requests.ts'
-import { SharedRouting } from '../../cluster/replica/shared-routing.ts'
+import { SharedReplicaMap } from '../../cluster/replica/shared-replica-map.ts'
 import type { Config } from '../../config.ts'
 import type { ShardReader } from '../../engine/storage/shard-reader.ts'
 import type { Callback, DataRequests } from '../../model/requests.ts'
@@ -188,8 +188,8 @@ export class EmbeddedStore {
       pause: () => Atomics.wait(pauseWord, 0, 0, pauseMs),
     })
     if (member !== undefined) {
-      const sharedRouting = new SharedRouting(member.replicas)
-      reads = new MemberReads({ reads, sharedRouting, shards, readerOf })
+      const sharedReplicaMap = new SharedReplicaMap(member.replicas)
+      reads = new MemberReads({ reads, sharedReplicaMap, shards, readerOf })
       const sharedStatus = new SharedStatus(member.status)
       this.#sharedStatus = sharedStatus
       buckets.isCurrent = () => clock.monotonicMs() < sharedStatus.currentUntilMs

@@ -1,17 +1,17 @@
 /**
  * Synchronous reads in an application that is a cluster member. They read this node's own replica,
- * as R=1 does, if the node thread has published that it may respond (shared-routing.ts) and the
+ * as R=1 does, if the node thread has published that it may respond (shared-replica-map.ts) and the
  * partition is complete. Other keys need the asynchronous read, which queries other nodes.
  */
 import { SunwiseError } from '../../base/errors.ts'
-import { replicasInRoute, type SharedRouting } from '../../cluster/replica/shared-routing.ts'
+import { replicasInWord, type SharedReplicaMap } from '../../cluster/replica/shared-replica-map.ts'
 import type { KeyReader } from '../../engine/storage/shard-reader.ts'
 import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../model/slots.ts'
 import type { LocalReads } from './local-reads.ts'
 
 export type MemberReadsOptions = {
   readonly reads: Pick<LocalReads, 'get' | 'getInto'>
-  readonly sharedRouting: Pick<SharedRouting, 'at'>
+  readonly sharedReplicaMap: Pick<SharedReplicaMap, 'at'>
   readonly shards: number
   readonly readerOf: (shard: number) => KeyReader
 }
@@ -29,7 +29,7 @@ export class MemberReads {
     for (;;) {
       const routeWord = this.#routeWordOf(partition)
       const value = this.#options.reads.get(bucketId, key, keyBytes)
-      if (this.#options.sharedRouting.at(partition) === routeWord) return value
+      if (this.#options.sharedReplicaMap.at(partition) === routeWord) return value
     }
   }
 
@@ -39,18 +39,18 @@ export class MemberReads {
     for (;;) {
       const routeWord = this.#routeWordOf(partition)
       const result = this.#options.reads.getInto(bucketId, key, keyBytes, into)
-      if (this.#options.sharedRouting.at(partition) === routeWord) return result
+      if (this.#options.sharedReplicaMap.at(partition) === routeWord) return result
     }
   }
 
   /**
-   * Returns the routing word for a partition that this node may respond from. If the word differs
+   * Returns the replica map word for a partition that this node may respond from. If the word differs
    * after the read, the data may have been dropped meanwhile, and the caller repeats the read.
    */
   #routeWordOf(partition: number): number {
-    const { sharedRouting, readerOf, shards } = this.#options
-    const routeWord = sharedRouting.at(partition)
-    const isHere = replicasInRoute(routeWord) > 0
+    const { sharedReplicaMap, readerOf, shards } = this.#options
+    const routeWord = sharedReplicaMap.at(partition)
+    const isHere = replicasInWord(routeWord) > 0
     if (!isHere || readerOf(shardOfPartition(partition, shards)).isResyncing?.(partition) === true) throw notHere()
     return routeWord
   }

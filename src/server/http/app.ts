@@ -117,7 +117,7 @@ function handle(route: Route, routed: FastifyRequest, reply: FastifyReply): void
   }
 }
 
-function failWithoutRoute(fastify: FastifyInstance, request: NodeHttpRequest): void {
+function failWithoutPlan(fastify: FastifyInstance, request: NodeHttpRequest): void {
   const url = request.incoming.url ?? ''
   const allowed = methods.filter((method) => fastify.findRoute({ method, url }) !== null).join(', ')
   if (allowed === '') return request.failWith('ROUTE_NOT_FOUND', 'There is no such route')
@@ -163,7 +163,7 @@ export function createFastify(served: readonly Route[]): FastifyInstance {
   })
   fastify.addHook('onRequest', onRequest)
   fastify.setErrorHandler(fail)
-  fastify.setNotFoundHandler((routed, reply) => failWithoutRoute(fastify, takeOver(routed, reply)))
+  fastify.setNotFoundHandler((routed, reply) => failWithoutPlan(fastify, takeOver(routed, reply)))
   for (const route of served) {
     fastify.route({
       method: methodsOf(route, served),

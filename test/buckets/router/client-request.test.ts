@@ -5,7 +5,7 @@ import { scratchBytesMax } from '../../../src/base/memory/scratch-bytes.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Router } from '../../../src/buckets/router.ts'
 import type { LocalShards } from '../../../src/cluster/replica/local-shards.ts'
-import { SharedRouting } from '../../../src/cluster/replica/shared-routing.ts'
+import { SharedReplicaMap } from '../../../src/cluster/replica/shared-replica-map.ts'
 import type { Handler } from '../../../src/engine/frames/request-frame.ts'
 import type { ReadOptions, ReadResponse, TransactionResponse } from '../../../src/model/requests.ts'
 import { hashContentType } from '../../../src/model/versions/collection-format.ts'
@@ -31,7 +31,7 @@ test('Router: a waiting write retains neither its large entry nor the memory of 
       clock: new SimClock(),
       random: new SeededRandom('router'),
       localShards: { hashOf: ({ slot }) => slot } as LocalShards,
-      sharedRouting: new SharedRouting(),
+      sharedReplicaMap: new SharedReplicaMap(),
       durability: 'sync',
       service: { submit: (_entry, handler) => waiting.push(handler) },
       lists: { list: () => assert.fail('No list is expected') },

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Router } from '../../../src/buckets/router.ts'
-import { SharedRouting } from '../../../src/cluster/replica/shared-routing.ts'
+import { SharedReplicaMap } from '../../../src/cluster/replica/shared-replica-map.ts'
 import { changeMembers, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
 import { ClusterSim, idOf } from '../../sim/cluster/cluster-sim.ts'
 import { requestChange, SimClient } from '../../sim/cluster/sim-client.ts'
@@ -13,16 +13,16 @@ test('Cluster of one: a thread that has not noticed a new member loses no write 
     new ClusterSim({ seed: 'sole', nodes: 2, members: 1, operations: 0, faults: [] }),
   ).start()
   const [founder, other] = [sim.nodes[0]!, sim.nodes[1]!]
-  // This shared routing is never updated. So each write is as late as that of a thread that was
+  // This shared replica map is never updated. So each write is as late as that of a thread that was
   // paused.
-  const sharedRouting = new SharedRouting()
-  sharedRouting.publish(founder.node.topology!, founder.nodeId, () => true)
+  const sharedReplicaMap = new SharedReplicaMap()
+  sharedReplicaMap.publish(founder.node.topology!, founder.nodeId, () => true)
   const worker = new Router({
     member: founder.nodeId,
     clock: founder.clock,
     random: new SeededRandom('worker'),
     localShards: founder.node.localShards,
-    sharedRouting,
+    sharedReplicaMap,
     durability: 'sync',
     service: founder.node.coordinator,
     lists: founder.node.router,

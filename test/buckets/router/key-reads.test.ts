@@ -5,7 +5,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Router } from '../../../src/buckets/router.ts'
 import { allLevel, quorumLevel } from '../../../src/cluster/quorum.ts'
 import { LocalShards, type LocalShardsOptions } from '../../../src/cluster/replica/local-shards.ts'
-import { epochInRoute, replicasInRoute, SharedRouting } from '../../../src/cluster/replica/shared-routing.ts'
+import { epochInWord, replicasInWord, SharedReplicaMap } from '../../../src/cluster/replica/shared-replica-map.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { create } from '../../../src/cluster/topology/transitions.ts'
 import { FrameKind } from '../../../src/engine/frames/frame.ts'
@@ -28,7 +28,7 @@ function topologyOf(epoch: number, replicas: readonly string[]): Topology {
 }
 
 class Fixture {
-  readonly sharedRouting = new SharedRouting(new SharedArrayBuffer(SharedRouting.bytes))
+  readonly sharedReplicaMap = new SharedReplicaMap(new SharedArrayBuffer(SharedReplicaMap.bytes))
   readonly reader = {
     isUp: true,
     neededBytes: 0,
@@ -64,7 +64,7 @@ class Fixture {
       clock: options.clock,
       random: new SeededRandom('worker'),
       localShards: this.localShards,
-      sharedRouting: this.sharedRouting,
+      sharedReplicaMap: this.sharedReplicaMap,
       durability: 'sync',
       service: { submit: (entry) => this.sent.push(new RequestFrame().copy(entry)) },
       lists: { list: () => assert.fail('No list is expected') },
@@ -73,7 +73,7 @@ class Fixture {
   }
 
   publish(epoch: number, replicas: readonly string[]): boolean {
-    return this.sharedRouting.publish(topologyOf(epoch, replicas), self, () => true)
+    return this.sharedReplicaMap.publish(topologyOf(epoch, replicas), self, () => true)
   }
 
   /** Makes reads wait for a block. The result ends the wait, and the key is then absent. */
@@ -194,15 +194,15 @@ test('A worker does not respond from partitions that are incomplete, moved away 
   assert.equal(fixture.read(), undefined, 'A partition that moved away is not read locally')
   fixture.publish(9, [self, second, third])
   const { reads } = fixture
-  fixture.whileReading = () => fixture.sharedRouting.clear()
+  fixture.whileReading = () => fixture.sharedReplicaMap.clear()
   assert.equal(fixture.read(), undefined, 'A partition that may have been dropped during the read gives no result')
   assert.equal(fixture.reads, reads + 1)
   fixture.whileReading = () => {}
   assert.equal(fixture.read(), undefined)
-  const shown = fixture.sharedRouting.publish(topologyOf(10, [self]), self, (each) => each !== partition)
+  const shown = fixture.sharedReplicaMap.publish(topologyOf(10, [self]), self, (each) => each !== partition)
   assert.equal(shown, false)
   assert.equal(fixture.read(), undefined, 'A replica that may lack writes is not read locally')
-  assert.notEqual(fixture.sharedRouting.at(partition ^ 1), 0)
+  assert.notEqual(fixture.sharedReplicaMap.at(partition ^ 1), 0)
 })
 
 test('A worker sends only those operations of a batch to the node thread that its replica cannot serve', () => {
@@ -220,15 +220,15 @@ test('A worker sends only those operations of a batch to the node thread that it
   assert.deepEqual(kindsSent(one, [get, get]), [])
   assert.deepEqual(kindsSent(one, [get, { op: 'delete', key }]), [FrameKind.write])
   assert.deepEqual(kindsSent(bucketOf({ replicationFactor: 3 }), [get]), [FrameKind.read])
-  fixture.sharedRouting.clear()
+  fixture.sharedReplicaMap.clear()
   assert.deepEqual(kindsSent(one, [get]), [FrameKind.read])
 })
 
-test('SharedRouting publishes epochs up to the largest that fits, and nothing beyond', () => {
-  const { sharedRouting } = new Fixture()
+test('SharedReplicaMap publishes epochs up to the largest that fits, and nothing beyond', () => {
+  const { sharedReplicaMap } = new Fixture()
   const last = 2 ** 27 - 1
-  sharedRouting.publish(topologyOf(last, [second, third, self]), self, () => true)
-  assert.deepEqual([epochInRoute(sharedRouting.at(0)), replicasInRoute(sharedRouting.at(0))], [last, 3])
-  sharedRouting.publish(topologyOf(last + 1, [self]), self, () => true)
-  assert.equal(sharedRouting.at(0), 0)
+  sharedReplicaMap.publish(topologyOf(last, [second, third, self]), self, () => true)
+  assert.deepEqual([epochInWord(sharedReplicaMap.at(0)), replicasInWord(sharedReplicaMap.at(0))], [last, 3])
+  sharedReplicaMap.publish(topologyOf(last + 1, [self]), self, () => true)
+  assert.equal(sharedReplicaMap.at(0), 0)
 })

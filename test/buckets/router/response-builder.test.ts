@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { availableFormat } from '../../../src/buckets/available/request.ts'
 import { ResponseBuilder } from '../../../src/buckets/router/response-builder.ts'
-import { SharedRouting } from '../../../src/cluster/replica/shared-routing.ts'
+import { SharedReplicaMap } from '../../../src/cluster/replica/shared-replica-map.ts'
 import { Limits } from '../../../src/config.ts'
 import { KeyRecord } from '../../../src/engine/frames/key-record.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
@@ -15,7 +15,7 @@ test('A read of a key that 500 actors wrote returns a bounded context that cover
   const responses = new ResponseBuilder({
     member: undefined,
     clock: new SimClock(),
-    sharedRouting: new SharedRouting(),
+    sharedReplicaMap: new SharedReplicaMap(),
   })
   const key = Uint8Array.of(1)
   const vector = Array.from({ length: 500 }, (_, actor) => ({ actor, counter: 9 }))

@@ -7,8 +7,8 @@ import { ByteBudget } from '../../../src/base/memory/byte-budget.ts'
 import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
 import { StepKind } from '../../../src/buckets/strong/apply.ts'
 import { Leader } from '../../../src/buckets/strong/leader.ts'
-import { Routes } from '../../../src/cluster/replica/routes.ts'
-import type { Routing } from '../../../src/cluster/replica/routing.ts'
+import type { ReplicaMap } from '../../../src/cluster/replica/replica-map.ts'
+import { ReplicaPlans } from '../../../src/cluster/replica/replica-plan.ts'
 import { FrameKind } from '../../../src/engine/frames/frame.ts'
 import { handlerOf } from '../../../src/engine/frames/operation.ts'
 import { FrameWriter } from '../../../src/engine/frames/packet.ts'
@@ -38,7 +38,7 @@ function stepped({ stepKind, bucketId, key }: RequestFrame): ResponseFrame {
 function leaderFixture() {
   const sent: (() => void)[] = []
   const terms = new Map<number, number>()
-  const routing = {
+  const replicaMap = {
     epoch: 0,
     changedAt: () => 0,
     siteOf: () => 'default',
@@ -46,14 +46,14 @@ function leaderFixture() {
     writersOf: () => [['self']],
     epochsAt: () => ({ epoch: 0, minEpoch: 0 }),
     holds: () => true,
-  } as Partial<Routing> as Routing
+  } as Partial<ReplicaMap> as ReplicaMap
   type Parts = ConstructorParameters<typeof Leader>[0]
   const clock = new SimClock()
   const parts: Partial<Parts> = {
     clock,
     pauses: new PauseMonitor(clock),
-    routing: () => routing,
-    routes: new Routes('self', () => routing),
+    replicaMap: () => replicaMap,
+    replicaPlans: new ReplicaPlans('self', () => replicaMap),
     budget: new ByteBudget(2 ** 30),
     refusal: () => undefined,
     bucketOf: () => strong(1),

@@ -20,8 +20,8 @@ class Fixture {
   readonly promisedTerms = this.restart()
 
   restart(): PromisedTerms {
-    const routing = () => ({ changedAt: () => this.epoch, writersOf: () => [] })
-    return new PromisedTerms({ catalog: this.catalog, routing, advance: (done) => this.advance(done) })
+    const replicaMap = () => ({ changedAt: () => this.epoch, writersOf: () => [] })
+    return new PromisedTerms({ catalog: this.catalog, replicaMap, advance: (done) => this.advance(done) })
   }
 
   promise(partition: number, term: number): void {

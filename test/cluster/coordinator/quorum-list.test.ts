@@ -6,7 +6,7 @@ import { leastReceipt } from '../../../src/cluster/coordinator/list-replicas.ts'
 import { QuorumList } from '../../../src/cluster/coordinator/quorum-list.ts'
 import type { FoundPage } from '../../../src/cluster/found.ts'
 import type { Replica } from '../../../src/cluster/replica/replica.ts'
-import type { Routing } from '../../../src/cluster/replica/routing.ts'
+import type { ReplicaMap } from '../../../src/cluster/replica/replica-map.ts'
 import { ReplicaWaits } from '../../../src/cluster/replica-waits.ts'
 import { writeEntry } from '../../../src/engine/storage/page-entries.ts'
 import { encodeSet } from '../../../src/engine/storage/portable-record.ts'
@@ -37,7 +37,7 @@ function listFrom(holder: string, limit: number, keyOf = keyOfPartition, options
     }
     done(undefined, { entries: writer.toBytes(), covered: partitions.length, end: undefined, isDurable: true })
   }
-  const routing: Partial<Routing> = {
+  const replicaMap: Partial<ReplicaMap> = {
     epoch: 1,
     siteOf: () => 'default',
     readersOf: () => [holder],
@@ -49,7 +49,7 @@ function listFrom(holder: string, limit: number, keyOf = keyOfPartition, options
     self: 'self',
     clock: new SimClock(),
     replicas: { of: () => ({ page }) as Replica },
-    routing: () => routing as Routing,
+    replicaMap: () => replicaMap as ReplicaMap,
     clusterKey: new Uint8Array(16),
   }).list(bucketOf(), { limit, values: false, r: 'one', ...options }, (error, found) =>
     Object.assign(result, { error, found }),
@@ -108,7 +108,7 @@ function listFromSets(coveredBy: (node: string, partitions: readonly number[]) =
       )
     }
   let livenessChecks = 0
-  const routing: Partial<Routing> = {
+  const replicaMap: Partial<ReplicaMap> = {
     epoch: 1,
     readersOf: (partition) => replicaSets[partition % 3]!,
     isAlive: () => ++livenessChecks > 0,
@@ -119,7 +119,7 @@ function listFromSets(coveredBy: (node: string, partitions: readonly number[]) =
     self: 'self',
     clock: new SimClock(),
     replicas: { of: (node) => ({ page: pageOf(node) }) as Replica },
-    routing: () => routing as Routing,
+    replicaMap: () => replicaMap as ReplicaMap,
     clusterKey: new Uint8Array(16),
   }).list(bucketOf(), { prefix: toBytes('key'), limit: 10, values: false, r: 'quorum' }, (error, found) =>
     Object.assign(result, { error, found }),
@@ -185,7 +185,7 @@ function listDiffering(later: number, timeoutMs: number) {
       sent.push(entries)
       responses.push(() => done(undefined, { entries, covered: 1, end: undefined, isDurable: true }))
     }
-  const routing: Partial<Routing> = {
+  const replicaMap: Partial<ReplicaMap> = {
     epoch: 1,
     readersOf: () => ['a', 'b'],
     isAlive: () => true,
@@ -196,7 +196,7 @@ function listDiffering(later: number, timeoutMs: number) {
     self: 'a',
     clock,
     replicas: { of: (node) => ({ page: pageOf(node) }) as Replica },
-    routing: () => routing as Routing,
+    replicaMap: () => replicaMap as ReplicaMap,
     clusterKey: new Uint8Array(16),
   }).list(bucketOf(), { prefix: toBytes('{t}'), limit: 9, values: true, r: 'quorum', timeoutMs }, (_error, found) => {
     page = found
@@ -240,12 +240,17 @@ test('QuorumList: records the wait for a replica that has not responded, until t
       else respond()
     }
   const readers = ['a', 'b']
-  const routing: Partial<Routing> = { epoch: 1, readersOf: () => readers, isAlive: () => true, isStalled: () => false }
+  const replicaMap: Partial<ReplicaMap> = {
+    epoch: 1,
+    readersOf: () => readers,
+    isAlive: () => true,
+    isStalled: () => false,
+  }
   const lists = new QuorumList({
     self: 'self',
     clock,
     replicas: { of: (node) => ({ page: pageOf(node) }) as Replica },
-    routing: () => routing as Routing,
+    replicaMap: () => replicaMap as ReplicaMap,
     clusterKey: new Uint8Array(16),
     replicaWaits,
   })
@@ -266,14 +271,14 @@ test('QuorumList: records the wait for a replica that has not responded, until t
 test('QuorumList asks no further replica of a round from before a fence', () => {
   const clock = new SimClock()
   const asked = new Map<string, Parameters<Replica['page']>[2]>()
-  const routingAt = (epoch: number, readers: string[]): Partial<Routing> => ({
+  const replicaMapAt = (epoch: number, readers: string[]): Partial<ReplicaMap> => ({
     epoch,
     epochsAt: () => ({ epoch, minEpoch: epoch }),
     readersOf: () => readers,
     isAlive: () => true,
     isStalled: () => false,
   })
-  let routing = routingAt(1, ['a', 'b', 'c'])
+  let replicaMap = replicaMapAt(1, ['a', 'b', 'c'])
   const pageOf =
     (node: string): Replica['page'] =>
     (_request, _call, done) =>
@@ -282,11 +287,11 @@ test('QuorumList asks no further replica of a round from before a fence', () => 
     self: 'self',
     clock,
     replicas: { of: (node) => ({ page: pageOf(node) }) as Replica },
-    routing: () => routing as Routing,
+    replicaMap: () => replicaMap as ReplicaMap,
     clusterKey: new Uint8Array(16),
   })
   lists.list(bucketOf(), { prefix: toBytes('key'), limit: 10, values: false, r: 'quorum' }, assert.ifError)
-  routing = routingAt(2, ['d', 'e', 'f'])
+  replicaMap = replicaMapAt(2, ['d', 'e', 'f'])
   asked.get('b')!(new SunwiseError('WRONG_EPOCH', 'The request is behind'), undefined)
   clock.advance(100)
   lists.tick()

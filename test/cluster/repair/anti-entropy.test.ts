@@ -92,7 +92,7 @@ class Fixture {
     clock: this.clock,
     replicas: replicasOf('n0', this.#shards, { calls: this.calls }),
     localShards: this.#shards,
-    routing: () => ({
+    replicaMap: () => ({
       epoch: this.epoch,
       siteOf: () => 'default',
       isSiteAlive: () => true,

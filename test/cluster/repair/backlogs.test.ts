@@ -33,7 +33,7 @@ class Fixture {
       self: idOf(0),
       clock: this.clock,
       logger: { emit: () => {} },
-      routing: () => ({ topology: this.topology, isAlive: (nodeId: string) => !this.down.has(nodeId) }),
+      replicaMap: () => ({ topology: this.topology, isAlive: (nodeId: string) => !this.down.has(nodeId) }),
       replicaManager: {
         get held() {
           return fixture.held

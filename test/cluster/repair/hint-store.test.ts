@@ -87,7 +87,7 @@ class HintFixture {
       clock: this.clock,
       random: new SeededRandom(`start ${starts++}`),
       epoch: () => this.epoch,
-      routes: { minEpochOf: () => this.epoch },
+      replicaPlans: { minEpochOf: () => this.epoch },
       promisedTerms: { learn: () => {} },
       congestion: { recordLatency: () => {} },
       // `settle` sends the packets.
@@ -117,8 +117,12 @@ class HintFixture {
       clock: this.clock,
       replicas: replicasOf('n0', fixture.replica, { clock: this.clock, packets: this.packets }),
       localHints: fixture.hints,
-      routes: { of: () => assert.fail('There is no other site'), avoidRelay: () => false, relayOf: () => undefined },
-      routing: () => ({
+      replicaPlans: {
+        of: () => assert.fail('There is no other site'),
+        avoidRelay: () => false,
+        relayOf: () => undefined,
+      },
+      replicaMap: () => ({
         epoch: this.epoch,
         siteOf: () => 'default',
         isSiteAlive: () => true,

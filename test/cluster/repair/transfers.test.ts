@@ -94,7 +94,7 @@ class Fixture {
       shards: { count: 1 },
       isOnResyncList: () => this.isOnResyncList,
       bucketOf: (id) => bucketOf({ id: id as never }),
-      routing: () => ({
+      replicaMap: () => ({
         epoch: 5,
         siteOf: () => 'default',
         isSiteAlive: () => true,

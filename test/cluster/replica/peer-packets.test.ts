@@ -37,7 +37,7 @@ class Fixture {
     clock: this.clock,
     random: new SeededRandom('packets'),
     epoch: () => this.epoch,
-    routes: { minEpochOf: (partition) => partition },
+    replicaPlans: { minEpochOf: (partition) => partition },
     promisedTerms: { learn: (...term) => this.learned.push(term) },
     congestion: { recordLatency: (latencyMs) => this.latencies.push(latencyMs) },
     defer: (run) => this.#deferred.push(run),

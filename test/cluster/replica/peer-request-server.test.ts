@@ -5,8 +5,8 @@ import type { SunwiseError } from '../../../src/base/errors.ts'
 import { firstTerm, nextTerm } from '../../../src/buckets/strong/term.ts'
 import { LocalShards, type LocalShardsOptions } from '../../../src/cluster/replica/local-shards.ts'
 import { PeerRequestServer } from '../../../src/cluster/replica/peer-request-server.ts'
-import { Routes } from '../../../src/cluster/replica/routes.ts'
-import type { Routing } from '../../../src/cluster/replica/routing.ts'
+import type { ReplicaMap } from '../../../src/cluster/replica/replica-map.ts'
+import { ReplicaPlans } from '../../../src/cluster/replica/replica-plan.ts'
 import { ClusterLimits } from '../../../src/config.ts'
 import { FrameKind } from '../../../src/engine/frames/frame.ts'
 import { FrameWriter, ReceivedPacket } from '../../../src/engine/frames/packet.ts'
@@ -50,7 +50,7 @@ class Fixture {
       commit: () => {},
     },
   } as unknown as LocalShardsOptions)
-  readonly #routing = () =>
+  readonly #replicaMap = () =>
     ({
       epoch: this.epoch,
       writersOf: () => [['self', 'peer']],
@@ -59,11 +59,11 @@ class Fixture {
       epochsAt: () => ({ epoch: this.epoch, minEpoch: 1 }),
       accepts: ({ epoch }) => epoch >= this.epoch - 1,
       holds: () => this.isHeld,
-    }) satisfies Partial<Routing> as unknown as Routing
+    }) satisfies Partial<ReplicaMap> as unknown as ReplicaMap
   readonly #server = new PeerRequestServer({
     clock: this.clock,
-    routing: this.#routing,
-    routes: new Routes('self', this.#routing),
+    replicaMap: this.#replicaMap,
+    replicaPlans: new ReplicaPlans('self', this.#replicaMap),
     bulkLoads: { submit: () => assert.fail() },
     relays: { submit: () => assert.fail('No entry is from another site') },
     replicas: replicasOf('self', this.#shards, {

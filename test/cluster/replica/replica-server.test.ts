@@ -7,8 +7,8 @@ import { test } from 'node:test'
 import { noBytes } from '../../../src/base/bytes.ts'
 import type { LocalShards } from '../../../src/cluster/replica/local-shards.ts'
 import { decodePartitionMessage, type PartitionMessage } from '../../../src/cluster/replica/partition-messages.ts'
+import type { ReplicaMap } from '../../../src/cluster/replica/replica-map.ts'
 import { ReplicaServer, type ReplicaServerOptions } from '../../../src/cluster/replica/replica-server.ts'
-import type { Routing } from '../../../src/cluster/replica/routing.ts'
 import { CompareVerb } from '../../../src/engine/shard/command.ts'
 import { encodeSummary } from '../../../src/engine/shard/partition-summary.ts'
 import { replicasOf } from '../replicas-double.ts'
@@ -42,8 +42,8 @@ class Fixture {
     isCopying: (partition) => this.isCopying && partition === 3,
     promisedTerms: { highestOf: () => 77, isLatest: () => true },
     isRetiredBucket: () => false,
-    routing: () =>
-      ({ epoch: 1, accepts: () => true, holds: (partition: number) => partition < 5 }) as unknown as Routing,
+    replicaMap: () =>
+      ({ epoch: 1, accepts: () => true, holds: (partition: number) => partition < 5 }) as unknown as ReplicaMap,
     localShards: this.#shards as LocalShards,
     replicas: replicasOf('n0', this.#shards),
     send: (_to, bytes) => this.refusals-- <= 0 && this.said.push(decodePartitionMessage(bytes)!) > 0,

@@ -21,7 +21,7 @@ import { resyncAllEdit } from '../../../src/cluster/repair/resync-list.ts'
 import { readResyncList } from '../../../src/cluster/repair/resync-list-format.ts'
 import { LocalShards } from '../../../src/cluster/replica/local-shards.ts'
 import type { Peer, Respond } from '../../../src/cluster/replica/peer-network.ts'
-import { SharedRouting } from '../../../src/cluster/replica/shared-routing.ts'
+import { SharedReplicaMap } from '../../../src/cluster/replica/shared-replica-map.ts'
 import type { NodeDescription } from '../../../src/cluster/reports.ts'
 import { StoreClock } from '../../../src/cluster/time/store-clock.ts'
 import { TimeAgreement } from '../../../src/cluster/time/time-agreement.ts'
@@ -172,7 +172,7 @@ type Run = {
   readonly time: TimeAgreement
   readonly clock: Clock
   readonly links: SimShards
-  readonly sharedRouting: SharedRouting
+  readonly sharedReplicaMap: SharedReplicaMap
   /** Returns the coordinator of another thread. It drops what it cannot read by itself. */
   readonly ownReads: () => Router
   readonly thread: ShardThread
@@ -374,9 +374,9 @@ export class SimNode {
     return this.#run.clock
   }
 
-  get sharedRouting(): SharedRouting {
+  get sharedReplicaMap(): SharedReplicaMap {
     assert.ok(this.#run !== undefined, `${this.name} is up`)
-    return this.#run.sharedRouting
+    return this.#run.sharedReplicaMap
   }
 
   get ownReads(): Router {
@@ -406,7 +406,7 @@ export class SimNode {
       // Evaluated for each frame, since tests change it.
       refusalOneIn: () => this.refusalOneIn,
     })
-    const sharedRouting = new SharedRouting(new SharedArrayBuffer(SharedRouting.bytes))
+    const sharedReplicaMap = new SharedReplicaMap(new SharedArrayBuffer(SharedReplicaMap.bytes))
     const catalog = this.#hangingWithDisk(this.#nodeCatalog())
     const logger = plainLogger((message, event) => {
       if (event === 'node.rolledBack') this.rollbacksNoticed++
@@ -443,7 +443,7 @@ export class SimNode {
       repairBytesPerSecond: this.#options.repairBytesPerSecond,
       hintBytesMax: this.#options.hintBytesMax,
       leadershipWaitMs: this.#options.leadershipWaitMs,
-      sharedRouting,
+      sharedReplicaMap,
       // As between a worker and the node thread, anything may happen before a group is sent. Some
       // groups are sent at once, as full ones are, so that faults can also strike between two keys.
       defer: (flush) => {
@@ -474,14 +474,14 @@ export class SimNode {
         ...common,
         random: { u32: () => 0, fill: () => {} },
         member: this.nodeId,
-        sharedRouting,
+        sharedReplicaMap,
         localShards: new LocalShards(common),
         service: { submit: () => {} },
         lists: { list: () => {} },
       })
       return worker
     }
-    const run: Run = { life, pauses, time, clock, links, sharedRouting, ownReads, thread }
+    const run: Run = { life, pauses, time, clock, links, sharedReplicaMap, ownReads, thread }
     const failure = this.reads.as('background', () => this.#openShard(run))
     if (failure !== undefined) {
       giveMemory(this.#memoryPlan, memory, Number.POSITIVE_INFINITY)

@@ -1,6 +1,6 @@
 /** Builds the document of `/v1/status` from the reports of the nodes. */
 
-import { siteOfTarget } from '../../../cluster/replica/routing.ts'
+import { siteOfTarget } from '../../../cluster/replica/replica-map.ts'
 import type { NodeReport, RepairBacklog } from '../../../cluster/reports.ts'
 import type {
   ClusterStatus,

@@ -191,7 +191,7 @@ export class LifeNode implements SimHost {
       ...parts,
       durability: 'sync',
       member: this.nodeId,
-      sharedRouting: this.sim.sharedRouting,
+      sharedReplicaMap: this.sim.sharedReplicaMap,
       service: life.gate!,
       lists: node.router,
     })

@@ -1,7 +1,7 @@
 /** An epoch costs a node what it changes, and not what the topology contains. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { TopologyRouting } from '../../../../src/cluster/replica/topology-routing.ts'
+import { TopologyReplicaMap } from '../../../../src/cluster/replica/topology-replica-map.ts'
 import { Limits } from '../../../../src/config.ts'
 import { ClusterSim } from '../cluster-sim.ts'
 import { SimClient } from '../sim-client.ts'
@@ -17,7 +17,7 @@ test('Epochs: a stage of a move keeps the buckets, and computes few routes again
   }
   sim.join(sim.nodes.at(-1)!.name)
   const before = routeAllAt('writeBothReadOld')
-  const { mock } = t.mock.method(TopologyRouting.prototype, 'writersOf')
+  const { mock } = t.mock.method(TopologyReplicaMap.prototype, 'writersOf')
   const after = routeAllAt('streaming')
   assert.ok(mock.callCount() < Limits.partitions / 4, `${mock.callCount()} calls`)
   assert.ok(after.buckets === before.buckets, 'Other buckets would be sent to all threads')

@@ -1,6 +1,6 @@
 /**
  * Tells every thread of this node which partitions it may read from the local replica, without
- * asking the node thread. The node thread writes the routing to shared memory, according to the
+ * asking the node thread. The node thread writes the replica map to shared memory, according to the
  * topology. Readers never wait for it: they query the node thread about partitions that are not
  * published.
  *
@@ -32,27 +32,27 @@ const epochShift = countBits + 2
 const epochBits = 32 - epochShift
 const firstEpoch = 1
 
-export class SharedRouting {
+export class SharedReplicaMap {
   static readonly bytes = keyBytes + 4 * Limits.partitions
   readonly #key: Uint8Array
   readonly #words: Uint32Array
   /**
-   * The word of all partitions if the shared routing never changes, otherwise 0. Saves atomic
+   * The word of all partitions if the shared replica map never changes, otherwise 0. Saves atomic
    * loads.
    */
   #fixed = 0
 
-  constructor(memory = new SharedArrayBuffer(SharedRouting.bytes)) {
+  constructor(memory = new SharedArrayBuffer(SharedReplicaMap.bytes)) {
     this.#key = new Uint8Array(memory, 0, keyBytes)
     this.#words = new Uint32Array(memory, keyBytes, Limits.partitions)
   }
 
-  /** Returns the shared routing of a node that is in no cluster. */
-  static ofOne(clusterKey: Uint8Array, epoch: number): SharedRouting {
-    const sharedRouting = new SharedRouting()
-    sharedRouting.clusterKey = clusterKey
-    sharedRouting.#fixed = wordOf(epoch, soleBit, 1)
-    return sharedRouting
+  /** Returns the shared replica map of a node that is in no cluster. */
+  static ofOne(clusterKey: Uint8Array, epoch: number): SharedReplicaMap {
+    const sharedReplicaMap = new SharedReplicaMap()
+    sharedReplicaMap.clusterKey = clusterKey
+    sharedReplicaMap.#fixed = wordOf(epoch, soleBit, 1)
+    return sharedReplicaMap
   }
 
   /** A copy of the cluster's key. */
@@ -69,7 +69,7 @@ export class SharedRouting {
     return this.#fixed || Atomics.load(this.#words, partition)
   }
 
-  /** Clears the shared routing. Readers query the node thread about every partition. */
+  /** Clears the shared replica map. Readers query the node thread about every partition. */
   clear(): void {
     for (let partition = 0; partition < Limits.partitions; partition++) Atomics.store(this.#words, partition, 0)
   }
@@ -103,17 +103,17 @@ export class SharedRouting {
 }
 
 /** Returns how many replicas of this site serve reads, or 0 if this node is not one of them. */
-export function replicasInRoute(word: number): number {
+export function replicasInWord(word: number): number {
   return word & countMask
 }
 
 /** Whether this node's replica alone meets a level. */
 export function isOneEnough(word: number, level: QuorumLevel): boolean {
   const needsOtherSites = (word & otherSitesBit) !== 0 && (level === 'each' || level === 'all')
-  return !needsOtherSites && acksNeeded(level, replicasInRoute(word)) === 1
+  return !needsOtherSites && acksNeeded(level, replicasInWord(word)) === 1
 }
 
-export function epochInRoute(word: number): number {
+export function epochInWord(word: number): number {
   return word >>> epochShift
 }
 

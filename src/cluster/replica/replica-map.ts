@@ -1,6 +1,6 @@
 /**
- * Declares `Routing`, which tells requests which nodes are the replicas of a partition, and which
- * of them this node can reach. topology-routing.ts implements it for a cluster, and
+ * Declares `ReplicaMap`, which tells requests which nodes are the replicas of a partition, and which
+ * of them this node can reach. topology-replica-map.ts implements it for a cluster, and
  * ../../buckets/router/standalone.ts for a single node.
  */
 import type { Epochs } from '../../cluster/topology/replica-sets.ts'
@@ -25,7 +25,7 @@ export function siteOfTarget(target: string): string | undefined {
   return target.startsWith(sitePrefix) ? target.slice(sitePrefix.length) : undefined
 }
 
-export type Routing = {
+export type ReplicaMap = {
   /** Epoch of the topology. Every message carries it. */
   readonly epoch: number
   siteOf(node: string): string
@@ -85,15 +85,19 @@ export type Routing = {
  * Updates `up`, `suspect`, `gone` and `stalled` in `health`. Leaves `resyncing` and `refused`
  * unchanged, because a request learns them from its own responses.
  */
-export function healthOf(routing: Routing, nodes: readonly string[], health = new ReplicaHealth()): ReplicaHealth {
+export function healthOf(
+  replicaMap: ReplicaMap,
+  nodes: readonly string[],
+  health = new ReplicaHealth(),
+): ReplicaHealth {
   health.up = health.suspect = health.gone = health.stalled = 0
   for (let position = 0; position < nodes.length; position++) {
     const node = nodes[position]!
-    if (routing.isStalled(node)) health.stalled |= bitOf(position)
-    if (routing.isAlive(node)) health.up |= bitOf(position)
+    if (replicaMap.isStalled(node)) health.stalled |= bitOf(position)
+    if (replicaMap.isAlive(node)) health.up |= bitOf(position)
     else {
-      if (routing.isSuspect(node)) health.suspect |= bitOf(position)
-      if (routing.isGone(node)) health.gone |= bitOf(position)
+      if (replicaMap.isSuspect(node)) health.suspect |= bitOf(position)
+      if (replicaMap.isGone(node)) health.gone |= bitOf(position)
     }
   }
   return health

@@ -1,4 +1,4 @@
-/** Implements `Routing` with this node's latest topology and its view of the other members. */
+/** Implements `ReplicaMap` with this node's latest topology and its view of the other members. */
 import type { StalledDisks } from '../../cluster/membership/stalled-disks.ts'
 import {
   ackGroups,
@@ -10,10 +10,10 @@ import {
 } from '../../cluster/topology/replica-sets.ts'
 import { type Scope, type SiteOf, siteLookupOf } from '../../cluster/topology/sites.ts'
 import type { PartitionState, Topology } from '../../cluster/topology/topology.ts'
-import type { Routing, ScopeKind } from './routing.ts'
+import type { ReplicaMap, ScopeKind } from './replica-map.ts'
 
 /** Which nodes this one can reach (reachability.ts). */
-type PeersAlive = Pick<Routing, 'isAlive' | 'isSuspect' | 'isGone'>
+type PeersAlive = Pick<ReplicaMap, 'isAlive' | 'isSuspect' | 'isGone'>
 
 /** The replicas of a partition by scope, as far as they were needed. */
 type CachedReplicas = {
@@ -21,7 +21,7 @@ type CachedReplicas = {
   readonly writers: Partial<Record<ScopeKind, readonly (readonly string[])[]>>
 }
 
-export class TopologyRouting implements Routing {
+export class TopologyReplicaMap implements ReplicaMap {
   readonly topology: Topology
   readonly siteOf: SiteOf
   readonly #self: string
@@ -40,7 +40,7 @@ export class TopologyRouting implements Routing {
     self: string,
     peers: PeersAlive,
     stalledDisks: Pick<StalledDisks, 'has'>,
-    before?: TopologyRouting,
+    before?: TopologyReplicaMap,
   ) {
     const hasSameMembers = before?.topology.members === topology.members
     this.#placements = hasSameMembers ? before.#placements : new WeakMap()

@@ -1,5 +1,5 @@
 /**
- * Computes and caches the **route** of each partition: its replicas, which of them a read or a
+ * Computes and caches the **replica plan** of each partition: its replicas, which of them a read or a
  * write needs, and in which order to ask them.
  *
  * Each replica has a position, so that any set of replicas is a bit mask (../masks.ts). Every node
@@ -13,13 +13,13 @@ import { countOf, hasPosition, maskOf, nodesIn } from '../masks.ts'
 import { acksOfLevel, eachLevel, meetsLevel, nodesOf } from '../quorum.ts'
 import { encodeReceipt, receiptNodes } from '../receipts.ts'
 import { quorumNotMet, type ReplicaRefusal, withSiteAdvice } from '../request-errors.ts'
-import { type Routing, type ScopeKind, targetOfSite } from './routing.ts'
+import { type ReplicaMap, type ScopeKind, targetOfSite } from './replica-map.ts'
 
 /**
  * `relay`: the record is from another site, and goes to this node and the other replicas of its
  * site.
  */
-export type RouteScope = ScopeKind | 'relay'
+export type PlanScope = ScopeKind | 'relay'
 
 /** Returns the scope of a request's level in an available bucket. */
 export function scopeOfLevelCode(level: number): ScopeKind {
@@ -38,7 +38,7 @@ export type SiteReplicas = {
   readonly nodes: readonly string[]
 }
 
-/** The replicas of a partition, as `Routing` returns them. */
+/** The replicas of a partition, as `ReplicaMap` returns them. */
 type Placed = {
   /** Those of all sites, in the order of their positions. */
   readonly nodes: readonly string[]
@@ -46,25 +46,25 @@ type Placed = {
   readonly readers: readonly string[]
 }
 
-function placedIn(routing: Routing, self: string, partition: number, scope: RouteScope): Placed {
-  const everyGroup = routing.writersOf(partition, 'everySite')
+function placedIn(replicaMap: ReplicaMap, self: string, partition: number, scope: PlanScope): Placed {
+  const everyGroup = replicaMap.writersOf(partition, 'everySite')
   // A term has few bits for the position of its leader, so the candidates, which are the replicas
   // that may lead, come first.
-  const deciders = routing.readersOf(partition, 'strong')
-  const candidates = nodesOf(routing.writersOf(partition, 'strong')).filter((node) => deciders.includes(node))
-  const nodes = [...new Set([...candidates, ...nodesOf(everyGroup), ...routing.readersOf(partition, 'everySite')])]
+  const deciders = replicaMap.readersOf(partition, 'strong')
+  const candidates = nodesOf(replicaMap.writersOf(partition, 'strong')).filter((node) => deciders.includes(node))
+  const nodes = [...new Set([...candidates, ...nodesOf(everyGroup), ...replicaMap.readersOf(partition, 'everySite')])]
   if (scope !== 'relay')
-    return { nodes, writers: routing.writersOf(partition, scope), readers: routing.readersOf(partition, scope) }
-  const groups = everyGroup.filter(([node]) => routing.siteOf(node!) === routing.siteOf(self))
+    return { nodes, writers: replicaMap.writersOf(partition, scope), readers: replicaMap.readersOf(partition, scope) }
+  const groups = everyGroup.filter(([node]) => replicaMap.siteOf(node!) === replicaMap.siteOf(self))
   // A relay is also a group by itself, so that it acknowledges only a record that its own replica
   // has stored.
   return { nodes, writers: nodes.includes(self) ? [...groups, [self]] : groups, readers: [] }
 }
 
 /**
- * The replicas that the requests of a scope use. Partitions with the same replicas share a route.
+ * The replicas that the requests of a scope use. Partitions with the same replicas share a replica plan.
  */
-export class PartitionRoute {
+export class ReplicaPlan {
   readonly epoch: number
   readonly nodes: readonly string[]
   /**
@@ -90,12 +90,12 @@ export class PartitionRoute {
   readonly order: readonly number[]
   readonly #receipts = new Map<number, Span>()
 
-  constructor(routing: Routing, self: string, scope: RouteScope, { nodes, writers, readers }: Placed) {
-    const siteOf = (node: string): string => routing.siteOf(node)
+  constructor(replicaMap: ReplicaMap, self: string, scope: PlanScope, { nodes, writers, readers }: Placed) {
+    const siteOf = (node: string): string => replicaMap.siteOf(node)
     const bySite = Map.groupBy(nodes, siteOf)
     const near = bySite.get(siteOf(self)) ?? []
     const asked = new Set(nodesOf(writers).map(siteOf))
-    this.epoch = routing.epoch
+    this.epoch = replicaMap.epoch
     this.nodes = nodes
     this.groups = writers.map((group) => maskOf(nodes, group))
     this.writers = maskOf(
@@ -150,60 +150,60 @@ export class PartitionRoute {
   }
 }
 
-/** Maximum number of receipts that a route keeps. */
+/** Maximum number of receipts that a replica plan keeps. */
 const receiptsMax = 16
 
-export class Routes {
+export class ReplicaPlans {
   readonly #self: string
-  readonly #routing: () => Routing
+  readonly #replicaMap: () => ReplicaMap
   #epoch = -1
   /** By scope and partition. */
-  #known: (PartitionRoute | undefined)[] = []
-  readonly #byNodes = new Map<string, PartitionRoute>()
-  /** By `Routing.placementOf`. Unlike routes, these outlast an epoch. */
-  readonly #placed = new WeakMap<object, Partial<Record<RouteScope, { placed: Placed; name: string }>>>()
+  #known: (ReplicaPlan | undefined)[] = []
+  readonly #byNodes = new Map<string, ReplicaPlan>()
+  /** By `ReplicaMap.placementOf`. Unlike replica plans, these outlast an epoch. */
+  readonly #placed = new WeakMap<object, Partial<Record<PlanScope, { placed: Placed; name: string }>>>()
   readonly #minEpochs = new Uint32Array(Limits.partitions)
   readonly #isHeld = new Uint8Array(Limits.partitions)
   readonly #refusingRelays = new Set<string>()
 
-  constructor(self: string, routing: () => Routing) {
+  constructor(self: string, replicaMap: () => ReplicaMap) {
     this.#self = self
-    this.#routing = routing
+    this.#replicaMap = replicaMap
   }
 
-  /** Returns the route of a partition in the current epoch. */
-  of(partition: number, scope: RouteScope): PartitionRoute {
-    const routing = this.#routing()
-    if (routing.epoch !== this.#epoch) {
-      this.#epoch = routing.epoch
+  /** Returns the replica plan of a partition in the current epoch. */
+  of(partition: number, scope: PlanScope): ReplicaPlan {
+    const replicaMap = this.#replicaMap()
+    if (replicaMap.epoch !== this.#epoch) {
+      this.#epoch = replicaMap.epoch
       this.#known = new Array(4 * Limits.partitions).fill(undefined)
       this.#byNodes.clear()
       this.#refusingRelays.clear()
     }
     const at =
       (scope === 'site' ? 0 : scope === 'strong' ? 1 : scope === 'relay' ? 2 : 3) * Limits.partitions + partition
-    this.#known[at] ??= this.#add(routing, partition, scope)
+    this.#known[at] ??= this.#add(replicaMap, partition, scope)
     return this.#known[at]
   }
 
-  #add(routing: Routing, partition: number, scope: RouteScope): PartitionRoute {
-    const key = routing.placementOf?.(partition) ?? {}
+  #add(replicaMap: ReplicaMap, partition: number, scope: PlanScope): ReplicaPlan {
+    const key = replicaMap.placementOf?.(partition) ?? {}
     const byScope = this.#placed.get(key) ?? {}
     if (byScope[scope] === undefined) {
-      const placed = placedIn(routing, this.#self, partition, scope)
+      const placed = placedIn(replicaMap, this.#self, partition, scope)
       byScope[scope] = { placed, name: scope + JSON.stringify(placed) }
       this.#placed.set(key, byScope)
     }
     const { placed, name } = byScope[scope]
-    const route = this.#byNodes.get(name) ?? new PartitionRoute(routing, this.#self, scope, placed)
-    this.#byNodes.set(name, route)
-    this.#minEpochs[partition] = routing.epochsAt(partition).minEpoch
-    this.#isHeld[partition] = routing.holds(partition) ? 1 : 0
-    return route
+    const plan = this.#byNodes.get(name) ?? new ReplicaPlan(replicaMap, this.#self, scope, placed)
+    this.#byNodes.set(name, plan)
+    this.#minEpochs[partition] = replicaMap.epochsAt(partition).minEpoch
+    this.#isHeld[partition] = replicaMap.holds(partition) ? 1 : 0
+    return plan
   }
 
   /**
-   * Like `Routing.epochsAt(partition).minEpoch`, without allocating. Here and in `holds`, `of` is
+   * Like `ReplicaMap.epochsAt(partition).minEpoch`, without allocating. Here and in `holds`, `of` is
    * called only to fill the cache for the current epoch.
    */
   minEpochOf(partition: number): number {
@@ -212,7 +212,7 @@ export class Routes {
   }
 
   changedAt(partition: number): number {
-    return this.#routing().changedAt(partition)
+    return this.#replicaMap().changedAt(partition)
   }
 
   holds(partition: number): boolean {
@@ -225,12 +225,12 @@ export class Routes {
    * the search at another replica. A stalled or refusing replica is the last resort.
    */
   relayOf({ nodes }: SiteReplicas, attempt = 0): string | undefined {
-    const routing = this.#routing()
+    const replicaMap = this.#replicaMap()
     let lastResort: string | undefined
     for (let at = 0; at < nodes.length; at++) {
       const node = nodes[(at + attempt) % nodes.length]!
-      if (!routing.isAlive(node)) continue
-      if (!routing.isStalled(node) && !this.#refusingRelays.has(node)) return node
+      if (!replicaMap.isAlive(node)) continue
+      if (!replicaMap.isStalled(node) && !this.#refusingRelays.has(node)) return node
       lastResort = node
     }
     return lastResort
@@ -242,7 +242,7 @@ export class Routes {
    */
   avoidRelay({ nodes }: SiteReplicas, relay: string): boolean {
     this.#refusingRelays.add(relay)
-    if (nodes.some((node) => this.#routing().isAlive(node) && !this.#refusingRelays.has(node))) return true
+    if (nodes.some((node) => this.#replicaMap().isAlive(node) && !this.#refusingRelays.has(node))) return true
     for (const node of nodes) this.#refusingRelays.delete(node)
     return false
   }
@@ -256,13 +256,13 @@ export class Routes {
     outcome: Outcome,
     refusals?: readonly ReplicaRefusal[],
   ): SunwiseError {
-    const routing = this.#routing()
+    const replicaMap = this.#replicaMap()
     const group = groups.find((each) => !meetsLevel([each], level, acks)) ?? groups[0]!
-    const [site, ...others] = new Set(nodesIn(nodes, group).map((node) => routing.siteOf(node)))
-    const where = others.length === 0 && site !== routing.siteOf(this.#self) ? site : undefined
+    const [site, ...others] = new Set(nodesIn(nodes, group).map((node) => replicaMap.siteOf(node)))
+    const where = others.length === 0 && site !== replicaMap.siteOf(this.#self) ? site : undefined
     const needed = acksOfLevel(level, countOf(group))
     const error = quorumNotMet(needed, countOf(group & acks), countOf(group), outcome, refusals, where)
     // At the other levels, only a strong bucket needs another site.
-    return withSiteAdvice(error, routing, nodesIn(nodes, group), level < eachLevel)
+    return withSiteAdvice(error, replicaMap, nodesIn(nodes, group), level < eachLevel)
   }
 }
