@@ -1,7 +1,7 @@
 /**
  * Composes the protocols of one cluster member: the parts that reach the other nodes (`peers`),
  * agree on the topology (`topologyLog`), run requests (`coordinator`), and make replicas equal
- * (`repair`). A standalone node has no `ClusterMember`. member/life/member-life.ts creates it, and decides
+ * (`repair`). A standalone node has no `ClusterMember`. member/lifecycle/member-lifecycle.ts creates it, and decides
  * when the node joins, serves and leaves.
  *
  * The class has no thread. Its owner passes request frames to `coordinator`, other requests for

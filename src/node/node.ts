@@ -113,7 +113,7 @@ export class Node {
   readonly directory: PinnedDirectory
   readonly logger: EventLog
   readonly shards: number
-  /** Changes once, if the node joins a cluster (member/life-record.ts). */
+  /** Changes once, if the node joins a cluster (member/lifecycle-record.ts). */
   identity: Identity
   readonly #actor: RunActor
   readonly #logRow: LogRow

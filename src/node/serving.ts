@@ -1,6 +1,6 @@
 /** Creates the settings and the shared memory of the threads that listen for clients. */
 import type { Config } from '../config.ts'
-import { initCommandIn } from '../member/life/bootstrap-messages.ts'
+import { initCommandIn } from '../member/lifecycle/bootstrap-messages.ts'
 import { createLoginMemory } from '../server/auth/verified-passwords.ts'
 import { serverLimitsOf } from '../server/services.ts'
 import type { ServingInit } from '../threads/messages.ts'

@@ -37,7 +37,7 @@ import {
   encodeNotificationMessage,
   ItemKind,
 } from '../../src/engine/notifications/notification-messages.ts'
-import { founderCodec } from '../../src/member/life/founder-vote.ts'
+import { founderCodec } from '../../src/member/lifecycle/founder-vote.ts'
 import { helloCodec, welcomeCodec } from '../../src/node/transport/handshake.ts'
 import { created, goldenTopology } from '../cluster/topology/topology-fixture.ts'
 import { fuzz } from '../fuzz/fuzzing.ts'

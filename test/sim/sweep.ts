@@ -28,7 +28,7 @@ import { isMainThread, parentPort, Worker, workerData } from 'node:worker_thread
 import { sourceUnderTest } from '../runner/source-under-test.ts'
 import { type Counts, sumOfCounts } from '../support/counts.ts'
 import { ClusterSim, type ClusterSimResult } from './cluster/cluster-sim.ts'
-import { lifePrefix, runLife } from './cluster/life/life-run.ts'
+import { lifecyclePrefix, runLifecycle } from './cluster/lifecycle/lifecycle-run.ts'
 import {
   coldPrefix,
   crowdPrefix,
@@ -67,7 +67,7 @@ const prefixes: Readonly<Record<string, string>> = {
   watch: watchPrefix,
   crowd: crowdPrefix,
   cold: coldPrefix,
-  life: lifePrefix,
+  life: lifecyclePrefix,
   available: '',
 }
 
@@ -87,7 +87,7 @@ function seedOf(number: number, { only }: Plan): string {
 }
 
 function runSeed(seed: string, { operations }: Plan): ClusterSimResult {
-  if (seed.startsWith(lifePrefix)) return runLife(seed)
+  if (seed.startsWith(lifecyclePrefix)) return runLifecycle(seed)
   const sim = new ClusterSim(profileOf(seed, operations))
   const result = sim.run()
   sim.dispose()

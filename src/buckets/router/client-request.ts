@@ -177,7 +177,7 @@ const settingsHashes = new WeakMap<ResolvedBucket, number>()
 
 /**
  * Returns a hash of the bucket's settings that a request depends on. With it, a node that was away
- * detects requests that were built from outdated settings (member/life/epoch-gate.ts).
+ * detects requests that were built from outdated settings (member/lifecycle/epoch-gate.ts).
  */
 export function settingsHashOf(bucket: ResolvedBucket): number {
   const known = settingsHashes.get(bucket)

@@ -11,7 +11,7 @@
  * cannot reach its cluster cannot found a second one either.
  *
  * A silent founder may have succeeded. So a vote binds until the founder itself says that it has no
- * cluster, also across a restart (member/life/founder-vote.ts). If it is lost before any node learns the
+ * cluster, also across a restart (member/lifecycle/founder-vote.ts). If it is lost before any node learns the
  * outcome, its voters need empty directories. They have no data yet.
  *
  * The nodes that voted for the founder are members of its cluster from the first epoch on. No data

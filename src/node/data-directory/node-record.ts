@@ -21,7 +21,7 @@
  *   bucketId      { next }
  *   users         { users: [{ name, role, ... }], tokens: [{ id, user, ... }] }
  *                 on a cluster member a copy, like the buckets. It has hashes, but no secrets
- *   founder       the node that this one has let found a cluster: member/life/founder-vote.ts
+ *   founder       the node that this one has let found a cluster: member/lifecycle/founder-vote.ts
  *   joining       {}   present once the node was configured to join a cluster
  *   member        {}   present once the node was a member of its cluster
  *   lost          partitions that may lack data: cluster/repair/resync-list.ts

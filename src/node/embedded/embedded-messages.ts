@@ -1,6 +1,6 @@
 /** Messages between an application's thread and the node thread of its embedded store. */
 import type { Config } from '../../config.ts'
-import type { MemberSettings } from '../../member/life/life-options.ts'
+import type { MemberSettings } from '../../member/lifecycle/lifecycle-options.ts'
 import type { PinnedDirectory } from '../../os/disk/pinned-directory.ts'
 import type { AdminHandlers, ErrorMessage, ThreadInit, ToThread } from '../../threads/messages.ts'
 import type { TcpPeersOptions } from '../member/tcp-peers.ts'

@@ -5,7 +5,7 @@
 import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { initCommandIn } from '../../member/life/bootstrap-messages.ts'
+import { initCommandIn } from '../../member/lifecycle/bootstrap-messages.ts'
 import { skipSyncs } from '../../os/disk/syncs.ts'
 import type { CallMessage, MetadataHandlers } from '../../threads/messages.ts'
 import { ThreadCalls } from '../../threads/thread-calls.ts'

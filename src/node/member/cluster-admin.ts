@@ -36,7 +36,7 @@ import {
 } from '../../cluster/topology/transitions.ts'
 import { dropWaiting, isWaiting } from '../../cluster/topology/waiting-nodes.ts'
 import type { Logger } from '../../env.ts'
-import type { OwnEntry } from '../../member/life/life-options.ts'
+import type { OwnEntry } from '../../member/lifecycle/lifecycle-options.ts'
 import type { ClusterMember } from '../../member/member.ts'
 import type { Callback, Requester } from '../../model/requests.ts'
 import { describeChange, logChanges, requesterName } from '../monitoring/change-events.ts'

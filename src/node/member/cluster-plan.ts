@@ -18,7 +18,7 @@ import {
   withSpans,
 } from '../../cluster/topology/topology.ts'
 import { forceRemove, type MemberChange } from '../../cluster/topology/transitions.ts'
-import { explainedWithNames } from '../../member/life/member-names.ts'
+import { explainedWithNames } from '../../member/lifecycle/member-names.ts'
 import { compareNames } from '../../model/names.ts'
 import { changeDocument } from './cluster-report.ts'
 

@@ -9,7 +9,7 @@ import { ackGroups, acksNeeded, readGroups, scopeOfLevel } from '../../cluster/t
 import { siteLookupOf, siteNamesOf, strongScope } from '../../cluster/topology/sites.ts'
 import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
 import type { MemberChange } from '../../cluster/topology/transitions.ts'
-import { explainedWithNames } from '../../member/life/member-names.ts'
+import { explainedWithNames } from '../../member/lifecycle/member-names.ts'
 import { compareNames } from '../../model/names.ts'
 import type { ResolvedBucket } from '../../model/requests.ts'
 import { partitionOfSlot, slotOfKey } from '../../model/slots.ts'

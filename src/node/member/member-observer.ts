@@ -8,8 +8,8 @@ import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import { isReplaced, nodeLabel, type Topology, type TopologyMember } from '../../cluster/topology/topology.ts'
 import { ClusterLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import type { MemberSettings } from '../../member/life/life-options.ts'
-import type { MemberLife } from '../../member/life/member-life.ts'
+import type { MemberSettings } from '../../member/lifecycle/lifecycle-options.ts'
+import type { MemberLifecycle } from '../../member/lifecycle/member-lifecycle.ts'
 import type { ClusterMember } from '../../member/member.ts'
 import { compareNames, defaultSiteName } from '../../model/names.ts'
 import type { MemberLoad } from '../monitoring/load/load-monitor.ts'
@@ -26,7 +26,7 @@ export type MemberObserverOptions = {
   readonly address: () => string | undefined
   /** Returns undefined until the node may show its cluster to clients. */
   readonly member: () => ClusterMember | undefined
-  readonly life: Pick<MemberLife, 'state' | 'status' | 'waitsFor' | 'refusal' | 'isForked' | 'member'>
+  readonly lifecycle: Pick<MemberLifecycle, 'state' | 'status' | 'waitsFor' | 'refusal' | 'isForked' | 'member'>
 }
 
 /**
@@ -58,13 +58,13 @@ export class MemberObserver implements MemberView, MemberLoad {
 
   /** Differs from the names of the other members, because findings identify their node by it. */
   get name(): string {
-    const { member, wanted, nodeId, life } = this.#options
+    const { member, wanted, nodeId, lifecycle } = this.#options
     const members = member()?.topology?.members ?? []
     const own = this.#own
     if (own?.name !== undefined) return nodeLabel(members, own)
     const name = wanted.name ?? nodeId
     if (!members.some((other) => other.name === name)) return name
-    return `${name} (${life.status === 'removed' ? 'old' : 'new'})`
+    return `${name} (${lifecycle.status === 'removed' ? 'old' : 'new'})`
   }
 
   get site(): string {
@@ -78,11 +78,11 @@ export class MemberObserver implements MemberView, MemberLoad {
   get isStarting(): boolean {
     const own = this.#own
     const isRegistered = own?.acceptor !== undefined && own.name === (this.#options.wanted.name ?? own.name)
-    return own !== undefined && (!isRegistered || this.#options.life.status !== 'member')
+    return own !== undefined && (!isRegistered || this.#options.lifecycle.status !== 'member')
   }
 
   get refusedJoin(): MemberView['refusedJoin'] {
-    const { refusal } = this.#options.life
+    const { refusal } = this.#options.lifecycle
     return refusal && { name: this.name, site: this.site, zone: this.#options.wanted.zone, ...refusal }
   }
 
@@ -116,15 +116,18 @@ export class MemberObserver implements MemberView, MemberLoad {
 
   findings(): readonly Finding[] {
     const member = this.#options.member()
-    const memberStatus = this.#options.life.status
+    const memberStatus = this.#options.lifecycle.status
     const { name } = this
     if (memberStatus === 'removed')
-      return [{ kind: 'removed', node: name, detail: this.#options.life.state === 'removed' ? 'handedOver' : '' }]
+      return [{ kind: 'removed', node: name, detail: this.#options.lifecycle.state === 'removed' ? 'handedOver' : '' }]
     if (member === undefined || this.#own === undefined)
-      return [{ kind: 'waiting', node: name, detail: `it is ${this.#options.life.waitsFor}` }, ...this.#unreadable()]
+      return [
+        { kind: 'waiting', node: name, detail: `it is ${this.#options.lifecycle.waitsFor}` },
+        ...this.#unreadable(),
+      ]
     const { clockSync } = member.peers
     const own: readonly (Finding | false)[] = [
-      this.#options.life.isForked && { kind: 'forked', node: name },
+      this.#options.lifecycle.isForked && { kind: 'forked', node: name },
       member.repair.oversized.countPartitions() > 0 && { kind: 'keyTooLarge', node: name },
       clockSync.isSkewed && { kind: 'clock', node: name, detail: offsetText(clockSync.offsetMs) },
     ]
@@ -135,7 +138,7 @@ export class MemberObserver implements MemberView, MemberLoad {
 
   /** Also works while the node waits for its cluster, because unreadable messages may be the reason. */
   #unreadable(): Finding[] {
-    const { member } = this.#options.life
+    const { member } = this.#options.lifecycle
     const senders = [...(member?.peers.unreadable.recent() ?? [])].map(([sender, channel]) => {
       const name = member?.topologyLog.topology?.members.find(({ nodeId }) => nodeId === sender)?.name
       return `${name ?? sender} (channel ${channel})`

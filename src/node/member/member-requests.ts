@@ -5,9 +5,9 @@ import { type Upgrade, upgradeCluster } from '../../cluster/cluster-upgrade.ts'
 import type { MetadataChange, Topology } from '../../cluster/topology/topology.ts'
 import { changeMetadata } from '../../cluster/topology/transitions.ts'
 import type { Handler, RequestFrame } from '../../engine/frames/request-frame.ts'
-import { waitsForCluster } from '../../member/life/bootstrap-messages.ts'
-import type { EpochGate, SpreadChange } from '../../member/life/epoch-gate.ts'
-import type { MemberLife } from '../../member/life/member-life.ts'
+import { waitsForCluster } from '../../member/lifecycle/bootstrap-messages.ts'
+import type { EpochGate, SpreadChange } from '../../member/lifecycle/epoch-gate.ts'
+import type { MemberLifecycle } from '../../member/lifecycle/member-lifecycle.ts'
 import type { Callback, Requester } from '../../model/requests.ts'
 import { settled } from '../../os/settled.ts'
 import type { NodeThread, NodeThreadRequest } from '../../threads/request-link.ts'
@@ -19,14 +19,20 @@ import type { MemberObserver } from './member-observer.ts'
 
 export class MemberRequests implements NodeThread {
   readonly #node: Node
-  readonly #life: MemberLife
+  readonly #lifecycle: MemberLifecycle
   readonly #metadata: AppliedMetadata
   readonly #admin: ClusterAdmin
   readonly #initCommand: string
 
-  constructor(node: Node, life: MemberLife, metadata: AppliedMetadata, observer: MemberObserver, initCommand: string) {
+  constructor(
+    node: Node,
+    lifecycle: MemberLifecycle,
+    metadata: AppliedMetadata,
+    observer: MemberObserver,
+    initCommand: string,
+  ) {
     this.#node = node
-    this.#life = life
+    this.#lifecycle = lifecycle
     this.#metadata = metadata
     this.#initCommand = initCommand
     const { nodeId } = node.identity
@@ -39,17 +45,18 @@ export class MemberRequests implements NodeThread {
         sinceMs: node.status.findings.find((each) => each.kind === 'siteDown' && each.site === site)?.sinceMs,
         lagMs: observer.lastLagBehind(site),
       }),
-      self: () => life.self,
+      self: () => lifecycle.self,
     })
   }
 
   /** Undefined until the node has a topology, and all its threads check requests against the cluster's users. */
   get #gate(): EpochGate | undefined {
-    return this.#metadata.hasClusterUsers ? this.#life.gate : undefined
+    return this.#metadata.hasClusterUsers ? this.#lifecycle.gate : undefined
   }
 
   #notReady(): SunwiseError {
-    const why = this.#life.member === undefined ? waitsForCluster(this.#initCommand) : 'not yet a member of its cluster'
+    const why =
+      this.#lifecycle.member === undefined ? waitsForCluster(this.#initCommand) : 'not yet a member of its cluster'
     return new SunwiseError('NOT_READY', `This node is ${why}`)
   }
 
@@ -57,19 +64,19 @@ export class MemberRequests implements NodeThread {
   submit(frame: RequestFrame, handler: Handler, token: number): void {
     const gate = this.#gate
     if (gate === undefined) return handler.onResult(this.#notReady(), token)
-    this.#life.member!.wake()
+    this.#lifecycle.member!.wake()
     gate.submit(frame, handler, token)
   }
 
   /** Runs a list or the request of an operator. */
   request(request: NodeThreadRequest, done: Callback<unknown>): void {
     if (request.op === 'change' && request.change.type === 'init')
-      return this.#life.found((error, first) =>
+      return this.#lifecycle.found((error, first) =>
         done(error, first && { clusterId: first.clusterId, epoch: first.epoch }),
       )
     const gate = this.#gate
     if (gate === undefined) return done(this.#notReady(), undefined)
-    const member = this.#life.member!
+    const member = this.#lifecycle.member!
     if (request.op === 'query') return this.#admin.query(member, request.query, done)
     if (request.op === 'change') return this.#admin.change(member, request.change, request.requester, done)
     member.wake()
@@ -83,7 +90,7 @@ export class MemberRequests implements NodeThread {
   async raiseVersion(requester: Requester | undefined): Promise<Upgrade> {
     const gate = this.#gate
     if (gate === undefined) throw this.#notReady()
-    const member = this.#life.member!
+    const member = this.#lifecycle.member!
     const { identity, metadata } = this.#node
     const request = { nodeId: identity.nodeId, check: (topology: Topology) => metadata.check(topology, requester) }
     const upgrade = await settled<Upgrade>((done) => upgradeCluster(member, request, done))

@@ -3,11 +3,11 @@
 import type { VersionRange } from '../../cluster/cluster-version.ts'
 import type { Peer, Respond } from '../../cluster/replica/peer-network.ts'
 import type { Logger } from '../../env.ts'
-import type { LifeNetwork } from '../../member/life/life-options.ts'
+import type { LifecycleNetwork } from '../../member/lifecycle/lifecycle-options.ts'
 import type { PeerTraffic } from '../transport/peer-counters.ts'
 
 /** Exchanges messages with other nodes. */
-export type Peers = LifeNetwork & {
+export type Peers = LifecycleNetwork & {
   /** Returns counters of the traffic with other nodes. */
   traffic(): PeerTraffic
   /** Returns the bytes that wait on the bulk connection to an address. */

@@ -7,7 +7,7 @@
  */
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import { Limits } from '../../config.ts'
-import type { MemberStatus } from '../../member/life/life-options.ts'
+import type { MemberStatus } from '../../member/lifecycle/lifecycle-options.ts'
 import type { ClusterMember } from '../../member/member.ts'
 
 const memberStatuses: readonly MemberStatus[] = ['waiting', 'member', 'removed', 'noCluster']

@@ -1,6 +1,6 @@
 /**
  * Cluster members with their own threads and directories, on a test double of the network. These tests
- * check the wiring. The rules of a member's life are tested in test/sim/cluster/life/.
+ * check the wiring. The rules of a member's lifecycle are tested in test/sim/cluster/lifecycle/.
  */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'

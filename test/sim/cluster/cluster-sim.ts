@@ -55,7 +55,7 @@ import { WrongClocks, type wrongClockKinds } from './faults/wrong-clocks.ts'
 import { Listers } from './listers.ts'
 import { MergingWorkload } from './merging/merging-workload.ts'
 import { hasKind, splitPacket } from './packets.ts'
-import { bytesQueuedMax, isOfLife, noFaults, SimNetwork } from './sim-network.ts'
+import { bytesQueuedMax, isOfLifecycle, noFaults, SimNetwork } from './sim-network.ts'
 import { presetClusterId, SimNode } from './sim-node.ts'
 import { SimSites, type siteKinds } from './sim-sites.ts'
 import { StrongWorkload, strongKeysOf } from './strong/strong-workload.ts'
@@ -437,7 +437,9 @@ export class ClusterSim {
     // Otherwise the keys of a transaction would nearly always arrive together.
     if (options.faults.length > 0)
       this.network.split = (bytes) =>
-        !isOfLife(bytes) && (options.faults.includes('tear') || this.random.chance(1, 2)) ? splitPacket(bytes) : [bytes]
+        !isOfLifecycle(bytes) && (options.faults.includes('tear') || this.random.chance(1, 2))
+          ? splitPacket(bytes)
+          : [bytes]
     this.network.deliver = (from, to, bytes) => {
       this.note('m', from, to, bytes.length)
       this.#byName.get(to)?.receive({ nodeId: idOf(from), address: from }, bytes)

@@ -40,7 +40,7 @@ export const noFaults: Readonly<NetworkFaults> = {
 }
 
 /** Whether a message is one of the queries for epochs that a node sends after a start or an absence. */
-export function isOfLife(bytes: Uint8Array): boolean {
+export function isOfLifecycle(bytes: Uint8Array): boolean {
   return bytes[0] === Channel.epochs || bytes[0] === Channel.reports
 }
 
@@ -76,9 +76,9 @@ export class SimNetwork {
   refused = 0
   bytesSent = 0
 
-  /** With a separate `lifeRandom`, the messages of `isOfLife` do not change what a seed does to the others. */
-  constructor(events: EventQueue, random: SeededRandom, lifeRandom = random) {
-    this.#randomOf = (bytes) => (isOfLife(bytes) ? lifeRandom : random)
+  /** With a separate `lifecycleRandom`, the messages of `isOfLifecycle` do not change what a seed does to the others. */
+  constructor(events: EventQueue, random: SeededRandom, lifecycleRandom = random) {
+    this.#randomOf = (bytes) => (isOfLifecycle(bytes) ? lifecycleRandom : random)
     this.#events = events
     this.#random = random
   }

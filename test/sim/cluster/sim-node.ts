@@ -1,5 +1,5 @@
 /**
- * One node of the simulated cluster: the real `MemberLife` and `Shard` over a simulated disk, clock
+ * One node of the simulated cluster: the real `MemberLifecycle` and `Shard` over a simulated disk, clock
  * and thread links. Tests can kill it, cut its power, pause it, or wipe its disk. It restarts from
  * what its disk kept.
  */
@@ -40,12 +40,12 @@ import { TableFinder, type TableFinderOptions } from '../../../src/engine/storag
 import { commitTables, loadTables, strayFiles } from '../../../src/engine/storage/tables/table-catalog.ts'
 import type { Catalog, Clock, JobWorld } from '../../../src/env.ts'
 import type {
-  LifeNetwork,
-  LifeOptions,
+  LifecycleNetwork,
+  LifecycleOptions,
   MemberResources,
   MemberSettings,
-} from '../../../src/member/life/life-options.ts'
-import { MemberLife, topologyAtStart } from '../../../src/member/life/member-life.ts'
+} from '../../../src/member/lifecycle/lifecycle-options.ts'
+import { MemberLifecycle, topologyAtStart } from '../../../src/member/lifecycle/member-lifecycle.ts'
 import type { ClusterMember } from '../../../src/member/member.ts'
 import { partitionOfKey, partitionOfSlot } from '../../../src/model/slots.ts'
 import type { ActorId } from '../../../src/model/versions/version-set.ts'
@@ -63,18 +63,18 @@ import type { BoundsOracle } from './checkers/bounds-oracle.ts'
 import { addFalsePositives, forceFlush } from './cold-keys.ts'
 import { DiskReads } from './disk-reads.ts'
 import type { EventQueue } from './event-queue.ts'
-import { simRecordOf } from './life/sim-record.ts'
+import { simRecordOf } from './lifecycle/sim-record.ts'
 import { giveMemory, type MemoryPlan, takeMemory } from './shard-memories.ts'
-import { isOfLife } from './sim-network.ts'
+import { isOfLifecycle } from './sim-network.ts'
 
 export const clusterKey = new Uint8Array(16).fill(7)
 
 /** The id of the cluster in runs that do not found one. */
 export const presetClusterId = '00000000000000c1'
 
-/** What a node needs to found or join a cluster by itself (life/life-cluster.ts). */
-export type SimHost = Pick<LifeOptions, 'findDuplicateAt' | 'failed'> &
-  Omit<LifeNetwork, 'send'> & {
+/** What a node needs to found or join a cluster by itself (lifecycle/lifecycle-cluster.ts). */
+export type SimHost = Pick<LifecycleOptions, 'findDuplicateAt' | 'failed'> &
+  Omit<LifecycleNetwork, 'send'> & {
     readonly wanted: MemberSettings
     /** Called when a commit to the catalog begins, and when it is durable. */
     readonly commits: (key: string, isDurable: boolean) => void
@@ -101,7 +101,7 @@ export type SimNodeOptions = {
   readonly acceptor: string
   readonly seeds: readonly string[]
   /**
-   * Without it, the node takes a shortcut. Its life begins at `opening`, in the cluster of `founds` or
+   * Without it, the node takes a shortcut. Its lifecycle begins at `opening`, in the cluster of `founds` or
    * `seeds`, and it waits to be added like a former member.
    */
   readonly host?: SimHost
@@ -167,7 +167,7 @@ const noBuckets: KnownBuckets = { live: new Set(), below: 0 }
 
 /** State that lives as long as the process. */
 type Run = {
-  readonly life: MemberLife
+  readonly lifecycle: MemberLifecycle
   readonly pauses: PauseMonitor
   readonly time: TimeAgreement
   readonly clock: Clock
@@ -302,12 +302,12 @@ export class SimNode {
 
   /** Number of reads in all runs of the node that their first quorum could not settle, by what settled them. */
   get settledReads(): Counts {
-    return sumOfCounts([this.#settledBefore, this.#run?.life.member?.coordinator.parts.settledReads ?? {}])
+    return sumOfCounts([this.#settledBefore, this.#run?.lifecycle.member?.coordinator.parts.settledReads ?? {}])
   }
 
   /** Number of keys in tables that were confirmed in all runs of the node: by `dots`, or by reading the `table`. */
   get confirmations(): Counts {
-    const node = this.#run?.life.member
+    const node = this.#run?.lifecycle.member
     if (node === undefined) return this.#confirmedBefore
     return sumOfCounts([
       this.#confirmedBefore,
@@ -330,15 +330,15 @@ export class SimNode {
     return this.pausedUntilMs > this.#options.events.nowMs
   }
 
-  /** The life of the node, which must be up. */
-  get life(): MemberLife {
+  /** The lifecycle of the node, which must be up. */
+  get lifecycle(): MemberLifecycle {
     assert.ok(this.#run !== undefined, `${this.name} is up`)
-    return this.#run.life
+    return this.#run.lifecycle
   }
 
   /** The member. The node must be up, and know its cluster. */
   get node(): ClusterMember {
-    return this.life.member ?? assert.fail(`${this.name} knows its cluster`)
+    return this.lifecycle.member ?? assert.fail(`${this.name} knows its cluster`)
   }
 
   /** The cluster version of the node's directory. */
@@ -449,25 +449,25 @@ export class SimNode {
       defer: (flush) => {
         const isAtOnce = this.#options.isSteady || (this.#options.hasFaults && this.#random.fraction() < 0.5)
         events.after(isAtOnce ? 0 : this.#random.fraction() * iterationMsMax, () => {
-          if (this.#run?.life === life) this.act(flush)
+          if (this.#run?.lifecycle === lifecycle) this.act(flush)
         })
       },
     })
-    const options: LifeOptions = {
+    const options: LifecycleOptions = {
       ...this.#surroundings(catalog),
       ...{ catalog, version, clock, pauses, logger, resources },
       nodeId: this.nodeId,
       initCommand: 'sunwise cluster init',
       random: new SeededRandom(`nonces ${this.nodeId} ${this.starts}`),
-      appliedEpoch: () => life.member!.topology!.epoch,
+      appliedEpoch: () => lifecycle.member!.topology!.epoch,
       usersVersion: () => 0,
       opened: (member) => this.#watch(member),
       statusChanged: () => {},
       adopted: ({ buckets, nextBucketId }) =>
         this.#adoptBuckets({ live: new Set(buckets.map(({ id }) => id)), below: nextBucketId }),
     }
-    const life: MemberLife = new MemberLife(options)
-    if (host === undefined) life.open({ founds: this.#founds, seeds: this.#options.seeds })
+    const lifecycle: MemberLifecycle = new MemberLifecycle(options)
+    if (host === undefined) lifecycle.open({ founds: this.#founds, seeds: this.#options.seeds })
     let worker: Router | undefined
     const ownReads = (): Router => {
       worker ??= new Router({
@@ -481,7 +481,7 @@ export class SimNode {
       })
       return worker
     }
-    const run: Run = { life, pauses, time, clock, links, sharedReplicaMap, ownReads, thread }
+    const run: Run = { lifecycle, pauses, time, clock, links, sharedReplicaMap, ownReads, thread }
     const failure = this.reads.as('background', () => this.#openShard(run))
     if (failure !== undefined) {
       giveMemory(this.#memoryPlan, memory, Number.POSITIVE_INFINITY)
@@ -489,15 +489,17 @@ export class SimNode {
       this.#couldNotOpen(failure)
       return
     }
-    links.listen(0, (u8, i32, start) => life.member?.receiveResponse(u8, i32, start))
+    links.listen(0, (u8, i32, start) => lifecycle.member?.receiveResponse(u8, i32, start))
     this.#run = run
     this.#planIteration()
     this.#planTick(run)
-    if (host !== undefined) life.start(topologyAtStart(options), (error) => error && host.failed(error))
+    if (host !== undefined) lifecycle.start(topologyAtStart(options), (error) => error && host.failed(error))
   }
 
-  /** Returns the settings, the record and the network of one run's life. */
-  #surroundings(catalog: Catalog): Pick<LifeOptions, 'wanted' | 'record' | 'network' | 'findDuplicateAt' | 'failed'> {
+  /** Returns the settings, the record and the network of one run's lifecycle. */
+  #surroundings(
+    catalog: Catalog,
+  ): Pick<LifecycleOptions, 'wanted' | 'record' | 'network' | 'findDuplicateAt' | 'failed'> {
     const { host, send } = this.#options
     const record = simRecordOf(catalog, { clusterId: host === undefined ? presetClusterId : this.nodeId, clusterKey })
     if (host !== undefined) {
@@ -543,7 +545,7 @@ export class SimNode {
           catalog.commit(copies, done)
         })
         events.after(this.#random.fraction() * commitMsMax, () => {
-          if (this.starts === starts) this.actOnLife(commits.shift()!)
+          if (this.starts === starts) this.actOnLifecycle(commits.shift()!)
         })
       },
     }
@@ -690,7 +692,7 @@ export class SimNode {
     const before = run?.thread.shard
     if (run === undefined || before === undefined || this.isPaused) return
     const { events } = this.#options
-    const { life, links, thread } = run
+    const { lifecycle, links, thread } = run
     this.#checkTrees(before)
     thread.shard = undefined
     thread.postponed = undefined
@@ -701,7 +703,7 @@ export class SimNode {
     Atomics.store(new Int32Array(thread.memory.control), ControlWord.state, ShardState.down)
     links.takeDown(0)
     this.disk.kill(this.#random)
-    life.member?.shardDown(0)
+    lifecycle.member?.shardDown(0)
     const soon = (action: () => void): void =>
       events.after(this.#random.fraction() * this.#random.pick(shardStartsMs), () => {
         if (this.#run === run) this.#whenAwake(run, action)
@@ -711,7 +713,7 @@ export class SimNode {
       thread.memory = takeMemory(this.#memoryPlan)
       thread.reader = this.#readerOf(thread.memory)
       giveMemory(this.#memoryPlan, memory, before.store.index.chunksTaken)
-      life.member?.shardRestarted()
+      lifecycle.member?.shardRestarted()
       soon(() => {
         if (isLosing) this.disk.crash(this.#random)
         if (isOther) this.#actor = this.#newActor()
@@ -786,22 +788,22 @@ export class SimNode {
     const run = this.#run
     if (run === undefined) return
     this.#whenAwake(run, () => {
-      run.life.receive(from, bytes, respond)
-      if (!isOfLife(bytes)) this.#planIteration()
+      run.lifecycle.receive(from, bytes, respond)
+      if (!isOfLifecycle(bytes)) this.#planIteration()
     })
   }
 
   /** Runs an action on the node's thread, now or at the end of its pause. */
   act(action: (node: ClusterMember) => void): void {
-    this.actOnLife(() => action(this.node))
+    this.actOnLifecycle(() => action(this.node))
   }
 
   /** Like `act`, also for a node that knows no cluster yet. */
-  actOnLife(action: (life: MemberLife) => void): void {
+  actOnLifecycle(action: (lifecycle: MemberLifecycle) => void): void {
     const run = this.#run
     if (run === undefined) return
     this.#whenAwake(run, () => {
-      action(run.life)
+      action(run.lifecycle)
       this.#planIteration()
     })
   }
@@ -1147,7 +1149,7 @@ export class SimNode {
         this.clock.advanceTo(this.#options.events.nowMs)
         this.#onShard(this.#tickShard)
         this.#sampleDisk()
-        run.life.tick(run.pauses.tick())
+        run.lifecycle.tick(run.pauses.tick())
         this.#planIteration()
       }
       this.#planTick(run)

@@ -1,5 +1,5 @@
 /**
- * The life of a cluster member, as a state machine: how a node founds or joins a cluster, serves,
+ * The lifecycle of a cluster member, as a state machine: how a node founds or joins a cluster, serves,
  * and leaves. It creates the `ClusterMember` once it knows its cluster.
  *
  *   starting ---- no topology, --join ----> seeking ---- a member responds ----> admitted
@@ -57,8 +57,8 @@ import { EpochGate } from './epoch-gate.ts'
 import { FounderVote } from './founder-vote.ts'
 import { foundedAlone, foundedTogether } from './founding.ts'
 import { LatestEpoch } from './latest-epoch.ts'
-import { LifeLog } from './life-log.ts'
-import type { LifeOptions, MemberStatus, OwnEntry } from './life-options.ts'
+import { LifecycleLog } from './lifecycle-log.ts'
+import type { LifecycleOptions, MemberStatus, OwnEntry } from './lifecycle-options.ts'
 import { type JoinRefusal, Registration } from './registration.ts'
 
 type Entering = { readonly name: 'entering'; readonly untilMs: number; readonly latestEpoch: LatestEpoch }
@@ -66,12 +66,12 @@ type State =
   | { readonly name: 'starting' | 'seeking' | 'admitted' | 'opening' | 'joining' | 'awaitingApproval' }
   | Entering
   | { readonly name: 'serving' | 'handingOver' | 'removed' | 'stopped' }
-export type LifeState = State['name']
+export type LifecycleState = State['name']
 
 type Opening = Partial<Pick<ClusterMemberOptions, 'founds' | 'isClusterNew' | 'seeds'>>
 
 /** The states that change the status which clients see. */
-const statusFrom: Partial<Record<LifeState, MemberStatus>> = {
+const statusFrom: Partial<Record<LifecycleState, MemberStatus>> = {
   seeking: 'noCluster',
   opening: 'waiting',
   serving: 'member',
@@ -88,7 +88,9 @@ const reachMs = 5_000
  * Returns the topology with which a node starts, if its catalog has one.
  * @throws DIRECTORY_UNUSABLE if the directory does not suit the settings, or CATALOG_CORRUPT
  */
-export function topologyAtStart(options: Pick<LifeOptions, 'catalog' | 'record' | 'wanted'>): Topology | undefined {
+export function topologyAtStart(
+  options: Pick<LifecycleOptions, 'catalog' | 'record' | 'wanted'>,
+): Topology | undefined {
   const { catalog, record, wanted } = options
   const bytes = catalog.get('topology/topology')
   if (bytes !== undefined) {
@@ -105,10 +107,10 @@ export function topologyAtStart(options: Pick<LifeOptions, 'catalog' | 'record' 
   return undefined
 }
 
-export class MemberLife {
-  readonly #options: LifeOptions
+export class MemberLifecycle {
+  readonly #options: LifecycleOptions
   readonly #registration: Registration
-  readonly #log: LifeLog
+  readonly #log: LifecycleLog
   readonly #vote: FounderVote
   #state: State = { name: 'starting' }
   #wasMember: boolean
@@ -127,15 +129,15 @@ export class MemberLife {
   gate: EpochGate | undefined
 
   /** @throws CATALOG_CORRUPT */
-  constructor(options: LifeOptions) {
+  constructor(options: LifecycleOptions) {
     this.#options = options
     this.#registration = new Registration(options, (error) => this.#fail(error))
-    this.#log = new LifeLog(options)
+    this.#log = new LifecycleLog(options)
     this.#vote = new FounderVote(options.catalog)
     this.#wasMember = options.record.wasMember()
   }
 
-  get state(): LifeState {
+  get state(): LifecycleState {
     return this.#state.name
   }
 
@@ -161,7 +163,7 @@ export class MemberLife {
 
   // Inputs.
 
-  /** Begins the life with the result of `topologyAtStart`. After an error, the process must stop. */
+  /** Begins the lifecycle with the result of `topologyAtStart`. After an error, the process must stop. */
   start(stored: Topology | undefined, done: Done): void {
     // Check before other nodes learn this address and send requests to it.
     this.#registration.refuseDuplicate(this.#registration.ownIn(stored)?.address, (error) =>

@@ -13,8 +13,8 @@ import { Channel } from '../../../../src/cluster/replica/peer-network.ts'
 import type { Topology } from '../../../../src/cluster/topology/topology.ts'
 import { topologyLogCodec } from '../../../../src/cluster/topology/topology-log-messages.ts'
 import { Limits, RepairLimits } from '../../../../src/config.ts'
-import type { MemberSettings } from '../../../../src/member/life/life-options.ts'
-import type { LifeState } from '../../../../src/member/life/member-life.ts'
+import type { MemberSettings } from '../../../../src/member/lifecycle/lifecycle-options.ts'
+import type { LifecycleState } from '../../../../src/member/lifecycle/member-lifecycle.ts'
 import type { Callback, ResolvedBucket } from '../../../../src/model/requests.ts'
 import { ClusterAdmin } from '../../../../src/node/member/cluster-admin.ts'
 import { isAtRest } from '../../../cluster/topology/transition-invariants.ts'
@@ -41,9 +41,9 @@ export function keyOf(index: number): string {
 }
 
 /** A node with its command line and its transport. */
-export class LifeNode implements SimHost {
+export class LifecycleNode implements SimHost {
   readonly sim: SimNode
-  readonly #cluster: LifeCluster
+  readonly #cluster: LifecycleCluster
   address: string
   wanted: MemberSettings = { join: [], zone: '' }
   /** The cluster that the transport accepts. Undefined: any. */
@@ -53,7 +53,7 @@ export class LifeNode implements SimHost {
   /** Whether the operator has switched the node off for good. */
   isRetired = false
 
-  constructor(cluster: LifeCluster, name: string) {
+  constructor(cluster: LifecycleCluster, name: string) {
     this.#cluster = cluster
     this.address = name
     this.sim = new SimNode({
@@ -86,12 +86,12 @@ export class LifeNode implements SimHost {
     return this.sim.nodeId
   }
 
-  get state(): LifeState | 'down' {
-    return this.sim.isUp ? this.sim.life.state : 'down'
+  get state(): LifecycleState | 'down' {
+    return this.sim.isUp ? this.sim.lifecycle.state : 'down'
   }
 
   get topology(): Topology | undefined {
-    return this.sim.isUp ? this.sim.life.member?.topology : undefined
+    return this.sim.isUp ? this.sim.lifecycle.member?.topology : undefined
   }
 
   /** The lines that the node has logged, in all its runs. */
@@ -119,7 +119,7 @@ export class LifeNode implements SimHost {
     if (this.sim.isUp) this.sim.kill()
   }
 
-  // For the life of the node.
+  // For the lifecycle of the node.
 
   readonly setCluster = (clusterId: string): void => {
     this.clusterId = clusterId
@@ -134,7 +134,7 @@ export class LifeNode implements SimHost {
   readonly commits = (key: string, isDurable: boolean): void =>
     this.#cluster.onStep(this, `${this.state}: ${isDurable ? 'saved' : 'saves'} ${key}`)
 
-  #peerAt(address: string): LifeNode | undefined {
+  #peerAt(address: string): LifecycleNode | undefined {
     const peer = this.#cluster.nodeAt(address)
     return peer?.sim.isUp && !this.#cluster.network.isCut(this.address, address) ? peer : undefined
   }
@@ -143,7 +143,7 @@ export class LifeNode implements SimHost {
 
   /** Runs `sunwise cluster init`. */
   init(): Reply<Topology> {
-    return this.#request((done) => this.sim.life.found(done))
+    return this.#request((done) => this.sim.lifecycle.found(done))
   }
 
   /** Requests a change of members. The node must have a topology. */
@@ -154,7 +154,7 @@ export class LifeNode implements SimHost {
       check: () => undefined,
       redisAddressOf: () => undefined,
       lastContactWith: () => ({ sinceMs: undefined, lagMs: undefined }),
-      self: () => this.sim.life.self,
+      self: () => this.sim.lifecycle.self,
     })
     return this.#request((done) =>
       admin.change(this.sim.node, { type: 'member', intent, mode: 'now' }, undefined, done),
@@ -185,40 +185,40 @@ export class LifeNode implements SimHost {
 
   /** Returns a router whose requests pass the epoch gate, as those of real clients do. */
   #router(): Router {
-    const { node, life, runClock: clock } = this.sim
+    const { node, lifecycle, runClock: clock } = this.sim
     const parts = { clock, random: this.#cluster.random, localShards: node.localShards }
     return new Router({
       ...parts,
       durability: 'sync',
       member: this.nodeId,
       sharedReplicaMap: this.sim.sharedReplicaMap,
-      service: life.gate!,
+      service: lifecycle.gate!,
       lists: node.router,
     })
   }
 
   #request<Result>(send: (done: Callback<Result>) => void): Reply<Result> {
     const reply: Reply<Result> = {}
-    this.sim.actOnLife(() => send((error, result) => Object.assign(reply, { isDone: true, error, result })))
+    this.sim.actOnLifecycle(() => send((error, result) => Object.assign(reply, { isDone: true, error, result })))
     return reply
   }
 }
 
-export class LifeCluster implements Disposable {
+export class LifecycleCluster implements Disposable {
   readonly #limits = lowerLimits({ partitions, slots })
   readonly events = new EventQueue()
   readonly random: SeededRandom
   readonly network: SimNetwork
-  readonly nodes: LifeNode[] = []
+  readonly nodes: LifecycleNode[] = []
   /** The latest epoch that any node has used. */
   topology: Topology | undefined
   /** Whether the test founds several clusters on purpose. */
   allowsOtherClusters = false
   /** Called at each change of state, save and message, with a text such as `seeking: gets vote`. */
-  onStep: (node: LifeNode, step: string) => void = () => {}
+  onStep: (node: LifecycleNode, step: string) => void = () => {}
   /** Returns whether a message of this type is lost. */
-  drops: (to: LifeNode, type: string) => boolean = () => false
-  readonly #seen = new Map<LifeNode, Pick<LifeNode, 'state' | 'topology'>>()
+  drops: (to: LifecycleNode, type: string) => boolean = () => false
+  readonly #seen = new Map<LifecycleNode, Pick<LifecycleNode, 'state' | 'topology'>>()
   readonly #digests = new Map<number, string>()
 
   constructor(seed: string) {
@@ -232,25 +232,25 @@ export class LifeCluster implements Disposable {
     for (const { sim } of this.nodes) sim.dispose()
   }
 
-  nodeAt(address: string): LifeNode | undefined {
+  nodeAt(address: string): LifecycleNode | undefined {
     return this.nodes.findLast((node) => node.address === address)
   }
 
   /** Starts a node with an empty directory. The default addresses are `n0`, `n1` and so on. */
-  add(flags: Flags = {}): LifeNode {
-    const node = new LifeNode(this, `n${this.nodes.length}`)
+  add(flags: Flags = {}): LifecycleNode {
+    const node = new LifecycleNode(this, `n${this.nodes.length}`)
     this.nodes.push(node)
     return node.start(flags)
   }
 
   /** Starts the first nodes, named `db0`, `db1` and so on. They list each other in --join. */
-  addFounders(count: number): LifeNode[] {
+  addFounders(count: number): LifecycleNode[] {
     const join = Array.from({ length: count }, (_, index) => `n${index}`)
     return join.map((_, index) => this.add({ join, name: `db${index}` }))
   }
 
   /** Founds a cluster, and waits until it is at rest. */
-  found(count: number): LifeNode[] {
+  found(count: number): LifecycleNode[] {
     const nodes = this.addFounders(count)
     assert.ifError(this.wait(nodes[0]!.init()).error)
     this.settle(nodes)
@@ -258,7 +258,7 @@ export class LifeCluster implements Disposable {
   }
 
   /** Cuts the links between a node and others, by default all. */
-  isolate({ address }: LifeNode, others: readonly LifeNode[] = this.nodes): void {
+  isolate({ address }: LifecycleNode, others: readonly LifecycleNode[] = this.nodes): void {
     for (const other of others) {
       this.network.cut(address, other.address)
       this.network.cut(other.address, address)
@@ -286,8 +286,8 @@ export class LifeCluster implements Disposable {
   }
 
   /** Waits until exactly these nodes are members, serve and can vote, and nothing moves. */
-  settle(members: readonly LifeNode[]): void {
-    const isSettled = ({ state, topology, nodeId, address, sim }: LifeNode): boolean => {
+  settle(members: readonly LifecycleNode[]): void {
+    const isSettled = ({ state, topology, nodeId, address, sim }: LifecycleNode): boolean => {
       if (state !== 'serving' || topology!.epoch !== this.topology?.epoch) return false
       const own = topology!.members.find((member) => member.nodeId === nodeId)!
       return own.address === address && own.acceptor === sim.node.topologyLog.acceptor
@@ -298,11 +298,11 @@ export class LifeCluster implements Disposable {
     )
   }
 
-  #deliver(from: LifeNode | undefined, to: LifeNode | undefined, bytes: Uint8Array): void {
+  #deliver(from: LifecycleNode | undefined, to: LifecycleNode | undefined, bytes: Uint8Array): void {
     if (from === undefined || to === undefined || !to.sim.isUp) return
     // Like the handshake of the transport.
     if (from.clusterId !== undefined && to.clusterId !== undefined && from.clusterId !== to.clusterId)
-      return from.sim.actOnLife((life) => life.foundOtherCluster(to.address))
+      return from.sim.actOnLifecycle((lifecycle) => lifecycle.foundOtherCluster(to.address))
     const type = typeOf(bytes)
     if (type !== undefined && this.drops(to, type)) return
     if (type !== undefined) this.onStep(to, `${to.state}: gets ${type}`)
@@ -310,7 +310,7 @@ export class LifeCluster implements Disposable {
     to.sim.receive({ nodeId, address }, bytes, (response) => this.network.send(to.address, address, response))
   }
 
-  #check(node: LifeNode): void {
+  #check(node: LifecycleNode): void {
     const { state, topology, sim } = node
     const before = this.#seen.get(node)
     if (state === before?.state && topology === before.topology) return
@@ -327,7 +327,7 @@ export class LifeCluster implements Disposable {
   }
 
   #explain(): string {
-    const describe = ({ sim, state, topology, nodeId, failure, log }: LifeNode): string => {
+    const describe = ({ sim, state, topology, nodeId, failure, log }: LifecycleNode): string => {
       const role = this.topology?.members.find((member) => member.nodeId === nodeId)?.state ?? 'no member'
       return `\n  ${sim.name} (${role}) is ${state} at epoch ${topology?.epoch}: ${failure?.message ?? log.at(-1)}`
     }
@@ -335,7 +335,7 @@ export class LifeCluster implements Disposable {
   }
 }
 
-/** Returns the type of a message that is a step of a member's life. Undefined for all others. */
+/** Returns the type of a message that is a step of a member's lifecycle. Undefined for all others. */
 function typeOf(bytes: Uint8Array): string | undefined {
   if (bytes[0] === Channel.admission) return admissionCodec.decode(bytes.subarray(1))!.type
   if (bytes[0] !== Channel.topologyLog)

@@ -1,9 +1,9 @@
-/** Stores the life of a simulated node in its catalog, as src/node/member/life-record.ts does. */
+/** Stores the lifecycle of a simulated node in its catalog, as src/node/member/lifecycle-record.ts does. */
 import type { Catalog } from '../../../../src/env.ts'
-import type { LifeRecord } from '../../../../src/member/life/life-options.ts'
+import type { LifecycleRecord } from '../../../../src/member/lifecycle/lifecycle-options.ts'
 
 /** `own`: the cluster that the node would found. */
-export function simRecordOf(catalog: Catalog, own: ReturnType<LifeRecord['cluster']>): LifeRecord {
+export function simRecordOf(catalog: Catalog, own: ReturnType<LifecycleRecord['cluster']>): LifecycleRecord {
   return {
     isNew: false,
     isEmpty: () => true,

@@ -18,7 +18,7 @@ import { addWaiting, dropWaiting, type JoinChange } from '../../cluster/topology
 import type { Done } from '../../env.ts'
 import { defaultSiteName, isNodeId } from '../../model/names.ts'
 import type { ClusterMember } from '../member.ts'
-import type { LifeOptions, OwnEntry } from './life-options.ts'
+import type { LifecycleOptions, OwnEntry } from './lifecycle-options.ts'
 import { withNames } from './member-names.ts'
 
 /** Minimum time between two attempts to change the topology. */
@@ -28,7 +28,7 @@ const retryMs = 1000
 export type JoinRefusal = { readonly reason: string; readonly replaces: string | undefined }
 
 export class Registration {
-  readonly #options: LifeOptions
+  readonly #options: LifecycleOptions
   readonly #fail: (error: SunwiseError) => void
   /** When the next change may begin. Infinite while one is under way. */
   #nextChangeMs = 0
@@ -38,7 +38,7 @@ export class Registration {
   #hasFoundReplaced = false
   #isStopped = false
 
-  constructor(options: LifeOptions, fail: (error: SunwiseError) => void) {
+  constructor(options: LifecycleOptions, fail: (error: SunwiseError) => void) {
     this.#options = options
     this.#fail = fail
   }

@@ -1,9 +1,9 @@
-/** Stores the life of a member in the catalog of a real node (node/data-directory/node-record.ts). */
+/** Stores the lifecycle of a member in the catalog of a real node (node/data-directory/node-record.ts). */
 
-import type { LifeRecord } from '../../member/life/life-options.ts'
+import type { LifecycleRecord } from '../../member/lifecycle/lifecycle-options.ts'
 import type { Node } from '../node.ts'
 
-export function lifeRecordOf(node: Node): LifeRecord {
+export function lifecycleRecordOf(node: Node): LifecycleRecord {
   const { record } = node
   return {
     isNew: node.isNew,

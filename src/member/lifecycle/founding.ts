@@ -3,17 +3,17 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { isRefusal, type Topology } from '../../cluster/topology/topology.ts'
 import { create, foundedWith, type NewMember } from '../../cluster/topology/transitions.ts'
-import type { LifeOptions } from './life-options.ts'
+import type { LifecycleOptions } from './lifecycle-options.ts'
 
 /** Returns the topology of a cluster with only this node. @throws BAD_CONFIG */
-export function foundedAlone(options: LifeOptions, founder: NewMember): Topology {
+export function foundedAlone(options: LifecycleOptions, founder: NewMember): Topology {
   const { active, newest } = options.version.describe()
   // A store that becomes a cluster keeps its version, so that it can still be rolled back.
   return foundedAt(options.record.isNew ? newest : active, options, founder)
 }
 
 /** Returns the topology of a cluster with this node and those that voted for it. @throws BAD_CONFIG */
-export function foundedTogether(options: LifeOptions, founder: NewMember, others: readonly NewMember[]): Topology {
+export function foundedTogether(options: LifecycleOptions, founder: NewMember, others: readonly NewMember[]): Topology {
   const { active, newest } = options.version.describe()
   const common = others.map(({ address }) => options.network().versionWith(address) ?? active)
   const alone = foundedAt(Math.min(newest, ...common), options, founder)
@@ -23,7 +23,7 @@ export function foundedTogether(options: LifeOptions, founder: NewMember, others
   return isRefusal(together) ? alone : together
 }
 
-function foundedAt(clusterVersion: number, { record }: LifeOptions, member: NewMember): Topology {
+function foundedAt(clusterVersion: number, { record }: LifecycleOptions, member: NewMember): Topology {
   const topology = create({ clusterId: record.cluster().clusterId, clusterVersion, member, ...record.metadata() })
   if (isRefusal(topology)) throw new SunwiseError('BAD_CONFIG', topology.why)
   return topology

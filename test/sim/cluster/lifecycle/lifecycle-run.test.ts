@@ -1,24 +1,24 @@
 /** A small part of `node test/sim/sweep.ts --only life`. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { LifeRun, lifePrefix, runLife, type Story, storyNames } from './life-run.ts'
+import { LifecycleRun, lifecyclePrefix, runLifecycle, type Story, storyNames } from './lifecycle-run.ts'
 
 for (const [index, story] of storyNames.entries()) {
-  test(`Life: the story ${story} ends well despite faults (slow)`, () => {
-    assert.deepEqual(runLife(lifePrefix + index).violations, [])
+  test(`Lifecycle: the story ${story} ends well despite faults (slow)`, () => {
+    assert.deepEqual(runLifecycle(lifecyclePrefix + index).violations, [])
   })
 }
 
-test('Life: a seed repeats its run, with faults and acknowledged writes (slow)', () => {
-  const { hash, faults, acked } = runLife(`${lifePrefix}2`)
+test('Lifecycle: a seed repeats its run, with faults and acknowledged writes (slow)', () => {
+  const { hash, faults, acked } = runLifecycle(`${lifecyclePrefix}2`)
   assert.ok(acked > 0 && Object.keys(faults).length > 0)
-  assert.equal(runLife(`${lifePrefix}2`).hash, hash)
+  assert.equal(runLifecycle(`${lifecyclePrefix}2`).hash, hash)
 })
 
 /** Runs a story once for each kind of step of a node, with a power cut right after that step. */
 function cutPowerAtEach(story: Story, pattern: RegExp): void {
   const play = (at: string | undefined): string[] => {
-    using run = new LifeRun(story)
+    using run = new LifecycleRun(story)
     run.faultAt = (step, count) => (step === at && count === 1 ? 'power' : undefined)
     assert.doesNotThrow(() => run.play(story), `after "${at}"`)
     assert.equal(run.strikes[0]?.step, at)
@@ -33,6 +33,6 @@ for (const [story, node] of [
   ['found', 'n0'],
   ['join', 'n3'],
 ] as const) {
-  test(`Life: the story ${story} survives a power cut at each step (nightly)`, () =>
+  test(`Lifecycle: the story ${story} survives a power cut at each step (nightly)`, () =>
     cutPowerAtEach(story, new RegExp(`^${node} `)))
 }

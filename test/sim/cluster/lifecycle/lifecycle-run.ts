@@ -8,13 +8,13 @@ import type { MemberIntent } from '../../../../src/cluster/admin-requests.ts'
 import { isWaiting } from '../../../../src/cluster/topology/waiting-nodes.ts'
 import { TraceHash } from '../checkers/trace-hash.ts'
 import type { ClusterSimResult } from '../cluster-sim.ts'
-import { keyOf, LifeCluster, type LifeNode, type Reply } from './life-cluster.ts'
+import { keyOf, LifecycleCluster, type LifecycleNode, type Reply } from './lifecycle-cluster.ts'
 
-export const lifePrefix = 'life-'
+export const lifecyclePrefix = 'life-'
 
 /** `blackout` cuts the power of all nodes. `link` cuts a node off from one other, `partition` from many. */
-const lifeFaults = ['kill', 'power', 'blackout', 'pause', 'partition', 'link'] as const
-type LifeFault = (typeof lifeFaults)[number]
+const lifecycleFaults = ['kill', 'power', 'blackout', 'pause', 'partition', 'link'] as const
+type LifecycleFault = (typeof lifecycleFaults)[number]
 /** Durations of faults, around the time limits of catching up, of failure detection and of votes. */
 const faultsMs = [20, 400, 1500, 4000, 12_000]
 const faultsMax = 8
@@ -31,7 +31,7 @@ const stories = {
   },
   twoInits(run) {
     const nodes = run.begin().addFounders(run.random.pick([3, 3, 4, 5]))
-    const [first, second] = nodes as [LifeNode, LifeNode]
+    const [first, second] = nodes as [LifecycleNode, LifecycleNode]
     if (run.random.chance(2, 3)) run.cutFor(first, [second], run.random.pick([5000, 20_000]))
     first.init()
     run.pass(run.random.pick([0, 100, 2000]))
@@ -90,16 +90,16 @@ const stories = {
     run.random.pick(run.begin(3).nodes).start({ address: 'elsewhere' })
     return run.nodes
   },
-} satisfies Record<string, (run: LifeRun) => readonly LifeNode[]>
+} satisfies Record<string, (run: LifecycleRun) => readonly LifecycleNode[]>
 
 export type Story = keyof typeof stories
 export const storyNames = Object.keys(stories) as Story[]
 
-export class LifeRun extends LifeCluster {
+export class LifecycleRun extends LifecycleCluster {
   /** How often each node has taken each step, as in `n3 seeking: gets welcome`. */
   readonly steps = new Map<string, number>()
   readonly strikes: {
-    readonly fault: LifeFault
+    readonly fault: LifecycleFault
     readonly step: string
     readonly atMs: number
     readonly forMs: number
@@ -111,8 +111,8 @@ export class LifeRun extends LifeCluster {
   #isOver = false
 
   /** Chooses the fault after a step. By default, rare steps get as many faults as frequent ones. */
-  faultAt = (_step: string, count: number): LifeFault | undefined =>
-    this.random.chance(1, this.#strikesOneIn * count ** 2) ? this.random.pick(lifeFaults) : undefined
+  faultAt = (_step: string, count: number): LifecycleFault | undefined =>
+    this.random.chance(1, this.#strikesOneIn * count ** 2) ? this.random.pick(lifecycleFaults) : undefined
 
   /** Runs a story to its end. Throws at the first violation. */
   play(story: Story): void {
@@ -152,7 +152,7 @@ export class LifeRun extends LifeCluster {
   }
 
   /** Repeats `cluster init` until it succeeds, or a cluster turns out to exist. */
-  initUntilFounded(node: LifeNode): void {
+  initUntilFounded(node: LifecycleNode): void {
     const replies: Reply<unknown>[] = []
     const isFounded = (): boolean => {
       if (this.topology !== undefined || replies.some(({ result }) => result !== undefined)) return true
@@ -172,7 +172,7 @@ export class LifeRun extends LifeCluster {
     this.until(`the command ${intent.type} takes effect`, attempt, 500)
   }
 
-  remove(node: LifeNode): readonly LifeNode[] {
+  remove(node: LifecycleNode): readonly LifecycleNode[] {
     const stays = (): boolean =>
       this.topology!.members.some(({ nodeId, state }) => nodeId === node.nodeId && state !== 'leaving')
     this.insist({ type: 'leave', nodeIds: [node.nodeId] }, () => !stays())
@@ -180,7 +180,7 @@ export class LifeRun extends LifeCluster {
   }
 
   /** Switches a node off once it says that it may be. A restart must not bring it back. Returns the others. */
-  seeOff(node: LifeNode): readonly LifeNode[] {
+  seeOff(node: LifecycleNode): readonly LifecycleNode[] {
     const isRemoved = (): boolean => {
       assert.ok(!node.isIn(this.topology), `returned: ${node.sim.name} has joined again by itself`)
       return node.state === 'removed'
@@ -208,13 +208,13 @@ export class LifeRun extends LifeCluster {
     this.#reads.push({ key, reply: node.has(key) })
   }
 
-  #anyNode(passes: (node: LifeNode) => boolean): LifeNode | undefined {
+  #anyNode(passes: (node: LifecycleNode) => boolean): LifecycleNode | undefined {
     return this.random.shuffle(this.nodes.filter(passes))[0]
   }
 
   // Faults.
 
-  #onStep(node: LifeNode, step: string): void {
+  #onStep(node: LifecycleNode, step: string): void {
     if (this.#isOver || this.strikes.length >= faultsMax) return
     const count = (this.steps.get(step) ?? 0) + 1
     this.steps.set(step, count)
@@ -226,7 +226,7 @@ export class LifeRun extends LifeCluster {
     this.events.after(0, () => this.#strike(node, fault, forMs))
   }
 
-  #strike(node: LifeNode, fault: LifeFault, forMs: number): void {
+  #strike(node: LifecycleNode, fault: LifecycleFault, forMs: number): void {
     const others = this.random.shuffle(this.nodes.filter((other) => other !== node))
     if (fault === 'blackout') for (const each of this.nodes) this.#strike(each, 'power', forMs * this.random.fraction())
     else if (fault === 'link') this.cutFor(node, others.slice(0, 1), forMs)
@@ -241,17 +241,17 @@ export class LifeRun extends LifeCluster {
     }
   }
 
-  cutFor(node: LifeNode, others: readonly LifeNode[], forMs: number): void {
+  cutFor(node: LifecycleNode, others: readonly LifecycleNode[], forMs: number): void {
     this.isolate(node, others)
     this.events.after(forMs, () => this.network.mend())
   }
 }
 
 /** Runs a seed such as `life-42`. Its number chooses the story. */
-export function runLife(seed: string): ClusterSimResult {
+export function runLifecycle(seed: string): ClusterSimResult {
   const beganMs = performance.now()
-  const story = storyNames[(Number(seed.slice(lifePrefix.length)) || 0) % storyNames.length]!
-  using run = new LifeRun(seed)
+  const story = storyNames[(Number(seed.slice(lifecyclePrefix.length)) || 0) % storyNames.length]!
+  using run = new LifecycleRun(seed)
   const violations: string[] = []
   try {
     run.play(story)

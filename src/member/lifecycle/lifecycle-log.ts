@@ -2,15 +2,15 @@
 
 import { unevennessWarning } from '../../cluster/topology/fair-shares.ts'
 import { memberLabel, type Topology } from '../../cluster/topology/topology.ts'
-import type { LifeOptions } from './life-options.ts'
+import type { LifecycleOptions } from './lifecycle-options.ts'
 
 /** Interval between log lines that say what the node waits for. */
 const reportEveryMs = 10_000
 /** Delay of the first such line. Joining a running cluster is faster, so it logs nothing. */
 const firstReportMs = 5_000
 
-export class LifeLog {
-  readonly #options: Pick<LifeOptions, 'clock' | 'logger'>
+export class LifecycleLog {
+  readonly #options: Pick<LifecycleOptions, 'clock' | 'logger'>
   #nextReportMs: number
   #unevenness: string | undefined
   /** What the node last had to wait for, with advice. */
@@ -18,7 +18,7 @@ export class LifeLog {
   /** The latest epoch for which another node had a different topology. */
   forkedEpoch: number | undefined
 
-  constructor(options: Pick<LifeOptions, 'clock' | 'logger'>) {
+  constructor(options: Pick<LifecycleOptions, 'clock' | 'logger'>) {
     this.#options = options
     this.#nextReportMs = options.clock.monotonicMs() + firstReportMs
   }

@@ -1,4 +1,4 @@
-/** What a member's life (member-life.ts) needs from the real or simulated node that runs it. */
+/** What a member's lifecycle (member-lifecycle.ts) needs from the real or simulated node that runs it. */
 
 import type { SunwiseError } from '../../base/errors.ts'
 import type { PauseMonitor } from '../../base/pause-monitor.ts'
@@ -42,8 +42,8 @@ export type OwnEntry = NewMember & Pick<TopologyMember, 'site' | 'zone' | 'weigh
  */
 export type MemberStatus = 'noCluster' | 'waiting' | 'member' | 'removed'
 
-/** What a node remembers of its life, beside the topology. A write is durable at its callback. */
-export type LifeRecord = {
+/** What a node remembers of its lifecycle, beside the topology. A write is durable at its callback. */
+export type LifecycleRecord = {
   /** Whether this run has created the data directory. */
   readonly isNew: boolean
   /** Whether the node has no data. */
@@ -61,7 +61,7 @@ export type LifeRecord = {
 }
 
 /** The connections to other nodes. */
-export type LifeNetwork = Network & {
+export type LifecycleNetwork = Network & {
   /** Address where other nodes reach this one. */
   readonly address: string
   /**
@@ -73,27 +73,27 @@ export type LifeNetwork = Network & {
   setCluster(clusterId: string): void
 }
 
-/** The options of the `ClusterMember` that its life neither decides nor needs: shards, limits and so on. */
+/** The options of the `ClusterMember` that its lifecycle neither decides nor needs: shards, limits and so on. */
 export type MemberResources = Omit<
   ClusterMemberOptions,
-  | Exclude<keyof LifeOptions, 'random'>
+  | Exclude<keyof LifecycleOptions, 'random'>
   | ('address' | 'seeds' | 'clusterKey' | 'founds' | 'isClusterNew' | 'isCatchingUp' | 'forked')
 >
 
-export type LifeOptions = Pick<EpochGateOptions, 'appliedEpoch' | 'usersVersion'> & {
+export type LifecycleOptions = Pick<EpochGateOptions, 'appliedEpoch' | 'usersVersion'> & {
   readonly nodeId: string
   readonly wanted: MemberSettings
   /** The command with which an operator founds a cluster at this node. */
   readonly initCommand: string
-  readonly record: LifeRecord
+  readonly record: LifecycleRecord
   readonly catalog: Catalog
   readonly version: ClusterVersion
   readonly clock: Clock
   readonly pauses: PauseMonitor
   readonly random: Random
   readonly logger: Logger
-  /** Not called before `MemberLife.start`. */
-  readonly network: () => LifeNetwork
+  /** Not called before `MemberLifecycle.start`. */
+  readonly network: () => LifecycleNetwork
   /** Finds out whether another process with this node's id responds at an address. */
   readonly findDuplicateAt: (address: string, done: (isFound: boolean) => void) => void
   /** Called once, when the node knows its cluster. */

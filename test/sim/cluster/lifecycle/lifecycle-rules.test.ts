@@ -1,21 +1,21 @@
-/** The rules of a member's life (src/member/life/), one case at a time. */
+/** The rules of a member's lifecycle (src/member/lifecycle/), one case at a time. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nextOf, type Topology } from '../../../../src/cluster/topology/topology.ts'
-import { MemberLife } from '../../../../src/member/life/member-life.ts'
-import { keyOf, LifeCluster, type LifeNode } from './life-cluster.ts'
+import { MemberLifecycle } from '../../../../src/member/lifecycle/member-lifecycle.ts'
+import { keyOf, LifecycleCluster, type LifecycleNode } from './lifecycle-cluster.ts'
 
-type Three = [LifeNode, LifeNode, LifeNode]
+type Three = [LifecycleNode, LifecycleNode, LifecycleNode]
 const join = ['n0', 'n1']
 
-function linesOf({ sim }: LifeNode, name = 'node.waiting'): string[] {
+function linesOf({ sim }: LifecycleNode, name = 'node.waiting'): string[] {
   return sim.events.flatMap(({ event, message }) => (event === name ? message : []))
 }
 
 // Founding.
 
 test('A node outside any cluster logs how to found one after 5 seconds and then repeatedly (slow)', () => {
-  using cluster = new LifeCluster('waits')
+  using cluster = new LifecycleCluster('waits')
   const node = cluster.addFounders(2)[0]!
   cluster.pass(4900)
   assert.deepEqual(linesOf(node), [])
@@ -26,7 +26,7 @@ test('A node outside any cluster logs how to found one after 5 seconds and then 
 })
 
 test('A node suggests founding a cluster only after a listed node responded and before it joins (slow)', () => {
-  using cluster = new LifeCluster('suggests')
+  using cluster = new LifecycleCluster('suggests')
   const node = cluster.add({ join: ['n1'] })
   cluster.pass(5000)
   const other = cluster.add({ join: ['n1'] })
@@ -43,7 +43,7 @@ test('A node suggests founding a cluster only after a listed node responded and 
 })
 
 test('A cluster survives a power cut right after its founding was acknowledged (slow)', () => {
-  using cluster = new LifeCluster('acknowledged')
+  using cluster = new LifecycleCluster('acknowledged')
   const [founder] = cluster.addFounders(3) as Three
   const reply = founder.init()
   cluster.until('init returns', () => reply.result !== undefined, 0.1)
@@ -54,7 +54,7 @@ test('A cluster survives a power cut right after its founding was acknowledged (
 })
 
 test('A node that crashes after its vote does not vote for a second founder (slow)', () => {
-  using cluster = new LifeCluster('votes')
+  using cluster = new LifecycleCluster('votes')
   const [first, second, voter] = cluster.addFounders(3) as Three
   cluster.isolate(first, [second])
   const won = first.init()
@@ -68,7 +68,7 @@ test('A node that crashes after its vote does not vote for a second founder (slo
 })
 
 test('No second cluster is founded, however long the first founder is cut off (slow)', () => {
-  using cluster = new LifeCluster('cut off')
+  using cluster = new LifecycleCluster('cut off')
   const [first, second, voter] = cluster.addFounders(3) as Three
   cluster.isolate(first, [second])
   const won = first.init()
@@ -82,7 +82,7 @@ test('No second cluster is founded, however long the first founder is cut off (s
 })
 
 test('A founder that crashes before it stores its cluster logs no success, and releases its voters (slow)', () => {
-  using cluster = new LifeCluster('released')
+  using cluster = new LifecycleCluster('released')
   const [first, second] = cluster.addFounders(3) as Three
   first.init()
   cluster.until('it has won', () => first.state === 'opening', 0.1)
@@ -95,7 +95,7 @@ test('A founder that crashes before it stores its cluster logs no success, and r
 })
 
 test('A founding node that crashes before it joins never misses acknowledged writes (slow)', () => {
-  using cluster = new LifeCluster('late founder')
+  using cluster = new LifecycleCluster('late founder')
   const [first, second, third] = cluster.addFounders(3) as Three
   cluster.drops = (to, type) => to === third && type === 'welcome'
   const { result } = cluster.wait(first.init())
@@ -106,7 +106,7 @@ test('A founding node that crashes before it joins never misses acknowledged wri
   cluster.until('two serve', () => first.state === 'serving' && second.state === 'serving')
   const keys = Array.from({ length: 20 }, (_, index) => keyOf(index))
   for (const key of keys) assert.ifError(cluster.wait(first.put(key)).error)
-  assert.deepEqual([third.sim.life.status, third.sim.life.gate], ['noCluster', undefined])
+  assert.deepEqual([third.sim.lifecycle.status, third.sim.lifecycle.gate], ['noCluster', undefined])
   cluster.drops = () => false
   third.start()
   cluster.until('it takes requests', () => third.topology !== undefined, 1)
@@ -121,7 +121,7 @@ test('A founding node that crashes before it joins never misses acknowledged wri
 // Joining and replacing.
 
 test('A node that crashes after its admission founds no cluster, and joins after all (slow)', () => {
-  using cluster = new LifeCluster('admitted')
+  using cluster = new LifecycleCluster('admitted')
   cluster.found(1)
   const node = cluster.add({ join })
   cluster.until('it is admitted', () => node.state === 'opening', 1)
@@ -132,7 +132,7 @@ test('A node that crashes after its admission founds no cluster, and joins after
 })
 
 test('A node does not join at the address of another member, and a lost replacement can be replaced (slow)', () => {
-  using cluster = new LifeCluster('address')
+  using cluster = new LifecycleCluster('address')
   let lost = cluster.found(3)[2]!
   for (let losses = 0; losses < 2; losses++) {
     lost.retire()
@@ -150,7 +150,7 @@ test('A node does not join at the address of another member, and a lost replacem
 })
 
 test('A node does not join under the name of another member unless it replaces that member (slow)', () => {
-  using cluster = new LifeCluster('names')
+  using cluster = new LifecycleCluster('names')
   const [first, second] = cluster.found(3) as Three
   const twin = cluster.add({ join, name: 'db1' })
   const mistyped = cluster.add({ join, replaces: 'db9' })
@@ -169,7 +169,7 @@ test('A node does not join under the name of another member unless it replaces t
 })
 
 test('The logs tell a lost member from the node that takes its name and address (slow)', () => {
-  using cluster = new LifeCluster('same name')
+  using cluster = new LifecycleCluster('same name')
   const [first, second, old] = cluster.found(3) as Three
   old.retire()
   cluster.pass(12_000)
@@ -183,7 +183,7 @@ test('The logs tell a lost member from the node that takes its name and address 
 })
 
 test('One of two members is not replaced right after its death, but once it is back (slow)', () => {
-  using cluster = new LifeCluster('just died')
+  using cluster = new LifecycleCluster('just died')
   const [first, old] = cluster.found(2) as Three
   old.sim.kill()
   const node = cluster.add({ join, replaces: 'db1' })
@@ -199,7 +199,7 @@ for (const [what, flags, reason] of [
   ['join', {}, 'cannot reach db0'],
 ] as const) {
   test(`Each reminder of a refused ${what} has the reason, and a command that lets the node join (slow)`, () => {
-    using cluster = new LifeCluster('refusal')
+    using cluster = new LifecycleCluster('refusal')
     // The lost member is the only voter.
     const [old, survivor] = cluster.found(2) as Three
     old.retire()
@@ -216,7 +216,7 @@ for (const [what, flags, reason] of [
 }
 
 test('A node of a new site waits and says what to run, and joins once its --site is corrected (slow)', () => {
-  using cluster = new LifeCluster('site')
+  using cluster = new LifecycleCluster('site')
   cluster.found(1)
   const node = cluster.add({ join })
   const startIn = (site: string | undefined): string[][] => {
@@ -236,7 +236,7 @@ test('A node of a new site waits and says what to run, and joins once its --site
 // Serving and leaving.
 
 test('A member adopts its name, and fails if the name is taken (slow)', () => {
-  using cluster = new LifeCluster('rename')
+  using cluster = new LifecycleCluster('rename')
   const node = cluster.found(2)[1]!.start({ name: 'db2' })
   cluster.until('it has the name', () => cluster.topology!.members[1]!.name === 'db2')
   node.start({ name: 'db0' })
@@ -245,7 +245,7 @@ test('A member adopts its name, and fails if the name is taken (slow)', () => {
 })
 
 test('Members that all restart under new addresses find each other and agree on the addresses (slow)', () => {
-  using cluster = new LifeCluster('addresses')
+  using cluster = new LifecycleCluster('addresses')
   const nodes = cluster.found(3)
   assert.ifError(cluster.wait(nodes[0]!.put('kept')).error)
   // Each node is given only the address of the first one. The first one is given none.
@@ -258,23 +258,23 @@ test('Members that all restart under new addresses find each other and agree on 
 })
 
 test('A start ends even if the node fails while it looks for its duplicate (slow)', (t) => {
-  using cluster = new LifeCluster('fails early')
+  using cluster = new LifecycleCluster('fails early')
   const node = cluster.found(1)[0]!
   const search = t.mock.method(node, 'findDuplicateAt', () => {}).mock
   const ended = t.mock.fn()
-  const { start } = MemberLife.prototype
-  t.mock.method(MemberLife.prototype, 'start', function (this: MemberLife, stored: Topology | undefined) {
+  const { start } = MemberLifecycle.prototype
+  t.mock.method(MemberLifecycle.prototype, 'start', function (this: MemberLifecycle, stored: Topology | undefined) {
     start.call(this, stored, ended)
   })
-  const { life } = node.start({ address: 'elsewhere' }).sim
-  life.foundOtherVersion('n0', { oldest: 99, newest: 99 })
+  const { lifecycle } = node.start({ address: 'elsewhere' }).sim
+  lifecycle.foundOtherVersion('n0', { oldest: 99, newest: 99 })
   search.calls[0]!.arguments[1]!(false)
   assert.match(node.failure!.message, /it has cluster version 99/)
-  assert.deepEqual([ended.mock.callCount(), life.member], [1, undefined])
+  assert.deepEqual([ended.mock.callCount(), lifecycle.member], [1, undefined])
 })
 
 test('A member stops only if all its --join addresses belong to another cluster (slow)', () => {
-  using cluster = new LifeCluster('foreign')
+  using cluster = new LifecycleCluster('foreign')
   cluster.allowsOtherClusters = true
   cluster.add()
   const node = cluster.add()
@@ -288,7 +288,7 @@ test('A member stops only if all its --join addresses belong to another cluster 
 })
 
 test('A node that is removed before it has served does not join again by itself (slow)', () => {
-  using cluster = new LifeCluster('cancelled')
+  using cluster = new LifecycleCluster('cancelled')
   const members = cluster.found(3)
   const node = cluster.add({ join })
   cluster.until('it knows that it has joined', () => node.isIn(node.topology), 1)
@@ -301,7 +301,7 @@ test('A node that is removed before it has served does not join again by itself 
 })
 
 test('A member that was removed while it was down does not serve until an operator adds it (slow)', () => {
-  using cluster = new LifeCluster('removed')
+  using cluster = new LifecycleCluster('removed')
   const [node, ...others] = cluster.found(4) as Three
   node.sim.kill()
   assert.ifError(cluster.wait(others[0].change({ type: 'remove', nodeIds: [node.nodeId], force: false })).error)
@@ -310,7 +310,7 @@ test('A member that was removed while it was down does not serve until an operat
   cluster.drops = (to, type) => to === node && (type === 'delta' || type === 'whole')
   node.start()
   cluster.pass(4000)
-  assert.equal(node.sim.life.status, 'waiting')
+  assert.equal(node.sim.lifecycle.status, 'waiting')
   cluster.drops = () => false
   cluster.until('it has decided', () => node.state === 'removed' || node.state === 'serving')
   assert.equal(node.state, 'removed')
@@ -319,7 +319,7 @@ test('A member that was removed while it was down does not serve until an operat
 })
 
 test('A member that gets an epoch while it seems isolated refuses writes with the old settings (slow)', (t) => {
-  using cluster = new LifeCluster('settings')
+  using cluster = new LifecycleCluster('settings')
   const [first, , node] = cluster.found(3) as Three
   const member = node.sim.node
   const old = member.bucket(node.topology!.buckets.find(({ name }) => name === 'default')!.id)
