@@ -74,11 +74,22 @@ export default defineConfig({
           const html = markdown.render(source.replaceAll(/^#{4,} .*/gm, ''), environment)
           return environment.frontmatter?.search === false ? '' : html
         },
+        // These functions are copied into the browser as text, so they can use nothing around them.
         miniSearch: {
+          // A search for "quorum" must match a heading with "quorums" as well as one with "quorum".
+          options: { processTerm: (term: string) => term.toLowerCase().replace(/(?<=\w\w[^s])s$/, '') },
           searchOptions: {
             combineWith: 'AND',
-            // Many types share a property such as `siblings`, and would hide the guide about it.
-            boostDocument: (address: string) => (address.includes('/api/sunwise/') ? 0.3 : 1),
+            boostDocument(address: string, term: string, section?: Record<string, unknown>) {
+              // Many types share a property such as `siblings`, and would hide the guide about it.
+              if (address.includes('/api/sunwise/')) return 0.3
+              // Many pages use a textbook term, but a design section with it in its heading explains it.
+              // Other words get no boost, because a search for "backup" is more likely about a task.
+              const terms =
+                'hashing quorum vector sibling gossip handoff merkle commit lsm bloom sharedarraybuffer worker'
+              if (!address.includes('/design/') || !terms.split(' ').includes(term)) return 1
+              return String(section?.title).toLowerCase().includes(term) ? 5 : 1
+            },
           },
         },
       },

@@ -100,6 +100,38 @@ test('Documentation site: the search finds guides, error codes and methods (nigh
   }),
 )
 
+/** The sections that explain the textbook terms, with the searches that must find each first. */
+const termsOfSections = {
+  'ring.html#consistent-hashing': ['consistent hashing'],
+  'ring.html#replication-and-quorums': ['quorum'],
+  'consistency.html#vector-clocks-and-siblings': ['vector clock', 'siblings'],
+  'ring.html#gossip-and-failure-detection': ['gossip'],
+  'ring.html#sloppy-quorum-and-hinted-handoff': ['sloppy quorum', 'hinted handoff'],
+  'ring.html#merkle-trees-and-anti-entropy': ['Merkle tree'],
+  'storage.html#commit-log-lsm-tree-and-bloom-filters': ['commit log', 'LSM tree', 'Bloom filter'],
+  'storage.html#worker-threads-and-sharedarraybuffer-rings': ['SharedArrayBuffer', 'worker threads'],
+}
+
+test('Documentation site: the first result for a textbook term is its design section (nightly)', { skip }, () =>
+  browse(async (page) => {
+    await page.getByRole('button', { name: 'Search', exact: true }).click()
+    const first = page.locator('a.result').first()
+    const found: Record<string, string | null> = {}
+    const expected: typeof found = {}
+    for (const [section, terms] of Object.entries(termsOfSections)) {
+      for (const term of terms) {
+        // Results appear after a delay, so those of the previous term must disappear first.
+        await page.getByRole('searchbox').fill('')
+        await first.waitFor({ state: 'detached' })
+        await page.getByRole('searchbox').fill(term)
+        found[term] = await first.getAttribute('href')
+        expected[term] = `/manual/design/${section}`
+      }
+    }
+    assert.deepEqual(found, expected)
+  }),
+)
+
 test('Documentation site: each diagram is drawn in light and dark, and fits a phone (nightly)', { skip }, () =>
   browse(async (page) => {
     await page.setViewportSize({ width: 390, height: 800 })
