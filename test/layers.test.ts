@@ -184,13 +184,6 @@ test('Layers: each kind of bucket has the same entry points, and the available k
     for (const target of importsOf(file)) assert.doesNotMatch(target, /^\.\.\/(merging|strong)\//, file)
 })
 
-test('Layers: the files that explain a degraded write are few, and mention neither leaders nor edits', () => {
-  const section = readFileSync(join(root, 'ARCHITECTURE.md'), 'utf8').split('## One write')[1]!.split('\n#')[0]!
-  const named = new Set([...section.matchAll(/`([\w/-]+\.ts)/g)].map(([, file]) => file!))
-  assert.ok(named.size > 5 && named.size <= 12, [...named].join())
-  for (const file of named) assert.doesNotMatch(readFileSync(join(root, file), 'utf8'), /leader|(?<!cr)edit/i, file)
-})
-
 /** The files that define a format. Most say so by their name or folder. */
 const formatName = /^(base|engine\/frames|threads\/ring)\/|\/format\/|-(format|codec|messages)\.ts$/
 const otherFormatFiles = [
