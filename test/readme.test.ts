@@ -28,10 +28,10 @@ import { readScale, scaleChart } from '../docs/scripts/scale.ts'
 import { charts, drawChart } from '../native-free-bench/report/charts.ts'
 import { readPublished } from '../native-free-bench/report/published.ts'
 import { ErrorTable } from '../src/base/errors.ts'
-import { CONFIG_VARIABLE, resolveSettings, SettingTable } from '../src/cli/settings.ts'
+import { configVariable, resolveSettings, SettingTable } from '../src/cli/settings.ts'
 import { StoreBucket } from '../src/client/api/bucket.ts'
 import { connect } from '../src/client/connect.ts'
-import { SECRET_VARIABLES } from '../src/client/credentials.ts'
+import { secretVariables } from '../src/client/credentials.ts'
 import { open } from '../src/index.ts'
 import { LocalBucket } from '../src/node/embedded/local-bucket.ts'
 import { allMetrics } from '../src/node/monitoring/metrics/metric-table.ts'
@@ -341,8 +341,8 @@ test('Every command, script, flag, variable and metric that the pages name exist
   }
   const variables = [
     ...Object.values(SettingTable).map(({ env }) => env),
-    CONFIG_VARIABLE,
-    ...SECRET_VARIABLES,
+    configVariable,
+    ...secretVariables,
     'SUNWISE_TEST_SEED',
     'SUNWISE_TEST_SCALE',
     'SUNWISE_TEST_BACKUP_MB',

@@ -29,7 +29,7 @@ import { EventTable } from '../../src/base/events.ts'
 import { freePort } from '../../src/cli/node/dev-ports.ts'
 import { runCommandLine } from '../../src/cli/program.ts'
 import { formatBytes } from '../../src/cli/quantity.ts'
-import { CONFIG_VARIABLE, type SettingName, SettingTable } from '../../src/cli/settings.ts'
+import { configVariable, type SettingName, SettingTable } from '../../src/cli/settings.ts'
 import type { Terminal } from '../../src/cli/terminal.ts'
 import type { CommandGroup } from '../../src/model/redis/command.ts'
 import { metricTable } from '../../src/node/monitoring/metrics/metric-table.ts'
@@ -365,7 +365,7 @@ export function settingTable(): string {
     const shown = fallback === undefined || fallback === '' ? 'none' : `\`${fallback}\``
     return [flags.join(', '), `\`${env}\``, `\`${name}\``, shown, help]
   })
-  const config = ['`--config <file>`', `\`${CONFIG_VARIABLE}\``, '', 'none', 'the file with the keys of this table']
+  const config = ['`--config <file>`', `\`${configVariable}\``, '', 'none', 'the file with the keys of this table']
   return table(['Flag', 'Variable', 'Key', 'Default', 'What'], [...rows, config])
 }
 

@@ -4,9 +4,9 @@
  */
 
 /** The slowest expected transfer rate. */
-export const BYTES_PER_MS = 1000
+export const bytesPerMs = 1000
 
 /** Leaves most of `timeoutMs` for another attempt, because the node may really hang. */
 export function transferTimeMs(bytes: number, timeoutMs: number): number {
-  return Math.floor(Math.min(bytes / BYTES_PER_MS, timeoutMs / 4))
+  return Math.floor(Math.min(bytes / bytesPerMs, timeoutMs / 4))
 }

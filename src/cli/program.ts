@@ -14,7 +14,7 @@ import { devNodesMax } from './node/dev-ports.ts'
 import type { DeepCheck } from './node/doctor-command.ts'
 import type { StartServer } from './node/start-command.ts'
 import {
-  CONFIG_VARIABLE,
+  configVariable,
   type OutputFormat,
   refuseUrlAsPath,
   resolveSettings,
@@ -84,11 +84,11 @@ function addSettings(command: Command, names: readonly SettingName[]): void {
     )
   command.option(
     '--config <file>',
-    `JSON file with settings. Their names are in camel case, such as dataDir (env: ${CONFIG_VARIABLE})`,
+    `JSON file with settings. Their names are in camel case, such as dataDir (env: ${configVariable})`,
   )
 }
 
-const CONFIG_BYTES_MAX = 1024 * 1024
+const configBytesMax = 1024 * 1024
 
 function readConfig(path: string | undefined): { path: string; content: unknown } | undefined {
   if (path === undefined || path === '') return undefined
@@ -102,7 +102,7 @@ function readConfig(path: string | undefined): { path: string; content: unknown 
       cause,
     })
   }
-  if (text.length > CONFIG_BYTES_MAX)
+  if (text.length > configBytesMax)
     throw new SunwiseError('BAD_CONFIG', `${path} is too large for a configuration file`)
   try {
     return { path, content: JSON.parse(text) }
@@ -124,7 +124,7 @@ function contextOf(
   options: Readonly<Record<string, unknown>>,
   fallbacks: Partial<Record<SettingName, string>>,
 ): Omit<CommandContext, 'cleanup'> {
-  const configPath = options['config'] ?? terminal.environment[CONFIG_VARIABLE]?.trimEnd()
+  const configPath = options['config'] ?? terminal.environment[configVariable]?.trimEnd()
   refuseUrlAsPath('The configuration file', '<file>', configPath)
   const file = readConfig(typeof configPath === 'string' ? configPath : undefined)
   const { values, warnings } = resolveSettings({ flags: options, environment: terminal.environment, file, fallbacks })

@@ -23,12 +23,12 @@ export type ProgressState = {
   readonly elapsedMs?: number
 }
 
-const PARTIAL_BLOCKS = ['', '▏', '▎', '▍', '▌', '▋', '▊', '▉']
+const partialBlocks = ['', '▏', '▎', '▍', '▌', '▋', '▊', '▉']
 
 /** Returns a bar of `width` cells, filled to `share` (0 to 1) in steps of an eighth of a cell. */
 export function renderBar(share: number, width: number): string {
   const eighths = Math.round(Math.min(1, Math.max(0, share)) * width * 8)
-  const bar = '█'.repeat(eighths >> 3) + PARTIAL_BLOCKS[eighths & 7]!
+  const bar = '█'.repeat(eighths >> 3) + partialBlocks[eighths & 7]!
   return `▕${bar.padEnd(width)}▏`
 }
 
@@ -62,8 +62,8 @@ export function renderProgress(state: ProgressState, width: number, barWidth: nu
 }
 
 /** Milliseconds between updates on a terminal, and between lines elsewhere. */
-const REDRAW_MS = 100
-const LINE_MS = 10_000
+const redrawMs = 100
+const lineMs = 10_000
 
 /** Shows the progress until `stop`. */
 export class ProgressBar {
@@ -78,7 +78,7 @@ export class ProgressBar {
     const startedMs = performance.now()
     this.#state = () => ({ elapsedMs: performance.now() - startedMs, ...state() })
     this.#isTerminal = terminal.stderr.isTTY === true && terminal.environment['TERM'] !== 'dumb'
-    this.#timer = setInterval(() => this.#show(), this.#isTerminal ? REDRAW_MS : LINE_MS)
+    this.#timer = setInterval(() => this.#show(), this.#isTerminal ? redrawMs : lineMs)
     this.#timer.unref()
   }
 

@@ -8,7 +8,7 @@ import { isIPv6 } from 'node:net'
 import type { Address } from '../node/transport/peer-address.ts'
 
 /** Units are powers of 1024, as in Redis, PostgreSQL and the JVM. */
-const UNIT_PREFIXES = ['', 'k', 'm', 'g', 't']
+const unitPrefixes = ['', 'k', 'm', 'g', 't']
 
 /**
  * Parses a size such as `1048576`, `512mb` or `1.5GiB`. Returns bytes, or undefined if the text is
@@ -17,7 +17,7 @@ const UNIT_PREFIXES = ['', 'k', 'm', 'g', 't']
 export function parseBytes(text: string): number | undefined {
   const match = /^(\d{1,16}(?:\.\d{1,9})?) ?(?:([kmgt])i?)?b?$/i.exec(text)
   if (match === null) return undefined
-  const amount = Number(match[1]) * 1024 ** UNIT_PREFIXES.indexOf(match[2]?.toLowerCase() ?? '')
+  const amount = Number(match[1]) * 1024 ** unitPrefixes.indexOf(match[2]?.toLowerCase() ?? '')
   const whole = Math.round(amount)
   return Number.isSafeInteger(whole) && (whole > 0 || amount === 0) ? whole : undefined
 }

@@ -11,7 +11,7 @@
 import { durationExpected, parseDurationMs } from '../base/duration.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { suggestionFor } from '../base/suggestion.ts'
-import { SECRET_VARIABLES, withoutSecrets } from '../client/credentials.ts'
+import { secretVariables, withoutSecrets } from '../client/credentials.ts'
 import { ClusterLimits, ConfigDefaults, type KeyPairFiles, Limits, ThreadLimits } from '../config.ts'
 import {
   bucketNameRule,
@@ -383,7 +383,7 @@ export const SettingTable = Object.fromEntries(
  * The variable with the path of the configuration file. It is not a setting, so it is not in the
  * table.
  */
-export const CONFIG_VARIABLE = 'SUNWISE_CONFIG'
+export const configVariable = 'SUNWISE_CONFIG'
 
 /** Variables of other programs that begin with our prefix. They are ignored without a warning. */
 const foreignVariables = [
@@ -446,7 +446,7 @@ function ownVariablesOf(environment: SettingSources['environment']): {
   readonly variables: Readonly<Record<string, string>>
   readonly warnings: readonly string[]
 } {
-  const known: string[] = [CONFIG_VARIABLE, ...SECRET_VARIABLES, ...settingNames.map((name) => SettingTable[name].env)]
+  const known: string[] = [configVariable, ...secretVariables, ...settingNames.map((name) => SettingTable[name].env)]
   const variables: Record<string, string> = {}
   const warnings: string[] = []
   for (const [name, raw = ''] of Object.entries(environment)) {

@@ -74,14 +74,14 @@ export const needsNoNumber = ({ code, outcome }: SunwiseError): boolean =>
  * Maximum margin between the server's deadline and the client's, in milliseconds. It lets the
  * server's error reach the client in time.
  */
-const RESPONSE_MARGIN_MS = 250
+const responseMarginMs = 250
 
 /**
  * Returns the time limit for the server if the client waits `leftMs`. The server must give up
  * first, because its error says why it could not respond.
  */
 export function serverTimeoutMs(leftMs: number): number {
-  const timeoutMs = leftMs - Math.min(RESPONSE_MARGIN_MS, leftMs / 5)
+  const timeoutMs = leftMs - Math.min(responseMarginMs, leftMs / 5)
   // Rounded, so that most requests have the same query.
   return Math.max(1, Math.floor(timeoutMs > 1000 ? timeoutMs - (timeoutMs % 50) : timeoutMs))
 }

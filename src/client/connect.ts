@@ -39,9 +39,9 @@ export type { CallTrace, Durability, Outcome, QuorumLevel, Receipt }
 export { SunwiseError }
 
 /** Default maximum of connections per server. */
-const CONNECTIONS_MAX = 32
+const connectionsMaxDefault = 32
 /** Default maximum of attempts per request. With backoff, the deadline usually comes first. */
-const ATTEMPTS_MAX = 16
+const attemptsMaxDefault = 16
 
 /** The options of `connect`. @interface */
 export type ConnectOptions = Credentials & {
@@ -103,7 +103,7 @@ export function connect(first: unknown, others?: object): Client {
   if (timeoutMs !== undefined && !isTimeout(timeoutMs)) {
     throw new SunwiseError('BAD_CONFIG', `timeoutMs is ${timeoutMs}; expected a number up to ${Limits.timeoutMsMax}`)
   }
-  const { endpoints, connectionsMax = CONNECTIONS_MAX, attemptsMax = ATTEMPTS_MAX } = options
+  const { endpoints, connectionsMax = connectionsMaxDefault, attemptsMax = attemptsMaxDefault } = options
   const limits = { connectionsMax, attemptsMax, ...(timeoutMs && { timeoutMs }) }
   return new HttpStore(new HttpClient({ endpoint: endpoints, credentials: options, ...limits }))
 }

@@ -28,9 +28,9 @@ export type Credentials = {
 export type Environment = Readonly<Record<string, string | undefined>>
 
 /** Variables that hold secrets. They have no flag, because `ps` shows flags to every user. */
-export const SECRET_VARIABLES = ['SUNWISE_TOKEN', 'SUNWISE_PASSWORD'] as const
+export const secretVariables = ['SUNWISE_TOKEN', 'SUNWISE_PASSWORD'] as const
 
-const PEM_START = '-----BEGIN '
+const pemStart = '-----BEGIN '
 
 const refusal = (message: string): SunwiseError => new SunwiseError('BAD_CONFIG', message)
 
@@ -131,8 +131,8 @@ export function authorityOf(url: URL, given: Credentials, environment: Environme
   const ca = given.ca ?? variableOf(environment, 'SUNWISE_CA')
   if (ca === undefined) return undefined
   let pem = ArrayBuffer.isView(ca) ? new TextDecoder().decode(ca) : String(ca)
-  if (typeof ca === 'string' && !ca.includes(PEM_START)) pem = textIn(ca, 'certificate authority')!
-  if (pem.includes(`${PEM_START}CERTIFICATE`)) return pem
+  if (typeof ca === 'string' && !ca.includes(pemStart)) pem = textIn(ca, 'certificate authority')!
+  if (pem.includes(`${pemStart}CERTIFICATE`)) return pem
   throw refusal('The certificate authority holds no certificate; give the PEM file of the authority, such as ca.pem')
 }
 

@@ -23,23 +23,23 @@ import { performance, setImmediate } from '../os/real-time.ts'
 import type { HttpCall, LatencyClass } from './call.ts'
 import { Circuit } from './circuit.ts'
 import { authorityOf, authorizationOf, type Credentials, type Environment, withoutSecrets } from './credentials.ts'
-import { type Attempt, HttpConnection, PIPELINED_BODY_BYTES_MAX, type Target, type Tunnel } from './http-connection.ts'
+import { type Attempt, HttpConnection, pipelinedBodyBytesMax, type Target, type Tunnel } from './http-connection.ts'
 import { Liveness } from './liveness.ts'
 import type { HttpResponse } from './response-parser.ts'
 
 /** A request is late after `least` ms plus `factor` times the usual duration, or after `most` ms. */
-const LATE_MS = { least: 50, factor: 3, most: 1000 } as const
+const lateMs = { least: 50, factor: 3, most: 1000 } as const
 /**
  * Maximum requests, and size of their bodies, that wait for responses on one connection. The server
  * starts this many at once. Further ones would wait there, before their time limit begins.
  */
-const PIPELINE_MAX = { requests: 256, bytes: 256 * 1024 } as const
+const pipelineMax = { requests: 256, bytes: 256 * 1024 } as const
 /** Maximum connections of one pool until it is known whether the server pipelines. */
-const FIRST_CONNECTIONS_MAX = 2
+const firstConnectionsMax = 2
 /** A connection that was idle for longer is not used, because the server may be closing it. */
-const IDLE_MS_MAX = 25_000
+const idleMsMax = 25_000
 /** Time for which a server is believed to lack a quorum. The next request then finds out again. */
-const NO_QUORUM_MS = 1000
+const noQuorumMs = 1000
 
 /** The pool for one kind of request, with the requests that wait for a connection. */
 class Pool {
@@ -172,7 +172,7 @@ export class Endpoint {
     if (attempt.call.isProbe) return this.#sendProbe(attempt)
     const { isPipelined, isRead, body } = attempt.call
     let pool = isRepeat ? this.#repeatedGets : isRead ? this.#gets : this.#writes
-    if (isPipelined !== true || (body !== undefined && body.length > PIPELINED_BODY_BYTES_MAX)) pool = this.#others
+    if (isPipelined !== true || (body !== undefined && body.length > pipelinedBodyBytesMax)) pool = this.#others
     attempt.queue = pool.queue
     pool.queue.push(attempt)
     this.#schedule()
@@ -195,7 +195,7 @@ export class Endpoint {
     if (response === undefined) this.depth ??= 1
     else {
       const offered = /\bpipeline=([1-9]\d*)/.exec(response.header('keep-alive') ?? '')?.[1] ?? 1
-      this.depth = response.header('connection') === 'keep-alive' ? Math.min(PIPELINE_MAX.requests, Number(offered)) : 1
+      this.depth = response.header('connection') === 'keep-alive' ? Math.min(pipelineMax.requests, Number(offered)) : 1
     }
     this.#schedule()
   }
@@ -226,7 +226,7 @@ export class Endpoint {
 
   /** Call this when a request is given up whose connection has received nothing after `sinceMs`. */
   suspectSilence(sinceMs: number, nowMs: number): void {
-    if (nowMs - sinceMs >= LATE_MS.least) this.#silentSinceMs = Math.max(this.#silentSinceMs, sinceMs)
+    if (nowMs - sinceMs >= lateMs.least) this.#silentSinceMs = Math.max(this.#silentSinceMs, sinceMs)
   }
 
   #isSuspect(connection: HttpConnection): boolean {
@@ -235,7 +235,7 @@ export class Endpoint {
 
   /** Call this when the server has shown that it lacks a quorum. `partitions` is its list of them, if any. */
   recordNoQuorum(partitions: unknown, nowMs: number): void {
-    this.#noQuorumUntilMs = nowMs + NO_QUORUM_MS
+    this.#noQuorumUntilMs = nowMs + noQuorumMs
     this.#noQuorumIn = Array.isArray(partitions) ? new Set(partitions) : undefined
   }
 
@@ -313,7 +313,7 @@ export class Endpoint {
     let ofPool = 0
     let ofKind = 0
     for (const connection of this.#connections) {
-      const isStale = nowMs - connection.usedAtMs > IDLE_MS_MAX || this.#isSuspect(connection)
+      const isStale = nowMs - connection.usedAtMs > idleMsMax || this.#isSuspect(connection)
       if (connection.size === 0 && isStale) connection.close()
       if (connection.isClosed) continue
       open++
@@ -327,7 +327,7 @@ export class Endpoint {
     }
     if (open < this.#connections.length) this.#connections = this.#connections.filter(({ isClosed }) => !isClosed)
     if (ofKind >= this.#connectionsOfKindMax) return undefined
-    if (this.depth === undefined && pool.isPipelined && ofPool >= FIRST_CONNECTIONS_MAX) return undefined
+    if (this.depth === undefined && pool.isPipelined && ofPool >= firstConnectionsMax) return undefined
     if (idle === undefined) {
       if (open >= this.#connectionsMax) return undefined
       idle = new HttpConnection(this.#target, nowMs, this.#schedule)
@@ -343,12 +343,12 @@ function secureContextOf(ca: string | undefined): Target['secureContext'] {
 }
 
 function isFull(connection: HttpConnection, depth: number): boolean {
-  return connection.size >= depth || connection.bodyBytes >= PIPELINE_MAX.bytes
+  return connection.size >= depth || connection.bodyBytes >= pipelineMax.bytes
 }
 
 function isLate(connection: HttpConnection, nowMs: number): boolean {
-  if (connection.isConnecting) return nowMs - connection.openedAtMs > LATE_MS.most
+  if (connection.isConnecting) return nowMs - connection.openedAtMs > lateMs.most
   const { oldest, pool } = connection
   if (oldest === undefined) return false
-  return nowMs - oldest.sentAtMs > Math.min(LATE_MS.most, LATE_MS.least + LATE_MS.factor * pool!.usualMs)
+  return nowMs - oldest.sentAtMs > Math.min(lateMs.most, lateMs.least + lateMs.factor * pool!.usualMs)
 }

@@ -15,14 +15,7 @@ import type { Endpoint } from './endpoint.ts'
 import type { LoadBalancer } from './load-balancer.ts'
 import type { RequestAttempt } from './request.ts'
 import type { HttpResponse } from './response-parser.ts'
-import {
-  connectionLimitMs,
-  LAST_MOVE_MS,
-  LEAST_STALL_MS,
-  SENT_WRITE_MS,
-  STUCK_FACTOR,
-  StallLimit,
-} from './stall-limit.ts'
+import { connectionLimitMs, lastMoveMs, leastStallMs, StallLimit, sentWriteMs, stuckFactor } from './stall-limit.ts'
 
 export class Failover {
   readonly #endpoints: readonly Endpoint[]
@@ -95,7 +88,7 @@ export class Failover {
   /** Call this when an attempt moves to another server. */
   recordLeft({ request, call, endpoint }: RequestAttempt, nowMs: number): void {
     // Only a request for one key proves a stall. A batch or a list may be slow because of its size.
-    if (call.isPipelined && endpoint.progressAtMs[call.latencyClass!] < nowMs - LEAST_STALL_MS)
+    if (call.isPipelined && endpoint.progressAtMs[call.latencyClass!] < nowMs - leastStallMs)
       endpoint.circuit.stalled(nowMs)
     else endpoint.circuit.failed(nowMs)
     request.markTried(endpoint)
@@ -124,13 +117,13 @@ export class Failover {
     const kind = call.latencyClass
     // Without a usual duration, or the time to wait for it, a read keeps two thirds for another server.
     const thirdMs = request.timeoutMs / 3
-    if (call.isRead && (kind === undefined || thirdMs < LEAST_STALL_MS)) return waitedMs >= thirdMs
+    if (call.isRead && (kind === undefined || thirdMs < leastStallMs)) return waitedMs >= thirdMs
     if (kind === undefined) return false
     // Use the shortest limit for a read if other requests have already opened the server's circuit.
     const isKnownBad = call.isRead && endpoint.circuit.isOpen && request.moves === 0
-    const limitMs = isKnownBad ? LEAST_STALL_MS : this.#stallLimit.limitMs(kind, request.bytes, request.moves)
+    const limitMs = isKnownBad ? leastStallMs : this.#stallLimit.limitMs(kind, request.bytes, request.moves)
     if (waitedMs < limitMs) return false
-    return nowMs - endpoint.progressAtMs[kind] >= limitMs || (isSent && waitedMs >= STUCK_FACTOR * limitMs)
+    return nowMs - endpoint.progressAtMs[kind] >= limitMs || (isSent && waitedMs >= stuckFactor * limitMs)
   }
 
   /** Whether an attempt has waited too long for a byte, so that a new connection is worth trying. */
@@ -144,17 +137,17 @@ export class Failover {
     if (attempt.outcome !== 'none' && (attempt !== connection.oldest || connection.hasRepeats)) return false
     const stallMs = this.#stallLimit.limitMs(call.latencyClass ?? 'list', request.bytes, request.moves)
     const limitMs = connectionLimitMs(stallMs, request.timeoutMs)
-    return nowMs - attempt.progressAtMs >= Math.max(limitMs, attempt.outcome === 'none' ? 0 : SENT_WRITE_MS)
+    return nowMs - attempt.progressAtMs >= Math.max(limitMs, attempt.outcome === 'none' ? 0 : sentWriteMs)
   }
 }
 
 /** Whether `server` has served a request that began clearly later than the attempt. */
 function hasOvertaken(server: Endpoint, { request, progressAtMs }: RequestAttempt): boolean {
-  return server.liveness.workedAtMs >= progressAtMs + Math.min(LEAST_STALL_MS, request.timeoutMs / 3) / 2
+  return server.liveness.workedAtMs >= progressAtMs + Math.min(leastStallMs, request.timeoutMs / 3) / 2
 }
 
 function isWorthMoving({ request, call, progressAtMs }: RequestAttempt, target: Endpoint, nowMs: number): boolean {
   if (nowMs + target.liveness.roundTripMs >= request.deadlineMs) return false
   // A server without a quorum is fast, but a slow moment of the others must not degrade a request.
-  return nowMs - progressAtMs >= LAST_MOVE_MS || !target.lacksQuorum(nowMs, call)
+  return nowMs - progressAtMs >= lastMoveMs || !target.lacksQuorum(nowMs, call)
 }

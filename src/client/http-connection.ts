@@ -20,9 +20,9 @@ import { type HttpCall, serverTimeoutMs } from './call.ts'
 import { type HttpResponse, type ParseFailure, ResponseParser } from './response-parser.ts'
 
 /** Largest response that is read into memory. A larger one fails with RESPONSE_LIMIT. */
-const RESPONSE_BYTES_MAX = keyJsonBytesMax
+const responseBytesMax = keyJsonBytesMax
 /** Largest body that shares a connection with other requests. It is copied; larger ones are not. */
-export const PIPELINED_BODY_BYTES_MAX = 64 * 1024
+export const pipelinedBodyBytesMax = 64 * 1024
 
 /** All connections without TLS read into this buffer. The parser copies what it keeps. */
 let readBuffer: Buffer | undefined
@@ -148,7 +148,7 @@ export class HttpConnection {
     this.openedAtMs = nowMs
     this.usedAtMs = nowMs
     this.#parser = new ResponseParser(
-      RESPONSE_BYTES_MAX,
+      responseBytesMax,
       (response) => this.#onResponse(response),
       (failure) => this.#onUnreadable(failure),
       (response) => this.#onHead(response),
@@ -236,7 +236,7 @@ export class HttpConnection {
       const { method, path, body, sendsTimeout } = attempt.call
       text += `${method} ${pathPrefix}${path}${attempt.numberParameters}${sendsTimeout ? parametersOf(attempt, nowMs) : ''}${commonLines}${attempt.headerLines}\r\n`
       if (body === undefined || body.length === 0) continue
-      if (body.length <= PIPELINED_BODY_BYTES_MAX) {
+      if (body.length <= pipelinedBodyBytesMax) {
         text += Buffer.from(body.buffer, body.byteOffset, body.length).toString('latin1')
         continue
       }
@@ -299,7 +299,7 @@ export class HttpConnection {
     // A server sends a response without a request only before it closes the connection. One that
     // responds before it has read a body may never read the rest.
     const isSpoiled =
-      this.#sent.size === 0 && (this.#parser.isInResponse || this.#socket.writableLength > PIPELINED_BODY_BYTES_MAX)
+      this.#sent.size === 0 && (this.#parser.isInResponse || this.#socket.writableLength > pipelinedBodyBytesMax)
     if (isSpoiled || (this.hasAbandonedWrite && !this.isAwaited)) this.#closeUnprocessed()
     else this.#onChange()
     return true
@@ -361,7 +361,7 @@ export class HttpConnection {
     const [code, message]: [ErrorCode, string] =
       failure === 'malformed'
         ? ['INTERNAL', `The server at ${origin} does not speak HTTP`]
-        : ['RESPONSE_LIMIT', `The response is larger than ${RESPONSE_BYTES_MAX} bytes`]
+        : ['RESPONSE_LIMIT', `The response is larger than ${responseBytesMax} bytes`]
     for (const attempt of this.close()) {
       if (attempt === oldest) fail(attempt, code, message)
       else fail(attempt, 'NOT_READY', cut)

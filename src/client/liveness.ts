@@ -3,9 +3,9 @@
  * Suppose that A and B are probed together, and B responds after two seconds. If A has still sent
  * nothing a moment later, it is *silent*, until its next response. If both are equally slow, neither is.
  */
-import { LEAST_STALL_MS } from './stall-limit.ts'
+import { leastStallMs } from './stall-limit.ts'
 
-const NEVER = Number.POSITIVE_INFINITY
+const neverMs = Number.POSITIVE_INFINITY
 
 export class Liveness {
   /** When the last response of any kind arrived. */
@@ -13,13 +13,13 @@ export class Liveness {
   /** When the latest request began that the server has served. It was working after that time. */
   workedAtMs = Number.NEGATIVE_INFINITY
   /** When the first probe since the last response began. */
-  awaitedSinceMs = NEVER
+  awaitedSinceMs = neverMs
   /** When the latest probe began, and whether it is in progress. */
   probedAtMs = Number.NEGATIVE_INFINITY
   isProbing = false
   /** Duration of the latest probe that got a response. */
   roundTripMs = 0
-  #silentFromMs = NEVER
+  #silentFromMs = neverMs
 
   isSilent(nowMs: number): boolean {
     return nowMs >= this.#silentFromMs
@@ -34,16 +34,16 @@ export class Liveness {
   probeEnded(hasResponse: boolean, nowMs: number): void {
     this.isProbing = false
     if (hasResponse) this.roundTripMs = nowMs - this.probedAtMs
-    else if (this.awaitedSinceMs !== NEVER) this.#silentFromMs = nowMs
+    else if (this.awaitedSinceMs !== neverMs) this.#silentFromMs = nowMs
   }
 
   responded(nowMs: number): void {
     this.respondedAtMs = nowMs
-    this.awaitedSinceMs = this.#silentFromMs = NEVER
+    this.awaitedSinceMs = this.#silentFromMs = neverMs
   }
 
   /** Call this when another server has served a request that began at `startedAtMs`. */
   otherWorked(startedAtMs: number, nowMs: number): void {
-    if (startedAtMs >= this.awaitedSinceMs) this.#silentFromMs = Math.min(this.#silentFromMs, nowMs + LEAST_STALL_MS)
+    if (startedAtMs >= this.awaitedSinceMs) this.#silentFromMs = Math.min(this.#silentFromMs, nowMs + leastStallMs)
   }
 }

@@ -23,7 +23,7 @@ import type { HttpResponse } from './response-parser.ts'
 import { identityIn, type Ring, replicasOf, ringIn } from './ring-routes.ts'
 
 /** Usual and minimum interval between refreshes of the ring while there are requests. */
-const RING_AGE_MS = { usual: 10_000, least: 250 } as const
+const ringAgeMs = { usual: 10_000, least: 250 } as const
 const noReplicas: readonly string[] = []
 
 /** Sends one request. Returns undefined if it fails. With `probeMs` as its time limit, it gets a new connection. */
@@ -148,7 +148,7 @@ export class LoadBalancer {
   }
 
   refreshRingSoon(): void {
-    this.#ringDueAtMs = Math.min(this.#ringDueAtMs, performance.now() + RING_AGE_MS.least)
+    this.#ringDueAtMs = Math.min(this.#ringDueAtMs, performance.now() + ringAgeMs.least)
   }
 
   /**
@@ -160,7 +160,7 @@ export class LoadBalancer {
     for (const endpoint of this.#endpoints) if (endpoint.circuit.claimProbe(nowMs)) void this.#probeCircuit(endpoint)
     if (this.#isFetchingRing || nowMs < this.#ringDueAtMs) return
     this.#isFetchingRing = true
-    this.#ringDueAtMs = nowMs + RING_AGE_MS.usual
+    this.#ringDueAtMs = nowMs + ringAgeMs.usual
     void this.#fetchRing().finally(() => {
       this.#isFetchingRing = false
     })

@@ -12,9 +12,9 @@ import type { Request } from './request.ts'
 import type { HttpResponse } from './response-parser.ts'
 
 /** Bounds of the random pause before a retry. It doubles each time. */
-const RETRY_PAUSE_MS = { first: 50, max: 2_000 } as const
+const pauseBoundsMs = { first: 50, max: 2_000 } as const
 /** With this much time left, a retry at another server is always worth starting. */
-const RETRY_MS_MAX = 500
+const retryMsMax = 500
 
 /** A failed attempt, and what is left for the next one. */
 export type AttemptFailure = {
@@ -37,13 +37,13 @@ export const isAway = ({ code }: SunwiseError): boolean =>
 export function retryPauseMs(request: History, failure: AttemptFailure, random: number): number | undefined {
   if (request.attempts >= request.attemptsMax || !isRetryable(request, failure)) return undefined
   const { error, response, isElsewhere } = failure
-  let pauseMs = random * backoffDelay(RETRY_PAUSE_MS, request.attempts)
+  let pauseMs = random * backoffDelay(pauseBoundsMs, request.attempts)
   if (!isElsewhere) pauseMs += 1000 * Math.max(0, numberIn(response?.header('retry-after')) ?? 0)
   else if (isAway(error) || isBadCertificate(failure)) pauseMs = 0
   // An attempt that cannot finish in time would only replace a known failure with a timeout of
   // unknown outcome.
   let neededMs = 2 * failure.durationMs
-  if (isElsewhere) neededMs = request.call.isRead ? 0 : Math.min(neededMs, RETRY_MS_MAX)
+  if (isElsewhere) neededMs = request.call.isRead ? 0 : Math.min(neededMs, retryMsMax)
   return pauseMs + neededMs < failure.leftMs ? pauseMs : undefined
 }
 

@@ -4,28 +4,28 @@
  * finishes no quorum. So progress is a success of the same kind of request, and nothing else.
  */
 import { backoffDelay } from '../base/backoff.ts'
-import { BYTES_PER_MS } from '../base/transfer-time.ts'
+import { bytesPerMs } from '../base/transfer-time.ts'
 import type { LatencyClass } from './call.ts'
 
 /**
  * Minimum wait before a request moves to another server. It exceeds the server's `pauseMsMin`, so
  * that the server notices every pause that makes a client leave.
  */
-export const LEAST_STALL_MS = 250
+export const leastStallMs = 250
 /** A request waits this many times its limit at a server that makes progress with other requests. */
-export const STUCK_FACTOR = 4
+export const stuckFactor = 4
 /** Multiple of the usual duration, for slow disks and distant servers. */
-const USUAL_FACTOR = 3
+const usualFactor = 3
 /**
  * After this many moves of one request, all servers are probably slow, and the request stays where
  * it is, unless its server is silent.
  */
-const MOVES_MAX = 2
+const movesMax = 2
 /**
  * Least limit for the last move of a write. In a strong bucket, all healthy servers are silent while
  * they replace a leader. An earlier move could leave the write at an isolated leader for good.
  */
-export const LAST_MOVE_MS = 1000
+export const lastMoveMs = 1000
 
 /**
  * Returns how long a request waits on a silent connection before it moves to a new one. The server
@@ -33,14 +33,14 @@ export const LAST_MOVE_MS = 1000
  * and `timeoutMs` the time limit of the call.
  */
 export function connectionLimitMs(stallMs: number, timeoutMs: number): number {
-  return Math.max(stallMs, Math.min(LAST_MOVE_MS, timeoutMs / 4))
+  return Math.max(stallMs, Math.min(lastMoveMs, timeoutMs / 4))
 }
 
 /**
  * A write that was sent stays on its connection at least this long. A server may wait a second for
  * its replicas before it refuses a write, and a move would turn that refusal into an unknown outcome.
  */
-export const SENT_WRITE_MS = 2000
+export const sentWriteMs = 2000
 
 export class StallLimit {
   /** Moving averages over all servers. 0 until the first success. */
@@ -57,15 +57,15 @@ export class StallLimit {
    * most of the call's `timeoutMs` must remain for the probes and another attempt.
    */
   quietMs(kind: LatencyClass, timeoutMs: number): number {
-    return Math.max(LEAST_STALL_MS, Math.min(USUAL_FACTOR * this.#usualMs[kind], timeoutMs / 10))
+    return Math.max(leastStallMs, Math.min(usualFactor * this.#usualMs[kind], timeoutMs / 10))
   }
 
   /** Returns the limit for a request that has left `moves` servers already. */
   limitMs(kind: LatencyClass, bodyBytes: number, moves: number): number {
-    if (moves >= MOVES_MAX) return Number.POSITIVE_INFINITY
-    const first = Math.max(LEAST_STALL_MS, USUAL_FACTOR * this.#usualMs[kind]) + bodyBytes / BYTES_PER_MS
+    if (moves >= movesMax) return Number.POSITIVE_INFINITY
+    const first = Math.max(leastStallMs, usualFactor * this.#usualMs[kind]) + bodyBytes / bytesPerMs
     const limitMs = backoffDelay({ first, max: Number.POSITIVE_INFINITY }, moves)
     const mayWrite = kind === 'write' || kind === 'batch'
-    return mayWrite && moves === MOVES_MAX - 1 ? Math.max(LAST_MOVE_MS, limitMs) : limitMs
+    return mayWrite && moves === movesMax - 1 ? Math.max(lastMoveMs, limitMs) : limitMs
   }
 }

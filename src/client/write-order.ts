@@ -17,9 +17,9 @@ import type { Endpoint } from './endpoint.ts'
 import type { Attempt, HttpConnection } from './http-connection.ts'
 
 /** Size of the hash table. A power of two. */
-const SLOTS = 1024
+const slotCount = 1024
 /** Maximum unsettled writes of a round. */
-const ROUND_SIZE_MAX = 128
+const roundSizeMax = 128
 
 type Round = { size: number; hasStarted: boolean }
 
@@ -74,7 +74,7 @@ export class WriteOrder<Request extends Ordered<Request>> {
    * The latest write of each key. A `Map` would replace its table all the time, and the old tables
    * would keep settled requests alive until a major collection.
    */
-  readonly #slots = new Array<Place<Request> | undefined>(SLOTS).fill(undefined)
+  readonly #slots = new Array<Place<Request> | undefined>(slotCount).fill(undefined)
   readonly #start: (request: Request) => void
 
   /** Calls `start` for a write that has waited. */
@@ -93,7 +93,7 @@ export class WriteOrder<Request extends Ordered<Request>> {
     this.#setLatest(place)
     freeFrom(place)
     const latest = place.earlier?.round
-    place.round = latest !== undefined && latest.size < ROUND_SIZE_MAX ? latest : { size: 0, hasStarted: !latest }
+    place.round = latest !== undefined && latest.size < roundSizeMax ? latest : { size: 0, hasStarted: !latest }
     place.round.size++
     return place.round.hasStarted
   }
@@ -134,7 +134,7 @@ export class WriteOrder<Request extends Ordered<Request>> {
   }
 
   #takeLatest(hash: number): Place<Request> | undefined {
-    const slot = hash & (SLOTS - 1)
+    const slot = hash & (slotCount - 1)
     let before: Place<Request> | undefined
     let place = this.#slots[slot]
     for (; place !== undefined && place.hash !== hash; place = place.nextInSlot) before = place
@@ -146,7 +146,7 @@ export class WriteOrder<Request extends Ordered<Request>> {
   }
 
   #setLatest(place: Place<Request>): void {
-    const slot = place.hash & (SLOTS - 1)
+    const slot = place.hash & (slotCount - 1)
     place.nextInSlot = this.#slots[slot]
     this.#slots[slot] = place
   }

@@ -8,7 +8,7 @@ import { HttpSender } from '../../src/client/http-sender.ts'
 import { listen } from '../support/listen.ts'
 import { FakeServer } from './fake-server.ts'
 
-const PAUSED = Number.POSITIVE_INFINITY
+const pausedMs = Number.POSITIVE_INFINITY
 const key = Uint8Array.of(1)
 const read = { method: 'GET', path: '/call', isRead: true, accepted: [200], options: {} } as const
 const write = { ...read, method: 'POST', isRead: false } as const
@@ -32,8 +32,8 @@ async function start(held: AsyncDisposableStack, delaysMs: readonly number[], ti
     const link = createServer((front) => {
       const back = dial(Number(new URL(server.origin).port), '127.0.0.1').on('error', () => {})
       front.on('error', () => {}).on('close', () => back.destroy())
-      front.on('data', (bytes) => delaysMs[index] !== PAUSED && back.write(bytes))
-      back.on('data', (bytes) => delaysMs[index] !== PAUSED && setTimeout(() => front.write(bytes), delaysMs[index]))
+      front.on('data', (bytes) => delaysMs[index] !== pausedMs && back.write(bytes))
+      back.on('data', (bytes) => delaysMs[index] !== pausedMs && setTimeout(() => front.write(bytes), delaysMs[index]))
     })
     held.defer(() => void link.close())
     endpoints.push(`http://127.0.0.1:${await listen(link)}`)
@@ -49,7 +49,7 @@ test('Every kind of call finds the one slow server among paused ones (slow)', { 
     const delaysMs = Array<number>(7).fill(0)
     const { sender } = await start(held, delaysMs)
     if (isWarm) for (const _ of delaysMs) await sender.call(call)
-    delaysMs.fill(PAUSED)[5] = 700
+    delaysMs.fill(pausedMs)[5] = 700
     await Promise.all([1, 2, 3].map(() => sender.call(call)))
   }
   await Promise.all(
@@ -65,7 +65,7 @@ test('A call returns to a server that it has left, if the next one pauses (slow)
   const delaysMs = [0, 0]
   const { server, sender } = await start(held, delaysMs)
   server.intercept = async (_, response) => {
-    if (server.requests.length === 2) delaysMs[1] = PAUSED
+    if (server.requests.length === 2) delaysMs[1] = pausedMs
     if (server.requests.length > 2) response.end(await delay(300, '{}'))
     return true
   }

@@ -12,8 +12,8 @@ import { createServer as createSecureServer } from 'node:https'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { ErrorTable } from '../../src/base/errors.ts'
-import { CONFIG_VARIABLE, type SettingName, SettingTable } from '../../src/cli/settings.ts'
-import { SECRET_VARIABLES } from '../../src/client/credentials.ts'
+import { configVariable, type SettingName, SettingTable } from '../../src/cli/settings.ts'
+import { secretVariables } from '../../src/client/credentials.ts'
 import { isLoopback } from '../../src/os/address.ts'
 import { createCertificate, pemOf } from '../support/certificates.ts'
 import { lacksProgram } from '../support/facilities.ts'
@@ -64,11 +64,7 @@ function variablesOfFile(text: string): Record<string, string> {
 }
 
 test('Deploy: every Sunwise variable and flag in the files exists', () => {
-  const variables: string[] = [
-    CONFIG_VARIABLE,
-    ...SECRET_VARIABLES,
-    ...Object.values(SettingTable).map(({ env }) => env),
-  ]
+  const variables: string[] = [configVariable, ...secretVariables, ...Object.values(SettingTable).map(({ env }) => env)]
   const flags: string[] = Object.values(SettingTable).map(({ flag }) => flag)
   const files = readdirSync(join(root, 'deploy'), { recursive: true, withFileTypes: true }).filter((file) =>
     file.isFile(),

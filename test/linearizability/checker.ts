@@ -143,7 +143,7 @@ const valueName = (key: string, value: string | null | undefined): string => JSO
 const countersOf = (calls: readonly Call[]): Set<string> =>
   new Set(calls.flatMap(({ operations }) => operations.filter(({ op }) => op === 'increment').map(({ key }) => key)))
 
-const UNREAD = '(unread)'
+const unreadValue = '(unread)'
 
 /** Makes all values equal that no call has read, since no response tells them apart. */
 function withEqualUnreadValues(calls: readonly Call[]): readonly Call[] {
@@ -151,11 +151,11 @@ function withEqualUnreadValues(calls: readonly Call[]): readonly Call[] {
   const read = new Set(
     calls.flatMap(({ outcome }) => (outcome.kind === 'ok' ? outcome.results.map(({ value }) => value) : [])),
   )
-  if (read.has(UNREAD)) return calls
+  if (read.has(unreadValue)) return calls
   return calls.map((call) => ({
     ...call,
     operations: call.operations.map((each) =>
-      each.op === 'put' && !counters.has(each.key) && !read.has(each.value) ? { ...each, value: UNREAD } : each,
+      each.op === 'put' && !counters.has(each.key) && !read.has(each.value) ? { ...each, value: unreadValue } : each,
     ),
   }))
 }
@@ -260,7 +260,7 @@ type Branch = {
 }
 
 /** Number of earlier positions to revisit whenever the work on one position doubles. */
-const BACKTRACK_PER_DOUBLING = 4
+const backtrackPerDoubling = 4
 
 type Attempt = { readonly select: (calls: readonly Entry[]) => readonly Entry[]; readonly ignoresExpiry: boolean }
 
@@ -270,7 +270,7 @@ type Attempt = { readonly select: (calls: readonly Entry[]) => readonly Entry[];
  * Those of an existing value have the same effect whatever their expiry, so one choice among them is tried
  * before all their subsets.
  */
-const ATTEMPTS: readonly Attempt[] = [
+const attempts: readonly Attempt[] = [
   { select: (calls) => calls.slice(-2), ignoresExpiry: false },
   { select: (calls) => calls.filter(onlyIncrements), ignoresExpiry: true },
   { select: (calls) => calls.slice(-5), ignoresExpiry: false },
@@ -310,7 +310,7 @@ class Search {
     /** Sorted by priority, highest last. */
     const frontier: Branch[] = []
     const enqueue = (branch: Branch): void => {
-      branch.priority = branch.position.placed - BACKTRACK_PER_DOUBLING * Math.log2(1 + branch.steps)
+      branch.priority = branch.position.placed - backtrackPerDoubling * Math.log2(1 + branch.steps)
       frontier.splice(frontier.findLastIndex(({ priority }) => priority <= branch.priority) + 1, 0, branch)
     }
     const visit = (position: Position): void => {
@@ -401,7 +401,7 @@ class Search {
     for (const [entry, state] of moves) yield this.#place(from, entry, state)
 
     let groups = candidates.map((entry) => ({ entry, related: relatedCalls(from.optional, entry) }))
-    for (const { select, ignoresExpiry } of ATTEMPTS) {
+    for (const { select, ignoresExpiry } of attempts) {
       yield* inTurns(groups.map(({ entry, related }) => this.#placeAfter(from, select(related), entry, ignoresExpiry)))
       if (!ignoresExpiry) groups = groups.filter(({ related }) => select(related).length < related.length)
     }

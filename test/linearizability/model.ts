@@ -69,7 +69,7 @@ type Cell = {
 export type State = Readonly<Record<string, Cell>>
 
 const absent = (etag: string): Cell => ({ value: null, etag, isSeen: false, expiry: undefined })
-const NEVER_WRITTEN = absent('')
+const neverWritten = absent('')
 
 export const isWrite = ({ op }: Operation): boolean => op !== 'get' && op !== 'check'
 
@@ -80,7 +80,7 @@ export const isWrite = ({ op }: Operation): boolean => op !== 'get' && op !== 'c
 export function apply(state: State, call: Call, until: number): State[] {
   let states = [state]
   for (const key of new Set(call.operations.map((operation) => operation.key))) {
-    const { expiry, etag } = state[key] ?? NEVER_WRITTEN
+    const { expiry, etag } = state[key] ?? neverWritten
     if (expiry === undefined || until < expiry.earliest) continue
     const expired = states.map((each) => ({ ...each, [key]: absent(etag) }))
     states = call.startedAt > expiry.latest ? expired : [...states, ...expired]
@@ -94,8 +94,8 @@ function run(state: State, call: Call, index: number, unwritten: State): State[]
   const operation = call.operations[index]
   if (operation === undefined) return [state]
   const { key } = operation
-  const cell = state[key] ?? NEVER_WRITTEN
-  const isOwn = cell !== (unwritten[key] ?? NEVER_WRITTEN)
+  const cell = state[key] ?? neverWritten
+  const isOwn = cell !== (unwritten[key] ?? neverWritten)
 
   if (outcome.kind === 'refused' && outcome.operation === index) {
     // The ETag of a write that is rolled back means nothing.
@@ -115,7 +115,7 @@ function run(state: State, call: Call, index: number, unwritten: State): State[]
 }
 
 function withCell(state: State, key: string, cell: Cell): State {
-  return cell === (state[key] ?? NEVER_WRITTEN) ? state : { ...state, [key]: cell }
+  return cell === (state[key] ?? neverWritten) ? state : { ...state, [key]: cell }
 }
 
 /** Returns the cell once its value was seen with `etag`, or undefined if it cannot have that one. */

@@ -40,9 +40,9 @@ type Row = { readonly partition: number; readonly key: Uint8Array; readonly byte
 type Flight = { readonly bytes: number; readonly partition: number | undefined; readonly ended: Promise<void> }
 
 /** Each page becomes a table, and waits in the memory of its replicas until then. */
-const PAGE_BYTES = { min: 1024 * 1024, max: 2 * 1024 * 1024 } as const
-const PAGES_MAX = RepairLimits.ingestsMax
-export const RETRY_PAUSE_MS = { first: 50, max: 2_000 } as const
+const pageBytes = { min: 1024 * 1024, max: 2 * 1024 * 1024 } as const
+const pagesMax = RepairLimits.ingestsMax
+export const retryPauseMs = { first: 50, max: 2_000 } as const
 /** Errors that would meet all further rows too, although a retry does not help. */
 const fatalErrors: readonly ErrorCode[] = ['BUCKET_NOT_FOUND', 'STORE_FULL']
 
@@ -72,7 +72,7 @@ export class RowSender {
   readonly #flights = new Set<Flight>()
   #gathered: Row[] = []
   /** The number of pages that may be in flight. */
-  #window: number = PAGES_MAX
+  #window: number = pagesMax
   #progressMs = 0
   #fatal: unknown
 
@@ -86,7 +86,7 @@ export class RowSender {
       for (const { value } of values) this.#options.checkValueBytes(value.length)
       this.#gathered.push({ partition: partitionOfKey(key), key, bytes: page.subarray(start, end) })
     })
-    if (this.#gathered.length >= rowsWrittenMax || sizeOfRows(this.#gathered) >= PAGE_BYTES.min) await this.#flush()
+    if (this.#gathered.length >= rowsWrittenMax || sizeOfRows(this.#gathered) >= pageBytes.min) await this.#flush()
   }
 
   /** Sends the last rows, and waits for all responses. @throws if the store has failed as a whole */
@@ -111,7 +111,7 @@ export class RowSender {
   #hasCapacity(bytes: number): boolean {
     const { size } = this.#flights
     const total = this.#flights.values().reduce((sum, flight) => sum + flight.bytes, bytes)
-    return size === 0 || (size + 1 <= this.#window && total <= this.#window * PAGE_BYTES.max)
+    return size === 0 || (size + 1 <= this.#window && total <= this.#window * pageBytes.max)
   }
 
   #start(rows: readonly Row[], bytes: number): void {
@@ -136,7 +136,7 @@ export class RowSender {
     if (error === undefined) return
     this.#window = 1
     if (performance.now() - this.#progressMs > this.#options.patienceMs) throw error
-    await delay(backoffDelay(RETRY_PAUSE_MS, failures) * (0.5 + Math.random()))
+    await delay(backoffDelay(retryPauseMs, failures) * (0.5 + Math.random()))
     const parts = error.code === 'TIMEOUT' ? halvesOf(left) : [left]
     for (const part of parts) await this.#send(part, left.length < rows.length ? 0 : failures + 1)
   }
@@ -146,7 +146,7 @@ export class RowSender {
     const beganMs = performance.now()
     const page = Buffer.concat(rows.map(({ bytes }) => bytes))
     // A large row cannot be halved, so it gets the time of as many pages as it would fill.
-    const timeoutMs = (this.#options.patienceMs / 2) * Math.ceil(page.length / PAGE_BYTES.max)
+    const timeoutMs = (this.#options.patienceMs / 2) * Math.ceil(page.length / pageBytes.max)
     let response: RowsResponse
     try {
       response = await this.#options.post(page, timeoutMs)
@@ -160,9 +160,9 @@ export class RowSender {
       return { left: [] }
     }
     const rest = this.#settle(rows, response)
-    this.#window = response.isCongested ? 1 : Math.min(PAGES_MAX, this.#window + 1 / this.#window)
+    this.#window = response.isCongested ? 1 : Math.min(pagesMax, this.#window + 1 / this.#window)
     // Leave at least half of the time to the other clients.
-    if (response.isCongested) await delay(Math.min(performance.now() - beganMs, RETRY_PAUSE_MS.max))
+    if (response.isCongested) await delay(Math.min(performance.now() - beganMs, retryPauseMs.max))
     return rest
   }
 
@@ -193,6 +193,6 @@ function halvesOf(rows: readonly Row[]): (readonly Row[])[] {
 /** Halves rows until each part fits into a page, or is one row. */
 function pagesOf(rows: readonly Row[]): (readonly Row[])[] {
   if (rows.length === 0) return []
-  const fits = rows.length === 1 || (rows.length <= rowsWrittenMax && sizeOfRows(rows) <= PAGE_BYTES.max)
+  const fits = rows.length === 1 || (rows.length <= rowsWrittenMax && sizeOfRows(rows) <= pageBytes.max)
   return fits ? [rows] : halvesOf(rows).flatMap(pagesOf)
 }

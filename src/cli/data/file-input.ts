@@ -6,9 +6,9 @@ import { createGunzip } from 'node:zlib'
 import { SunwiseError } from '../../base/errors.ts'
 import { directoryError } from './unsupported-files.ts'
 
-const CHUNK_BYTES = 256 * 1024
+const chunkBytes = 256 * 1024
 /** Enough to recognize every format. */
-const HEAD_BYTES = 4096
+const headBytes = 4096
 
 type Peeked = {
   /** The first bytes, as Latin-1. */
@@ -33,7 +33,7 @@ export async function openFileInput(file: string, stdin: Readable): Promise<File
   const handle = file === '-' ? undefined : held.use(await open(file))
   const stats = await handle?.stat()
   if (stats?.isDirectory()) throw directoryError(file)
-  const stream = handle?.createReadStream({ highWaterMark: CHUNK_BYTES, autoClose: false }) ?? stdin
+  const stream = handle?.createReadStream({ highWaterMark: chunkBytes, autoClose: false }) ?? stdin
   // An open pipe would keep the process alive.
   held.defer(() => void stream.destroy())
   let bytes = 0
@@ -59,11 +59,11 @@ export async function openFileInput(file: string, stdin: Readable): Promise<File
 async function peek(source: AsyncGenerator<Buffer>): Promise<Peeked> {
   const first: Buffer[] = []
   let head = ''
-  while (head.length < HEAD_BYTES) {
+  while (head.length < headBytes) {
     const { done, value } = await source.next()
     if (done) break
     first.push(value)
-    head += value.toString('latin1', 0, HEAD_BYTES - head.length)
+    head += value.toString('latin1', 0, headBytes - head.length)
   }
   async function* all(): AsyncGenerator<Buffer> {
     yield* first.splice(0)
@@ -76,7 +76,7 @@ async function peek(source: AsyncGenerator<Buffer>): Promise<Peeked> {
 async function* gunzip(packed: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
   try {
     // A failure of any part destroys the last stream, and so ends this loop.
-    yield* pipeline(packed, createGunzip({ chunkSize: CHUNK_BYTES }), () => {})
+    yield* pipeline(packed, createGunzip({ chunkSize: chunkBytes }), () => {})
   } catch (cause) {
     const { code, message } = cause as NodeJS.ErrnoException
     if (!code?.startsWith('Z_')) throw cause

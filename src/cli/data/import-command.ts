@@ -19,9 +19,9 @@ import type { ImportSource, SkipReason, SourceItem } from './import-source.ts'
 import { Importer } from './importer.ts'
 
 /** Number of problems that are printed. Further ones are only counted. */
-const PROBLEMS_SHOWN = 10
+const problemsShown = 10
 /** How long temporarily refused records are retried. */
-const RETRY_MS = 60_000
+const retryMs = 60_000
 
 async function openSource(context: CommandContext, name: string, client: HttpClient): Promise<ImportSource> {
   // Treat any URL as a Redis server. The error for a missing file would show the URL's password.
@@ -51,7 +51,7 @@ export async function importCommand(context: CommandContext, sourceName: string)
   const importer = new Importer(client, {
     ...source.importerOptions,
     concurrency,
-    retryMs: RETRY_MS,
+    retryMs,
     onResult: (ordinal, { key }, error) => {
       if (error !== undefined) showProblem(`${source.nameOf(ordinal, key)}: ${error.message} (${error.code})`)
     },
@@ -65,8 +65,8 @@ export async function importCommand(context: CommandContext, sourceName: string)
   }))
   const showProblem = (text: string): void => {
     shown++
-    if (shown <= PROBLEMS_SHOWN) progress.note(text)
-    else if (shown === PROBLEMS_SHOWN + 1) progress.note('further problems are only counted')
+    if (shown <= problemsShown) progress.note(text)
+    else if (shown === problemsShown + 1) progress.note('further problems are only counted')
   }
   const take = async (ordinal: number, item: SourceItem): Promise<void> => {
     seen.read++

@@ -40,7 +40,7 @@ export type Envelope = {
 }
 
 /** No more of the text after an array is read. */
-const TRAILER_BYTES_MAX = 64 * 1024
+const trailerBytesMax = 64 * 1024
 
 /** Call `push` for each chunk and then `end`. Each call returns the pieces that it completed. */
 export class ImportReader {
@@ -67,7 +67,7 @@ export class ImportReader {
 
   /** Whether further input would be ignored. */
   get isStopped(): boolean {
-    return this.#trailer === undefined ? this.splitter.isStopped : this.#trailer.length >= TRAILER_BYTES_MAX
+    return this.#trailer === undefined ? this.splitter.isStopped : this.#trailer.length >= trailerBytesMax
   }
 
   /** Returns the pieces that end in `chunk`. The reader then owns `chunk`. */
@@ -75,8 +75,7 @@ export class ImportReader {
     let rest = chunk.subarray(this.#bytesToSkip)
     this.#bytesToSkip -= chunk.length - rest.length
     if (this.#trailer === undefined) rest = rest.subarray(this.splitter.push(rest) - 1)
-    if (this.#trailer !== undefined)
-      this.#trailer += rest.toString('latin1', 0, TRAILER_BYTES_MAX - this.#trailer.length)
+    if (this.#trailer !== undefined) this.#trailer += rest.toString('latin1', 0, trailerBytesMax - this.#trailer.length)
     return this.#pieces.splice(0)
   }
 

@@ -50,14 +50,14 @@ export type ParsedRecord =
   | { readonly kind: 'expired' }
   | { readonly kind: 'problem'; readonly problem: string }
 
-const VALUE_MEMBERS = ['value', 'value64', 'contentType', 'ttl', 'expiresAtMs']
-const MEMBERS = ['key', 'key64', ...VALUE_MEMBERS, 'etag', 'siblings']
+const valueMembers = ['value', 'value64', 'contentType', 'ttl', 'expiresAtMs']
+const recordMembers = ['key', 'key64', ...valueMembers, 'etag', 'siblings']
 /** Deeper nesting is refused before JSON.parse runs. DynamoDB has 32 levels, and its JSON two for each. */
-const DEPTH_MAX = 72
+const depthMax = 72
 
 export const problem = (text: string): ParsedRecord => ({ kind: 'problem', problem: text })
 
-/** Whether brackets nest deeper than `DEPTH_MAX`. Ignores brackets in strings. */
+/** Whether brackets nest deeper than `depthMax`. Ignores brackets in strings. */
 function isTooDeep(text: string): boolean {
   let depth = 0
   for (let at = 0; at < text.length; at++) {
@@ -65,7 +65,7 @@ function isTooDeep(text: string): boolean {
     if (code === 0x22) {
       for (at++; at < text.length && text.charCodeAt(at) !== 0x22; at++) if (text.charCodeAt(at) === 0x5c) at++
     } else if (code === 0x7b || code === 0x5b) {
-      if (++depth > DEPTH_MAX) return true
+      if (++depth > depthMax) return true
     } else if (code === 0x7d || code === 0x5d) depth--
   }
   return false
@@ -150,8 +150,8 @@ function valueIn(members: Members, text: string | undefined): ImportValue | stri
 }
 
 function siblingIn(sibling: unknown): ImportValue | string {
-  const isValid = isObject(sibling) && Object.keys(sibling).every((name) => VALUE_MEMBERS.includes(name))
-  return isValid ? valueIn(sibling, undefined) : `a sibling may have only the fields ${VALUE_MEMBERS.join(', ')}`
+  const isValid = isObject(sibling) && Object.keys(sibling).every((name) => valueMembers.includes(name))
+  return isValid ? valueIn(sibling, undefined) : `a sibling may have only the fields ${valueMembers.join(', ')}`
 }
 
 export function keyProblem(key: Uint8Array): string | undefined {
@@ -185,7 +185,7 @@ export function keyedBy(fields: readonly string[], text: string, members: Member
 export function parseJsonRecord(bytes: Uint8Array): JsonRecord | string {
   const text = textOfBytes(bytes)
   if (text === undefined) return 'is not UTF-8'
-  if (isTooDeep(text)) return `is nested deeper than ${DEPTH_MAX}`
+  if (isTooDeep(text)) return `is nested deeper than ${depthMax}`
   const members = tryParseJson(text)
   if (members === undefined) return 'is not JSON'
   return isObject(members) ? { text, members } : 'is not a JSON object'
@@ -208,16 +208,16 @@ export const isExpiryName = (name: string): boolean => /expir/i.test(name) || /(
  */
 function adviceFor(name: string, members: Members): string {
   const has = (pattern: RegExp): boolean => Object.keys(members).some((other) => pattern.test(other))
-  if (!has(/^key(64)?$/i) || !has(/^value(64)?$/i)) return suggestionFor(name, MEMBERS) || `; ${keyFieldAdvice}`
+  if (!has(/^key(64)?$/i) || !has(/^value(64)?$/i)) return suggestionFor(name, recordMembers) || `; ${keyFieldAdvice}`
   if (isExpiryName(name)) return '; write an expiry like "ttl":"3600s", or as "expiresAtMs" in milliseconds since 1970'
   if (/base64|encoding/i.test(name)) return '; remove it, and write a value that is in base64 as "value64"'
-  return suggestionFor(name, MEMBERS) || `. Rename or remove it: a record has only ${MEMBERS.join(', ')}`
+  return suggestionFor(name, recordMembers) || `. Rename or remove it: a record has only ${recordMembers.join(', ')}`
 }
 
 /** Reads a record in the format of `export`. */
 export function nativeRecordOf({ text, members }: JsonRecord, nowMs: number): ParsedRecord {
   for (const name of Object.keys(members)) {
-    if (!MEMBERS.includes(name))
+    if (!recordMembers.includes(name))
       return problem(`has an unknown field ${JSON.stringify(name.slice(0, 40))}${adviceFor(name, members)}`)
   }
   const { key, key64, siblings = [] } = members

@@ -9,7 +9,7 @@
  * - If the server fails as a whole, no more records are sent. `resumeAfter` is the number of
  *   leading records that need not be sent again.
  * - Memory is bounded: at most `concurrency` batches plus the one being filled, each of at most
- * `BATCH_BYTES` plus one record.
+ * `batchBytes` plus one record.
  */
 
 import { backoffDelay } from '../../base/backoff.ts'
@@ -23,12 +23,12 @@ import type { ImportRecord, ImportValue } from './import-record.ts'
  * Maximum size of a batch. It is large enough to share a sync, and small enough to run several at
  * once.
  */
-const BATCH_RECORDS = 250
-const BATCH_BYTES = 1024 * 1024
+const batchRecordsDefault = 250
+const batchBytes = 1024 * 1024
 /** A larger value is sent alone, because its base64 could exceed the body limit of a batch. */
-const SINGLE_BYTES = 2 * 1024 * 1024
+const singleBytes = 2 * 1024 * 1024
 /** Bounds of the pause before refused records are retried. */
-const RETRY_PAUSE_MS = { first: 50, max: 2_000 } as const
+const retryPauseMs = { first: 50, max: 2_000 } as const
 
 /** Errors that concern only one record. */
 const recordErrors: readonly ErrorCode[] = ['VALUE_TOO_LARGE', 'VERSION_SET_TOO_LARGE', 'TOO_MANY_SIBLINGS']
@@ -107,13 +107,13 @@ export class Importer {
     const name = Buffer.from(record.key).toString('latin1')
     const bytes = sizeOfRecord(record)
     const isAlone = record.siblings !== undefined
-    if (isAlone || this.#buildingBytes + bytes > BATCH_BYTES) await this.#flush()
+    if (isAlone || this.#buildingBytes + bytes > batchBytes) await this.#flush()
     this.#check()
     this.#unsettled.add(ordinal)
     this.#lastOrdinal = ordinal
     this.#building.push({ ordinal, name, record })
     this.#buildingBytes += bytes
-    if (isAlone || this.#building.length >= (this.#options.batchRecords ?? BATCH_RECORDS)) await this.#flush()
+    if (isAlone || this.#building.length >= (this.#options.batchRecords ?? batchRecordsDefault)) await this.#flush()
   }
 
   /** Marks a record as settled without sending it. */
@@ -187,7 +187,7 @@ export class Importer {
         return
       }
       if (refusal === undefined) return
-      const pauseMs = backoffDelay(RETRY_PAUSE_MS, failures)
+      const pauseMs = backoffDelay(retryPauseMs, failures)
       if (performance.now() + pauseMs > giveUpAt) {
         // A refusal that lasts this long is caused by the server, not by the record.
         this.#fail(refused, refusal)
@@ -206,7 +206,7 @@ export class Importer {
   /** Returns one result per record, undefined for success. Rejects if the whole request failed. */
   async #request(batch: readonly Pending[]): Promise<(SunwiseError | undefined)[]> {
     const { record } = batch[0]!
-    if (batch.length > 1 || (record.value.length <= SINGLE_BYTES && record.siblings === undefined)) {
+    if (batch.length > 1 || (record.value.length <= singleBytes && record.siblings === undefined)) {
       const operations = batch.map(
         ({ record }) => new StoreOperation('put', record.key, record.value, this.#writeOf(record)),
       )

@@ -15,8 +15,8 @@ import { partitionOfKey } from '../../model/slots.ts'
 import type { ExportCounts, RowSink } from './exporter.ts'
 
 /** Maximum number of times that one partition is read again. */
-const RESTARTS = 5
-const PAUSE_MS_MAX = 2000
+const restartsMax = 5
+const pauseMsMax = 2000
 
 export type FetchedRows = {
   readonly rows: Uint8Array
@@ -111,7 +111,7 @@ class SegmentExport {
     const pauseMs = (2 * this.#shared.concurrency - 1) * (performance.now() - beganMs)
     // The undo log of an unfinished partition would fill up during a pause.
     const isUrgent = page.isStrong && page.next?.after !== undefined
-    if (page.isCongested && !isUrgent) await delay(Math.min(pauseMs, PAUSE_MS_MAX))
+    if (page.isCongested && !isUrgent) await delay(Math.min(pauseMs, pauseMsMax))
     return page
   }
 
@@ -159,7 +159,7 @@ class SegmentExport {
     const partition = partitions[0]!
     const times = this.#restarted.partition === partition ? this.#restarted.times + 1 : 1
     this.#restarted = { partition, times }
-    if (times > RESTARTS || (this.#marked !== undefined && !(await sink.rewind()))) {
+    if (times > restartsMax || (this.#marked !== undefined && !(await sink.rewind()))) {
       const message = `${error.message.replace(/\. Read the partition again$/, '')}. Run the command again`
       throw new SunwiseError(error.code, message, { cause: error })
     }

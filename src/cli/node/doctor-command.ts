@@ -61,10 +61,10 @@ export type DeepCheck = (directory: string) => Promise<readonly Verdict[]>
 
 const lockIsFree = 'free'
 /** Time limit for the response of the process that has the HTTP address. */
-const PROBE_MS = 2000
-const OPEN_FILES_MIN = 1024
+const probeMs = 2000
+const openFilesMin = 1024
 /** Space for a few log segments and compactions. */
-const FREE_BYTES_MIN = 1024 ** 3
+const freeBytesMin = 1024 ** 3
 
 function checkDirectory(directory: string): Finding {
   const path = resolve(directory)
@@ -157,9 +157,9 @@ function checkSpace(directory: string): Finding {
   const bytes = bavail * bsize
   // File systems on a network or in memory: nfs, smb2, tmpfs.
   const kind = { 26985: 'NFS', [0xfe534d42]: 'SMB', 16914836: 'tmpfs' }[type]
-  if (bytes < FREE_BYTES_MIN) {
-    const advice = `free some space: at least ${formatBytes(FREE_BYTES_MIN)} should be free`
-    return { state: bytes < FREE_BYTES_MIN / 16 ? 'bad' : 'warning', detail: formatBytes(bytes), advice }
+  if (bytes < freeBytesMin) {
+    const advice = `free some space: at least ${formatBytes(freeBytesMin)} should be free`
+    return { state: bytes < freeBytesMin / 16 ? 'bad' : 'warning', detail: formatBytes(bytes), advice }
   }
   if (kind !== undefined) {
     const advice = 'use a local disk: syncs here are slow or not durable'
@@ -193,7 +193,7 @@ async function nodeAt({ host, port }: Address, isTls: boolean): Promise<string |
   const options = { host: reachable, port, path: '/version', agent: false, rejectUnauthorized: false }
   try {
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
-      get({ ...options, signal: AbortSignal.timeout(PROBE_MS) }, resolve).on('error', reject)
+      get({ ...options, signal: AbortSignal.timeout(probeMs) }, resolve).on('error', reject)
     })
     const { name, nodeId, code } = (await json(response)) as Readonly<Record<string, unknown>>
     if (code === 'UNAUTHENTICATED') return 'a node that has users'
@@ -245,8 +245,8 @@ function checkOpenFiles(): Finding {
   // Only Linux has the limit in a file, and Node has no API for it.
   if (!existsSync('/proc/self/limits')) return { state: 'ok', detail: 'limit not known on this system' }
   const limit = /^Max open files\s+(\S+)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1] ?? 'unknown'
-  if (Number(limit) >= OPEN_FILES_MIN || limit === 'unlimited') return { state: 'ok', detail: `limit ${limit}` }
-  return { state: 'warning', detail: `limit ${limit}`, advice: `raise it to ${OPEN_FILES_MIN} or more: ulimit -n` }
+  if (Number(limit) >= openFilesMin || limit === 'unlimited') return { state: 'ok', detail: `limit ${limit}` }
+  return { state: 'warning', detail: `limit ${limit}`, advice: `raise it to ${openFilesMin} or more: ulimit -n` }
 }
 
 /** The settings that `doctor` checks. */
@@ -276,7 +276,7 @@ function checkMemory(
   const needed = (isMember ? memberResidentBytesMax : residentBytesMax)(budgetBytes) + threads * bodies
   const detail = `budget ${formatBytes(budgetBytes)}, up to ${formatBytes(needed)} resident, of ${formatBytes(total)}`
   if (needed > total) return { state: 'bad', detail, advice: 'lower --memory' }
-  if (!isRunning && total === totalmem() && needed > freemem() + FREE_BYTES_MIN / 4) {
+  if (!isRunning && total === totalmem() && needed > freemem() + freeBytesMin / 4) {
     const advice = `only ${formatBytes(freemem())} are free now; lower --memory if other programs need the rest`
     return { state: 'warning', detail, advice }
   }

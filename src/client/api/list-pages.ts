@@ -12,9 +12,9 @@ import { keyToOwnBytes } from './to-bytes.ts'
 import type { Page, PageRequest, Transport } from './transport.ts'
 
 /** Keys in the first page of a list with values, whose sizes are not known yet. */
-const FIRST_PAGE_KEYS = 64
+const firstPageKeys = 64
 /** Pages with fewer bytes of values grow, and pages with more shrink. */
-const PAGE_BYTES = { least: 2 * 1024 * 1024, most: 16 * 1024 * 1024 } as const
+const pageBytes = { least: 2 * 1024 * 1024, most: 16 * 1024 * 1024 } as const
 
 /** The time limit that the requests of one call share. It counts from the first request. */
 export class TimeLimit {
@@ -72,7 +72,7 @@ export class ListPages {
     this.#keysLeft = keysMaxOf(options)
     this.#request = { ...range, r, values, signal, wholePartitions: this.#keysLeft === Number.POSITIVE_INFINITY }
     this.#report = degradedReporterOf(options)
-    this.#pageKeys = values ? FIRST_PAGE_KEYS : Limits.listLimitDefault
+    this.#pageKeys = values ? firstPageKeys : Limits.listLimitDefault
   }
 
   get hasMore(): boolean {
@@ -99,7 +99,7 @@ export class ListPages {
   async collect(time: TimeLimit): Promise<Page['keys']> {
     let keys = await this.next(time)
     try {
-      while (this.hasMore && this.#bytes <= PAGE_BYTES.most) keys = keys.concat(await this.next(time))
+      while (this.hasMore && this.#bytes <= pageBytes.most) keys = keys.concat(await this.next(time))
     } catch (error) {
       if (!hasCode(error, 'TIMEOUT')) throw error
     }
@@ -115,8 +115,8 @@ export class ListPages {
     let bytes = 0
     for (const { response } of page.keys) for (const { value } of response?.values ?? []) bytes += value.length
     this.#bytes += bytes
-    if (bytes < PAGE_BYTES.least) this.#pageKeys = Math.min(Limits.listLimitDefault, this.#pageKeys * 2)
-    else if (bytes > PAGE_BYTES.most) this.#pageKeys = Math.max(1, this.#pageKeys >> 1)
+    if (bytes < pageBytes.least) this.#pageKeys = Math.min(Limits.listLimitDefault, this.#pageKeys * 2)
+    else if (bytes > pageBytes.most) this.#pageKeys = Math.max(1, this.#pageKeys >> 1)
     return page.keys.filter(({ response }) => response?.values.length !== 0)
   }
 }

@@ -5,10 +5,10 @@ import { ImportReader } from '../../../src/cli/data/import-reader.ts'
 import { decodeBase64, exportLine, parseImportRecord } from '../../../src/cli/data/import-record.ts'
 import { fc } from '../../support/property.ts'
 
-const NOW_MS = 1_790_000_000_000
+const nowMs = 1_790_000_000_000
 const parse = (text: string, keyField?: string) =>
   keyField === undefined
-    ? parseImportRecord(Buffer.from(text), NOW_MS)
+    ? parseImportRecord(Buffer.from(text), nowMs)
     : new ImportFormat('', [keyField]).parse(Buffer.from(text))
 
 function parseRecord(
@@ -32,7 +32,7 @@ test('exportLine() output parses back to the same record, for any bytes (slow)',
       fc.string({ unit: 'binary' }).map((text) => new Uint8Array(Buffer.from(text))),
     ),
     contentType: fc.constantFrom('application/octet-stream', 'text/plain; charset="x"'),
-    expiresAtMs: fc.option(fc.integer({ min: NOW_MS + 1, max: NOW_MS * 2 }), { nil: undefined }),
+    expiresAtMs: fc.option(fc.integer({ min: nowMs + 1, max: nowMs * 2 }), { nil: undefined }),
   })
   fc.assert(
     fc.property(fc.array(stored, { maxLength: 5 }), (all) => {
@@ -41,7 +41,7 @@ test('exportLine() output parses back to the same record, for any bytes (slow)',
       const pieces = [...reader.push(Buffer.from(lines.join(''))), ...reader.end()]
       assert.equal(pieces.length, all.length)
       for (const [index, { key, value, contentType, expiresAtMs }] of all.entries()) {
-        const parsed = parseImportRecord(pieces[index]!.bytes!, NOW_MS)
+        const parsed = parseImportRecord(pieces[index]!.bytes!, nowMs)
         assert.ok(parsed.kind === 'record')
         assert.deepEqual(Buffer.from(parsed.record.key), Buffer.from(key))
         assert.deepEqual(Buffer.from(parsed.record.value), Buffer.from(value))
@@ -76,8 +76,8 @@ test('parseImportRecord() reads text, bytes, JSON, expiry', () => {
   assert.equal(parseRecord('{"key":"a","value":"b","ttl":"5m"}').ttlMs, 300_000)
   assert.equal(parseRecord('{"key":"a","value":"b","ttl":"7ms"}').ttlMs, 7)
   assert.equal(parseRecord('{"key":"a","value":"b","expiresAtMs":null,"ttl":null,"etag":"x"}').ttlMs, undefined)
-  assert.deepEqual(parse(`{"key":"a","value":"b","expiresAtMs":${NOW_MS}}`), { kind: 'expired' })
-  for (const wrong of [0, 1, -1, NOW_MS / 1000 - 60, NOW_MS / 1000 + 60, NOW_MS * 1000]) {
+  assert.deepEqual(parse(`{"key":"a","value":"b","expiresAtMs":${nowMs}}`), { kind: 'expired' })
+  for (const wrong of [0, 1, -1, nowMs / 1000 - 60, nowMs / 1000 + 60, nowMs * 1000]) {
     const parsed = parse(`{"key":"a","value":"b","expiresAtMs":${wrong}}`)
     assert.match(parsed.kind === 'problem' ? parsed.problem : parsed.kind, /it must be milliseconds since 1970/)
   }
@@ -85,7 +85,7 @@ test('parseImportRecord() reads text, bytes, JSON, expiry', () => {
 
 test('parseImportRecord() keeps the siblings that have not expired, even if the winner has', () => {
   const stored = (text: string, expiresAtMs: number) => ({ value: Buffer.from(text), contentType: 'a/b', expiresAtMs })
-  const values = [stored('gone', NOW_MS), stored('b', NOW_MS + 1), stored('c', 1e13 - 1)]
+  const values = [stored('gone', nowMs), stored('b', nowMs + 1), stored('c', 1e13 - 1)]
   const [, winner, other] = values.map((value) => ({ ...value, ttlMs: undefined }))
   const key = Buffer.from('a')
   assert.deepEqual(parse(exportLine(key, values)), { kind: 'record', record: { key, ...winner, siblings: [other] } })
@@ -170,7 +170,7 @@ test('parseImportRecord() refuses hostile lines and says why', () => {
     assert.match(parsed.problem, message)
     assert.ok(parsed.problem.length < 200)
   }
-  const notText = parseImportRecord(Uint8Array.of(0x7b, 0xff, 0x7d), NOW_MS)
+  const notText = parseImportRecord(Uint8Array.of(0x7b, 0xff, 0x7d), nowMs)
   assert.deepEqual(notText, { kind: 'problem', problem: 'is not UTF-8' })
 })
 

@@ -172,7 +172,7 @@ describe('Redis with --redis-bucket (slow)', () => {
       ['SET', 'k', 1, 'nx'],
       ['SETNX', 'k', 1],
     ])
-      assert.match(JSON.stringify(await client.call(...command)), /no lock.*bucket create db2 --non-exclusive-nx/)
+      assert.match(JSON.stringify(await client.call(...command)), /not a lock.*bucket create db2 --non-exclusive-nx/)
     await putBucket('db2', { nonExclusiveNx: true })
     assert.equal(await client.call('SETNX', 'k', 1), 1)
   })
