@@ -174,7 +174,7 @@ function differencesOf(command: RedisCommand): string {
   const merging = mergingOf(command)
   const notes: string[] = []
   if (merging?.except !== undefined) notes.push(`It does not merge with ${merging.except.options}.`)
-  if (merging?.ifAbsent !== undefined) notes.push('In a merging bucket, NX needs `nonExclusiveNx`, and is no lock.')
+  if (merging?.ifAbsent !== undefined) notes.push('In a merging bucket, NX needs `nonExclusiveNx`, and is not a lock.')
   return notes.length > 0 || command.summary.includes('. ') ? [command.summary, ...notes].join(' ') : ''
 }
 

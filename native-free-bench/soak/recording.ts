@@ -111,7 +111,7 @@ export function readRecording(path: string): Recording {
   const texts = readFileSync(path, 'utf8').split('\n').slice(0, -1)
   const lines = texts.map((text) => JSON.parse(text))
   if (lines[0]?.version !== version)
-    throw new Error(`${path} is no recording of version ${version}. Run its case again`)
+    throw new Error(`${path} is not a recording of version ${version}. Run its case again`)
   return recordingOf(lines)
 }
 

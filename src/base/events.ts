@@ -452,7 +452,7 @@ export const EventTable = {
     (f: { count: number }) => `Dropped ${f.count} lines, because the log was not read`,
   ),
   'dev.exited': warn('a node of `dev --nodes` has ended', (f: Member & Reason) => `${f.member} ${f.reason}`),
-  'dev.output': warn('such a node printed something that is no event', (f: { line: string }) => f.line),
+  'dev.output': warn('such a node printed something that is not an event', (f: { line: string }) => f.line),
 }
 
 export type EventName = keyof typeof EventTable

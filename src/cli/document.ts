@@ -15,7 +15,7 @@ export function rowsOf(document: unknown, name: string): readonly Row[] {
   return rows as readonly Row[]
 }
 
-/** Rejects with the server's error, or with `INTERNAL` if its document is no status. */
+/** Rejects with the server's error, or with `INTERNAL` if its document is not a status. */
 export async function readStatus(client: HttpClient): Promise<ClusterStatus> {
   const document = await client.cluster('status')
   rowsOf(document, 'nodes')

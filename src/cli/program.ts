@@ -232,7 +232,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--sites <count>', 'run 2 or 3 sites, which you can disconnect in the console')
     .option(
       '--merging-db <number>',
-      'with --sites: a Redis database that all sites can write. Its SET NX is no lock, and its MULTI is not atomic',
+      'with --sites: a Redis database that all sites can write. Its SET NX is not a lock, and its MULTI is not atomic',
     )
   addAdmin(
     'status',
@@ -403,7 +403,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--no-non-atomic-multi', 'such a MULTI is refused (default)')
     .option(
       '--non-exclusive-nx',
-      'allow SET NX in a merging bucket. It is no lock: two clients can both win. Keep locks in a strong bucket',
+      'allow SET NX in a merging bucket. It is not a lock: two clients can both win. Keep locks in a strong bucket',
     )
     .option('--no-non-exclusive-nx', 'a merging bucket refuses SET NX (default)')
   addBucket('delete <name>', 'delete a bucket with all its keys', ofBuckets('bucketDeleteCommand'))

@@ -51,7 +51,7 @@ export const isClosedPipe = ({ code }: NodeJS.ErrnoException): boolean => code =
 
 /**
  * Writes to `stream`, and resolves when the data is written. Resolves to false if the reader has gone.
- * That is no error: a command that only prints should stop, and any other should finish its work.
+ * That is not an error: a command that only prints should stop, and any other should finish its work.
  */
 export function print(stream: Writable, data: string | Uint8Array): Promise<boolean> {
   return new Promise((resolve, reject) => {

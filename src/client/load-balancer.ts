@@ -112,7 +112,7 @@ export class LoadBalancer {
 
   /**
    * Returns the best endpoint that a request has not tried. Within a tier, replicas of the key come
-   * first, and then the others in rotation. A silent server is no alternative to one that was tried.
+   * first, and then the others in rotation. A silent server is not an alternative to one that was tried.
    */
   choose(call: HttpCall, tried: readonly Endpoint[] | undefined, nowMs: number): Endpoint | undefined {
     const { key } = call

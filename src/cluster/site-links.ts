@@ -52,7 +52,7 @@ class CrossSiteWrite extends Operation {
     this.beganMs = this.#options.clock.monotonicMs()
     frame.flags = RequestFlag.relay
     frame.level = preferQuorumLevel
-    // The replicas of the other site are no part of a strong bucket's majority. Without a term,
+    // The replicas of the other site are not part of a strong bucket's majority. Without a term,
     // they merge its records like repairs, and do not compare the term with the one that they have
     // promised to a leader.
     frame.term = 0
@@ -86,7 +86,7 @@ class CrossSiteWrite extends Operation {
 
 /**
  * Stores a hint for a site, preferably on `holder`, a replica that has the record. If a replica has
- * no space for hints, it can still repair the site with an exchange. A node that is no replica
+ * no space for hints, it can still repair the site with an exchange. A node that is not a replica
  * cannot, so it keeps the record only if no holder is known or the holder fails.
  */
 function storeHint(options: SiteLinksOptions, frame: RequestFrame, target: string, holder: string | undefined): void {

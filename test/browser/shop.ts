@@ -59,7 +59,7 @@ export class ShopFrame {
     return this.#frame.locator('#message:not(.busy, :empty)').innerText()
   }
 
-  /** Waits for a message that is no error. */
+  /** Waits for a message that is not an error. */
   says(text: string): Promise<void> {
     return this.#frame.locator('#message:not(.refused)', { hasText: text }).waitFor()
   }

@@ -15,7 +15,7 @@ const kinds = {
 } as const satisfies ByKind<object>
 
 for (const [kind, properties] of Object.entries(kinds)) {
-  /** Starts four nodes. `outsider` is no replica of the key. */
+  /** Starts four nodes. `outsider` is not a replica of the key. */
   function clusterOf(t: TestContext) {
     const sim = new ClusterSim({ seed: kind, nodes: 4, operations: 0, faults: [], keys: ['key'], ...properties })
     t.after(() => sim.dispose())

@@ -83,7 +83,7 @@ const byTest: Record<string, readonly Row[]> = {
       '',
     ],
   ],
-  'a coordinator that is no replica asks again if the bounds disagree': [
+  'a coordinator that is not a replica asks again if the bounds disagree': [
     ['accepts any bounds instead of a digest', 'cluster/coordinator/quorum-read.ts', '!boundsAgree(', 'false && $&'],
   ],
   'without exchanges, the dots of tables alone keep different records apart': [

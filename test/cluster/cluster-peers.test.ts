@@ -19,7 +19,7 @@ test('ClusterPeers: only a node whose pause was long logs it, and it blames no o
   sim.dispose()
 })
 
-test('ClusterPeers: responds to the ping of a node that is no member', (t) => {
+test('ClusterPeers: responds to the ping of a node that is not a member', (t) => {
   const sim = new ClusterSim({ seed: 'ping', nodes: 3, operations: 0, faults: [] })
   sim.start()
   const { node } = sim.nodes[0]!

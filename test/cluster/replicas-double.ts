@@ -20,7 +20,7 @@ export function replicasOf(
     self,
     clock: new SimClock(),
     localShards: shards as ReplicasOptions['localShards'],
-    hints: { keep: () => assert.fail('This node is no fallback') },
+    hints: { keep: () => assert.fail('This node is not a fallback') },
     calls: { request: () => assert.fail('No peer is called') },
     packets: { submit: () => assert.fail('No entry goes to a peer') },
     promisedTerms: promisedTermsOf(),

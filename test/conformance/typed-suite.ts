@@ -284,7 +284,7 @@ export function typedSuite(name: string, open: () => Store): void {
     const usage = store.bucket('checked-usage', { schema })
     await usage.edit('ada', { increment: { calls: 2 } })
     assert.deepEqual((await usage.get('ada'))!.content, { calls: 2, plan: 'free' })
-    // @ts-expect-error A string is no counter.
+    // @ts-expect-error A string is not a counter.
     await usage.edit('ada', { increment: { plan: 1 } })
     await rejectsWith(usage.get('ada'), 'INVALID_STORED_VALUE', 'none', /plan.*Correct it with edit/)
   })

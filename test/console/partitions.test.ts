@@ -52,7 +52,7 @@ test('Ring: partitions with the same replicas are neighbours, and those that hav
   assert.deepEqual(runs, ['healthy 0-3', 'moving 3-5'])
 })
 
-test('Ring: a full disk degrades a partition, and a new order of its replicas is no move', () => {
+test('Ring: a full disk degrades a partition, and a new order of its replicas is not a move', () => {
   const full = nodes().with(0, { ...nodes()[0]!, condition: { text: 'disk full', severity: 'critical' } })
   assert.match(describe('stable', 'abc', full), /^degraded/)
   assert.match(describe('stable', 'abc', full, [0]), /^unavailable/)

@@ -97,7 +97,7 @@ test('HostCatalog.open() names both versions if the format differs', async (t) =
   })
 })
 
-test('HostCatalog.open() refuses an LMDB file that is no catalog', async (t) => {
+test('HostCatalog.open() refuses an LMDB file that is not a catalog', async (t) => {
   const path = join(temporaryDirectory(t), 'catalog')
   const database = open<Buffer, string>({
     path,

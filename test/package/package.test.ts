@@ -446,7 +446,7 @@ test('Package: the types work with node10, node16 and bundler module resolution 
     import { connect } from 'sunwise/client'
     ${adapterImports}
     export const stores: Promise<Store>[] = [open({ dir: 'data' }), Promise.resolve(connect({ endpoints: [] }))]
-    // @ts-expect-error: keys are no numbers
+    // @ts-expect-error: keys are not numbers
     export const wrong = async (store: Store) => store.get(1)`,
   )
   const required = join(app, 'types-required.cts')

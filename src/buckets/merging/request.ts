@@ -69,7 +69,7 @@ function tooLarge(isPut: boolean, { name, valueBytesMax }: ResolvedBucket): { me
 }
 
 class KeyEdit extends ClientRequest<WriteResponse> {
-  /** The names of the fields that are incremented. Undefined if the key is no hash. */
+  /** The names of the fields that are incremented. Undefined if the key is not a hash. */
   #counters: string[] | undefined = undefined
   #isRepeat = false
   #isPut = false

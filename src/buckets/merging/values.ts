@@ -180,7 +180,7 @@ function incrementOf(operand: Uint8Array, expiresAtMs: number): Edit | SunwiseEr
     return new SunwiseError('NEEDS_STRONG_BUCKET', message)
   }
   const amount = amountOf(by)
-  if (amount === undefined) return badEdit(`Cannot increment by ${quote(by)}: it is no integer`)
+  if (amount === undefined) return badEdit(`Cannot increment by ${quote(by)}: it is not an integer`)
   const fields = new Map([['', fieldIncrement(amount)]])
   // With the suffix, the client asks for a refusal if a JavaScript number cannot hold the total.
   return { ...noEdit, type: 'string', fields, expiresAtMs, needsSafeTotals: by.endsWith(safeSuffix) }
@@ -232,7 +232,7 @@ function parseEdit(json: Uint8Array): Edit | SunwiseError {
   const given = parsed(json)
   if (given === undefined) return badEdit(`The edit is not JSON; expected an object ${example}`)
   const members = isObject(given) ? membersOf(json, Number.POSITIVE_INFINITY, unlimited()) : undefined
-  if (members === undefined) return badEdit(`The edit is no object; expected one ${example}`)
+  if (members === undefined) return badEdit(`The edit is not an object; expected one ${example}`)
   const fields = new Map<string, FieldEdit>()
   const used = new Set<string>()
   for (const [name, content] of members) {

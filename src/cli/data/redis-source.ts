@@ -2,7 +2,7 @@
  * Reads the strings, hashes and sets of one database from a running Redis, or from all primaries of
  * a Redis Cluster. It sends only reading commands.
  *
- * The copy is no snapshot: a key that changes meanwhile is copied in any of its states, or is
+ * The copy is not a snapshot: a key that changes meanwhile is copied in any of its states, or is
  * missed if it is new. The values of `windowBytes` are in memory at a time. Hashes and sets are read
  * in pages, so a huge one neither blocks Redis nor fills the memory.
  */

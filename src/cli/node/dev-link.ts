@@ -6,7 +6,7 @@
 import type { DevLink } from '../../cluster/status.ts'
 import type { DevLinkControl } from '../../node/monitoring/status/status-monitor.ts'
 
-/** `dev --sites` sets this variable for its nodes. It is no setting. */
+/** `dev --sites` sets this variable for its nodes. It is not a setting. */
 export const devLinkVariable = '_SUNWISE_DEV_LINK'
 
 /** Without `isCut`, the node only asks for the state. */

@@ -113,7 +113,7 @@ export class KeySpace {
  * Returns the key space of an adapter. `others` lists the adapter's own additional options. An adapter
  * whose calls are urgent names its own `queues` (client/api/back-pressure/own-queues.ts).
  *
- * @throws BAD_CONFIG if `store` is no store, or an option is unknown or invalid
+ * @throws BAD_CONFIG if `store` is not a store, or an option is unknown or invalid
  */
 export function keySpaceOf(
   store: Store,

@@ -367,7 +367,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     optionsOf.listPage.check(options)
     const cursor = options.cursor ?? undefined
     if (cursor !== undefined && typeof cursor !== 'string') {
-      throw new SunwiseError('BAD_CURSOR', 'The cursor is no string; pass that of the previous page')
+      throw new SunwiseError('BAD_CURSOR', 'The cursor is not a string; pass that of the previous page')
     }
     const limit = Math.min(keysMaxOf(options), Limits.listLimitDefault)
     const pages = new ListPages({ list: this.#transport.listInOneTurn() }, { ...options, limit }, cursor)
@@ -653,7 +653,7 @@ function operandOf(by: number | undefined, { min, max }: IncrementOptions): Uint
 /** Returns the operand of an edit, which the server checks. @throws BAD_REQUEST */
 function jsonOf(changes: object): Uint8Array {
   if (contentTypeOf(changes) === DefaultType.json) return encodeValue(changes)
-  throw new SunwiseError('BAD_REQUEST', "The changes of an edit are no object; expected one such as { add: ['red'] }")
+  throw new SunwiseError('BAD_REQUEST', "The changes of an edit are not an object; expected one such as { add: ['red'] }")
 }
 
 function checkInteger(name: string, value: number | undefined): void {

@@ -10,7 +10,7 @@ export function isPromise<Result>(work: MaybePromise<Result>): work is Promise<R
   return typeof work === 'object' && work !== null && 'then' in work && typeof work.then === 'function'
 }
 
-/** Calls `next` with the result of `work`, at once if that is no promise. */
+/** Calls `next` with the result of `work`, at once if that is not a promise. */
 export function andThen<First, Result>(
   work: MaybePromise<First>,
   next: (result: First) => MaybePromise<Result>,

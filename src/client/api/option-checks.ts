@@ -96,7 +96,7 @@ const propertiesOfBucket = new OptionValidator<BucketInfo>(
 export function checkPutBucket(properties: BucketProperties, options: BucketOptions & CallOptions): void {
   const misplaced = ['schema', 'timeoutMs', 'signal'].find((name) => Object(properties)[name] !== undefined)
   if (misplaced !== undefined) {
-    const message = `'${misplaced}' is no property of a bucket; use putBucket(name, properties, { ${misplaced} })`
+    const message = `'${misplaced}' is not a property of a bucket; use putBucket(name, properties, { ${misplaced} })`
     throw new SunwiseError('BAD_REQUEST', message)
   }
   propertiesOfBucket.check(properties as BucketInfo)

@@ -47,7 +47,7 @@ export interface Store<Extra = unknown> extends AvailableBucket, AsyncDisposable
    *
    * It sends no request. If the bucket is missing, its calls fail with BUCKET_NOT_FOUND.
    *
-   * @throws BAD_REQUEST if an option is unknown, or `schema` is no schema
+   * @throws BAD_REQUEST if an option is unknown, or `schema` is not a schema
    */
   bucket<Content = unknown, Input = InputOf<Content>>(
     name: string,
@@ -199,7 +199,7 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    *
    * @throws NEEDS_MERGING_BUCKET in any other kind of bucket
    * @throws WRONG_TYPE if the key has another type
-   * @throws NOT_AN_INTEGER if an incremented field is no integer
+   * @throws NOT_AN_INTEGER if an incremented field is not an integer
    * @throws VALUE_TOO_LARGE if the value would grow beyond 128 KiB
    */
   edit(key: Key, changes: Changes<Input>, options?: EditOptions): Promise<EditResult>
@@ -394,7 +394,7 @@ export type BucketProperties = {
    */
   readonly nonAtomicMulti?: boolean | undefined
   /**
-   * Allows Redis `SET NX` and `SETNX` in a merging bucket. They are no lock there: two clients can both
+   * Allows Redis `SET NX` and `SETNX` in a merging bucket. They are not a lock there: two clients can both
    * win, in different sites or after a failover. Keep locks in a strong bucket.
    */
   readonly nonExclusiveNx?: boolean | undefined

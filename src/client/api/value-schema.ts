@@ -146,7 +146,7 @@ export class ValueSchema {
   /** Runs the schema on a value, or on what a stored value decodes to. @throws TIMEOUT, ABORTED */
   #validate(key: Key, value: unknown, { timeoutMs = this.#timeoutMs, signal }: CallOptions): MaybePromise<Verdict> {
     checkTimeout(timeoutMs)
-    // Reading the bytes of an entry with siblings throws HAS_SIBLINGS, which is no issue of the schema.
+    // Reading the bytes of an entry with siblings throws HAS_SIBLINGS, which is not an issue of the schema.
     const stored = value instanceof ValueResult ? new ValueResult(key, value) : undefined
     let work: MaybePromise<Verdict>
     try {

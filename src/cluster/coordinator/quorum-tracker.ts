@@ -103,7 +103,7 @@ export class QuorumTracker {
     this.#votes.reset(excluded.length === 0 ? 0 : maskOf(plan.nodes, excluded))
   }
 
-  /** Returns the position of a node. A node that is no replica gets a new one, in no group. */
+  /** Returns the position of a node. A node that is not a replica gets a new one, in no group. */
   include(node: string): number {
     if (!this.#nodes.includes(node)) this.#nodes = [...this.#nodes, node]
     return this.#nodes.indexOf(node)

@@ -419,7 +419,7 @@ export class Relays implements Service {
     const replication = this.#relays.take()
     const own = replication.frame.copy(frame)
     // Keep only the purpose. With the flag `relay`, each replica would relay the record again. The
-    // term is cleared because a relayed record is no part of a strong bucket's majority.
+    // term is cleared because a relayed record is not part of a strong bucket's majority.
     own.flags &= RequestFlag.repair | RequestFlag.handoff
     own.level = preferQuorumLevel
     own.term = 0

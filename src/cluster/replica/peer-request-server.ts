@@ -242,7 +242,7 @@ export class PeerRequestServer {
     const isHint = kind === FrameKind.replicate && frame.has(RequestFlag.hint)
     if (epoch !== replicaMap.epoch && !replicaMap.accepts({ epoch, minEpoch }, partition)) return wrongEpoch()
     // The flag `hint` asks this node to store a hint for another replica, whereas `handoff`
-    // delivers one. Fallbacks store such hints, and they are no replicas of the partition.
+    // delivers one. Fallbacks store such hints, and they are not replicas of the partition.
     if (!isHint && !replicaPlans.holds(partition)) return wrongEpoch()
     // A `takeOver` asks this node to lead a whole partition, so its bucket id is only a
     // placeholder.

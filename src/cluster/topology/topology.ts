@@ -298,7 +298,7 @@ export function errorOfRefusal({ refused, why }: TopologyRefusal): SunwiseError 
   return code === undefined ? new SunwiseError('CONFLICT', why, { extra: { refused } }) : new SunwiseError(code, why)
 }
 
-/** The refusals that are no `CONFLICT`. */
+/** The refusals that are not `CONFLICT`. */
 const errorCodes: Readonly<Partial<Record<RefusalCode, ErrorCode>>> = {
   BAD_BUCKET: 'BAD_BUCKET',
   BAD_USER: 'BAD_USER',

@@ -66,7 +66,7 @@ export class PartitionCompare {
 
   /** Returns the response, or undefined if `done` will receive it later. */
   #respond(verb: number, partition: number, payload: Uint8Array, done: Done): Uint8Array | undefined {
-    // The verbs before the two checks below are no part of an exchange. They must also respond for
+    // The verbs before the two checks below are not part of an exchange. They must also respond for
     // a partition that has no dot set, or that receives a table.
     if (verb === CompareVerb.trace)
       return Uint8Array.from({ length: traceCountIn(payload) }, (_, index) => this.#trace(partition + index))

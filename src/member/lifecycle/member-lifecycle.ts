@@ -301,7 +301,7 @@ export class MemberLifecycle {
     })
   }
 
-  /** Waits while the member stores a new topology, fetches one, or checks that its own is no old copy. */
+  /** Waits while the member stores a new topology, fetches one, or checks that its own is not an old copy. */
   #opening(member: ClusterMember): void {
     if (member.topology !== undefined) this.#become({ name: 'joining' })
   }

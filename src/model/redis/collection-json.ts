@@ -78,7 +78,7 @@ export function decodeItems(bytes: Uint8Array, type: CollectionType, work: WorkM
 /**
  * Returns the members of a JSON object: the name as binary text, and a view of the value's JSON. So a number
  * keeps all its digits. The caller must know that the bytes are a well-formed object, and limit their size.
- * Returns undefined if a name is no valid item, or if a value is nested more than `depthMax` deep.
+ * Returns undefined if a name is not a valid item, or if a value is nested more than `depthMax` deep.
  */
 export function membersOf(
   bytes: Uint8Array,

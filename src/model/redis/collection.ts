@@ -153,7 +153,7 @@ export class Collection {
   #refuse(): never {
     const { type } = this
     throw new Refusal(
-      `ERR the key has the content type of a ${type}, but is no JSON ${forms[type]} of strings; replace or delete it`,
+      `ERR the key has the content type of a ${type}, but is not a JSON ${forms[type]} of strings; replace or delete it`,
     )
   }
 }

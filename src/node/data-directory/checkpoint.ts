@@ -179,7 +179,7 @@ class CheckpointWriter {
     const buffer = Buffer.allocUnsafe(Math.min(chunkBytes, bytes))
     await using file = await open(join(this.#source.directory, path), 'r').catch(
       async (error: NodeJS.ErrnoException) => {
-        // A node may remove files once the pin has ended, which is no damage.
+        // A node may remove files once the pin has ended, which is not damage.
         await this.#source.check()
         throw error.code === 'ENOENT' ? this.#damaged(path, 'it is missing') : error
       },
@@ -241,7 +241,7 @@ class CheckpointWriter {
   }
 
   /**
-   * Returns the error for a damaged file. Leaving the file out is no option: the checkpoint would
+   * Returns the error for a damaged file. Leaving the file out is not an option: the checkpoint would
    * then show older values of its keys, or none.
    */
   #damaged(path: string, why: string): SunwiseError {

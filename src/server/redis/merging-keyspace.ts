@@ -38,7 +38,7 @@ export function needsOneOrder(what: string, bucket: string, alternative = ''): R
 
 const needsOptIn = (bucket: string): Refusal =>
   new Refusal(
-    `ERR SET NX is no lock in the merging bucket "${bucket}": two clients can both win it. Keep locks in a strong ` +
+    `ERR SET NX is not a lock in the merging bucket "${bucket}": two clients can both win it. Keep locks in a strong ` +
       `bucket. For sessions and caches, allow it: sunwise bucket create ${bucket} --non-exclusive-nx`,
   )
 

@@ -35,7 +35,7 @@ function respondTo({ reads }: CoordinatorFixture, node: string, result: Response
   return entry.flags & (RequestFlag.hasDigest | RequestFlag.digestOnly)
 }
 
-test('Reads: a node that is no replica gets the record once, and a digest from the other replica', () => {
+test('Reads: a node that is not a replica gets the record once, and a digest from the other replica', () => {
   const fixture = new CoordinatorFixture('elsewhere').get()
   assert.equal(respondTo(fixture, 'b', digestResultOf(newer)), RequestFlag.digestOnly)
   assert.equal(respondTo(fixture, 'a', newer), 0)
@@ -60,7 +60,7 @@ test('Reads: if the replica that sends the record is slow, the third one sends i
   assert.deepEqual(fixture.results, ['bc'])
 })
 
-test('Reads: a digest alone is no response, even if the read degrades to its replica', () => {
+test('Reads: a digest alone is not a response, even if the read degrades to its replica', () => {
   const fixture = new CoordinatorFixture('elsewhere').get({ r: 'prefer-quorum' })
   respondTo(fixture, 'b', digestResultOf(newer))
   fixture.down.add('a').add('c')

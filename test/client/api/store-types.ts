@@ -92,7 +92,7 @@ export async function schemas(): Promise<void> {
 export async function noTypeArgument(): Promise<void> {
   typeOf((await store.get('a'))?.content).is<unknown>()
   typeOf((await store.bucket('b').get('a'))?.json<User>()).is<User | undefined>()
-  // @ts-expect-error: undefined is no value
+  // @ts-expect-error: undefined is not a value
   await store.bucket('b').put('a', undefined)
   const strong = store.bucket('strong')
   typeOf(await strong.update<number>('a', (n = 0) => n + 1)).is<Entry>()
@@ -126,11 +126,11 @@ export async function kinds(): Promise<void> {
   await counters.increment('a')
   await store.bucket<number | User>('b').increment('a')
   await (await store.putBucket<{ calls: number }>('b', { conflict: 'merge' })).edit('a', { increment: { calls: 2 } })
-  // @ts-expect-error: the values are no numbers
+  // @ts-expect-error: the values are not numbers
   await store.bucket<User>('b').increment('a')
-  // @ts-expect-error: the values are no numbers
+  // @ts-expect-error: the values are not numbers
   await local.bucket<string>('strong').increment('a')
-  // @ts-expect-error: the values are no numbers
+  // @ts-expect-error: the values are not numbers
   await (await client.putBucket('b', { conflict: 'merge' }, { schema: v.object({ a: v.number() }) })).increment('a')
 }
 

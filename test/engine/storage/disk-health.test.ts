@@ -9,7 +9,7 @@ function samplesUntil(health: DiskHealth, isStalled: boolean): number {
   return count
 }
 
-test('Short hiccups are no stall, and only a suspect disk is probed', () => {
+test('Short hiccups are not a stall, and only a suspect disk is probed', () => {
   const health = new DiskHealth()
   for (let sample = 0; sample < 100; sample++) {
     const wasSlow = sample % 4 !== 0

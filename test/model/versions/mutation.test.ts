@@ -147,7 +147,7 @@ test('A duplicate goes with its write, however far apart the clocks are', () => 
   assert.deepEqual(mergedDots(replacedWith(true)[1]!, duplicate), ['0.2'])
 })
 
-test('A blind write is no duplicate of a write with the same id that was not blind', () => {
+test('A blind write is not a duplicate of a write with the same id that was not blind', () => {
   const other = join(first('1.1', create(7, { stamp: { timeUs: 5, id: 7 } })), first('2.1', blind(6)))
   assert.deepEqual(mergedDots(first('0.1', blind(5, 7)), other), ['1.1', '2.1'])
 })

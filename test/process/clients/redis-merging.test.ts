@@ -160,7 +160,7 @@ describe('Redis with --redis-bucket (slow)', () => {
     assert.match(JSON.stringify(await merging.call('EVAL', 'return 1', 1, 'k')), /strong bucket.*sunwise\/rate-limit/)
   })
 
-  test('SET NX needs the setting of a merging bucket, and the refusal says that it is no lock', async () => {
+  test('SET NX needs the setting of a merging bucket, and the refusal says that it is not a lock', async () => {
     assert.match(
       (await putBucket('db2', { nonExclusiveNx: true })).body.toString(),
       /only a bucket with conflict=merge/,

@@ -26,7 +26,7 @@ const deletableKeys = 16
 const fillers = 600
 const filler = randomBytes(200_000)
 
-/** A site with four nodes has one that is no replica of a key. */
+/** A site with four nodes has one that is not a replica of a key. */
 const layouts = {
   'one site': ['east', 'east', 'east', 'east'],
   'two sites': ['east', 'east', 'east', 'east', 'west', 'west', 'west'],

@@ -13,7 +13,7 @@ const writes = ['SET k changed', 'DEL k', 'INCRBY n 5', 'MSET k 1 n 2', 'FLUSHDB
 )
 const badLengths = ['-1', '', 'x', '1.0', ' 1', '+1', '4294967296', '536870912', '9'.repeat(30)]
 
-/** Returns a write that is damaged so that it is no command. `closes`: the damage is in its framing. */
+/** Returns a write that is damaged so that it is not a command. `closes`: the damage is in its framing. */
 function damagedFrame(random: SeededRandom): { readonly text: string; readonly closes: boolean } {
   const pick = <Item>(items: readonly Item[]): Item => items[random.u32() % items.length]!
   const junk = (): string =>

@@ -1,4 +1,4 @@
-/** Commands in any pieces, and bytes that are no commands. */
+/** Commands in any pieces, and bytes that are not commands. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Args } from '../../../src/model/redis/command.ts'

@@ -7,7 +7,7 @@ import { ResponseFrame } from '../../../src/engine/frames/response-frame.ts'
 
 const packet = new ReceivedPacket()
 
-/** Returns copies of the frames in the body of a data message. None if it is no packet. */
+/** Returns copies of the frames in the body of a data message. None if it is not a packet. */
 export function framesIn(body: Uint8Array): (RequestFrame | ResponseFrame)[] {
   const frames: (RequestFrame | ResponseFrame)[] = []
   if (!packet.load(body)) return frames

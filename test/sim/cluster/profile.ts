@@ -58,7 +58,7 @@ const outages = {
  * writes are held up in the network, or on a replica that is away.
  */
 const purges = {
-  // Only a node that is no replica asks others to assign dots to its writes.
+  // Only a node that is not a replica asks others to assign dots to its writes.
   nodes: 5,
   faults: ['churn', 'late', 'late', 'oneNode'],
   thinkMsMax: 3000,

@@ -41,7 +41,7 @@ export class SimSites {
   }
 
   /**
-   * Returns the site whose replicas a node counts, for the history. A node that is no member, or was none
+   * Returns the site whose replicas a node counts, for the history. A node that is not a member, or was none
    * when its request began, counts for a site of its own. `before` is the result from that time.
    */
   countedAt({ name, nodeId, node, isUp }: SimNode, before = this.of(name)): string | undefined {

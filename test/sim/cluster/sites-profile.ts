@@ -22,7 +22,7 @@ function inSites(...sites: readonly number[]): Pick<ClusterSimOptions, 'nodes' |
   return { nodes: sites.reduce((sum, size) => sum + size, 0), sites }
 }
 
-/** A node that is no replica leaves its hints for other sites to one that is. */
+/** A node that is not a replica leaves its hints for other sites to one that is. */
 const twoSites = (random: SeededRandom) => inSites(random.pick([3, 3, 4]), 3)
 
 /** The link is cut again and again. No request may fail, and hints alone must bring the sites together. */

@@ -64,7 +64,7 @@ export class StateView {
 
   /**
    * Returns the value of the field with this key (`fieldKeyOf`), or undefined if it has none. An item
-   * that is no integer, such as "abc", hides the increments that were concurrent with its put.
+   * that is not an integer, such as "abc", hides the increments that were concurrent with its put.
    */
   valueOf(key: string): FieldValue | undefined {
     const { items, subtotals } = this.#state.fields.get(key) ?? emptyField

@@ -191,7 +191,7 @@ export function metadataEtag(u8: Uint8Array, at: number): Ballot {
 
 export const metadataModifiedAtMs = (u8: Uint8Array, at: number): number => u64At(u8, at + MetadataAt.modifiedAtMs)
 
-/** A change of a key by a request that is no repeat and has no idempotency key. */
+/** A change of a key by a request that is not a repeat and has no idempotency key. */
 export type NextChange = {
   /** The ETag of the change. */
   term: number

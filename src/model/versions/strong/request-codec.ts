@@ -295,7 +295,7 @@ export function markCombined(u8: Uint8Array, at: number): void {
   u8[at]! |= StepRequestFlag.combined
 }
 
-/** Returns whether the response at `at` is no failure, without decoding it. */
+/** Returns whether the response at `at` is not a failure, without decoding it. */
 export const isSuccessAt = (u8: Uint8Array, at: number): boolean => u8[at] === 0
 
 /** What a response shows of the version that a request has written. */

@@ -24,7 +24,7 @@ export type LoadFigures = Pick<ClusterLoad, 'nodes' | 'keys' | 'tags'> & {
   readonly mayRead: (bucket: string) => boolean
 }
 
-/** Trouble must add up to this time, so that the first seconds of a node are no cause. */
+/** Trouble must add up to this time, so that the first seconds of a node are not a cause. */
 const troubleMsMin = 5000
 /** In a nearly idle cluster, any key has a large share. */
 const hotRateMin = 25

@@ -180,7 +180,7 @@ function shownKeyOf({ start64, bytes }: RecordedKey): ShownKey {
   const isCut = bytes > start.length
   let text: string
   try {
-    // With `stream`, a character that the cut has split is left out, and is no error.
+    // With `stream`, a character that the cut has split is left out, and is not an error.
     const decoded = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(start, { stream: isCut })
     text = escapeLine(decoded.replaceAll('\\', '\\\\'))
   } catch {

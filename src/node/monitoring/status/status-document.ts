@@ -171,7 +171,7 @@ function isDown({ kind, node, site }: DatedFinding, view: Pick<NodeView, 'name' 
   return (kind === 'down' && node === view.name) || (kind === 'siteDown' && site === view.site)
 }
 
-/** Returns the causes of impacts that are no problem by themselves, so that no node reports them. */
+/** Returns the causes of impacts that are not a problem by themselves, so that no node reports them. */
 function unreportedCauses(view: ClusterView, impacts: readonly Impact[], atMs: number): DatedFinding[] {
   const failing = new Set(impacts.flatMap(({ partitions }) => partitions))
   const resyncs = view.nodes.flatMap(({ name, report }): DatedFinding[] => {

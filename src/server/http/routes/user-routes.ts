@@ -63,7 +63,7 @@ function change(request: NodeHttpRequest, change: UserChange, document: object =
 const credentialTypeOf = (request: NodeHttpRequest) => secretOf(request.fields.authorization ?? '')?.type
 
 /**
- * Checks that the caller may give a user a new password or token. A caller who is no admin must
+ * Checks that the caller may give a user a new password or token. A caller who is not an admin must
  * have sent its password. Otherwise the thief of a token could create new credentials, which would
  * stay valid after that token is revoked.
  * @throws SunwiseError `FORBIDDEN`
@@ -238,7 +238,7 @@ const postToken: Route<{ readonly user?: string; readonly description?: string }
       checkMayIssue(request, caller, user)
       const { id, hash, secret } = createToken()
       const token = { id, user, description, createdAtMs: Math.floor(clock.epochMs()), hash }
-      // A user who is no admin may have only `ownTokensMax` tokens, so that it cannot use up the
+      // A user who is not an admin may have only `ownTokensMax` tokens, so that it cannot use up the
       // store's limit on tokens.
       const isSelfService = !caller.may('admin')
       change(request, { type: 'createToken', token, isSelfService }, { ...describeToken(token), token: secret })
@@ -255,7 +255,7 @@ const revokeToken: Route = {
   errors: [...errors, 'TOKEN_NOT_FOUND'],
   handle: (request, { params: { id } }) =>
     withCaller(request, (caller) => {
-      // An unknown id is forbidden too, so a user who is no admin cannot learn which tokens exist.
+      // An unknown id is forbidden too, so a user who is not an admin cannot learn which tokens exist.
       const isAllowed = caller.may('admin') || usersOf(request).findToken(id)?.user === caller.name
       if (!isAllowed) throw forbidden(caller, 'admin', undefined)
       change(request, { type: 'revokeToken', id })

@@ -161,7 +161,7 @@ test('Ingests: new keys go into a table without the log, and survive a power cut
   assert.deepEqual([next.held('a'), next.held('b'), next.held('c')], [large, 'one two', '†'])
 })
 
-test('Ingests: a table that is no part of a move resets the watchers', (t) => {
+test('Ingests: a table that is not part of a move resets the watchers', (t) => {
   const fixture = new Fixture()
   const reset = t.mock.method(fixture.node.store.topics, 'reset')
   fixture.ingest({ a: setOf([2, 1, 'new']) })

@@ -36,7 +36,7 @@ test('HSCAN returns all matches, and stops a search that takes too long (slow)',
   )
 })
 
-test('A value that is no object of strings is refused, and can be deleted', () => {
+test('A value that is not an object of strings is refused, and can be deleted', () => {
   const database = new Database()
   database.put('h', hashContentType, '{"a":1}')
   database.check(['hset h a 1', /no JSON object of strings/], ['del h', 1])

@@ -584,7 +584,7 @@ test('Merging: increments can bring a huge integer that was put back, and past z
   }
 })
 
-test('Merging: refuses another type, a value that is no integer, an overflow and too much growth', () => {
+test('Merging: refuses another type, a value that is not an integer, an overflow and too much growth', () => {
   const [set, text] = [edited([], 1, adding('a')), edited([], 1, put('x'))]
   for (const edit of [plus(1n), setting('f', '1')]) assert.equal(attempt(set, 1, edit), 'WRONG_TYPE')
   for (const edit of [adding('a'), removing('')]) assert.equal(attempt(text, 1, edit), 'WRONG_TYPE')

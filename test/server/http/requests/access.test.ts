@@ -81,7 +81,7 @@ test('Every route admits exactly the roles and buckets that it should (slow)', a
   }
 })
 
-test('A user who is no admin may put a bucket only if that changes nothing (slow)', async () => {
+test('A user who is not an admin may put a bucket only if that changes nothing (slow)', async () => {
   await using harness = await start()
   const properties = { consistency: 'strong', r: 'quorum', w: 'quorum', durability: 'sync', ttlMs: 60_000 } as const
   harness.buckets.put('exact', properties, undefined, (error) => assert.ifError(error))

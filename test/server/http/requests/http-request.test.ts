@@ -19,7 +19,7 @@ test('HTTP load: the first request of a connection does not include the time in 
   assert.deepEqual([harness.handedOver, harness.count('slow'), harness.totals.durations('get').sumMs], [0, 0, 7])
 })
 
-test('HTTP load: a refusal that sends the client to another node is no error of its bucket', async () => {
+test('HTTP load: a refusal that sends the client to another node is not an error of its bucket', async () => {
   const health = { liveProblems: () => [], readyProblems: () => [], readyWarnings: () => [] }
   await using harness = await Harness.start({ health: { ...health, partitionsWithoutQuorum: () => [1] } })
   const bucketsCounted = (): number => {

@@ -95,7 +95,7 @@ test('Cluster changes are validated before the node is queried', async () => {
     ...changes.map(([, , intent, mode]) => ({ type: 'member', intent, mode })),
     { type: 'replicas', replicationFactor: 5, mode: 'now' },
   ])
-  cluster.error = new SunwiseError('CONFLICT', 'It is no member', { extra: { refused: 'MEMBER_UNKNOWN' } })
+  cluster.error = new SunwiseError('CONFLICT', 'It is not a member', { extra: { refused: 'MEMBER_UNKNOWN' } })
   const refused = await harness.call('POST', '/v1/cluster/leave', post({ nodeIds: [nodeId] }))
   assert.equal(refused.status, 409)
   assert.equal(JSON.parse(refused.body.toString())['refused'], 'MEMBER_UNKNOWN')

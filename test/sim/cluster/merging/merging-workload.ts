@@ -336,7 +336,7 @@ export class MergingWorkload {
     for (const key of this.#keys) this.#read(key, at)
   }
 
-  /** Deletes those of the keys that are no plain counters, by default each at any node. */
+  /** Deletes those of the keys that are not plain counters, by default each at any node. */
   deleteAll(keys: readonly string[], at?: SimNode): void {
     for (const key of keys) if (isDeletable(key)) this.#write(deleteOf(key), undefined, () => {}, at)
   }

@@ -81,7 +81,7 @@ function shownAfterFailedSecondPass(hasContext: boolean): string[] {
   return shown
 }
 
-test('Blind writes: a failed write is no sibling of a value from the time as a single node (slow)', () => {
+test('Blind writes: a failed write is not a sibling of a value from the time as a single node (slow)', () => {
   assert.deepEqual(shownAfterFailedSecondPass(false), ['later'])
 })
 

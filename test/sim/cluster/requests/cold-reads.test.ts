@@ -179,7 +179,7 @@ test('Cold reads: replicas of which one has missed a write never agree (slow)', 
   assert.ok(!confirms(b, readBounds(a)), 'The reader has adopted a stable vector that is ahead of its log')
 })
 
-test('Cold reads: a coordinator that is no replica asks again if the bounds disagree (slow)', (t) => {
+test('Cold reads: a coordinator that is not a replica asks again if the bounds disagree (slow)', (t) => {
   const { sim, client, a, b, c, outsider } = start(t, { nodes: 4 })
   const asked: string[] = []
   tapData(sim, ({ type, to }) => type !== 'read' || asked.push(to) > 0)

@@ -5,7 +5,7 @@ import { ClusterSim } from '../cluster-sim.ts'
 import { SimClient } from '../sim-client.ts'
 import type { SimNode } from '../sim-node.ts'
 
-/** Returns four nodes. The replicas have the value "base", and `other` is no replica. */
+/** Returns four nodes. The replicas have the value "base", and `other` is not a replica. */
 function simCluster(seed: string, exchangePauseMs = 1e9) {
   const sim = new ClusterSim({ seed, nodes: 4, operations: 0, faults: [], keys: ['key'], exchangePauseMs })
   const client = new SimClient(sim).start()

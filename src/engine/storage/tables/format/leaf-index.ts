@@ -1,7 +1,7 @@
 /**
  * The leaf index of a table (sstable.ts) has an entry (leaf-entry.ts) for each record except hints,
  * sorted by (partition, leaf, bucket id, key). Repair reads it instead of the records, to build a
- * hash tree and to list the keys of a leaf. A store that is no cluster member writes none.
+ * hash tree and to list the keys of a leaf. A store that is not a cluster member writes none.
  *
  * The entries of a partition are in 1, 2, 4 ... or 4,096 leaf blocks, each for an equal range of
  * leaves. So the block of a leaf is found without a search, and costs four bytes of memory.
