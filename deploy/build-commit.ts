@@ -6,8 +6,8 @@ import { join } from 'node:path'
 const digits = 8
 
 /**
- * Returns the start of `BUILD_COMMIT`, or else of the checkout's commit, with ".dirty" if `src/` differs
- * from it. Returns an empty text without both.
+ * Returns the start of `BUILD_COMMIT`, or else of the checkout's commit, with ".dirty" if `src/`
+ * differs from it. Returns an empty text without both.
  */
 export function buildCommit(root: string, given = process.env['BUILD_COMMIT']): string {
   if (given) return given.slice(0, digits)

@@ -32,8 +32,8 @@ export function licensesOf(folders: readonly string[]): string {
 }
 
 /**
- * Returns a software bill of materials (SBOM) of the packages in these folders, in CycloneDX. It has no
- * timestamp and no serial number, so that the same sources give the same file.
+ * Returns a software bill of materials (SBOM) of the packages in these folders, in CycloneDX. It
+ * has no timestamp and no serial number, so that the same sources give the same file.
  */
 export function sbomOf(folders: readonly string[]): string {
   const component = componentOf(root)

@@ -1,9 +1,10 @@
 /**
  * Moves the code of a built file into a function, so that V8 can compile its constants in.
  *
- * V8 assumes that the imports, exports, functions and `var`s of a module may change, so it loads and
- * checks them at every use. The bundler turns all constants and classes into such variables, and has no
- * format with both function scopes and shared chunks. Within a function, V8 sees that they never change.
+ * V8 assumes that the imports, exports, functions and `var`s of a module may change, so it loads
+ * and checks them at every use. The bundler turns all constants and classes into such variables,
+ * and has no format with both function scopes and shared chunks. Within a function, V8 sees that
+ * they never change.
  *
  *     // Generated.                      const [$0] = ((a) => { // Generated.
  *     import { a } from "./x.js";
@@ -13,8 +14,8 @@
  *                                        import { a } from "./x.js";
  *                                        export { $0 as b };
  *
- * Below the first line, all code keeps its line and column, so the source map stays valid. The imports
- * can stand last, because JavaScript loads them first in any case.
+ * Below the first line, all code keeps its line and column, so the source map stays valid. The
+ * imports can stand last, because JavaScript loads them first in any case.
  *
  * Imports and exports become copies, so no source may export a variable that changes.
  */

@@ -1,10 +1,10 @@
 /**
- * The fixed limits of the store, the settings that a user can change (`Config`), and the limits that
- * follow from those settings, in this order.
+ * The fixed limits of the store, the settings that a user can change (`Config`), and the limits
+ * that follow from those settings, in this order.
  *
- * Fixed limits are grouped by the part that owns them, each with its unit, reason and effect. The build
- * replaces their uses with numbers (deploy/build-code.ts). A limit that only one file uses, and that no
- * user meets, is a constant of that file.
+ * Fixed limits are grouped by the part that owns them, each with its unit, reason and effect. The
+ * build replaces their uses with numbers (deploy/build-code.ts). A limit that only one file uses,
+ * and that no user meets, is a constant of that file.
  */
 
 const KiB = 1024
@@ -46,30 +46,22 @@ export const Limits = {
    * the headers of a response stay within the 4 KiB that nginx allows.
    */
   contextBytesMax: 940,
-  /**
-   * Longest time to live: 100 years. A longer one is 400 BAD_TTL, never clamped (CASSANDRA-14092).
-   */
+  /** Longest time to live: 100 years. A longer one is 400 BAD_TTL, never clamped (CASSANDRA-14092). */
   ttlMsMax: 100 * 365 * 86_400_000,
-  /**
-   * Time between the expiry of a version and its conversion to a tombstone, so that clock skew
-   * cannot revive it.
-   */
+  /** Time between the expiry of a version and its conversion to a tombstone, so that clock skew cannot revive it. */
   expiryGraceMs: 60_000,
   /** Operations per batch. More are 413 REQUEST_TOO_LARGE. */
   batchOperationsMax: 1000,
   /** Largest body of a batch. A larger one is 413 REQUEST_TOO_LARGE. */
   batchBytesMax: 16 * MiB,
-  /**
-   * Maximum size of the values in a batch response. Operations beyond it get 413 RESPONSE_LIMIT
-   * each.
-   */
+  /** Maximum size of the values in a batch response. Operations beyond it get 413 RESPONSE_LIMIT each. */
   responseBytesMax: 16 * MiB,
   /** Keys per page of a list. */
   listLimitDefault: 1000,
   listLimitMax: 10_000,
   /**
-   * A stream reads a partition with at most this many keys, and at most `listResponseBytesMax`, in one
-   * piece. It then sees the partition as of one moment.
+   * A stream reads a partition with at most this many keys, and at most `listResponseBytesMax`, in
+   * one piece. It then sees the partition as of one moment.
    */
   listWholeKeysMax: 1000,
   /** List pages that a cluster member assembles at once. Further ones wait. */
@@ -95,10 +87,7 @@ export const BucketLimits = {
    * numbered writes open, so they get more space in the key's reply cache.
    */
   recentWritersMax: 16,
-  /**
-   * Size of a key's reply cache for its recent writers. A writer that exceeds this size alone gets
-   * 503 OVERLOADED.
-   */
+  /** Size of a key's reply cache for its recent writers. A writer that exceeds this size alone gets 503 OVERLOADED. */
   recentResponsesBytesMax: 256 * KiB,
   /**
    * Size of a key's reply cache for all other writers. Beyond this size or
@@ -108,43 +97,32 @@ export const BucketLimits = {
   olderResponsesBytesMax: 4 * KiB,
   /** A larger response to a numbered write is not stored, so a repeat gets 413 RESPONSE_LIMIT. */
   storedResponseBytesMax: 4 * KiB,
-  /**
-   * Size of the values that a transaction reads. A transaction that reads more fails with 413
-   * RESPONSE_LIMIT.
-   */
+  /** Size of the values that a transaction reads. A transaction that reads more fails with 413 RESPONSE_LIMIT. */
   transactionResponseBytesMax: 8 * MiB,
-  /**
-   * Bytes that one transaction may write, unless its bucket allows larger values
-   * (`transactionBytesMax`).
-   */
+  /** Bytes that one transaction may write, unless its bucket allows larger values (`transactionBytesMax`). */
   transactionBytesDefault: 4 * MiB,
   /**
    * A slot lock expires after this time (model/versions/strong/slot-locks.ts). The time must exceed
    * `RedisLimits.scriptMsMax`.
    */
   slotLockMs: 1_000,
-  /**
-   * Size of the replaced values that a shard keeps for lists of whole transactions
-   * (buckets/strong/undo-logs.ts).
-   */
+  /** Size of the replaced values that a shard keeps for lists of whole transactions (buckets/strong/undo-logs.ts). */
   undoBytesMax: 32 * MiB,
   /** A write that leaves at least this many siblings counts as a warning. */
   siblingsWarn: 25,
-  /**
-   * Maximum siblings of a key. Client writes that would add one more get 409 TOO_MANY_SIBLINGS.
-   * Repair is exempt.
-   */
+  /** Maximum siblings of a key. Client writes that would add one more get 409 TOO_MANY_SIBLINGS. Repair is exempt. */
   siblingsMax: 100,
   /**
    * A replica refuses a write whose stamp is older than this by its own clock. So a tombstone need
-   * not wait much longer for late writes (model/versions/stability.ts). At most `Limits.expiryGraceMs`.
+   * not wait much longer for late writes (model/versions/stability.ts). At most
+   * `Limits.expiryGraceMs`.
    */
   stampAgeMsMax: 60_000,
   /** Dedup ids of one key. At this number, the key refuses writes with a context. */
   dedupIdsMax: 1024,
   /**
-   * Size up to which edits may grow a value of a merging bucket. Each write sends the whole value. A
-   * merge of concurrent writes can exceed it.
+   * Size up to which edits may grow a value of a merging bucket. Each write sends the whole value.
+   * A merge of concurrent writes can exceed it.
    */
   mergingValueBytesMax: 128 * KiB,
   /**
@@ -153,8 +131,8 @@ export const BucketLimits = {
    */
   mergingPutBytesMax: 512 * KiB,
   /**
-   * Size of the unconfirmed writes that a key of a merging bucket remembers, to count their repeats once.
-   * An increment takes 32 bytes. Above it, the key refuses writes that a client has numbered.
+   * Size of the unconfirmed writes that a key of a merging bucket remembers, to count their repeats
+   * once. An increment takes 32 bytes. Above it, the key refuses writes that a client has numbered.
    */
   recentWritesBytesMax: 256 * KiB,
   /** Writers of those writes. At this number, the key refuses the numbered writes of further clients. */
@@ -202,10 +180,7 @@ export const ClusterLimits = {
   /** Users of a cluster, and tokens of all users together. One more is 409 CONFLICT. */
   usersMax: 200,
   tokensMax: 500,
-  /**
-   * A user with this many tokens cannot create more for itself, so that one user cannot use up
-   * `tokensMax`.
-   */
+  /** A user with this many tokens cannot create more for itself, so that one user cannot use up `tokensMax`. */
   ownTokensMax: 16,
   /** Buckets that one user can be limited to. */
   userBucketsMax: 16,
@@ -226,8 +201,8 @@ export const RepairLimits = {
    */
   hintBytesMax: 64 * MiB,
   /**
-   * Default combined rate limit for hints, replica comparison and moves, and what they read. It is a
-   * quarter of a gigabit link, which leaves the rest to requests. 100 GiB move in less than an
+   * Default combined rate limit for hints, replica comparison and moves, and what they read. It is
+   * a quarter of a gigabit link, which leaves the rest to requests. 100 GiB move in less than an
    * hour.
    */
   repairBytesPerSecondDefault: 32 * MiB,
@@ -245,8 +220,8 @@ export const RepairLimits = {
    */
   transferChunkBytesMax: 224 * KiB,
   /**
-   * Bytes that one step of building a hash tree reads from tables. A listing of leaves stops at four
-   * times as much. Repair waits for its budget between two steps.
+   * Bytes that one step of building a hash tree reads from tables. A listing of leaves stops at
+   * four times as much. Repair waits for its budget between two steps.
    */
   repairStepBytes: 256 * KiB,
 } as const
@@ -266,8 +241,8 @@ export const StorageLimits = {
    */
   slabBytesMax: 1 * GiB,
   /**
-   * Size of the buffers that a job thread keeps between jobs: what a compaction of many tables needs.
-   * They count towards the memory budget and never take more than `jobMemoryShare` of it.
+   * Size of the buffers that a job thread keeps between jobs: what a compaction of many tables
+   * needs. They count towards the memory budget and never take more than `jobMemoryShare` of it.
    */
   jobMemoryBytes: 16 * MiB,
   jobMemoryShare: 1 / 8,
@@ -286,14 +261,12 @@ export const StorageLimits = {
    * which that exceeds `jobMemoryShare` of the node's memory.
    */
   compactionBytesPerKey: 25,
-  /**
-   * Maximum size of an unwritten log group. At the limit, the shard stops reading its ring buffers.
-   */
+  /** Maximum size of an unwritten log group. At the limit, the shard stops reading its ring buffers. */
   openGroupBytesMax: 512 * KiB,
   /**
    * Maximum size of the reserve file. It is released when the disk is full, so that flushes and
-   * compactions can go on. If the remaining free space is smaller than the reserve, writes that grow the
-   * data get 507 DISK_FULL. The file is smaller if the memory budget or the disk is small.
+   * compactions can go on. If the remaining free space is smaller than the reserve, writes that
+   * grow the data get 507 DISK_FULL. The file is smaller if the memory budget or the disk is small.
    */
   diskReserveBytesMax: 128 * MiB,
   diskReserveMemoryShare: 1 / 8,
@@ -319,8 +292,8 @@ export const StorageLimits = {
   /** Like `diskSlowMs`, for a large sync, a new file and a commit of the catalog. */
   diskSlowBulkMs: 1_000,
   /**
-   * This many failures of the shards' storage within `storageFailureWindowMs` end the process. Other
-   * crashes of a shard never do.
+   * This many failures of the shards' storage within `storageFailureWindowMs` end the process.
+   * Other crashes of a shard never do.
    */
   storageFailuresMax: 3,
   storageFailureWindowMs: 60_000,
@@ -335,22 +308,18 @@ export const ThreadLimits = {
   /**
    * Maximum size of the keys, values and version sets in requests that a cluster member
    * coordinates. As much again may wait, and further ones get 503 OVERLOADED. It equals
-   * `queueBytesAllMax` in node/transport/peer-transport.ts, because most of this data waits for peers.
+   * `queueBytesAllMax` in node/transport/peer-transport.ts, because most of this data waits for
+   * peers.
    */
   pendingBytesMax: 256 * MiB,
-  /**
-   * Size of the ring buffer between two threads. Messages larger than a quarter of it are split.
-   */
+  /** Size of the ring buffer between two threads. Messages larger than a quarter of it are split. */
   ringBytes: 1 * MiB,
   /**
    * Size of the outbox in which messages wait for one ring buffer. Requests beyond it get 503
    * OVERLOADED with outcome none.
    */
   ringOutboxBytesMax: 64 * MiB,
-  /**
-   * Largest message between threads: the largest record of a 128 MiB segment, plus headers. A
-   * larger one is a bug.
-   */
+  /** Largest message between threads: the largest record of a 128 MiB segment, plus headers. A larger one is a bug. */
   ringMessageBytesMax: 100 * MiB,
   /** Memory of the watchers of one thread. cluster/watch/watchers.ts says what happens at the limit. */
   watchBytesMax: 128 * MiB,
@@ -379,24 +348,15 @@ export const LoadLimits = {
   bucketLabelsMax: 64,
   /** The time over which `sunwise top` sums up. Its oldest sixth is dropped at once. */
   loadPeriodMs: 60_000,
-  /**
-   * Rows in each list of `sunwise top`. A node reports twice as many, because the lists of nodes
-   * differ.
-   */
+  /** Rows in each list of `sunwise top`. A node reports twice as many, because the lists of nodes differ. */
   shownRowsMax: 20,
-  /**
-   * Keys that a node counts in each sixth of `loadPeriodMs`. At the limit, it forgets the rarer
-   * half.
-   */
+  /** Keys that a node counts in each sixth of `loadPeriodMs`. At the limit, it forgets the rarer half. */
   trackedKeysMax: 512,
   /** Only this much of a key is recorded. */
   shownKeyBytesMax: 128,
   /** Slow requests that a node keeps. A further one replaces the oldest. */
   slowRequestsKeptMax: 128,
-  /**
-   * Slow requests that a thread records per protocol and half second: a power of two. Others are
-   * only counted.
-   */
+  /** Slow requests that a thread records per protocol and half second: a power of two. Others are only counted. */
   slowRequestsPerTickMax: 8,
   /** A disk is slow during a call that takes at least this long. */
   slowCallMs: 10,
@@ -435,10 +395,7 @@ export const ConnectionLimits = {
    * fit in its thread's part waits in its socket. See `httpBytesMax`.
    */
   requestBodiesShare: 1 / 8,
-  /**
-   * Share of the memory budget for responses that wait for slow clients. A read that does not fit
-   * waits.
-   */
+  /** Share of the memory budget for responses that wait for slow clients. A read that does not fit waits. */
   responsesWaitingShare: 1 / 8,
   /**
    * Lower bound of each thread's budget for bodies, and of its budget for responses: slightly more
@@ -499,8 +456,8 @@ export const RedisLimits = {
   /** Size of the pattern of a Redis scan. A longer one is refused. */
   patternBytesMax: 4096,
   /**
-   * Work of one Redis command, transaction or script, in units (model/redis/work.ts). Beyond it, the
-   * whole request fails and changes nothing. The limit is enough to edit any hash or set of the
+   * Work of one Redis command, transaction or script, in units (model/redis/work.ts). Beyond it,
+   * the whole request fails and changes nothing. The limit is enough to edit any hash or set of the
    * default size.
    */
   workUnitsMax: 64_000_000,
@@ -556,24 +513,20 @@ export const PeerLimits = {
   handshakeMs: 5_000,
   /** Time between two pings on a bulk connection. */
   pingMs: 5_000,
-  /**
-   * A connection is dead if a ping got no response, or nothing could be written, for this long.
-   */
+  /** A connection is dead if a ping got no response, or nothing could be written, for this long. */
   deadMs: 10_000,
 } as const
 
 /**
- * Bucket id of hints (engine/shard/hint-record.ts). Real bucket ids count up from 1 and never reach it, so
- * its records never belong to a client or a deleted bucket. It is local to a node: peers cannot
- * name it.
+ * Bucket id of hints (engine/shard/hint-record.ts). Real bucket ids count up from 1 and never reach
+ * it, so its records never belong to a client or a deleted bucket. It is local to a node: peers
+ * cannot name it.
  */
 export const hintBucketId = 0xffff_fffe
 
 // Settings.
 
-/**
- * The settings of a node, after node/node-config.ts has checked them and filled in the defaults.
- */
+/** The settings of a node, after node/node-config.ts has checked them and filled in the defaults. */
 export type Config = {
   /** Path of the data directory. */
   readonly directory: string
@@ -590,18 +543,11 @@ export type Config = {
   readonly syncIntervalMs: number
   /** Maximum size of a value in bytes. A bucket may set a lower limit. */
   readonly valueBytesMax: number
-  /**
-   * Compression of tables that are written by compactions from now on. Existing tables stay readable.
-   */
+  /** Compression of tables that are written by compactions from now on. Existing tables stay readable. */
   readonly compression: Compression
-  /**
-   * Rate at which an idle node checks tables for damage, in bytes per second. 0 turns the check
-   * off.
-   */
+  /** Rate at which an idle node checks tables for damage, in bytes per second. 0 turns the check off. */
   readonly scrubBytesPerSecond: number
-  /**
-   * A member's combined rate limit for hints, replica comparison and moves, in bytes per second.
-   */
+  /** A member's combined rate limit for hints, replica comparison and moves, in bytes per second. */
   readonly repairBytesPerSecond: number
   /** A request that takes at least this long enters the log of slow requests. */
   readonly slowRequestMs: number
@@ -676,8 +622,8 @@ export function residentBytesMax(memoryBytes: number): number {
 }
 
 /**
- * Like `residentBytesMax`, for a member of a cluster. It needs a tenth more, and a small budget does
- * not cover its node thread and hash trees.
+ * Like `residentBytesMax`, for a member of a cluster. It needs a tenth more, and a small budget
+ * does not cover its node thread and hash trees.
  */
 export function memberResidentBytesMax(memoryBytes: number): number {
   return Math.round(1.1 * residentBytesMax(Math.max(256 * MiB, memoryBytes)))
@@ -701,10 +647,7 @@ export function shardHeapBytesMax({ memoryBytes, shards }: Pick<Config, 'memoryB
   )
 }
 
-/**
- * Log space needed in addition to values: segment and group headers, and tombstones, which are
- * never refused.
- */
+/** Log space needed in addition to values: segment and group headers, and tombstones, which are never refused. */
 const recordOverheadBytes = 64 * KiB
 
 /**

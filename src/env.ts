@@ -58,10 +58,7 @@ export type ReadDone = (error: SunwiseError | undefined, bytesRead: number) => v
  */
 export type DiskFile = {
   readonly path: string
-  /**
-   * Until `close`, any thread of this process can read the file by passing this number to
-   * `Disk.readHandleNow`.
-   */
+  /** Until `close`, any thread of this process can read the file by passing this number to `Disk.readHandleNow`. */
   readonly handle: number
   /** Returns the current size of the file. */
   sizeNow(): number
@@ -77,10 +74,7 @@ export type DiskFile = {
    * survives the death of the process.
    */
   writeNow(buffer: Uint8Array, start: number, end: number, at: number): void
-  /**
-   * Makes all writes that completed before the call survive a power cut. Never fails with
-   * DISK_FULL.
-   */
+  /** Makes all writes that completed before the call survive a power cut. Never fails with DISK_FULL. */
   sync(done: Done): void
   /** Like `sync`, but blocks and throws. Threads that serve requests must avoid it. */
   syncNow(): void
@@ -100,15 +94,9 @@ export type DiskFile = {
 export type Disk = {
   /** Opens an existing file for reading and writing. @throws DISK_FAILED if it does not exist */
   openNow(path: string): DiskFile
-  /**
-   * Creates or reopens a file for writing. The directory entry is durable only after
-   * `syncDirectory` of the parent.
-   */
+  /** Creates or reopens a file for writing. The directory entry is durable only after `syncDirectory` of the parent. */
   createNow(path: string): DiskFile
-  /**
-   * Like `DiskFile.readNow`, for a file that any thread has open. @throws DISK_FAILED for unknown
-   * handles
-   */
+  /** Like `DiskFile.readNow`, for a file that any thread has open. @throws DISK_FAILED for unknown handles */
   readHandleNow(handle: number, buffer: Uint8Array, start: number, end: number, at: number): number
   /**
    * Like `readHandleNow`, but `done` runs later. If the file is closed before that, the result is

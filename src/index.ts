@@ -68,8 +68,8 @@ export type { ApplicationLogger, OpenOptions } from './node/embedded/open-option
 export { SunwiseError }
 
 /**
- * Opens the store in a directory, or a temporary one. Rejects with DIRECTORY_LOCKED if another process
- * uses the directory, and with LOG_CORRUPT, BAD_CONFIG or ABORTED.
+ * Opens the store in a directory, or a temporary one. Rejects with DIRECTORY_LOCKED if another
+ * process uses the directory, and with LOG_CORRUPT, BAD_CONFIG or ABORTED.
  *
  * With `peer` or `join`, the store is a member of a cluster. The promise then resolves when the
  * member serves requests. To join, it waits until one of the given nodes responds. After
@@ -148,10 +148,7 @@ export type Member = {
 /** The methods that the buckets of a store in this process have in addition. @interface */
 export type SyncReads = Pick<LocalBucket, 'getSync' | 'getInto'>
 
-/**
- * A store in this process. It can also read on the calling thread, make checkpoints, and be a
- * member of a cluster.
- */
+/** A store in this process. It can also read on the calling thread, make checkpoints, and be a member of a cluster. */
 export interface LocalStore extends Store<SyncReads>, Omit<InProcessStore, keyof Store | keyof Bucket> {}
 
 class InProcessStore extends LocalBucket implements Store<SyncReads> {
@@ -266,7 +263,8 @@ class InProcessStore extends LocalBucket implements Store<SyncReads> {
    * nodes support. Earlier releases cannot open the directories after that. Resolves to the version
    * before and now, which are equal if there is no newer one.
    *
-   * Rejects with CONFLICT if a node still runs an earlier release, and with NOT_READY if one is down.
+   * Rejects with CONFLICT if a node still runs an earlier release, and with NOT_READY if one is
+   * down.
    */
   upgrade(options: CallOptions = {}): Promise<{ readonly previous: number; readonly clusterVersion: number }> {
     return this.#call(newTrace('upgrade'), options, () =>
@@ -275,8 +273,8 @@ class InProcessStore extends LocalBucket implements Store<SyncReads> {
   }
 
   /**
-   * Closes the store, after it has served the requests that wait. Everything acknowledged is then on
-   * stable storage, or removed if the store is temporary.
+   * Closes the store, after it has served the requests that wait. Everything acknowledged is then
+   * on stable storage, or removed if the store is temporary.
    */
   close(): Promise<void> {
     return tracePromise(newTrace('close'), (trace) => {

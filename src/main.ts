@@ -1,8 +1,5 @@
 #!/usr/bin/env node
-/**
- * The program `sunwise`. Checks Node first: an old one would end with a SyntaxError in the other
- * files.
- */
+/** The program `sunwise`. Checks Node first: an old one would end with a SyntaxError in the other files. */
 
 import { compileCacheDirectory } from './os/compile-cache.ts'
 import { nodeProblem } from './os/node-version.ts'

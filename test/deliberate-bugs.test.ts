@@ -1,7 +1,8 @@
 /**
  * Shows that the tests can fail. Each bug in bugs/*-bugs.ts names a test, which must fail in a
  * process where that bug is planted. This file plants them all at night, and bugs/main.ts plants
- * those that you name. CI checks only that it runs each named test, and that each bug still fits the code.
+ * those that you name. CI checks only that it runs each named test, and that each bug still fits
+ * the code.
  *
  * Keep one bug for each guarantee or rule, because every bug must follow the changes of the code.
  *
@@ -14,8 +15,9 @@
  * Name a quick, deterministic test that states the broken rule. Do not name a sweep of the
  * simulator, because each change of the code shifts the seeds that find the bug.
  *
- * Broken readers and compactions have their own tests: engine/storage/memory/memtable-reader-threads.test.ts
- * and model/versions/causal-histories.test.ts.
+ * Broken readers and compactions have their own tests:
+ * engine/storage/memory/memtable-reader-threads.test.ts and
+ * model/versions/causal-histories.test.ts.
  */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'

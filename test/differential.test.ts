@@ -4,7 +4,8 @@
  * of a bucket, and restarts with other numbers of shards. LMDB keys are (partition, bucket, key),
  * so that their order is the order of lists.
  *
- * Not covered: expired values and crashes (see test/engine/storage/shard-model.test.ts), and siblings.
+ * Not covered: expired values and crashes (see test/engine/storage/shard-model.test.ts), and
+ * siblings.
  */
 import assert from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
@@ -23,10 +24,7 @@ const bucketNames = ['default', 'left', 'right'] as const
 const keyCount = 6000
 const timeoutMs = 60_000
 
-/**
- * Returns a value that contains the number of its write everywhere, so that parts of different
- * values never match.
- */
+/** Returns a value that contains the number of its write everywhere, so that parts of different values never match. */
 function bytesOfWrite(number: number, bytes: number): Buffer {
   const value = Buffer.alloc(bytes)
   for (let at = 0; at + 4 <= bytes; at += 4) value.writeUInt32LE((number * 2_654_435_761 + at) >>> 0, at)

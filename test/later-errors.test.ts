@@ -1,4 +1,7 @@
-/** A later release may add error codes (docs/reference/stability.md). This release must keep their message and outcome. */
+/**
+ * A later release may add error codes (docs/reference/stability.md). This release must keep their
+ * message and outcome.
+ */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ErrorCode } from '../src/base/errors.ts'

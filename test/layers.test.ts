@@ -25,8 +25,8 @@ const gossipAndTopology = [
 const belowNode = [...core, 'os', 'server', 'threads']
 const partsOfNode = ['node/transport', 'node/data-directory', 'node/monitoring']
 /**
- * Stricter rules for some files and folders: all that each may import, apart from itself. The longest
- * matching path decides.
+ * Stricter rules for some files and folders: all that each may import, apart from itself. The
+ * longest matching path decides.
  */
 const mayImportOnly: Record<string, readonly string[]> = {
   'model/versions': ['base', 'config.ts'],

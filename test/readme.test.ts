@@ -294,7 +294,8 @@ test('Every command, script, flag, variable and metric that the pages name exist
     ...['main', 'tools/compare', 'tools/profile'].map((name) => `native-free-bench/${name}.ts`),
   ]
   const options = programs.map((path) => readFileSync(join(root, path), 'utf8')).join('\n')
-  // Flags of docs/scripts/readme.ts, Node, curl, npm, tar, systemctl, docker, kubectl, helm, aws, esbuild and VitePress.
+  // Flags of docs/scripts/readme.ts, Node, curl, npm, tar, systemctl, docker, kubectl, helm, aws,
+  // esbuild and VitePress.
   const foreign = [
     '--base',
     '--from-file',

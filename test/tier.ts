@@ -2,8 +2,8 @@
  * The marks that assign a test to a tier, and the size and seed of random tests.
  *
  * By default, every run draws the same cases, so that a commit always has the same result.
- * SUNWISE_TEST_SEED chooses other cases, and SUNWISE_TEST_SCALE multiplies their number. Neither may
- * decide whether a test runs.
+ * SUNWISE_TEST_SEED chooses other cases, and SUNWISE_TEST_SCALE multiplies their number. Neither
+ * may decide whether a test runs.
  */
 
 /** CI runs a test or suite with such a title, but `npm test` does not. */

@@ -1,6 +1,6 @@
 /**
- * Generates the API reference from the types. In a docstring, the tag `@interface` makes the page of
- * a type such as `A & B` list all its properties.
+ * Generates the API reference from the types. In a docstring, the tag `@interface` makes the page
+ * of a type such as `A & B` list all its properties.
  */
 import { join } from 'node:path'
 import { Application, CommentTag, type Reflection, type TypeDocOptions } from 'typedoc'

@@ -83,8 +83,9 @@ export default defineConfig({
             boostDocument(address: string, term: string, section?: Record<string, unknown>) {
               // Many types share a property such as `siblings`, and would hide the guide about it.
               if (address.includes('/api/sunwise/')) return 0.3
-              // Many pages use a textbook term, but a design section with it in its heading explains it.
-              // Other words get no boost, because a search for "backup" is more likely about a task.
+              // Many pages use a textbook term, but a design section with it in its heading
+              // explains it. Other words get no boost, because a search for "backup" is more likely
+              // about a task.
               const terms =
                 'hashing quorum vector sibling gossip handoff merkle commit lsm bloom sharedarraybuffer worker'
               if (!address.includes('/design/') || !terms.split(' ').includes(term)) return 1

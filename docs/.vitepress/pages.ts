@@ -1,6 +1,7 @@
 /**
- * Copies the README, and all that its links lead to, into the layout of the site. Pages link to tests
- * and other files of the repository. The site has those as plain text, so it depends on no other host.
+ * Copies the README, and all that its links lead to, into the layout of the site. Pages link to
+ * tests and other files of the repository. The site has those as plain text, so it depends on no
+ * other host.
  */
 import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'

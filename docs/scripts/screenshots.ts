@@ -1,6 +1,7 @@
 /**
- * Takes the pictures of the console for the README and docs/operations/console.md, from a real cluster under a
- * light load. It needs `chromium`, and takes about four minutes, because the charts must fill.
+ * Takes the pictures of the console for the README and docs/operations/console.md, from a real
+ * cluster under a light load. It needs `chromium`, and takes about four minutes, because the charts
+ * must fill.
  *
  *   node docs/scripts/screenshots.ts [DIRECTORY]
  *

@@ -1,10 +1,10 @@
 /**
- * The costs from which docs/operations/sizing.md computes the nodes for a large load. One warm cluster
- * serves the mix with each of the settings in turn. As with a billion keys, nearly every request finds
- * its key only in a table, and that table is not in the page cache.
+ * The costs from which docs/operations/sizing.md computes the nodes for a large load. One warm
+ * cluster serves the mix with each of the settings in turn. As with a billion keys, nearly every
+ * request finds its key only in a table, and that table is not in the page cache.
  *
- * A request has no single price. Each turn of a thread has a fixed cost, which the requests of that turn
- * share. So every setting is measured twice: pipelined at full speed, and at a low fixed rate.
+ * A request has no single price. Each turn of a thread has a fixed cost, which the requests of that
+ * turn share. So every setting is measured twice: pipelined at full speed, and at a low fixed rate.
  */
 
 import { createHistogram } from 'node:perf_hooks'
@@ -55,8 +55,9 @@ const settleMsMax = 300_000
 const filler = { count: 2000, valueBytes: 100_000 }
 
 /**
- * Chooses among the records of one bucket. Reads take the even ones and writes the odd ones, each in a
- * scattered cycle. Random keys of so few would often be in memory, because of an earlier request.
+ * Chooses among the records of one bucket. Reads take the even ones and writes the odd ones, each
+ * in a scattered cycle. Random keys of so few would often be in memory, because of an earlier
+ * request.
  */
 class ColdKeys {
   readonly #pairs: number

@@ -1,6 +1,6 @@
 /**
- * The mix on three nodes. The servers share the cores with the load generator, so CPU time says more
- * than the peak rate does.
+ * The mix on three nodes. The servers share the cores with the load generator, so CPU time says
+ * more than the peak rate does.
  */
 import { type Baseline, type Case, type Settings, type Start, scaled } from '../harness/case.ts'
 import { Dataset, mixValueBytes } from '../load/dataset.ts'

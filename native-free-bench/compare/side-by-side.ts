@@ -1,9 +1,9 @@
 /**
  * Measures the CPU time per operation of two builds, which work at the same time on the same core.
  *
- * The speed of a virtual core can halve within a second, and each core changes on its own. So neither
- * turns nor a core for each build give a ratio that repeats. On one core, the scheduler switches
- * between the builds every few milliseconds, and both get the same speed.
+ * The speed of a virtual core can halve within a second, and each core changes on its own. So
+ * neither turns nor a core for each build give a ratio that repeats. On one core, the scheduler
+ * switches between the builds every few milliseconds, and both get the same speed.
  */
 import { mkdtempSync } from 'node:fs'
 import { join } from 'node:path'
@@ -32,8 +32,8 @@ function startSide(build: string, label: string, settings: Settings): Promise<Ch
 }
 
 /**
- * Binds the processes that run Sunwise to one core, and returns them: the servers, and the application
- * with the library or the client. The load generator and a proxy get the other core.
+ * Binds the processes that run Sunwise to one core, and returns them: the servers, and the
+ * application with the library or the client. The load generator and a proxy get the other core.
  */
 function bind(side: ChildSystem): number[] {
   const [loadCore, measuredCore] = outerCores()

@@ -45,8 +45,9 @@ export type System = {
   /** Measures one round. */
   run(): Promise<Measurement> | Measurement
   /**
-   * Applies the full load for about `durationMs` and does nothing else, so that the caller can measure
-   * its CPU time. Returns the number of operations. Only systems with a steady load have it.
+   * Applies the full load for about `durationMs` and does nothing else, so that the caller can
+   * measure its CPU time. Returns the number of operations. Only systems with a steady load have
+   * it.
    */
   work?(durationMs: number): Promise<number> | number
   /** Stops all processes and threads of the system. */

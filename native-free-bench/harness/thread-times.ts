@@ -2,9 +2,9 @@
 import { readdirSync, readFileSync } from 'node:fs'
 
 /**
- * `main`: the first thread of a process. In a cluster member, that is the node thread.
- * `compiler`: V8's helper threads, which compile and help to collect garbage. They work in bursts for
- * minutes after a start, so a cost repeats only without them.
+ * `main`: the first thread of a process. In a cluster member, that is the node thread. `compiler`:
+ * V8's helper threads, which compile and help to collect garbage. They work in bursts for minutes
+ * after a start, so a cost repeats only without them.
  */
 type ThreadKind = 'main' | 'compiler' | 'other'
 

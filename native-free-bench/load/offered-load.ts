@@ -1,6 +1,7 @@
 /**
  * The load generator for overload. Unlike `openLoop` of calls.ts, it does not limit the calls in
- * flight. It shares the cores with the servers, so a call costs it no timer and no look at the clock.
+ * flight. It shares the cores with the servers, so a call costs it no timer and no look at the
+ * clock.
  */
 import { setTimeout as delay } from 'node:timers/promises'
 
@@ -26,8 +27,9 @@ const tickMs = 2
 const catchUpMsMax = 100
 
 /**
- * Starts calls at a fixed rate, and counts those that start or end during `measureMs`. Resolves when
- * all have ended. Rejects if an error has no `outcome`, because that is a bug and not overload.
+ * Starts calls at a fixed rate, and counts those that start or end during `measureMs`. Resolves
+ * when all have ended. Rejects if an error has no `outcome`, because that is a bug and not
+ * overload.
  */
 export async function offerLoad(
   { perSecond, settleMs, measureMs }: Offer,

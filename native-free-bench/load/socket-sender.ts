@@ -1,6 +1,6 @@
 /**
- * Sends the requests of a sustained load over HTTP, one at a time on each connection. It checks every
- * response, and never repeats a request, so it hides no failure of a server.
+ * Sends the requests of a sustained load over HTTP, one at a time on each connection. It checks
+ * every response, and never repeats a request, so it hides no failure of a server.
  */
 import { connect, type Socket } from 'node:net'
 import { type HttpResponse, ResponseParser } from '../../src/client/response-parser.ts'

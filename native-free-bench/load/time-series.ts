@@ -12,8 +12,8 @@ export type Schedule = {
 }
 
 /**
- * Starts calls at a fixed rate, however many are still running. A call belongs to the step in which it
- * was due, and its latency counts from then. A call that rejects is a failure.
+ * Starts calls at a fixed rate, however many are still running. A call belongs to the step in which
+ * it was due, and its latency counts from then. A call that rejects is a failure.
  */
 export async function recordSteps(schedule: Schedule, call: (index: number) => Promise<unknown>): Promise<Step[]> {
   const { startMs, steps, stepMs, callsPerStep } = schedule

@@ -1,6 +1,6 @@
 /**
- * Workload E of YCSB (Cooper et al., "Benchmarking Cloud Serving Systems with YCSB", 2010).
- * It differs from the original in two ways: a record has one field, and a scan lists the keys of one
+ * Workload E of YCSB (Cooper et al., "Benchmarking Cloud Serving Systems with YCSB", 2010). It
+ * differs from the original in two ways: a record has one field, and a scan lists the keys of one
  * `{tag}`, because Sunwise sorts keys only within a tag.
  */
 import { SeededRandom } from '../../src/base/seeded-random.ts'

@@ -1,7 +1,9 @@
 /**
- * The rows of docs/reference/benchmarks.md and of the README, grouped by the question that they answer.
+ * The rows of docs/reference/benchmarks.md and of the README, grouped by the question that they
+ * answer.
  *
- * A sentence takes every figure and every verdict from `Figures`, so that it stays true after a new run.
+ * A sentence takes every figure and every verdict from `Figures`, so that it stays true after a new
+ * run.
  */
 import { scannedKeys } from '../cases/ycsb.ts'
 import { numberText } from '../format/text.ts'

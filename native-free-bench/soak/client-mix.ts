@@ -1,9 +1,10 @@
 /**
- * Sends the mix through `sunwise/client`, which moves to another node when one fails, as it does in an
- * application. Keys are chosen uniformly, so most reads need a table.
+ * Sends the mix through `sunwise/client`, which moves to another node when one fails, as it does in
+ * an application. Keys are chosen uniformly, so most reads need a table.
  *
- * Each write gives its record a new value. So every read can check that it got the latest acknowledged
- * value, or that of a write in progress. Requests demand a quorum, because a degraded one may be stale.
+ * Each write gives its record a new value. So every read can check that it got the latest
+ * acknowledged value, or that of a write in progress. Requests demand a quorum, because a degraded
+ * one may be stale.
  */
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { Client, SunwiseError } from '../../src/client/connect.ts'
@@ -58,8 +59,8 @@ export class ClientMix implements Sender {
   }
 
   /**
-   * Reads up to `count` overwritten records, spread over the whole run, and as many others of the fill.
-   * Returns a sentence for the report, or throws if a read fails or has a wrong value.
+   * Reads up to `count` overwritten records, spread over the whole run, and as many others of the
+   * fill. Returns a sentence for the report, or throws if a read fails or has a wrong value.
    */
   async readBack(count: number): Promise<string> {
     const spread = (length: number): number[] => {

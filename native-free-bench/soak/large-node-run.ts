@@ -2,8 +2,8 @@
  * Measures how the costs of one node grow with its data. It needs Linux, and 30 GB of disk.
  *
  * It loads values of 1 KB up to an eighth, a quarter, half and all of the keys. At each size it
- * kills the process, starts it again, waits for compactions, and measures and checks gets and lists.
- * At the end it deletes every second key.
+ * kills the process, starts it again, waits for compactions, and measures and checks gets and
+ * lists. At the end it deletes every second key.
  */
 import { once } from 'node:events'
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'

@@ -1,6 +1,6 @@
 /**
- * What the soak and the run of a large cluster share: three nodes are filled, come to rest and warm up.
- * They then get a share of their peak as a fixed rate, while the steps of the run take place.
+ * What the soak and the run of a large cluster share: three nodes are filled, come to rest and warm
+ * up. They then get a share of their peak as a fixed rate, while the steps of the run take place.
  */
 import { appendFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -61,8 +61,9 @@ export class Recorder {
   }
 
   /**
-   * Takes samples while `work` runs, and one at its end. `work` may return a sentence for the report.
-   * If it throws, the failure is recorded and the run can continue. Returns whether it succeeded.
+   * Takes samples while `work` runs, and one at its end. `work` may return a sentence for the
+   * report. If it throws, the failure is recorded and the run can continue. Returns whether it
+   * succeeded.
    */
   async step(step: StepName, work: () => Promise<unknown>): Promise<boolean> {
     const ended = work().then(

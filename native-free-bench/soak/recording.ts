@@ -1,6 +1,6 @@
 /**
- * The file that a long run writes while it runs, with one JSON object per line. The chart and the tables
- * are computed from it alone, also for a run that failed or was interrupted.
+ * The file that a long run writes while it runs, with one JSON object per line. The chart and the
+ * tables are computed from it alone, also for a run that failed or was interrupted.
  *
  *     setup  sample sample step  sample step  ...  rate  sample step  ...  end
  *

@@ -1,6 +1,6 @@
 /**
- * The requests of the soak. The records are a sliding window: a new one is inserted for each old one
- * that is deleted. So the live data keeps its size, and the deletes hit tables.
+ * The requests of the soak. The records are a sliding window: a new one is inserted for each old
+ * one that is deleted. So the live data keeps its size, and the deletes hit tables.
  */
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { Dataset, isWriteOfMix, keyText, mixValueBytes } from '../load/dataset.ts'

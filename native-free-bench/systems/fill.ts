@@ -14,8 +14,8 @@ const batchesInFlight = 6
 type BucketOf = (index: number) => string
 
 /**
- * Writes the records of `data` at full speed, in the order of their numbers. Stops early if `signal`
- * aborts. Returns the number of records that it wrote.
+ * Writes the records of `data` at full speed, in the order of their numbers. Stops early if
+ * `signal` aborts. Returns the number of records that it wrote.
  */
 export async function fill(
   endpoints: readonly string[],

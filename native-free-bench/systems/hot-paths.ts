@@ -1,6 +1,7 @@
 /**
  * The calls that cases/micro.ts measures. Each function prepares its data, and returns a call that
- * says whether its result was right. So V8 cannot remove the work, and a failure cannot pass for speed.
+ * says whether its result was right. So V8 cannot remove the work, and a failure cannot pass for
+ * speed.
  */
 
 import { useNativeCopy } from '../../src/base/bytes.ts'

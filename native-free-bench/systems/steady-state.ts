@@ -32,8 +32,9 @@ async function obstacleToHealth(members: readonly SunwiseNode[]): Promise<string
 }
 
 /**
- * Resolves when each of `members` reports that the cluster has that many nodes, and that all is well.
- * All nodes are then up, all hints are delivered, and no partition moves or waits for its hand-over.
+ * Resolves when each of `members` reports that the cluster has that many nodes, and that all is
+ * well. All nodes are then up, all hints are delivered, and no partition moves or waits for its
+ * hand-over.
  */
 export function untilHealthy(members: readonly SunwiseNode[], signal: AbortSignal): Promise<void> {
   return untilNo(() => obstacleToHealth(members), signal)
@@ -58,8 +59,8 @@ export function untilAtRest(members: readonly SunwiseNode[], quietMs: number, si
 }
 
 /**
- * Calls `sendLoad` until V8 has compiled the nodes' code, or until `signal` aborts. Returns the share
- * of the CPU time that V8's helper threads took during the last call.
+ * Calls `sendLoad` until V8 has compiled the nodes' code, or until `signal` aborts. Returns the
+ * share of the CPU time that V8's helper threads took during the last call.
  */
 export async function warmUp(
   nodes: readonly SunwiseNode[],

@@ -9,10 +9,7 @@ export class AssertionError extends Error {
   override name = 'AssertionError'
 }
 
-/**
- * Throws if `condition` is false. Pass a literal `message`: building one would cost time on hot
- * paths.
- */
+/** Throws if `condition` is false. Pass a literal `message`: building one would cost time on hot paths. */
 export function assert(condition: boolean, message: string): asserts condition {
   if (!condition) throw new AssertionError(message)
 }

@@ -1,7 +1,7 @@
 /**
- * Exponential backoff: a delay that doubles with each failure, up to a maximum. With `first` 100 and
- * `max` 500, the delays are 100, 200, 400, 500, 500 and so on. Callers that could retry in lockstep
- * multiply the delay by a random factor.
+ * Exponential backoff: a delay that doubles with each failure, up to a maximum. With `first` 100
+ * and `max` 500, the delays are 100, 200, 400, 500, 500 and so on. Callers that could retry in
+ * lockstep multiply the delay by a random factor.
  */
 
 export type BackoffBounds = { readonly first: number; readonly max: number }

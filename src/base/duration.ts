@@ -36,9 +36,7 @@ export function formatDurationMs(durationMs: number): string {
   return `${durationMs / unitMs[unit]}${unit}`
 }
 
-/**
- * Says what was expected instead of an invalid duration. The example adds a unit to a bare number.
- */
+/** Says what was expected instead of an invalid duration. The example adds a unit to a bare number. */
 export function durationExpected(text: string, range = ''): string {
   const isBare = /^\d{1,16}(\.\d{1,20})?$/.test(text)
   // A bare number of 1000 or more is probably meant as milliseconds.

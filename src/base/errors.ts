@@ -196,9 +196,7 @@ export const ErrorTitles: Readonly<Record<ErrorCode, string>> = {
 export type SunwiseErrorOptions = {
   readonly outcome?: Outcome | undefined
   readonly cause?: unknown
-  /**
-   * Extra members of the problem document, such as the current `etag` after a failed precondition.
-   */
+  /** Extra members of the problem document, such as the current `etag` after a failed precondition. */
   readonly extra?: Readonly<Record<string, unknown>> | undefined
 }
 

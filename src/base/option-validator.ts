@@ -30,7 +30,8 @@ export class OptionValidator<Options> {
 
   /**
    * `elsewhere` maps option names of other Sunwise APIs to the names used here. `guards` has the
-   * options that may be left out, but must not be undefined or null, each with advice for its error.
+   * options that may be left out, but must not be undefined or null, each with advice for its
+   * error.
    */
   constructor(
     known: Readonly<Record<keyof Options, true>>,

@@ -16,8 +16,8 @@ export class PauseMonitor {
   /** The latest pause between two calls of `poll` or `tick`. */
   lastPause: Pause = { endedMs: 0, durationMs: 0 }
   /**
-   * A clock that excludes pauses, for timeouts that blame others: their responses may still be unread.
-   * It advances with each tick, by at most `pauseMsMin`.
+   * A clock that excludes pauses, for timeouts that blame others: their responses may still be
+   * unread. It advances with each tick, by at most `pauseMsMin`.
    */
   awakeMs = 0
   /** The monotonic time of the latest tick. */

@@ -115,9 +115,7 @@ export class SeededRandom {
   }
 }
 
-/**
- * FNV-1a over UTF-16 code units with the final mix of MurmurHash3. `basis` is the initial value.
- */
+/** FNV-1a over UTF-16 code units with the final mix of MurmurHash3. `basis` is the initial value. */
 function hashOf(text: string, basis: number): number {
   let hash = basis
   for (let index = 0; index < text.length; index++) hash = Math.imul(hash ^ text.charCodeAt(index), 0x01000193)

@@ -1,6 +1,7 @@
 /**
- * Says how much longer a large request may take before it is also sent elsewhere. Its size alone can make
- * a busy node late. It would do the same to the next one, and each copy would slow down all replicas.
+ * Says how much longer a large request may take before it is also sent elsewhere. Its size alone
+ * can make a busy node late. It would do the same to the next one, and each copy would slow down
+ * all replicas.
  */
 
 /** The slowest expected transfer rate. */

@@ -1,7 +1,7 @@
 /**
- * Starts the requests of a coordinator's clients as far as the node has capacity. The others wait in
- * order, until shortly before their deadlines. A request that fits may pass those that wait, except that
- * the writes of a key keep their order.
+ * Starts the requests of a coordinator's clients as far as the node has capacity. The others wait
+ * in order, until shortly before their deadlines. A request that fits may pass those that wait,
+ * except that the writes of a key keep their order.
  */
 
 import { WaitQueue } from '../base/collections/wait-queue.ts'
@@ -13,14 +13,14 @@ import { ThreadLimits } from '../config.ts'
 import { type Handler, RequestFrame, type Service } from '../engine/frames/request-frame.ts'
 
 /**
- * No further large write starts while those without a response have this size. It is a quarter of the
- * queue to a peer, which also carries their hedges and the responses to that peer. With more, messages
- * would be dropped, and the writes would miss their quorums.
+ * No further large write starts while those without a response have this size. It is a quarter of
+ * the queue to a peer, which also carries their hedges and the responses to that peer. With more,
+ * messages would be dropped, and the writes would miss their quorums.
  */
 export const writeWindowBytes = 4 * 2 ** 20
 /**
- * A write leaves the window after this time. It probably waits for a lock or a silent replica then, and
- * a few such writes must not block all others until their deadlines.
+ * A write leaves the window after this time. It probably waits for a lock or a silent replica then,
+ * and a few such writes must not block all others until their deadlines.
  */
 export const writeWindowMs = 1000
 /** Smaller requests are limited by their number. */
@@ -30,8 +30,8 @@ export const tooManyRequests = (): SunwiseError =>
   new SunwiseError('OVERLOADED', 'Cannot accept the request: too many others wait at this node; try again')
 
 /**
- * Returns whether a new request of `bytes` fits into a share of the budget. Requests in progress never
- * wait, although they may grow, for example by the records of replicas.
+ * Returns whether a new request of `bytes` fits into a share of the budget. Requests in progress
+ * never wait, although they may grow, for example by the records of replicas.
  */
 export function hasCapacity(budget: ByteBudget, bytes: number, share: number): boolean {
   if (budget.requests >= share * ThreadLimits.pendingRequestsMax) return false

@@ -44,9 +44,7 @@ const Share = {
 
 export class Coordinator implements Service {
   readonly kinds: ByKind<BucketCoordinator> & { readonly strong: StrongCoordinator }
-  /**
-   * `siteLinks` sends records to other sites. `relays` replicates their records within this site.
-   */
+  /** `siteLinks` sends records to other sites. `relays` replicates their records within this site. */
   readonly siteLinks: SiteLinks
   readonly relays: Relays
   readonly parts: CoordinatorParts
@@ -96,10 +94,7 @@ export class Coordinator implements Service {
     return this.#near.size + this.#far.size
   }
 
-  /**
-   * Returns which replicas the reads of a bucket use by default. Undefined if there is no such
-   * bucket.
-   */
+  /** Returns which replicas the reads of a bucket use by default. Undefined if there is no such bucket. */
   readScopeOf(bucketId: number): ScopeKind | undefined {
     const bucket = this.parts.bucketOf(bucketId)
     return bucket && forKind<BucketCoordinator>(bucket, this.kinds).scopeOf(levelCodeOf(bucket.r))

@@ -20,10 +20,7 @@ import { mergedVersions } from './merging/values.ts'
 /** The response of one replica. With an `error`, the other fields are unknown. */
 export type InspectedReplica = {
   readonly nodeId: string
-  /**
-   * The digest of all versions on the replica. Undefined if the replica has none, not even a
-   * tombstone.
-   */
+  /** The digest of all versions on the replica. Undefined if the replica has none, not even a tombstone. */
   readonly etag?: string | undefined
   /** Number of live values. Several are siblings. 0 with an etag: deleted or expired. */
   readonly values?: number

@@ -61,10 +61,7 @@ export type BucketRequests = {
 
 /** Runs request frames on the replicas of their keys. */
 export type BucketCoordinator = {
-  /**
-   * Returns the service that runs a request, or undefined if the request was made for another kind
-   * of bucket.
-   */
+  /** Returns the service that runs a request, or undefined if the request was made for another kind of bucket. */
   serviceOf(frame: RequestFrame): Service | undefined
   /** Returns which replicas count for the level of a request. */
   scopeOf(level: number): ScopeKind

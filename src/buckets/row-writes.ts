@@ -3,8 +3,8 @@
  * Each row replaces all values of its key, and is synced on a majority at least.
  *
  * The page is not trusted, so all of it is checked before the first write. Then a load
- * (cluster/bulk/bulk-loads.ts) stores what it can as tables, and the remaining rows are put. A row can be
- * written any number of times, so the client repeats those that have failed.
+ * (cluster/bulk/bulk-loads.ts) stores what it can as tables, and the remaining rows are put. A row
+ * can be written any number of times, so the client repeats those that have failed.
  */
 import { keyText } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
@@ -181,8 +181,8 @@ class PageWrite {
 
   /**
    * A first put without a context replaces all that the key has, also the siblings of an earlier
-   * attempt. Siblings are then put with its context: they replace it, but not each other. The winner
-   * goes last, because the latest write of a node wins.
+   * attempt. Siblings are then put with its context: they replace it, but not each other. The
+   * winner goes last, because the latest write of a node wins.
    */
   #put({ key, values }: CheckedRow, done: Done): void {
     const { router, bucket, user, signal } = this.#options

@@ -6,10 +6,7 @@ import type { StartServer } from './node/start-command.ts'
 import { runCommandLine } from './program.ts'
 import { isClosedPipe, note, type Terminal } from './terminal.ts'
 
-/**
- * With `nohup`, stdin is not a terminal and SIGHUP must be ignored. Node resets the inherited
- * signal handler.
- */
+/** With `nohup`, stdin is not a terminal and SIGHUP must be ignored. Node resets the inherited signal handler. */
 const isInTerminal = isatty(0)
 let servesOthers = false
 

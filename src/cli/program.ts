@@ -510,10 +510,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   return program
 }
 
-/**
- * Runs one command line, without the names of node and the program. Returns its exit code and never
- * rejects.
- */
+/** Runs one command line, without the names of node and the program. Returns its exit code and never rejects. */
 export async function runCommandLine(
   commandLine: readonly string[],
   terminal: Terminal,

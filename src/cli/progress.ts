@@ -32,10 +32,7 @@ export function renderBar(share: number, width: number): string {
   return `▕${bar.padEnd(width)}▏`
 }
 
-/**
- * Returns the progress as a line of at most `width` characters, without a newline. A `barWidth` of
- * 0 omits the bar.
- */
+/** Returns the progress as a line of at most `width` characters, without a newline. A `barWidth` of 0 omits the bar. */
 export function renderProgress(state: ProgressState, width: number, barWidth: number): string {
   const parts = [state.label]
   const { count, countTotal, unit, failures = 0, elapsedMs = 0 } = state

@@ -10,10 +10,7 @@ import type { Address } from '../node/transport/peer-address.ts'
 /** Units are powers of 1024, as in Redis, PostgreSQL and the JVM. */
 const unitPrefixes = ['', 'k', 'm', 'g', 't']
 
-/**
- * Parses a size such as `1048576`, `512mb` or `1.5GiB`. Returns bytes, or undefined if the text is
- * invalid.
- */
+/** Parses a size such as `1048576`, `512mb` or `1.5GiB`. Returns bytes, or undefined if the text is invalid. */
 export function parseBytes(text: string): number | undefined {
   const match = /^(\d{1,16}(?:\.\d{1,9})?) ?(?:([kmgt])i?)?b?$/i.exec(text)
   if (match === null) return undefined

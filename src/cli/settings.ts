@@ -34,10 +34,7 @@ export type SettingValues = { readonly [Name in SettingName]: NonNullable<Return
 export type SettingName = keyof Rows
 type Rows = typeof rows
 
-/**
- * A row of the table. `parse` receives the raw text. It returns the value, or undefined if the
- * text is invalid.
- */
+/** A row of the table. `parse` receives the raw text. It returns the value, or undefined if the text is invalid. */
 type Setting<Value = unknown> = {
   readonly short?: string
   /** Placeholder for the argument in the help text. Undefined for a flag without an argument. */
@@ -379,10 +376,7 @@ export const SettingTable = Object.fromEntries(
   settingNames.map((name) => [name, { ...rows[name], flag: flagOf(name), env: variableOf(name) }]),
 ) as { readonly [Name in SettingName]: Setting<SettingValues[Name]> & { readonly flag: string; readonly env: string } }
 
-/**
- * The variable with the path of the configuration file. It is not a setting, so it is not in the
- * table.
- */
+/** The variable with the path of the configuration file. It is not a setting, so it is not in the table. */
 export const configVariable = 'SUNWISE_CONFIG'
 
 /** Variables of other programs that begin with our prefix. They are ignored without a warning. */
@@ -400,9 +394,7 @@ export type SettingSources = {
   /** Unparsed values of flags, by setting name. `true` for a flag without an argument. */
   readonly flags: Readonly<Record<string, unknown>>
   readonly environment: Readonly<Record<string, string | undefined>>
-  /**
-   * The parsed configuration file, with its path for error messages. Undefined if there is none.
-   */
+  /** The parsed configuration file, with its path for error messages. Undefined if there is none. */
   readonly file?: { readonly path: string; readonly content: unknown } | undefined
   /** Defaults of this command that differ from the table. */
   readonly fallbacks?: Partial<Record<SettingName, string>>

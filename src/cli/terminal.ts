@@ -50,8 +50,9 @@ export function jsonText(value: unknown, indent = 0): string {
 export const isClosedPipe = ({ code }: NodeJS.ErrnoException): boolean => code === 'EPIPE' || code === 'ECONNRESET'
 
 /**
- * Writes to `stream`, and resolves when the data is written. Resolves to false if the reader has gone.
- * That is not an error: a command that only prints should stop, and any other should finish its work.
+ * Writes to `stream`, and resolves when the data is written. Resolves to false if the reader has
+ * gone. That is not an error: a command that only prints should stop, and any other should finish
+ * its work.
  */
 export function print(stream: Writable, data: string | Uint8Array): Promise<boolean> {
   return new Promise((resolve, reject) => {
@@ -77,10 +78,7 @@ export function note(terminal: Terminal, line: string): void {
   printLine(terminal.stderr, line)
 }
 
-/**
- * Asks the user a question and returns the typed line. Returns undefined if the process is not on a
- * terminal.
- */
+/** Asks the user a question and returns the typed line. Returns undefined if the process is not on a terminal. */
 export async function readLine({ stdin, stderr }: Terminal, prompt: string): Promise<string | undefined> {
   if (stdin.isTTY !== true || stderr.isTTY !== true) return undefined
   stderr.write(prompt)

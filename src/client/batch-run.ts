@@ -139,8 +139,8 @@ function onlyIncrements({ operation: { op, value } }: Part): boolean {
 
 /**
  * Returns the operations to send again. An operation is not repeated once a later operation on its
- * key has ended, because that would reorder the two. But a write that is sent again without its number
- * takes the later reads of its key along, and such an increment may follow later increments.
+ * key has ended, because that would reorder the two. But a write that is sent again without its
+ * number takes the later reads of its key along, and such an increment may follow later increments.
  */
 function partsToRepeat(parts: readonly Part[]): Part[] {
   if (!parts.some(mayRepeat)) return []

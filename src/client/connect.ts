@@ -51,8 +51,8 @@ export type ConnectOptions = Credentials & {
    */
   readonly endpoints: readonly (string | URL)[]
   /**
-   * Time limit of each call in milliseconds, including its wait behind other calls. Without it, a call may
-   * wait for its turn, and then has 5,000.
+   * Time limit of each call in milliseconds, including its wait behind other calls. Without it, a
+   * call may wait for its turn, and then has 5,000.
    */
   readonly timeoutMs?: number | undefined
   /** Maximum connections per server. Default 32. */

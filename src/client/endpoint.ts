@@ -6,8 +6,8 @@
  * other request has a connection to itself, and so has a large value. A connection whose oldest
  * request is late takes no new ones. Neither reads nor the other requests can take all connections.
  *
- * After a request was given up in silence, the connections that were silent for as long are suspect.
- * They take no new requests until they receive something, and the idle ones are closed.
+ * After a request was given up in silence, the connections that were silent for as long are
+ * suspect. They take no new requests until they receive something, and the idle ones are closed.
  *
  * Writes that cannot be repeated have their own connections, so that a connection with repeatable
  * writes can be reset at any time without failing a call.
@@ -67,10 +67,7 @@ export class Endpoint {
   nodeId: string | undefined = undefined
   /** Its site, once it is known and if the cluster has several. */
   site: string | undefined = undefined
-  /**
-   * Whether the server keeps connections open. If so, a response that closes one means that the
-   * server is stopping.
-   */
+  /** Whether the server keeps connections open. If so, a response that closes one means that the server is stopping. */
   keepsConnections = false
   /** Requests that the server runs concurrently on one connection. Undefined until it was asked. */
   depth: number | undefined = undefined
@@ -276,9 +273,7 @@ export class Endpoint {
     }
   }
 
-  /**
-   * Moves waiting requests of a pool to one connection, and sends them. Returns whether any moved.
-   */
+  /** Moves waiting requests of a pool to one connection, and sends them. Returns whether any moved. */
   #fillConnection(pool: Pool, nowMs: number): boolean {
     const { queue } = pool
     if (queue.size === 0) return false

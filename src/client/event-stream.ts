@@ -13,8 +13,8 @@ import { bytesIn, entryIn, errorOfProblem, isObject } from './http-response.ts'
 const silentMsMax = 3 * ThreadLimits.watchHeartbeatMs
 
 /**
- * Yields the events in a body, and destroys it. It ends with an error, except where a new request may do
- * better: another node may have a quorum, and the file with the token may have a new one.
+ * Yields the events in a body, and destroys it. It ends with an error, except where a new request
+ * may do better: another node may have a quorum, and the file with the token may have a new one.
  */
 export async function* eventsIn(body: Readable, request: WatchRequest): AsyncGenerator<StreamEvent> {
   const { values, signal, degradedMsMax } = request

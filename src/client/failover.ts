@@ -2,12 +2,13 @@
  * Decides when a request gives up an attempt that has no response, and where it goes.
  *
  * A request moves only to a server that has shown that it responds. While a request is overdue, all
- * servers are probed at once. So one round trip finds a working server however many hang, and if all
- * are equally slow, the response arrives before those of the probes and nothing is sent twice.
+ * servers are probed at once. So one round trip finds a working server however many hang, and if
+ * all are equally slow, the response arrives before those of the probes and nothing is sent twice.
  *
  * - A request always leaves a silent server (liveness.ts), also for one that it has tried.
- * - A server that responds to probes may be isolated from its peers, or the request's connection may
- *   be dead. But the request may also be slow everywhere, so these moves are limited (stall-limit.ts).
+ * - A server that responds to probes may be isolated from its peers, or the request's connection
+ *   may be dead. But the request may also be slow everywhere, so these moves are limited
+ *   (stall-limit.ts).
  */
 import type { SunwiseError } from '../base/errors.ts'
 import { transferTimeMs } from '../base/transfer-time.ts'
@@ -52,8 +53,8 @@ export class Failover {
   }
 
   /**
-   * Returns the server to which an attempt moves now, or undefined if it stays. Its own server means a
-   * new connection. Starts the probes that a later call needs for its decision.
+   * Returns the server to which an attempt moves now, or undefined if it stays. Its own server
+   * means a new connection. Starts the probes that a later call needs for its decision.
    */
   targetOf(attempt: RequestAttempt, nowMs: number): Endpoint | undefined {
     const { request, call, endpoint, progressAtMs } = attempt
@@ -95,8 +96,8 @@ export class Failover {
   }
 
   /**
-   * Call this after a degraded response: the server lost its quorum while the request was in progress.
-   * Returns whether to repeat the request, because another server may have one.
+   * Call this after a degraded response: the server lost its quorum while the request was in
+   * progress. Returns whether to repeat the request, because another server may have one.
    */
   leavesDegraded(attempt: RequestAttempt, nowMs: number): boolean {
     const { request, endpoint, call } = attempt

@@ -29,10 +29,7 @@ export function stringIn(json: Json, name: string): string | undefined {
 
 const encoder = new TextEncoder()
 
-/**
- * Returns the bytes of the member `name64` (base64 or base64url), or else of the text member
- * `name`.
- */
+/** Returns the bytes of the member `name64` (base64 or base64url), or else of the text member `name`. */
 export function bytesIn(json: Json, name: string): Uint8Array | undefined {
   const encoded = stringIn(json, `${name}64`)
   if (encoded !== undefined) return plainBytes(Buffer.from(encoded, 'base64'))
@@ -95,8 +92,9 @@ export function parseJson(bytes: Uint8Array): unknown {
 }
 
 /**
- * Converts a problem document to an error. For a code of a later release, the HTTP status decides the
- * code. But the outcome stays, because a status such as 409 does not prove that nothing was written.
+ * Converts a problem document to an error. For a code of a later release, the HTTP status decides
+ * the code. But the outcome stays, because a status such as 409 does not prove that nothing was
+ * written.
  */
 export function errorOfProblem(problem: Json, status: number, isRead: boolean): SunwiseError {
   const { code, detail, title, outcome, ...extra } = problem

@@ -1,7 +1,8 @@
 /**
- * Tells a server that hangs from one that is slow. No fixed time can do that, so servers are compared.
- * Suppose that A and B are probed together, and B responds after two seconds. If A has still sent
- * nothing a moment later, it is *silent*, until its next response. If both are equally slow, neither is.
+ * Tells a server that hangs from one that is slow. No fixed time can do that, so servers are
+ * compared. Suppose that A and B are probed together, and B responds after two seconds. If A has
+ * still sent nothing a moment later, it is *silent*, until its next response. If both are equally
+ * slow, neither is.
  */
 import { leastStallMs } from './stall-limit.ts'
 

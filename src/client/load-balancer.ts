@@ -7,9 +7,9 @@
  * The client's site is that of the first endpoint that has responded, in the order of the list.
  * Servers of other sites come after all its servers whose circuits are closed.
  *
- * A degraded response is the last resort. While another server can be tried, a request has the header
- * `Sunwise-Quorum`, so a server without a quorum refuses it and changes nothing. For a second, that
- * server then comes after those of all sites, and gets requests without the header.
+ * A degraded response is the last resort. While another server can be tried, a request has the
+ * header `Sunwise-Quorum`, so a server without a quorum refuses it and changes nothing. For a
+ * second, that server then comes after those of all sites, and gets requests without the header.
  */
 
 import { tryParseJson } from '../base/json.ts'
@@ -59,8 +59,9 @@ export class LoadBalancer {
   }
 
   /**
-   * Returns the server for the next attempt, which is `target` if that is given, and decides whether the
-   * attempt requires a quorum. Returns undefined while the request must wait for probes.
+   * Returns the server for the next attempt, which is `target` if that is given, and decides
+   * whether the attempt requires a quorum. Returns undefined while the request must wait for
+   * probes.
    */
   route(request: Request, target: Endpoint | undefined, nowMs: number): Endpoint | undefined {
     const { call, startedAtMs } = request
@@ -98,8 +99,8 @@ export class LoadBalancer {
   }
 
   /**
-   * Returns whether the retry of a failed attempt goes to a healthy server that it has not tried. A tier
-   * that is only busy keeps its requests, because the next one may lack recent writes.
+   * Returns whether the retry of a failed attempt goes to a healthy server that it has not tried. A
+   * tier that is only busy keeps its requests, because the next one may lack recent writes.
    */
   planRetry({ request, endpoint }: RequestAttempt, isBusy: boolean, nowMs: number): boolean {
     const { call } = request
@@ -112,7 +113,8 @@ export class LoadBalancer {
 
   /**
    * Returns the best endpoint that a request has not tried. Within a tier, replicas of the key come
-   * first, and then the others in rotation. A silent server is not an alternative to one that was tried.
+   * first, and then the others in rotation. A silent server is not an alternative to one that was
+   * tried.
    */
   choose(call: HttpCall, tried: readonly Endpoint[] | undefined, nowMs: number): Endpoint | undefined {
     const { key } = call
@@ -176,8 +178,8 @@ export class LoadBalancer {
   }
 
   /**
-   * Probes the servers that were not probed since `sinceMs`, for a call with the time limit `timeoutMs`.
-   * All calls share one probe of each server.
+   * Probes the servers that were not probed since `sinceMs`, for a call with the time limit
+   * `timeoutMs`. All calls share one probe of each server.
    */
   probeAll(sinceMs: number, timeoutMs: number, nowMs: number): void {
     for (const endpoint of this.#endpoints) {

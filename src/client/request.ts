@@ -37,9 +37,7 @@ export class Request {
   attempt: RequestAttempt | undefined = undefined
   /** When a request without an attempt is retried. */
   retryAtMs = Number.POSITIVE_INFINITY
-  /**
-   * The servers at which this request has failed. The list starts over once all servers were tried.
-   */
+  /** The servers at which this request has failed. The list starts over once all servers were tried. */
   tried: Endpoint[] | undefined = undefined
   /** Whether an earlier attempt may have been applied. */
   isUnsure = false

@@ -1,9 +1,9 @@
 /**
  * Decides whether a request is sent again after an error, and when. The functions are pure.
  *
- * A request is retried only if it is a read, if it certainly changed nothing, or if it is a numbered
- * write. If a server is not ready, the request goes to the next one at once. After any other
- * refusal, the retry waits for a random time.
+ * A request is retried only if it is a read, if it certainly changed nothing, or if it is a
+ * numbered write. If a server is not ready, the request goes to the next one at once. After any
+ * other refusal, the retry waits for a random time.
  */
 import { backoffDelay } from '../base/backoff.ts'
 import type { SunwiseError } from '../base/errors.ts'
@@ -48,8 +48,9 @@ export function retryPauseMs(request: History, failure: AttemptFailure, random: 
 }
 
 /**
- * Returns the error of a request that is not retried. Prefers that of an earlier attempt, in which a
- * server gave a reason, because the last attempt may have had little time or have reached no server.
+ * Returns the error of a request that is not retried. Prefers that of an earlier attempt, in which
+ * a server gave a reason, because the last attempt may have had little time or have reached no
+ * server.
  */
 export function finalError({ refusal }: History, { error, response }: AttemptFailure): SunwiseError {
   const isUnreached = error.code === 'NOT_READY' && response === undefined

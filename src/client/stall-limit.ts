@@ -22,8 +22,9 @@ const usualFactor = 3
  */
 const movesMax = 2
 /**
- * Least limit for the last move of a write. In a strong bucket, all healthy servers are silent while
- * they replace a leader. An earlier move could leave the write at an isolated leader for good.
+ * Least limit for the last move of a write. In a strong bucket, all healthy servers are silent
+ * while they replace a leader. An earlier move could leave the write at an isolated leader for
+ * good.
  */
 export const lastMoveMs = 1000
 
@@ -38,7 +39,8 @@ export function connectionLimitMs(stallMs: number, timeoutMs: number): number {
 
 /**
  * A write that was sent stays on its connection at least this long. A server may wait a second for
- * its replicas before it refuses a write, and a move would turn that refusal into an unknown outcome.
+ * its replicas before it refuses a write, and a move would turn that refusal into an unknown
+ * outcome.
  */
 export const sentWriteMs = 2000
 
@@ -53,8 +55,8 @@ export class StallLimit {
   }
 
   /**
-   * Returns how long a server may send nothing before it is probed. However slow requests usually are,
-   * most of the call's `timeoutMs` must remain for the probes and another attempt.
+   * Returns how long a server may send nothing before it is probed. However slow requests usually
+   * are, most of the call's `timeoutMs` must remain for the probes and another attempt.
    */
   quietMs(kind: LatencyClass, timeoutMs: number): number {
     return Math.max(leastStallMs, Math.min(usualFactor * this.#usualMs[kind], timeoutMs / 10))

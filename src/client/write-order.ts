@@ -1,16 +1,17 @@
 /**
  * Keeps the writes of each key in the order of their calls.
  *
- * A server applies the writes of a key in the order in which one connection carries them. So a write
- * either follows the unsettled writes of its key on their connection, or waits for their results.
- * Increments need no order among each other: of `increment, increment, put`, only the put may wait.
+ * A server applies the writes of a key in the order in which one connection carries them. So a
+ * write either follows the unsettled writes of its key on their connection, or waits for their
+ * results. Increments need no order among each other: of `increment, increment, put`, only the put
+ * may wait.
  *
  * The unsettled writes of a key form a list. A write leaves it when it settles, so a key that is
  * written without a pause holds no old requests.
  *
- * A key stores each numbered write until a later one confirms it, and a write confirms only those that
- * had settled when it got its number. So a burst on one key leaves in **rounds**. Each starts, and gets
- * its numbers, when the round before it has settled.
+ * A key stores each numbered write until a later one confirms it, and a write confirms only those
+ * that had settled when it got its number. So a burst on one key leaves in **rounds**. Each starts,
+ * and gets its numbers, when the round before it has settled.
  */
 import type { HttpCall } from './call.ts'
 import type { Endpoint } from './endpoint.ts'

@@ -140,9 +140,7 @@ function checkListPrefix(prefix: Uint8Array): SunwiseError | undefined {
   return new SunwiseError('BAD_KEY', `Cannot list with a prefix of ${prefix.length} bytes: no key is that long`)
 }
 
-/**
- * Allows visible ASCII and spaces, as in an HTTP header, so that the type can be sent back in one.
- */
+/** Allows visible ASCII and spaces, as in an HTTP header, so that the type can be sent back in one. */
 function checkContentType(contentType: string): SunwiseError | undefined {
   // This type marks the internal state of a key in a merging bucket, which no client may write.
   if (contentType === mergingContentType)

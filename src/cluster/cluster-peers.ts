@@ -1,7 +1,7 @@
 /**
- * Composes the parts that connect a member (member/member.ts) to the other nodes. They find out which
- * nodes are alive, what time it is, and whether this node's files were rolled back. They also carry
- * this node's calls and packets.
+ * Composes the parts that connect a member (member/member.ts) to the other nodes. They find out
+ * which nodes are alive, what time it is, and whether this node's files were rolled back. They also
+ * carry this node's calls and packets.
  */
 
 import { noBytes } from '../base/bytes.ts'

@@ -6,8 +6,8 @@
  *   3. Propose the new version in the topology.
  *
  * An attempt can end after any step, and is then simply repeated: the cluster works as before while
- * some of its nodes are prepared. Waiting nodes count too, because an operator can make them members
- * without asking them.
+ * some of its nodes are prepared. Waiting nodes count too, because an operator can make them
+ * members without asking them.
  */
 import { SunwiseError } from '../base/errors.ts'
 import { versionsText } from '../cluster/cluster-version.ts'
@@ -42,8 +42,8 @@ export type UpgradeRequest = {
 }
 
 /**
- * Calls `done` once. Fails with NOT_READY if a node does not respond, and with CONFLICT if only some
- * nodes support a newer version, or if this node is not in the topology.
+ * Calls `done` once. Fails with NOT_READY if a node does not respond, and with CONFLICT if only
+ * some nodes support a newer version, or if this node is not in the topology.
  */
 export function upgradeCluster(member: UpgradingMember, request: UpgradeRequest, done: Callback<Upgrade>): void {
   const { waiting, clusterVersion: previous } = member.topology!

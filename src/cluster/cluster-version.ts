@@ -11,7 +11,8 @@
  *   activate   the topology gets version 2, and each node switches to the new formats
  *
  * Nodes switch at different moments, so a node can receive and store a new record before it has
- * switched. Without the first step, release A could then open that directory and misread the record.
+ * switched. Without the first step, release A could then open that directory and misread the
+ * record.
  *
  * A node outside a cluster takes both steps at once. Both numbers are in the catalog row `version`,
  * which every release must be able to read, so its form never changes:

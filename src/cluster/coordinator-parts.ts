@@ -34,9 +34,7 @@ export type CoordinatorOptions = {
   readonly hints: HintSink
   /** Runs `load` requests (bulk/bulk-loads.ts). Without it, they are refused. */
   readonly bulkLoads?: Service
-  /**
-   * The terms below which this node refuses the leaders of strong buckets (replica/acceptor.ts).
-   */
+  /** The terms below which this node refuses the leaders of strong buckets (replica/acceptor.ts). */
   readonly promisedTerms: Pick<Acceptor, 'of' | 'highestOf' | 'learn' | 'promise'>
   /** Returns a bucket of the current topology. The object is the same until a bucket changes. */
   readonly bucketOf: (id: number) => ResolvedBucket | undefined

@@ -1,6 +1,7 @@
 /**
- * Receives the data messages of other nodes: packets of frames, and messages about whole partitions.
- * If this node may serve the sender, requests go to the servers, and responses to the calls that wait.
+ * Receives the data messages of other nodes: packets of frames, and messages about whole
+ * partitions. If this node may serve the sender, requests go to the servers, and responses to the
+ * calls that wait.
  */
 
 import { SunwiseError } from '../base/errors.ts'

@@ -4,9 +4,7 @@
  */
 import type { ListPage, Receipt } from '../model/requests.ts'
 
-/**
- * The portable record that a quorum of replicas holds, and the consistency that the list achieved.
- */
+/** The portable record that a quorum of replicas holds, and the consistency that the list achieved. */
 export type Found = { readonly record: Uint8Array; readonly receipt: Receipt }
 
 export type FoundPage = Omit<ListPage, 'keys'> & {

@@ -1,6 +1,7 @@
 /**
- * Decodes the records that replicas return for a list (engine/shard/list-codec.ts), and joins those of one
- * key. The replicas nearly always agree on a single-version record, which is then read in place.
+ * Decodes the records that replicas return for a list (engine/shard/list-codec.ts), and joins those
+ * of one key. The replicas nearly always agree on a single-version record, which is then read in
+ * place.
  */
 import { SunwiseError } from '../base/errors.ts'
 import { decodedSet, KeyRecord } from '../engine/frames/key-record.ts'
@@ -19,10 +20,7 @@ export class ListedRecords {
   readonly #actors = new ActorRegistry()
   /** The record that was loaded last. */
   readonly record = new KeyRecord(this.#actors)
-  /**
-   * Holds a copy of the record, because `KeyRecord` reads 32-bit words, and the records in a page
-   * are not aligned.
-   */
+  /** Holds a copy of the record, because `KeyRecord` reads 32-bit words, and the records in a page are not aligned. */
   readonly #aligned = new ResponseFrame()
 
   /** Loads a portable record. Returns INTERNAL if it is malformed. */

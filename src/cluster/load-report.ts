@@ -2,8 +2,8 @@
  * The part of a node's report (reports.ts) that says who has caused its load in the last minute.
  * Times count back from the moment of the report, so they can be compared although clocks differ.
  *
- * A node whose report does not decode looks down. So this shape has none of the limits of one build,
- * such as its number of rows, and takes any name of an operation or a cause.
+ * A node whose report does not decode looks down. So this shape has none of the limits of one
+ * build, such as its number of rows, and takes any name of an operation or a cause.
  */
 import * as v from 'valibot'
 import { type Infer, maybe, textWhere, u32, uint } from '../base/shape.ts'

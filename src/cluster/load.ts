@@ -18,9 +18,7 @@
 export const waitCauses = ['queue', 'disk', 'replica', 'leader', 'cpu', 'pause', 'other'] as const
 export type WaitCause = (typeof waitCauses)[number]
 
-/**
- * Estimates from samples. Each key of a batch, a transaction or a Redis command is one operation.
- */
+/** Estimates from samples. Each key of a batch, a transaction or a Redis command is one operation. */
 export type LoadRates = {
   readonly readsPerSecond: number
   readonly writesPerSecond: number
@@ -29,10 +27,7 @@ export type LoadRates = {
 }
 
 export type ShownKey = {
-  /**
-   * The key for people. Control characters and binary bytes are escaped, and a cut key ends with
-   * "...".
-   */
+  /** The key for people. Control characters and binary bytes are escaped, and a cut key ends with "...". */
   readonly key: string
   /** The key in base64url, or only its start if `keyBytes` is larger. */
   readonly key64: string

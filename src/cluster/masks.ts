@@ -1,7 +1,7 @@
 /**
  * Represents sets of replicas as bit masks, so that a request needs no arrays. Bit N stands for the
- * node at **position** N of a list, usually that of a replica plan (replica/replica-plan.ts). With the nodes a,
- * b and c, the mask 0b101 has a and c.
+ * node at **position** N of a list, usually that of a replica plan (replica/replica-plan.ts). With
+ * the nodes a, b and c, the mask 0b101 has a and c.
  */
 
 /** A mask has at most this many positions. */
@@ -14,10 +14,7 @@ export const hasPosition = (mask: number, position: number): boolean => ((mask >
 /** Returns the lowest position in a mask, or -1 if it is empty. */
 export const firstPosition = (mask: number): number => 31 - Math.clz32(mask & -mask)
 
-/**
- * Returns the positions in a mask, in ascending order. It allocates, so it is for code off the hot
- * path.
- */
+/** Returns the positions in a mask, in ascending order. It allocates, so it is for code off the hot path. */
 export function positionsIn(mask: number): number[] {
   const positions: number[] = []
   for (let left = mask; left !== 0; left &= left - 1) positions.push(firstPosition(left))

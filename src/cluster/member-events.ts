@@ -14,14 +14,9 @@ export type MemberEventsOptions = {
 type Logged = { readonly state: MemberState | undefined; readonly sinceMs: number }
 
 const checkIntervalMs = 200
-/**
- * A member that was down before this node started is never probed. It is logged as down after this
- * time.
- */
+/** A member that was down before this node started is never probed. It is logged as down after this time. */
 const unheardMsMax = 10_000
-/**
- * Nodes that start together miss probes while they warm up. Such a short suspicion is not logged.
- */
+/** Nodes that start together miss probes while they warm up. Such a short suspicion is not logged. */
 const warmUp = { periodMs: 10_000, suspicionMsMax: 2_000 }
 /** The shortest pause of this process that is logged. */
 const pauseMsMin = 5_000

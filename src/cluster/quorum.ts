@@ -14,8 +14,8 @@ import { countOf } from './masks.ts'
 export { acksNeeded }
 
 /**
- * The level in a request frame (engine/frames/request-frame.ts) is one of these codes, or a number of
- * replicas. The field has four bits, so the codes use its highest values, which no number of
+ * The level in a request frame (engine/frames/request-frame.ts) is one of these codes, or a number
+ * of replicas. The field has four bits, so the codes use its highest values, which no number of
  * replicas reaches. Their order matters: codes from `eachLevel` on count every site.
  */
 export const quorumLevel = 0
@@ -133,10 +133,7 @@ export function decideQuorum(
   return waitedMs < suspectWaitMs && meetsLevel(counted, level, hopedFor) ? 'wait' : 'fail'
 }
 
-/**
- * Returns the groups without the replicas that a request leaves out. That is the same array unless
- * it degrades.
- */
+/** Returns the groups without the replicas that a request leaves out. That is the same array unless it degrades. */
 export function countedGroups(groups: readonly number[], level: number, health: ReplicaHealth): readonly number[] {
   return health.gone === 0 ? groups : groupsWithout(groups, level, health.gone, health.resyncing)
 }

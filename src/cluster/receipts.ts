@@ -1,6 +1,6 @@
 /**
- * Encodes and decodes receipts. The receipt in a response frame (engine/frames/response-frame.ts) tells the
- * client which replicas confirmed its request:
+ * Encodes and decodes receipts. The receipt in a response frame (engine/frames/response-frame.ts)
+ * tells the client which replicas confirmed its request:
  *
  *     0 u32 hash of the rest   4 u32 epoch   8 u8 replicas   9 u8 repaired   10 u8 degraded   11 u8 count
  *    12 count x { u8 flags: 1 fallback, 2 durable | u32 length, node } padded

@@ -3,8 +3,8 @@
  * requests can name them (node/monitoring/load/wait-times.ts).
  *
  * The waits are sampled. At each tick, a request that was already running at the previous tick
- * records the replicas that it still needs. So a fast request costs nothing, and a slow replica that
- * no request needs is not blamed.
+ * records the replicas that it still needs. So a fast request costs nothing, and a slow replica
+ * that no request needs is not blamed.
  */
 import { Limits } from '../config.ts'
 
@@ -23,16 +23,13 @@ const waitsMax = 8
  * have arrived long ago.
  */
 const sampleMsMax = 40
-/**
- * Half a tick. On average, a wait begins this long before its first tick, and ends this long after
- * its last.
- */
+/** Half a tick. On average, a wait begins this long before its first tick, and ends this long after its last. */
 const marginMs = 12
 
 export class ReplicaWaits {
   /**
-   * The fields and the node of each wait, by partition. They are flat arrays, because on an overloaded
-   * node thousands of requests record at each tick. They are empty until the first does.
+   * The fields and the node of each wait, by partition. They are flat arrays, because on an
+   * overloaded node thousands of requests record at each tick. They are empty until the first does.
    */
   #fields = new Float64Array(0)
   #nodes: (string | undefined)[] = []

@@ -1,6 +1,4 @@
-/**
- * Creates the errors of requests that need replicas, and decides which failures are worth a retry.
- */
+/** Creates the errors of requests that need replicas, and decides which failures are worth a retry. */
 import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
 import { preferQuorumLevel } from './quorum.ts'
 import type { ReplicaMap } from './replica/replica-map.ts'
@@ -26,10 +24,7 @@ export function refusalsText(needed: number, replicas: number, refusals: readonl
   return `Cannot write to ${needed} of the key's ${replicas} replicas: ${reasons}. See "sunwise status"`
 }
 
-/**
- * Returns the error for a missed quorum. `site` is set if the replicas are in another site than the
- * coordinator.
- */
+/** Returns the error for a missed quorum. `site` is set if the replicas are in another site than the coordinator. */
 export function quorumNotMet(
   needed: number,
   acks: number,
@@ -100,9 +95,7 @@ export function bucketNotHere(id: number, isRetired: boolean): SunwiseError {
   return new SunwiseError('NOT_READY', `This node does not know the bucket with id ${id} yet; try again`)
 }
 
-/**
- * Returns the error for a request that was made with settings of its bucket that no longer hold.
- */
+/** Returns the error for a request that was made with settings of its bucket that no longer hold. */
 export function bucketsChanged(): SunwiseError {
   return new SunwiseError('NOT_READY', 'The buckets have changed while this node was away; try again')
 }

@@ -7,8 +7,8 @@ export class ResponseTimes extends LatencyEstimate {
   #sampledMs = 0
 
   /**
-   * Records the response time of a call that was sent at `askedMs`. The calls of one packet take the
-   * same time, so one sample for each millisecond is enough.
+   * Records the response time of a call that was sent at `askedMs`. The calls of one packet take
+   * the same time, so one sample for each millisecond is enough.
    */
   sample(askedMs: number, clock: Clock): void {
     if (Math.floor(askedMs) === this.#sampledMs) return

@@ -123,10 +123,7 @@ export class SiteLinks {
     return count
   }
 
-  /**
-   * Sends a `replicate` request to a site. `holder` is a replica that has its record, if one is
-   * known.
-   */
+  /** Sends a `replicate` request to a site. `holder` is a replica that has its record, if one is known. */
   send(frame: RequestFrame, site: SiteReplicas, holder: string | undefined): void {
     const { target } = site
     const link = this.#links.get(target) ?? this.#open(target)
@@ -150,9 +147,7 @@ export class SiteLinks {
     return link
   }
 
-  /**
-   * Returns the monotonic time of the oldest record in flight to a site. Infinite if there is none.
-   */
+  /** Returns the monotonic time of the oldest record in flight to a site. Infinite if there is none. */
   oldestMsOf(target: string): number {
     const running = this.#links.get(target)?.running ?? []
     return running.reduce((oldestMs, { beganMs }) => Math.min(oldestMs, beganMs), Number.POSITIVE_INFINITY)

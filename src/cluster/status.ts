@@ -37,16 +37,11 @@ export type ImpactEffect = (typeof impactEffects)[number]
 /** Operations that fail or are degraded now, at the `r` and `w` of their buckets. */
 export type Impact = {
   readonly effect: ImpactEffect
-  /**
-   * The sites whose nodes receive these operations. Nothing is known of a site that is isolated.
-   */
+  /** The sites whose nodes receive these operations. Nothing is known of a site that is isolated. */
   readonly sites: readonly string[]
   readonly operations: readonly ImpactOperation[]
   readonly buckets: readonly string[]
-  /**
-   * The partitions of the affected keys. `share` is their share of all partitions, from 0
-   * to 1.
-   */
+  /** The partitions of the affected keys. `share` is their share of all partitions, from 0 to 1. */
   readonly partitions: readonly number[]
   readonly share: number
   /** A clause: "reads fail for 25 % of the keys in all buckets". */
@@ -127,7 +122,10 @@ export type NodeFigures = {
 
 /** What a node reports about itself. For a node that is down, these are its last known values. */
 export type NodeFacts = NodeFigures & {
-  /** The release that the node runs, with its commit after a "+" if that is known, and the cluster versions that it supports. */
+  /**
+   * The release that the node runs, with its commit after a "+" if that is known, and the cluster
+   * versions that it supports.
+   */
   readonly version: string
   readonly clusterVersions: { readonly oldest: number; readonly newest: number }
   /** Where clients and browsers reach the node. Undefined if it serves no HTTP. */
@@ -141,9 +139,7 @@ export type NodeStatus = Partial<NodeFacts> & {
   readonly nodeId: string
   /** `standalone`: outside a cluster. `waiting`: not yet, or no longer, a member. */
   readonly state: 'normal' | 'joining' | 'leaving' | 'standalone' | 'waiting'
-  /**
-   * `down`: the node does not respond to the serving node. It may be stopped, paused or isolated.
-   */
+  /** `down`: the node does not respond to the serving node. It may be stopped, paused or isolated. */
   readonly liveness: 'up' | 'down'
   /** Why a node that is up does not serve in full, in a word or two: "disk full". */
   readonly condition?: { readonly text: string; readonly severity: Exclude<Health, 'ok'> } | undefined
@@ -158,10 +154,7 @@ export type NodeStatus = Partial<NodeFacts> & {
   readonly partitions: number
   /** The kinds of the node's entries in `ClusterStatus.problems`. */
   readonly problems: readonly string[]
-  /**
-   * The node's samples and events after the time in `?since=MS`, oldest first. Absent without that
-   * parameter.
-   */
+  /** The node's samples and events after the time in `?since=MS`, oldest first. Absent without that parameter. */
   readonly samples?: readonly StatusSample[] | undefined
   readonly events?: readonly StatusEvent[] | undefined
 }
@@ -187,9 +180,7 @@ export type SiteStatus = {
   readonly lagMs?: number | undefined
 }
 
-/**
- * The simulated link of `dev --sites`. A network partition separates `site` from the other sites.
- */
+/** The simulated link of `dev --sites`. A network partition separates `site` from the other sites. */
 export type DevLink = { readonly site: string; readonly isCut: boolean; readonly roundTripMs: number }
 
 export type ClusterStatus = {
@@ -203,10 +194,7 @@ export type ClusterStatus = {
   /** The replicas that a key has if there are enough nodes. */
   readonly replicationFactor: number
   readonly health: Health
-  /**
-   * A text that says that all is well, or else what fails for clients, why and since when, and what
-   * to do.
-   */
+  /** A text that says that all is well, or else what fails for clients, why and since when, and what to do. */
   readonly summary: string
   /** The failing operations, then the degraded ones. Of each, the largest share is first. */
   readonly impacts: readonly Impact[]

@@ -1,8 +1,8 @@
 /**
  * Composes the protocols of one cluster member: the parts that reach the other nodes (`peers`),
  * agree on the topology (`topologyLog`), run requests (`coordinator`), and make replicas equal
- * (`repair`). A standalone node has no `ClusterMember`. member/lifecycle/member-lifecycle.ts creates it, and decides
- * when the node joins, serves and leaves.
+ * (`repair`). A standalone node has no `ClusterMember`. member/lifecycle/member-lifecycle.ts
+ * creates it, and decides when the node joins, serves and leaves.
  *
  * The class has no thread. Its owner passes request frames to `coordinator`, other requests for
  * data to `router`, and topology changes to `change`. `receive` handles messages of peers,
@@ -75,9 +75,7 @@ export interface ClusterMemberOptions extends LeadershipOptions, PeerSettings, R
   readonly durability: Durability
   /** Limit for values, in bytes. Buckets may only lower it. Default: `Limits.valueBytesDefault`. */
   readonly valueBytesMax?: number
-  /**
-   * The cluster to create if the catalog has none. Undefined: the node joins its seeds' cluster.
-   */
+  /** The cluster to create if the catalog has none. Undefined: the node joins its seeds' cluster. */
   readonly founds: Topology | undefined
   /**
    * Whether the cluster is new and this node has never held any of its data, so that it cannot have
@@ -96,15 +94,9 @@ export interface ClusterMemberOptions extends LeadershipOptions, PeerSettings, R
   readonly mayLackWrites?: boolean
   /** Addresses where other members may be. */
   readonly seeds: readonly string[]
-  /**
-   * Limit for hints, exchanges and moves together. Default:
-   * `RepairLimits.repairBytesPerSecondDefault`.
-   */
+  /** Limit for hints, exchanges and moves together. Default: `RepairLimits.repairBytesPerSecondDefault`. */
   readonly repairBytesPerSecond?: number
-  /**
-   * Describes this node to operators, with its history after `sinceMs`, and its load if that is
-   * requested.
-   */
+  /** Describes this node to operators, with its history after `sinceMs`, and its load if that is requested. */
   readonly describe: (sinceMs: number | undefined, load: ReportRequest['load']) => NodeDescription
   /** Shows all threads of this node which requests need no other node. */
   readonly sharedReplicaMap: SharedReplicaMap
@@ -129,9 +121,7 @@ export interface ClusterMemberOptions extends LeadershipOptions, PeerSettings, R
  * members are up. So a change waits this long for them before it fails.
  */
 const barredWaitMs = 10_000
-/**
- * Time that a client's change waits for voters that seem down, because they may have just returned.
- */
+/** Time that a client's change waits for voters that seem down, because they may have just returned. */
 const majorityWaitMs = 1_000
 /** Ticks without work after which a node is idle. */
 const quietTicksMin = 40
@@ -163,17 +153,15 @@ export class ClusterMember {
   #replicaMap: TopologyReplicaMap | undefined
   #isFounding = false
   #buckets: ReadonlyMap<number, ResolvedBucket> = new Map()
-  /**
-   * False while `sharedReplicaMap` still omits partitions that this node will serve. `tick` then
-   * publishes again.
-   */
+  /** False while `sharedReplicaMap` still omits partitions that this node will serve. `tick` then publishes again. */
   #isAllPublished = true
   /** Since when barred voters block changes. Undefined: they do not. */
   #barredSinceMs: number | undefined
   #quietTicks = 0
 
   /**
-   * Creates the parts from the bottom up. A part that needs a later one gets a function that reaches it.
+   * Creates the parts from the bottom up. A part that needs a later one gets a function that
+   * reaches it.
    * @throws CATALOG_CORRUPT, DISK_FAILED
    */
   constructor(options: ClusterMemberOptions) {
@@ -451,9 +439,7 @@ export class ClusterMember {
     if (this.#isChecking) this.#adopt(this.topologyLog.topology!, undefined)
   }
 
-  /**
-   * The topology in use. Undefined until this node learns of one. Until then it serves no requests.
-   */
+  /** The topology in use. Undefined until this node learns of one. Until then it serves no requests. */
   get topology(): Topology | undefined {
     return this.#replicaMap?.topology
   }
@@ -513,9 +499,7 @@ export class ClusterMember {
     this.peers.rollback.peers.save()
   }
 
-  /**
-   * Handles a message of another node. `respond` sends a response on the connection of the message.
-   */
+  /** Handles a message of another node. `respond` sends a response on the connection of the message. */
   receive(from: Peer, bytes: Uint8Array, respond?: Respond): void {
     const channel = channelOfMessage(bytes)
     if (!this.#handlers[channel]?.(from, bytes, respond)) this.peers.unreadable.record(from.nodeId, channel)
@@ -536,19 +520,14 @@ export class ClusterMember {
     return this.#buckets.get(id)
   }
 
-  /**
-   * Returns the other members, even before the topology is in use. Returns none if this node is not
-   * a member.
-   */
+  /** Returns the other members, even before the topology is in use. Returns none if this node is not a member. */
   otherMembers(): { readonly address: string; readonly isAlive: boolean }[] {
     const { network } = this.peers
     const others = network.members.has(this.#options.nodeId) ? this.peers.others : []
     return others.map((nodeId) => ({ address: network.addressOf(nodeId)!, isAlive: this.isAlive(nodeId) }))
   }
 
-  /**
-   * Returns the replicas that may lead a partition. The leader of the highest known term is first.
-   */
+  /** Returns the replicas that may lead a partition. The leader of the highest known term is first. */
   leadersOf(partition: number): readonly string[] {
     const { nodes, candidates: mask } = this.#replicaPlans.of(partition, 'strong')
     const candidates = nodesIn(nodes, mask)
@@ -660,8 +639,8 @@ export class ClusterMember {
   #adopt(topology: Topology, before: Topology | undefined): void {
     const { valueBytesMax = Limits.valueBytesDefault, sharedReplicaMap } = this.#options
     this.wake()
-    // Other threads respond from their own replica as long as `sharedReplicaMap` allows it. Stop them
-    // first, or they could respond under the old epoch while this node acts under the new one.
+    // Other threads respond from their own replica as long as `sharedReplicaMap` allows it. Stop
+    // them first, or they could respond under the old epoch while this node acts under the new one.
     sharedReplicaMap.clear()
     const { buckets, replicationFactor } = topology
     if (buckets !== before?.buckets || replicationFactor !== before.replicationFactor) {

@@ -1,6 +1,6 @@
 /**
- * The properties of a bucket. They are part of the topology, so a change needs a new cluster version
- * (CONTRIBUTING.md). cluster/topology/buckets.ts has the rules for changing them.
+ * The properties of a bucket. They are part of the topology, so a change needs a new cluster
+ * version (CONTRIBUTING.md). cluster/topology/buckets.ts has the rules for changing them.
  */
 import * as v from 'valibot'
 import type { BucketId } from '../base/ids.ts'
@@ -26,10 +26,7 @@ export const bucketPropertiesShape = v.object({
   ttlMs: maybe(integer(1, Limits.ttlMsMax)),
   /** Undefined: the server's default. */
   valueBytesMax: maybe(integer(1, Limits.valueBytesMax)),
-  /**
-   * If true, a Redis `MULTI` that cannot be atomic runs command by command. Otherwise it is
-   * refused.
-   */
+  /** If true, a Redis `MULTI` that cannot be atomic runs command by command. Otherwise it is refused. */
   nonAtomicMulti: v.optional(flag, false),
   /** If true, a merging bucket allows Redis `SET NX`, although two clients can both win it. */
   nonExclusiveNx: v.optional(flag, false),

@@ -19,9 +19,7 @@ type OptionRow = {
   readonly http?: string
   /** The calls of the library that take the option. */
   readonly calls?: readonly CallName[]
-  /**
-   * The HTTP routes that take the option as a query parameter. Routes declare their own headers.
-   */
+  /** The HTTP routes that take the option as a query parameter. Routes declare their own headers. */
   readonly routes?: readonly CallName[]
   /** The operations that take the option as a field. */
   readonly operations?: readonly OperationName[]
@@ -123,9 +121,7 @@ export type RequestOption<Name extends OptionName = OptionName> = Omit<OptionRow
 
 const rows = Object.entries<OptionRow>(table).map(([name, row]) => ({ name, http: name, ...row }))
 
-/**
- * Returns the options whose column has `entry`, or any entry. Call this once, not for each request.
- */
+/** Returns the options whose column has `entry`, or any entry. Call this once, not for each request. */
 export function optionsIn<Of extends Column>(
   column: Of,
   entry?: NonNullable<OptionRow[Of]>[number],

@@ -48,8 +48,8 @@ export type ReadOptions = {
   readonly borrows?: boolean | undefined
   /**
    * Returns hashes and sets as Redis commands need them: with their index
-   * (model/versions/collection-format.ts), and in a merging bucket with strings as the values of all
-   * fields.
+   * (model/versions/collection-format.ts), and in a merging bucket with strings as the values of
+   * all fields.
    */
   readonly isStoredForm?: boolean | undefined
 }
@@ -136,10 +136,7 @@ export type TransactRequestOptions = Pick<
   'timeoutMs' | 'signal' | 'identity' | 'idempotencyKey' | 'user'
 > &
   Pick<ReadOptions, 'isStoredForm'> & {
-    /**
-     * Acquires or releases the lock on the keys' slot. Other requests for the slot wait while it is
-     * locked.
-     */
+    /** Acquires or releases the lock on the keys' slot. Other requests for the slot wait while it is locked. */
     readonly slotLock?: SlotLock | undefined
   }
 
@@ -170,10 +167,7 @@ export type Receipt = {
   readonly siblings?: number | undefined
   /** Number of stale replicas that a read repaired. */
   readonly repaired?: number | undefined
-  /**
-   * Whether the response reflects every write that ended before the request. Only in strong
-   * buckets.
-   */
+  /** Whether the response reflects every write that ended before the request. Only in strong buckets. */
   readonly linearizable?: boolean | undefined
 }
 
@@ -187,16 +181,11 @@ export type ResponseValue = {
 }
 
 export type ReadResponse = {
-  /**
-   * Live values: none (absent or deleted), one, or siblings with the deterministic winner first.
-   */
+  /** Live values: none (absent or deleted), one, or siblings with the deterministic winner first. */
   readonly values: readonly ResponseValue[]
   /** Undefined if the key was never written. */
   readonly etag: ETag | undefined
-  /**
-   * The context for the next write, present even if the key has no value. Undefined in a strong
-   * or merging bucket.
-   */
+  /** The context for the next write, present even if the key has no value. Undefined in a strong or merging bucket. */
   readonly context: Uint8Array | undefined
   readonly receipt: Receipt
 }
@@ -215,14 +204,9 @@ export type WriteResponse = {
   readonly value?: Uint8Array | undefined
   readonly expiresAtMs: number | undefined
   readonly receipt: Receipt
-  /**
-   * In a merging bucket: the new totals of the counters that the write has incremented, in its
-   * order.
-   */
+  /** In a merging bucket: the new totals of the counters that the write has incremented, in its order. */
   readonly totals?: readonly bigint[] | undefined
-  /**
-   * In a merging bucket: several replicas may have applied the write. See `WriteIdentity.openFrom`.
-   */
+  /** In a merging bucket: several replicas may have applied the write. See `WriteIdentity.openFrom`. */
   readonly isHedged?: boolean | undefined
 }
 
@@ -232,10 +216,7 @@ export type WriteOperation = {
   readonly key: Uint8Array
   /** The operand, such as the value of a put or the JSON of an edit. */
   readonly value?: Uint8Array | undefined
-  /**
-   * An edit that needs no parsing, instead of `value`. Its expiry comes from the options. Not in a
-   * batch.
-   */
+  /** An edit that needs no parsing, instead of `value`. Its expiry comes from the options. Not in a batch. */
   readonly edit?: Edit | undefined
   readonly options?: WriteRequestOptions | undefined
 }
@@ -258,8 +239,8 @@ export type CheckOperation = {
 export type TransactOperation = DataOperation | CheckOperation
 
 /**
- * A request to run a Redis command sequence (model/redis/command-sequence.ts). The commands may use `key`
- * and the keys of the checks, and run only if all checks pass.
+ * A request to run a Redis command sequence (model/redis/command-sequence.ts). The commands may use
+ * `key` and the keys of the checks, and run only if all checks pass.
  */
 export type CommandSequenceRequest = {
   readonly key: Uint8Array
@@ -349,8 +330,9 @@ export type DataRequests = {
   get(bucket: ResolvedBucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void
   mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void
   /**
-   * Writes of one key that have the same signal and the same result here apply in the order of their
-   * calls, so the caller may start them together. Undefined: the write keeps no order by itself.
+   * Writes of one key that have the same signal and the same result here apply in the order of
+   * their calls, so the caller may start them together. Undefined: the write keeps no order by
+   * itself.
    */
   sharedKindOf(bucket: ResolvedBucket, op: WriteOperation['op'], options: WriteRequestOptions): string | undefined
   /**
@@ -418,10 +400,7 @@ export type BucketAdmin = {
   /** Returns the error for a name that `find` does not know. */
   missing(name: string): SunwiseError
   all(): readonly ResolvedBucket[]
-  /**
-   * Creates the bucket or changes its properties. `conflict` and `consistency` are immutable:
-   * CONFLICT.
-   */
+  /** Creates the bucket or changes its properties. `conflict` and `consistency` are immutable: CONFLICT. */
   put(
     name: string,
     properties: RequestedBucketProperties,

@@ -59,9 +59,7 @@ export function shardOfPartition(partition: number, shards: number): number {
   return ((partition * shards) / Limits.partitions) | 0
 }
 
-/**
- * Returns the first partition of a shard. The range ends before the first partition of `shard + 1`.
- */
+/** Returns the first partition of a shard. The range ends before the first partition of `shard + 1`. */
 export function firstPartitionOfShard(shard: number, shards: number): number {
   return Math.ceil((shard * Limits.partitions) / shards)
 }

@@ -16,10 +16,7 @@
  */
 import { LinkedList } from '../base/collections/linked-list.ts'
 
-/**
- * The identity of one write, the same in all its attempts. Once it is closed, it can be opened
- * again.
- */
+/** The identity of one write, the same in all its attempts. Once it is closed, it can be opened again. */
 export class WriteNumber {
   previous: WriteNumber | undefined = undefined
   next: WriteNumber | undefined = undefined
@@ -66,10 +63,7 @@ export class WriteNumbers {
   readonly #newWriteId: () => number
   readonly #sharedWriteId: number | undefined
   #lastSequence = 0
-  /**
-   * Callers have a bounded number of lanes. An empty one is kept, because it knows whether its id
-   * was retired.
-   */
+  /** Callers have a bounded number of lanes. An empty one is kept, because it knows whether its id was retired. */
   readonly #lanes = new Map<number, Lane>()
 
   /**

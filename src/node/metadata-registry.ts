@@ -1,7 +1,7 @@
 /**
  * Manages the metadata on the node thread: buckets, users and tokens. A change gets a response once
- * the catalog has it and all threads use it. A single node decides changes itself. A cluster decides
- * them in its topology.
+ * the catalog has it and all threads use it. A single node decides changes itself. A cluster
+ * decides them in its topology.
  */
 import { SunwiseError } from '../base/errors.ts'
 import type { EventOf } from '../base/events.ts'
@@ -44,10 +44,7 @@ export class MetadataRegistry {
   /** Resolves when all changes so far have been stored, or have failed. */
   #queue: Promise<unknown> = Promise.resolve()
 
-  /**
-   * Decides a change, and resolves when the registry has adopted it. A cluster member replaces this
-   * function.
-   */
+  /** Decides a change, and resolves when the registry has adopted it. A cluster member replaces this function. */
   decide: (change: MetadataChange) => Promise<Decision> = async (change) => ({
     refusal: await this.#apply(change),
     unconfirmed: [],

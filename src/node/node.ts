@@ -1,7 +1,7 @@
 /**
  * The node thread. It owns the catalog, the data directory and the shard workers
- * (shard-supervisor.ts). It runs jobs and catalog commits for the workers, and stops the node after a
- * fatal error. This file serves no data.
+ * (shard-supervisor.ts). It runs jobs and catalog commits for the workers, and stops the node after
+ * a fatal error. This file serves no data.
  *
  * Start: lock the directory and prepare it (prepare-directory.ts). Then reserve all shared memory,
  * start the workers, and wait until each has recovered.
@@ -151,10 +151,7 @@ export class Node {
   #control: ControlSocket | undefined
   #pinLease: PinLease | undefined
   #isFatal = false
-  /**
-   * Whether acknowledged writes may have been lost since the last run. This run then has a new
-   * actor.
-   */
+  /** Whether acknowledged writes may have been lost since the last run. This run then has a new actor. */
   readonly mayLackWrites: boolean
   /** Whether this run has created the directory. */
   readonly isNew: boolean
@@ -317,9 +314,7 @@ export class Node {
     return this.workers.isStopping ? [...down, 'the node is stopping'] : down
   }
 
-  /**
-   * Connects the front end and returns what its thread needs. `mailbox` gets all later messages.
-   */
+  /** Connects the front end and returns what its thread needs. `mailbox` gets all later messages. */
   attachFrontEnd(mailbox: Mailbox): Attachment {
     assert(this.#options.frontEnd, 'The node must have been started with a front end')
     const links = this.workers.attachFrontEnd(mailbox)
@@ -391,10 +386,7 @@ export class Node {
     return this.#actor.row
   }
 
-  /**
-   * Keeps the actor. Call this once it is certain that no other member has seen a higher counter
-   * for it.
-   */
+  /** Keeps the actor. Call this once it is certain that no other member has seen a higher counter for it. */
   trustActor(): void {
     this.#actor.mayBeStale = false
     for (const { control } of this.memories) Atomics.store(new Int32Array(control), ControlWord.needsNewActor, 0)

@@ -1,6 +1,7 @@
 /**
- * The part of a node's start before any shard runs. It checks that the directory suits the settings,
- * and keeps or replaces the actor. If the number of shards changed, it rewrites the log for them.
+ * The part of a node's start before any shard runs. It checks that the directory suits the
+ * settings, and keeps or replaces the actor. If the number of shards changed, it rewrites the log
+ * for them.
  */
 
 import { hostname } from 'node:os'

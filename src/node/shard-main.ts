@@ -70,10 +70,7 @@ const describe = (error: unknown): ErrorMessage =>
     : { code: 'INTERNAL', message: error instanceof Error ? (error.stack ?? error.message) : String(error) }
 const fail = (error: unknown): void => post({ type: 'failed', error: describe(error) })
 
-/**
- * The code of listeners and protocols loads while the log is read. A worker that does not listen
- * loads none of it.
- */
+/** The code of listeners and protocols loads while the log is read. A worker that does not listen loads none of it. */
 const listenerCode = own.serving && import('./thread-listeners.ts')
 for (const { protocol } of own.serving?.listeners ?? []) void protocols[protocol]()
 

@@ -140,10 +140,7 @@ function readMeta(bytes: Buffer, at: number, path: string): Meta {
   }
 }
 
-/**
- * Returns whether no root is newer than the meta page's transaction. LMDB keeps the roots of both
- * meta pages.
- */
+/** Returns whether no root is newer than the meta page's transaction. LMDB keeps the roots of both meta pages. */
 function hasOwnRoots(bytes: Buffer, { transaction, pageBytes, trees }: Meta): boolean {
   return trees.every(({ root }) => {
     const start = root * pageBytes
@@ -159,10 +156,7 @@ class TreeWalk {
   readonly #reached = new Set<number>([0, 1])
   #entries = 0
   #hasOrderedBytes = true
-  /**
-   * The last key seen, and whether it came from a branch. The next leaf may have the same key as
-   * the branch.
-   */
+  /** The last key seen, and whether it came from a branch. The next leaf may have the same key as the branch. */
   #lastKey: Buffer | undefined
   #isBound = false
 
@@ -228,10 +222,7 @@ class TreeWalk {
     }
   }
 
-  /**
-   * Keys ascend along the leaves. A branch's key lies between the leaves before it and those below
-   * it.
-   */
+  /** Keys ascend along the leaves. A branch's key lies between the leaves before it and those below it. */
   #checkOrder(page: number, key: Buffer, isBranch: boolean): void {
     if (!this.#hasOrderedBytes) return
     const order = this.#lastKey === undefined ? 1 : Buffer.compare(key, this.#lastKey)

@@ -52,10 +52,7 @@ const formatVersion = '1'
 const checksumBytes = 4
 /** Initial size of the map. LMDB enlarges it when needed. */
 const mapBytes = 64 * 1024 * 1024
-/**
- * Pages that a commit may need in addition to those of its edits, mostly for LMDB's tree of free
- * pages.
- */
+/** Pages that a commit may need in addition to those of its edits, mostly for LMDB's tree of free pages. */
 const pagesPerCommit = 32
 /** Pages that an edit may need in addition to its value: a copy of each tree level, and splits. */
 const pagesPerEdit = 8

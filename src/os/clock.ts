@@ -26,9 +26,7 @@ function measureStart(): number {
   return startMs
 }
 
-/**
- * Converts a reading of `performance.now()` on this thread to the monotonic time of the process.
- */
+/** Converts a reading of `performance.now()` on this thread to the monotonic time of the process. */
 export const monotonicMsAt = (threadMs: number): number => threadStartMs + threadMs
 
 /** The system's time, which can jump. Stored times come from cluster/time/store-clock.ts. */

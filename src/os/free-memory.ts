@@ -7,10 +7,7 @@ import type { Socket } from 'node:net'
 /** Freeing smaller buffers is not worth the call. */
 const releasedBytesMin = 16 * 1024
 
-/**
- * Frees the memory of a Buffer that is no longer used. Does nothing if the Buffer shares its memory
- * with others.
- */
+/** Frees the memory of a Buffer that is no longer used. Does nothing if the Buffer shares its memory with others. */
 export function freeBuffer(bytes: Uint8Array): void {
   if (bytes.length < releasedBytesMin) return
   const { buffer, length } = bytes

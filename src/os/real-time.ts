@@ -3,7 +3,8 @@
  * may replace the global ones by fakes (node:test, Vitest, Jest, sinon). Threads, disks and servers
  * still take real time, so a fake timer would end a request too early, or never run.
  *
- * Each export has the name of the global that it hides. test/layers.test.ts checks who imports them.
+ * Each export has the name of the global that it hides. test/layers.test.ts checks who imports
+ * them.
  */
 import { performance as nodePerformance } from 'node:perf_hooks'
 import { setImmediate as nodeImmediate, setInterval as nodeInterval, setTimeout as nodeTimeout } from 'node:timers'

@@ -87,8 +87,9 @@ export class ReloadingCertificate {
   }
 
   /**
-   * Reads the files again, and resolves to whether another certificate is now in use. Never rejects:
-   * it logs unusable files, and an expiry that is near. Call it every `ConnectionLimits.certificateReloadMs`.
+   * Reads the files again, and resolves to whether another certificate is now in use. Never
+   * rejects: it logs unusable files, and an expiry that is near. Call it every
+   * `ConnectionLimits.certificateReloadMs`.
    */
   async reload(): Promise<boolean> {
     // Reads must not pile up while the file system hangs.

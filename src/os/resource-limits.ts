@@ -47,10 +47,7 @@ export class DescriptorGuard {
     this.numbersMax = Math.floor(descriptorsMax() * (1 - (from === 'client' ? kept : kept / 2)))
   }
 
-  /**
-   * Returns whether the connection uses a descriptor reserved for files. The caller then has to
-   * close it at once.
-   */
+  /** Returns whether the connection uses a descriptor reserved for files. The caller then has to close it at once. */
   isTooMany(socket: Socket): boolean {
     // Node has no public API for the number. On Windows there is none.
     const { _handle: handle } = socket as Socket & { readonly _handle?: { readonly fd?: number } | null }

@@ -1,6 +1,7 @@
 /**
- * Measures how long a thread ran, and how long it waited for a CPU. Only Linux counts this per thread
- * (Documentation/scheduler/sched-stats). The wait includes the time in which a cgroup was throttled.
+ * Measures how long a thread ran, and how long it waited for a CPU. Only Linux counts this per
+ * thread (Documentation/scheduler/sched-stats). The wait includes the time in which a cgroup was
+ * throttled.
  */
 import { openSync, readSync } from 'node:fs'
 

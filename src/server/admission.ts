@@ -26,8 +26,9 @@ const connectionBytes = 12 * 1024
 /** A paused socket still reads once, up to this much. */
 export const socketReadBytes = 64 * 1024
 /**
- * Maximum number of keys that a thread writes at a time for commands across slots, such as MSET. One late
- * key makes the outcome of such a command unknown, so it must wait as a whole, and not in later queues.
+ * Maximum number of keys that a thread writes at a time for commands across slots, such as MSET.
+ * One late key makes the outcome of such a command unknown, so it must wait as a whole, and not in
+ * later queues.
  */
 const splitWritesMax = 512
 
@@ -40,8 +41,8 @@ export const tooManyConnections = new SunwiseError(
 /**
  * Returns whether a connection that already has running requests may start `count` more. If not, it
  * waits for its own requests to finish. This keeps a quarter of `Admission.requests` free, so that
- * a few long pipelines cannot delay the clients that send one request at a time. A connection's only
- * request for a key always starts, because the number of connections limits those.
+ * a few long pipelines cannot delay the clients that send one request at a time. A connection's
+ * only request for a key always starts, because the number of connections limits those.
  */
 export function mayPipeline(requests: SharedBudget, user: string | undefined, count = 1): boolean {
   return requests.fits(user ?? anonymous.name, count + requests.max / 4)
@@ -96,9 +97,9 @@ export class Admission {
   }
 
   /**
-   * Returns whether there is memory for a large response. One that `isEarly` cannot be sent before an
-   * earlier response of its connection. If such responses could fill the budget, the earlier ones would
-   * wait for memory forever.
+   * Returns whether there is memory for a large response. One that `isEarly` cannot be sent before
+   * an earlier response of its connection. If such responses could fill the budget, the earlier
+   * ones would wait for memory forever.
    */
   admitsResponse(user: string, bytes: number, isEarly: boolean): boolean {
     const { responses } = this
@@ -118,17 +119,11 @@ export class Admission {
   }
 }
 
-/**
- * Tracks the memory of the unauthenticated connections, and closes some when they exceed their
- * budget.
- */
+/** Tracks the memory of the unauthenticated connections, and closes some when they exceed their budget. */
 class UnauthenticatedConnections {
   /** The memory of each connection, oldest first. */
   readonly #bytesByPermit = new Map<Permit, number>()
-  /**
-   * The connections that hold much input and are still unauthenticated after their first request,
-   * oldest first.
-   */
+  /** The connections that hold much input and are still unauthenticated after their first request, oldest first. */
   readonly #large = new Set<Permit>()
   bytes = 0
 
@@ -208,10 +203,7 @@ export class Permit {
     return true
   }
 
-  /**
-   * Makes the connection unauthenticated again, with a new login deadline. Does nothing if it
-   * already is.
-   */
+  /** Makes the connection unauthenticated again, with a new login deadline. Does nothing if it already is. */
   logOut(): void {
     if (this.user === undefined || this.#isReleased) return
     this.#leave()
@@ -245,9 +237,7 @@ export class Permit {
     return this.user !== undefined && buffers.fits(this.user, buffers.max / 2) ? wantedBytes : smallBufferBytes
   }
 
-  /**
-   * Sets the size of the input and output that no other budget counts. May close the connection.
-   */
+  /** Sets the size of the input and output that no other budget counts. May close the connection. */
   setBuffered(bytes: number, isPaused: boolean): void {
     if (this.#isReleased) return
     // `isPaused`: the connection has stopped reading, but its socket may hold one more read.

@@ -2,10 +2,10 @@
  * Limits the memory of request bodies and Redis commands. A connection whose request does not fit
  * stops reading its socket, and waits here.
  *
- * Memory is reserved as the bytes arrive, so that a client cannot hold it by announcing a large body.
- * But then 48 bodies of 1 MB that have half arrived can fill a budget of 24 MB, and all wait for each
- * other. So one waiting connection of a user gets an **exemption**: its request does not count, and can
- * finish. Requests that have begun also get free memory before new ones do.
+ * Memory is reserved as the bytes arrive, so that a client cannot hold it by announcing a large
+ * body. But then 48 bodies of 1 MB that have half arrived can fill a budget of 24 MB, and all wait
+ * for each other. So one waiting connection of a user gets an **exemption**: its request does not
+ * count, and can finish. Requests that have begun also get free memory before new ones do.
  */
 import { anonymous } from '../cluster/topology/requester.ts'
 import { FairQueue } from './fair-queue.ts'

@@ -208,9 +208,7 @@ export class ClientCounters {
     return performance.now()
   }
 
-  /**
-   * Makes `beginCall` time the next call. Called regularly, so that rare calls have durations too.
-   */
+  /** Makes `beginCall` time the next call. Called regularly, so that rare calls have durations too. */
   timeNextCall(): void {
     this.#untimedCalls = 0
   }

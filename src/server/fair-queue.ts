@@ -16,16 +16,13 @@ import { SharedBudget } from './shared-budget.ts'
 export type FairQueueOptions = {
   /** Maximum number of running tasks. Default: infinite. */
   readonly capacity?: number
-  /**
-   * Maximum number of running tasks of one user, at least 1. Default: `ConnectionLimits.userShare`
-   * of the capacity.
-   */
+  /** Maximum number of running tasks of one user, at least 1. Default: `ConnectionLimits.userShare` of the capacity. */
   readonly userCapacity?: number
 }
 
 /**
- * Other resources that a task holds while it runs, such as memory. The queue retries `tryReserve` when
- * one of its tasks ends. If something else frees the resources, it must call `retry`.
+ * Other resources that a task holds while it runs, such as memory. The queue retries `tryReserve`
+ * when one of its tasks ends. If something else frees the resources, it must call `retry`.
  */
 export type Resources = { tryReserve(): boolean; release?(): void }
 

@@ -1,7 +1,8 @@
 /**
  * Wraps the router for HTTP and the library, whose clients read and write a Redis hash or set as
  * plain JSON. The store keeps such a value with an index in front of the JSON
- * (model/versions/collection-format.ts), so the wrapper converts the value of each put to that form.
+ * (model/versions/collection-format.ts), so the wrapper converts the value of each put to that
+ * form.
  */
 import { storedFormOf } from '../model/redis/collection.ts'
 import { typeOf } from '../model/redis/values.ts'

@@ -55,10 +55,7 @@ export type ListenOptions = {
 export type ListenAddress = {
   readonly host: string
   readonly port: number
-  /**
-   * Whether the port is shared. False if the system does not support that. Then only one worker
-   * should listen.
-   */
+  /** Whether the port is shared. False if the system does not support that. Then only one worker should listen. */
   readonly reusePort: boolean
 }
 
@@ -66,9 +63,7 @@ export class Listener {
   readonly pauses: PauseDetector
   /** Whether the listener is stopping. Connections then close after their last response. */
   isDraining = false
-  /**
-   * Counts accepted connections and socket reads. `drain` waits until this number stops growing.
-   */
+  /** Counts accepted connections and socket reads. `drain` waits until this number stops growing. */
   arrivals = 0
   readonly #options: ListenerOptions
   readonly #protocol: Protocol
@@ -111,10 +106,7 @@ export class Listener {
     }
   }
 
-  /**
-   * Replaces the object that serves a permit's socket, for example when the connection becomes a
-   * stream.
-   */
+  /** Replaces the object that serves a permit's socket, for example when the connection becomes a stream. */
   replace(permit: Permit, connection: ProtocolConnection): void {
     const served = this.#connections.get(permit)
     if (served !== undefined) served.connection = connection

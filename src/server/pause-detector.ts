@@ -76,10 +76,7 @@ export class PauseDetector {
     this.#isQuiet = false
   }
 
-  /**
-   * Calls `act` when the loop has caught up. `waitedMs` is the longest time that a request may have
-   * waited.
-   */
+  /** Calls `act` when the loop has caught up. `waitedMs` is the longest time that a request may have waited. */
   whenCaughtUp(act: (waitedMs: number) => void): void {
     this.#waiting.push(act)
   }

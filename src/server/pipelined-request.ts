@@ -19,20 +19,14 @@ export abstract class PipelinedRequest {
    * two keys have the same hash, their requests merely lose concurrency.
    */
   orderKey = unordered
-  /**
-   * Consecutive requests with the same `orderKey` and the same kind run concurrently, such as two
-   * reads of a key.
-   */
+  /** Consecutive requests with the same `orderKey` and the same kind run concurrently, such as two reads of a key. */
   sharedKind: string | undefined = undefined
   /**
    * Whether the request starts only after the available input is parsed, so that later requests can
    * be combined with it.
    */
   awaitsNeighbours = false
-  /**
-   * Whether the request starts in microseconds, so that the connection need not read the clock
-   * after it.
-   */
+  /** Whether the request starts in microseconds, so that the connection need not read the clock after it. */
   isCheap = false
   mayHaveLargeReply = false
   bytes = 0

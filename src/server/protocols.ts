@@ -1,7 +1,4 @@
-/**
- * Lists the client protocols. A thread loads the code of a protocol only if it serves that
- * protocol.
- */
+/** Lists the client protocols. A thread loads the code of a protocol only if it serves that protocol. */
 import type { ProtocolServer, Services } from './services.ts'
 
 export const protocols = {

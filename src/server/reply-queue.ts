@@ -11,10 +11,7 @@ import { Reservation, type SharedBudget } from './shared-budget.ts'
 
 /** Maximum number of requests of one connection whose replies are not in its output yet. */
 export const pipelineDepthMax = 256
-/**
- * The connection stops parsing while more bytes of replies than this wait for earlier replies or
- * for the client.
- */
+/** The connection stops parsing while more bytes of replies than this wait for earlier replies or for the client. */
 export const unsentBytesMax = 256 * 1024
 /** Maximum expected size of the replies to the unfinished requests. */
 const expectedBytesMax = 8 * 1024 * 1024
@@ -48,10 +45,7 @@ export class ReplyQueue<Request extends PipelinedRequest> {
     this.memory = new Reservation(responses)
   }
 
-  /**
-   * Whether no further request may be added, because too many replies or too large ones are
-   * expected.
-   */
+  /** Whether no further request may be added, because too many replies or too large ones are expected. */
   get isFull(): boolean {
     return this.#depth >= pipelineDepthMax || this.#expectedReplies * this.#expectedBytes >= expectedBytesMax
   }
@@ -64,10 +58,7 @@ export class ReplyQueue<Request extends PipelinedRequest> {
     if (request.mayHaveLargeReply) this.#expectedReplies++
   }
 
-  /**
-   * Returns where to encode the reply to a request. Call `Connection.finish` right after encoding
-   * it.
-   */
+  /** Returns where to encode the reply to a request. Call `Connection.finish` right after encoding it. */
   outputFor(request: Request): Output {
     this.#replyStart = this.#output.length
     if (request === this.first) return this.#output
@@ -76,8 +67,8 @@ export class ReplyQueue<Request extends PipelinedRequest> {
   }
 
   /**
-   * Resolves once a request is the oldest. Call this after its reply of `bytes` was dropped for lack of
-   * memory. If it waited for memory any earlier, it could block the requests before it.
+   * Resolves once a request is the oldest. Call this after its reply of `bytes` was dropped for
+   * lack of memory. If it waited for memory any earlier, it could block the requests before it.
    */
   async untilFirst(request: Request, bytes: number): Promise<void> {
     this.#expectedBytes = Math.max(bytes, this.#expectedBytes)
@@ -100,10 +91,7 @@ export class ReplyQueue<Request extends PipelinedRequest> {
     return bytes > smallBufferBytes
   }
 
-  /**
-   * If the oldest request has finished, moves its reply to the output, and removes and returns the
-   * request.
-   */
+  /** If the oldest request has finished, moves its reply to the output, and removes and returns the request. */
   shift(): Request | undefined {
     const request = this.first
     if (request?.state !== 'finished') return undefined

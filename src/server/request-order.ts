@@ -23,16 +23,10 @@ export class RequestOrder<Request extends PipelinedRequest> {
    * it.
    */
   #chains: (Request | undefined)[] | undefined = undefined
-  /**
-   * A request that began as the only unfinished one. It enters `#chains` only if another follows
-   * before its end.
-   */
+  /** A request that began as the only unfinished one. It enters `#chains` only if another follows before its end. */
   #unchained: Request | undefined = undefined
 
-  /**
-   * Adds a request. Returns whether the caller must start it now. Otherwise `takeReady` returns it
-   * in its turn.
-   */
+  /** Adds a request. Returns whether the caller must start it now. Otherwise `takeReady` returns it in its turn. */
   add(request: Request): boolean {
     this.size++
     request.state = 'waiting'

@@ -84,10 +84,7 @@ class Queue {
 }
 
 export class Scheduler {
-  /**
-   * The scheduler's latest reading of the clock. Callers of `mayWork` use it instead of reading the
-   * clock again.
-   */
+  /** The scheduler's latest reading of the clock. Callers of `mayWork` use it instead of reading the clock again. */
   nowMs = 0
   readonly #clock: { monotonicMs(): number }
   readonly #logger: Logger | undefined
@@ -96,10 +93,7 @@ export class Scheduler {
   readonly #round: Queue[] = []
   /** No work begins after this time. */
   #untilMs = 0
-  /**
-   * This connection gets one unit of work even if the time is over, so that each turn makes
-   * progress.
-   */
+  /** This connection gets one unit of work even if the time is over, so that each turn makes progress. */
   #entitled: ScheduledConnection | undefined
   #turnMs: number = ConnectionLimits.turnMs
   #isTurnPending = false
@@ -110,10 +104,7 @@ export class Scheduler {
     this.#logger = logger
   }
 
-  /**
-   * Returns whether a connection may do one more unit of work now. If not, it is served in a later
-   * turn.
-   */
+  /** Returns whether a connection may do one more unit of work now. If not, it is served in a later turn. */
   mayWork(connection: ScheduledConnection): boolean {
     if (this.#entitled === connection) {
       this.#entitled = undefined
@@ -168,18 +159,12 @@ export class Scheduler {
     this.#requestTurn()
   }
 
-  /**
-   * Call this for each new connection. It shortens the next turn, because more connections may be
-   * waiting.
-   */
+  /** Call this for each new connection. It shortens the next turn, because more connections may be waiting. */
   accepted(): void {
     this.#turnMs = acceptingTurnMs
   }
 
-  /**
-   * Runs a task later, as one unit of a connection's work. The task also runs if the connection
-   * closes first.
-   */
+  /** Runs a task later, as one unit of a connection's work. The task also runs if the connection closes first. */
   defer(connection: ScheduledConnection, task: () => void): void {
     connection.schedule.tasks.push(task)
     this.add(connection)
@@ -223,10 +208,7 @@ export class Scheduler {
     if (round.length > 0) this.#requestTurn()
   }
 
-  /**
-   * Serves each connection of a queue at most once, until the time is over. Returns the current
-   * time.
-   */
+  /** Serves each connection of a queue at most once, until the time is over. Returns the current time. */
   #serveQueue(queue: Queue, startMs: number): number {
     let nowMs = startMs
     let left = queue.length

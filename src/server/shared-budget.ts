@@ -24,10 +24,7 @@ export class SharedBudget {
    * adds and removes one.
    */
   readonly #held = new Map<string, { amount: number }>()
-  /**
-   * Caches the entry of the latest user, because most calls are for the same user as the call
-   * before.
-   */
+  /** Caches the entry of the latest user, because most calls are for the same user as the call before. */
   #latestUser: string | undefined
   #latest = { amount: 0 }
   readonly #onRelease: (() => void) | undefined
@@ -106,10 +103,7 @@ export class Reservation {
     return this.#amount
   }
 
-  /**
-   * Changes the amount. Returns false, and changes nothing, if it would grow beyond the user's
-   * share.
-   */
+  /** Changes the amount. Returns false, and changes nothing, if it would grow beyond the user's share. */
   resize(user: string, amount: number): boolean {
     const own = user === this.#user ? this.#amount : 0
     if (amount === own && user === this.#user) return true

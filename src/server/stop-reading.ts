@@ -1,6 +1,6 @@
 /**
- * Leaves a socket's input with the operating system. A socket that is merely paused reads up to 64 KiB
- * more, which would double the memory of each connection that waits.
+ * Leaves a socket's input with the operating system. A socket that is merely paused reads up to 64
+ * KiB more, which would double the memory of each connection that waits.
  */
 import type { Socket } from 'node:net'
 

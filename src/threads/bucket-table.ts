@@ -1,7 +1,4 @@
-/**
- * This thread's copy of the bucket table. The node thread, which owns the catalog, makes the
- * changes.
- */
+/** This thread's copy of the bucket table. The node thread, which owns the catalog, makes the changes. */
 import { SunwiseError } from '../base/errors.ts'
 import type { RequestedBucketProperties } from '../model/bucket-shape.ts'
 import type { BucketAdmin, Callback, Requester, ResolvedBucket } from '../model/requests.ts'
@@ -10,10 +7,7 @@ import type { AdminCalls } from './admin-calls.ts'
 export class BucketTable implements BucketAdmin {
   /** Incremented at each change. Code that caches a bucket must then look it up again. */
   version = 0
-  /**
-   * Returns false if the node may have missed changes in its cluster. A cluster member replaces
-   * this function.
-   */
+  /** Returns false if the node may have missed changes in its cluster. A cluster member replaces this function. */
   isCurrent: () => boolean = () => true
   #byName: Map<string, ResolvedBucket>
   readonly #calls: AdminCalls

@@ -60,9 +60,7 @@ const burstMs = 0.25
 const pauseMs = 0.05
 const flushPauseMs = 0.2
 
-/**
- * Decides when a job pauses, and for how long: after each burst, and whenever it exceeds its rate.
- */
+/** Decides when a job pauses, and for how long: after each burst, and whenever it exceeds its rate. */
 export class JobBursts {
   readonly #isThrottled: boolean
   #burstSinceMs: number
@@ -75,9 +73,7 @@ export class JobBursts {
     this.#rateSinceMs = nowMs
   }
 
-  /**
-   * Returns how many milliseconds the job pauses after processing `bytes` more. 0: it continues.
-   */
+  /** Returns how many milliseconds the job pauses after processing `bytes` more. 0: it continues. */
   pauseMs(bytes: number, nowMs: number, { bytesPerSecond, pauses }: JobRate): number {
     this.#bytes += bytes
     if (this.#isThrottled && this.#bytes >= throttledBytes) {

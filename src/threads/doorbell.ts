@@ -1,7 +1,7 @@
 /**
- * Wakes a thread that sleeps in its event loop when a ring buffer (threads/ring/ring-buffer.ts) has frames
- * for it, or has space again. Each pair of threads shares a MessageChannel. The message is constant
- * and has no data: the woken thread checks all of its ring buffers.
+ * Wakes a thread that sleeps in its event loop when a ring buffer (threads/ring/ring-buffer.ts) has
+ * frames for it, or has space again. Each pair of threads shares a MessageChannel. The message is
+ * constant and has no data: the woken thread checks all of its ring buffers.
  *
  * Ringing is expensive. The sender needs about 8 us, and the receiver wakes 25 us later. So a
  * thread rings the bell only when a ring buffer requests a wake-up, and counts how often it does.
@@ -15,10 +15,7 @@ import { MessageChannel, type MessagePort } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
 import type { ThreadId } from '../base/ids.ts'
 
-/**
- * Creates the two ports that connect two threads. Post each port to its thread, and list it in
- * `transferList`.
- */
+/** Creates the two ports that connect two threads. Post each port to its thread, and list it in `transferList`. */
 export function createBellPorts(): readonly [MessagePort, MessagePort] {
   const channel = new MessageChannel()
   return [channel.port1, channel.port2]
@@ -43,10 +40,7 @@ export class Doorbell {
     this.#onWake = callback
   }
 
-  /**
-   * Connects to thread `peer` through this side's port. Closes the port of an earlier incarnation
-   * of that thread.
-   */
+  /** Connects to thread `peer` through this side's port. Closes the port of an earlier incarnation of that thread. */
   connect(peer: ThreadId, port: MessagePort): void {
     assert(this.#onWake !== undefined, 'Doorbell.connect() must come after onWake()')
     this.disconnect(peer)
@@ -64,10 +58,7 @@ export class Doorbell {
     port.close()
   }
 
-  /**
-   * Wakes thread `peer`. Does nothing if it is not connected: a thread checks its ring buffers
-   * after connecting.
-   */
+  /** Wakes thread `peer`. Does nothing if it is not connected: a thread checks its ring buffers after connecting. */
   ring(peer: ThreadId): void {
     const port = this.#ports[peer]
     if (port === undefined) return

@@ -16,14 +16,12 @@ import { JobControl, type JobResult, type JobTask } from './job-task.ts'
 import { compactionThreads } from './memory-plan.ts'
 import { errorOf } from './thread-errors.ts'
 
-/**
- * Maximum number of jobs that wait or run. Further ones get OVERLOADED and are retried.
- */
+/** Maximum number of jobs that wait or run. Further ones get OVERLOADED and are retried. */
 const jobsMax = 256
 
 /**
- * Time after which a thread without jobs ends. A new thread must compile the code of its jobs again,
- * so a thread should outlast the pause between two flushes under moderate writes.
+ * Time after which a thread without jobs ends. A new thread must compile the code of its jobs
+ * again, so a thread should outlast the pause between two flushes under moderate writes.
  */
 const idleMs = 60_000
 /** Time that cancelled jobs have to stop. */

@@ -76,10 +76,7 @@ export function jobThreads(): number {
   return 1 + compactionThreads()
 }
 
-/**
- * Number of threads that compact and check tables: half of the CPUs, because the others serve
- * requests.
- */
+/** Number of threads that compact and check tables: half of the CPUs, because the others serve requests. */
 export function compactionThreads(): number {
   return Math.max(1, Math.floor(availableParallelism() / 2))
 }

@@ -197,10 +197,7 @@ export type FromThread =
   /** The shard cannot continue. The node thread ends the worker, which fails its pending calls. */
   | { readonly type: 'failed'; readonly error: ErrorMessage }
   | { readonly type: 'unsyncedWanted' }
-  /**
-   * The actor must be replaced: clients or other nodes have seen writes by it that are missing
-   * here.
-   */
+  /** The actor must be replaced: clients or other nodes have seen writes by it that are missing here. */
   | { readonly type: 'actorIsStale'; readonly low: number; readonly high: number }
   /** For the node's log. */
   | { readonly type: 'event'; readonly name: EventName; readonly fields: FieldsOf<EventName> }

@@ -1,7 +1,7 @@
 /**
- * Encodes lists and the requests of operators between the threads of a process. It carries any plain
- * data, so a new request or option needs no change here. For a page of a list it is much faster than
- * `v8.serialize`. Both ends run the same release, so there is no version.
+ * Encodes lists and the requests of operators between the threads of a process. It carries any
+ * plain data, so a new request or option needs no change here. For a page of a list it is much
+ * faster than `v8.serialize`. Both ends run the same release, so there is no version.
  *
  * A value is a u8 tag and a body. Numbers are little-endian:
  *

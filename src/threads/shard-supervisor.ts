@@ -1,8 +1,8 @@
 /**
  * The shard workers of a node: one thread each, with ring buffers between every two threads.
- * Restarts workers that crash or hang, however often: a client may have found a bug, and must not be
- * able to end the process with it. The node stops only if a shard cannot recover from its log, or if its
- * storage fails too often within a short time.
+ * Restarts workers that crash or hang, however often: a client may have found a bug, and must not
+ * be able to end the process with it. The node stops only if a shard cannot recover from its log,
+ * or if its storage fails too often within a short time.
  *
  * To restart a shard:
  * 1. Mark it down. Readers and coordinators return 503 from then on.
@@ -84,9 +84,7 @@ export type ShardWorkersOptions = {
 export const frontEndThread = 0
 /** If the node thread itself was paused for longer between two checks, old heartbeats prove nothing. */
 const ownPauseMs = 2000
-/**
- * Delay before another attempt to start a shard when the system has no descriptor or thread left.
- */
+/** Delay before another attempt to start a shard when the system has no descriptor or thread left. */
 const shortageRetryMs = 2000
 
 export class ShardWorkers {
@@ -106,10 +104,7 @@ export class ShardWorkers {
   isStopping = false
   /** Whether a worker has made no progress for `workerStallMs`, and was not restarted yet. */
   isStalled = false
-  /**
-   * The error of a worker that crashed while the node was stopping. The stop is then not a clean
-   * one.
-   */
+  /** The error of a worker that crashed while the node was stopping. The stop is then not a clean one. */
   stopFailure: SunwiseError | undefined
   /** Worker crashes since the start. */
   crashes = 0
@@ -122,9 +117,7 @@ export class ShardWorkers {
     return this.all.map((shard) => shard.memory)
   }
 
-  /**
-   * Starts all workers. Resolves when all shards have recovered, and rejects if one of them fails.
-   */
+  /** Starts all workers. Resolves when all shards have recovered, and rejects if one of them fails. */
   async start(count: number): Promise<void> {
     for (let shard = 0; shard < count; shard++) {
       this.all.push({
@@ -234,10 +227,7 @@ export class ShardWorkers {
     await Promise.all(this.all.slice(1).map((shard) => this.#startListening(shard)))
   }
 
-  /**
-   * Makes shard 0 serve HTTP in the data directory, unless it does so already. Rejects if the shard
-   * is down.
-   */
+  /** Makes shard 0 serve HTTP in the data directory, unless it does so already. Rejects if the shard is down. */
   async serveApi(serving: ServingInit): Promise<void> {
     const first = this.all[0]!
     if (!first.isUp || this.isStopping)
@@ -286,10 +276,7 @@ export class ShardWorkers {
     this.isStopping = true
   }
 
-  /**
-   * Refuses new requests. Resolves when the requests in progress have ended, or soon after
-   * `graceMs`.
-   */
+  /** Refuses new requests. Resolves when the requests in progress have ended, or soon after `graceMs`. */
   async drain(graceMs: number): Promise<void> {
     this.beginStop()
     const drained = this.all.filter(({ isUp }) => isUp).map(({ calls }) => calls!.call('drain', graceMs))
@@ -324,9 +311,7 @@ export class ShardWorkers {
     await Promise.all(workers.map((worker) => worker.terminate()))
   }
 
-  /**
-   * Fails all pending calls to the workers after `terminate`, such as a call that starts listeners.
-   */
+  /** Fails all pending calls to the workers after `terminate`, such as a call that starts listeners. */
   failCalls(error: SunwiseError): void {
     for (const { calls } of this.all) calls?.fail(error)
   }

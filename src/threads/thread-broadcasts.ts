@@ -5,8 +5,8 @@
  * back. Both travel in envelopes (envelope-format.ts).
  *
  * The id 0 asks for no response. Broadcasts share their queues with data, so they are dropped and
- * counted long before a queue is full. Between threads, an envelope that its sender waits for has more
- * space: senders limit those themselves, and other users' data must not displace them.
+ * counted long before a queue is full. Between threads, an envelope that its sender waits for has
+ * more space: senders limit those themselves, and other users' data must not displace them.
  */
 import { randomInt } from 'node:crypto'
 import { type ByteReader, copyOf, pad4 } from '../base/bytes.ts'
@@ -66,7 +66,10 @@ type Gathering = {
 const nodeThread = 0
 const awaitedQueueBytesMax = ThreadLimits.ringOutboxBytesMax / 2
 const idMax = 2 ** 32 - 1
-/** The shared memory has the number of dropped envelopes, then for each thread a bit for each kind that it listens to. */
+/**
+ * The shared memory has the number of dropped envelopes, then for each thread a bit for each kind
+ * that it listens to.
+ */
 const droppedWord = 0
 const listensWord = 1
 

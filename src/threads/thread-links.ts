@@ -1,7 +1,7 @@
 /**
  * The ring buffers between this thread and all others that it exchanges frames with, and their
- * bells. Implements `Shards` and, for a shard worker, `Responses`. Both write frames directly into a
- * ring buffer.
+ * bells. Implements `Shards` and, for a shard worker, `Responses`. Both write frames directly into
+ * a ring buffer.
  *
  * Thread numbers:
  *
@@ -42,10 +42,7 @@ import { RingProducer } from './ring/ring-producer.ts'
 const framesPerPublish = 16
 /** Frames taken from one ring buffer before `mayContinue` is called again. */
 const framesPerDrain = 64
-/**
- * Bursts of `framesPerDrain` frames taken from one ring buffer before the next ring buffer is
- * served.
- */
+/** Bursts of `framesPerDrain` frames taken from one ring buffer before the next ring buffer is served. */
 const drainsPerIteration = 8
 
 /** Frames up to this size are quick, unless they are commands or may run a command sequence. */
@@ -69,10 +66,7 @@ export type Link = {
   readonly port: MessagePort | undefined
 }
 
-/**
- * Thread number of an application whose store is a cluster member. It has ring buffers to the node
- * thread only.
- */
+/** Thread number of an application whose store is a cluster member. It has ring buffers to the node thread only. */
 export const applicationThread: number = ThreadLimits.shardsMax + 1
 
 /** Returns the thread number of a shard's worker. */
@@ -117,9 +111,7 @@ export class ThreadLinks implements Shards, Responses {
   #onResponse: ResponseHandler = () => {}
   #onSend: () => void = () => {}
   onBroadcast: BroadcastHandler = () => {}
-  /**
-   * Responses dropped because the caller was gone or its outbox was full. Their requests time out.
-   */
+  /** Responses dropped because the caller was gone or its outbox was full. Their requests time out. */
   droppedResponses = 0
 
   constructor(shards: number, bell: Doorbell, isShardUp: (shard: number) => boolean) {

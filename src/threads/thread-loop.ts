@@ -1,10 +1,10 @@
 /**
- * The main loop of a thread that serves ring buffers. It works while there are frames, then announces
- * sleep and waits for the bell. Sockets and timers run between iterations.
+ * The main loop of a thread that serves ring buffers. It works while there are frames, then
+ * announces sleep and waits for the bell. Sockets and timers run between iterations.
  *
- * A wake-up through the event loop takes 30 to 80 microseconds. So if its last sleep was very short, the
- * thread polls for a moment before the next one, like the haltpoll idle driver of Linux. A thread that waits
- * for a disk or the network would poll in vain.
+ * A wake-up through the event loop takes 30 to 80 microseconds. So if its last sleep was very
+ * short, the thread polls for a moment before the next one, like the haltpoll idle driver of Linux.
+ * A thread that waits for a disk or the network would poll in vain.
  *
  * A thread whose frames have to wait for other threads does not keep looping, because those threads
  * may need the CPU. It checks again after `blockedRetryMs`, or when something schedules an
@@ -27,15 +27,12 @@ const shortSleepMs = 0.15
 const blockedRetryMs = 1
 
 /**
- * The result of an iteration. `worked`: frames were handled. `idle`: there were none. `unfinished`: another
- * iteration must follow. `blocked`: frames have to wait for other threads.
+ * The result of an iteration. `worked`: frames were handled. `idle`: there were none. `unfinished`:
+ * another iteration must follow. `blocked`: frames have to wait for other threads.
  */
 export type IterationResult = 'worked' | 'idle' | 'unfinished' | 'blocked'
 
-/**
- * Maximum time that an iteration spends on frames, in milliseconds. Sockets and timers run
- * afterwards.
- */
+/** Maximum time that an iteration spends on frames, in milliseconds. Sockets and timers run afterwards. */
 export const iterationMsMax = 1
 
 export class ThreadLoop {

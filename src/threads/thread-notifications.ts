@@ -1,7 +1,7 @@
 /**
- * Brings notifications to the watchers of a thread (engine/notifications/topic.ts). On a single node they
- * come from the shards. In a cluster they come from the node thread, which collects those of all
- * replicas.
+ * Brings notifications to the watchers of a thread (engine/notifications/topic.ts). On a single
+ * node they come from the shards. In a cluster they come from the node thread, which collects those
+ * of all replicas.
  */
 
 import { subscriberOfShards } from '../cluster/watch/shard-notifications.ts'

@@ -15,7 +15,8 @@ const bench = (args: readonly string[], env = process.env) =>
 
 /**
  * All cases take minutes. So the seed chooses every fourth, unless the scale is above 1. The large
- * cluster always runs, because it fails if a request does or a step does not end, and has no other test.
+ * cluster always runs, because it fails if a request does or a step does not end, and has no other
+ * test.
  */
 const cases = allCases
   .filter(isInstalled)

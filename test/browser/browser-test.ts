@@ -1,6 +1,6 @@
 /**
- * Declares tests of the console. All tests of a process share one cluster and one browser, so a test
- * uses its own keys and names, and restarts the nodes that it kills.
+ * Declares tests of the console. All tests of a process share one cluster and one browser, so a
+ * test uses its own keys and names, and restarts the nodes that it kills.
  */
 import assert from 'node:assert/strict'
 import { after, type TestContext, test } from 'node:test'

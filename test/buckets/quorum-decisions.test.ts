@@ -15,7 +15,8 @@ import { ack, CoordinatorFixture, failure, resultOf } from './coordinator-fixtur
 
 /**
  * `suspect`: it does not respond, but may in a moment. `dead`: gossip says so, but it has not been
- * silent long enough to be `gone`. `resyncing`: it is up, and refuses reads. `full`: it refuses records.
+ * silent long enough to be `gone`. `resyncing`: it is up, and refuses reads. `full`: it refuses
+ * records.
  */
 type State = 'up' | 'suspect' | 'dead' | 'gone' | 'resyncing' | 'full'
 

@@ -26,10 +26,7 @@ const bucket: ResolvedBucket = {
 }
 const key = new Uint8Array([107])
 
-/**
- * Creates a router over one key with a value of `valueBytes`. `copies` returns how often its
- * record was copied.
- */
+/** Creates a router over one key with a value of `valueBytes`. `copies` returns how often its record was copied. */
 function routerOver(valueBytes: number): { router: Router; copies: () => number } {
   let copies = 0
   const version = {

@@ -1,6 +1,4 @@
-/**
- * Type-checked ways to change the program from outside. Each change lasts until the thread ends.
- */
+/** Type-checked ways to change the program from outside. Each change lasts until the thread ends. */
 import assert from 'node:assert/strict'
 import { type ModuleHooks, registerHooks } from 'node:module'
 

@@ -1,7 +1,7 @@
 /**
- * Prints a line for each deliberate bug whose test or injection no longer exists, or whose test is nightly.
- * Many titles are computed, so it loads the test files with a `node:test` that only records titles.
- * It then plants all bugs at once, so it needs a process of its own.
+ * Prints a line for each deliberate bug whose test or injection no longer exists, or whose test is
+ * nightly. Many titles are computed, so it loads the test files with a `node:test` that only
+ * records titles. It then plants all bugs at once, so it needs a process of its own.
  */
 import { createRequire, syncBuiltinESMExports } from 'node:module'
 import { nightlyTitle, slowTitle } from '../tier.ts'

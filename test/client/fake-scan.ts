@@ -1,6 +1,6 @@
 /**
- * The scans of fake-server.ts. The segment with partition 0 gets all keys of a bucket, so that a test
- * sees one sequence of requests.
+ * The scans of fake-server.ts. The segment with partition 0 gets all keys of a bucket, so that a
+ * test sees one sequence of requests.
  */
 import type { ServerResponse } from 'node:http'
 import { ByteWriter } from '../../src/base/bytes.ts'

@@ -21,9 +21,7 @@ export type FakeRequest = {
   body: Buffer
 }
 
-/**
- * May respond to a request itself. Returns true if it did, or if the request shall get no response.
- */
+/** May respond to a request itself. Returns true if it did, or if the request shall get no response. */
 export type Interceptor = (request: FakeRequest, response: ServerResponse) => boolean | Promise<boolean>
 
 const receipt = { acks: 1, replicas: 1, degraded: false, durable: true, epoch: 1 }

@@ -8,7 +8,10 @@ import { until } from '../support/wait.ts'
 import { withoutMoves } from './no-moves.ts'
 import { ScriptedServer } from './scripted-server.ts'
 
-/** Starts a server that does not pipeline. All writes have one key, and are increments if their name starts with `+`. */
+/**
+ * Starts a server that does not pipeline. All writes have one key, and are increments if their name
+ * starts with `+`.
+ */
 async function start(held: AsyncDisposableStack) {
   held.use(withoutMoves())
   const server = held.use(await ScriptedServer.start())

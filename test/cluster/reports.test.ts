@@ -1,7 +1,4 @@
-/**
- * Tests how a node gathers reports from others: one round for all concurrent callers, for at most
- * one second.
- */
+/** Tests how a node gathers reports from others: one round for all concurrent callers, for at most one second. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'

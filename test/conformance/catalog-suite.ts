@@ -12,10 +12,7 @@ export type CatalogUnderTest = {
   readonly catalog: Catalog
   /** Completes commits that the implementation holds back. */
   readonly settle?: () => void
-  /**
-   * Ends the process right after the last callback. Returns the catalog that the next process
-   * finds.
-   */
+  /** Ends the process right after the last callback. Returns the catalog that the next process finds. */
   readonly restart: () => Promise<Catalog>
 }
 

@@ -11,10 +11,7 @@ export type ShardsUnderTest = {
   readonly take: (shard: number) => readonly Uint8Array[]
   /** Ends the iteration of the thread that owns `shards`. */
   readonly endIteration: () => void
-  /**
-   * Sends a response from a shard. Its first byte must be at least 129. Returns false if it was
-   * dropped.
-   */
+  /** Sends a response from a shard. Its first byte must be at least 129. Returns false if it was dropped. */
   readonly respond: (shard: number, frame: Uint8Array) => boolean
   /** Returns copies of the responses received since the last call, in order. */
   readonly takeResponses: () => readonly Uint8Array[]

@@ -1,6 +1,4 @@
-/**
- * Tests of the `Store` interface in `src/client/api/store.ts`. The library and the client must both pass.
- */
+/** Tests of the `Store` interface in `src/client/api/store.ts`. The library and the client must both pass. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -14,10 +12,7 @@ const textsOf = (entry: Entry | undefined): string[] => (entry?.values ?? []).ma
 /** Passes a value that the types forbid, as a program without types may. */
 const untyped = (value: unknown): never => value as never
 
-/**
- * Runs the suite against one store, which `open` returns for each test. Test names start with
- * `name`.
- */
+/** Runs the suite against one store, which `open` returns for each test. Test names start with `name`. */
 export function storeSuite(name: string, open: () => Promise<Store>): void {
   const storeTest = (title: string, run: (store: Store, keys: AvailableBucket) => Promise<void>): void => {
     test(`${name}: ${title}`, async () => {

@@ -1,7 +1,8 @@
 /**
  * Golden vectors and fuzzing for every declared message and record (src/base/codec.ts). The vectors
- * are in the snapshot file beside this one. They must never change, because other releases read these
- * bytes. A changed shape needs a second codec (CONTRIBUTING.md). Record the vectors of a new one with:
+ * are in the snapshot file beside this one. They must never change, because other releases read
+ * these bytes. A changed shape needs a second codec (CONTRIBUTING.md). Record the vectors of a new
+ * one with:
  *
  *   node --test --test-update-snapshots test/frozen-formats/declared-formats.test.ts
  */

@@ -6,8 +6,8 @@
  *   vector   one line of a snapshot, or the numbers and texts of one golden test
  *   file     a stored directory or backup
  *
- * Golden tests hold the code to their vectors, and fingerprints hold the vectors. So an encoder can be
- * rewritten freely. The label is only for people, so a file can move.
+ * Golden tests hold the code to their vectors, and fingerprints hold the vectors. So an encoder can
+ * be rewritten freely. The label is only for people, so a file can move.
  */
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'

@@ -1,7 +1,4 @@
-/**
- * Fuzzes binary formats: tokens, cursors, dot sets, log groups, control records, logs and ring
- * buffers.
- */
+/** Fuzzes binary formats: tokens, cursors, dot sets, log groups, control records, logs and ring buffers. */
 import assert from 'node:assert/strict'
 import { AssertionError } from '../../src/base/assert.ts'
 import { SunwiseError } from '../../src/base/errors.ts'

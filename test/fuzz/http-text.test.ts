@@ -1,7 +1,4 @@
-/**
- * Fuzzes text from HTTP requests (targets, queries, header fields, encodings) and from the command
- * line.
- */
+/** Fuzzes text from HTTP requests (targets, queries, header fields, encodings) and from the command line. */
 
 import assert from 'node:assert/strict'
 import { formatDurationMs, parseDurationMs } from '../../src/base/duration.ts'
@@ -24,10 +21,7 @@ import { bucketNameOf, decodedTooLong, decodePercent, KeyDecoder } from '../../s
 import { parseQuery } from '../../src/server/http/schemas/query.ts'
 import { fuzz, latin1Of, textOf } from './fuzzing.ts'
 
-/**
- * Returns the result of `parse`, or undefined if it refuses with one of these codes. Rethrows other
- * errors.
- */
+/** Returns the result of `parse`, or undefined if it refuses with one of these codes. Rethrows other errors. */
 function parsed<Value>(codes: readonly string[], parse: () => Value): Value | undefined {
   try {
     return parse()

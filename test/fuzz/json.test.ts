@@ -1,7 +1,4 @@
-/**
- * Fuzzes JSON input: batch bodies, import records and server responses. `JSON.parse` is the
- * reference.
- */
+/** Fuzzes JSON input: batch bodies, import records and server responses. `JSON.parse` is the reference. */
 import assert from 'node:assert/strict'
 import { isUtf8 } from 'node:buffer'
 import { SunwiseError } from '../../src/base/errors.ts'

@@ -14,7 +14,8 @@
  *   - A call with an unknown outcome has succeeded if a value that only it writes was read.
  *   - Any other call with an unknown outcome is placed only directly before a call it can affect.
  *     Unknown calls on unrelated keys are not tried for it.
- *   - Short chains of unknown calls are tried first, so that they do not take the place of a slow call.
+ *   - Short chains of unknown calls are tried first, so that they do not take the place of a slow
+ *     call.
  *   - Of equal calls with unknown outcomes, the one that started first is placed first. Values that
  *     nobody read count as equal.
  */
@@ -265,10 +266,10 @@ const backtrackPerDoubling = 4
 type Attempt = { readonly select: (calls: readonly Entry[]) => readonly Entry[]; readonly ignoresExpiry: boolean }
 
 /**
- * The unknown calls to build chains from, in turn. The last attempt tries all chains. Most unknown calls
- * take effect soon or never, so the latest ones come first. A gap in a counter mostly needs increments alone.
- * Those of an existing value have the same effect whatever their expiry, so one choice among them is tried
- * before all their subsets.
+ * The unknown calls to build chains from, in turn. The last attempt tries all chains. Most unknown
+ * calls take effect soon or never, so the latest ones come first. A gap in a counter mostly needs
+ * increments alone. Those of an existing value have the same effect whatever their expiry, so one
+ * choice among them is tried before all their subsets.
  */
 const attempts: readonly Attempt[] = [
   { select: (calls) => calls.slice(-2), ignoresExpiry: false },

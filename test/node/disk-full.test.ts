@@ -16,9 +16,7 @@ type Findings = {
   readonly metrics: string
   readonly wrong: number
   readonly deletes: readonly number[]
-  /**
-   * Error of a start with another number of shards, and the log generations that remain after it.
-   */
+  /** Error of a start with another number of shards, and the log generations that remain after it. */
   readonly otherShards: string
   readonly generations: readonly string[]
   readonly restarted: { readonly ready: unknown; readonly put: number; readonly wrong: number }

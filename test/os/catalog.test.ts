@@ -361,10 +361,7 @@ test('HostCatalog: a killed process leaves an intact file with every acknowledge
   assert.equal(Buffer.from(catalog.get('last')!).toString(), String(rows.length - 1))
 })
 
-/**
- * Runs a script in a separate process behind `command`. Skips the test if `command` is not
- * permitted here.
- */
+/** Runs a script in a separate process behind `command`. Skips the test if `command` is not permitted here. */
 function runBehind(t: TestContext, command: readonly string[], script: string): string[] | undefined {
   const reason = lacksWrapper(command)
   if (reason) {

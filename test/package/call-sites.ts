@@ -1,6 +1,6 @@
 /**
- * A preload that takes stack traces in all threads, at their first calls of `Atomics.load`. For each, it
- * appends the thread's file and the caller's frame to the file that CALL_SITES names.
+ * A preload that takes stack traces in all threads, at their first calls of `Atomics.load`. For
+ * each, it appends the thread's file and the caller's frame to the file that CALL_SITES names.
  */
 import { appendFileSync } from 'node:fs'
 import { basename } from 'node:path'

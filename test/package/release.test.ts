@@ -1,6 +1,7 @@
 /**
  * Tests `npm run release` in a repository with the files that name the version. Its build does
- * nothing, and its tests only report their arguments: test/package/package.test.ts covers the real ones.
+ * nothing, and its tests only report their arguments: test/package/package.test.ts covers the real
+ * ones.
  */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'

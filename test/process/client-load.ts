@@ -1,6 +1,4 @@
-/**
- * Runs puts, gets and merges of a client during faults of its cluster, and checks the failures.
- */
+/** Runs puts, gets and merges of a client during faults of its cluster, and checks the failures. */
 import assert from 'node:assert/strict'
 import { type Client, SunwiseError } from '../../src/client/connect.ts'
 import { Load } from '../support/load.ts'

@@ -140,10 +140,7 @@ export class ServerProcess extends TestProcess {
   }
 }
 
-/**
- * Sends one request to a local port. Rejects if no complete response arrives, or after `patienceMs`
- * without data.
- */
+/** Sends one request to a local port. Rejects if no complete response arrives, or after `patienceMs` without data. */
 export function requestAt(
   port: number,
   agent: Agent | false,

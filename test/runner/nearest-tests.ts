@@ -3,8 +3,8 @@
  *
  *     npm run t -- src/engine/storage/store.ts
  *
- * A test is near if few imports lead from it to the file. For files of `src/engine/storage/`, only tests
- * of `test/engine/storage/` run, if there are any. Slow tests do not run.
+ * A test is near if few imports lead from it to the file. For files of `src/engine/storage/`, only
+ * tests of `test/engine/storage/` run, if there are any. Slow tests do not run.
  */
 import { spawnSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'

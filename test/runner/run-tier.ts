@@ -1,7 +1,7 @@
 /**
- * Runs groups in several lanes, each with one process at a time. Half of the lanes begin with the tests
- * in real time, and the others with simulated tests. So tests with deadlines rarely
- * compete with each other.
+ * Runs groups in several lanes, each with one process at a time. Half of the lanes begin with the
+ * tests in real time, and the others with simulated tests. So tests with deadlines rarely compete
+ * with each other.
  *
  * No test runs twice, because a lost write that shows only now and then must fail the run.
  */

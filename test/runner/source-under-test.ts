@@ -1,15 +1,10 @@
-/**
- * The commit that a test run used, for docs/evidence/. Read it before the run, because files may
- * change meanwhile.
- */
+/** The commit that a test run used, for docs/evidence/. Read it before the run, because files may change meanwhile. */
 import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 
 export type SourceUnderTest = {
   readonly commit: string
-  /**
-   * Whether a tracked file differs from the commit. Ignores docs/evidence/, which test runs write.
-   */
+  /** Whether a tracked file differs from the commit. Ignores docs/evidence/, which test runs write. */
   readonly isModified: boolean
 }
 

@@ -1,6 +1,6 @@
 /**
- * A service that fetches URLs can be pointed at a port of a node. The attacker then chooses a part of
- * the message, such as a name in a TLS hello, but not its beginning.
+ * A service that fetches URLs can be pointed at a port of a node. The attacker then chooses a part
+ * of the message, such as a name in a TLS hello, but not its beginning.
  */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'

@@ -15,9 +15,7 @@ import type { Catalog, CatalogEdit, Done } from '../../src/env.ts'
 export type SimCatalogOptions = {
   /** Source of all random choices. */
   readonly random?: SeededRandom
-  /**
-   * `immediate`: commits finish before `commit` returns. `queued`: each commit waits for a `step`.
-   */
+  /** `immediate`: commits finish before `commit` returns. `queued`: each commit waits for a `step`. */
   readonly completions?: 'immediate' | 'queued'
   /** Called when a commit has been queued. */
   readonly onQueued?: () => void

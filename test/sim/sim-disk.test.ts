@@ -97,10 +97,7 @@ function diskWith(text: string, options: SimDiskOptions = {}): { disk: SimDisk; 
   return { disk, file }
 }
 
-/**
- * Crashes the disk with many seeds. Returns all resulting contents of `path`, with `-` for a
- * missing file.
- */
+/** Crashes the disk with many seeds. Returns all resulting contents of `path`, with `-` for a missing file. */
 function fatesOf(prepare: () => SimDisk, path: string, seeds = 200): Set<string> {
   const fates = new Set<string>()
   for (let seed = 0; seed < seeds; seed++) {

@@ -60,9 +60,7 @@ export type SimDiskOptions = {
   readonly random?: SeededRandom
   /** Capacity for the content of all files, in whole sectors. */
   readonly capacityBytes?: number
-  /**
-   * `immediate`: callbacks run before the method returns. `queued`: operations wait for a `step`.
-   */
+  /** `immediate`: callbacks run before the method returns. `queued`: operations wait for a `step`. */
   readonly completions?: 'immediate' | 'queued'
   /** Called when an operation has been queued. */
   readonly onQueued?: () => void
@@ -141,9 +139,7 @@ type Change = {
   readonly name: string
   /** The file or directory that the name refers to after the change, or undefined. */
   readonly node: Node | undefined
-  /**
-   * For the removal half of a rename: the creation of the new name, which must be durable first.
-   */
+  /** For the removal half of a rename: the creation of the new name, which must be durable first. */
   readonly needs: { readonly directory: DirectoryNode; readonly change: Change } | undefined
 }
 
@@ -375,10 +371,7 @@ export class SimDisk implements Disk {
     this.#crash = { callsLeft: nth, changesOnly: false }
   }
 
-  /**
-   * Like `crashAtCall`, but counts only calls that change something. These are sufficient for
-   * tests.
-   */
+  /** Like `crashAtCall`, but counts only calls that change something. These are sufficient for tests. */
   crashAtChange(nth: number): void {
     assert.ok(nth >= 1)
     this.#crash = { callsLeft: nth, changesOnly: true }
@@ -435,10 +428,7 @@ export class SimDisk implements Disk {
     this.#countUsed()
   }
 
-  /**
-   * Kills the process. Written data stays. Pending operations may be done completely, partly or
-   * not.
-   */
+  /** Kills the process. Written data stays. Pending operations may be done completely, partly or not. */
   kill(random: SeededRandom): void {
     const queue = random.shuffle(this.#queue)
     this.#queue = []
@@ -533,9 +523,7 @@ export class SimDisk implements Disk {
     this.#completions = completions
   }
 
-  /**
-   * Finishes a random pending operation, in order for each file. Returns false if there is none.
-   */
+  /** Finishes a random pending operation, in order for each file. Returns false if there is none. */
   step(random: SeededRandom): boolean {
     const streams = new Set<object>()
     const heads = this.#queue.filter(({ stream }) => {

@@ -25,10 +25,7 @@ export class SimRandom implements Random {
     return this.#forced.shift() ?? this.#seeded.u32()
   }
 
-  /**
-   * Sets the next numbers, for example to make two nodes choose the same id. `fill` uses four bytes
-   * of each.
-   */
+  /** Sets the next numbers, for example to make two nodes choose the same id. `fill` uses four bytes of each. */
   force(...words: number[]): void {
     for (const word of words) this.#forced.push(word >>> 0)
   }

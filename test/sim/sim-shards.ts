@@ -156,9 +156,7 @@ export class SimShards {
     while (this.step());
   }
 
-  /**
-   * Simulates the death of a shard's thread. Frames to and from it are lost, and new ones refused.
-   */
+  /** Simulates the death of a shard's thread. Frames to and from it are lost, and new ones refused. */
   takeDown(shard: number): void {
     this.#down.add(shard)
     for (const link of this.#links) {

@@ -4,14 +4,15 @@
  *   node test/sim/sweep.ts [--seeds 10000] [--ops 2000] [--first 0] [--threads 2] [--minutes N]
  *                          [--only strong|available|sites|merging|nx|upgrade|watch|crowd|cold|life]
  *
- * Two seeds in eleven have strong buckets, and are named like `strong-42`. Two have several sites or requests
- * that degrade, and are named like `sites-42`. One has a merging bucket, and is named like `merging-42`.
- * A third of those also use SET NX, and are named like `nx-42`.
+ * Two seeds in eleven have strong buckets, and are named like `strong-42`. Two have several sites
+ * or requests that degrade, and are named like `sites-42`. One has a merging bucket, and is named
+ * like `merging-42`. A third of those also use SET NX, and are named like `nx-42`.
  * One adds a rolling upgrade to a run of any kind, and is named like `upgrade-42`.
  * One keeps the keys of a run of any kind in tables, and is named like `cold-42`.
  * `--only watch` adds watchers to runs of all these kinds, which are named like `watch-42`.
- * `--only crowd` has so many clients that nodes combine their writes, in runs named like `crowd-42`.
- * `--only life` lets nodes found, join and leave clusters, in runs named like `life-42`. They ignore `--ops`.
+ * `--only crowd` has so many clients that nodes combine their writes, in runs named like
+ * `crowd-42`. `--only life` lets nodes found, join and leave clusters, in runs named like
+ * `life-42`. They ignore `--ops`.
  *
  * With `--minutes`, no seed starts after that time, and the summary says how many were run. Prints
  * each seed with a violation and the command to run it alone. The last line is JSON, which is also

@@ -1,6 +1,6 @@
 /**
- * The content of the stored directories and backups. Later builds check the same content, so only add
- * to it, and check an addition only from the cluster version that has it.
+ * The content of the stored directories and backups. Later builds check the same content, so only
+ * add to it, and check an addition only from the cluster version that has it.
  */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'

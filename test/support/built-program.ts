@@ -1,7 +1,8 @@
 /**
- * A build of the sources for tests. A thread that starts from the sources loads hundreds of modules, which
- * takes longer than most tests. So the runner builds once, and its tests start their servers and the threads
- * of their stores from that build. A test file that runs alone uses the sources.
+ * A build of the sources for tests. A thread that starts from the sources loads hundreds of
+ * modules, which takes longer than most tests. So the runner builds once, and its tests start their
+ * servers and the threads of their stores from that build. A test file that runs alone uses the
+ * sources.
  */
 import { execFileSync } from 'node:child_process'
 import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -53,8 +54,8 @@ export function buildIn(copy: string, commit: string): string {
 }
 
 /**
- * Returns the program as users run it. Tests of resident memory always need it: from the sources, each
- * thread also holds a TypeScript compiler.
+ * Returns the program as users run it. Tests of resident memory always need it: from the sources,
+ * each thread also holds a TypeScript compiler.
  */
 export const builtProgram = (): string => join(buildOnce(), 'main.js')
 

@@ -1,7 +1,7 @@
 /**
- * Probes for what a test needs from the system. Each `lacks` function returns the reason to skip the
- * test, or false, so that its result fits the option `skip`. None asks for the name of the platform,
- * because a container or a sandbox can lack what Linux usually has.
+ * Probes for what a test needs from the system. Each `lacks` function returns the reason to skip
+ * the test, or false, so that its result fits the option `skip`. None asks for the name of the
+ * platform, because a container or a sandbox can lack what Linux usually has.
  */
 import { spawnSync } from 'node:child_process'
 import { closeSync, existsSync, fdatasyncSync, openSync } from 'node:fs'

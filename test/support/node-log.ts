@@ -1,6 +1,6 @@
 /**
- * Collects what the nodes of a test process log, in one file and in the order of arrival. The runner
- * names that file, and keeps it if a test fails. Without the runner, nothing is written.
+ * Collects what the nodes of a test process log, in one file and in the order of arrival. The
+ * runner names that file, and keeps it if a test fails. Without the runner, nothing is written.
  */
 import { appendFileSync, renameSync } from 'node:fs'
 

@@ -95,8 +95,8 @@ export class RespClient implements Disposable {
   }
 
   /**
-   * Gives a command the `patient` time limit. The protocol has no option for that, so this sends the
-   * command again if it timed out without any effect.
+   * Gives a command the `patient` time limit. The protocol has no option for that, so this sends
+   * the command again if it timed out without any effect.
    */
   async callPatiently(...args: readonly (string | number)[]): Promise<Resp> {
     const endMs = performance.now() + patient.timeoutMs

@@ -72,8 +72,8 @@ export class TestProcess implements AsyncDisposable {
   }
 
   /**
-   * Returns the next line of stdout, or undefined if the process ends first. It has no deadline, and
-   * allows one call at a time.
+   * Returns the next line of stdout, or undefined if the process ends first. It has no deadline,
+   * and allows one call at a time.
    */
   async nextLine(): Promise<string | undefined> {
     for (;;) {

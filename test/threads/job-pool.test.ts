@@ -41,9 +41,7 @@ function makeTable(low: number, records: number): string {
   return path
 }
 
-/**
- * Returns the input of a compaction of tables, newest first, into one with the id `low`.
- */
+/** Returns the input of a compaction of tables, newest first, into one with the id `low`. */
 function compactionOf(lows: readonly number[], low: number): CompactionInput {
   const pathOf = (id: number): string => `tables/${tableIdText({ low: id, high: 1 })}.sst`
   const range = { firstPartition: 0, endPartition: 1024, actorIndices: undefined }

@@ -49,9 +49,7 @@ test('segmentBytesOf(): a record has space for the versions that all replicas ma
   }
 })
 
-/**
- * Returns the catalog rows of a table over all partitions whose filter and index take `indexBytes`.
- */
+/** Returns the catalog rows of a table over all partitions whose filter and index take `indexBytes`. */
 function tableWith(indexBytes: number): CatalogEdit[] {
   const tableId = indexBytes.toString(16).padStart(16, '0')
   const range = { firstPartition: 0, endPartition: 1024 }

@@ -10,10 +10,7 @@ export class NumberedValues {
     fill(this.#pool)
   }
 
-  /**
-   * Returns the value of a write: its number as text, then bytes that differ from those of nearby
-   * writes.
-   */
+  /** Returns the value of a write: its number as text, then bytes that differ from those of nearby writes. */
   of(write: number): Buffer {
     const spread = Math.imul(write, 0x9e37_79b1) >>> 0
     const { bytesMin, bytesMax } = NumberedValues

@@ -32,10 +32,7 @@ import type { RunOptions } from './torture-run.ts'
 const MiB = 1024 * 1024
 const clients = 16
 const groupKeys = 16
-/**
- * Mean value size, used to choose the number of keys. At any time, about a tenth of the keys has no
- * value.
- */
+/** Mean value size, used to choose the number of keys. At any time, about a tenth of the keys has no value. */
 const valueBytesMean = 5200
 const memoryOfShard = 70 * MiB
 /** Tolerance between the clock that is read around a request and the clock of the server. */

@@ -1,6 +1,7 @@
 /**
  * Clients of the bucket `strong` under fault injection: half of them use the client library, half
- * plain HTTP. They run the same tasks as in the simulator (test/sim/cluster/strong/strong-tasks.ts).
+ * plain HTTP. They run the same tasks as in the simulator
+ * (test/sim/cluster/strong/strong-tasks.ts).
  *
  * Each unknown outcome makes the check of its key more expensive. So the clients move to a new
  * *generation* of keys every few seconds, and only sometimes return to an earlier one.

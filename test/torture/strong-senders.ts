@@ -1,6 +1,6 @@
 /**
- * Sends calls to the bucket `strong`, through plain HTTP or the client library. Translates what comes
- * back into the outcomes of the linearizability checker.
+ * Sends calls to the bucket `strong`, through plain HTTP or the client library. Translates what
+ * comes back into the outcomes of the linearizability checker.
  */
 import type { Agent } from 'node:http'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
@@ -85,8 +85,8 @@ function resultOfLibrary({ op }: Operation, { entry, written, total }: Partial<T
 }
 
 /**
- * Sends each request to any node. Two of three writes have a number or an idempotency key. These are
- * repeated while their outcome is unknown.
+ * Sends each request to any node. Two of three writes have a number or an idempotency key. These
+ * are repeated while their outcome is unknown.
  */
 export function httpSender(cluster: TorturedCluster, agent: Agent, { random, onError }: SenderOptions): Sender {
   const writeId = random.between(1, 2 ** 30)

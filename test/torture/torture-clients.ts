@@ -1,7 +1,7 @@
 /**
- * Sends the tasks of available buckets (test/sim/cluster/available-tasks.ts) over HTTP to any node of
- * a cluster under fault injection. Clients give up some writes early, and repeat some at other nodes.
- * They record each operation and its outcome (test/sim/cluster/checkers/history.ts).
+ * Sends the tasks of available buckets (test/sim/cluster/available-tasks.ts) over HTTP to any node
+ * of a cluster under fault injection. Clients give up some writes early, and repeat some at other
+ * nodes. They record each operation and its outcome (test/sim/cluster/checkers/history.ts).
  *
  * They rely on the outcome that an error reports: after `none`, the write must not have had any
  * effect.
@@ -90,10 +90,7 @@ export class TortureClients {
     this.#load = new Load(clients, (client) => steps[client]!())
   }
 
-  /**
-   * Resolves when every client has its last response or has timed out. Rejects if a client saw an
-   * invalid response.
-   */
+  /** Resolves when every client has its last response or has timed out. Rejects if a client saw an invalid response. */
   async end(): Promise<void> {
     try {
       await this.#load?.stop()

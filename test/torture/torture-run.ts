@@ -3,8 +3,9 @@
  *
  * In each round, clients use new keys while faults happen. Then all faults end and the replicas
  * converge. Their final state is checked against the operations that the clients recorded
- * (test/sim/cluster/checkers/history.ts). As many other clients use a strong bucket, and their calls must be
- * linearizable (strong-clients.ts). After the last round, the keys of all rounds are checked again.
+ * (test/sim/cluster/checkers/history.ts). As many other clients use a strong bucket, and their
+ * calls must be linearizable (strong-clients.ts). After the last round, the keys of all rounds are
+ * checked again.
  *
  * The faults stay within the guarantees: in each round, at most one node loses acknowledged data,
  * but it may do so repeatedly.
@@ -139,10 +140,7 @@ export class TortureRun implements AsyncDisposable {
     if (this.violations.length === 0) await this.checkHistory()
   }
 
-  /**
-   * Runs one round. Returns whether it was correct. `strike` injects the faults, by default random
-   * ones.
-   */
+  /** Runs one round. Returns whether it was correct. `strike` injects the faults, by default random ones. */
   async round(strike: () => Promise<void> = () => this.#strikeOften()): Promise<boolean> {
     const round = ++this.rounds
     const { cluster, stats, refusals } = this

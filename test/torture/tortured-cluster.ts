@@ -123,10 +123,7 @@ export class TorturedCluster implements AsyncDisposable {
     return this.nodes.filter(({ isUp }) => isUp)
   }
 
-  /**
-   * Starts a node. `flags` apply to this start only. Resolves when the node serves requests or has
-   * exited.
-   */
+  /** Starts a node. `flags` apply to this start only. Resolves when the node serves requests or has exited. */
   async start(node: TorturedNode, flags: readonly string[] = []): Promise<void> {
     const { hasHook } = this.#options
     const program = node.program ?? this.#options.program
@@ -204,9 +201,7 @@ export class TorturedCluster implements AsyncDisposable {
     renameSync(join(orders, 'new'), join(orders, 'shard-0'))
   }
 
-  /**
-   * Deletes the data of a stopped node, which gets a new id at its next start. Returns the old id.
-   */
+  /** Deletes the data of a stopped node, which gets a new id at its next start. Returns the old id. */
   wipe(node: TorturedNode): string {
     rmSync(node.directory, { recursive: true, force: true })
     rmSync(node.snapshot, { recursive: true, force: true })
@@ -215,10 +210,7 @@ export class TorturedCluster implements AsyncDisposable {
     return before
   }
 
-  /**
-   * Copies the data of a stopped node, or restores the copy if there is one. Returns whether it
-   * restored the copy.
-   */
+  /** Copies the data of a stopped node, or restores the copy if there is one. Returns whether it restored the copy. */
   swapSnapshot(node: TorturedNode): boolean {
     if (!existsSync(node.snapshot)) {
       cpSync(node.directory, node.snapshot, { recursive: true, filter: (path) => !/\/(lock\.\d+|control)$/.test(path) })
@@ -262,10 +254,7 @@ export class TorturedCluster implements AsyncDisposable {
     })
   }
 
-  /**
-   * Ends all faults. Resolves when every member serves requests and all replicas are equal. Rejects
-   * on timeout.
-   */
+  /** Ends all faults. Resolves when every member serves requests and all replicas are equal. Rejects on timeout. */
   async recover(): Promise<void> {
     this.links.heal()
     for (const node of this.nodes) if (node.isPaused) this.resume(node)
@@ -275,10 +264,7 @@ export class TorturedCluster implements AsyncDisposable {
     await this.#untilEqual()
   }
 
-  /**
-   * Resolves when all nodes serve requests and know each other, and no data moves. Rejects on
-   * timeout.
-   */
+  /** Resolves when all nodes serve requests and know each other, and no data moves. Rejects on timeout. */
   untilWhole(): Promise<void> {
     const count = this.nodes.length
     return this.#until(`${count} members are at rest`, async () => {

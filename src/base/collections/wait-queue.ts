@@ -1,12 +1,13 @@
 /**
- * Holds requests that wait for capacity, and starts them in order. It has no timer and no bound: its
- * owner calls `advance` when capacity is freed and `tick` periodically, and limits what it adds.
+ * Holds requests that wait for capacity, and starts them in order. It has no timer and no bound:
+ * its owner calls `advance` when capacity is freed and `tick` periodically, and limits what it
+ * adds.
  */
 import { type Linked, LinkedList } from './linked-list.ts'
 
 /**
- * Returns how long a request with this much time left may wait for capacity. If it started at the last
- * moment, it would use capacity in vain, and a write would end with an unknown outcome.
+ * Returns how long a request with this much time left may wait for capacity. If it started at the
+ * last moment, it would use capacity in vain, and a write would end with an unknown outcome.
  */
 export const waitMsOf = (leftMs: number): number => 0.75 * leftMs
 

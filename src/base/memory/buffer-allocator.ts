@@ -27,10 +27,7 @@ export const plainAllocator: BufferAllocator = {
 
 const bytesMin = 1 << 10
 
-/**
- * Returns the bytes of a size class. There are four classes per power of two, so at most a fifth is
- * wasted.
- */
+/** Returns the bytes of a size class. There are four classes per power of two, so at most a fifth is wasted. */
 function sizeOfClass(size: number): number {
   return (bytesMin / 4) * (4 + (size % 4)) * 2 ** Math.floor(size / 4)
 }

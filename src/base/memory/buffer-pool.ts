@@ -1,6 +1,6 @@
 /**
- * Lends buffers to the code that moves messages: frames, ring buffers and the transport. Each thread
- * has one pool.
+ * Lends buffers to the code that moves messages: frames, ring buffers and the transport. Each
+ * thread has one pool.
  *
  * A value passes through about ten buffers on its way to the replicas. V8 counts each new one as
  * growth of the heap, so without the pool it would mark the whole heap every few megabytes.

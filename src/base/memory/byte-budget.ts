@@ -16,10 +16,7 @@ export class ByteBudget {
     return this.bytes + bytes <= this.bytesMax
   }
 
-  /**
-   * Like `fits`, but an unused budget admits any size, so that no request is refused forever
-   * because of its size.
-   */
+  /** Like `fits`, but an unused budget admits any size, so that no request is refused forever because of its size. */
   admits(bytes: number): boolean {
     return this.bytes === 0 || this.fits(bytes)
   }

@@ -8,10 +8,7 @@
 import { copyBytes } from '../bytes.ts'
 
 const blockBytes = 64 * 1024
-/**
- * Size of the largest pooled array. It is a sixteenth of a block, which bounds the space lost at a
- * block's end.
- */
+/** Size of the largest pooled array. It is a sixteenth of a block, which bounds the space lost at a block's end. */
 const pooledBytesMax = 4 * 1024
 
 export class BytePool {

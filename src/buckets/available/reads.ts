@@ -14,9 +14,10 @@
  * **Other records that differ** are merged, and a quorum gets the merged record before the client
  * does (read-repair.ts).
  *
- * **While a partition moves**, a majority of its new replicas must have the record too. Say it moves
- * from A, B and C to A, B and D, and a write has reached only A and C since D got its copy. If a read
- * returned it, a later read of B and D would go back. So the read also asks B, or repairs B or D.
+ * **While a partition moves**, a majority of its new replicas must have the record too. Say it
+ * moves from A, B and C to A, B and D, and a write has reached only A and C since D got its copy.
+ * If a read returned it, a later read of B and D would go back. So the read also asks B, or repairs
+ * B or D.
  */
 
 import { QuorumRead } from '../../cluster/coordinator/quorum-read.ts'
@@ -30,10 +31,7 @@ import { digest, isSameDigest } from '../../model/versions/digest.ts'
 import { compareStamps, type Stamp } from '../../model/versions/stamp.ts'
 import { ReadRepair } from './read-repair.ts'
 
-/**
- * A write older than this should have reached all replicas, so a replica that lacks it needs a
- * repair.
- */
+/** A write older than this should have reached all replicas, so a replica that lacks it needs a repair. */
 const raceMs = 1000
 
 class AvailableRead extends QuorumRead {

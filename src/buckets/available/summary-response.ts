@@ -1,7 +1,4 @@
-/**
- * Turns the response frame of a put or a delete (engine/frames/write-summary.ts) into the client's
- * response.
- */
+/** Turns the response frame of a put or a delete (engine/frames/write-summary.ts) into the client's response. */
 
 import { type Confirmation, ReceiptUse } from '../../cluster/receipts.ts'
 import { ResponseFlag, type ResponseFrame } from '../../engine/frames/response-frame.ts'

@@ -87,9 +87,7 @@ class Write implements WriteOwner {
   /** Whether the key had a value before the write. Undefined until a replica has reported it. */
   #hadValue: boolean | undefined = undefined
 
-  /**
-   * The key's set after a first pass that has left other versions. A second pass must replace them.
-   */
+  /** The key's set after a first pass that has left other versions. A second pass must replace them. */
   #incomplete: VersionSet | undefined = undefined
   readonly #summary = new ResponseFrame()
 
@@ -301,10 +299,7 @@ function isComplete(set: VersionSet, id: number): boolean {
   return hasDedupId(set, id) || (set.versions.length > 0 && set.versions.every(({ stamp }) => stamp?.id === id))
 }
 
-/**
- * Adds the write's dedup id to a set. A blind write needs none, because its stamp orders its
- * duplicates.
- */
+/** Adds the write's dedup id to a set. A blind write needs none, because its stamp orders its duplicates. */
 function withDedupId(set: VersionSet, { isBlind, stamp }: Stamped): VersionSet {
   return isBlind ? set : addDedupId(set, stamp)
 }

@@ -29,10 +29,7 @@ import { decodeMutation } from '../../model/versions/mutation-codec.ts'
 import { noId } from '../../model/versions/stamp.ts'
 import { add, covers, joinWithDotSet, type VersionSet } from '../../model/versions/version-set.ts'
 
-/**
- * The edits of a request share the dot of their version. Within the state, each has a counter of
- * its own.
- */
+/** The edits of a request share the dot of their version. Within the state, each has a counter of its own. */
 const countersPerDot = BucketLimits.combinedWritesMax + 1
 const noDigest = { low: 0, high: 0 }
 

@@ -1,23 +1,23 @@
 /**
  * Coordinates the writes to merging buckets (replicated-write.ts). The coordinator first reads the
  * key from a quorum, and sends that record along with the edit. So a removal sees all writes that
- * were acknowledged before it. All nodes of a site ask the same replica for the dot first, the key's
- * origin (origin.ts). Without faults, each increment of a counter therefore sees the total of the
- * previous one, and only one put with `ifAbsent` finds the key absent.
+ * were acknowledged before it. All nodes of a site ask the same replica for the dot first, the
+ * key's origin (origin.ts). Without faults, each increment of a counter therefore sees the total of
+ * the previous one, and only one put with `ifAbsent` finds the key absent.
  *
- * Each write transfers the key's whole state. So a key has only one **bundle** of edits in flight on
- * this node, and the writes that arrive meanwhile share the next bundle.
+ * Each write transfers the key's whole state. So a key has only one **bundle** of edits in flight
+ * on this node, and the writes that arrive meanwhile share the next bundle.
  *
  * A hedged bundle may be applied by two replicas. To count it once, the key remembers each edit by
- * its writer and number (model/write-numbers.ts). This node numbers the edits that their
- * clients have not numbered. Each of its bundles confirms the earlier ones, so that the key can
- * forget them (model/versions/merging/editor.ts). But the key must not forget an edit that may have a
+ * its writer and number (model/write-numbers.ts). This node numbers the edits that their clients
+ * have not numbered. Each of its bundles confirms the earlier ones, so that the key can forget them
+ * (model/versions/merging/editor.ts). But the key must not forget an edit that may have a
  * duplicate. So the node takes a new writer id after a bundle that was hedged, or whose outcome is
  * unknown.
  *
- * The key remembers such a bundle until the horizon passes it, which does not happen while a replica
- * is away. If the key remembers too many, this node sends its bundles without an id, and to one
- * replica only.
+ * The key remembers such a bundle until the horizon passes it, which does not happen while a
+ * replica is away. If the key remembers too many, this node sends its bundles without an id, and to
+ * one replica only.
  */
 
 import { assert } from '../../base/assert.ts'
@@ -237,9 +237,7 @@ export class Edits implements Service, WriteServices {
     this.#bundles = parts.poolOf(() => new EditBundle(this, parts).write)
   }
 
-  /**
-   * Runs an `edit` request of a router, in a bucket that exists. The response has its outcomes.
-   */
+  /** Runs an `edit` request of a router, in a bucket that exists. The response has its outcomes. */
   submit(frame: RequestFrame, handler: Handler, token: number): void {
     const request = new Request(frame, handler, token, this.#parts.clock.monotonicMs())
     const name = `${frame.bucketId} ${laneOf(frame)} ${keyText(frame.key)}`

@@ -1,7 +1,4 @@
-/**
- * Turns client requests to a merging bucket into request frames, and response frames into responses
- * for the client.
- */
+/** Turns client requests to a merging bucket into request frames, and response frames into responses for the client. */
 
 import { messageOf, SunwiseError } from '../../base/errors.ts'
 import type { QuorumList } from '../../cluster/coordinator/quorum-list.ts'

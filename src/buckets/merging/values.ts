@@ -38,10 +38,7 @@ import type { Version } from '../../model/versions/version-set.ts'
 
 /** The work needs no limit of its own, because the size of a value is limited. */
 const unlimited = (): WorkMeter => new WorkMeter(Number.POSITIVE_INFINITY)
-/**
- * In JSON, one byte can take this many as an escape, and each string has two quotes and a
- * separator.
- */
+/** In JSON, one byte can take this many as an escape, and each string has two quotes and a separator. */
 const escapeBytes = 6
 const punctuationBytes = 3
 const notTooDeep = `of at most ${ConnectionLimits.jsonDepthMax} levels`

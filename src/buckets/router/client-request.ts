@@ -21,9 +21,7 @@ import type { WriteQueues } from './write-queues.ts'
 export type RouterServices = ResponseBuilderOptions & {
   readonly random: Random
   readonly localShards: LocalShards
-  /**
-   * Runs requests on the local shards (single node), or sends them to the coordinator (cluster).
-   */
+  /** Runs requests on the local shards (single node), or sends them to the coordinator (cluster). */
   readonly service: Service
   /** Runs loads on a single node, which has no coordinator. */
   readonly bulkLoads?: Service
@@ -40,9 +38,7 @@ export type RouterParts = RouterServices & {
   readonly readMemory: ReadMemory
 }
 
-/**
- * Refuses a level that a single node cannot meet. In a cluster, the coordinator knows the replicas.
- */
+/** Refuses a level that a single node cannot meet. In a cluster, the coordinator knows the replicas. */
 export function checkWriteLevel(
   { member }: RouterParts,
   bucket: ResolvedBucket,
@@ -112,10 +108,7 @@ export abstract class ClientRequest<Response> implements Handler {
     this.begin()
   }
 
-  /**
-   * Creates the request frame of a write, with the mutation as its body, and the client's level and
-   * durability.
-   */
+  /** Creates the request frame of a write, with the mutation as its body, and the client's level and durability. */
   protected createWrite(
     kind: number,
     bucket: ResolvedBucket,
@@ -156,10 +149,7 @@ export abstract class ClientRequest<Response> implements Handler {
   /** Releases the buffers and references of the subclass. */
   protected clear(): void {}
 
-  /**
-   * Ends the request. A borrowed response refers to its buffers, so they are released after the
-   * callback.
-   */
+  /** Ends the request. A borrowed response refers to its buffers, so they are released after the callback. */
   protected deliver(error: SunwiseError | undefined, response: Response | undefined): void {
     const done = this.#done!
     this.#done = this.#signal = undefined

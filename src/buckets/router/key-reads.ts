@@ -1,9 +1,10 @@
 /**
- * Reads a key for a client. If this node is a replica, the thread first reads the record itself, from
- * shared memory or from a table. That record is the response if one replica is enough. Otherwise the
- * request carries the record's digest and dot bounds, and the other replicas need only confirm it
- * (../../cluster/coordinator/quorum-read.ts). If the disk takes longer than those usually do, the read goes on
- * without this node's record. Reads of large records may wait for memory (read-memory.ts).
+ * Reads a key for a client. If this node is a replica, the thread first reads the record itself,
+ * from shared memory or from a table. That record is the response if one replica is enough.
+ * Otherwise the request carries the record's digest and dot bounds, and the other replicas need
+ * only confirm it (../../cluster/coordinator/quorum-read.ts). If the disk takes longer than those
+ * usually do, the read goes on without this node's record. Reads of large records may wait for
+ * memory (read-memory.ts).
  */
 
 import { copyOf } from '../../base/bytes.ts'
@@ -186,8 +187,8 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     const { sharedReplicaMap, member, clock } = this.parts
     this.#isLoading = false
     frame.deadline = this.#deadline
-    // If the replica map has changed meanwhile, the partition may have been dropped, and the key would
-    // then seem absent.
+    // If the replica map has changed meanwhile, the partition may have been dropped, and the key
+    // would then seem absent.
     const isValid = result instanceof ResponseFrame && sharedReplicaMap.at(frame.partition) === this.routeWord
     if (member === undefined || (isValid && this.#isEnough)) return this.onResult(result)
     if (!(result instanceof ResponseFrame)) frame.flags |= RequestFlag.hedged
@@ -244,8 +245,9 @@ export class KeyReads {
   }
 
   /**
-   * Whether a read may use the record that this thread has just found. Subclasses refuse records that
-   * cannot be returned as they are. The read then goes on as if this thread had not found the record.
+   * Whether a read may use the record that this thread has just found. Subclasses refuse records
+   * that cannot be returned as they are. The read then goes on as if this thread had not found the
+   * record.
    */
   mayUseRecord(): boolean {
     return true

@@ -1,6 +1,4 @@
-/**
- * Turns the writes of clients into mutations (model/versions/mutation.ts), and gives them times and ids.
- */
+/** Turns the writes of clients into mutations (model/versions/mutation.ts), and gives them times and ids. */
 
 import { noBytes } from '../../base/bytes.ts'
 import type { SipHash } from '../../base/hashing/siphash.ts'
@@ -86,10 +84,7 @@ export class Mutations {
     return { timeUs: this.nextUs(), id: this.#idOf(options, context) }
   }
 
-  /**
-   * Returns the present time in microseconds, above all that this thread has returned in this
-   * millisecond.
-   */
+  /** Returns the present time in microseconds, above all that this thread has returned in this millisecond. */
   nextUs(): number {
     // The clock has whole milliseconds. The microseconds keep the order of this node's writes.
     const nowMs = Math.floor(this.#options.clock.epochMs())

@@ -1,10 +1,11 @@
 /**
  * Limits the memory of the records that one thread's reads bring into a cluster member.
  *
- * Say a client starts 1,000 reads of a value of 1 MB. Each holds its record until enough replicas have
- * responded, so only a few may run at a time. But a read learns the size only by reading. It therefore
- * starts at once with an **allowance**, and a replica with a larger record responds only with the size.
- * The read then waits here for that much memory, and runs again. Reads of small records never wait.
+ * Say a client starts 1,000 reads of a value of 1 MB. Each holds its record until enough replicas
+ * have responded, so only a few may run at a time. But a read learns the size only by reading. It
+ * therefore starts at once with an **allowance**, and a replica with a larger record responds only
+ * with the size. The read then waits here for that much memory, and runs again. Reads of small
+ * records never wait.
  */
 
 import { WaitQueue } from '../../base/collections/wait-queue.ts'
@@ -50,8 +51,8 @@ export class ReadMemory {
   }
 
   /**
-   * Calls `start` once `bytes` are reserved, or else `expire`. Reads wait only behind those of the same
-   * `owner` that have a similar size.
+   * Calls `start` once `bytes` are reserved, or else `expire`. Reads wait only behind those of the
+   * same `owner` that have a similar size.
    */
   wait(
     owner: string,

@@ -1,7 +1,4 @@
-/**
- * Builds the responses for clients from records and response frames: live values, ETag, context and
- * receipt.
- */
+/** Builds the responses for clients from records and response frames: live values, ETag, context and receipt. */
 
 import { copyBytes, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -109,9 +106,7 @@ export class ResponseBuilder {
     return this.#knownMac
   }
 
-  /**
-   * Returns the replicas that confirmed a response: those in its receipt, or else this node's own.
-   */
+  /** Returns the replicas that confirmed a response: those in its receipt, or else this node's own. */
   confirmationOf(result: ResponseFrame, routeWord: number): Confirmation {
     return result.receiptBytes > 0
       ? this.#receipts.of(result.receiptIn(this.#span))

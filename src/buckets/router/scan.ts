@@ -1,8 +1,9 @@
 /**
- * A **scan** reads the keys of some partitions as pages of rows (cluster/bulk/rows.ts), on the thread that serves the
- * client. Partitions that the other replicas confirm (cluster/bulk/confirm.ts) come straight from this node's shards,
- * so each value is read once. All others come from a quorum list, also after any error. So any node can
- * serve any cursor, and a scan has the levels and the errors of a list.
+ * A **scan** reads the keys of some partitions as pages of rows (cluster/bulk/rows.ts), on the
+ * thread that serves the client. Partitions that the other replicas confirm
+ * (cluster/bulk/confirm.ts) come straight from this node's shards, so each value is read once. All
+ * others come from a quorum list, also after any error. So any node can serve any cursor, and a
+ * scan has the levels and the errors of a list.
  */
 import { type ByteWriter, copyOf } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -62,8 +63,9 @@ export type ScanRules = {
   readonly scope?: ScopeKind
   readonly isInternalKey?: (key: Uint8Array) => boolean
   /**
-   * Keys with several versions are read from the replicas of the level. A sibling can be removed without a
-   * new dot (buckets/available/writes.ts), so a replica that has all dots may still hold it.
+   * Keys with several versions are read from the replicas of the level. A sibling can be removed
+   * without a new dot (buckets/available/writes.ts), so a replica that has all dots may still hold
+   * it.
    */
   readonly checksSiblings?: boolean
 }

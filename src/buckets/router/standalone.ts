@@ -1,6 +1,4 @@
-/**
- * A node that is in no cluster: a topology with one member, which holds every partition forever.
- */
+/** A node that is in no cluster: a topology with one member, which holds every partition forever. */
 
 import { BulkLoads } from '../../cluster/bulk/bulk-loads.ts'
 import type { Confirm } from '../../cluster/bulk/confirm.ts'
@@ -34,9 +32,7 @@ const replicaMap: ReplicaMap = {
   holds: () => true,
 }
 
-/**
- * Returns the options of its router that differ from those of a member. The caller ticks `lists`.
- */
+/** Returns the options of its router that differ from those of a member. The caller ticks `lists`. */
 export function standalone(
   { clock, localShards }: Pick<RouterServices, 'clock' | 'localShards'>,
   clusterKey: Uint8Array,

@@ -188,8 +188,8 @@ export class WriteQueues {
   readonly #ended = (queue: Queue): void => {
     if (--queue.inFlight > 0 || queue.isSending) return
     queue.isSending = true
-    // A shard keeps the order of its requests. So on a single node, a write that leaves alone need not
-    // delay the next. A combined one must, because its parts may have to be sent again.
+    // A shard keeps the order of its requests. So on a single node, a write that leaves alone need
+    // not delay the next. A combined one must, because its parts may have to be sent again.
     for (let mayFollow = false; queue.waiting.length > 0 && (queue.inFlight === 0 || mayFollow); )
       mayFollow = this.#sendNext(queue) <= 1 && !this.#isMember
     queue.isSending = false

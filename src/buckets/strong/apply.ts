@@ -1,8 +1,8 @@
 /**
  * Applies the requests of strong buckets in a shard. It loads the keys, runs the requests
- * (model/versions/strong/step.ts), and stages all their records at once. So the records are in one group
- * of the log, and a crash keeps all of them or none. in-place-request.ts is a fast path for the
- * most frequent requests.
+ * (model/versions/strong/step.ts), and stages all their records at once. So the records are in one
+ * group of the log, and a crash keeps all of them or none. in-place-request.ts is a fast path for
+ * the most frequent requests.
  *
  * That makes a transaction atomic on a single node. In a cluster, repair copies records one by one,
  * so a transaction writes only its intent at first (leader-proposal.ts).
@@ -94,10 +94,7 @@ type Step = {
   readonly keys: Map<string, Loaded>
 }
 
-/**
- * Leaves space for the record of an intent, and for the actors that its keys gain until they are
- * written.
- */
+/** Leaves space for the record of an intent, and for the actors that its keys gain until they are written. */
 const spareBytes = 4096
 /**
  * Converts the duration of a step to bytes of work for the backlog. Time counts too, because a
@@ -121,9 +118,7 @@ export class StrongApplier implements Applier {
   readonly #span = new Span()
   /** The highest term of a step, by partition. */
   readonly #terms = new Float64Array(Limits.partitions)
-  /**
-   * The last sequence that this shard has used in a ballot. -1 until its first step after a start.
-   */
+  /** The last sequence that this shard has used in a ballot. -1 until its first step after a start. */
   #sequence = -1
 
   constructor(writer: KeyWriter, commandFailed: (thrown: unknown) => void) {
@@ -365,9 +360,7 @@ export class StrongApplier implements Applier {
     }
   }
 
-  /**
-   * Stages the records of a step, all with `stamp`, and responds when they are on stable storage.
-   */
+  /** Stages the records of a step, all with `stamp`, and responds when they are on stable storage. */
   #write(step: Step, output: StepOutput, stamp: Stamp): BlockReason {
     const store = this.#store
     const { partition, bucketId } = step
@@ -398,8 +391,8 @@ export class StrongApplier implements Applier {
       return new SunwiseError('VERSION_SET_TOO_LARGE', 'The step does not fit a segment')
     this.#useSequence(sequenceOfStamp(stamp))
     // A full store must still serve reads and deletes, although they write key metadata. So only
-    // writes that enlarge a value count as growth (engine/shard/record-growth.ts). The steps for an intent
-    // never do, because they only finish a transaction that was admitted before.
+    // writes that enlarge a value count as growth (engine/shard/record-growth.ts). The steps for an
+    // intent never do, because they only finish a transaction that was admitted before.
     const grows =
       step.kind === StepKind.run && writes.some(({ key, content }, at) => needsMoreSpace(key, loaded[at]!.set, content))
     const growthBytes = bytes - loaded.reduce((sum, { old }) => sum + (old.isInTable ? 0 : old.bytes), 0)

@@ -92,8 +92,8 @@ export function checkCommandSequence(
   if (bucket.consistency !== 'strong') return needsStrongBucket(bucket, 'a command sequence')
   const problem =
     // `checks` are the operations that go with the commands, for their further keys or conditions.
-    // With them, the sequence must meet the limits of a transaction. Without them, only the key and the
-    // options can be checked here, because the values arise when the commands run in the shard.
+    // With them, the sequence must meet the limits of a transaction. Without them, only the key and
+    // the options can be checked here, because the values arise when the commands run in the shard.
     checks.length === 0
       ? (checkRead(bucket, key, options) ?? checkReserved(key))
       : checkTransaction(bucket, [{ op: 'get', key }, ...checks], options)

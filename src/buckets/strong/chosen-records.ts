@@ -73,10 +73,7 @@ export class ChosenRecords {
     this.#options = options
   }
 
-  /**
-   * Returns dots whose records are chosen, if this replica still has them. Call it before reading
-   * the record.
-   */
+  /** Returns dots whose records are chosen, if this replica still has them. Call it before reading the record. */
   proofOf(bucketId: number, partition: number): Dots | undefined {
     const proof = this.#proofs.get(bucketId)?.[partition]
     if (proof === undefined) this.misses++
@@ -88,10 +85,7 @@ export class ChosenRecords {
     this.#proofs = new Map(strong.map(({ id }) => [id, this.#proofs.get(id) ?? new Array(Limits.partitions)]))
   }
 
-  /**
-   * Takes the attestations of a round. They must include every node that can have writes of the
-   * partition.
-   */
+  /** Takes the attestations of a round. They must include every node that can have writes of the partition. */
   onAttested(partition: number, replicas: readonly Attested[], actors: ActorTable): void {
     const progress = this.#progress.get(partition) ?? { waiting: undefined, won: undefined, nextBucket: 0 }
     this.#progress.set(partition, progress)

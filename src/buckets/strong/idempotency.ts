@@ -20,10 +20,7 @@ import { idOfHash } from '../../model/versions/stamp.ts'
 import { isWrite, type StrongOperation, type Writer } from '../../model/versions/strong/request-codec.ts'
 import type { RouterParts } from '../router/client-request.ts'
 
-/**
- * The first word of each hash separates it from other hashes under the same key: 'IDK0', 'IDK1' and
- * 'IDFP'.
- */
+/** The first word of each hash separates it from other hashes under the same key: 'IDK0', 'IDK1' and 'IDFP'. */
 const recordKeyDomains = [0x304b4449, 0x314b4449]
 const fingerprintDomain = 0x50464449
 

@@ -31,9 +31,9 @@
  * **Transactions.** A majority may accept some keys of a step and not others. So a step with a
  * transaction writes one record, the **intent**, which holds all its keys. The next steps write the
  * keys and delete the intent. The requests get their responses only once the keys are written.
- * Readers leave such keys to the leader (model/versions/strong/step.ts: isSettled). A term begins by
- * completing the intent that a majority returns. If there is none, the leader writes a tombstone,
- * which defeats any intent that only a minority has.
+ * Readers leave such keys to the leader (model/versions/strong/step.ts: isSettled). A term begins
+ * by completing the intent that a majority returns. If there is none, the leader writes a
+ * tombstone, which defeats any intent that only a minority has.
  */
 import { assert } from '../../base/assert.ts'
 import { keyText } from '../../base/bytes.ts'
@@ -58,10 +58,7 @@ import type { Prepares } from './prepare.ts'
 import { notLeader } from './promised-terms.ts'
 import type { Term, Terms } from './terms.ts'
 
-/**
- * A request that this node serves as the leader. It gets its response or its failure through
- * `onResult`.
- */
+/** A request that this node serves as the leader. It gets its response or its failure through `onResult`. */
 export type LedRequest = Handler & {
   readonly frame: RequestFrame
   readonly token: number
@@ -92,10 +89,7 @@ export type ProposalParts = CoordinatorParts & {
   /** Calls `send` once the bucket's window has space for the records of a proposal. */
   readonly enterWindow: (proposal: LeaderProposal, bytes: number, send: () => void) => void
   readonly leaveWindow: (proposal: LeaderProposal) => void
-  /**
-   * Called when a proposal has ended. With a `failure`, the waiting requests of its queue must fail
-   * too.
-   */
+  /** Called when a proposal has ended. With a `failure`, the waiting requests of its queue must fail too. */
   readonly ended: (proposal: LeaderProposal, failure: SunwiseError | undefined) => void
 }
 
@@ -158,9 +152,7 @@ export class LeaderProposal extends Operation {
    * so that a pause is not mistaken for a hanging disk.
    */
   #diskSinceMs = 0
-  /**
-   * The shard's response to the step that ran the requests, and to the latest step for an intent.
-   */
+  /** The shard's response to the step that ran the requests, and to the latest step for an intent. */
   readonly #ran = new ResponseFrame()
   readonly #other = new ResponseFrame()
   readonly #receipt = new ResponseFrame()
@@ -213,10 +205,7 @@ export class LeaderProposal extends Operation {
     if (this.#known.length > 0) this.#known.clear()
   }
 
-  /**
-   * Stores this node's own promise first. Otherwise it could take the same term again after a
-   * restart.
-   */
+  /** Stores this node's own promise first. Otherwise it could take the same term again after a restart. */
   #promise(): void {
     const token = this.tokenFor(0)
     this.#kind = StepKind.claimIntent
@@ -253,10 +242,7 @@ export class LeaderProposal extends Operation {
     return this.#continues(response instanceof ResponseFrame ? undefined : response)
   }
 
-  /**
-   * Whether the step writes the keys of an intent, or deletes it. An earlier step has then stored
-   * that intent.
-   */
+  /** Whether the step writes the keys of an intent, or deletes it. An earlier step has then stored that intent. */
   get #followsIntent(): boolean {
     return this.#kind === StepKind.installIntent || this.#kind === StepKind.deleteIntent
   }

@@ -53,9 +53,7 @@ export type LeaderRequestsOptions = {
 
 type Parts = CoordinatorParts & LeaderRequestsOptions
 
-/**
- * A request or its response may be lost, so it is sent again after this long, and then less often.
- */
+/** A request or its response may be lost, so it is sent again after this long, and then less often. */
 const resendMs = 2000
 /** A replica that is still not ready after this many attempts counts as silent. */
 const transientsMax = 8
@@ -63,8 +61,8 @@ const transientsMax = 8
 const attemptsMask = 1023
 
 /**
- * A key stores the responses to all open writes of a writer, and refuses further ones when they fill
- * its reply cache. So a write waits for its number while this many of its partition are open.
+ * A key stores the responses to all open writes of a writer, and refuses further ones when they
+ * fill its reply cache. So a write waits for its number while this many of its partition are open.
  */
 const openNumbersMax = 512
 
@@ -194,8 +192,8 @@ class LeaderRequest extends Operation {
   }
 
   /**
-   * Updates the replica plan and the health of the replicas. If the replica plan has changed, the masks are
-   * translated, because the same position may now name another node.
+   * Updates the replica plan and the health of the replicas. If the replica plan has changed, the
+   * masks are translated, because the same position may now name another node.
    */
   #refresh(): ReplicaPlan {
     const { replicaPlans, replicaMap } = this.#parts
@@ -211,9 +209,7 @@ class LeaderRequest extends Operation {
     return plan
   }
 
-  /**
-   * The replicas that cannot be reached, or are slow (cluster/membership/reachability.ts: isSlow).
-   */
+  /** The replicas that cannot be reached, or are slow (cluster/membership/reachability.ts: isSlow). */
   get #seemSilent(): number {
     const { nodes } = this.#plan
     let mask = ~this.#health.up
@@ -394,8 +390,8 @@ class LeaderRequest extends Operation {
     for (let at = bodyStart; at >= 0; at = this.#partAfter(at)) {
       const flags = requestFlagsAt(u8, at)
       // A client's retry must keep its time, because its first attempt may have applied through
-      // another node. A request with an idempotency key (`recordKey`) is exempt: its record remembers
-      // the first attempt, and its time is only this node's.
+      // another node. A request with an idempotency key (`recordKey`) is exempt: its record
+      // remembers the first attempt, and its time is only this node's.
       const mayTakeTime =
         flags & StepRequestFlag.writer && (flags & StepRequestFlag.recordKey || (flags & StepRequestFlag.repeat) === 0)
       if (!mayTakeTime || writerTimeMsAt(i32, at) > closedMs) continue

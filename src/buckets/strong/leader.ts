@@ -98,9 +98,7 @@ export class Leader implements Service {
   /** The proposals for single keys, by the hash of the key. */
   readonly #byHash = new IntMap<LeaderProposal>()
   readonly #slotLocks = new SlotLocks<Request>()
-  /**
-   * The proposals with large records, oldest first. `send` is undefined once they are in flight.
-   */
+  /** The proposals with large records, oldest first. `send` is undefined once they are in flight. */
   #window: { readonly proposal: LeaderProposal; readonly bytes: number; send: (() => void) | undefined }[] = []
 
   constructor(
@@ -177,10 +175,7 @@ export class Leader implements Service {
     this.#proposeNext(request.queue)
   }
 
-  /**
-   * Queues the requests that waited for a slot lock and may run now. Requests of the same key share
-   * a proposal.
-   */
+  /** Queues the requests that waited for a slot lock and may run now. Requests of the same key share a proposal. */
   #resumeUnlocked(nowMs: number): void {
     const queues = new Set<WaitingQueue>()
     for (let request = this.#slotLocks.next(nowMs); request !== undefined; request = this.#slotLocks.next(nowMs)) {
@@ -233,9 +228,7 @@ export class Leader implements Service {
     this.#proposeNext(queue)
   }
 
-  /**
-   * Starts proposals for the waiting requests of a queue, in their order, until one has to wait.
-   */
+  /** Starts proposals for the waiting requests of a queue, in their order, until one has to wait. */
   #proposeNext(queue: WaitingQueue): void {
     // A proposal may end synchronously, and its end calls this method again. The loop that is
     // already running will start the next one.

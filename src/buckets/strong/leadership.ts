@@ -45,10 +45,7 @@ const waitMsMax = 600_000
 /** Maximum number of partitions that change their leader at the same time. */
 const transfersMax = 32
 const scanMs = 500
-/**
- * Maximum time that new requests wait for the running ones, and then for the other replica to take
- * over.
- */
+/** Maximum time that new requests wait for the running ones, and then for the other replica to take over. */
 const pauseMsMax = 150
 const takeOverMsMax = 2000
 
@@ -126,10 +123,7 @@ export class Leadership {
     }
   }
 
-  /**
-   * Returns the preferred replica of a partition, if this node leads instead of it and the
-   * partition is not moving.
-   */
+  /** Returns the preferred replica of a partition, if this node leads instead of it and the partition is not moving. */
   #successorOf(partition: number): string | undefined {
     const { replicaPlans, promisedTerms } = this.#parts
     // A partition without any term has never had a leader, so there is nothing to hand over.
@@ -195,10 +189,7 @@ export class Leadership {
     frame.release()
   }
 
-  /**
-   * Runs a `takeOver` request: takes a new term, unless this node is full or cannot reach all
-   * replicas.
-   */
+  /** Runs a `takeOver` request: takes a new term, unless this node is full or cannot reach all replicas. */
   takeOver({ partition, term: known, silent }: RequestFrame, handler: Handler, token: number): void {
     const { promisedTerms, localShards } = this.#parts
     promisedTerms.learn(partition, known)

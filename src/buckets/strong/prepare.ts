@@ -20,9 +20,7 @@ import { type Handler, RequestFlag, type RequestFrame } from '../../engine/frame
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
 import { epochOf } from './term.ts'
 
-/**
- * How long a prepare waits for the remaining replicas to be unanimous. Then it uses the majority.
- */
+/** How long a prepare waits for the remaining replicas to be unanimous. Then it uses the majority. */
 const slowMs = 200
 
 class Prepare extends QuorumRead {
@@ -89,9 +87,7 @@ export class Prepares {
     this.#prepares = parts.poolOf(() => new Prepare(parts))
   }
 
-  /**
-   * Prepares the key of any request in its term, on a majority of the replicas in the mask `group`.
-   */
+  /** Prepares the key of any request in its term, on a majority of the replicas in the mask `group`. */
   prepare(frame: RequestFrame, group: number, handler: Handler, token: number): void {
     const prepare = this.#prepares.take()
     prepare.frame.deriveRead(frame, FrameKind.prepare, RequestFlag.inTerm)

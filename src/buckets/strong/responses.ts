@@ -29,8 +29,8 @@ export const staleFormat: RecordFormat = {
 
 /**
  * For linearizable reads, which have already checked that the value has not expired. A second check
- * could find it expired a moment later, but only a step may decide that (model/versions/strong/step.ts:
- * isSettled).
+ * could find it expired a moment later, but only a step may decide that
+ * (model/versions/strong/step.ts: isSettled).
  */
 export const linearizableFormat: RecordFormat = {
   use: ReceiptUse.linearizable,

@@ -1,7 +1,4 @@
-/**
- * Decodes the response to an `apply` request, and turns a failure in it into an error for the
- * client.
- */
+/** Decodes the response to an `apply` request, and turns a failure in it into an error for the client. */
 import { messageOf, SunwiseError } from '../../base/errors.ts'
 import { ResponseFlag, type ResponseFrame } from '../../engine/frames/response-frame.ts'
 import type { Condition } from '../../model/versions/mutation.ts'

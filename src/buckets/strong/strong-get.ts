@@ -1,8 +1,8 @@
 /**
  * Reads a key of a strong bucket, on the thread that serves the client. A record is not **settled**
- * if it belongs to a transaction or its value has expired (model/versions/strong/step.ts: isSettled).
- * Such a record cannot be returned as it is. The read then becomes an `apply` request, which is
- * ordered with the key's writes.
+ * if it belongs to a transaction or its value has expired (model/versions/strong/step.ts:
+ * isSettled). Such a record cannot be returned as it is. The read then becomes an `apply` request,
+ * which is ordered with the key's writes.
  */
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'

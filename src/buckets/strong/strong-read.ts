@@ -103,10 +103,7 @@ export class StrongRead extends QuorumRead {
     this.respondWith(agreed, acks)
   }
 
-  /**
-   * The records usually differ because a write is on its way, so a further replica will agree with
-   * one.
-   */
+  /** The records usually differ because a write is on its way, so a further replica will agree with one. */
   protected override onDifference(): void {
     if (!this.settleByQuorum()) this.awaitAnother()
   }

@@ -53,10 +53,7 @@ export function leaderOf(replicaPlans: ReplicaPlans, partition: number, term: nu
   return isNamed ? positionOf(term) : firstPosition(candidates)
 }
 
-/**
- * Returns a term above those of all leaders in the round of `term`. The result has a position that
- * no replica has.
- */
+/** Returns a term above those of all leaders in the round of `term`. The result has a position that no replica has. */
 export function endOfRound(term: number): number {
   return term - positionOf(term) + roundUnit - 1
 }

@@ -25,9 +25,7 @@ export type Term = {
    */
   readonly skipsDiskTimeout: boolean
   hasHung: boolean
-  /**
-   * The keys whose records of this term may lack a majority, each as its bucket id and its text.
-   */
+  /** The keys whose records of this term may lack a majority, each as its bucket id and its text. */
   readonly unconfirmed: Set<string>
 }
 

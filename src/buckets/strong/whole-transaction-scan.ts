@@ -2,12 +2,12 @@
  * Scans a strong bucket so that each transaction appears with all its keys or with none. For the
  * partitions of a page:
  *
- * 1. Short lists find those in which a majority has no record, not even a tombstone. They show no part of
- *    any transaction, so they are left out, and need no leader.
- * 2. The leaders of the others open undo logs (undo-logs.ts). Every earlier transaction is then on a
- *    majority of the replicas.
- * 3. An ordinary scan (buckets/router/scan.ts) reads what a majority has. It may show parts of later
- *    transactions.
+ * 1. Short lists find those in which a majority has no record, not even a tombstone. They show no
+ *    part of any transaction, so they are left out, and need no leader.
+ * 2. The leaders of the others open undo logs (undo-logs.ts). Every earlier transaction is then on
+ *    a majority of the replicas.
+ * 3. An ordinary scan (buckets/router/scan.ts) reads what a majority has. It may show parts of
+ *    later transactions.
  * 4. The logs say what those transactions replaced, and the page shows that instead. A log responds
  *    only in the term in which it was opened, so no other leader ran a transaction meanwhile.
  *

@@ -6,11 +6,11 @@
  *       backup.sunwise        the stream of backup-format.ts
  *     <16 hex digits>.part/   a backup that is being written or removed
  *
- * A backup gets its number by one rename, when its file is on stable storage. It loses its number by
- * one rename before it is removed. So a backup with a number is complete, even if several commands
- * run at once or one is killed. Each file has a directory of its own, because the rename of a file
- * would replace a backup that has just taken the same number. So no lock and no hard link is needed,
- * which network file systems may lack.
+ * A backup gets its number by one rename, when its file is on stable storage. It loses its number
+ * by one rename before it is removed. So a backup with a number is complete, even if several
+ * commands run at once or one is killed. Each file has a directory of its own, because the rename
+ * of a file would replace a backup that has just taken the same number. So no lock and no hard link
+ * is needed, which network file systems may lack.
  */
 import { randomBytes } from 'node:crypto'
 import { readdirSync, statSync } from 'node:fs'

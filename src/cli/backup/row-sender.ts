@@ -1,9 +1,10 @@
 /**
- * Sends the rows of one bucket to a store, in sorted pages, several at once (buckets/row-writes.ts).
+ * Sends the rows of one bucket to a store, in sorted pages, several at once
+ * (buckets/row-writes.ts).
  *
- * A slow store slows the restore down: fewer pages are in flight after a failure, and rows that have
- * failed are sent again in halves. The restore gives up only when no row was stored for a long time.
- * Its memory is that of the pages in flight, and of the one that is being filled.
+ * A slow store slows the restore down: fewer pages are in flight after a failure, and rows that
+ * have failed are sent again in halves. The restore gives up only when no row was stored for a long
+ * time. Its memory is that of the pages in flight, and of the one that is being filled.
  */
 
 import { setTimeout as delay } from 'node:timers/promises'

@@ -33,10 +33,7 @@ async function nodesOf(
   return { nodeIds, names: nodeIds.map(names.nameOf).join(', ') }
 }
 
-/**
- * Shows the risks of a change and asks for a confirmation. @throws SunwiseError `BAD_CONFIG`
- * without one
- */
+/** Shows the risks of a change and asks for a confirmation. @throws SunwiseError `BAD_CONFIG` without one */
 async function confirm(context: CommandContext, plan: Row): Promise<void> {
   const { terminal, output, options } = context
   const risks = plan['isPossible'] === true ? rowsOf(plan, 'risks') : []

@@ -26,10 +26,7 @@ export async function statusCommand(context: CommandContext): Promise<ExitCode> 
   return status.health === 'ok' || (status.health === 'busy' && waitMs === undefined) ? 0 : unwell
 }
 
-/**
- * Reads the status. Returns a transient error, such as that of a restarting node, instead of
- * rejecting.
- */
+/** Reads the status. Returns a transient error, such as that of a restarting node, instead of rejecting. */
 function tryStatus(client: HttpClient): Promise<ClusterStatus | SunwiseError> {
   return readStatus(client).catch((error: unknown) => {
     if (error instanceof SunwiseError && error.retryable) return error
@@ -37,9 +34,7 @@ function tryStatus(client: HttpClient): Promise<ClusterStatus | SunwiseError> {
   })
 }
 
-/**
- * Polls until the status shows no problems and no work. After `limitMs`, returns the latest status.
- */
+/** Polls until the status shows no problems and no work. After `limitMs`, returns the latest status. */
 async function waitForRest(client: HttpClient, limitMs: number): Promise<ClusterStatus> {
   const endMs = performance.now() + limitMs
   for (;;) {

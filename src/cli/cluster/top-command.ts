@@ -67,8 +67,8 @@ export async function topCommand(context: CommandContext): Promise<void> {
 }
 
 /**
- * Shortens all tables alike until they fit on the screen, and then leaves out the last ones, so that
- * the causes never scroll away.
+ * Shortens all tables alike until they fit on the screen, and then leaves out the last ones, so
+ * that the causes never scroll away.
  */
 function screenText(load: ClusterLoad, columns = 0, rows = 0): string {
   const width = columns || undefined

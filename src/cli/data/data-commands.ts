@@ -30,9 +30,7 @@ import { jsonText, note, print } from '../terminal.ts'
 import { degradedWarner } from './degraded-warning.ts'
 import { decodeBase64 } from './import-record.ts'
 
-/**
- * Node puts U+FFFD in arguments for bytes that are not UTF-8. The original bytes are then unknown.
- */
+/** Node puts U+FFFD in arguments for bytes that are not UTF-8. The original bytes are then unknown. */
 const replacement = '\ufffd'
 
 /** Returns the key in an argument: its UTF-8 bytes, or with `--key64` the decoded bytes. */
@@ -84,10 +82,7 @@ export async function getCommand(context: CommandContext, argument: string): Pro
   }
 }
 
-/**
- * Reads all of `stream`. @throws SunwiseError `VALUE_TOO_LARGE` as soon as it exceeds the limit of
- * any server
- */
+/** Reads all of `stream`. @throws SunwiseError `VALUE_TOO_LARGE` as soon as it exceeds the limit of any server */
 async function readValue(stream: Readable): Promise<Uint8Array> {
   const chunks: Buffer[] = []
   let bytes = 0
@@ -287,10 +282,7 @@ export async function editCommand(context: CommandContext, argument: string): Pr
   await printReceipt(context, key, written, { totals })
 }
 
-/**
- * Formats `bytes` for a line of a listing: as text, or quoted if a terminal would not show the text
- * unchanged.
- */
+/** Formats `bytes` for a line of a listing: as text, or quoted if a terminal would not show the text unchanged. */
 function lineText(bytes: Uint8Array): string {
   const text = textOfBytes(bytes)
   if (text === undefined) return `base64url:${Buffer.from(bytes).toString('base64url')}`

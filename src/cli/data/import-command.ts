@@ -1,8 +1,8 @@
 /**
  * `import SOURCE` reads a file or a Redis server, and writes the records in batches. Invalid or
  * refused records are counted, the first few are shown, and the exit code is not 0. Keys of Redis
- * that Sunwise cannot hold are counted by reason, and are not a failure. If the server fails, the import
- * ends and says how to resume it.
+ * that Sunwise cannot hold are counted by reason, and are not a failure. If the server fails, the
+ * import ends and says how to resume it.
  */
 
 import { SunwiseError } from '../../base/errors.ts'

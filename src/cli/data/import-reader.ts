@@ -16,10 +16,7 @@ export type Piece = {
   readonly ordinal: number
   /** The position for messages: `line 7` or `element 7`. */
   readonly location: string
-  /**
-   * The record without surrounding white space, owned by the receiver. Undefined if there is a
-   * `problem`.
-   */
+  /** The record without surrounding white space, owned by the receiver. Undefined if there is a `problem`. */
   readonly bytes: Uint8Array | undefined
   readonly problem: string | undefined
 }

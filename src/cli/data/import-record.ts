@@ -71,9 +71,7 @@ function isTooDeep(text: string): boolean {
   return false
 }
 
-/**
- * Returns the source text of the last member `name` in `text`, which must be a valid JSON object.
- */
+/** Returns the source text of the last member `name` in `text`, which must be a valid JSON object. */
 function sourceOfMember(text: string, name: string): string {
   let source = ''
   let depth = 0
@@ -98,10 +96,7 @@ function sourceOfMember(text: string, name: string): string {
   return source
 }
 
-/**
- * Decodes base64 in either alphabet, with or without padding. Returns undefined if the text is
- * invalid.
- */
+/** Decodes base64 in either alphabet, with or without padding. Returns undefined if the text is invalid. */
 export function decodeBase64(text: string): Uint8Array | undefined {
   if (!/^[A-Za-z0-9+/_-]*={0,2}$/.test(text)) return undefined
   if (text.endsWith('=') && text.length % 4 !== 0) return undefined
@@ -241,10 +236,7 @@ export function nativeRecordOf({ text, members }: JsonRecord, nowMs: number): Pa
   return { kind: 'record', record: { key: keyBytes, ...winner, siblings: others.length === 0 ? undefined : others } }
 }
 
-/**
- * Formats an NDJSON line, including its newline. The context is omitted, because it is valid only in
- * this cluster.
- */
+/** Formats an NDJSON line, including its newline. The context is omitted, because it is valid only in this cluster. */
 export function exportLine(key: Uint8Array, [winner, ...others]: readonly PlainValue[]): string {
   const row = (stored: PlainValue | undefined): Record<string, unknown> =>
     stored === undefined

@@ -19,10 +19,7 @@ import { StoreOperation, type Transport, type WriteRequest } from '../../client/
 import type { HttpClient } from '../../client/http-client.ts'
 import type { ImportRecord, ImportValue } from './import-record.ts'
 
-/**
- * Maximum size of a batch. It is large enough to share a sync, and small enough to run several at
- * once.
- */
+/** Maximum size of a batch. It is large enough to share a sync, and small enough to run several at once. */
 const batchRecordsDefault = 250
 const batchBytes = 1024 * 1024
 /** A larger value is sent alone, because its base64 could exceed the body limit of a batch. */
@@ -99,10 +96,7 @@ export class Importer {
     return this.#lastOrdinal
   }
 
-  /**
-   * Adds a record. Waits if too many batches are running. @throws SunwiseError if the server failed
-   * as a whole
-   */
+  /** Adds a record. Waits if too many batches are running. @throws SunwiseError if the server failed as a whole */
   async add(ordinal: number, record: ImportRecord): Promise<void> {
     const name = Buffer.from(record.key).toString('latin1')
     const bytes = sizeOfRecord(record)
@@ -121,10 +115,7 @@ export class Importer {
     this.#lastOrdinal = ordinal
   }
 
-  /**
-   * Sends the last batch and waits for all responses. @throws SunwiseError if the server failed as
-   * a whole
-   */
+  /** Sends the last batch and waits for all responses. @throws SunwiseError if the server failed as a whole */
   async finish(): Promise<void> {
     if (this.#fatal === undefined) await this.#flush()
     await Promise.all(this.#inFlight)
@@ -226,9 +217,10 @@ export class Importer {
   }
 
   /**
-   * Writes a record with its siblings. A first write without a context replaces all that the key has,
-   * also the siblings of an earlier attempt. All values are then written with its context: they
-   * replace it, but not each other. The winner goes last, because the latest write of a node wins.
+   * Writes a record with its siblings. A first write without a context replaces all that the key
+   * has, also the siblings of an earlier attempt. All values are then written with its context:
+   * they replace it, but not each other. The winner goes last, because the latest write of a node
+   * wins.
    */
   async #putAlone(record: ImportRecord): Promise<SunwiseError | undefined> {
     const put = async (value: ImportValue, context?: string) => {

@@ -1,7 +1,7 @@
 /**
- * The connection of `import` to a Redis server, which it does not trust. A reply must be RESP2, stay
- * within limits, and have the shape of its command. General clients assume an honest server: they
- * print its errors unescaped, and some replies make them throw where no caller can catch it.
+ * The connection of `import` to a Redis server, which it does not trust. A reply must be RESP2,
+ * stay within limits, and have the shape of its command. General clients assume an honest server:
+ * they print its errors unescaped, and some replies make them throw where no caller can catch it.
  *
  * Protocol: https://redis.io/docs/latest/develop/reference/protocol-spec/
  */
@@ -64,9 +64,7 @@ export class RedisConnection implements Disposable {
   readonly #server: RedisSourceServer
   readonly #socket: Socket
   readonly #replies: ReplyReader
-  /**
-   * The latest pending reply. Replies are read in order, so once one rejects, all later ones do.
-   */
+  /** The latest pending reply. Replies are read in order, so once one rejects, all later ones do. */
   #lastReply: Promise<unknown> = Promise.resolve()
 
   private constructor(server: RedisSourceServer, socket: Socket) {

@@ -3,8 +3,8 @@
  * a Redis Cluster. It sends only reading commands.
  *
  * The copy is not a snapshot: a key that changes meanwhile is copied in any of its states, or is
- * missed if it is new. The values of `windowBytes` are in memory at a time. Hashes and sets are read
- * in pages, so a huge one neither blocks Redis nor fills the memory.
+ * missed if it is new. The values of `windowBytes` are in memory at a time. Hashes and sets are
+ * read in pages, so a huge one neither blocks Redis nor fills the memory.
  */
 
 import { SunwiseError } from '../../base/errors.ts'
@@ -55,8 +55,9 @@ function parseUrl(text: string, passwordDefault: string | undefined): { server: 
 }
 
 /**
- * Returns the server itself, or the primaries of its cluster, which it names on stderr. They get the
- * login of the URL. So they must be on the host of the URL, or on one that the user has allowed.
+ * Returns the server itself, or the primaries of its cluster, which it names on stderr. They get
+ * the login of the URL. So they must be on the host of the URL, or on one that the user has
+ * allowed.
  * @throws SunwiseError `BAD_CONFIG` or `SOURCE_FAILED`
  */
 async function primariesOf(context: CommandContext, server: RedisSourceServer): Promise<RedisSourceServer[]> {

@@ -3,8 +3,9 @@
  * **segments**, each for one node. Several segments are read and encoded at once, so their pages
  * interleave. Each holds at most two pages: the one that it writes, and the next.
  *
- * A partition of a strong bucket may have to be read again (buckets/strong/whole-transaction-scan.ts).
- * So a segment that has written a part of one keeps the sink until its end, and can take that part back.
+ * A partition of a strong bucket may have to be read again
+ * (buckets/strong/whole-transaction-scan.ts). So a segment that has written a part of one keeps the
+ * sink until its end, and can take that part back.
  */
 import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'

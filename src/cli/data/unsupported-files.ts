@@ -84,8 +84,8 @@ const rows: readonly Row[] = [
 ]
 
 /**
- * Returns the error for input that begins with `head`, or undefined if it may have records. `file` is
- * `-` for standard input. With `isGzip`, `head` is unpacked.
+ * Returns the error for input that begins with `head`, or undefined if it may have records. `file`
+ * is `-` for standard input. With `isGzip`, `head` is unpacked.
  */
 export function unsupportedFileError(file: string, head: string, isGzip: boolean): SunwiseError | undefined {
   const row = rows.find(({ signature }) => signature.test(head))

@@ -246,18 +246,15 @@ class DevCluster {
   }
 
   /**
-   * Rejects unless a node responds. Do not inline it: esbuild compiles `using` so that a block which
-   * has thrown once throws in every later iteration.
+   * Rejects unless a node responds. Do not inline it: esbuild compiles `using` so that a block
+   * which has thrown once throws in every later iteration.
    */
   async #ping(index: number): Promise<void> {
     await using client = this.#clientOf(index)
     await client.cluster('status')
   }
 
-  /**
-   * Waits until every partition has all its replicas. Earlier writes would be on fewer nodes than
-   * users expect.
-   */
+  /** Waits until every partition has all its replicas. Earlier writes would be on fewer nodes than users expect. */
   async #untilSpread(count: number): Promise<void> {
     const byMs = performance.now() + spreadMsMax
     await using client = this.#clientOf(0)
@@ -315,10 +312,7 @@ class DevCluster {
     return !this.#hasFailed
   }
 
-  /**
-   * Chooses the peer ports of all nodes before the first one starts, so that no node takes
-   * another's port.
-   */
+  /** Chooses the peer ports of all nodes before the first one starts, so that no node takes another's port. */
   async #settledPorts(count: number): Promise<number[]> {
     if (this.#ports[0] === undefined && existsSync(join(this.#directory, nameOf(1))))
       throw new SunwiseError(

@@ -59,10 +59,7 @@ export function readDevSites(directory: string): readonly string[] | undefined {
   return Array.isArray(sites) ? sites : undefined
 }
 
-/**
- * Returns the data directories of the nodes that `dev` created in `directory`, or [] if it created
- * none.
- */
+/** Returns the data directories of the nodes that `dev` created in `directory`, or [] if it created none. */
 export function devNodeDirectories(directory: string): readonly string[] {
   if (!existsSync(fileOf(directory))) return []
   const names = readdirSync(directory).filter((name) => /^n[1-9]$/.test(name))

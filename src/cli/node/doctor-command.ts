@@ -42,9 +42,7 @@ import { tlsFilesOf } from '../settings.ts'
 import { styled } from '../terminal.ts'
 import { devNodeDirectories } from './dev-ports.ts'
 
-/**
- * The result of a check. `bad` prevents a server from working. `warning` can cause problems later.
- */
+/** The result of a check. `bad` prevents a server from working. `warning` can cause problems later. */
 export type Verdict = {
   readonly check: string
   readonly state: 'ok' | 'warning' | 'bad'
@@ -139,10 +137,7 @@ async function checkRunning(directory: string): Promise<Finding> {
   }
 }
 
-/**
- * Opens the catalog and reads the identity of the node. No server may use the directory, but other
- * readers may.
- */
+/** Opens the catalog and reads the identity of the node. No server may use the directory, but other readers may. */
 async function checkFormat(directory: string): Promise<Finding> {
   await using catalog = await HostCatalog.open(join(directory, 'catalog'))
   const { identity, log, version } = NodeRecord.open(catalog, directory)
@@ -298,9 +293,7 @@ async function verdictOf(check: string, run: () => Finding | Promise<Finding>): 
   }
 }
 
-/**
- * Runs all checks. `deepCheck` runs last, and only if the directory exists and no process uses it.
- */
+/** Runs all checks. `deepCheck` runs last, and only if the directory exists and no process uses it. */
 export async function examine(settings: Examined, deepCheck: DeepCheck | undefined): Promise<readonly Verdict[]> {
   const { dataDir } = settings
   const lock = await verdictOf('lock', () => checkLock(dataDir))

@@ -3,7 +3,8 @@
  * in `dev --sites`, in benchmarks and in tests, and needs no privileges.
  *
  * Each node listens on its own port but advertises a port of this proxy (`--advertise`). The proxy
- * identifies the sender of a connection by its hello, so the nodes must not use TLS with each other.
+ * identifies the sender of a connection by its hello, so the nodes must not use TLS with each
+ * other.
  *
  * A link leads from one node to another. It can be delayed or cut. On a cut link, the data and the
  * end of a connection wait, because TCP would retransmit them.

@@ -1,5 +1,6 @@
 /**
- * Values under the keys of an application, for the adapters that also list them: keyv and unstorage.
+ * Values under the keys of an application, for the adapters that also list them: keyv and
+ * unstorage.
  *
  * A value is stored as it is, unless its key is hashed (key-space.ts). Then a line of JSON comes
  * first, `[key, isJson]`, so that one write stores the key and the value, and both expire together.
@@ -105,9 +106,9 @@ export class Items {
   }
 
   /**
-   * Calls `onChange` for each later change by any process. Resolves when it is watching, to a function that
-   * stops it, as `disposed` does. It outlasts any outage, and reports other later errors as warnings
-   * of the process.
+   * Calls `onChange` for each later change by any process. Resolves when it is watching, to a
+   * function that stops it, as `disposed` does. It outlasts any outage, and reports other later
+   * errors as warnings of the process.
    */
   async watch(onChange: (key: string, hasValue: boolean) => void, disposed: AbortSignal): Promise<() => void> {
     const controller = new AbortController()

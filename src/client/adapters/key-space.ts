@@ -21,10 +21,7 @@ import type { Bucket, CallOptions, Store } from '../api/store.ts'
 export type AdapterOptions = {
   /** The name of the bucket. Default: `strong` for sessions, limits and locks, else `default`. */
   readonly bucket?: string
-  /**
-   * The start of every key, of 1 to 512 bytes. Default: the name of the adapter and a colon, such
-   * as `session:`.
-   */
+  /** The start of every key, of 1 to 512 bytes. Default: the name of the adapter and a colon, such as `session:`. */
   readonly prefix?: string
   /** Time limit of each request to the store, in milliseconds. Default: that of the store. */
   readonly timeoutMs?: number | undefined
@@ -110,8 +107,8 @@ export class KeySpace {
 }
 
 /**
- * Returns the key space of an adapter. `others` lists the adapter's own additional options. An adapter
- * whose calls are urgent names its own `queues` (client/api/back-pressure/own-queues.ts).
+ * Returns the key space of an adapter. `others` lists the adapter's own additional options. An
+ * adapter whose calls are urgent names its own `queues` (client/api/back-pressure/own-queues.ts).
  *
  * @throws BAD_CONFIG if `store` is not a store, or an option is unknown or invalid
  */

@@ -87,8 +87,8 @@ class KeyvAdapter extends EventEmitter {
   }
 
   /**
-   * Returns the key with its namespace. The namespace is escaped, so that clearing the namespace `a`
-   * does not delete the keys of `a:b`.
+   * Returns the key with its namespace. The namespace is escaped, so that clearing the namespace
+   * `a` does not delete the keys of `a:b`.
    */
   #keyOf(key: string): string {
     return `${encodeURIComponent(this.namespace ?? '')}:${key}`

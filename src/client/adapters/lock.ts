@@ -143,8 +143,8 @@ class Lease {
   }
 
   /**
-   * Returns the ETag of the write that took the key. Returns undefined if the key has another owner,
-   * or if it is free and `isFirst` returns false. `bucket` has the queues of the waiters.
+   * Returns the ETag of the write that took the key. Returns undefined if the key has another
+   * owner, or if it is free and `isFirst` returns false. `bucket` has the queues of the waiters.
    */
   async take(bucket: Bucket, limits: () => CallOptions, isFirst: () => Promise<boolean>): Promise<string | undefined> {
     for (;;) {
@@ -236,10 +236,7 @@ class Lock implements AsyncDisposable {
     return this.#released
   }
 
-  /**
-   * Releases the lock. The protected work is done by then, so a failure only emits a process
-   * warning.
-   */
+  /** Releases the lock. The protected work is done by then, so a failure only emits a process warning. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.release().catch((error: unknown) => {
       process.emitWarning(`The lock "${this.name}" stays taken until its lease expires: ${String(error)}`)

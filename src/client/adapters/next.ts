@@ -21,9 +21,7 @@ import { type AdapterOptions, clampTtl, type KeySpace, keySpaceOf } from './key-
 export type { AdapterOptions }
 
 const dayMs = 86_400_000
-/**
- * Maximum time to live of an entry. Next.js never deletes entries, not even those of old builds.
- */
+/** Maximum time to live of an entry. Next.js never deletes entries, not even those of old builds. */
 const entryMsMax = 30 * dayMs
 /** Time to live of a revalidation, which must outlive all entries that were created before it. */
 const tagMs = entryMsMax + dayMs

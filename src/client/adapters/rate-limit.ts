@@ -6,8 +6,8 @@
  * app.register(fastifyRateLimit, { max: 100, timeWindow: 60_000, store: fastifyRateLimitStore(store) })
  * ```
  *
- * A client has one counter. Its first request creates it, and it expires when the window ends.
- * The count is exact in a strong bucket. In a merging one, it lacks the requests that other sites have
+ * A client has one counter. Its first request creates it, and it expires when the window ends. The
+ * count is exact in a strong bucket. In a merging one, it lacks the requests that other sites have
  * not reported yet.
  *
  * @module sunwise/rate-limit
@@ -37,8 +37,8 @@ async function count(keys: KeySpace, key: string, windowMs: number): Promise<Cou
 }
 
 /**
- * Subtracts a request from a counter. It uses no condition, because a merging bucket has none. If the
- * window ends after the read, the decrement creates a counter that has expired already.
+ * Subtracts a request from a counter. It uses no condition, because a merging bucket has none. If
+ * the window ends after the read, the decrement creates a counter that has expired already.
  */
 async function refund(keys: KeySpace, key: string): Promise<Count | undefined> {
   const before = await read(keys, key)

@@ -51,7 +51,8 @@ function liveRecordOf(records: readonly SessionRecord[]): (SessionRecord & { ses
 
 /**
  * The fields of a session in a merging bucket. Each login has its own field, so that a concurrent
- * change of an earlier login cannot replace it. An extension of its cookie goes into a second field.
+ * change of an earlier login cannot replace it. An extension of its cookie goes into a second
+ * field.
  */
 const logoutField = 'logout'
 const loginPrefix = 'login:'
@@ -77,8 +78,8 @@ function recordsOfMap(fields: Record<string, string>): SessionRecord[] {
 }
 
 /**
- * Whether a save at most extends the cookie, as @fastify/session does at each request. Such a save must
- * not replace a change that another site has made meanwhile.
+ * Whether a save at most extends the cookie, as @fastify/session does at each request. Such a save
+ * must not replace a change that another site has made meanwhile.
  */
 function onlyExtends(old: SessionData, session: SessionData): boolean {
   const textOf = ({ cookie, ...data }: SessionData): string =>

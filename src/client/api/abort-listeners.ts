@@ -1,6 +1,7 @@
 /**
- * Lets many calls listen to one AbortSignal. A signal searches all its listeners whenever one is added
- * or removed, so 100,000 calls that share it would take minutes. Here they share one listener.
+ * Lets many calls listen to one AbortSignal. A signal searches all its listeners whenever one is
+ * added or removed, so 100,000 calls that share it would take minutes. Here they share one
+ * listener.
  */
 
 const listenersOf = new WeakMap<AbortSignal, Set<() => void>>()

@@ -31,10 +31,7 @@ type BatchLimits = {
   readonly idleMsMax: number
 }
 
-/**
- * Upper bound for the JSON of an operation's field names, numbers, content type and idempotency
- * key.
- */
+/** Upper bound for the JSON of an operation's field names, numbers, content type and idempotency key. */
 const fieldsBytes = 2048
 
 /** Returns the most bytes that an operation needs in a request. JSON escapes enlarge texts. */

@@ -2,8 +2,9 @@
  * The calls of a bucket, for the embedded store and the client alike. This class checks options,
  * encodes values and builds results. A `Transport` does the rest.
  *
- * While the tracing channel has a subscriber, each call runs on its own copy of the bucket, whose transport
- * records the attempts. So the queues, batches and pages between the two need not pass a trace along.
+ * While the tracing channel has a subscriber, each call runs on its own copy of the bucket, whose
+ * transport records the attempts. So the queues, batches and pages between the two need not pass a
+ * trace along.
  */
 import { AsyncResource } from 'node:async_hooks'
 import { copyOf } from '../../base/bytes.ts'
@@ -423,8 +424,8 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
   }
 
   /**
-   * Gives an entry the type of this bucket, and checks all its values with the schema, if there is one.
-   * Every entry passes through here before the application gets it.
+   * Gives an entry the type of this bucket, and checks all its values with the schema, if there is
+   * one. Every entry passes through here before the application gets it.
    *
    * @throws INVALID_STORED_VALUE, TIMEOUT, ABORTED
    */

@@ -1,7 +1,7 @@
 /**
  * The options that limit what a call may change. With `ifMatch: entry?.etag`, two callers that both
- * find a seat free would both book it, if undefined meant "no condition". So these options must have
- * a value when they are present.
+ * find a seat free would both book it, if undefined meant "no condition". So these options must
+ * have a value when they are present.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { ClearOptions, PutOptions } from './store.ts'

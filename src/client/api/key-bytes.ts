@@ -10,18 +10,13 @@ import { Limits } from '../../config.ts'
 import { bucketNameRule, isBucketName } from '../../model/names.ts'
 import { keyToBytes as anyKeyToBytes, type BytesLike } from './to-bytes.ts'
 
-/**
- * Decodes `bytes` if they are UTF-8, else returns undefined. `Buffer.from(text)` restores `bytes`.
- */
+/** Decodes `bytes` if they are UTF-8, else returns undefined. `Buffer.from(text)` restores `bytes`. */
 export function textOfBytes(bytes: Uint8Array): string | undefined {
   // A strict TextDecoder would throw for each binary value, which costs more than sending the value.
   return isUtf8(bytes) ? Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString() : undefined
 }
 
-/**
- * Returns the bytes of a key. @throws SunwiseError `BAD_KEY` if it is empty, too long or of a wrong
- * type
- */
+/** Returns the bytes of a key. @throws SunwiseError `BAD_KEY` if it is empty, too long or of a wrong type */
 export function keyToBytes(key: string | BytesLike): Uint8Array {
   const bytes = anyKeyToBytes(key)
   if (bytes.length === 0 || bytes.length > Limits.keyBytesMax) {

@@ -1,6 +1,7 @@
 /**
- * Chains steps that may or may not return a promise. Unlike with `await`, a chain of synchronous steps
- * ends before its call returns. So a write with a synchronous schema keeps its place among other calls.
+ * Chains steps that may or may not return a promise. Unlike with `await`, a chain of synchronous
+ * steps ends before its call returns. So a write with a synchronous schema keeps its place among
+ * other calls.
  */
 
 export type MaybePromise<Result> = Result | Promise<Result>

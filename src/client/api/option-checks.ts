@@ -1,7 +1,4 @@
-/**
- * Checks the options of every call, for the library and the client. An unknown option is refused
- * with a suggestion.
- */
+/** Checks the options of every call, for the library and the client. An unknown option is refused with a suggestion. */
 
 import { roundMs } from '../../base/duration.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -72,10 +69,7 @@ export const optionsOf = {
   admin: new OptionValidator<CallOptions>({ timeoutMs: true, signal: true }, elsewhere),
 } as const
 
-/**
- * Accepts `name`, which has no effect, so that a result of `buckets` can be changed and passed
- * back.
- */
+/** Accepts `name`, which has no effect, so that a result of `buckets` can be changed and passed back. */
 const propertiesOfBucket = new OptionValidator<BucketInfo>(
   {
     name: true,

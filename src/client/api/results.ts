@@ -1,6 +1,4 @@
-/**
- * The results of a store, as objects that compute keys, contexts and texts only when they are read.
- */
+/** The results of a store, as objects that compute keys, contexts and texts only when they are read. */
 
 import { SunwiseError } from '../../base/errors.ts'
 import type { Receipt } from '../../model/requests.ts'

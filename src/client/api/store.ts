@@ -37,8 +37,9 @@ export interface Store<Extra = unknown> extends AvailableBucket, AsyncDisposable
     options?: BucketOptions<Content, Input>,
   ): AvailableBucket<Content, Input> & Extra
   /**
-   * Returns a bucket that exists. A type argument gives its values a type. A schema does that too, and
-   * checks them. The compiler knows the kind of a built-in bucket, and allows all methods for any other.
+   * Returns a bucket that exists. A type argument gives its values a type. A schema does that too,
+   * and checks them. The compiler knows the kind of a built-in bucket, and allows all methods for
+   * any other.
    *
    * ```ts
    * const users = store.bucket<User>('users')
@@ -149,9 +150,9 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
   delete(key: Key, options?: DeleteOptions): Promise<Deleted>
 
   /**
-   * Deletes all keys with a prefix, or with `all: true` every key, and returns their number. It is not
-   * atomic: a key that is written meanwhile may stay. `timeoutMs` limits the whole call. Without it,
-   * each request has the default limit, and the call runs as long as it advances.
+   * Deletes all keys with a prefix, or with `all: true` every key, and returns their number. It is
+   * not atomic: a key that is written meanwhile may stay. `timeoutMs` limits the whole call.
+   * Without it, each request has the default limit, and the call runs as long as it advances.
    *
    * If it fails after it has deleted some keys, the error has the outcome `partial`.
    *
@@ -186,9 +187,9 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
   increment(this: BucketOfNumbers, key: Key, by?: number, options?: IncrementOptions): Promise<Incremented>
 
   /**
-   * Changes members of a set or fields of a map, atomically. It needs a merging bucket. `get` returns a
-   * set as a JSON array of strings, and a map as a JSON object in which counters are numbers. A key that
-   * becomes empty is deleted.
+   * Changes members of a set or fields of a map, atomically. It needs a merging bucket. `get`
+   * returns a set as a JSON array of strings, and a map as a JSON object in which counters are
+   * numbers. A key that becomes empty is deleted.
    *
    * The result has the `totals` of the incremented fields. A refused edit changes nothing.
    *
@@ -205,11 +206,12 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
   edit(key: Key, changes: Changes<Input>, options?: EditOptions): Promise<EditResult>
 
   /**
-   * Changes a value exactly: reads it, calls `next`, and writes the result unless the key has changed
-   * meanwhile. If it has, the update starts again. It needs a strong bucket, also on one node.
+   * Changes a value exactly: reads it, calls `next`, and writes the result unless the key has
+   * changed meanwhile. If it has, the update starts again. It needs a strong bucket, also on one
+   * node.
    *
-   * Returns the resulting entry, or undefined if the key has no value. The key keeps its expiry, and
-   * its content type if that fits the new value, unless `options` has others.
+   * Returns the resulting entry, or undefined if the key has no value. The key keeps its expiry,
+   * and its content type if that fits the new value, unless `options` has others.
    *
    * `next` can run several times, and only the result of its last run is written. If it throws, the
    * update rejects with that error and changes nothing. The updates and merges of one store on one
@@ -276,8 +278,9 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * order. Results are in the order of `operations`.
    *
    * A long or large batch is sent in parts, so its operations and their bytes must not change until
-   * the promise settles. It ends early after `timeoutMs`, or without that option if no operation succeeds
-   * for the store's time limit. The operations that were not sent then have an error with the outcome `none`.
+   * the promise settles. It ends early after `timeoutMs`, or without that option if no operation
+   * succeeds for the store's time limit. The operations that were not sent then have an error with
+   * the outcome `none`.
    *
    * An operation that fails does not reject the promise, so check the `error` of each result.
    */
@@ -318,29 +321,30 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
   list(options: ListOptions & { readonly values: false }): AsyncGenerator<ListedKey, void, undefined>
   /**
    * Yields all keys with a prefix. If it has a whole tag, such as `{user:42}`, they are sorted by
-   * their bytes. Otherwise they are in no particular order. `timeoutMs` limits each wait for the next
-   * key. Without it, each request has the default limit.
+   * their bytes. Otherwise they are in no particular order. `timeoutMs` limits each wait for the
+   * next key. Without it, each request has the default limit.
    */
   list(options?: ListOptions): AsyncGenerator<ListedEntry<Content>, void, undefined>
 
   /** Returns one page of keys, without fetching their values. */
   listPage(options: ListPageOptions & { readonly values: false }): Promise<EntryPage<ListedKey>>
   /**
-   * Returns one page of a list, with at most `limit` keys, and never more than 1,000. Only a missing
-   * cursor marks the end: a page may be shorter. A cursor fails with BAD_CURSOR if it was changed, or
-   * belongs to another bucket, prefix, range or `values`. When the time limit ends, it returns the
-   * keys that it has, or fails with TIMEOUT if it has none.
+   * Returns one page of a list, with at most `limit` keys, and never more than 1,000. Only a
+   * missing cursor marks the end: a page may be shorter. A cursor fails with BAD_CURSOR if it was
+   * changed, or belongs to another bucket, prefix, range or `values`. When the time limit ends, it
+   * returns the keys that it has, or fails with TIMEOUT if it has none.
    */
   listPage(options?: ListPageOptions): Promise<EntryPage<ListedEntry<Content>>>
 
   /** Yields the changes of keys, without their entries. */
   watch(options: WatchOptions & { readonly values: false }): AsyncGenerator<KeyEvent, void, undefined>
   /**
-   * Yields the present values of a key or a prefix, and then each change. The events converge to the
-   * current state, also through failures, but may skip states that are already replaced. Each is a read
-   * at the bucket's level. The loop ends when the signal aborts or the store closes.
+   * Yields the present values of a key or a prefix, and then each change. The events converge to
+   * the current state, also through failures, but may skip states that are already replaced. Each
+   * is a read at the bucket's level. The loop ends when the signal aborts or the store closes.
    *
-   * Throws BUCKET_NOT_FOUND, UNAUTHENTICATED or FORBIDDEN at once, and other errors after `timeoutMs`.
+   * Throws BUCKET_NOT_FOUND, UNAUTHENTICATED or FORBIDDEN at once, and other errors after
+   * `timeoutMs`.
    *
    * ```ts
    * for await (const { key, entry } of bucket.watch({ prefix: 'flags/' })) flags.set(key, entry?.text())
@@ -361,14 +365,11 @@ export interface StrongBucket<Content = unknown, Input = InputOf<Content>>
 export interface MergingBucket<Content = unknown, Input = InputOf<Content>>
   extends Omit<Bucket<Content, Input>, 'update' | 'merge' | 'transaction'> {}
 
-/**
- * Properties of a bucket. Omitted ones stay unchanged. `consistency` and `conflict` cannot be
- * changed later.
- */
+/** Properties of a bucket. Omitted ones stay unchanged. `consistency` and `conflict` cannot be changed later. */
 export type BucketProperties = {
   /**
-   * `available`, the default, accepts concurrent writes. `strong` orders all operations on a key, and
-   * needs a majority of its replicas. It refuses weaker properties, except `r: 'one'`.
+   * `available`, the default, accepts concurrent writes. `strong` orders all operations on a key,
+   * and needs a majority of its replicas. It refuses weaker properties, except `r: 'one'`.
    */
   readonly consistency?: 'available' | 'strong' | undefined
   /** The default level of reads. Initially `prefer-quorum`, or `quorum` in a strong bucket. */
@@ -380,9 +381,7 @@ export type BucketProperties = {
    * last one. `merge` has counters, sets and maps, whose concurrent changes add up.
    */
   readonly conflict?: 'siblings' | 'lww' | 'merge' | undefined
-  /**
-   * The default durability of writes. Null uses the server's default, or `sync` in a strong bucket.
-   */
+  /** The default durability of writes. Null uses the server's default, or `sync` in a strong bucket. */
   readonly durability?: Durability | null | undefined
   /** Default time to live of values in milliseconds, or null for none. */
   readonly ttlMs?: number | null | undefined
@@ -394,8 +393,8 @@ export type BucketProperties = {
    */
   readonly nonAtomicMulti?: boolean | undefined
   /**
-   * Allows Redis `SET NX` and `SETNX` in a merging bucket. They are not a lock there: two clients can both
-   * win, in different sites or after a failover. Keep locks in a strong bucket.
+   * Allows Redis `SET NX` and `SETNX` in a merging bucket. They are not a lock there: two clients
+   * can both win, in different sites or after a failover. Keep locks in a strong bucket.
    */
   readonly nonExclusiveNx?: boolean | undefined
 }
@@ -407,10 +406,7 @@ export type BucketInfo = { readonly name: string } & {
 
 // Keys, values and schemas.
 
-/**
- * A key of 1 to 2,048 bytes. A string is encoded as UTF-8. A buffer or a view contributes the bytes
- * that it covers.
- */
+/** A key of 1 to 2,048 bytes. A string is encoded as UTF-8. A buffer or a view contributes the bytes that it covers. */
 export type Key = string | BytesLike
 
 /**
@@ -432,8 +428,8 @@ export type Value = string | BytesLike | number | boolean | object | null
 export type InputOf<Content> = unknown extends Content ? Value : Content
 
 /**
- * A validator with the Standard Schema interface, version 1 (https://standardschema.dev). The schemas
- * of zod, valibot and arktype have it.
+ * A validator with the Standard Schema interface, version 1 (https://standardschema.dev). The
+ * schemas of zod, valibot and arktype have it.
  */
 export type StandardSchema<Input = unknown, Output = Input> = {
   readonly '~standard': {
@@ -456,19 +452,17 @@ export type SchemaIssue = {
   readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined
 }
 
-/**
- * The options of `bucket` and `putBucket`. They apply only to the bucket object that is returned.
- */
+/** The options of `bucket` and `putBucket`. They apply only to the bucket object that is returned. */
 export type BucketOptions<Content = unknown, Input = unknown> = {
   /**
    * Checks each value that this bucket object writes or reads. The server does not know the schema.
    *
    * `update` and `merge` keep the stored fields that the schema drops.
    *
-   * A write stores the schema's output, or fails with INVALID_VALUE. A read gives the schema's output,
-   * or fails with INVALID_STORED_VALUE. The server computes the results of `increment` and `edit`, so
-   * only the next read checks them. An asynchronous schema has `timeoutMs` for each check, in addition to the
-   * time of the request.
+   * A write stores the schema's output, or fails with INVALID_VALUE. A read gives the schema's
+   * output, or fails with INVALID_STORED_VALUE. The server computes the results of `increment` and
+   * `edit`, so only the next read checks them. An asynchronous schema has `timeoutMs` for each
+   * check, in addition to the time of the request.
    */
   readonly schema?: StandardSchema<Input, Content> | undefined
 }
@@ -505,10 +499,7 @@ export type GetOptions = CallOptions & {
 export type WriteOptions = CallOptions & {
   /** Replicas that must have the write. Default: the bucket's setting. */
   readonly w?: QuorumLevel | undefined
-  /**
-   * How durable the write is on each replica when it is acknowledged. Default: the bucket's
-   * setting.
-   */
+  /** How durable the write is on each replica when it is acknowledged. Default: the bucket's setting. */
   readonly durability?: Durability | undefined
 }
 
@@ -554,16 +545,16 @@ export type Preconditions = {
    */
   readonly ifNoneMatch?: '*'
   /**
-   * The result of a `get` or a `put` of the key. Applies the write only if the key still has that etag
-   * or, for undefined and null, has no value. Otherwise the call fails with PRECONDITION_FAILED. It
-   * needs a strong bucket.
+   * The result of a `get` or a `put` of the key. Applies the write only if the key still has that
+   * etag or, for undefined and null, has no value. Otherwise the call fails with
+   * PRECONDITION_FAILED. It needs a strong bucket.
    */
   readonly ifUnchanged?: { readonly etag: string } | undefined | null
   /**
-   * Makes a write count once if your own code repeats it. For 10 minutes, an equal call with this text
-   * gets the first result, and any other throws `IDEMPOTENCY_KEY_REUSED`. The text belongs to the user,
-   * the bucket and the key's `{tag}`, or the key if it has none. It has 1 to 255 visible ASCII
-   * characters. Needs a strong bucket.
+   * Makes a write count once if your own code repeats it. For 10 minutes, an equal call with this
+   * text gets the first result, and any other throws `IDEMPOTENCY_KEY_REUSED`. The text belongs to
+   * the user, the bucket and the key's `{tag}`, or the key if it has none. It has 1 to 255 visible
+   * ASCII characters. Needs a strong bucket.
    */
   readonly idempotencyKey?: string
 }
@@ -656,10 +647,7 @@ export type ListOptions = GetOptions &
   KeyRange & {
     /** Lists the greatest key first. It needs a prefix with a whole tag. */
     readonly reverse?: boolean | undefined
-    /**
-     * Maximum number of keys, a positive integer. Default: all for `list`, and 1,000 for
-     * `listPage`.
-     */
+    /** Maximum number of keys, a positive integer. Default: all for `list`, and 1,000 for `listPage`. */
     readonly limit?: number | undefined
     /** Whether to include the values. Default true. */
     readonly values?: boolean | undefined
@@ -695,21 +683,20 @@ export type WatchOptions = {
   /** Ends the loop, without an error. */
   readonly signal?: AbortSignal | undefined
   /**
-   * How long the watcher tries to reach a node that can read, in milliseconds. May be Infinity. Default: 30,000,
-   * but a watcher that cannot even start fails like any other call.
+   * How long the watcher tries to reach a node that can read, in milliseconds. May be Infinity.
+   * Default: 30,000, but a watcher that cannot even start fails like any other call.
    */
   readonly timeoutMs?: number | undefined
 }
 
 // Results.
 
-/**
- * One value of a key. `JSON.stringify` shows `content` as `value`, and bytes in base64 as `value64`.
- */
+/** One value of a key. `JSON.stringify` shows `content` as `value`, and bytes in base64 as `value64`. */
 export type StoredValue<Content = unknown> = {
   /**
-   * The value as `put` was given it. The content type decides: JSON is parsed, `text/*` is a string,
-   * and all else is a Uint8Array. A counter is a number. With a schema, it is the schema's output.
+   * The value as `put` was given it. The content type decides: JSON is parsed, `text/*` is a
+   * string, and all else is a Uint8Array. A counter is a number. With a schema, it is the schema's
+   * output.
    *
    * @throws CONFLICT if the value is not the JSON that its content type says, and INTEGER_OVERFLOW
    *   for a counter that a number would round
@@ -804,9 +791,7 @@ export type Written = {
   readonly expiresAtMs: number | undefined
   /** When the value was written, as in an entry. Undefined after a delete. */
   readonly modifiedAtMs: number | undefined
-  /**
-   * Number of values that the key has now. It is above 1 if the write was concurrent with others.
-   */
+  /** Number of values that the key has now. It is above 1 if the write was concurrent with others. */
   readonly siblings: number
   /** How many replicas have the write, and whether it was degraded. */
   readonly receipt: Receipt

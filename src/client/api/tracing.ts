@@ -1,16 +1,17 @@
 /**
- * Publishes the calls of all stores on the tracing channel `sunwise:call`. See docs/recipes/tracing.md.
+ * Publishes the calls of all stores on the tracing channel `sunwise:call`. See
+ * docs/recipes/tracing.md.
  *
- * The events have the order of `traceSync` and `tracePromise`. Those methods are not used, because they
- * would publish the result, and the error, whose message may quote a key or a value.
+ * The events have the order of `traceSync` and `tracePromise`. Those methods are not used, because
+ * they would publish the result, and the error, whose message may quote a key or a value.
  */
 import { tracingChannel } from 'node:diagnostics_channel'
 import { type ErrorCode, type Outcome, SunwiseError } from '../../base/errors.ts'
 import { isBucketName } from '../../model/names.ts'
 
 /**
- * A call as the tracing channel `sunwise:call` publishes it. All events of a call get the same object.
- * It never has a key, a value, credentials or the message of an error.
+ * A call as the tracing channel `sunwise:call` publishes it. All events of a call get the same
+ * object. It never has a key, a value, credentials or the message of an error.
  */
 export type CallTrace = {
   /** The name of the method, such as `get` or `putBucket`. */

@@ -1,11 +1,11 @@
 /**
  * The interface through which a bucket (bucket.ts) reaches its data. It has two implementations:
- * the coordinator of this thread (node/embedded/local-transport.ts) and HTTP (client/http-transport.ts).
- * back-pressure/queued-transport.ts wraps both.
+ * the coordinator of this thread (node/embedded/local-transport.ts) and HTTP
+ * (client/http-transport.ts). back-pressure/queued-transport.ts wraps both.
  *
- * A method may throw instead of returning a rejected promise. `write` needs the bytes of its key and
- * value only until it returns. The methods for one key resolve with `resultOf(response)`, which saves
- * the caller a second promise.
+ * A method may throw instead of returning a rejected promise. `write` needs the bytes of its key
+ * and value only until it returns. The methods for one key resolve with `resultOf(response)`, which
+ * saves the caller a second promise.
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import type { Receipt, WriteOperation } from '../../model/requests.ts'
@@ -122,8 +122,8 @@ export interface Transport {
   transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed>
   list(request: PageRequest): Promise<Page>
   /**
-   * Yields the events of one stream. It ends if a new stream may do better. Otherwise it ends only with an
-   * error, also when its signal aborts. @throws SunwiseError `CLOSED` at once
+   * Yields the events of one stream. It ends if a new stream may do better. Otherwise it ends only
+   * with an error, also when its signal aborts. @throws SunwiseError `CLOSED` at once
    */
   watch(request: WatchRequest): AsyncIterable<StreamEvent>
 }

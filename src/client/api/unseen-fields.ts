@@ -1,7 +1,7 @@
 /**
- * Keeps the fields that a schema hides from the function of an update. For example, the stored value
- * is `{ name, plan }`, and an older instance of the application has a schema without `plan`. Its
- * function gets `{ name }`, so its result says nothing about `plan`.
+ * Keeps the fields that a schema hides from the function of an update. For example, the stored
+ * value is `{ name, plan }`, and an older instance of the application has a schema without `plan`.
+ * Its function gets `{ name }`, so its result says nothing about `plan`.
  *
  * All values here are parsed JSON: `stored` is the old value, `seen` is the schema's output for it,
  * and `next` is the schema's output for the result of the function.

@@ -4,9 +4,9 @@
  * write has a condition, and another attempt follows if that fails. In an available bucket the
  * write has the context of the read. The receipt of the read tells the kind of the bucket.
  *
- * In a strong bucket, one attempt serves many waiting calls. Each function gets the result of the one
- * before it, and one transaction writes all results. Otherwise a busy key would serve only one call
- * per two round trips, and the rest of its queue would time out.
+ * In a strong bucket, one attempt serves many waiting calls. Each function gets the result of the
+ * one before it, and one transaction writes all results. Otherwise a busy key would serve only one
+ * call per two round trips, and the rest of its queue would time out.
  *
  * A call is never attempted again after a write that may have applied.
  */
@@ -23,15 +23,9 @@ import type { Entry, Written } from './store.ts'
 import { recordAttempts } from './tracing.ts'
 import { type Replacement, replace, stateOf } from './update-write.ts'
 
-/**
- * Calls of `update` that share one write. The response to that write must fit into
- * `storedResponseBytesMax`.
- */
+/** Calls of `update` that share one write. The response to that write must fit into `storedResponseBytesMax`. */
 const sharedUpdatesMax = 64
-/**
- * Once the values of a shared `update` write reach this size, further calls wait for the next
- * write.
- */
+/** Once the values of a shared `update` write reach this size, further calls wait for the next write. */
 const sharedUpdatesBytesMax = 256 * 1024
 
 /** The pause after a conflict is at most a multiple of the attempt's duration, within these bounds. */
@@ -130,8 +124,8 @@ class UpdateQueue implements KeyQueue {
       // A write that cannot finish in time would turn a known failure into an unknown outcome.
       const lateMs = performance.now() + 2 * Math.min(readMs, this.#writeMs)
       for (const { call, write } of decisions) if (write !== undefined && call.deadlineMs <= lateMs) call.timeOut()
-      // If a call has ended, its write must not be sent. The later decisions build on that write, so
-      // they are dropped too.
+      // If a call has ended, its write must not be sent. The later decisions build on that write,
+      // so they are dropped too.
       const ended = decisions.findIndex(({ call, write }) => call.isSettled && write !== undefined)
       return this.#commit(ended === -1 ? decisions : decisions.slice(0, ended), found)
     })

@@ -1,7 +1,7 @@
 /**
- * Converts the values that an application stores to bytes. Text and bytes are stored as
- * they are. A value read from a store keeps its bytes and content type. Everything else is stored as
- * JSON. The content type tells the three forms apart.
+ * Converts the values that an application stores to bytes. Text and bytes are stored as they are. A
+ * value read from a store keeps its bytes and content type. Everything else is stored as JSON. The
+ * content type tells the three forms apart.
  */
 
 import { SunwiseError } from '../../base/errors.ts'
@@ -21,27 +21,21 @@ function isPlain(value: Value): value is string | BytesLike {
   return typeof value === 'string' || value instanceof Uint8Array || isBytesLike(value)
 }
 
-/**
- * Returns the content type of a value that is stored without one, or undefined for the store's
- * default.
- */
+/** Returns the content type of a value that is stored without one, or undefined for the store's default. */
 export function contentTypeOf(value: Value): string | undefined {
   if (isPlain(value)) return typeof value === 'string' ? DefaultType.text : undefined
   return value instanceof ValueResult ? value.contentType : DefaultType.json
 }
 
-/**
- * Returns the bytes to store. Text is encoded, and bytes are a view of the caller's memory. @throws
- * BAD_REQUEST
- */
+/** Returns the bytes to store. Text is encoded, and bytes are a view of the caller's memory. @throws BAD_REQUEST */
 export function encodeValue(value: Value): Uint8Array {
   if (isPlain(value)) return valueToBytes(value)
   return value instanceof ValueResult ? value.value : valueToBytes(jsonOf(value))
 }
 
 /**
- * Encodes the value that replaces `old`, so that `decodeValue` returns it again. It keeps the content
- * type of `old` if that type can hold it.
+ * Encodes the value that replaces `old`, so that `decodeValue` returns it again. It keeps the
+ * content type of `old` if that type can hold it.
  *
  * @throws BAD_REQUEST
  */

@@ -1,7 +1,7 @@
 /**
  * Checks the values of a bucket with the application's schema. A write stores the schema's output,
- * and a read passes the stored value through the schema again. So a write first makes sure that such
- * a read gives the same output.
+ * and a read passes the stored value through the schema again. So a write first makes sure that
+ * such a read gives the same output.
  *
  * Each check is synchronous if the schema is. It throws or rejects only with a SunwiseError.
  */
@@ -106,8 +106,8 @@ export class ValueSchema {
   }
 
   /**
-   * Checks the result of the function of an update or a merge like `checkWrite`, and adds the fields of
-   * the `replaced` values that the schema has hidden from that function.
+   * Checks the result of the function of an update or a merge like `checkWrite`, and adds the
+   * fields of the `replaced` values that the schema has hidden from that function.
    *
    * @throws as `checkWrite` does
    */

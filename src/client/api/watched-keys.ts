@@ -1,6 +1,7 @@
 /**
- * Turns the events of a server into the differences that an application sees. It remembers the state of
- * each key. So a reset, or a new connection to any node, reports only what has changed meanwhile.
+ * Turns the events of a server into the differences that an application sees. It remembers the
+ * state of each key. So a reset, or a new connection to any node, reports only what has changed
+ * meanwhile.
  */
 import { keyText } from '../../base/bytes.ts'
 import { keyStateOf } from '../../base/key-state.ts'
@@ -23,8 +24,8 @@ export class WatchedKeys {
   }
 
   /**
-   * Returns the changes that follow from an event. A degraded list proves nothing of the keys that it lacks. Only
-   * those that have expired by the wall time `nowMs` are reported.
+   * Returns the changes that follow from an event. A degraded list proves nothing of the keys that
+   * it lacks. Only those that have expired by the wall time `nowMs` are reported.
    */
   take(event: StreamEvent, nowMs = 0): readonly KeyChange[] {
     if (event.type === 'change') return this.#isNew(event) ? [event] : []

@@ -1,5 +1,6 @@
 /**
- * The bodies of `load` frames (bulk-loads.ts). engine/storage/bulk-entries.ts has the entries and the ranges.
+ * The bodies of `load` frames (bulk-loads.ts). engine/storage/bulk-entries.ts has the entries and
+ * the ranges.
  *
  *   router to coordinator    u64 time of the stamp in ms | { u16 partition, u32 size, entries }*
  *   coordinator to replica   u64 id of the load, u32 index of the frame | chunk or commit

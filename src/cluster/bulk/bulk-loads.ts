@@ -1,8 +1,9 @@
 /**
- * Coordinates loads. A **load** writes a sorted page of new keys into an available bucket, as a table
- * on each replica, by the same ingest as a transfer. It takes the steps of a blind put:
+ * Coordinates loads. A **load** writes a sorted page of new keys into an available bucket, as a
+ * table on each replica, by the same ingest as a transfer. It takes the steps of a blind put:
  *
- *   1. One replica of each partition assigns the dots, and stores the keys that it does not hold yet.
+ *   1. One replica of each partition assigns the dots, and stores the keys that it does not hold
+ *      yet.
  *   2. All other replicas, in every site, get those keys with their dots.
  *
  * So a load that fails halfway leaves what failed puts would leave, and exchanges repair that.
@@ -123,8 +124,9 @@ class BulkLoad {
   }
 
   /**
-   * Removes the entries that the first replica has dropped. Its dot set covers them, so they count as
-   * deleted. On another replica, such an entry would first replace the key's value, and then vanish.
+   * Removes the entries that the first replica has dropped. Its dot set covers them, so they count
+   * as deleted. On another replica, such an entry would first replace the key's value, and then
+   * vanish.
    */
   #withoutHeldKeys(span: EntrySpan): EntrySpan {
     const { heldKeys } = this.outcome

@@ -1,6 +1,6 @@
 /**
- * A replica's side of loads (bulk-loads.ts). It passes the chunks to one ingest in each of their shards,
- * and commits these when the coordinator has sent all.
+ * A replica's side of loads (bulk-loads.ts). It passes the chunks to one ingest in each of their
+ * shards, and commits these when the coordinator has sent all.
  */
 import { ByteWriter, keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'

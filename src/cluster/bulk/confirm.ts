@@ -1,17 +1,19 @@
 /**
- * **Confirms** partitions for a scan: finds those in which this node's replica has every write that the
- * replicas of a level had when the call began. That replica alone then shows what a list would show.
+ * **Confirms** partitions for a scan: finds those in which this node's replica has every write that
+ * the replicas of a level had when the call began. That replica alone then shows what a list would
+ * show.
  *
  * Node A asks B for its summaries, and then its own shards. No value is read. A **covers** B if:
  *
  * - the roots of their hash trees are equal, which is usual at rest and rare under writes, or
- * - A has all dots up to the highest that B has seen. A dot set is never ahead of the data, so A has
- *   each of these writes, or what replaced it.
+ * - A has all dots up to the highest that B has seen. A dot set is never ahead of the data, so A
+ *   has each of these writes, or what replaced it.
  *
- * The second rule needs B to know its highest dots. But its dot set may lag: a transfer brings tables
- * without dots, and a restart loses the dot sets that did not fit into the head of a log segment. So B
- * says whether it has watched the partition since it was empty. If not, the rule holds only after an
- * exchange has brought A all of B's data, and until B restarts or resyncs, or the partition moves.
+ * The second rule needs B to know its highest dots. But its dot set may lag: a transfer brings
+ * tables without dots, and a restart loses the dot sets that did not fit into the head of a log
+ * segment. So B says whether it has watched the partition since it was empty. If not, the rule
+ * holds only after an exchange has brought A all of B's data, and until B restarts or resyncs, or
+ * the partition moves.
  */
 import { isSameBytes, noBytes } from '../../base/bytes.ts'
 import type { Clock } from '../../env.ts'

@@ -1,18 +1,20 @@
 /**
- * A **row** is a key with its live values, as a client reads them. Scans return rows, a backup stores
- * them untouched, and a restore sends them back. They name no node, actor or hash seed, so they suit
- * any store. A row is framed like an entry of engine/storage/page-entries.ts. Little-endian, without gaps:
+ * A **row** is a key with its live values, as a client reads them. Scans return rows, a backup
+ * stores them untouched, and a restore sends them back. They name no node, actor or hash seed, so
+ * they suit any store. A row is framed like an entry of engine/storage/page-entries.ts.
+ * Little-endian, without gaps:
  *
  *   page    row*, ascending by partition, and within it by key
  *   row     | size of the key u16 | size of all its values u32 | key | value+, the winner first |
  *   value   | expiry in wall time u64, or 0 | type | size u32 | bytes |
  *   type    | code u8 (model/versions/content-types.ts) |  or  | 1 u8 | size u32 | ASCII |
  *
- * Only a row of an available bucket can have several values, its siblings. A row of a merging bucket has
- * the counter, set or map that a get returns, and not its state. A row of a strong bucket has no ETag.
+ * Only a row of an available bucket can have several values, its siblings. A row of a merging
+ * bucket has the counter, set or map that a get returns, and not its state. A row of a strong
+ * bucket has no ETag.
  *
- * After any change, raise the version in `rowsContentType` and that of backups. rows.test.ts has the
- * golden vector.
+ * After any change, raise the version in `rowsContentType` and that of backups. rows.test.ts has
+ * the golden vector.
  */
 
 import { AsciiStringCache } from '../../base/ascii-string-cache.ts'

@@ -1,6 +1,7 @@
 /**
- * What a scan has left to read. It names no node, so any node can continue it. Clients make the first
- * cursor themselves, to divide the partitions among nodes. So it is not signed. Little-endian:
+ * What a scan has left to read. It names no node, so any node can continue it. Clients make the
+ * first cursor themselves, to divide the partitions among nodes. So it is not signed.
+ * Little-endian:
  *
  *   | version u8 (1) | window u8 | count u16 | partition u16 ... | size u32 | after | size u32 | token |
  */

@@ -139,9 +139,7 @@ export function receiptOf(read: ReplicaSetRead, pages: readonly ReplicaPage[]): 
   return { acks: nodes.length, replicas: read.nodes.length, degraded, durable, epoch, nodes, repaired: 0 }
 }
 
-/**
- * Returns the receipt with fewer acks. It is durable only if both are, and degraded if either is.
- */
+/** Returns the receipt with fewer acks. It is durable only if both are, and degraded if either is. */
 export function leastReceipt(a: Receipt, b: Receipt): Receipt {
   const least = b.acks < a.acks ? b : a
   const durable = a.durable && b.durable

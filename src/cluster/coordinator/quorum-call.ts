@@ -24,8 +24,8 @@
  *     onTooFew    the level cannot be met, and waiting would not help
  *     fail        ends the call with an error
  *
- * A replica may respond before the call to it returns (engine/frames/operation.ts). So any method that
- * asks one may end the operation.
+ * A replica may respond before the call to it returns (engine/frames/operation.ts). So any method
+ * that asks one may end the operation.
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
@@ -57,9 +57,7 @@ export abstract class QuorumCall extends Operation {
    * `idle`: a subclass runs another step, which enforces the deadline itself.
    */
   #phase: 'postponed' | 'calling' | 'idle' = 'idle'
-  /**
-   * The error to report if the call fails: the most informative one that a replica has returned.
-   */
+  /** The error to report if the call fails: the most informative one that a replica has returned. */
   #failure: SunwiseError | undefined = undefined
   /** By position: when the replica was asked. */
   readonly #askedMs: number[] = []

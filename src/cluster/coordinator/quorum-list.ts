@@ -19,8 +19,9 @@
  *
  * Replicas skip their **dead** (deleted or expired) keys, and send only their number. A key that no
  * replica sends is dead or missing on all, so its merged state is dead too. But say A sends a key,
- * and B, which has skipped some, does not. Then either A has missed a delete, or B a write. The list
- * continues from that key, and for a while the replicas also send their dead keys, which decide it.
+ * and B, which has skipped some, does not. Then either A has missed a delete, or B a write. The
+ * list continues from that key, and for a while the replicas also send their dead keys, which
+ * decide it.
  *
  * Lists repair nothing. So a list shows the merged state of R replicas, like a read. But
  * after a write that reached too few replicas, a later list may lack a key that an earlier one
@@ -113,10 +114,7 @@ export type QuorumListOptions = {
 export type ListRules = {
   /** The replicas that count. Default: those of the level. */
   readonly scope?: ScopeKind
-  /**
-   * For records whose versions do not show whether the key exists: returns its values, or undefined
-   * if malformed.
-   */
+  /** For records whose versions do not show whether the key exists: returns its values, or undefined if malformed. */
   readonly valuesOf?: (record: KeyRecord, nowMs: number) => readonly Pick<Version, 'value'>[] | undefined
 }
 
@@ -192,15 +190,13 @@ type List = {
  * keys match most prefixes, and a later page shows that many do.
  */
 const firstWindow = 64
-/**
- * Maximum keys in a response that is merged with others. Merging them takes about a millisecond.
- */
+/** Maximum keys in a response that is merged with others. Merging them takes about a millisecond. */
 const keysPerRequest = 256
 /** Maximum size of the responses to requests that are sent together. */
 const requestBytesMax = 1024 * 1024
 /**
- * Maximum number of dead keys that a page merges, and that its replicas skip. Then it ends, possibly
- * without a key, and its cursor continues the list.
+ * Maximum number of dead keys that a page merges, and that its replicas skip. Then it ends,
+ * possibly without a key, and its cursor continues the list.
  */
 const deadKeysMax = 4096
 const skippedKeysMax = 65_536

@@ -13,8 +13,9 @@
  * record, and the others only for their digests. A replica whose digest differs is asked again, for
  * its record.
  *
- * With `byDots`, a replica that has the key only in a table need not read it (model/versions/dot-bounds.ts).
- * It compares its dot bounds with those of the pre-read, or sends them instead of its digest.
+ * With `byDots`, a replica that has the key only in a table need not read it
+ * (model/versions/dot-bounds.ts). It compares its dot bounds with those of the pre-read, or sends
+ * them instead of its digest.
  */
 
 import { assert } from '../../base/assert.ts'
@@ -300,17 +301,12 @@ export class QuorumRead extends QuorumCall {
     this.callReplicas()
   }
 
-  /**
-   * Returns the record that these replicas agree on, or undefined if the router has already read
-   * it.
-   */
+  /** Returns the record that these replicas agree on, or undefined if the router has already read it. */
   protected agreedBy(acks: number): ResponseFrame | undefined {
     return this.#isPreRead ? undefined : this.#records[firstPosition(this.#held & acks)]
   }
 
-  /**
-   * Returns the record of a replica, which may have responded only that it has the same as another.
-   */
+  /** Returns the record of a replica, which may have responded only that it has the same as another. */
   protected responseAt(position: number): ResponseFrame {
     const holder = hasPosition(this.#held, position) ? position : firstPosition(this.#held & this.#sameAs(position))
     return this.#records[holder]!
@@ -321,10 +317,7 @@ export class QuorumRead extends QuorumCall {
     return this.#digests.subarray(2 * position, 2 * position + 2)
   }
 
-  /**
-   * Responds to the router. Without a `record`, the flag `same` tells it to use the record that it
-   * has read itself.
-   */
+  /** Responds to the router. Without a `record`, the flag `same` tells it to use the record that it has read itself. */
   protected respondWith(record: ResponseFrame | undefined, acks: number): void {
     const { plan } = this.quorum
     const receipt = plan.receiptOf(plan.readers, acks, this.votes.durable, this.quorum.isDegraded(acks))
@@ -344,9 +337,7 @@ export class QuorumRead extends QuorumCall {
     return true
   }
 
-  /**
-   * Waits for the record of one more replica. If none is left, or it is slow, calls `reconcile`.
-   */
+  /** Waits for the record of one more replica. If none is left, or it is slow, calls `reconcile`. */
   protected awaitAnother(): void {
     // Under load, the next response takes about as long as those so far. Wait for at most a quarter
     // of the remaining time, because `reconcile` may need further calls.
@@ -364,10 +355,7 @@ export class QuorumRead extends QuorumCall {
     this.askNext()
   }
 
-  /**
-   * Joins the records of all acks, and writes the join into `result`. Fails the read if one is
-   * malformed.
-   */
+  /** Joins the records of all acks, and writes the join into `result`. Fails the read if one is malformed. */
   protected merge(): MergedRecords | undefined {
     const { actors } = this.parts
     const isInTerm = this.frame.has(RequestFlag.inTerm)

@@ -62,8 +62,8 @@ export class QuorumTracker {
   }
 
   /**
-   * Whether the replica plan is too old to be used. A request carries this node's current epoch, so the
-   * replica cannot tell that an outdated replica plan has chosen it.
+   * Whether the replica plan is too old to be used. A request carries this node's current epoch, so
+   * the replica cannot tell that an outdated replica plan has chosen it.
    */
   get isOutdated(): boolean {
     return this.#plan.epoch < this.#parts.replicaPlans.minEpochOf(this.#frame.partition)
@@ -92,9 +92,7 @@ export class QuorumTracker {
     return this.#parts.replicas.of(this.#nodes[position]!)
   }
 
-  /**
-   * Sets the groups and the level that the call must meet, and resets the votes. `poll` follows.
-   */
+  /** Sets the groups and the level that the call must meet, and resets the votes. `poll` follows. */
   select(plan: ReplicaPlan, groups: readonly number[], level: number, excluded = noNodes): void {
     this.#plan = plan
     this.#nodes = plan.nodes
@@ -110,8 +108,8 @@ export class QuorumTracker {
   }
 
   /**
-   * Switches to the write groups of the current replica plan. All nodes keep their positions and votes.
-   * Returns false if a mask cannot hold the replicas of both replica plans.
+   * Switches to the write groups of the current replica plan. All nodes keep their positions and
+   * votes. Returns false if a mask cannot hold the replicas of both replica plans.
    */
   followTopology(): boolean {
     const plan = this.currentRoute
@@ -157,9 +155,7 @@ export class QuorumTracker {
     return hasChanged
   }
 
-  /**
-   * Like `refresh`, but returns whether the groups have changed at any time since the last poll.
-   */
+  /** Like `refresh`, but returns whether the groups have changed at any time since the last poll. */
   poll(counted = this.#votes.acks): boolean {
     this.refresh(counted)
     const hasRegrouped = this.#hasRegrouped
@@ -167,9 +163,7 @@ export class QuorumTracker {
     return hasRegrouped
   }
 
-  /**
-   * Records the failure of a replica as its vote. Returns whether the call must schedule a retry.
-   */
+  /** Records the failure of a replica as its vote. Returns whether the call must schedule a retry. */
   recordFailure(failure: SunwiseError, position: number, mayRetry: boolean): boolean {
     const isAlive = this.#parts.replicaMap().isAlive(this.#nodes[position]!)
     if (failure.code === 'RESYNCING') this.#votes.markResyncing(position)

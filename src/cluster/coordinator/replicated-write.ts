@@ -313,10 +313,7 @@ export class ReplicatedWrite<Owner extends WriteOwner> extends QuorumCall {
     this.quorum.replicaAt(position).submit(this.frame, handler, 0)
   }
 
-  /**
-   * Starts over only after all replicas have refused, because each further call may make a
-   * duplicate.
-   */
+  /** Starts over only after all replicas have refused, because each further call may make a duplicate. */
   protected override retry(nowMs: number): void {
     if (this.votes.waiting !== 0) return
     this.#stopAssigning()

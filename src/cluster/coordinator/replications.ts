@@ -46,10 +46,7 @@ import { Fallbacks } from './fallbacks.ts'
 import { QuorumTracker } from './quorum-tracker.ts'
 import { Votes } from './votes.ts'
 
-/**
- * Replicas that are silent for this long get hints, and are not waited for if the level is met
- * without them.
- */
+/** Replicas that are silent for this long get hints, and are not waited for if the level is met without them. */
 const lateMs = 1000
 /** Memory for the records that this node relays: as much as four senders may have in flight. */
 const relayBytesMax = 4 * RepairLimits.siteBytesPendingMax
@@ -74,9 +71,7 @@ class Replication extends Operation {
   /** The time of a checked write's stamp. */
   stampUs = 0
 
-  /**
-   * The replicas that must get the record, and those of them for which this node has stored a hint.
-   */
+  /** The replicas that must get the record, and those of them for which this node has stored a hint. */
   #writers = 0
   #hinted = 0
   /** Whether `lateMs` have passed. */
@@ -120,10 +115,7 @@ class Replication extends Operation {
     this.#result.release()
   }
 
-  /**
-   * Sends the record to each replica as soon as it can be reached, whether the level needs it or
-   * not.
-   */
+  /** Sends the record to each replica as soon as it can be reached, whether the level needs it or not. */
   #advance(): void {
     const { wanted, level, health } = this.#quorum
     // Skip replicas with stalled disks while the others can meet the level. Otherwise every write
@@ -244,10 +236,7 @@ class Replication extends Operation {
     this.count()
   }
 
-  /**
-   * Asks a fallback for each replica that is gone. Says whether the response must still wait for
-   * one.
-   */
+  /** Asks a fallback for each replica that is gone. Says whether the response must still wait for one. */
   #askFallbacks(): 'waits' | 'done' {
     const { clock, replicaMap, replicas } = this.#parts
     const nowMs = clock.monotonicMs()

@@ -11,13 +11,13 @@
  * cannot reach its cluster cannot found a second one either.
  *
  * A silent founder may have succeeded. So a vote binds until the founder itself says that it has no
- * cluster, also across a restart (member/lifecycle/founder-vote.ts). If it is lost before any node learns the
- * outcome, its voters need empty directories. They have no data yet.
+ * cluster, also across a restart (member/lifecycle/founder-vote.ts). If it is lost before any node
+ * learns the outcome, its voters need empty directories. They have no data yet.
  *
  * The nodes that voted for the founder are members of its cluster from the first epoch on. No data
- * has to move to them. They learn of the cluster like any other node: by querying. For `voteMs` they
- * join no other cluster. A node that restarts before it knows the cluster counts as a member that
- * lost its disk. The other nodes join later.
+ * has to move to them. They learn of the cluster like any other node: by querying. For `voteMs`
+ * they join no other cluster. A node that restarts before it knows the cluster counts as a member
+ * that lost its disk. The other nodes join later.
  *
  * The object has no thread, clock or socket of its own: `receive` and `tick` drive it.
  */

@@ -98,10 +98,7 @@ export type GossipMember = {
 export type MembershipOptions = {
   readonly nodeId: string
   readonly address: string
-  /**
-   * This node's incarnation. Must be above every earlier incarnation of this node. `refuted`
-   * reports new ones.
-   */
+  /** This node's incarnation. Must be above every earlier incarnation of this node. `refuted` reports new ones. */
   readonly incarnation: number
   readonly random: Random
   readonly nowMs: number
@@ -112,15 +109,9 @@ export type MembershipOptions = {
   changed?(member: GossipMember, before: MemberState | undefined): void
   /** Called with a new incarnation of this node, which must be stored. */
   refuted?(incarnation: number): void
-  /**
-   * Whether to keep a member that is down, because it is still in this node's topology. Default:
-   * always.
-   */
+  /** Whether to keep a member that is down, because it is still in this node's topology. Default: always. */
   isWanted?(nodeId: string): boolean
-  /**
-   * Returns the addresses of all nodes that should be members, by node id. This node may be
-   * included.
-   */
+  /** Returns the addresses of all nodes that should be members, by node id. This node may be included. */
   readonly expected?: (() => ReadonlyMap<string, string>) | undefined
 }
 
@@ -145,9 +136,7 @@ type Probe = {
   readonly sequence: number
   indirectAtMs: number
   endMs: number
-  /**
-   * Members that were asked to ping the target, and how many of them reported that it is silent.
-   */
+  /** Members that were asked to ping the target, and how many of them reported that it is silent. */
   helperCount: number
   nacks: number
 }
@@ -481,10 +470,7 @@ export class Membership {
     this.#onSuspicion(target, { ...this.#updateOf(target), state: 'suspect' }, nowMs)
   }
 
-  /**
-   * Handles the response to a ping. If another member requested the ping, the response is
-   * forwarded.
-   */
+  /** Handles the response to a ping. If another member requested the ping, the response is forwarded. */
   #acknowledged(sequence: number): void {
     const relay = this.#relays.get(sequence)
     if (relay !== undefined) {

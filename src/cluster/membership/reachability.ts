@@ -40,10 +40,7 @@ const slowMs = 250
 const pongMs = 150
 /** Further time that a member in another site gets. It covers a round trip between continents. */
 const linkMs = 400
-/**
- * Time for which a slow response is remembered. On a slow link, each idle ping is slow again and
- * renews the memory.
- */
+/** Time for which a slow response is remembered. On a slow link, each idle ping is slow again and renews the memory. */
 const slowMemoryMs = 3000
 /** Time without a response after which an idle member is pinged. */
 const idleMs = 1000

@@ -1,6 +1,7 @@
 /**
- * Knows which members have a disk that hangs or is very slow (engine/storage/disk-health.ts). Such a node
- * still responds to pings, so reachability.ts cannot tell. A shard that hangs counts as such a disk.
+ * Knows which members have a disk that hangs or is very slow (engine/storage/disk-health.ts). Such
+ * a node still responds to pings, so reachability.ts cannot tell. A shard that hangs counts as such
+ * a disk.
  *
  * A node repeats a notification to all members while its disk is stalled. A notification expires,
  * so neither a lost message nor a restart leaves a node marked. Notifications only change which

@@ -35,10 +35,7 @@ export function confirmationsWanted(members: number, { suspicionMultiplier }: Su
   return members - 2 < wanted ? 0 : wanted
 }
 
-/**
- * Returns the milliseconds from the start of a suspicion to its end, with `confirmations` by others
- * so far.
- */
+/** Returns the milliseconds from the start of a suspicion to its end, with `confirmations` by others so far. */
 export function suspicionMs(members: number, confirmations: number, parameters: SuspicionParameters): number {
   const { suspicionMultiplier, probeIntervalMs } = parameters
   const grown = suspicionMultiplier * Math.max(1, Math.log10(Math.max(1, members))) * probeIntervalMs

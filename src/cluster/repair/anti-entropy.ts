@@ -11,8 +11,8 @@
  *     at the end: join the peer's dot set, as it was when its root was read
  *
  * With each request, both sides also merge what either knows to be on all replicas
- * (model/versions/stability.ts). A tree leaves out the deletes among those writes, so the trees of equal
- * replicas would differ if one side knew more.
+ * (model/versions/stability.ts). A tree leaves out the deletes among those writes, so the trees of
+ * equal replicas would differ if one side knew more.
  *
  * Traffic grows with the difference, not with the data. An exchange repairs all that it finds,
  * unless a transfer will bring it. The last step lets this node's dot set cover dots that never
@@ -85,9 +85,7 @@ export type ComparedPartitions = {
   replicaOf(partition: number): PartitionReplica
 }
 
-/**
- * Enough concurrent searches to hide the waiting times of each. Each may hold 2 MiB of listed keys.
- */
+/** Enough concurrent searches to hide the waiting times of each. Each may hold 2 MiB of listed keys. */
 const searchesMax = { urgent: 16, routine: 4 }
 /** Interval at which dirty and wanted pairs are checked, and the delay after an exchange failed. */
 const urgentPauseMs = 100
@@ -111,15 +109,9 @@ export class AntiEntropy {
   #isDirtyFirst = true
   /** When a pair whose exchange failed may try again. */
   readonly #retryAtMs = new Map<string, number>()
-  /**
-   * Pairs that get a routine exchange once their partition is free, the oldest first. Each is
-   * listed once.
-   */
+  /** Pairs that get a routine exchange once their partition is free, the oldest first. Each is listed once. */
   readonly #due = new Map<string, Pair>()
-  /**
-   * Counters of exchanges that ended, that left something out and that found differences, and of
-   * repaired keys.
-   */
+  /** Counters of exchanges that ended, that left something out and that found differences, and of repaired keys. */
   ended = 0
   partial = 0
   differing = 0
@@ -271,9 +263,7 @@ export class AntiEntropy {
     if (exchange !== undefined) exchange.isUrgent = true
   }
 
-  /**
-   * Returns the live peers that the partition may be compared with next, for its move or hand-over.
-   */
+  /** Returns the live peers that the partition may be compared with next, for its move or hand-over. */
   #peersFor({ partition, work, since, isHandingOver }: WantedPartition): string[] {
     const { tracker } = this.#options
     const isCompared = (peer: string): boolean => tracker.exchangedIn(partition, peer, isHandingOver) >= since

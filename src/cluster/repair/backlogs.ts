@@ -33,16 +33,11 @@ export type BacklogsOptions = {
 export type PartitionRepairStatus = RepairStatus & Pair
 
 type Count = Pick<RepairBacklog, 'kind' | 'target' | 'left' | 'blocked' | 'waitsFor'>
-/**
- * `steady`: the last time that the backlog grew, paused or was blocked. The rate counts from there.
- */
+/** `steady`: the last time that the backlog grew, paused or was blocked. The rate counts from there. */
 type Tracked = RepairBacklog & { readonly steady: { readonly atMs: number; readonly left: number } }
 
 const countIntervalMs = 1_000
-/**
- * Hints are logged only once they have waited this long. Under load, a few hints come and go all
- * the time.
- */
+/** Hints are logged only once they have waited this long. Under load, a few hints come and go all the time. */
 const loggedHintsMsMin = 5_000
 /** An estimate needs steady progress for this time, and over this share of the work. */
 const estimateAfter = { ms: 5_000, share: 0.1 }

@@ -48,9 +48,7 @@ export type ExchangeParts = {
   /** Whether a bucket with this id existed and was deleted. */
   readonly isRetiredBucket: (id: number) => boolean
   readonly durability: Durability
-  /**
-   * Called when many keys differ. Returns true if a transfer brings them, which ends the exchange.
-   */
+  /** Called when many keys differ. Returns true if a transfer brings them, which ends the exchange. */
   readonly leaveToTransfer: (partition: number, peer: string) => boolean
 }
 
@@ -58,13 +56,9 @@ export type ExchangeOptions = ExchangeParts & {
   readonly actors: ActorRegistry
   /** Number of keys that all exchanges with the same `window` are repairing. */
   readonly underWay: { keys: number }
-  /**
-   * Limits `underWay.keys`. Each exchange may always repair one key, so that none waits for others.
-   */
+  /** Limits `underWay.keys`. Each exchange may always repair one key, so that none waits for others. */
   readonly window: Pick<RepairWindow, 'size' | 'record'>
-  /**
-   * Whether the peer is in another site. It may then relay the keys to the other replicas there.
-   */
+  /** Whether the peer is in another site. It may then relay the keys to the other replicas there. */
   readonly isToOtherSite?: boolean
   /** Called when this node has lost data of the partition, before anything is compared. */
   readonly resyncing: (exchange: ReplicaExchange) => void

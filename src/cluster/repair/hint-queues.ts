@@ -100,8 +100,8 @@ export class HintQueues {
   }
 
   /**
-   * Adds a hint, or updates the `present` one from `find` and advances its revision. Returns undefined
-   * if there is no space.
+   * Adds a hint, or updates the `present` one from `find` and advances its revision. Returns
+   * undefined if there is no space.
    */
   put(present: Hint | undefined, about: HintKey, setBytes: number, latestMs: number): Hint | undefined {
     const growth = present === undefined ? hintBytes(about, setBytes) : Math.max(0, setBytes - present.setBytes)

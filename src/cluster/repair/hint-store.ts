@@ -1,7 +1,7 @@
 /**
  * Hinted handoff (Dynamo, section 4.6): stores the writes that a replica missed until they are
- * delivered. Each hint is a record in a shard of this node (engine/shard/hint-record.ts), so it survives a
- * restart. Memory holds only its target and key (hint-queues.ts).
+ * delivered. Each hint is a record in a shard of this node (engine/shard/hint-record.ts), so it
+ * survives a restart. Memory holds only its target and key (hint-queues.ts).
  *
  * There are two kinds. If this node is a replica of the key, its own hint names only the key, and
  * delivery sends the key's current versions. If this node is a **fallback**, which keeps a copy in
@@ -223,7 +223,8 @@ export class HintStore implements HintSink {
   ): void {
     // A site's hint is sent to a replica that has the write (../site-links.ts). If that is this
     // node and the set cannot be stored, a hint that names only the key is enough. That cannot
-    // fail, so the caller gets no error. A replica plan's `self` is 0 if this node is not a replica.
+    // fail, so the caller gets no error. A replica plan's `self` is 0 if this node is not a
+    // replica.
     const isHeld =
       siteOfTarget(target) !== undefined && this.#options.replicaPlans.of(partitionOfKey(key), 'site').self !== 0
     this.#store({ target, bucketId, key }, set, durability, (error, isDurable) => {
@@ -355,8 +356,9 @@ export class HintStore implements HintSink {
       replicas.of(node).merge({ ...this.#mergeOf(hint, bucket, data.set), isRelayed }, call, (error, response) => {
         if (response !== undefined) {
           window.grow()
-          // The relay reached less than a majority of its site. If it failed now, the other replicas
-          // there would lack the write, and this hint would be gone. So an exchange must confirm it.
+          // The relay reached less than a majority of its site. If it failed now, the other
+          // replicas there would lack the write, and this hint would be gone. So an exchange must
+          // confirm it.
           if (response.isDegraded === true) this.#markDirty(hint)
           // If the hint stays because of a newer write, the target now lacks only writes from after
           // the read. Without this, the reported lag of a busy key would grow forever.
@@ -542,9 +544,7 @@ export class HintStore implements HintSink {
     if (this.#hints.isHalfEmpty) this.#loader.resumeLoading()
   }
 
-  /**
-   * Marks the hint's partition dirty for its target, so that an exchange soon repairs the write.
-   */
+  /** Marks the hint's partition dirty for its target, so that an exchange soon repairs the write. */
   #markDirty({ target, key, sinceMs }: Hint): void {
     const partition = partitionOfKey(key)
     for (const node of this.#nodesOf(target, partition)) {
@@ -556,9 +556,7 @@ export class HintStore implements HintSink {
 
   // Find the nodes behind a target.
 
-  /**
-   * Returns the replicas of a partition in the site that a target names. Undefined if it has none.
-   */
+  /** Returns the replicas of a partition in the site that a target names. Undefined if it has none. */
   #siteOf(target: string, partition: number): SiteReplicas | undefined {
     return this.#options.replicaPlans.of(partition, 'site').otherSites.find((site) => site.target === target)
   }

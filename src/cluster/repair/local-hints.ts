@@ -1,7 +1,7 @@
 /**
  * Stores, reads, lists and deletes the records of hints in this node's shards
- * (engine/shard/hint-record.ts). Each method sends one request frame to a shard. hint-store.ts decides
- * which hints exist, and when they are delivered.
+ * (engine/shard/hint-record.ts). Each method sends one request frame to a shard. hint-store.ts
+ * decides which hints exist, and when they are delivered.
  */
 
 import { noBytes, wordViewOf } from '../../base/bytes.ts'
@@ -49,9 +49,7 @@ export class LocalHints {
     this.#clock = clock
   }
 
-  /**
-   * Stores a hint with the requested durability. If it has a record already, merges `set` into it.
-   */
+  /** Stores a hint with the requested durability. If it has a record already, merges `set` into it. */
   keep(
     hint: HintKey,
     set: Uint8Array | undefined,

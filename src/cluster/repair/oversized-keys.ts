@@ -26,9 +26,7 @@ export class OversizedKeys {
     this.#refusedMs.set(partition, this.#options.clock.monotonicMs())
   }
 
-  /**
-   * Counts the partitions that have not received all data of the other replicas since a refusal.
-   */
+  /** Counts the partitions that have not received all data of the other replicas since a refusal. */
   countPartitions(): number {
     const { tracker, othersOf } = this.#options
     for (const [partition, refusedMs] of this.#refusedMs) {

@@ -14,7 +14,8 @@ export function chunksOf(page: StoredPage, partitions: readonly number[], crc32:
   const { entries, checksum, covered } = page
   if (checksum === undefined || covered < 1 || covered > partitions.length) return undefined
   // In a large transfer, most pages have only one partition. Such a page is passed on with its
-  // checksum, which a job thread verifies (engine/storage/tables/ingest.ts). That spares the node thread.
+  // checksum, which a job thread verifies (engine/storage/tables/ingest.ts). That spares the node
+  // thread.
   if (covered === 1) return entries.length === 0 ? [] : [{ partition: partitions[0]!, entries, checksum }]
   if (crc32(entries, 0, entries.length) !== checksum) return undefined
   const reader = new EntryReader(entries)

@@ -85,9 +85,7 @@ export type WantedPartition = {
   readonly isHandingOver: boolean
 }
 
-/**
- * A complete exchange with a peer: the epoch in which it began, and whether the peer was complete.
- */
+/** A complete exchange with a peer: the epoch in which it began, and whether the peer was complete. */
 type Source = { readonly epoch: number; readonly isComplete: boolean }
 
 export class PartitionReplica {
@@ -125,9 +123,7 @@ export class PartitionReplica {
     this.#inputs = inputs
   }
 
-  /**
-   * The current state. Checks for a resync first, because the shard starts it from another thread.
-   */
+  /** The current state. Checks for a resync first, because the shard starts it from another thread. */
   get state(): ReplicaState {
     if (!this.isHeld) return this.#state
     const lacksData = this.#isNew || this.isResyncing
@@ -224,10 +220,7 @@ export class PartitionReplica {
     this.#handOverSince(this.#topology.epoch)
   }
 
-  /**
-   * Makes the next `adopt` request a new track command, because the shard restarted or its files
-   * are old.
-   */
+  /** Makes the next `adopt` request a new track command, because the shard restarted or its files are old. */
   invalidateDotSet(): void {
     if (this.isTracked) this.#tracked = 'stale'
   }
@@ -265,10 +258,7 @@ export class PartitionReplica {
     return (this.isAlone || this.#state === 'empty') && this.isResyncing
   }
 
-  /**
-   * Records the generation of the shard's resync. Returns true if it is new: the resync starts
-   * over.
-   */
+  /** Records the generation of the shard's resync. Returns true if it is new: the resync starts over. */
   beginResync(generation: number): boolean {
     if (this.#resync?.generation === generation) return false
     this.#resync = { generation, sources: new Map() }

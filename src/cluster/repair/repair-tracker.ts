@@ -28,10 +28,7 @@ export type RepairStatus = {
 
 type Entry = {
   equalAsOfMs: number | undefined
-  /**
-   * Monotonic start time of the last exchange that received all of the peer's data.
-   * -1: none.
-   */
+  /** Monotonic start time of the last exchange that received all of the peer's data. -1: none. */
   receivedMs: number
   /**
    * Start epochs of the last exchange that received all of the peer's data (`receivedIn`), and of
@@ -47,10 +44,7 @@ type Entry = {
    */
   missed: number
   dirtiedAt: number
-  /**
-   * Monotonic time of the oldest write that the peer may lack and that has no hint. Infinite: none
-   * is known.
-   */
+  /** Monotonic time of the oldest write that the peer may lack and that has no hint. Infinite: none is known. */
   lacksSinceMs: number
 }
 
@@ -136,9 +130,7 @@ export class RepairTracker {
     return { partition, peer, epoch, number: ++this.#number, asOfMs, monotonicMs }
   }
 
-  /**
-   * Records an exchange that was complete in one direction only. `isSent`: from here to the peer.
-   */
+  /** Records an exchange that was complete in one direction only. `isSent`: from here to the peer. */
   oneWay({ partition, peer, epoch, monotonicMs }: Begun, isSent: boolean): void {
     const entry = this.#entryOf(partition, peer)
     if (isSent) {
@@ -183,18 +175,12 @@ export class RepairTracker {
     this.#dirtyPairs.delete(name)
   }
 
-  /**
-   * Returns whether an exchange that began at `monotonicMs` or later brought all data of the peer
-   * here.
-   */
+  /** Returns whether an exchange that began at `monotonicMs` or later brought all data of the peer here. */
   hasReceivedSince(partition: number, peer: string, monotonicMs: number): boolean {
     return (this.#entries.get(partition)?.get(peer)?.receivedMs ?? -1) >= monotonicMs
   }
 
-  /**
-   * Returns since when a peer may lack writes that have no hint, in monotonic time. Infinite: none
-   * is known.
-   */
+  /** Returns since when a peer may lack writes that have no hint, in monotonic time. Infinite: none is known. */
   lacksSinceMs(partition: number, peer: string): number {
     return this.#entries.get(partition)?.get(peer)?.lacksSinceMs ?? Number.POSITIVE_INFINITY
   }

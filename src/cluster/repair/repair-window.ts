@@ -34,9 +34,9 @@ export class RepairWindow {
   }
 
   /**
-   * Widens the window after a hint was delivered: by an eighth per round trip, and faster while it is
-   * tiny or leads to another site. With the pace of `record`, all nodes together would flood a node
-   * that has just returned.
+   * Widens the window after a hint was delivered: by an eighth per round trip, and faster while it
+   * is tiny or leads to another site. With the pace of `record`, all nodes together would flood a
+   * node that has just returned.
    */
   grow(): void {
     const keys = Math.min(this.#keysMax, repairWindowBytes / this.#bytesPerKey)

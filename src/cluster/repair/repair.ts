@@ -1,6 +1,6 @@
 /**
- * Composes the parts of a member (member/member.ts) that make replicas equal in the background: hints,
- * exchanges of hash trees, transfers and moves of partitions, and stability rounds.
+ * Composes the parts of a member (member/member.ts) that make replicas equal in the background:
+ * hints, exchanges of hash trees, transfers and moves of partitions, and stability rounds.
  */
 import { wallClockOf } from '../../cluster/time/store-clock.ts'
 import { MoveDriver } from '../../cluster/topology/move-driver.ts'

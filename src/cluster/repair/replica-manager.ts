@@ -115,10 +115,7 @@ export class ReplicaManager implements ComparedPartitions {
     this.leftOver = this.#replicas.filter((each) => !each.isHeld && each.state !== 'empty')
   }
 
-  /**
-   * Tells the shards again which partitions have replicas elsewhere, for example after they
-   * restart.
-   */
+  /** Tells the shards again which partitions have replicas elsewhere, for example after they restart. */
   retrack(): void {
     if (this.#topology === undefined) return
     for (const each of this.#replicas) each.invalidateDotSet()

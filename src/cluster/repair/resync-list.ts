@@ -7,8 +7,9 @@
  *
  * The list is a row of the catalog (resync-list-format.ts). It is committed before anything that
  * depends on it, because nodes and shards read it when they start
- * (engine/storage/partitions/shard-partitions.ts). If damaged blocks were removed first and the node then
- * crashed, it would restart with no sign of the loss, and serve the missing keys as deleted.
+ * (engine/storage/partitions/shard-partitions.ts). If damaged blocks were removed first and the
+ * node then crashed, it would restart with no sign of the loss, and serve the missing keys as
+ * deleted.
  */
 import { Limits } from '../../config.ts'
 import type { Catalog, CatalogEdit } from '../../env.ts'
@@ -88,10 +89,7 @@ export class ResyncList {
   }
 }
 
-/**
- * Returns the edit that lists all partitions. Commit it atomically with the edit that
- * records the change of files.
- */
+/** Returns the edit that lists all partitions. Commit it atomically with the edit that records the change of files. */
 export function resyncAllEdit(): CatalogEdit {
   return resyncListEdit(new Set(Array.from({ length: Limits.partitions }, (_, partition) => partition)))
 }

@@ -69,10 +69,7 @@ export type RollbackCheckOptions = {
   readonly calls: Pick<PeerCalls, 'side'>
   readonly localShards: Pick<LocalShards, 'countersOf' | 'recoveredPosition' | 'syncedPosition'>
   readonly hints: () => Pick<HintStore, 'hinted' | 'isLoading'>
-  /**
-   * Returns whether this node may need to exchange data with a member soon, so that it is queried
-   * more often.
-   */
+  /** Returns whether this node may need to exchange data with a member soon, so that it is queried more often. */
   readonly isUrgent: (nodeId: string) => boolean
   /**
    * Returns whether this node lost data that other replicas have not restored yet. The counters
@@ -82,9 +79,7 @@ export type RollbackCheckOptions = {
   readonly send: (nodeId: string, bytes: Uint8Array) => void
   /** Called with the verdicts `current` and `unknown`, each at most once. */
   readonly concluded: (verdict: 'current' | 'unknown') => void
-  /**
-   * Called at most once, with the verdict `old`. `stored` must be called once the loss is durable.
-   */
+  /** Called at most once, with the verdict `old`. `stored` must be called once the loss is durable. */
   readonly rolledBack: (stored: () => void) => void
 }
 

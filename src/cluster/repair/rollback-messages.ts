@@ -24,9 +24,7 @@ const announcementShape = v.object({
   run: u32,
   /** The sender's stored generation, or 0 if none is stored yet. */
   generation: generationShape,
-  /**
-   * Whether the sender has checked the recipient's evidence, which the recipient may then replace.
-   */
+  /** Whether the sender has checked the recipient's evidence, which the recipient may then replace. */
   isChecked: flag,
 })
 export type Announcement = Infer<typeof announcementShape>

@@ -9,8 +9,8 @@
  *     stable, and summarizes again
  *
  * The trees leave out deletes that are **stable**, which means known to be on all replicas
- * (model/versions/stability.ts). So two replicas with the same data can have different roots until they
- * agree on what is stable. The last step runs only for the partitions whose summaries differ.
+ * (model/versions/stability.ts). So two replicas with the same data can have different roots until
+ * they agree on what is stable. The last step runs only for the partitions whose summaries differ.
  */
 import { isSameBytes, noBytes } from '../../base/bytes.ts'
 import type { Summary, SummaryRequest } from '../replica/partition-messages.ts'

@@ -53,9 +53,7 @@ export class RunHistory {
     this.#generation = this.#earlier.at(-1)?.generation ?? 0
   }
 
-  /**
-   * Records the log position at which the previous run ended. Call it once, before other methods.
-   */
+  /** Records the log position at which the previous run ended. Call it once, before other methods. */
   endPrevious(position: number): void {
     const previous = this.#earlier.at(-1)
     if (previous !== undefined) this.#earlier = this.#earlier.with(-1, { ...previous, position })

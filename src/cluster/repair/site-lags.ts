@@ -37,9 +37,7 @@ export type SiteLagsOptions = {
 
 export class SiteLags {
   readonly #options: SiteLagsOptions
-  /**
-   * When this process started. Undefined once the partitions with data of earlier runs are marked.
-   */
+  /** When this process started. Undefined once the partitions with data of earlier runs are marked. */
   #startedMs: number | undefined
   /** The members that were alive at the last tick. */
   readonly #reached = new Set<string>()
@@ -68,10 +66,7 @@ export class SiteLags {
     if (replicaManager.held !== this.#held) this.#followTopology()
   }
 
-  /**
-   * Marks the partitions that another node no longer holds, because it may not have sent all
-   * writes.
-   */
+  /** Marks the partitions that another node no longer holds, because it may not have sent all writes. */
   #followTopology(): void {
     const { replicaMap, replicaManager } = this.#options
     const { members } = replicaMap().topology
@@ -125,9 +120,7 @@ export class SiteLags {
     })
   }
 
-  /**
-   * Returns for each site since when a majority of its replicas may lack a write that has no hint.
-   */
+  /** Returns for each site since when a majority of its replicas may lack a write that has no hint. */
   #oldestDirtyMs(): ReadonlyMap<string, number> {
     const { replicaPlans, tracker } = this.#options
     const oldest = new Map<string, number>()

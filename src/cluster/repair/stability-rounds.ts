@@ -1,6 +1,6 @@
 /**
- * Finds out which writes have reached every replica (model/versions/stability.ts), so that the shards can
- * purge deleted and expired keys. One round covers the next few partitions:
+ * Finds out which writes have reached every replica (model/versions/stability.ts), so that the
+ * shards can purge deleted and expired keys. One round covers the next few partitions:
  *
  *   1. Every replica attests which writes it has on stable storage, in one message per peer.
  *   2. For each partition that all its replicas have attested, the shard learns what is stable.
@@ -85,10 +85,7 @@ export class StabilityRounds {
   /** A sum that changes whenever the node has a reason to be `busy`, as of the last round. */
   #demand = 0
   #activity: 'busy' | 'idle' = 'idle'
-  /**
-   * When the last round ended. Infinite during a round, because `stableOf` needs the rounds in
-   * order.
-   */
+  /** When the last round ended. Infinite during a round, because `stableOf` needs the rounds in order. */
   #endedMs: number
 
   constructor(options: StabilityRoundsOptions) {
@@ -108,10 +105,7 @@ export class StabilityRounds {
     this.#run(partitions)
   }
 
-  /**
-   * Returns the next partitions that have data and whose replicas are all alive, in ascending
-   * order.
-   */
+  /** Returns the next partitions that have data and whose replicas are all alive, in ascending order. */
   #nextPartitions(): number[] {
     const { localShards, holdersOf, isAlive } = this.#options
     const chosen: number[] = []
@@ -194,10 +188,7 @@ export class StabilityRounds {
     if (pending !== undefined && pending === before) this.#reportGaps(partition, attestations, pending)
   }
 
-  /**
-   * Requests an exchange with each peer that is ahead for an actor whose pending dots this node
-   * lacks.
-   */
+  /** Requests an exchange with each peer that is ahead for an actor whose pending dots this node lacks. */
   #reportGaps(partition: number, attestations: Attestations, pending: PendingHorizon): void {
     const { self, onGap } = this.#options
     const own = attestations.get(self)!.vector

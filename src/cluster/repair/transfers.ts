@@ -65,10 +65,7 @@ export type TransfersOptions = {
   readonly durability: Durability
 }
 
-/**
- * A position after a key of a bucket, or at the beginning of the bucket. Buckets with lower ids are
- * complete.
- */
+/** A position after a key of a bucket, or at the beginning of the bucket. Buckets with lower ids are complete. */
 const cursorShape = v.object({ bucketId: u32, after: maybe(bytes(1, Limits.keyBytesMax)) })
 export type TransferCursor = Infer<typeof cursorShape>
 
@@ -107,9 +104,7 @@ type Transfer = {
 /** The transfers that fill one table. */
 type Stream = {
   readonly ingest: ShardIngest
-  /**
-   * The stream's transfers in ascending order of their partitions, which all belong to one shard.
-   */
+  /** The stream's transfers in ascending order of their partitions, which all belong to one shard. */
   readonly transfers: readonly Transfer[]
   /** Index of the transfer that is being fetched. */
   at: number
@@ -315,9 +310,7 @@ export class Transfers {
     return upTo(open.slice(first), isApart).filter(isDue).slice(0, Math.min(share, open[first]!.shareMax))
   }
 
-  /**
-   * Requests the next chunk of a stream. Stores its table if no chunk is left, or its time is up.
-   */
+  /** Requests the next chunk of a stream. Stores its table if no chunk is left, or its time is up. */
   #fetch(stream: Stream): void {
     const { self, replicaMap, clock } = this.#options
     const { transfers, reached, failed } = stream
@@ -529,9 +522,7 @@ function undo({ reached, failed }: Stream, transfer: Transfer): void {
   failed.add(transfer)
 }
 
-/**
- * Whether a chunk advances the cursor. A chunk that ends where it began would be requested forever.
- */
+/** Whether a chunk advances the cursor. A chunk that ends where it began would be requested forever. */
 function isProgress(after: Uint8Array | undefined, end: Uint8Array | undefined): boolean {
   return after === undefined || end === undefined || compareKeys(end, after) > 0
 }

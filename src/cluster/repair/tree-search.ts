@@ -1,8 +1,8 @@
 /**
  * Finds the keys in which two replicas of a partition differ, after their roots have differed.
  *
- *   1. Descends into the nodes whose hashes differ (model/versions/hash-tree.ts). That reads no tables,
- *      once the trees are built.
+ *   1. Descends into the nodes whose hashes differ (model/versions/hash-tree.ts). That reads no
+ *      tables, once the trees are built.
  *   2. Compares the differing leaves again a moment later.
  *   3. Lists the keys of the leaves that still differ, some leaves at a time.
  *
@@ -204,9 +204,7 @@ export class TreeSearch {
     )
   }
 
-  /**
-   * Sends a request to one of the replicas. If it fails, the search ends instead of calling `done`.
-   */
+  /** Sends a request to one of the replicas. If it fails, the search ends instead of calling `done`. */
   #request(
     replica: Pick<Replica, 'compare'>,
     of: CompareRequest['of'],

@@ -41,10 +41,7 @@ export type LocalShardsOptions = ThreadReadsOptions & {
   /** Returns this thread's reader of a shard. Changes when the shard's memory is replaced. */
   readonly readerOf: (shard: number) => KeyReader
   readonly hashSeed: HashSeed
-  /**
-   * Returns whether a partition lost its data here and its shard does not know this yet. Default:
-   * none did.
-   */
+  /** Returns whether a partition lost its data here and its shard does not know this yet. Default: none did. */
   readonly isResyncPending?: (partition: number) => boolean
   /** Called when a request is refused because its partition is resyncing. */
   readonly refused?: (partition: number) => void
@@ -109,9 +106,7 @@ export class LocalShards implements Service {
     this.#touched[partition] = 1
   }
 
-  /**
-   * Returns the ids of the pending requests, so that the caller can check later which have ended.
-   */
+  /** Returns the ids of the pending requests, so that the caller can check later which have ended. */
   underWay(): ReadonlySet<number> {
     return new Set(this.#calls.ids())
   }
@@ -227,9 +222,10 @@ export class LocalShards implements Service {
   }
 
   /**
-   * Returns the next keys of partitions with their version sets (engine/shard/list-codec.ts). Always
-   * covers the first partition. Later ones are included as long as they fit and have lost no data.
-   * One shard continues where the previous one ended, so that another node needs only one request.
+   * Returns the next keys of partitions with their version sets (engine/shard/list-codec.ts).
+   * Always covers the first partition. Later ones are included as long as they fit and have lost no
+   * data. One shard continues where the previous one ended, so that another node needs only one
+   * request.
    */
   list(request: ReplicaListRequest, timeoutMs: number, done: Callback<StoredPage>): void {
     const { clock } = this.#options
@@ -351,9 +347,7 @@ export class LocalShards implements Service {
     shards.commit(shard)
   }
 
-  /**
-   * Sum of the log positions at which the shards' recoveries ended. Undefined while one is down.
-   */
+  /** Sum of the log positions at which the shards' recoveries ended. Undefined while one is down. */
   get recoveredPosition(): number | undefined {
     const { shards, readerOf } = this.#options
     const readers = Array.from({ length: shards.count }, (_, shard) => readerOf(shard))

@@ -125,10 +125,7 @@ export class OwnTrees {
     })
   }
 
-  /**
-   * Returns the hashes of the children of tree nodes. If the tree is not ready, runs one build step
-   * and asks again.
-   */
+  /** Returns the hashes of the children of tree nodes. If the tree is not ready, runs one build step and asks again. */
   #children(partition: number, nodes: Uint8Array, timeoutMs: number, done: Callback<Uint8Array>): void {
     this.#shards.compare(CompareVerb.children, partition, nodes, timeoutMs, (refusal, hashes) => {
       if (hashes?.length !== 0) return done(refusal, hashes)

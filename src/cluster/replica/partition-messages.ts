@@ -16,10 +16,7 @@ import { pooledBytes } from '../../base/memory/byte-pool.ts'
 import { bytes, flag, type Infer, integer, list, oneOf, text, u32, uint } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 
-/**
- * The first byte. The other messages of the data channel are packets, whose first byte is below
- * 128.
- */
+/** The first byte. The other messages of the data channel are packets, whose first byte is below 128. */
 const version = 133
 /** Maximum number of tree nodes or leaves in one request. Its response is many times larger. */
 export const comparedNodesMax = 1024
@@ -43,8 +40,8 @@ const failureShape = v.object({
 const summaryRequestShape = v.object({
   partition,
   /**
-   * The writes that the caller knows to be **stable**: on all replicas (model/versions/stability.ts). The
-   * replica merges it first.
+   * The writes that the caller knows to be **stable**: on all replicas
+   * (model/versions/stability.ts). The replica merges it first.
    */
   stable: encoded,
   /**
@@ -132,15 +129,9 @@ export type CompareResponse = {
   readonly bootId?: number
 }
 export type AttestResponse = {
-  /**
-   * For each partition the result of `encodeAttested`, or no bytes if the replica cannot say that
-   * now.
-   */
+  /** For each partition the result of `encodeAttested`, or no bytes if the replica cannot say that now. */
   readonly attested: readonly Uint8Array[]
-  /**
-   * The node has handed over all partitions that had moved away from it by this epoch. Only other
-   * nodes set it.
-   */
+  /** The node has handed over all partitions that had moved away from it by this epoch. Only other nodes set it. */
   readonly handedOverEpoch: number
 }
 export type PartitionRequest<Type = string> = Declared<Type & ('summarize' | 'compare' | 'attest')>

@@ -85,10 +85,7 @@ export class PeerNetwork {
     this.#members = new Map(members.map(({ nodeId, address }) => [nodeId, address]))
   }
 
-  /**
-   * Remembers a sender's address, so that it gets responses before it is known as a member. Returns
-   * its id.
-   */
+  /** Remembers a sender's address, so that it gets responses before it is known as a member. Returns its id. */
   remember({ nodeId, address }: Peer): string {
     if (this.#members.has(nodeId)) return nodeId
     this.#nonMembers.delete(nodeId)

@@ -1,8 +1,8 @@
 /**
  * Sends request and response frames to other nodes, in one packet for each peer and turn of the
- * event loop (engine/frames/packet.ts). Passes the responses that come back to their handlers. A request
- * ends with its response, at its deadline, or when the connection to its node is lost. Every error
- * is a `CallError`.
+ * event loop (engine/frames/packet.ts). Passes the responses that come back to their handlers. A
+ * request ends with its response, at its deadline, or when the connection to its node is lost.
+ * Every error is a `CallError`.
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
@@ -19,10 +19,7 @@ import type { Congestion } from './congestion.ts'
 import { type CallError, cannotReach, notAnswered, refusedBy } from './peer-calls.ts'
 import type { ReplicaPlans } from './replica-plan.ts'
 
-/**
- * Calls a function later, at the latest when the thread has handled all that it has received so
- * far.
- */
+/** Calls a function later, at the latest when the thread has handled all that it has received so far. */
 export type Defer = (run: () => void) => void
 
 export type PeerPacketsOptions = {
@@ -60,10 +57,7 @@ type Peer = {
   frames: FrameWriter
   epoch: number
   hasRequests: boolean
-  /**
-   * The id of the first client request in the open packet, or -1. Its round trip is timed
-   * (congestion.ts).
-   */
+  /** The id of the first client request in the open packet, or -1. Its round trip is timed (congestion.ts). */
   timedId: number
   /** The timed requests of earlier packets, and when they were sent. */
   readonly timed: { readonly id: number; readonly sentMs: number }[]
@@ -137,9 +131,7 @@ export class PeerPackets {
     return partitionsOfList(frame).reduce((highest, each) => Math.max(highest, replicaPlans.minEpochOf(each)), 0)
   }
 
-  /**
-   * Returns a handler that sends responses to a node. The token of each is the id of its request.
-   */
+  /** Returns a handler that sends responses to a node. The token of each is the id of its request. */
   responderOf(node: string): Handler {
     return this.#peerOf(node).responder
   }
@@ -157,8 +149,8 @@ export class PeerPackets {
 
   /**
    * Leaves out the message and most details, because they may name the files of this node. Four
-   * kinds of details stay, because the peer uses them: the higher term behind a refusal, the
-   * counts of a missed quorum, how late a request is by this node's clock, and the size of a record.
+   * kinds of details stay, because the peer uses them: the higher term behind a refusal, the counts
+   * of a missed quorum, how late a request is by this node's clock, and the size of a record.
    */
   #failureOf({ code, outcome, extra }: SunwiseError): ResponseFrame {
     const isForPeers = extra !== undefined && ['term', 'needed', 'lateMs', 'recordBytes'].some((name) => name in extra)
@@ -205,9 +197,9 @@ export class PeerPackets {
   }
 
   /**
-   * Fails the requests of a packet that did not fit into the send queue. Tries to send its responses
-   * again, with OVERLOADED in place of those that have a body, so that the peer need not wait until
-   * its deadlines.
+   * Fails the requests of a packet that did not fit into the send queue. Tries to send its
+   * responses again, with OVERLOADED in place of those that have a body, so that the peer need not
+   * wait until its deadlines.
    */
   #onNotSent(peer: Peer, frames: FrameWriter): void {
     const error = cannotReach(peer.node)
@@ -254,8 +246,8 @@ export class PeerPackets {
   }
 
   /**
-   * Fails the requests of a packet that no process has received. The transport returns such a packet
-   * if it could not connect. So the outcome is `none`, even for a write.
+   * Fails the requests of a packet that no process has received. The transport returns such a
+   * packet if it could not connect. So the outcome is `none`, even for a write.
    */
   returned(node: string, packet: ReceivedPacket): void {
     const error = refusedBy(node, { code: 'SHARD_UNAVAILABLE', outcome: 'none' })

@@ -40,9 +40,7 @@ export type PeerRequestServerOptions = {
   /** Runs `load` requests (../bulk/bulk-receiver.ts). */
   readonly bulkLoads: Service
   readonly server: Pick<ReplicaServer, 'bootIdOf'>
-  /**
-   * Called if another node needs a partition that lost data here. Its resync then starts at once.
-   */
+  /** Called if another node needs a partition that lost data here. Its resync then starts at once. */
   readonly repairFirst: (partition: number) => void
   /** Learns of partitions with a key that is too large for this node. */
   readonly oversized?: { record(partition: number): void }
@@ -59,9 +57,7 @@ export type PeerRequestServerOptions = {
  */
 const ignored = new ResponseFrame().create(ResponseFlag.durable, 0)
 
-/**
- * A `replicate` request of a peer. Its bytes stay in the packet, so they are valid only in `begin`.
- */
+/** A `replicate` request of a peer. Its bytes stay in the packet, so they are valid only in `begin`. */
 class PeerMerge extends Operation {
   readonly #options: PeerRequestServerOptions
   peer = ''

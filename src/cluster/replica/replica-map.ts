@@ -1,6 +1,6 @@
 /**
- * Declares `ReplicaMap`, which tells requests which nodes are the replicas of a partition, and which
- * of them this node can reach. topology-replica-map.ts implements it for a cluster, and
+ * Declares `ReplicaMap`, which tells requests which nodes are the replicas of a partition, and
+ * which of them this node can reach. topology-replica-map.ts implements it for a cluster, and
  * ../../buckets/router/standalone.ts for a single node.
  */
 import type { Epochs } from '../../cluster/topology/replica-sets.ts'
@@ -13,9 +13,7 @@ export type ScopeKind = Scope['kind']
 
 const sitePrefix = 'site:'
 
-/**
- * Returns the target of a hint for all replicas of a site. Any other target is the id of a node.
- */
+/** Returns the target of a hint for all replicas of a site. Any other target is the id of a node. */
 export function targetOfSite(site: string): string {
   return sitePrefix + site
 }
@@ -55,15 +53,9 @@ export type ReplicaMap = {
   isSiteAlive(site: string): boolean
   /** Returns whether a node has been unresponsive long enough for requests to degrade. */
   isGone(node: string): boolean
-  /**
-   * Returns whether a node cannot be reached now, but neither it nor its whole site is known to be
-   * down.
-   */
+  /** Returns whether a node cannot be reached now, but neither it nor its whole site is known to be down. */
   isSuspect(node: string): boolean
-  /**
-   * Returns whether the disk of a node hangs or is very slow. Requests use that node only if they
-   * must.
-   */
+  /** Returns whether the disk of a node hangs or is very slow. Requests use that node only if they must. */
   isStalled(node: string): boolean
   /** Returns the epoch in which a partition last changed its replicas, or the stage of its move. */
   changedAt(partition: number): number
@@ -74,10 +66,7 @@ export type ReplicaMap = {
    * partition's move, with no fence between them.
    */
   accepts(request: Epochs, partition: number): boolean
-  /**
-   * Returns whether this node is a replica of the partition, is becoming one, or is ceasing to be
-   * one.
-   */
+  /** Returns whether this node is a replica of the partition, is becoming one, or is ceasing to be one. */
   holds(partition: number): boolean
 }
 

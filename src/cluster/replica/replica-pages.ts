@@ -22,10 +22,7 @@ export type ReplicaPage = Pick<StoredPage, 'entries' | 'end' | 'isDurable'> & {
   readonly hasSkipped?: boolean | undefined
 }
 
-/**
- * A key and its version sets on all replicas that have it. `valueless` has the sets that were sent
- * without values.
- */
+/** A key and its version sets on all replicas that have it. `valueless` has the sets that were sent without values. */
 export type MergedKey = {
   readonly key: Uint8Array
   readonly sets: Uint8Array[]

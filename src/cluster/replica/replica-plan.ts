@@ -1,6 +1,6 @@
 /**
- * Computes and caches the **replica plan** of each partition: its replicas, which of them a read or a
- * write needs, and in which order to ask them.
+ * Computes and caches the **replica plan** of each partition: its replicas, which of them a read or
+ * a write needs, and in which order to ask them.
  *
  * Each replica has a position, so that any set of replicas is a bit mask (../masks.ts). Every node
  * and every scope use the same positions for the replicas that may lead, because a term names its
@@ -15,10 +15,7 @@ import { encodeReceipt, receiptNodes } from '../receipts.ts'
 import { quorumNotMet, type ReplicaRefusal, withSiteAdvice } from '../request-errors.ts'
 import { type ReplicaMap, type ScopeKind, targetOfSite } from './replica-map.ts'
 
-/**
- * `relay`: the record is from another site, and goes to this node and the other replicas of its
- * site.
- */
+/** `relay`: the record is from another site, and goes to this node and the other replicas of its site. */
 export type PlanScope = ScopeKind | 'relay'
 
 /** Returns the scope of a request's level in an available bucket. */
@@ -61,9 +58,7 @@ function placedIn(replicaMap: ReplicaMap, self: string, partition: number, scope
   return { nodes, writers: nodes.includes(self) ? [...groups, [self]] : groups, readers: [] }
 }
 
-/**
- * The replicas that the requests of a scope use. Partitions with the same replicas share a replica plan.
- */
+/** The replicas that the requests of a scope use. Partitions with the same replicas share a replica plan. */
 export class ReplicaPlan {
   readonly epoch: number
   readonly nodes: readonly string[]
@@ -83,10 +78,7 @@ export class ReplicaPlan {
   /** The other sites, and those of them that get a write in the background (../site-links.ts). */
   readonly otherSites: readonly SiteReplicas[]
   readonly relayed: readonly SiteReplicas[]
-  /**
-   * All positions in the order in which to ask them: this node, then the readers, the nearest
-   * first.
-   */
+  /** All positions in the order in which to ask them: this node, then the readers, the nearest first. */
   readonly order: readonly number[]
   readonly #receipts = new Map<number, Span>()
 
@@ -121,9 +113,7 @@ export class ReplicaPlan {
     this.relayed = scope === 'relay' ? [] : this.otherSites.filter(({ nodes: [node] }) => !asked.has(siteOf(node!)))
   }
 
-  /**
-   * In the scope `strong`: the replicas that may lead. The lowest position is the preferred one.
-   */
+  /** In the scope `strong`: the replicas that may lead. The lowest position is the preferred one. */
   get candidates(): number {
     return this.readers & this.writers
   }
@@ -203,8 +193,8 @@ export class ReplicaPlans {
   }
 
   /**
-   * Like `ReplicaMap.epochsAt(partition).minEpoch`, without allocating. Here and in `holds`, `of` is
-   * called only to fill the cache for the current epoch.
+   * Like `ReplicaMap.epochsAt(partition).minEpoch`, without allocating. Here and in `holds`, `of`
+   * is called only to fill the cache for the current epoch.
    */
   minEpochOf(partition: number): number {
     this.of(partition, 'site')
@@ -236,10 +226,7 @@ export class ReplicaPlans {
     return lastResort
   }
 
-  /**
-   * Avoids a relay that refused a record, until all others have refused too. Returns whether
-   * another is left.
-   */
+  /** Avoids a relay that refused a record, until all others have refused too. Returns whether another is left. */
   avoidRelay({ nodes }: SiteReplicas, relay: string): boolean {
     this.#refusingRelays.add(relay)
     if (nodes.some((node) => this.#replicaMap().isAlive(node) && !this.#refusingRelays.has(node))) return true

@@ -29,9 +29,7 @@ export type ReplicaServerOptions = {
   readonly bootId: () => number
   readonly replicas: Pick<Replicas, 'own'>
   readonly localShards: Pick<LocalShards, 'compare'>
-  /**
-   * Called if another node needs a partition that lost data here. Its resync then starts at once.
-   */
+  /** Called if another node needs a partition that lost data here. Its resync then starts at once. */
   readonly repairFirst: (partition: number) => void
   /** Whether a transfer is filling the partition on this node. */
   readonly isCopying: (partition: number) => boolean
@@ -143,10 +141,7 @@ export class ReplicaServer {
     })
   }
 
-  /**
-   * Returns a number that changes when this node or a shard starts, and when the partition is
-   * dropped or resynced.
-   */
+  /** Returns a number that changes when this node or a shard starts, and when the partition is dropped or resynced. */
   #runOf(partition: number): number {
     const { bootId, resetsOf } = this.#options
     // The large odd factor keeps one more reset from cancelling out a small change of the
@@ -163,9 +158,7 @@ export class ReplicaServer {
     this.#respond(to, partitionFailure(requestId, this.#options.replicaMap().epoch, error))
   }
 
-  /**
-   * Sends a response. If the send queue is too full for its data, a short failure may still fit.
-   */
+  /** Sends a response. If the send queue is too full for its data, a short failure may still fit. */
   #respond(to: string, message: PartitionResponse): void {
     if (this.#options.send(to, encodePartitionMessage(message)) || message.type === 'failure') return
     this.#respond(to, partitionFailure(message.requestId, message.epoch, { code: 'OVERLOADED', outcome: 'none' }))

@@ -49,22 +49,13 @@ export abstract class Replica implements Service {
   abstract submit(frame: RequestFrame, handler: Handler, token: number): void
   /** Returns the next keys of partitions, including deleted keys. */
   abstract page(request: ReplicaListRequest, call: ReplicaCall, done: Callback<StoredPage>): void
-  /**
-   * Returns the root and the dot set of each partition. Leaves out those that cannot be compared
-   * now.
-   */
+  /** Returns the root and the dot set of each partition. Leaves out those that cannot be compared now. */
   abstract summarize(requests: readonly SummaryRequest[], call: ReplicaCall, done: Callback<readonly Summary[]>): void
   /** Returns a part of a partition's hash tree, or the keys of some of its leaves. */
   abstract compare(request: CompareRequest, call: ReplicaCall, done: Callback<CompareResponse>): void
-  /**
-   * Reports which writes are on stable storage. There is at least one partition, and they are in
-   * ascending order.
-   */
+  /** Reports which writes are on stable storage. There is at least one partition, and they are in ascending order. */
   abstract attest(partitions: readonly number[], call: ReplicaCall, done: Callback<AttestResponse>): void
-  /**
-   * Whether a call's throttle applies. It limits network traffic, which calls to this node do not
-   * cause.
-   */
+  /** Whether a call's throttle applies. It limits network traffic, which calls to this node do not cause. */
   protected abstract readonly isRemote: boolean
 
   /** Submits a `read` request, for work in the background. */
@@ -185,10 +176,7 @@ export type MergeRequest = ReplicaKey & {
 /** See `ResponseFrame`. */
 export type MergeResponse = { readonly isDegraded: boolean }
 
-/**
- * Keeps hints for an unreachable replica or site (replica-map.ts), and delivers them when it responds
- * again.
- */
+/** Keeps hints for an unreachable replica or site (replica-map.ts), and delivers them when it responds again. */
 export type HintSink = {
   /**
    * For a key that this node also replicates: delivery sends the key's state at that time. Never

@@ -1,7 +1,7 @@
 /**
- * Drives one ingest in a shard of this node (engine/storage/partitions/ingests.ts), for a transfer or a load:
- * `add` its chunks, `commit` them as a table, and `drain` the entries that the table has left out. After
- * an error, `discard` it.
+ * Drives one ingest in a shard of this node (engine/storage/partitions/ingests.ts), for a transfer
+ * or a load: `add` its chunks, `commit` them as a table, and `drain` the entries that the table has
+ * left out. After an error, `discard` it.
  */
 import { ByteWriter, noBytes, u32Bytes } from '../../base/bytes.ts'
 import { forAll } from '../../base/for-all.ts'

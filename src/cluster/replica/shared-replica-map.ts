@@ -36,10 +36,7 @@ export class SharedReplicaMap {
   static readonly bytes = keyBytes + 4 * Limits.partitions
   readonly #key: Uint8Array
   readonly #words: Uint32Array
-  /**
-   * The word of all partitions if the shared replica map never changes, otherwise 0. Saves atomic
-   * loads.
-   */
+  /** The word of all partitions if the shared replica map never changes, otherwise 0. Saves atomic loads. */
   #fixed = 0
 
   constructor(memory = new SharedArrayBuffer(SharedReplicaMap.bytes)) {

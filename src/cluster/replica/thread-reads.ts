@@ -160,10 +160,7 @@ export class ThreadReads {
     this.#shards.sendRequest(frame, handler, 0)
   }
 
-  /**
-   * Returns the response to a read whose record is in `#record`, if the digest of that record is
-   * enough.
-   */
+  /** Returns the response to a read whose record is in `#record`, if the digest of that record is enough. */
   #resultWithoutRecord(frame: RequestFrame): ResponseFrame | undefined {
     if (this.#read.capacity > keptBytesMax) this.#read.release()
     if (!frame.has(confirming) || frame.bodyBytes < 8) return undefined
@@ -211,9 +208,7 @@ export class ThreadReads {
     else this.#load(own, proof, handlerOf(done))
   }
 
-  /**
-   * Loads blocks until a read needs no more. The read counts as one pending request until it ends.
-   */
+  /** Loads blocks until a read needs no more. The read counts as one pending request until it ends. */
   #load(frame: RequestFrame, proof: Dots | undefined, handler: Handler): void {
     const shard = this.#shards.shardOf(frame.partition)
     const reader = this.#shards.readerOf(frame.partition)

@@ -1,6 +1,7 @@
 /**
  * Remembers which nodes have sent messages that this node could not decode. Frames have checksums,
- * so the usual cause is a build with other formats. Such a node would otherwise just seem to be down.
+ * so the usual cause is a build with other formats. Such a node would otherwise just seem to be
+ * down.
  */
 import type { Clock } from '../../env.ts'
 import { Channel } from './peer-network.ts'

@@ -174,8 +174,8 @@ export class ClockSync {
     const wasConfirmed = time.clock.isConfirmed
     const quorum = ((this.#peers.length + Number(this.#counts)) >>> 1) + 1
     time.agree(samples, quorum, this.#counts, isFinal)
-    // Begin a round to announce a new generation. After a start with a skewed clock, the round also finds
-    // out whether a new generation is due.
+    // Begin a round to announce a new generation. After a start with a skewed clock, the round also
+    // finds out whether a new generation is due.
     if (time.generation !== before || (time.clock.isConfirmed && !wasConfirmed && this.isSkewed)) this.#beginRound()
   }
 
@@ -187,10 +187,7 @@ export class ClockSync {
   }
 }
 
-/**
- * Returns the median of `offsets` and of this node's own 0. Of two middle values, returns the one
- * further from 0.
- */
+/** Returns the median of `offsets` and of this node's own 0. Of two middle values, returns the one further from 0. */
 function medianOffset(offsets: readonly number[]): number {
   const sorted = [...offsets, 0].sort((a, b) => a - b)
   const upper = sorted[sorted.length >>> 1]!

@@ -3,8 +3,8 @@
  *
  * - **Machine time** is the wall clock of the host. It can jump in both directions.
  * - **Wall time** is the time that a majority of the machines show. Clients send and receive it.
- * - **Store time** is the wall time plus an **offset**. When the wall time is set back, the offset grows
- *   by the same amount. So no expired value returns, and nothing stored lies in the future.
+ * - **Store time** is the wall time plus an **offset**. When the wall time is set back, the offset
+ *   grows by the same amount. So no expired value returns, and nothing stored lies in the future.
  *
  * Store time follows the machine time while that keeps pace with the monotonic clock. After a jump
  * it follows the monotonic clock, until the members decide otherwise (time-agreement.ts).

@@ -6,7 +6,8 @@
  * generation. A single node is its own majority. Within a generation, a node only corrects its own
  * error.
  *
- * The catalog row `time` is JSON, because a single node does not load the codec: { generation, timeMs }.
+ * The catalog row `time` is JSON, because a single node does not load the codec: { generation,
+ * timeMs }.
  */
 import { badRow } from '../../base/errors.ts'
 import { ClusterLimits } from '../../config.ts'
@@ -82,10 +83,7 @@ export class TimeAgreement {
     return this.#generation
   }
 
-  /**
-   * How far the wall time was set forward or back in the last ten minutes. Returns 0 if it was not
-   * changed.
-   */
+  /** How far the wall time was set forward or back in the last ten minutes. Returns 0 if it was not changed. */
   get recentJumpMs(): number {
     return this.clock.steadyMs - this.#generation.sinceMs < noticeMs ? this.#generation.jumpMs : 0
   }
@@ -133,8 +131,9 @@ export class TimeAgreement {
   }
 
   /**
-   * Sets the clock from recent samples of other members. `quorum` clocks are a majority, and `counts`
-   * says whether this node's clock is one of them. `isFinal`: no further samples will come.
+   * Sets the clock from recent samples of other members. `quorum` clocks are a majority, and
+   * `counts` says whether this node's clock is one of them. `isFinal`: no further samples will
+   * come.
    */
   agree(peers: readonly ClockSample[], quorum: number, counts: boolean, isFinal: boolean): void {
     const { clock } = this
@@ -167,8 +166,8 @@ export class TimeAgreement {
   }
 
   /**
-   * Returns the latest time that `quorum` machines have reached, and the earliest that `quorum` have
-   * not passed. The true time is between them, unless that many machines are wrong.
+   * Returns the latest time that `quorum` machines have reached, and the earliest that `quorum`
+   * have not passed. The true time is between them, unless that many machines are wrong.
    */
   #majorityRange(samples: readonly ClockSample[], quorum: number): Range {
     const ranges = samples.map((sample) => {

@@ -1,6 +1,6 @@
 /**
- * Previews a change of the members, the replication factor or the home: how much each node would hold,
- * what would move, and what the risks are.
+ * Previews a change of the members, the replication factor or the home: how much each node would
+ * hold, what would move, and what the risks are.
  */
 
 import type { TopologyBucket } from '../../model/bucket-shape.ts'
@@ -61,10 +61,7 @@ export type ChangePlan = {
   readonly risks: readonly Risk[]
 }
 
-/**
- * Returns the effect of the changes, or why they are refused. Without changes: what is already
- * planned to move.
- */
+/** Returns the effect of the changes, or why they are refused. Without changes: what is already planned to move. */
 export function planOf(
   topology: Topology,
   changes: readonly MemberChange[],
@@ -197,10 +194,7 @@ export function forceRisks(topology: Topology, ...nodeIds: readonly string[]): r
   return [...texts, howToSave(nodeIds)].map((why) => ({ risk: 'DATA_LOSS', why }))
 }
 
-/**
- * Returns the topology as it will be when the moves in progress have ended. Further moves are
- * planned from there.
- */
+/** Returns the topology as it will be when the moves in progress have ended. Further moves are planned from there. */
 function withMovesEnded(topology: Topology): Topology {
   const ended = (partition: PartitionState): PartitionState =>
     partition.stage === 'stable'

@@ -23,10 +23,7 @@ export type PlacementMember = {
 export type ZoneSpread = {
   /** Replicas of each partition: the number wanted, or one per node if there are fewer nodes. */
   readonly replicationFactor: number
-  /**
-   * Each zone holds `full` or `full + 1` replicas of a partition, or one per node if it has fewer
-   * nodes.
-   */
+  /** Each zone holds `full` or `full + 1` replicas of a partition, or one per node if it has fewer nodes. */
   readonly full: number
 }
 
@@ -134,10 +131,7 @@ function weightOf(members: readonly PlacementMember[]): number {
   return members.reduce((sum, { weight }) => sum + weight, 0)
 }
 
-/**
- * Divides `total` by weight within bounds: each part gets a common factor times its weight, clamped
- * to its bounds.
- */
+/** Divides `total` by weight within bounds: each part gets a common factor times its weight, clamped to its bounds. */
 function fill(parts: readonly Bounded[], total: number): number[] {
   const at = (factor: number): number[] =>
     parts.map(({ weight, least, most }) => Math.min(most, Math.max(least, factor * weight)))

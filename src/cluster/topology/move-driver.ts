@@ -94,10 +94,7 @@ export class MoveDriver {
   #isChanging = false
   /** Since when the moves in progress have been waiting for a node that does not respond. */
   #silentSinceMs: number | undefined
-  /**
-   * A topology in which nothing can move while these nodes are silent. It is not examined again
-   * until that changes.
-   */
+  /** A topology in which nothing can move while these nodes are silent. It is not examined again until that changes. */
   #stuck: { readonly topology: Topology; readonly silent: string } | undefined
 
   constructor(options: MoveDriverOptions) {
@@ -215,9 +212,7 @@ export class MoveDriver {
     if (topology.members.some(({ state }) => state !== 'normal')) this.#change(finish)
   }
 
-  /**
-   * Returns a predicate for whether a node responds. Looks up each node once for all partitions.
-   */
+  /** Returns a predicate for whether a node responds. Looks up each node once for all partitions. */
   #responsiveNodes({ members }: Topology): (nodeId: string) => boolean {
     const { nodeId: self, isAlive } = this.#options
     const silent = new Set(members.flatMap(({ nodeId }) => (nodeId === self || isAlive(nodeId) ? [] : [nodeId])))
@@ -267,10 +262,7 @@ function sizeAfter(partitions: number, tookMs: number): number {
 /** Fixed overhead of a wave: the time to decide its epochs and to pass their barriers. */
 const waveMs = 1500
 
-/**
- * Estimates how long it takes to move this many partitions wave by wave, if the data of each
- * takes `eachMs`.
- */
+/** Estimates how long it takes to move this many partitions wave by wave, if the data of each takes `eachMs`. */
 export function durationMsOf(partitions: number, eachMs: number): number {
   let totalMs = 0
   let size: number = movingPartitionsMin
@@ -307,9 +299,7 @@ type Wave = {
  */
 class WaveSize {
   #next: number = movingPartitionsMin
-  /**
-   * Whether no wave was in progress at the last check. The start of the next one is then known.
-   */
+  /** Whether no wave was in progress at the last check. The start of the next one is then known. */
   #isBetween = false
   #underWay: Wave | undefined
 

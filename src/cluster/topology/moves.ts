@@ -7,8 +7,8 @@
  * and the stage that it starts from. So two drivers at once, or a late one, cannot skip a stage.
  *
  * Before a transition, nodes have work to do (`workOf`). The rules apply to each group of replicas
- * that changes (replica-sets.ts). So a move within one site needs no other site. If a list only changes
- * its order, no data moves, and the driver waits for no node.
+ * that changes (replica-sets.ts). So a move within one site needs no other site. If a list only
+ * changes its order, no data moves, and the driver waits for no node.
  */
 
 import { assert } from '../../base/assert.ts'
@@ -102,9 +102,7 @@ export function advanceMoves(topology: Topology, transition: MoveTransition): To
   return ended(topology, moved(topology, settled))
 }
 
-/**
- * Rolls back the moves in progress, unless the new replicas are already read. They stay planned.
- */
+/** Rolls back the moves in progress, unless the new replicas are already read. They stay planned. */
 export function abortMoves(topology: Topology, wave: number): Topology | TopologyRefusal {
   if (topology.wave === 0 || topology.wave !== wave)
     return refusal('STAGE_PASSED', `Cannot abort wave ${wave}: it has ended`)
@@ -174,8 +172,8 @@ export function handOverTo(replicas: readonly string[], nodeId: string, siteOf: 
 
 /**
  * Whether a majority of each changing group has reached the current stage. Requests at an earlier
- * stage can then no longer succeed. At `cleanUp` the old groups no longer count: the next stage reads
- * and writes the same nodes.
+ * stage can then no longer succeed. At `cleanUp` the old groups no longer count: the next stage
+ * reads and writes the same nodes.
  */
 export function isMajorityAt(partition: PartitionState, isThere: (nodeId: string) => boolean, siteOf: SiteOf): boolean {
   return groupChangesOf(partition, siteOf).every(
@@ -209,8 +207,8 @@ export function missingOf(
 
 /**
  * Whether a node must catch up with a majority of the old group before reads go to the new one.
- * Every added node must. If the group gets smaller, so do its quorums. Then the remaining nodes must
- * too, because they may lack writes that a quorum of the larger group accepted.
+ * Every added node must. If the group gets smaller, so do its quorums. Then the remaining nodes
+ * must too, because they may lack writes that a quorum of the larger group accepted.
  */
 function catchesUp({ from, to }: GroupChange, nodeId: string): boolean {
   return to.includes(nodeId) && (to.length < from.length || !from.includes(nodeId))

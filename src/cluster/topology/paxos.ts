@@ -103,10 +103,7 @@ export class Proposer<Value> {
     return this.#counter
   }
 
-  /**
-   * Abandons the current ballot and starts one above all it has seen. Returns the request to send
-   * to every voter.
-   */
+  /** Abandons the current ballot and starts one above all it has seen. Returns the request to send to every voter. */
   begin(): PaxosRequest<Value> {
     assert(this.#phase !== 'decided', 'A decision must never change')
     this.#begunCounter = ++this.#counter

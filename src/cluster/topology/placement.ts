@@ -128,8 +128,8 @@ class Placing {
   }
 
   /**
-   * Returns the next node with capacity for a whole replica, else one with capacity for a part of it, else
-   * the one that is least above its share.
+   * Returns the next node with capacity for a whole replica, else one with capacity for a part of
+   * it, else the one that is least above its share.
    */
   #nextClockwise(partition: number, ring: readonly VirtualNode[], start: number): string {
     let partly: string | undefined
@@ -301,10 +301,7 @@ class Placing {
     return true
   }
 
-  /**
-   * Moves a replica from `nodeId` to the node furthest below its share. Returns false if there is
-   * none.
-   */
+  /** Moves a replica from `nodeId` to the node furthest below its share. Returns false if there is none. */
   #give(nodeId: string): boolean {
     let to: { readonly partition: number; readonly nodeId: string } | undefined
     let least = 0

@@ -41,10 +41,7 @@ export type ProposalParameters = {
   readonly changeTimeoutMs: number
 }
 
-/**
- * Returns the topology one epoch later, or why that is refused. Must be pure: it is called
- * repeatedly.
- */
+/** Returns the topology one epoch later, or why that is refused. Must be pure: it is called repeatedly. */
 export type TopologyChange = (topology: Topology) => Topology | TopologyRefusal
 
 export type ChangeOutcome =
@@ -79,10 +76,7 @@ export type ProposalsOptions = {
   readonly parameters: ProposalParameters
   /** The highest counter of any ballot that this node has used. */
   readonly counter: number
-  /**
-   * Returns the current topology. Undefined: there is none yet, or a newer one
-   * is being stored.
-   */
+  /** Returns the current topology. Undefined: there is none yet, or a newer one is being stored. */
   present(): Topology | undefined
   /** Sends a request about the epoch after `before` to the members that vote on it. */
   request(before: Topology, request: TopologyLogRequest): void

@@ -94,8 +94,8 @@ const groupChanges = new WeakMap<
 >()
 
 /**
- * Returns the groups that a partition's move changes: those of single sites, and that of strong buckets.
- * A site that comes starts from the home's group, and one that goes ends there.
+ * Returns the groups that a partition's move changes: those of single sites, and that of strong
+ * buckets. A site that comes starts from the home's group, and one that goes ends there.
  */
 export function groupChangesOf(partition: PartitionState, siteOf: SiteOf): readonly GroupChange[] {
   const known = groupChanges.get(partition)
@@ -126,10 +126,7 @@ export function quorumsMissing(topology: Topology, isResponsive: (nodeId: string
   return topology.partitions.flatMap((partition, id) => (hasQuorum(partition) ? [] : id))
 }
 
-/**
- * One node's view of a partition. Requests carry the sender's epochs, and the replica compares them
- * with its own.
- */
+/** One node's view of a partition. Requests carry the sender's epochs, and the replica compares them with its own. */
 export type Epochs = {
   readonly epoch: number
   /** The earliest epoch that this side accepts from the other. */

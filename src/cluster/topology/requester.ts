@@ -16,10 +16,7 @@ import { refusal, type Topology, type TopologyRefusal } from './topology.ts'
 /** The requester in a store without users. No user can have this name. */
 export const anonymous: Requester = { name: '', role: 'admin', buckets: undefined }
 
-/**
- * The requester of a command with `--data-dir`. It needs no credentials. No user can have this
- * name.
- */
+/** The requester of a command with `--data-dir`. It needs no credentials. No user can have this name. */
 export const directoryOwner: Requester = { name: '(data directory)', role: 'admin', buckets: undefined }
 
 /** Returns whether a requester has proved credentials, which may have been revoked since. */

@@ -12,10 +12,7 @@ import { comparePaxosBallots, newVoter, type VoterState, vote } from './paxos.ts
 import type { TopologyLogRequest, TopologyLogResponse } from './topology-log-messages.ts'
 import { type StoredVote, type TopologyLogStore, voteCodec } from './topology-log-store.ts'
 
-/**
- * Maximum number of votes that are being stored. Further requests are dropped; the proposer repeats
- * them.
- */
+/** Maximum number of votes that are being stored. Further requests are dropped; the proposer repeats them. */
 const savesMax = 64
 
 export class TopologyLogVoter {

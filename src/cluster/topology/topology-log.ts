@@ -123,10 +123,7 @@ export type TopologyLogOptions = {
   readonly parameters?: Partial<TopologyLogParameters>
   /** Sends bytes to an address. They may be lost. */
   send(address: string, bytes: Uint8Array): void
-  /**
-   * Returns the current address of a member, if known. The addresses in the topology may all be out
-   * of date.
-   */
+  /** Returns the current address of a member, if known. The addresses in the topology may all be out of date. */
   addressOf?(nodeId: string): string | undefined
   /**
    * Whether the store is known to hold all votes that this node has cast. The node does not vote
@@ -249,10 +246,7 @@ export class TopologyLog {
     this.#nextSyncMs = this.#nowMs
   }
 
-  /**
-   * Call when another node turns out to use this epoch. Requests the epoch if it is newer than this
-   * node's.
-   */
+  /** Call when another node turns out to use this epoch. Requests the epoch if it is newer than this node's. */
   recordEpoch(epoch: number, address: string): void {
     if (epoch <= Math.max(this.#adopting, this.#topology?.epoch ?? 0) || this.#nowMs < this.#nextQueryMs) return
     this.#nextQueryMs = this.#nowMs + this.#parameters.queryIntervalMs
@@ -362,10 +356,7 @@ export class TopologyLog {
 
   // Catching up.
 
-  /**
-   * Handles a message before this node has a topology log. Adopts one only after `follow` gave
-   * seeds.
-   */
+  /** Handles a message before this node has a topology log. Adopts one only after `follow` gave seeds. */
   #onFirstMessage(from: string, message: TopologyLogMessage): void {
     if (this.#seeds.length === 0) return
     if (message.type !== 'whole') {
@@ -543,10 +534,7 @@ export class TopologyLog {
 
   // Proposing.
 
-  /**
-   * Queries the voters. If any of them is barred, queries all members, since unanimity may be
-   * needed.
-   */
+  /** Queries the voters. If any of them is barred, queries all members, since unanimity may be needed. */
   #sendRequest({ epoch: before, members, voters }: Topology, request: TopologyLogRequest): void {
     const { nodeId } = this.#options
     const epoch = before + 1

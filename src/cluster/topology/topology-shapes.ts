@@ -106,8 +106,9 @@ export const topologyShape = v.object({
   /** The members that decide the next epoch. */
   voters: list(hexId, 5),
   /**
-   * The number of replicas that each partition should have in each site. A partition has another number
-   * until it has moved, or while there are too few members. Quorums count the replicas that it has.
+   * The number of replicas that each partition should have in each site. A partition has another
+   * number until it has moved, or while there are too few members. Quorums count the replicas that
+   * it has.
    */
   replicationFactor: replicaCount,
   /** The site that should lead the strong buckets. A partition follows when it has moved. */

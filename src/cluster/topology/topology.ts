@@ -85,8 +85,8 @@ export function isReplaced(members: readonly TopologyMember[], member: TopologyM
 }
 
 /**
- * Returns the name of a node for people, or its id if it has none. While a new db3 replaces db3, the
- * one that leaves is "db3 (old)".
+ * Returns the name of a node for people, or its id if it has none. While a new db3 replaces db3,
+ * the one that leaves is "db3 (old)".
  */
 export function nodeLabel(nodes: Nodes, node: Nodes[number]): string {
   return hasLostName(nodes, node) ? `${node.name} (old)` : (node.name ?? node.nodeId)
@@ -188,8 +188,8 @@ export function isSameList(a: readonly string[], b: readonly string[]): boolean 
 }
 
 /**
- * Returns the epoch after `topology`, with these changes. If the home leaves, another site takes its
- * place. Strong buckets stop spanning sites if that no longer protects them.
+ * Returns the epoch after `topology`, with these changes. If the home leaves, another site takes
+ * its place. Strong buckets stop spanning sites if that no longer protects them.
  */
 export function nextOf(topology: Topology, changed: Partial<Topology>): Topology {
   const next = { ...topology, ...changed, epoch: topology.epoch + 1 }

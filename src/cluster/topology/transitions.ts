@@ -108,9 +108,7 @@ export function create(creation: Creation): Topology | TopologyRefusal {
   }
 }
 
-/**
- * Adds members to a cluster that is being founded. No member has data yet, so nothing has to move.
- */
+/** Adds members to a cluster that is being founded. No member has data yet, so nothing has to move. */
 export function foundedWith(founded: Topology, others: readonly NewMember[]): Topology | TopologyRefusal {
   const joining = changeMembers(
     founded,
@@ -283,8 +281,8 @@ function adjusted(members: Members, change: MemberChange & { readonly type: 'adj
 }
 
 /**
- * Removes members at once, and loses all data that only they hold. Meant for nodes that are down and
- * will not come back, when nothing else helps.
+ * Removes members at once, and loses all data that only they hold. Meant for nodes that are down
+ * and will not come back, when nothing else helps.
  *
  * A partition that only they held starts empty on another node. Moves are rolled back if their new
  * replicas do not serve reads yet. Otherwise the replicas that serve reads keep the partition, and
@@ -312,8 +310,8 @@ export function forceRemove(topology: Topology, ...nodeIds: readonly string[]): 
   const partitions = topology.partitions.map((partition) => {
     const back = canRollBack(partition.stage) ? rolledBack(partition, next.epoch) : partition
     if (!replicasOf(back, 'stability').some(isRemoved)) {
-      // The partition cannot move to a removed member. `planned` finds another place for it, but only
-      // after the moves in progress have ended.
+      // The partition cannot move to a removed member. `planned` finds another place for it, but
+      // only after the moves in progress have ended.
       return back.new.some(isRemoved) ? withSpans({ ...back, new: back.old }, back.oldSpans, back.oldSpans) : back
     }
     const readers = readSet(back)
@@ -388,8 +386,8 @@ export function changeReplicationFactor(topology: Topology, replicationFactor: n
 }
 
 /**
- * Makes a site the home of the strong buckets. If they span sites, their quorums count the replicas of
- * all sites, and the home only provides the leaders. Partitions follow by ordinary moves.
+ * Makes a site the home of the strong buckets. If they span sites, their quorums count the replicas
+ * of all sites, and the home only provides the leaders. Partitions follow by ordinary moves.
  */
 export function changeHome(topology: Topology, home: string, spans: boolean): Topology | TopologyRefusal {
   const members = placedMembers(topology)

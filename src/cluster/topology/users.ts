@@ -34,9 +34,7 @@ export type UserChange =
   | { readonly type: 'deleteUser'; readonly name: string }
   /** The user's tokens stay valid. */
   | { readonly type: 'setPassword'; readonly name: string; readonly passwordHash: string }
-  /**
-   * `isSelfService`: a user who is not a full admin creates the token, so `ownTokensMax` applies.
-   */
+  /** `isSelfService`: a user who is not a full admin creates the token, so `ownTokensMax` applies. */
   | { readonly type: 'createToken'; readonly token: Token; readonly isSelfService?: boolean }
   | { readonly type: 'revokeToken'; readonly id: string }
 

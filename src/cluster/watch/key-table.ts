@@ -9,9 +9,7 @@ const entryBytes = 96
 
 export class KeyTable<Value> {
   readonly #budget: ByteBudget
-  /**
-   * Undefined while the table is empty. Most watchers are idle, and an empty `Map` costs memory.
-   */
+  /** Undefined while the table is empty. Most watchers are idle, and an empty `Map` costs memory. */
   #map: Map<string, Value> | undefined
 
   constructor(budget: ByteBudget) {

@@ -1,6 +1,6 @@
 /**
- * Lets the watchers of a cluster member learn of changes on any node (engine/notifications/topic.ts). It
- * runs on the node thread, and has two roles:
+ * Lets the watchers of a cluster member learn of changes on any node
+ * (engine/notifications/topic.ts). It runs on the node thread, and has two roles:
  *
  * - It subscribes to each topic of this node's watchers at every node that holds a replica which
  *   reads of the bucket may use. One replica would not be enough, because it may miss a write.

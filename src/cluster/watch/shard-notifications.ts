@@ -1,8 +1,8 @@
 /**
  * Subscribes to the notifications of this node's shards, over their ring buffers
- * (engine/notifications/topic.ts). A key is in one shard, and so are all keys of a prefix that contains a
- * complete hash tag: a part in braces, as in `{user1}:`, which alone decides a key's partition. Any
- * other prefix needs a subscription at every shard.
+ * (engine/notifications/topic.ts). A key is in one shard, and so are all keys of a prefix that
+ * contains a complete hash tag: a part in braces, as in `{user1}:`, which alone decides a key's
+ * partition. Any other prefix needs a subscription at every shard.
  */
 
 import { FrameKind } from '../../engine/frames/frame.ts'

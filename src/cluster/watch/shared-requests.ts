@@ -23,9 +23,7 @@ export class SharedRequests<Response> {
     this.#later = later
   }
 
-  /**
-   * Requests with the same `name` must be equal. `done` is called after this method has returned.
-   */
+  /** Requests with the same `name` must be equal. `done` is called after this method has returned. */
   request(name: string, start: Waiting<Response>['start'], done: Callback<Response>): void {
     const waiting = this.#waiting.get(name)
     if (waiting === undefined) this.#waiting.set(name, { start, callers: [done] })

@@ -6,9 +6,10 @@
  * value unless its reads do.
  *
  * The watcher subscribes before it reads anything, so that it misses no change in between. A
- * **reset** means that any key may have changed (engine/notifications/topic.ts). At each reset the watcher
- * lists the topic and reads each key, while it continues to handle notifications. A notification
- * during the read of its key causes another read, because the first may have missed the change.
+ * **reset** means that any key may have changed (engine/notifications/topic.ts). At each reset the
+ * watcher lists the topic and reads each key, while it continues to handle notifications. A
+ * notification during the read of its key causes another read, because the first may have missed
+ * the change.
  *
  * The watcher stores keys, but no values. While its consumer is paused, it collects the changed
  * keys. If there are too many, it discards them and resets, so that a slow consumer cannot exhaust
@@ -87,9 +88,7 @@ const recentMs = 2000
 const recentKeysMax = 1024
 const retryMs = 100
 const never = Number.POSITIVE_INFINITY
-/**
- * The name of a failed list in `#failures`. It cannot collide with a key, because no key is empty.
- */
+/** The name of a failed list in `#failures`. It cannot collide with a key, because no key is empty. */
 const listKey = ''
 
 export class Watcher implements NotificationListener {

@@ -30,10 +30,7 @@ export type WatchersOptions = {
   readonly router: () => Pick<DataRequests, 'get' | 'list'>
   /** Returns the present properties of a bucket, or undefined if it was deleted. */
   readonly current: (bucket: ResolvedBucket) => ResolvedBucket | undefined
-  /**
-   * Returns an error if a key names an internal record of its bucket. Such keys begin with the byte
-   * FF.
-   */
+  /** Returns an error if a key names an internal record of its bucket. Such keys begin with the byte FF. */
   readonly checkInternalKey: (bucket: ResolvedBucket, key: Uint8Array) => SunwiseError | undefined
   /** Default: `ThreadLimits.watchBytesMax`. */
   readonly bytesMax?: number

@@ -1,6 +1,6 @@
 /**
- * The user of the console. A login exchanges the password or token for a session, which expires. The
- * session is kept in the storage of the tab, to outlast a reload.
+ * The user of the console. A login exchanges the password or token for a session, which expires.
+ * The session is kept in the storage of the tab, to outlast a reload.
  */
 import { type Role, roles } from '../../model/names.ts'
 import { ApiError, getJson, sendJson, setCredentials } from '../api.ts'
@@ -28,8 +28,8 @@ export function basicAuthorization(name: string, password: string): string {
 }
 
 /**
- * Logs in with the value of an `Authorization` header, and does not keep it. Call it again after the
- * user has changed its own password.
+ * Logs in with the value of an `Authorization` header, and does not keep it. Call it again after
+ * the user has changed its own password.
  * @throws ApiError
  */
 export async function logIn(authorization: string): Promise<void> {

@@ -32,9 +32,7 @@ export class Calls {
     this.#lastId = lastId & idMask
   }
 
-  /**
-   * Adds a call and returns its id. `deadline` has the low bits of a time in whole milliseconds.
-   */
+  /** Adds a call and returns its id. `deadline` has the low bits of a time in whole milliseconds. */
   start(handler: Handler, token: number, target: number, deadline: number, isWrite: boolean): number {
     if (2 * this.count >= this.#handlers.length) this.#grow()
     const mask = this.#handlers.length - 1
@@ -89,10 +87,7 @@ export class Calls {
     return this.#handlers[slot]!.isAborted?.(this.#fields[Field.count * slot + Field.token]!) === true
   }
 
-  /**
-   * Returns the ids of all calls, or of those whose deadline has passed at `nowMs`. The oldest is
-   * first.
-   */
+  /** Returns the ids of all calls, or of those whose deadline has passed at `nowMs`. The oldest is first. */
   ids(nowMs?: number): number[] {
     const ids: number[] = []
     const lastId = this.#lastId

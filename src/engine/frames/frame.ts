@@ -1,6 +1,6 @@
 /**
- * The base class of request and response frames. A **frame** is one message in a ring buffer or in a
- * packet. It starts at a multiple of 4, and its numbers are little-endian:
+ * The base class of request and response frames. A **frame** is one message in a ring buffer or in
+ * a packet. It starts at a multiple of 4, and its numbers are little-endian:
  *
  *     0 u8 FrameKind   4 u32 id, which the sender chooses and the response repeats
  *

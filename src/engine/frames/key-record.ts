@@ -1,7 +1,7 @@
 /**
  * Gives readers one interface to the record of a key, whether it comes from a shard or from another
- * replica. A single-version record is read in place (engine/storage/record-cursor.ts), and any other is
- * decoded. The methods allocate nothing for a single-version record or an absent key.
+ * replica. A single-version record is read in place (engine/storage/record-cursor.ts), and any
+ * other is decoded. The methods allocate nothing for a single-version record or an absent key.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { Clock } from '../../env.ts'

@@ -88,9 +88,7 @@ export abstract class Operation implements Handler {
     return this.#handler?.isAborted?.(this.#token) === true
   }
 
-  /**
-   * Returns the token for one more call, whose handler is this operation. `index` is below 1024.
-   */
+  /** Returns the token for one more call, whose handler is this operation. `index` is below 1024. */
   protected tokenFor(index: number): number {
     this.#calls++
     return (this.#attempt << indexBits) | index
@@ -100,9 +98,7 @@ export abstract class Operation implements Handler {
     service.submit(frame, this, this.tokenFor(index))
   }
 
-  /**
-   * The current attempt. If it changes during a call, the caller's earlier calls no longer count.
-   */
+  /** The current attempt. If it changes during a call, the caller's earlier calls no longer count. */
   protected get attempt(): number {
     return this.#attempt
   }
@@ -118,9 +114,7 @@ export abstract class Operation implements Handler {
     this.pool.budget?.reserve(bytes)
   }
 
-  /**
-   * Counts the operation as a pending request in the budget until it ends, or stops counting it.
-   */
+  /** Counts the operation as a pending request in the budget until it ends, or stops counting it. */
   protected count(isCounted = true): void {
     if (isCounted && !this.#isCounted) this.pool.budget?.enter(0)
     if (!isCounted && this.#isCounted) this.pool.budget?.leave(0)

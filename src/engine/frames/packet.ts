@@ -153,8 +153,8 @@ export class ReceivedPacket extends FrameReader {
   }
 
   /**
-   * Returns the time that a request had left when the packet began. The deadline itself is of no use
-   * here, because it refers to the sender's monotonic clock.
+   * Returns the time that a request had left when the packet began. The deadline itself is of no
+   * use here, because it refers to the sender's monotonic clock.
    */
   timeoutMsOf(frame: RequestFrame): number {
     return Math.max(1, Math.min((frame.deadline - this.#buffer.i32[4]!) | 0, 2 * Limits.timeoutMsMax))

@@ -27,9 +27,9 @@
  *     list       list keys with this prefix   engine/shard/list-codec.ts           page
  *     load       store new keys as tables     bulk/load-codec.ts            outcome, or empty
  *
- * A record is a portable record (engine/storage/portable-record.ts). A digest is u32 low, u32 high, and
- * the u32 epoch in which it was read. If a router sends a read with `inTerm`, the u64 term of its
- * record follows the digest. With `byDots`, its dot bounds may follow.
+ * A record is a portable record (engine/storage/portable-record.ts). A digest is u32 low, u32 high,
+ * and the u32 epoch in which it was read. If a router sends a read with `inTerm`, the u64 term of
+ * its record follows the digest. With `byDots`, its dot bounds may follow.
  */
 
 import { copyBytes, copyWords, pad4, putTwoWords, twoWordsAt } from '../../base/bytes.ts'
@@ -54,10 +54,7 @@ export const RequestFlag = {
   handoff: 1 << 1,
   /** Read: the body has the digest of a record that the sender holds. */
   hasDigest: 1 << 2,
-  /**
-   * Read: the key is in a strong bucket, so the response must have the term that the replica has
-   * promised.
-   */
+  /** Read: the key is in a strong bucket, so the response must have the term that the replica has promised. */
   inTerm: 1 << 3,
   /** Replicate: the response must say whether the replica has seen writes that the record lacks. */
   checked: 1 << 4,
@@ -68,23 +65,16 @@ export const RequestFlag = {
   hint: 1 << 5,
   /** Apply: the request may need more space. */
   mayGrow: 1 << 6,
-  /**
-   * Apply: the leader must not compare the deadline with its own clock, because the clocks differ.
-   */
+  /** Apply: the leader must not compare the deadline with its own clock, because the clocks differ. */
   ignoresClock: 1 << 7,
-  /**
-   * Replicate: the record is from another site. The node forwards it to the replicas of its own
-   * site.
-   */
+  /** Replicate: the record is from another site. The node forwards it to the replicas of its own site. */
   relay: 1 << 8,
-  /**
-   * Read: the response has only the digest of the record, because another replica sends the record.
-   */
+  /** Read: the response has only the digest of the record, because another replica sends the record. */
   digestOnly: 1 << 9,
   /**
-   * Read: dot bounds may replace a digest (model/versions/dot-bounds.ts). With `hasDigest`, those of the
-   * sender's record may follow the digest. Otherwise the response may have bounds: beside the record, or
-   * with `digestOnly` instead of the digest.
+   * Read: dot bounds may replace a digest (model/versions/dot-bounds.ts). With `hasDigest`, those
+   * of the sender's record may follow the digest. Otherwise the response may have bounds: beside
+   * the record, or with `digestOnly` instead of the digest.
    */
   byDots: 1 << 10,
 
@@ -115,10 +105,7 @@ export const peerFlags = RequestFlag.repeat - 1
 
 /** Receives the response to a request. */
 export type Handler = {
-  /**
-   * Called once for each request, possibly before `submit` returns. A `ResponseFrame` is valid
-   * until this returns.
-   */
+  /** Called once for each request, possibly before `submit` returns. A `ResponseFrame` is valid until this returns. */
   onResult(result: ResponseFrame | SunwiseError, token: number): void
   /** Whether the client of the request has stopped waiting. */
   isAborted?(token: number): boolean
@@ -126,9 +113,7 @@ export type Handler = {
 
 /** Anything that runs requests: a shard, a replica, the coordinator, or a link to one of them. */
 export type Service = {
-  /**
-   * Runs a request, whose memory the caller may reuse afterwards. `token` is passed to the handler.
-   */
+  /** Runs a request, whose memory the caller may reuse afterwards. `token` is passed to the handler. */
   submit(frame: RequestFrame, handler: Handler, token: number): void
 }
 
@@ -182,10 +167,7 @@ export class RequestFrame extends Frame {
     this.i32[(this.start >>> 2) + hashWord] = hash
   }
 
-  /**
-   * For a peer: the oldest epoch at which it may serve the request
-   * (cluster/topology/replica-sets.ts).
-   */
+  /** For a peer: the oldest epoch at which it may serve the request (cluster/topology/replica-sets.ts). */
   get minEpoch(): number {
     return this.i32[(this.start >>> 2) + 12]! >>> 0
   }
@@ -194,9 +176,7 @@ export class RequestFrame extends Frame {
     this.i32[(this.start >>> 2) + 12] = epoch
   }
 
-  /**
-   * For the coordinator: a hash of the bucket's settings with which the router made the request.
-   */
+  /** For the coordinator: a hash of the bucket's settings with which the router made the request. */
   get settingsHash(): number {
     return this.i32[(this.start >>> 2) + 13]!
   }
@@ -226,9 +206,7 @@ export class RequestFrame extends Frame {
     return (this.flags & flag) !== 0
   }
 
-  /**
-   * Whether the request may change something. Its outcome is then unknown if no response arrives.
-   */
+  /** Whether the request may change something. Its outcome is then unknown if no response arrives. */
   get mayWrite(): boolean {
     return this.kind > FrameKind.prepare && this.kind !== FrameKind.list
   }
@@ -238,9 +216,7 @@ export class RequestFrame extends Frame {
     return this.kind === FrameKind.read && !this.has(RequestFlag.inTerm)
   }
 
-  /**
-   * The low bits of the deadline. Set it to a time of the monotonic clock, in whole milliseconds.
-   */
+  /** The low bits of the deadline. Set it to a time of the monotonic clock, in whole milliseconds. */
   get deadline(): number {
     return this.i32[(this.start >>> 2) + 7]!
   }
@@ -283,10 +259,7 @@ export class RequestFrame extends Frame {
     return timeNear(this.i32[(this.start >>> 2) + 9]!, nowMs)
   }
 
-  /**
-   * Apply, takeOver: the mask of the replicas that the addressed replica may depose, if one of them
-   * is the leader.
-   */
+  /** Apply, takeOver: the mask of the replicas that the addressed replica may depose, if one of them is the leader. */
   get silent(): number {
     return this.i32[(this.start >>> 2) + 14]! & 0xffff
   }
@@ -313,10 +286,7 @@ export class RequestFrame extends Frame {
     this.u8[this.start + 58] = count - 1
   }
 
-  /**
-   * The highest term of the partition that the sender knows. For a leader, that is its own. 0:
-   * none.
-   */
+  /** The highest term of the partition that the sender knows. For a leader, that is its own. 0: none. */
   get term(): number {
     return twoWordsAt(this.i32, (this.start >>> 2) + 10)
   }
@@ -360,10 +330,7 @@ export class RequestFrame extends Frame {
     return this.u8.subarray(this.bodyStart, this.bodyStart + this.bodyBytes)
   }
 
-  /**
-   * Writes a new request into a buffer that the frame owns. The caller fills the body. All other
-   * fields are 0.
-   */
+  /** Writes a new request into a buffer that the frame owns. The caller fills the body. All other fields are 0. */
   create(kind: number, bucketId: number, key: Uint8Array, bodyBytes: number): this {
     const { u8, i32 } = this.allocate(requestHeaderBytes + pad4(key.length) + pad4(bodyBytes))
     for (let word = 0; word < requestHeaderBytes / 4; word++) i32[word] = 0

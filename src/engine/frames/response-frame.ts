@@ -7,8 +7,9 @@
  *     12 u32 receiptBytes   16 u64 closedMs   24 u64 term   32 u32 bootId
  *     36 body padded | receipt (cluster/receipts.ts)
  *
- * A replica's response to a read with `byDots` has no receipt, and may have dot bounds in its place.
- * The body of a failure is the JSON of [code, outcome, message or null, extra or null], in ASCII.
+ * A replica's response to a read with `byDots` has no receipt, and may have dot bounds in its
+ * place. The body of a failure is the JSON of [code, outcome, message or null, extra or null], in
+ * ASCII.
  */
 
 import { copyBytes, copyWords, keyText, pad4, putTwoWords, twoWordsAt } from '../../base/bytes.ts'
@@ -56,10 +57,7 @@ export const ResponseFlag = {
   degraded: 1 << 11,
   /** Several replicas may have applied the edit. Its writer must never confirm it. */
   hedged: 1 << 12,
-  /**
-   * After a read in a term: every later leader starts from this record
-   * (buckets/strong/chosen-records.ts).
-   */
+  /** After a read in a term: every later leader starts from this record (buckets/strong/chosen-records.ts). */
   chosen: 1 << 13,
   /** After the list of a transfer: transfers slow down the clients of the node (congestion.ts). */
   congested: 1 << 14,
@@ -105,9 +103,7 @@ export class ResponseFrame extends Frame {
     putTwoWords(this.i32, (this.start >>> 2) + 6, term)
   }
 
-  /**
-   * After a read for a repair. Changes when the node may have lost data (partition-messages.ts).
-   */
+  /** After a read for a repair. Changes when the node may have lost data (partition-messages.ts). */
   get bootId(): number {
     return this.i32[(this.start >>> 2) + 8]! >>> 0
   }
@@ -251,10 +247,7 @@ export class ResponseFrame extends Frame {
     copyWords(this.i32, this.start >>> 2, i32, start >>> 2, this.bytes >>> 2)
   }
 
-  /**
-   * Like `create`, for a failure. Without `message`, `orError` uses the default message of the
-   * code.
-   */
+  /** Like `create`, for a failure. Without `message`, `orError` uses the default message of the code. */
   createFailure({ code, outcome, extra }: Pick<SunwiseError, 'code' | 'outcome' | 'extra'>, message?: string): this {
     const text = JSON.stringify([code, outcome, message, extra]).replace(/[^ -~]/g, escaped)
     const { u8, bodyStart } = this.create(0, text.length)

@@ -78,10 +78,7 @@ export function summarizeReplaced(
   return result
 }
 
-/**
- * Writes the summary of any set. `returned` is from `returnedToWriter`, and `live` is what a read
- * returns.
- */
+/** Writes the summary of any set. `returned` is from `returnedToWriter`, and `live` is what a read returns. */
 export function summarizeSet(
   result: ResponseFrame,
   frame: RequestFrame,

@@ -104,9 +104,7 @@ export class NotificationPublisher<Peer> {
     }
   }
 
-  /**
-   * Sends the notifications that are due. It runs through `later`, but may be called at any time.
-   */
+  /** Sends the notifications that are due. It runs through `later`, but may be called at any time. */
   readonly flush = (): void => {
     if (this.#due.size > 0) for (const session of this.#due) this.#send(session)
   }

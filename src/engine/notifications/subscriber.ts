@@ -59,9 +59,7 @@ class Session<Peer> {
   sequence = -1
   number = 0
   readonly topics = new Set<Shared<Peer>>()
-  /**
-   * The topics that were not sent yet, and those that the publisher has not confirmed by a reset.
-   */
+  /** The topics that were not sent yet, and those that the publisher has not confirmed by a reset. */
   unsent = new Set<Shared<Peer>>()
   unconfirmed = new Set<Shared<Peer>>()
   /** The ids of removed topics that the publisher still has. */
@@ -193,9 +191,7 @@ export class NotificationSubscriber<Peer> implements NotificationSource {
     return session
   }
 
-  /**
-   * Starts or restarts a session. The new id makes the publisher drop the previous subscriptions.
-   */
+  /** Starts or restarts a session. The new id makes the publisher drop the previous subscriptions. */
   #start(session: Session<Peer>): void {
     session.id = this.#options.random.u32()
     session.sequence = -1

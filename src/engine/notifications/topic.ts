@@ -18,24 +18,15 @@ export type Topic = { readonly bucketId: number; readonly key: string; readonly 
 export type NotificationListener = {
   /** A replica has stored a new record of the key. Its value may be the same as before. */
   changed(key: string): void
-  /**
-   * Any key may have changed without a notification. The first call means that the subscription is
-   * active.
-   */
+  /** Any key may have changed without a notification. The first call means that the subscription is active. */
   reset(): void
 }
 
-/**
- * A source may call a listener before `subscribe` returns. A listener has one topic, and subscribes
- * once.
- */
+/** A source may call a listener before `subscribe` returns. A listener has one topic, and subscribes once. */
 export type NotificationSource = {
   subscribe(topic: Topic, listener: NotificationListener): void
   unsubscribe(topic: Topic, listener: NotificationListener): void
 }
 
-/**
- * Calls `run` soon after the current code has returned, so that all changes until then can share
- * one message.
- */
+/** Calls `run` soon after the current code has returned, so that all changes until then can share one message. */
 export type Later = (run: () => void) => void

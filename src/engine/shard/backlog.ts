@@ -26,9 +26,7 @@ import { copyOfFrame, type WaitingCommand } from './waiting-commands.ts'
 
 /** Excess work, in bytes, that commands may cause before other users get their turn. */
 export const shardTurnBytes = 2 * 1024 * 1024
-/**
- * Maximum size of all queued commands. A user whose queue has reached its share gets OVERLOADED.
- */
+/** Maximum size of all queued commands. A user whose queue has reached its share gets OVERLOADED. */
 export const shardBacklogBytesMax = 64 * 1024 * 1024
 
 /** A command's work counts as excess only beyond `freeBytes` plus a multiple of its frame size. */
@@ -54,9 +52,7 @@ export class Backlog {
   readonly #shard: BacklogShard
   /** The queues by user or bucket, in the order of their turns. */
   readonly #queues = new Map<number, Queue>()
-  /**
-   * By key hash: the queue that holds the key's waiting commands, and the last of these commands.
-   */
+  /** By key hash: the queue that holds the key's waiting commands, and the last of these commands. */
   readonly #keys = new Map<number, { readonly queue: Queue; readonly last: WaitingCommand }>()
   #bytes = 0
   #excessBytes = 0

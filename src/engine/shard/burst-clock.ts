@@ -30,10 +30,7 @@ export class BurstClock {
     this.#isInBurst = false
   }
 
-  /**
-   * Makes later requests read the clocks again. Call it for work that takes long, or that reads
-   * them itself.
-   */
+  /** Makes later requests read the clocks again. Call it for work that takes long, or that reads them itself. */
   forget(): void {
     this.#monotonicMs = this.#epochMs = Number.NaN
   }

@@ -1,7 +1,7 @@
 /**
  * Defines the commands to a shard that are about whole partitions. Each is a frame
- * (engine/frames/frame.ts), and gets a response frame (engine/frames/response-frame.ts). Commands never reach a
- * disk or another node, so their format needs no version.
+ * (engine/frames/frame.ts), and gets a response frame (engine/frames/response-frame.ts). Commands
+ * never reach a disk or another node, so their format needs no version.
  *
  * Track command: these partitions have replicas on other nodes from now on.
  *
@@ -9,8 +9,8 @@
  *      8 u32 count   12 count x u16 partition
  *
  * Drop command: deletes partitions whose data other nodes have
- * (engine/storage/partitions/dropped-partitions.ts). The layout is that of the track command, without a
- * flag.
+ * (engine/storage/partitions/dropped-partitions.ts). The layout is that of the track command,
+ * without a flag.
  *
  * Compare command, for replicas that compare a partition:
  *

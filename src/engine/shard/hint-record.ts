@@ -9,16 +9,16 @@
  *      0 u8 targetBytes   1 target (printable ASCII)   then u32 bucketId | key
  *
  * The value is empty if this node is a replica of the key too. Its current versions are then sent
- * when the hint is delivered. Otherwise the value is a version set (engine/storage/portable-record.ts).
- * The stamp has the time when the hint was stored.
+ * when the hint is delivered. Otherwise the value is a version set
+ * (engine/storage/portable-record.ts). The stamp has the time when the hint was stored.
  *
  * Hints are local and are not versions of the partition. Their records have the node's current
  * actor with the counter 0, which no write has. So they use up no dot, and dot sets
- * (engine/storage/log/partition-dot-sets.ts) and hash trees ignore them. Requests from other nodes cannot
- * address the bucket. A delivered hint gets a tombstone of the same kind, which is removed like one
- * in an unreplicated partition: with its segment, or by a compaction that includes all older
- * tables. The shard merges hints for the same key and target, because only the shard sees all of
- * them.
+ * (engine/storage/log/partition-dot-sets.ts) and hash trees ignore them. Requests from other nodes
+ * cannot address the bucket. A delivered hint gets a tombstone of the same kind, which is removed
+ * like one in an unreplicated partition: with its segment, or by a compaction that includes all
+ * older tables. The shard merges hints for the same key and target, because only the shard sees all
+ * of them.
  */
 import { isSameBytes, keyText } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
@@ -29,10 +29,7 @@ import { decodeSet, encodeSet } from '../storage/portable-record.ts'
 /** The key that a hint is about, and the node that missed it. */
 export type HintKey = { readonly target: string; readonly bucketId: number; readonly key: Uint8Array }
 
-/**
- * Encodes the key of a hint's record. `target` is ASCII with 1 to `RepairLimits.hintTargetBytesMax`
- * characters.
- */
+/** Encodes the key of a hint's record. `target` is ASCII with 1 to `RepairLimits.hintTargetBytesMax` characters. */
 export function encodeHintKey({ target, bucketId, key }: HintKey): Uint8Array {
   const bytes = new Uint8Array(1 + target.length + 4 + key.length)
   bytes[0] = target.length

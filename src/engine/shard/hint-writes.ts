@@ -1,7 +1,4 @@
-/**
- * Applies the `keepHint` and `dropHint` requests of a shard. hint-record.ts describes their
- * records.
- */
+/** Applies the `keepHint` and `dropHint` requests of a shard. hint-record.ts describes their records. */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { hintBucketId } from '../../config.ts'
@@ -31,9 +28,7 @@ export function keepHint(writer: KeyWriter): BlockReason {
   return writer.respond(0, writer.isOldDurable, false)
 }
 
-/**
- * Removes a hint. If the hint reappears after a crash, it is delivered again, which is harmless.
- */
+/** Removes a hint. If the hint reappears after a crash, it is delivered again, which is harmless. */
 export function dropHint(writer: KeyWriter): BlockReason {
   const { store, frame } = writer
   writer.find()

@@ -218,8 +218,9 @@ export class KeyLister {
 
 /**
  * Collects the records of a page that are in memory. If there are tables, it also keeps the dead
- * records that the page will skip, or a deleted key would be listed with its old value from a table.
- * They do not count for the limit, because a small limit would then end a search after a few of them.
+ * records that the page will skip, or a deleted key would be listed with its old value from a
+ * table. They do not count for the limit, because a small limit would then end a search after a few
+ * of them.
  */
 class ResidentCollector {
   readonly #arena: Arena

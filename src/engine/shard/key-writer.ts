@@ -72,10 +72,7 @@ export class KeyWriter {
   /** The key's record, after `loadOld`. The caller may turn it into the next one. */
   readonly record = new RecordCursor()
   readonly result = new ResponseFrame()
-  /**
-   * Whether single-version records are read and written in place. Tests turn it off, to compare
-   * both ways.
-   */
+  /** Whether single-version records are read and written in place. Tests turn it off, to compare both ways. */
   worksInPlace = true
 
   constructor(parts: KeyWriterParts) {

@@ -1,7 +1,7 @@
 /**
  * Encodes and decodes the requests and responses of lists. A `list` request frame
- * (engine/frames/request-frame.ts) asks for the next keys of partitions, until a limit is reached. Its key
- * is the prefix, which may be empty, and its slot is in its first partition. The body,
+ * (engine/frames/request-frame.ts) asks for the next keys of partitions, until a limit is reached.
+ * Its key is the prefix, which may be empty, and its slot is in its first partition. The body,
  * little-endian:
  *
  *     0 u8 ListFlag   1 u16 count   3 count x u16 partition

@@ -4,15 +4,16 @@
  *
  * Each iteration checks a bounded number of records, and remaining lists wait for the next
  * iteration. A list also waits, without blocking other work, for the key order of a large partition
- * (sorted-keys-cache.ts) and for table blocks from a slow disk (engine/storage/tables/reads/page-reads.ts).
+ * (sorted-keys-cache.ts) and for table blocks from a slow disk
+ * (engine/storage/tables/reads/page-reads.ts).
  *
  * Most partitions have no key with a prefix such as `user:42:`. A list skips those that filters
- * rule out (prefix-filter.ts for memory, engine/storage/tables/format/range-filter.ts for tables), and fetches
- * the blocks of the others together.
+ * rule out (prefix-filter.ts for memory, engine/storage/tables/format/range-filter.ts for tables),
+ * and fetches the blocks of the others together.
  *
  * A **key order** is a sorted index of a partition's keys in memory. Without one, a list makes a
- * **pass** over all of them. A key is **dead** if it is deleted or expired. Most requests let
- * the shard skip dead keys, and the response has only their number. Later lists jump over long runs of
+ * **pass** over all of them. A key is **dead** if it is deleted or expired. Most requests let the
+ * shard skip dead keys, and the response has only their number. Later lists jump over long runs of
  * them (dead-ranges.ts).
  */
 
@@ -244,8 +245,8 @@ export class Lists {
         return visited
       }
       // Build a key order only for a list with a prefix. Without a prefix, the list returns most
-      // keys that a pass visits, so an order would save little. But each page of a large partition would
-      // repeat that pass.
+      // keys that a pass visits, so an order would save little. But each page of a large partition
+      // would repeat that pass.
       const isLaterPage = after !== undefined && store.index.entriesOf(partition) > 4 * limit
       if (order === undefined && (prefix.length > 0 || isLaterPage)) {
         order = this.#orders.makeNow(partition, usedMs)
@@ -362,9 +363,7 @@ export class Lists {
     if (fetched.size === started) done(fetched)
   }
 
-  /**
-   * Responds, or continues in a later iteration if the response has space left. Returns `visited`.
-   */
+  /** Responds, or continues in a later iteration if the response has space left. Returns `visited`. */
   #respond(
     wanted: ListCommand,
     chosen: readonly ListedRecord[],

@@ -100,9 +100,7 @@ export class PartitionSizeCheck {
     return sizes
   }
 
-  /**
-   * Returns the tag that more than half of a partition's keys have, by the samples of its tables.
-   */
+  /** Returns the tag that more than half of a partition's keys have, by the samples of its tables. */
   #commonTagOf(partition: number): string | undefined {
     const { tables, options } = this.#store
     const metas = new Map(tables.reads.metas())

@@ -76,8 +76,8 @@ export class PartitionCompare {
     if (verb >= CompareVerb.addChunk) return this.#ingest(verb, partition, payload, done)
     // A partition that receives a table takes no part in exchanges. Otherwise a tombstone could
     // become stable and be purged before the table adds the value that it deletes
-    // (engine/storage/partitions/ingests.ts). `resync` is exempt, because it compares no data: it only
-    // reports or ends a resync generation.
+    // (engine/storage/partitions/ingests.ts). `resync` is exempt, because it compares no data: it
+    // only reports or ends a resync generation.
     if (verb !== CompareVerb.resync && this.#store.ingests.isChanging(partition)) throw changing(partition)
     const dotSet = this.#store.dotSetOf(partition)
     if (dotSet === undefined) throw new SunwiseError('NOT_READY', `Partition ${partition} is not marked as replicated`)
@@ -247,9 +247,9 @@ export class PartitionCompare {
   }
 
   /**
-   * Reports which writes this replica has (model/versions/stability.ts), once they are synced. Other
-   * replicas purge a tombstone when all have attested it. If a crash then undid the delete here,
-   * this replica would have the old value again, and no tombstone would be left to remove it.
+   * Reports which writes this replica has (model/versions/stability.ts), once they are synced.
+   * Other replicas purge a tombstone when all have attested it. If a crash then undid the delete
+   * here, this replica would have the old value again, and no tombstone would be left to remove it.
    */
   #attest(partition: number, done: Done): Uint8Array | undefined {
     const store = this.#store

@@ -1,7 +1,7 @@
 /**
  * A Bloom filter of the prefixes of the keys in memory. For the key `user:42:cart` it has `user:`
- * and `user:42:`, as the filter of a table does (engine/storage/tables/format/range-filter.ts). So a list of
- * `user:43:` skips a partition with one probe, and needs no key order for it.
+ * and `user:42:`, as the filter of a table does (engine/storage/tables/format/range-filter.ts). So
+ * a list of `user:43:` skips a partition with one probe, and needs no key order for it.
  *
  * A partition is included when a list first visits it. From then on, sorted-keys-cache.ts must
  * report each of its new keys with `add`. Keys that leave memory stay in the filter. A filter that
@@ -82,10 +82,7 @@ export class PrefixFilter {
     }
   }
 
-  /**
-   * Returns false if memory has no record of the range in this partition. The probe must be
-   * `isDelimited`.
-   */
+  /** Returns false if memory has no record of the range in this partition. The probe must be `isDelimited`. */
   mayHaveKeys(partition: number, probe: RangeProbe): boolean {
     if (this.#isIncluded[partition] === 0) return true
     const { low, high } = probe.hashIn(partition)

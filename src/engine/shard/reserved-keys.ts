@@ -22,10 +22,7 @@ export function intentKeyOf(partition: number): Uint8Array {
   return intentKeys[partition]
 }
 
-/**
- * Returns the key of an idempotency record. `digest` is the hash of the idempotency key and its
- * scope.
- */
+/** Returns the key of an idempotency record. `digest` is the hash of the idempotency key and its scope. */
 export function idempotencyRecordKeyOf(partition: number, digest: Uint8Array): Uint8Array {
   const prefix = intentKeyOf(partition)
   const key = new Uint8Array(prefix.length + digest.length)

@@ -1,6 +1,6 @@
 /**
- * Sends the responses of a shard (engine/frames/response-frame.ts). A response waits until the records that
- * it reflects are published, because a crash must not undo what a client has seen.
+ * Sends the responses of a shard (engine/frames/response-frame.ts). A response waits until the
+ * records that it reflects are published, because a crash must not undo what a client has seen.
  *
  * A record is **staged** when it is in the log's memory, and **published** to readers once it is as
  * durable as requested. **Ordinals** number the staged records in order.
@@ -22,10 +22,7 @@ import {
   writeWaiting,
 } from './waiting-response-format.ts'
 
-/**
- * Maximum size of the responses that wait for a sync. At the limit, the shard stops reading its
- * ring buffers.
- */
+/** Maximum size of the responses that wait for a sync. At the limit, the shard stops reading its ring buffers. */
 const waitingBytesMax = 16 * 1024 * 1024
 
 /** Destination of a shard's responses: ring buffers in a real node, arrays in the simulator. */
@@ -77,10 +74,7 @@ export class ShardResponses {
     return this.#waiting.length === 0
   }
 
-  /**
-   * Whether the waiting responses have reached their limit. The shard then accepts no more
-   * requests.
-   */
+  /** Whether the waiting responses have reached their limit. The shard then accepts no more requests. */
   get isFull(): boolean {
     return this.#waiting.length >= waitingBytesMax
   }

@@ -171,9 +171,7 @@ export class Shard {
     )
   }
 
-  /**
-   * Whether the shard waits for the disk or a job. Further iterations do not help until that ends.
-   */
+  /** Whether the shard waits for the disk or a job. Further iterations do not help until that ends. */
   get waitsForOthers(): boolean {
     const { log, budget, waitsForJob } = this.store
     const waitsForLogFile = log.isPreparing && !budget.mayContinue
@@ -303,10 +301,7 @@ export class Shard {
     else this.#refuse(thread, id, blockReason)
   }
 
-  /**
-   * Ends an iteration: writes everything staged to the disk, and publishes and acknowledges what is
-   * durable.
-   */
+  /** Ends an iteration: writes everything staged to the disk, and publishes and acknowledges what is durable. */
   commit(): void {
     // Run the backlog only here, right after the ring buffers were read. If `tick` ran it too, the
     // backlog would take all space that becomes free, and starve new commands.

@@ -1,7 +1,7 @@
 /**
  * Caches the **key orders** that lists use: sorted indexes of a partition's keys in memory
- * (engine/storage/memory/sorted-keys.ts), whose hash table is not sorted. Orders are kept up to date while
- * lists use them, and their memory is bounded.
+ * (engine/storage/memory/sorted-keys.ts), whose hash table is not sorted. Orders are kept up to
+ * date while lists use them, and their memory is bounded.
  *
  * A list of a large partition needs an order. The first list starts its construction, one slice per
  * iteration. The least recently used orders are dropped to make space. If a single order exceeds
@@ -81,9 +81,7 @@ export class SortedKeysCache {
     return this.#index.entriesOf(partition) > passEntriesMax
   }
 
-  /**
-   * Returns the order that covers the first keys of a range, or undefined if `make` must create it.
-   */
+  /** Returns the order that covers the first keys of a range, or undefined if `make` must create it. */
   find(partition: number, range: BucketRange, nowMs: number): SortedKeys | undefined {
     const made = this.#made.get(partition)
     if (made === undefined || !covers(made.order, range)) return undefined

@@ -21,9 +21,9 @@ import { type LoadedBlock, noBlocks } from '../storage/tables/reads/loaded-block
 import type { ShardClock } from './shard-responses.ts'
 
 /**
- * Requests beyond this size wait for slot locks only while their senders bound them: a server by its budget
- * for bodies, the library by its window. A sender forgets a request at its deadline. So once one of them
- * is late, further ones get OVERLOADED.
+ * Requests beyond this size wait for slot locks only while their senders bound them: a server by
+ * its budget for bodies, the library by its window. A sender forgets a request at its deadline. So
+ * once one of them is late, further ones get OVERLOADED.
  */
 export const shardLockWaitBytesMax = 4 * 1024 * 1024
 /**
@@ -42,10 +42,7 @@ export function copyOfFrame(thread: number, u8: Uint8Array, start: number, bytes
 
 type ColdKey = {
   readonly hash: number
-  /**
-   * Size of the first block that is read for the key. It estimates the work of each waiting
-   * command.
-   */
+  /** Size of the first block that is read for the key. It estimates the work of each waiting command. */
   readonly blockBytes: number
   readonly commands: WaitingCommand[]
   readonly loaded: LoadedBlock[]
@@ -142,9 +139,7 @@ export class WaitingCommands {
     else this.#parked.push(copyOfFrame(thread, u8, start, this.frameBytes))
   }
 
-  /**
-   * Applies parked commands until one of them finds no space again. Returns whether any was tried.
-   */
+  /** Applies parked commands until one of them finds no space again. Returns whether any was tried. */
   retryParked(): boolean {
     if (this.#parked.length === 0 || this.#isRetrying) return false
     this.#isRetrying = true
@@ -192,9 +187,7 @@ export class WaitingCommands {
     else this.#store.tables.finder.load((loaded) => this.#resume(cold, loaded))
   }
 
-  /**
-   * Resumes the commands of a key after a block was read, until one of them needs another block.
-   */
+  /** Resumes the commands of a key after a block was read, until one of them needs another block. */
   #resume(cold: ColdKey, loaded?: LoadedBlock): void {
     if (loaded !== undefined) cold.loaded.push(loaded)
     this.#resuming = cold

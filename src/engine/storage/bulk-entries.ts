@@ -1,7 +1,7 @@
 /**
  * Writes the entries (page-entries.ts) of a load (cluster/bulk/bulk-loads.ts). Each is the portable
- * record of one new value. It begins without a dot, and gets one in place once a replica has reserved
- * a range of them:
+ * record of one new value. It begins without a dot, and gets one in place once a replica has
+ * reserved a range of them:
  *
  *   range   u16 partition, u32 actorLow, u32 actorHigh, u64 first counter, u32 count
  */

@@ -7,8 +7,8 @@
  *       Each actor index is a position in the list that follows
  *       for each entry of the vector { u32 actorLow, u32 actorHigh }, ascending as u64
  *
- * The functions here convert any version set. record-cursor.ts converts the single-version record without
- * allocating. The decoders never throw, because a peer's bytes are not trusted.
+ * The functions here convert any version set. record-cursor.ts converts the single-version record
+ * without allocating. The decoders never throw, because a peer's bytes are not trusted.
  */
 
 import { noBytes, pad4, putU32, u16At, u32At } from '../../base/bytes.ts'
@@ -79,9 +79,9 @@ export function portableBytesAt(u8: Uint8Array, at: number): number {
 }
 
 /**
- * Returns the version set in `bytes[start, end)`, or why there is none. Values are copies. Actors get
- * an index only when everything else is valid, so that invalid bytes leave no trace in the actor
- * table.
+ * Returns the version set in `bytes[start, end)`, or why there is none. Values are copies. Actors
+ * get an index only when everything else is valid, so that invalid bytes leave no trace in the
+ * actor table.
  */
 export function decodeSet(
   bytes: Uint8Array,

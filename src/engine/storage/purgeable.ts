@@ -1,9 +1,9 @@
 /**
  * Decides which records may be purged. Such a record has only tombstones, and versions that have
  * expired on all clocks. Every replica has them and everything that they replaced
- * (model/versions/stability.ts), and no late write needs the record's last blind stamp, dedup ids or key
- * metadata. The decision depends only on the record and on what is stable. Replicas that agree on
- * what is stable therefore purge the same records.
+ * (model/versions/stability.ts), and no late write needs the record's last blind stamp, dedup ids
+ * or key metadata. The decision depends only on the record and on what is stable. Replicas that
+ * agree on what is stable therefore purge the same records.
  */
 import { hintBucketId } from '../../config.ts'
 import type { Stable } from '../../model/versions/stability.ts'
@@ -27,10 +27,7 @@ import { RecordVersions } from './record-versions.ts'
 /** What must be stable before hash trees omit a record: the dots of its versions. */
 export type PurgeCondition = {
   readonly vector: Vector
-  /**
-   * When the last value expires, and the key metadata is no longer needed. 0: there are only
-   * tombstones.
-   */
+  /** When the last value expires, and the key metadata is no longer needed. 0: there are only tombstones. */
   readonly expiresAtMs: number
 }
 

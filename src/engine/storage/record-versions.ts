@@ -60,12 +60,14 @@ const versions = new RecordVersions()
 const mergingCode = contentTypeCodeOf(mergingContentType)
 
 /**
- * Whether the dots of a record identify it, so that it may be compared by them (model/versions/dot-bounds.ts).
- * They do not if it can differ from the record of a replica that has seen the same dots:
+ * Whether the dots of a record identify it, so that it may be compared by them
+ * (model/versions/dot-bounds.ts). They do not if it can differ from the record of a replica that
+ * has seen the same dots:
  *
  * - A tombstone may be a value that has expired only here.
  * - An altered record may know of a replaced version that the other replica never got.
- * - A sibling may have been removed there by a write that left no dot. Merging buckets have no such writes.
+ * - A sibling may have been removed there by a write that left no dot. Merging buckets have no such
+ *   writes.
  */
 export function isKnownByDots(u8: Uint8Array, i32: Int32Array, at: number): boolean {
   if (flagsAt(u8, at) & RecordFlag.tombstone) return false

@@ -128,10 +128,7 @@ export function keyEndPadded(u8: Uint8Array, at: number): number {
   return recordHeaderBytes + pad4(u8[at + 6]! | (u8[at + 7]! << 8))
 }
 
-/**
- * Returns where the value of the simple record at `at` starts. It ends at `at + recordBytes -
- * padding`.
- */
+/** Returns where the value of the simple record at `at` starts. It ends at `at + recordBytes - padding`. */
 export function simpleValueStart(u8: Uint8Array, at: number): number {
   const flags = u8[at + 12]! | (u8[at + 23] === 0 ? 0 : shortStampFlag)
   return at + keyEndPadded(u8, at) + optionalBytesOf(flags) + pad4(u8[at + 22]!)
@@ -186,9 +183,7 @@ export function expiryAt(u8: Uint8Array, i32: Int32Array, at: number): number {
   return expiries.includes(0) ? 0 : Math.max(0, ...expiries)
 }
 
-/**
- * Whether the record at `at` is neither a tombstone nor has a key of engine/shard/reserved-keys.ts.
- */
+/** Whether the record at `at` is neither a tombstone nor has a key of engine/shard/reserved-keys.ts. */
 export function isClientValue(u8: Uint8Array, at: number): boolean {
   const key = at + recordHeaderBytes
   const isReserved = u8[key] === 0xff && u8[key + 1] === 0xff && u8[key + 2] === 0 && keyBytesAt(u8, at) > 2
@@ -268,8 +263,8 @@ export function encodeHead(
 }
 
 /**
- * Writes the rest of a simple record up to its content type, after `encodeHead`. Returns the next word.
- * `flags` needs only `tombstone`, `expiry`, `blind`, and `stamp` or `stampFlagOf`.
+ * Writes the rest of a simple record up to its content type, after `encodeHead`. Returns the next
+ * word. `flags` needs only `tombstone`, `expiry`, `blind`, and `stamp` or `stampFlagOf`.
  */
 export function encodeSimpleFields(
   u8: Uint8Array,
@@ -653,10 +648,7 @@ function decodeSimple(u8: Uint8Array, i32: Int32Array, at: number, allocate: All
   }
 }
 
-/**
- * Replaces the actors in the record at `at`: index `a` becomes `indices[a]`. Not for control
- * records.
- */
+/** Replaces the actors in the record at `at`: index `a` becomes `indices[a]`. Not for control records. */
 export function translateActors(u8: Uint8Array, i32: Int32Array, at: number, indices: Uint16Array): void {
   const word = at >>> 2
   if (u8[at + 12]! & RecordFlag.simple) {

@@ -12,15 +12,9 @@ import { SharedDots } from './partitions/shared-dots.ts'
 import { createTableMemory, type TableMemory } from './tables/reads/table-view.ts'
 import { indexBytesReserved } from './tables/table-memory.ts'
 
-/**
- * Words of the control block. Words written by different threads are on different 128-byte cache
- * lines.
- */
+/** Words of the control block. Words written by different threads are on different 128-byte cache lines. */
 export const ControlWord = {
-  /**
-   * A ShardState. Written by the node thread. The shard thread changes it from `recovering` to
-   * `up`.
-   */
+  /** A ShardState. Written by the node thread. The shard thread changes it from `recovering` to `up`. */
   state: 0,
   /** Incremented when readers must reload their whole view: memory or tables were replaced. */
   viewVersion: 1,
@@ -45,8 +39,8 @@ export const ControlWord = {
    */
   needsNewActor: 8,
   /**
-   * The active cluster version (cluster/cluster-version.ts), whose formats the shard must write. The
-   * node thread raises it at any time.
+   * The active cluster version (cluster/cluster-version.ts), whose formats the shard must write.
+   * The node thread raises it at any time.
    */
   clusterVersion: 9,
   /** Incremented by the shard thread in each iteration of its loop. The supervisor reads it. */
@@ -105,10 +99,7 @@ export type ShardMemory = {
   readonly control: SharedArrayBuffer
   readonly arena: ArenaMemory
   readonly index: IndexMemory
-  /**
-   * Actor ids by index, two u32 each. An entry is written before its index is used, and never
-   * changes.
-   */
+  /** Actor ids by index, two u32 each. An entry is written before its index is used, and never changes. */
   readonly actors: SharedArrayBuffer
   readonly tables: TableMemory
   /** See partitions/shared-dots.ts. */

@@ -119,8 +119,8 @@ export class ShardReader extends MemtableReader implements KeyReader {
   }
 
   /**
-   * Starts the dot bounds of a record (model/versions/dot-bounds.ts). Then read it with `seesLaterWrites`, so
-   * that it is no older than `seen`, and call `endBounds`.
+   * Starts the dot bounds of a record (model/versions/dot-bounds.ts). Then read it with
+   * `seesLaterWrites`, so that it is no older than `seen`, and call `endBounds`.
    */
   beginBounds(bounds: DotBounds, partition: number): void {
     // If this replica has no tables, the others have hardly any, and bounds would save them nothing.

@@ -8,8 +8,9 @@
  *
  *   ordinals of staged records:   published <= written <= staged
  *
- * Each staged record gets the next ordinal. Say the three counts are 5, 7 and 8. Readers then see the
- * records 0 to 4, records 5 and 6 are in the log and wait for a sync, and 7 is in the open group.
+ * Each staged record gets the next ordinal. Say the three counts are 5, 7 and 8. Readers then see
+ * the records 0 to 4, records 5 and 6 are in the log and wait for a sync, and 7 is in the open
+ * group.
  *
  * Readers see a record only once it is published. In `sync` mode they therefore never see a write
  * that a crash could undo.
@@ -258,10 +259,7 @@ export class ShardStore {
     return !isScanning && !isFreeing
   }
 
-  /**
-   * Whether memory can only be freed by a job or catalog commit in progress. Until it ends, a
-   * `tick` does not help.
-   */
+  /** Whether memory can only be freed by a job or catalog commit in progress. Until it ends, a `tick` does not help. */
   get waitsForJob(): boolean {
     return this.hasRecovered && (this.#flusher.isWaiting || (this.ingests.isWriting && this.#flusher.isDue))
   }
@@ -379,10 +377,7 @@ export class ShardStore {
     this.partitions.dotSets.adopt(this.actor)
   }
 
-  /**
-   * Switches to a new actor after recovery. The previous actor may have made writes that are
-   * missing from this log.
-   */
+  /** Switches to a new actor after recovery. The previous actor may have made writes that are missing from this log. */
   changeActor(actor: ActorId): void {
     this.actor = this.actors.adopt(actor)
     this.partitions.dotSets.changeActor(this.actor)
@@ -403,9 +398,7 @@ export class ShardStore {
     return address
   }
 
-  /**
-   * Whether a table may have the key, according to the filters alone. There are no false negatives.
-   */
+  /** Whether a table may have the key, according to the filters alone. There are no false negatives. */
   mayBeInTables(partition: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): boolean {
     const { finder } = this.tables
     return !finder.isEmpty && finder.mayHold(partition, bucketId, key, keyStart, keyBytes)
@@ -420,8 +413,8 @@ export class ShardStore {
    *   Seek.waits    a block must be read: call `tables.finder.load`, and retry with all `blocks`
    *
    * `found` survives `allocate`, `stage` and `mayBeInTables`. It is valid until the next `lookup`,
-   * `find`, `tables.finder.seek`, `commit` or `tick`. For several keys, call `KeptRecords.keep` after
-   * each lookup, and pass the results to `stage`.
+   * `find`, `tables.finder.seek`, `commit` or `tick`. For several keys, call `KeptRecords.keep`
+   * after each lookup, and pass the results to `stage`.
    *
    * A record in a table is published and durable, and has no address. So a command that changes
    * nothing must encode its response at once, and need not wait for publication.
@@ -670,9 +663,7 @@ export class ShardStore {
     else this.#onTick.push(() => this.whenPublished(done, through))
   }
 
-  /**
-   * Calls `done` when everything written so far is on stable storage, or when the log has failed.
-   */
+  /** Calls `done` when everything written so far is on stable storage, or when the log has failed. */
   whenSynced(done: Done): void {
     const log = this.log
     const end = log.writtenEnd
@@ -739,10 +730,7 @@ export class ShardStore {
     staged.leave(ordinal)
   }
 
-  /**
-   * Points the index at a record and updates the live-data counts. Returns the key's previous
-   * address, or 0.
-   */
+  /** Points the index at a record and updates the live-data counts. Returns the key's previous address, or 0. */
   #indexRecord(
     partition: number,
     hash: number,
@@ -776,10 +764,7 @@ export class ShardStore {
 
   // Fail records that cannot be written.
 
-  /**
-   * Fails the records of the open group, which could not be written. Records in earlier groups are
-   * not affected.
-   */
+  /** Fails the records of the open group, which could not be written. Records in earlier groups are not affected. */
   #dropUnwritten(error: SunwiseError): void {
     const from = this.#written
     this.actors.dropUnwritten()
@@ -848,10 +833,7 @@ export class ShardStore {
     this.#freeMemory()
   }
 
-  /**
-   * Frees memory as fast as clients fill it, however rare the calls of `tick` are. Call `commit`
-   * afterwards.
-   */
+  /** Frees memory as fast as clients fill it, however rare the calls of `tick` are. Call `commit` afterwards. */
   freeMemoryIfDue(): void {
     const isDue = this.log.position - this.#lastFreed.position >= freeingIntervalShare * this.arena.segmentBytes
     if (isDue && this.log.failure === undefined) this.#freeMemory()

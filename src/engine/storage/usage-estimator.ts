@@ -19,9 +19,7 @@ type EstimatedStore = Pick<ShardStore, 'options' | 'arena' | 'index' | 'live' | 
 /** Sums over a sample: of all its records, and of those that still count. */
 type Tally = { keys: number; bytes: number; readonly live: BucketUsage }
 
-/**
- * Records sampled in memory, and in the tables of each bucket. A tick ends after this much work.
- */
+/** Records sampled in memory, and in the tables of each bucket. A tick ends after this much work. */
 const samplesMax = 2048
 /** The pause between two rounds grows with their work, which limits their share of the thread. */
 const pause = { msMin: 500, msPerSample: 0.5 }

@@ -1,9 +1,7 @@
 /** Messages of a node that waits for a cluster, for its log, `/readyz` and clients. */
 import { shellWord } from '../../base/suggestion.ts'
 
-/**
- * Says how to found a cluster. `command` is the command to run, `listed` the addresses in --join.
- */
+/** Says how to found a cluster. `command` is the command to run, `listed` the addresses in --join. */
 export function waitsForCluster(command: string, listed: readonly string[] = []): string {
   const nodes = listed.length === 0 ? '' : ` of ${listed.join(', ')}`
   return `waiting for a cluster${nodes}. If there is none yet, found it at one node. On the host of this one: ${command}`

@@ -1,7 +1,7 @@
 /**
- * Stores the founder that a node has voted for (cluster/membership/admission.ts). Say A and B both run
- * `cluster init`, and reach only C. If C voted for A and forgot that in a crash, it would vote for B too,
- * and each would found a cluster.
+ * Stores the founder that a node has voted for (cluster/membership/admission.ts). Say A and B both
+ * run `cluster init`, and reach only C. If C voted for A and forgot that in a crash, it would vote
+ * for B too, and each would found a cluster.
  */
 
 import * as v from 'valibot'

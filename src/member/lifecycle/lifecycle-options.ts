@@ -20,26 +20,18 @@ export type MemberSettings = {
   readonly site?: string | undefined
   /** Replicas of a key are placed in different zones if there are enough. Empty if the operator set none. */
   readonly zone: string
-  /**
-   * The node's share of the data relative to other nodes. Undefined: not set. A joining node then
-   * gets 1.
-   */
+  /** The node's share of the data relative to other nodes. Undefined: not set. A joining node then gets 1. */
   readonly weight?: number | undefined
   /** Whether joining waits until an operator adds the node. */
   readonly isManualJoin?: boolean | undefined
-  /**
-   * Name or id of the member that this node replaces when it joins. Undefined: it replaces none.
-   */
+  /** Name or id of the member that this node replaces when it joins. Undefined: it replaces none. */
   readonly replaces?: string | undefined
 }
 
 /** This node as the topology should describe it. */
 export type OwnEntry = NewMember & Pick<TopologyMember, 'site' | 'zone' | 'weight'>
 
-/**
- * Whether the node is a member of its cluster: not yet, now, or no longer. `noCluster`: it knows no
- * cluster yet.
- */
+/** Whether the node is a member of its cluster: not yet, now, or no longer. `noCluster`: it knows no cluster yet. */
 export type MemberStatus = 'noCluster' | 'waiting' | 'member' | 'removed'
 
 /** What a node remembers of its lifecycle, beside the topology. A write is durable at its callback. */

@@ -1,6 +1,6 @@
 /**
- * The lifecycle of a cluster member, as a state machine: how a node founds or joins a cluster, serves,
- * and leaves. It creates the `ClusterMember` once it knows its cluster.
+ * The lifecycle of a cluster member, as a state machine: how a node founds or joins a cluster,
+ * serves, and leaves. It creates the `ClusterMember` once it knows its cluster.
  *
  *   starting ---- no topology, --join ----> seeking ---- a member responds ----> admitted
  *      |                                       |                                    |
@@ -223,8 +223,8 @@ export class MemberLifecycle {
   }
 
   /**
-   * Call this when a node in a cluster refuses this node's versions. A member can only be too old: if
-   * it is newer than the other node, that one must stop. A node that seeks can also be too new.
+   * Call this when a node in a cluster refuses this node's versions. A member can only be too old:
+   * if it is newer than the other node, that one must stop. A node that seeks can also be too new.
    */
   foundOtherVersion(address: string, { oldest: clusterVersion }: VersionRange): void {
     const isTooOld = clusterVersion > this.#options.version.supported.newest

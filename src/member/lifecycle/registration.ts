@@ -1,9 +1,9 @@
 /**
- * Makes the topology describe this node as its settings do. It proposes that the node joins, replaces
- * a member or waits for approval, and later that it has another address or name.
+ * Makes the topology describe this node as its settings do. It proposes that the node joins,
+ * replaces a member or waits for approval, and later that it has another address or name.
  *
- * Each proposal follows from the current topology, and a repeated one is refused. So nothing here is
- * stored, and a node that has crashed simply proposes again.
+ * Each proposal follows from the current topology, and a repeated one is refused. So nothing here
+ * is stored, and a node that has crashed simply proposes again.
  *
  * A copied data directory can lead to two processes with the same node id. The process at the
  * address in the topology continues, the other one stops. A node replaces that address with its own
@@ -83,9 +83,9 @@ export class Registration {
   }
 
   /**
-   * Describes another member with this node's address or name, if there is one. That is usually this
-   * node's former identity, from before it lost its disk. This node must replace it instead of joining
-   * next to it. Members that are leaving do not count.
+   * Describes another member with this node's address or name, if there is one. That is usually
+   * this node's former identity, from before it lost its disk. This node must replace it instead of
+   * joining next to it. Members that are leaving do not count.
    */
   conflictIn(topology: Topology): string | undefined {
     const { address, name } = this.namedSelf
@@ -163,8 +163,8 @@ export class Registration {
       if (this.#isStopped) return
       if (error !== undefined) return this.#fail(error)
       const change: MemberChange = { type: 'adjust', nodeId, address: this.self.address }
-      // If the address in the topology has changed meanwhile, do nothing. The next attempt checks the
-      // new one.
+      // If the address in the topology has changed meanwhile, do nothing. The next attempt checks
+      // the new one.
       this.#change(member, (before) => changeMembers(before, this.ownIn(before)?.address === known ? [change] : []))
     })
   }
@@ -180,8 +180,8 @@ export class Registration {
   }
 
   /**
-   * Logs how to change the site, zone or weight if the flags differ from the topology. The flags alone
-   * change nothing, since otherwise a restart could move data.
+   * Logs how to change the site, zone or weight if the flags differ from the topology. The flags
+   * alone change nothing, since otherwise a restart could move data.
    */
   warnOfPlacement({ nodeId, name, site, zone, weight }: TopologyMember): void {
     const { wanted, logger } = this.#options

@@ -1,7 +1,7 @@
 /**
  * Searches and edits the stored form of a hash or set (model/versions/collection-format.ts) without
- * decoding it. The bytes are not trusted. A wrong index gives wrong fields, but no endless loop, and
- * no other exception than a Refusal.
+ * decoding it. The bytes are not trusted. A wrong index gives wrong fields, but no endless loop,
+ * and no other exception than a Refusal.
  */
 import { allocateCollection, indexedCountOf, jsonStartOf, offsetPosition } from '../versions/collection-format.ts'
 import { textOf } from './binary-text.ts'

@@ -16,10 +16,7 @@ const quote = 0x22
 const backslash = 0x5c
 const encoder = new TextEncoder()
 
-/**
- * Returns the separator before an item other than the first. The items of a hash alternate between
- * field and value.
- */
+/** Returns the separator before an item other than the first. The items of a hash alternate between field and value. */
 const separatorOf = (type: CollectionType, index: number): string => (type === 'hash' && index % 2 === 1 ? ':' : ',')
 
 /** Returns a field, value or member as a JSON string in binary text. Each item has only one such form. */
@@ -76,9 +73,10 @@ export function decodeItems(bytes: Uint8Array, type: CollectionType, work: WorkM
 }
 
 /**
- * Returns the members of a JSON object: the name as binary text, and a view of the value's JSON. So a number
- * keeps all its digits. The caller must know that the bytes are a well-formed object, and limit their size.
- * Returns undefined if a name is not a valid item, or if a value is nested more than `depthMax` deep.
+ * Returns the members of a JSON object: the name as binary text, and a view of the value's JSON. So
+ * a number keeps all its digits. The caller must know that the bytes are a well-formed object, and
+ * limit their size. Returns undefined if a name is not a valid item, or if a value is nested more
+ * than `depthMax` deep.
  */
 export function membersOf(
   bytes: Uint8Array,

@@ -161,9 +161,9 @@ export class Collection {
 const bitsOf = (count: number): number => 32 - Math.clz32(count)
 
 /**
- * Returns the stored form of what a client has put with the content type of a collection. The client
- * must read the same bytes back. So they get an index only if Redis commands would write the same
- * JSON, and if `work` allows it. Otherwise the first such command adds the index.
+ * Returns the stored form of what a client has put with the content type of a collection. The
+ * client must read the same bytes back. So they get an index only if Redis commands would write the
+ * same JSON, and if `work` allows it. Otherwise the first such command adds the index.
  */
 export function storedFormOf(type: CollectionType, json: Uint8Array, work: WorkMeter): Uint8Array {
   // The header keeps a client from passing off its bytes as an index.

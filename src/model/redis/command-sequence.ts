@@ -1,8 +1,8 @@
 /**
  * A command sequence is a list of data commands on keys of one slot, sent as the operand of one
- * mutation. The leader runs the sequence within a step (model/versions/strong/step.ts), so it is atomic,
- * and a retry is applied only once. The layers in between know nothing about Redis commands. The
- * version of a packet covers this format. Little-endian:
+ * mutation. The leader runs the sequence within a step (model/versions/strong/step.ts), so it is
+ * atomic, and a retry is applied only once. The layers in between know nothing about Redis
+ * commands. The version of a packet covers this format. Little-endian:
  *
  *   sequence  u8 RESP version | u8 flags | u32 seed | u32 valueBytesMax | [u64 ttlMs]
  *             | commands, each { u32 count, count x { u32 length, argument } }
@@ -28,10 +28,7 @@ export type CommandSequence = {
   readonly valueBytesMax: number
   /** The default time to live of the bucket, if it has one. */
   readonly ttlMs?: number | undefined
-  /**
-   * The commands come from a pipeline, not a transaction, so the run may stop after any of them.
-   * See `runCommands`.
-   */
+  /** The commands come from a pipeline, not a transaction, so the run may stop after any of them. See `runCommands`. */
   readonly mayStop: boolean
   /** The sequence has waited for its turn as heavy work, so it gets the higher work limit. */
   readonly isHeavy: boolean
@@ -41,9 +38,7 @@ export type CommandSequence = {
 const Flag = { mayStop: 1, isHeavy: 2, hasTtl: 4 } as const
 const headBytes = 10
 const writerBytesKept = 64 * 1024
-/**
- * A reply up to this size is always allowed, however large the earlier replies of its sequence are.
- */
+/** A reply up to this size is always allowed, however large the earlier replies of its sequence are. */
 const smallReplyBytes = 1024
 const writer = new ByteWriter()
 
@@ -114,11 +109,11 @@ export const unitsMaxOf = (isHeavy: boolean): number =>
   isHeavy ? RedisLimits.workUnitsMax : RedisLimits.lightWorkUnitsMax
 
 /**
- * Runs commands in order, and returns their replies. Returns none if the commands exceed the limit on
- * work. The caller must then drop the changes of the keyspace.
+ * Runs commands in order, and returns their replies. Returns none if the commands exceed the limit
+ * on work. The caller must then drop the changes of the keyspace.
  *
- * With `mayStop`, only the first command must run. The others wait for another run if they would keep
- * other clients waiting, or would fail at a limit that none of them reaches alone.
+ * With `mayStop`, only the first command must run. The others wait for another run if they would
+ * keep other clients waiting, or would fail at a limit that none of them reaches alone.
  */
 export function runCommands(
   keyspace: Keyspace,

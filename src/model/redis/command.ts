@@ -37,17 +37,12 @@ export type Declaration = {
   readonly group: CommandGroup
   /** The number of `Args`. A negative arity is a minimum: -2 means two or more. */
   readonly arity: number
-  /**
-   * The lowest role that may run the command, in the bucket of the selected database. `anyone`
-   * needs no login.
-   */
+  /** The lowest role that may run the command, in the bucket of the selected database. `anyone` needs no login. */
   readonly role: Role | 'anyone'
   readonly keys?: KeyPositions
   /** The arguments after the name, as in `key value [NX | XX]`. */
   readonly syntax: string
-  /**
-   * One sentence for the reference page. An optional second sentence says what differs from Redis.
-   */
+  /** One sentence for the reference page. An optional second sentence says what differs from Redis. */
   readonly summary: string
 }
 

@@ -9,15 +9,11 @@ import { Refusal, type Reply, replyBytes } from './reply.ts'
 import { typeOf, wrongType } from './values.ts'
 import { WorkCost, WorkMeter } from './work.ts'
 
-/**
- * Runs a command whose arity has been checked. If it throws a Refusal, the command changes nothing.
- */
+/** Runs a command whose arity has been checked. If it throws a Refusal, the command changes nothing. */
 export type CommandHandler = (keyspace: Keyspace, args: readonly string[]) => Reply
 
 export type KeyspaceOptions = {
-  /**
-   * The current time in milliseconds since 1970. All commands of the keyspace see the same time.
-   */
+  /** The current time in milliseconds since 1970. All commands of the keyspace see the same time. */
   readonly nowMs: number
   /** How far `nowMs` and the expiries of keys are ahead of the times in commands. Default: 0. */
   readonly storeTimeOffsetMs?: number
@@ -188,10 +184,7 @@ export class Keyspace {
     return collection
   }
 
-  /**
-   * Edits a collection when the running command has succeeded. If no fields remain, the key is
-   * deleted.
-   */
+  /** Edits a collection when the running command has succeeded. If no fields remain, the key is deleted. */
   edit(key: string, type: CollectionType, edit: CollectionEdit): void {
     const collection = this.getCollection(key, type)
     const { size, bytes, apply } = collection.plan(edit)
@@ -227,10 +220,7 @@ export class Keyspace {
     return this.#random
   }
 
-  /**
-   * Returns the current content of a key. Every read goes through this method. The value may be
-   * `notEncoded`.
-   */
+  /** Returns the current content of a key. Every read goes through this method. The value may be `notEncoded`. */
   protected find(key: string): Content | undefined {
     return this.#pending?.has(key) ? this.#pending.get(key) : this.#committed(key)
   }

@@ -18,8 +18,8 @@ export type TypedReply =
   /** In RESP2, `double` and `verbatim` are bulk strings. */
   | { readonly type: 'status' | 'double' | 'verbatim'; readonly text: string }
   /**
-   * In RESP2 all are one flat array. The items of `map` and `pairs` alternate between name and value.
-   * In RESP3, `pairs` is an array of arrays of two.
+   * In RESP2 all are one flat array. The items of `map` and `pairs` alternate between name and
+   * value. In RESP3, `pairs` is an array of arrays of two.
    */
   | { readonly type: 'map' | 'pairs' | 'set' | 'push'; readonly items: readonly Reply[] }
   /** Several replies to one command, one after another. */
@@ -34,10 +34,7 @@ export const setOf = (items: readonly Reply[]): TypedReply => ({ type: 'set', it
 export const ok = status('OK')
 export const nullArray: TypedReply = { type: 'nullArray' }
 
-/**
- * A command's refusal. Handlers throw it. It does not extend `Error`, because a stack trace is
- * expensive.
- */
+/** A command's refusal. Handlers throw it. It does not extend `Error`, because a stack trace is expensive. */
 export class Refusal implements ErrorReply {
   readonly type = 'error'
   readonly text: string

@@ -13,9 +13,7 @@ export class ActorRegistry implements ActorTable {
   /** Actor indices by the high half of the actor's id, then by the low half. */
   readonly #indexOf = new Map<number, Map<number, ActorIndex>>()
 
-  /**
-   * Returns the index of an actor, and assigns one if it is new. Returns -1 if there is no space.
-   */
+  /** Returns the index of an actor, and assigns one if it is new. Returns -1 if there is no space. */
   readonly indexOf = (low: number, high: number): ActorIndex => {
     let byLow = this.#indexOf.get(high)
     const known = byLow?.get(low)

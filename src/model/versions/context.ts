@@ -40,10 +40,7 @@ const headerBytes = 5
 const entryBytes = 14
 export const macBytes = 8
 
-/**
- * Every mac of a context starts with this word: 'CTX2'. Other tokens under the same key use
- * another.
- */
+/** Every mac of a context starts with this word: 'CTX2'. Other tokens under the same key use another. */
 const macDomain = 0x32585443
 
 /** Maximum number of actors in the vector of a token, whatever else it has: 64. */
@@ -51,10 +48,7 @@ export const contextEntriesMax = Math.floor(
   (Limits.contextBytesMax - contextBytes(0, Flag.lastBlindStamp | Flag.dot)) / entryBytes,
 )
 
-/**
- * One actor of a context: the halves of its 64-bit id, and the counter up to which its writes were
- * seen.
- */
+/** One actor of a context: the halves of its 64-bit id, and the counter up to which its writes were seen. */
 export type ContextEntry = {
   readonly high: number
   readonly low: number

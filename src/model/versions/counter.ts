@@ -1,6 +1,6 @@
 /**
- * The arithmetic of `increment`. A counter is the decimal text of a signed 64-bit integer, without a
- * plus sign, leading zeros or spaces, as in Redis. That is also its JSON.
+ * The arithmetic of `increment`. A counter is the decimal text of a signed 64-bit integer, without
+ * a plus sign, leading zeros or spaces, as in Redis. That is also its JSON.
  *
  * The operand of an increment is ASCII text, whose numbers have the same form:
  *

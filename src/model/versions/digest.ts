@@ -39,8 +39,9 @@ export function digest(set: Pick<VersionSet, 'versions'>, actors: ActorTable): D
 }
 
 /**
- * Returns the digest that quorum reads compare. It includes the vector, which may be a replica's only
- * trace that a version was replaced. A read in a term needs no such trace: terms order its versions.
+ * Returns the digest that quorum reads compare. It includes the vector, which may be a replica's
+ * only trace that a version was replaced. A read in a term needs no such trace: terms order its
+ * versions.
  */
 export function readDigest(set: VersionSet, actors: ActorTable, isInTerm: boolean): Digest {
   const sum: MutableDigest = digest(set, actors)

@@ -7,18 +7,20 @@
  *     highest   no version of the key has a higher dot there
  *
  * The replica that has read the record takes `highest` from it. The other takes the highest dots of
- * all tables whose filters may have the key, and of all that it may have purged. The two **agree** if
- * the `highest` of each is within the `seen` of the other. Then each has seen the other's version, and
- * has not replaced its own. So it is the same version.
+ * all tables whose filters may have the key, and of all that it may have purged. The two **agree**
+ * if the `highest` of each is within the `seen` of the other. Then each has seen the other's
+ * version, and has not replaced its own. So it is the same version.
  *
  *                  A has read (a,7)     B has a table up to (a,40) and (b,12)
  *     seen         a: 52, b: 12         a: 50, b: 15
  *     highest      a: 7                 a: 40, b: 12          they agree
  *
  * Some changes of a record have no dot. A record that may have one gives no bounds
- * (engine/storage/record-versions.ts: isKnownByDots). docs/design/cold-reads.md has the counterexamples.
+ * (engine/storage/record-versions.ts: isKnownByDots). docs/design/cold-reads.md has the
+ * counterexamples.
  *
- * Little-endian, in any order of actors. The version of packets (engine/frames/packet.ts) covers this format:
+ * Little-endian, in any order of actors. The version of packets (engine/frames/packet.ts) covers
+ * this format:
  *
  *     for each actor { u32 low, u32 high, i32 seen, i32 highest }
  */
@@ -55,8 +57,8 @@ export class DotBounds implements EncodedBounds {
   }
 
   /**
-   * Raises `highest` to a dot. If that is beyond this replica's own `seen`, the bounds become empty,
-   * because another replica has probably not seen it either.
+   * Raises `highest` to a dot. If that is beyond this replica's own `seen`, the bounds become
+   * empty, because another replica has probably not seen it either.
    */
   include(low: number, high: number, counter: number): void {
     const { i32 } = this

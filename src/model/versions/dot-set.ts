@@ -46,18 +46,13 @@ export const dotsAheadMax = 65_536
 /** Maximum number of entries: their count is a u16. */
 const entriesMax = 0xffff
 const noBits = new Uint32Array(0)
-/**
- * An empty bitmap up to this size is kept for later out-of-order dots. A larger one is released.
- */
+/** An empty bitmap up to this size is kept for later out-of-order dots. A larger one is released. */
 const keptWordsMax = 32
 
 /** Why bytes are not a dot set. `actor`: the actor table has no space for one of its actors. */
 export type DotSetFault = 'version' | 'length' | 'order' | 'form' | 'actor'
 
-/**
- * Returns the index of the actor with a 64-bit id, and assigns one if it is new. Negative if there
- * is no space.
- */
+/** Returns the index of the actor with a 64-bit id, and assigns one if it is new. Negative if there is no space. */
 export type ActorIndexer = (low: number, high: number) => ActorIndex
 
 /** The dots of one actor. */
@@ -66,10 +61,7 @@ class ActorDots {
   base = 0
   /** The greatest dot recorded, or the base if the bitmap is empty. */
   top = 0
-  /**
-   * A ring buffer of bits for the dots above the base. Its size is a power of two, and at least
-   * `top - base`.
-   */
+  /** A ring buffer of bits for the dots above the base. Its size is a power of two, and at least `top - base`. */
   #bits: Uint32Array = noBits
 
   constructor(actor: ActorIndex) {
@@ -178,14 +170,9 @@ class ActorDots {
   }
 }
 
-/**
- * The dots of one partition that a replica has. Owned by the partition's shard, and not shared
- * between threads.
- */
+/** The dots of one partition that a replica has. Owned by the partition's shard, and not shared between threads. */
 export class DotSet {
-  /**
-   * Sorted by actor. There are few: the replicas of the partition and their earlier incarnations.
-   */
+  /** Sorted by actor. There are few: the replicas of the partition and their earlier incarnations. */
   readonly #entries: ActorDots[] = []
 
   /** Whether no dot is recorded. */
@@ -198,9 +185,7 @@ export class DotSet {
     return this.#find(actor)?.has(counter) ?? false
   }
 
-  /**
-   * Returns the counter up to which every dot of `actor` has arrived, or 0 for an unknown actor.
-   */
+  /** Returns the counter up to which every dot of `actor` has arrived, or 0 for an unknown actor. */
   base(actor: ActorIndex): number {
     return this.#find(actor)?.base ?? 0
   }
@@ -257,10 +242,7 @@ export class DotSet {
     this.#findOrAdd(actor, true)!.raiseBase(counter)
   }
 
-  /**
-   * Adds all dots of `other`, after an exchange that delivered their versions or what replaced
-   * them.
-   */
+  /** Adds all dots of `other`, after an exchange that delivered their versions or what replaced them. */
   join(other: DotSet): void {
     for (const theirs of other.#entries) {
       const ours = this.#findOrAdd(theirs.actor, true)!

@@ -79,10 +79,7 @@ export class HashTree {
     return this.#words.slice(0, 2)
   }
 
-  /**
-   * Returns the hash halves of all children of these inner nodes, in order, to be sent for
-   * comparison.
-   */
+  /** Returns the hash halves of all children of these inner nodes, in order, to be sent for comparison. */
   children(nodes: readonly number[]): Int32Array {
     const halves = new Int32Array(2 * treeArity * nodes.length)
     for (const [index, node] of nodes.entries()) {

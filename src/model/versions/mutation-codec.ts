@@ -167,9 +167,7 @@ function flagsOf({ stamp, isBlind, needsDedupId, context, condition }: Mutation)
   )
 }
 
-/**
- * Encodes the context and the condition of a mutation. The result is valid until the next call.
- */
+/** Encodes the context and the condition of a mutation. The result is valid until the next call. */
 function optionalPartsOf({ context, condition }: Mutation): Uint8Array {
   writer.clear(writerBytesKept)
   if (context !== undefined) {
@@ -191,10 +189,7 @@ function writeEntry({ low, high, counter }: ContextEntry): void {
   writer.u64(counter)
 }
 
-/**
- * Returns the mutation in `bytes[start, end)`, or undefined for any other bytes. Its operand is a
- * view of `bytes`.
- */
+/** Returns the mutation in `bytes[start, end)`, or undefined for any other bytes. Its operand is a view of `bytes`. */
 export function decodeMutation(bytes: Uint8Array, start = 0, end: number = bytes.length): Mutation | undefined {
   const reader = new ByteReader(bytes, start, end)
   const kind = kindByCode.get(reader.u8())

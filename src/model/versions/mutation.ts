@@ -113,15 +113,13 @@ const kinds = {
     },
   },
   /**
-   * A Redis command sequence (model/redis/command-sequence.ts), which may read and write all keys of its
-   * request. The replies are returned as the value of the result.
+   * A Redis command sequence (model/redis/command-sequence.ts), which may read and write all keys
+   * of its request. The replies are returned as the value of the result.
    */
   commandSequence: { code: 7, mayGrow: true, returnsValue: true, next: (current) => current },
   /** Writes to a key of a merging bucket (merging/edit-codec.ts). No step runs it. */
   edit: { code: 8, mayGrow: true, next: () => 'BAD_REQUEST' },
-  /**
-   * A request to an undo log of the key's partition (strong/undo-codec.ts). Clients cannot send it.
-   */
+  /** A request to an undo log of the key's partition (strong/undo-codec.ts). Clients cannot send it. */
   undo: { code: 255, isRead: true, next: (current) => current },
 } as const satisfies Record<string, Kind>
 
@@ -168,8 +166,8 @@ export function versionOf(
 /**
  * Returns the set after a mutation, whose version gets the unused `dot`. The dot stays unused if
  * the set has this write already, if a blind write loses to a later stamp, or if a first pass would
- * have siblings. Returns `set` itself if nothing changes, and OVERLOADED if the actor table is full.
- * A value gets `timeStamp` if the mutation has no stamp.
+ * have siblings. Returns `set` itself if nothing changes, and OVERLOADED if the actor table is
+ * full. A value gets `timeStamp` if the mutation has no stamp.
  */
 export function apply(
   set: VersionSet,
@@ -193,10 +191,7 @@ export function apply(
   return seen === undefined ? 'OVERLOADED' : withId(add(replace(set, seen), version), mutation)
 }
 
-/**
- * Whether the set has a version that this mutation made, or has the mutation's id among its dedup
- * ids.
- */
+/** Whether the set has a version that this mutation made, or has the mutation's id among its dedup ids. */
 export function hasApplied(set: VersionSet, mutation: Mutation): boolean {
   const { stamp, isBlind } = mutation
   if (stamp === undefined) return false

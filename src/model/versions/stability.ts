@@ -6,10 +6,10 @@
  *
  * The **horizon** does the same for times. A version that expired before it has expired by every
  * replica's clock. And no write with a stamp before it can still appear: the replicas refuse such
- * stamps (`BucketLimits.stampAgeMsMax`), and the dots that they assigned earlier are stable. A tombstone
- * stays until the horizon has passed its last blind stamp and its dedup ids, because they defeat
- * late writes. The writes that were concurrent with those before the horizon are stable, too. A
- * merging bucket needs that to forget what was removed (merging/editor.ts).
+ * stamps (`BucketLimits.stampAgeMsMax`), and the dots that they assigned earlier are stable. A
+ * tombstone stays until the horizon has passed its last blind stamp and its dedup ids, because they
+ * defeat late writes. The writes that were concurrent with those before the horizon are stable,
+ * too. A merging bucket needs that to forget what was removed (merging/editor.ts).
  *
  * The set of stable writes only grows, and is valid for all replicas. So two replicas merge their
  * stable sets before they compare their data. Then both count the same versions in their hash
@@ -79,12 +79,12 @@ export type PendingHorizon = {
 }
 
 /**
- * Computes the stable writes. `replicas` must include every replica of the partition. The horizon is
- * rounded down to a multiple of `horizonStepMs`.
+ * Computes the stable writes. `replicas` must include every replica of the partition. The horizon
+ * is rounded down to a multiple of `horizonStepMs`.
  *
  * A time becomes the horizon in two steps. First all dots that the replicas had at that time become
- * stable. Then the dots that they had by then do, which include all concurrent writes. Under load some
- * dots are always on their way. The result then has a `pending`: pass it to the next call.
+ * stable. Then the dots that they had by then do, which include all concurrent writes. Under load
+ * some dots are always on their way. The result then has a `pending`: pass it to the next call.
  */
 export function stableOf(
   replicas: readonly Pick<Attested, 'vector' | 'nowMs'>[],

@@ -58,10 +58,7 @@ export type ActorTable = {
   lowOf(index: ActorIndex): number
 }
 
-/**
- * Largest counter of a dot: formats have 48 bits for it. At a million writes a second it lasts nine
- * years.
- */
+/** Largest counter of a dot: formats have 48 bits for it. At a million writes a second it lasts nine years. */
 export const counterMax = 2 ** 48 - 1
 
 /** Covers every write of `actor` up to `counter`. */
@@ -101,10 +98,7 @@ export type VersionSet = {
   readonly vector: Vector
   /** The latest stamp of a blind write that the set has seen. */
   readonly lastBlindStamp: Stamp | undefined
-  /**
-   * Ids of writes that may arrive again, sorted by id. Each is kept at least until its
-   * `expiresAtUs`.
-   */
+  /** Ids of writes that may arrive again, sorted by id. Each is kept at least until its `expiresAtUs`. */
   readonly dedupIds: readonly DedupId[]
   /**
    * The encoded key metadata (strong/key-metadata.ts), only in strong buckets. It belongs to the
@@ -113,15 +107,14 @@ export type VersionSet = {
    */
   readonly metadata?: Uint8Array
   /**
-   * The set has one version, but is no longer the set that its write made: a sibling has gone, or the
-   * vector has grown. Another replica may then have the same dot with another vector (dot-bounds.ts).
+   * The set has one version, but is no longer the set that its write made: a sibling has gone, or
+   * the vector has grown. Another replica may then have the same dot with another vector
+   * (dot-bounds.ts).
    */
   readonly isAltered?: true
 }
 
-/**
- * The writes of a key that a client or replica has seen. A write with this context replaces them.
- */
+/** The writes of a key that a client or replica has seen. A write with this context replaces them. */
 export type Seen = {
   readonly vector: Vector
   readonly lastBlindStamp: Stamp | undefined
@@ -323,10 +316,7 @@ function joinDedupIds(a: readonly DedupId[], b: readonly DedupId[]): readonly De
   return [...known.values()].sort((first, second) => first.id - second.id)
 }
 
-/**
- * The part of a set that a response reveals: what its context covers, and the versions that its
- * ETag names.
- */
+/** The part of a set that a response reveals: what its context covers, and the versions that its ETag names. */
 export type ReturnedSet = Seen & Pick<VersionSet, 'versions'>
 
 /**
@@ -372,10 +362,10 @@ export function join(a: VersionSet, b: VersionSet): VersionSet {
 }
 
 /**
- * Merges an incoming set `b` into the local set `a`, using the dot set of the key's partition. If the
- * dot set covers the dot of an incoming version that is not held, the version was here and has been
- * replaced or deleted since. This holds even if nothing else is left of the key. Such a version is
- * dropped, so that late hints, replays and restored backups cannot bring it back.
+ * Merges an incoming set `b` into the local set `a`, using the dot set of the key's partition. If
+ * the dot set covers the dot of an incoming version that is not held, the version was here and has
+ * been replaced or deleted since. This holds even if nothing else is left of the key. Such a
+ * version is dropped, so that late hints, replays and restored backups cannot bring it back.
  *
  * `dotSet` must not contain the dots of `b` yet. The result may have no versions at all. If
  * `a` had none either, there is nothing to store.
@@ -443,10 +433,7 @@ function assertInvariants(versions: readonly Version[], vector: Vector, lastBlin
   }
 }
 
-/**
- * Whether a replica that merged `sent` has exactly its versions, and has seen no other write of the
- * key.
- */
+/** Whether a replica that merged `sent` has exactly its versions, and has seen no other write of the key. */
 export function agreesWith(merged: VersionSet, sent: VersionSet): boolean {
   return (
     merged.versions.length === sent.versions.length &&

@@ -241,8 +241,8 @@ class CheckpointWriter {
   }
 
   /**
-   * Returns the error for a damaged file. Leaving the file out is not an option: the checkpoint would
-   * then show older values of its keys, or none.
+   * Returns the error for a damaged file. Leaving the file out is not an option: the checkpoint
+   * would then show older values of its keys, or none.
    */
   #damaged(path: string, why: string): SunwiseError {
     const message = `Cannot copy "${join(this.#source.directory, path)}": ${why}. Restore a backup, or run "sunwise start --salvage"`

@@ -35,10 +35,7 @@ export function makeDirectory(directory: string): void {
   checkAccess(directory)
 }
 
-/**
- * Refuses to start a cluster member as a single node. Its writes would not reach the other
- * replicas.
- */
+/** Refuses to start a cluster member as a single node. Its writes would not reach the other replicas. */
 export function refuseMember(record: NodeRecord, directory: string): void {
   if (!record.isMember && !record.isJoining) return
   const message = `The data directory "${directory}" belongs to a member of a cluster; start it with --peer`
@@ -66,8 +63,9 @@ export function randomWords(): { readonly low: number; readonly high: number } {
 }
 
 /**
- * Returns the node's identity, and creates it in a new directory. That gets the newest cluster version.
- * But a member begins with the oldest, because it may join a cluster that has not been upgraded yet.
+ * Returns the node's identity, and creates it in a new directory. That gets the newest cluster
+ * version. But a member begins with the oldest, because it may join a cluster that has not been
+ * upgraded yet.
  */
 export async function loadIdentity(record: NodeRecord, isMember: boolean): Promise<Identity> {
   const present = record.identity

@@ -40,9 +40,7 @@ function checkPath(directory: string, path: string, isDirectory: boolean): boole
   }
 }
 
-/**
- * Returns the error for a path, in or above a data directory, to which the system refuses access.
- */
+/** Returns the error for a path, in or above a data directory, to which the system refuses access. */
 export function accessError(directory: string, path: string, cause: unknown): SunwiseError {
   const fail = (why: string): SunwiseError =>
     new SunwiseError('DIRECTORY_UNUSABLE', `Cannot use the data directory "${directory}": ${why}`, { cause })

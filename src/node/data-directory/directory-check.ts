@@ -30,9 +30,7 @@ export type DirectoryCheck = {
   readonly findings: readonly string[]
 }
 
-/**
- * Reads all of a data directory. Rejects if there is none, or if its node cannot pin its files.
- */
+/** Reads all of a data directory. Rejects if there is none, or if its node cannot pin its files. */
 export async function checkDirectory(
   dataDirectory: string,
   onProgress: (progress: FileProgress) => void,

@@ -51,8 +51,8 @@ export function tablesOf(shards: readonly PinnedShard[]): TableStats[] {
 }
 
 /**
- * Pins the files until disposal. Rejects with DIRECTORY_UNUSABLE if `path` is not a data directory, and
- * with NOT_READY or OVERLOADED if its node cannot pin them now.
+ * Pins the files until disposal. Rejects with DIRECTORY_UNUSABLE if `path` is not a data directory,
+ * and with NOT_READY or OVERLOADED if its node cannot pin them now.
  */
 export async function pinFiles(path: string): Promise<DirectoryPin> {
   const dataDirectory = realPathOf(path)

@@ -32,9 +32,7 @@ export type ReshardOptions = {
   readonly present: LogRow
   readonly shards: number
   readonly segmentBytes: number
-  /**
-   * Rewrites all readable records even if nothing else changes. The new generation has no damage.
-   */
+  /** Rewrites all readable records even if nothing else changes. The new generation has no damage. */
   readonly salvage: boolean
   readonly logger: Logger
 }

@@ -15,10 +15,7 @@ export class RunActor {
   /** Whether the catalog durably records that unsynced writes may exist. */
   isUnsyncedRecorded: boolean
   #recording: Promise<void> | undefined
-  /**
-   * Whether the files may have been rolled back, so that other nodes have later writes by this
-   * actor.
-   */
+  /** Whether the files may have been rolled back, so that other nodes have later writes by this actor. */
   mayBeStale: boolean
   /** The change in progress. */
   #change: Promise<void> | undefined

@@ -36,9 +36,7 @@ export type MemberOptions = {
   readonly zone?: string | undefined
   /** Share of the data relative to other members, 0.01 to 100. Default: 1. */
   readonly weight?: number | undefined
-  /**
-   * Waits until an operator runs `sunwise cluster add`, instead of taking data at once.
-   */
+  /** Waits until an operator runs `sunwise cluster add`, instead of taking data at once. */
   readonly manualJoin?: boolean | undefined
   /** Name or id of a member that will not come back. This store takes its place. */
   readonly replaces?: string | undefined

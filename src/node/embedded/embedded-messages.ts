@@ -23,8 +23,8 @@ export type EmbeddedData = {
   readonly http: EmbeddedHttp | undefined
   readonly joinTimeoutMs: number
   /**
-   * Whether the directory is from node/data-directory/temporary-directory.ts. The store then skips syncs,
-   * and removes its directory when it closes.
+   * Whether the directory is from node/data-directory/temporary-directory.ts. The store then skips
+   * syncs, and removes its directory when it closes.
    */
   readonly isTemporary: boolean
 }

@@ -266,10 +266,7 @@ export class EmbeddedStore {
     })
   }
 
-  /**
-   * Closes the store. Pending requests get responses first, or fail with CLOSED. A second call
-   * waits for the first.
-   */
+  /** Closes the store. Pending requests get responses first, or fail with CLOSED. A second call waits for the first. */
   close(): Promise<void> {
     this.#closing ??= this.#close()
     return this.#closing
@@ -293,9 +290,7 @@ export class EmbeddedStore {
     }
   }
 
-  /**
-   * Waits for the responses of all pending requests. Every request has a deadline, so this ends.
-   */
+  /** Waits for the responses of all pending requests. Every request has a deadline, so this ends. */
   async #drain(): Promise<void> {
     this.#timer.ref()
     this.runtime.watchers.failAll(closedError)
@@ -317,10 +312,7 @@ export class EmbeddedStore {
     this.#timer.ref()
   }
 
-  /**
-   * Publishes written frames once the running code has finished, so that one wake-up covers all of
-   * them.
-   */
+  /** Publishes written frames once the running code has finished, so that one wake-up covers all of them. */
   #onSend(): void {
     this.keepAlive()
     if (this.#isPublishDue) return

@@ -1,6 +1,7 @@
 /**
- * Rewrites the advice of a node for an application. A node names the flags of `sunwise start`, but an
- * application can only change the options of `open`: "--memory 64mb" becomes "`memoryBytes: 64 * 2 ** 20`".
+ * Rewrites the advice of a node for an application. A node names the flags of `sunwise start`, but
+ * an application can only change the options of `open`: "--memory 64mb" becomes
+ * "`memoryBytes: 64 * 2 ** 20`".
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { OpenOptions } from './open-options.ts'

@@ -29,8 +29,8 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
   }
 
   /**
-   * Returns a copy of a key's value, or undefined if it has none. Of siblings it returns the winner.
-   * If the key is not in memory, the call blocks the thread while it reads the disk.
+   * Returns a copy of a key's value, or undefined if it has none. Of siblings it returns the
+   * winner. If the key is not in memory, the call blocks the thread while it reads the disk.
    * A schema does not check these bytes.
    *
    * @throws SHARD_UNAVAILABLE while the key's shard recovers, and NOT_RESIDENT if only other nodes

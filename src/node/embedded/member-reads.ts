@@ -44,8 +44,9 @@ export class MemberReads {
   }
 
   /**
-   * Returns the replica map word for a partition that this node may respond from. If the word differs
-   * after the read, the data may have been dropped meanwhile, and the caller repeats the read.
+   * Returns the replica map word for a partition that this node may respond from. If the word
+   * differs after the read, the data may have been dropped meanwhile, and the caller repeats the
+   * read.
    */
   #routeWordOf(partition: number): number {
     const { sharedReplicaMap, readerOf, shards } = this.#options

@@ -18,18 +18,16 @@ export type ApplicationLogger = {
 export type OpenOptions = MemberOptions &
   HttpOptions & {
     /**
-     * Data directory. It is created if absent. Only one process can use it at a time. It is required,
-     * unless the store is `temporary`. `:memory:` is the same as `temporary: true`.
+     * Data directory. It is created if absent. Only one process can use it at a time. It is
+     * required, unless the store is `temporary`. `:memory:` is the same as `temporary: true`.
      */
     readonly dir?: string | undefined
     /**
-     * Opens a new, empty store for a test. It never syncs, and its files are removed when it closes or
-     * the process exits. It has one shard and 128 MiB of memory by default.
+     * Opens a new, empty store for a test. It never syncs, and its files are removed when it closes
+     * or the process exits. It has one shard and 128 MiB of memory by default.
      */
     readonly temporary?: boolean | undefined
-    /**
-     * Number of shard worker threads. Default: one per core. It can be changed without losing data.
-     */
+    /** Number of shard worker threads. Default: one per core. It can be changed without losing data. */
     readonly shards?: number | undefined
     /** Memory budget in bytes for data in memory, ring buffers, caches and queues. Default 1 GiB. */
     readonly memoryBytes?: number | undefined
@@ -40,24 +38,19 @@ export type OpenOptions = MemberOptions &
     /** Maximum size of a value in bytes. Default 1 MiB, at most 16 MiB. */
     readonly valueBytesMax?: number | undefined
     /**
-     * Compression of data on disk that does not fit in memory. Default `none`. `zstd` needs less disk
-     * space, but makes reads slower.
+     * Compression of data on disk that does not fit in memory. Default `none`. `zstd` needs less
+     * disk space, but makes reads slower.
      */
     readonly compression?: Compression | undefined
-    /**
-     * Rate at which tables are checked for damage, in bytes per second. Default 4 MiB. 0 turns it
-     * off.
-     */
+    /** Rate at which tables are checked for damage, in bytes per second. Default 4 MiB. 0 turns it off. */
     readonly scrubBytesPerSecond?: number | undefined
-    /**
-     * Rate at which a cluster member repairs and moves replicas, in bytes per second. Default 32 MiB.
-     */
+    /** Rate at which a cluster member repairs and moves replicas, in bytes per second. Default 32 MiB. */
     readonly repairBytesPerSecond?: number | undefined
     /** A request that takes this many milliseconds enters the log of slow requests. Default 100. */
     readonly slowRequestMs?: number | undefined
     /**
-     * Receives the store's events, such as a full disk or a member that is down. Default: no log, but
-     * a member that has to wait says so on stderr.
+     * Receives the store's events, such as a full disk or a member that is down. Default: no log,
+     * but a member that has to wait says so on stderr.
      */
     readonly logger?: ApplicationLogger | undefined
     /**

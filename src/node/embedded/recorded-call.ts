@@ -1,6 +1,4 @@
-/**
- * Describes a call of the application to the counters of the load (server/load/load-recorder.ts).
- */
+/** Describes a call of the application to the counters of the load (server/load/load-recorder.ts). */
 import { noBytes } from '../../base/bytes.ts'
 import type { RecordedRequest } from '../../server/load/load-format.ts'
 

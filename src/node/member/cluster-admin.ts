@@ -112,8 +112,8 @@ export class ClusterAdmin {
   }
 
   /**
-   * Responds with the effects of a change, once the nodes have reported their sizes. Fails if the voters
-   * could not decide the change, so that nobody is asked to accept its risks in vain.
+   * Responds with the effects of a change, once the nodes have reported their sizes. Fails if the
+   * voters could not decide the change, so that nobody is asked to accept its risks in vain.
    */
   #plan(
     member: ClusterMember,

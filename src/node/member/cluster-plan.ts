@@ -30,10 +30,7 @@ export type PlanContext = {
   readonly bytesPerSecond: number
 }
 
-/**
- * Returns the document of a preview: the changes, the data that they move, how long that
- * takes, and the risks.
- */
+/** Returns the document of a preview: the changes, the data that they move, how long that takes, and the risks. */
 export function planDocument(
   { topology, reports, isAlive, bytesPerSecond }: PlanContext,
   changes: readonly MemberChange[],
@@ -161,10 +158,7 @@ export function silentOf({ members }: Topology, reports: GatheredReports): reado
   return members.map(({ nodeId }) => nodeId).filter((nodeId) => !reports.has(nodeId))
 }
 
-/**
- * Returns the average bytes of a partition's replica on the nodes that reported. Undefined if they
- * hold none.
- */
+/** Returns the average bytes of a partition's replica on the nodes that reported. Undefined if they hold none. */
 function replicaBytesOf({ partitions }: Topology, reports: GatheredReports): number | undefined {
   let replicas = 0
   for (const { old } of partitions) for (const nodeId of old) if (reports.has(nodeId)) replicas++

@@ -1,6 +1,4 @@
-/**
- * Describes the cluster as plain data for documents, as this node knows it in its current epoch.
- */
+/** Describes the cluster as plain data for documents, as this node knows it in its current epoch. */
 
 import type { InspectedReplica } from '../../buckets/key-inspector.ts'
 import type { BarredVoters } from '../../cluster/topology/barred-voters.ts'
@@ -45,10 +43,7 @@ export function clusterDocument(
   }
 }
 
-/**
- * Returns the part of a document about moves that wait for nodes that are down. Empty if there are
- * none.
- */
+/** Returns the part of a document about moves that wait for nodes that are down. Empty if there are none. */
 export function blockedPart(topology: Topology, isAlive: IsAlive): { readonly blocked?: BlockedMoves } {
   const blocked = blockedMovesOf(topology, isAlive)
   return blocked === undefined ? {} : { blocked: explainedWithNames(blocked, topology) }

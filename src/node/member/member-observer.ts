@@ -308,8 +308,8 @@ export function downFindings(
 }
 
 /**
- * Returns the running nodes that only gossip knows. The topology cannot list a node that is refused,
- * because the cause may be that the voters can decide nothing.
+ * Returns the running nodes that only gossip knows. The topology cannot list a node that is
+ * refused, because the cause may be that the voters can decide nothing.
  */
 function nonMembersOf({ peers, topology }: ClusterMember): Peer[] {
   const listed = new Set([...topology!.members, ...topology!.waiting].map(({ nodeId }) => nodeId))

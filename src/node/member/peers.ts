@@ -29,9 +29,7 @@ export type OpenPeers = (options: {
   /** The cluster versions that the node can use. */
   readonly versions: VersionRange
   readonly received: (from: Peer, bytes: Uint8Array, respond: Respond | undefined) => void
-  /**
-   * Called with each accepted message that was not sent, because the other node was unreachable.
-   */
+  /** Called with each accepted message that was not sent, because the other node was unreachable. */
   readonly returned: (address: string, bytes: Uint8Array) => void
   /** Called when a connection was lost (cluster-peers.ts: lost). */
   readonly lost: (address: string) => void

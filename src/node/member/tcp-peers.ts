@@ -9,10 +9,7 @@ import { PeerTransport } from '../transport/peer-transport.ts'
 import type { OpenPeers } from './peers.ts'
 
 export type TcpPeersOptions = {
-  /**
-   * Listening address. If undefined, advertised-address.ts determines it from `listed`, which is
-   * then required.
-   */
+  /** Listening address. If undefined, advertised-address.ts determines it from `listed`, which is then required. */
   readonly listen: Address | undefined
   /** Address where other nodes reach this one. Empty if it is the listening address. */
   readonly advertise?: string

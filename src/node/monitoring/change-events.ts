@@ -17,10 +17,7 @@ export function requesterName(requester: Requester | undefined): string {
   return requester.name === anonymous.name ? '(anonymous)' : requester.name
 }
 
-/**
- * Logs the events of a change. After a `failure`, it logs them only if the change may still take
- * effect.
- */
+/** Logs the events of a change. After a `failure`, it logs them only if the change may still take effect. */
 export function logChanges(logger: Logger, events: readonly EventOf[], failure?: SunwiseError): void {
   for (const [name, fields] of events) {
     if (failure === undefined) logger.emit(name, fields)

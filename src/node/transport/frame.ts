@@ -51,10 +51,7 @@ export type FrameFault = 'magic' | 'version' | 'type' | 'flags' | 'length' | 'ch
  */
 export type TakeFrame = (type: number, bytes: Uint8Array, start: number, end: number) => FrameFault | undefined
 
-/**
- * Writes the header and checksum of a frame. Its payload must be in `bytes`, from
- * `frameHeaderBytes` to `end`.
- */
+/** Writes the header and checksum of a frame. Its payload must be in `bytes`, from `frameHeaderBytes` to `end`. */
 export function sealFrame(bytes: Uint8Array, end: number, version: number, type: number): void {
   assert(end >= frameHeaderBytes && end <= bytes.length, 'A frame must have a header and lie within its buffer')
   putU32(bytes, 0, magic)

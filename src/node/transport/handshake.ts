@@ -7,7 +7,8 @@
  *   refused   0 u8 reason   1 u8 oldest version   2 u8 newest version
  *
  * Each node offers the cluster versions from its active one to the newest of its build
- * (cluster/cluster-version.ts). So once the version is raised, no node of an older build is admitted.
+ * (cluster/cluster-version.ts). So once the version is raised, no node of an older build is
+ * admitted.
  */
 import * as v from 'valibot'
 import { Codec } from '../../base/codec.ts'
@@ -42,8 +43,9 @@ export const helloCodec = new Codec(handshakeFormat, helloShape)
 export const welcomeCodec = new Codec(handshakeFormat, v.object({ ...identity, version }))
 
 /**
- * Reasons to refuse a node. The index is the number on the wire. `clusterVersion` is like `version`, but
- * comes from a node that is in a cluster, and so proves that the dialer cannot take part in it.
+ * Reasons to refuse a node. The index is the number on the wire. `clusterVersion` is like
+ * `version`, but comes from a node that is in a cluster, and so proves that the dialer cannot take
+ * part in it.
  */
 export const refusals = [
   '',

@@ -79,19 +79,14 @@ export class InboundConnection {
     else if (nowMs - this.#leftMs > PeerLimits.handshakeMs) this.close('overstays')
   }
 
-  /**
-   * Asks the peer to open a new connection. Messages on this one are still received until it ends.
-   */
+  /** Asks the peer to open a new connection. Messages on this one are still received until it ends. */
   renew(): void {
     if (this.#isEnded || this.#leftMs < Number.POSITIVE_INFINITY) return
     this.#leftMs = this.#context.nowMs()
     this.#socket.end()
   }
 
-  /**
-   * Whether the peer was asked to open a new connection, while this one may still have unread
-   * messages.
-   */
+  /** Whether the peer was asked to open a new connection, while this one may still have unread messages. */
   get isLeft(): boolean {
     return !this.#isEnded && this.#leftMs < Number.POSITIVE_INFINITY
   }

@@ -48,10 +48,7 @@ import type { PeerProblem } from './peer-counters.ts'
 import { SendQueue } from './send-queue.ts'
 import { StallTimeout } from './stall-timeout.ts'
 
-/**
- * Bytes that can wait for one peer. `send` refuses more, except for one message that is larger
- * than this limit.
- */
+/** Bytes that can wait for one peer. `send` refuses more, except for one message that is larger than this limit. */
 export const peerQueueBytesMax = 16 * 1024 * 1024
 /** Bytes that can wait for a probe connection. */
 const probeQueueBytesMax = 256 * 1024
@@ -97,10 +94,7 @@ export class OutboundConnection {
   #flushIsDue = false
   /** The connection must be replaced by a new one. */
   #isOutdated = false
-  /**
-   * The peer ended the last connection. Whether it still runs is unknown until the next connection
-   * is up.
-   */
+  /** The peer ended the last connection. Whether it still runs is unknown until the next connection is up. */
   #isPeerStateUnknown = false
   /** The ping that has no response yet. `isWritten`: the system has accepted it. */
   #ping: { readonly sequence: number; readonly atMs: number; isWritten: boolean } | undefined
@@ -113,9 +107,7 @@ export class OutboundConnection {
   #replaceAtMs = Number.POSITIVE_INFINITY
   usedMs: number
   #whenDrained: (() => void) | undefined
-  /**
-   * Callbacks of `findDuplicateNode`, and the value of `counters.selfGreetings` at the last hello.
-   */
+  /** Callbacks of `findDuplicateNode`, and the value of `counters.selfGreetings` at the last hello. */
   #waiters: ((isDuplicate: boolean) => void)[] = []
   #selfGreetings = 0
   /** Id of the node at the other end, from its welcome. */
@@ -224,10 +216,7 @@ export class OutboundConnection {
     this.#begin()
   }
 
-  /**
-   * Finds out whether another process with this node's id responds at the address. Also tries
-   * during a backoff.
-   */
+  /** Finds out whether another process with this node's id responds at the address. Also tries during a backoff. */
   findDuplicateNode(done: (isDuplicate: boolean) => void): void {
     this.#waiters.push(done)
     this.#backoffUntilMs = 0
@@ -376,9 +365,7 @@ export class OutboundConnection {
     })
   }
 
-  /**
-   * Sends queued messages at the end of this event loop iteration, so that they go out together.
-   */
+  /** Sends queued messages at the end of this event loop iteration, so that they go out together. */
   #flushSoon(): void {
     if (this.#flushIsDue || this.#state !== 'up') return
     this.#flushIsDue = true
@@ -436,10 +423,7 @@ export class OutboundConnection {
     this.#socket!.end()
   }
 
-  /**
-   * Called when the peer half-closes the connection. The peer wants a new connection, or it is
-   * gone.
-   */
+  /** Called when the peer half-closes the connection. The peer wants a new connection, or it is gone. */
   #peerLeaves(socket: Socket): void {
     if (this.#socket !== socket || this.#state === 'leaving') return
     if (this.#state !== 'up') return void socket.destroy()

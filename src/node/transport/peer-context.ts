@@ -20,15 +20,9 @@ export type PeerContext = {
   readonly counters: PeerCounters
   readonly sendBudget: ByteBudget
   readonly receiveBudget: ByteBudget
-  /**
-   * Opens a connection. `ready` is called once it is writable. It ends only when both sides have
-   * ended it.
-   */
+  /** Opens a connection. `ready` is called once it is writable. It ends only when both sides have ended it. */
   readonly dial: (address: Address, priority: Priority, ready: () => void) => Socket
-  /**
-   * Returns whether the other end's certificate allows it to be this node. Always true without
-   * certificates.
-   */
+  /** Returns whether the other end's certificate allows it to be this node. Always true without certificates. */
   readonly isProven: (socket: Socket, nodeId: string) => boolean
   /** `respond` sends on the message's connection. A message that is itself such a response has none. */
   readonly receive: (from: Peer, message: Uint8Array, respond: Respond | undefined) => void

@@ -31,10 +31,7 @@ export type PeerSocketsOptions = {
 export class PeerSockets {
   readonly #options: PeerSocketsOptions
   readonly #all = new Set<Socket>()
-  /**
-   * Accepted connections that have not completed the TLS handshake, by remote address and port,
-   * oldest first.
-   */
+  /** Accepted connections that have not completed the TLS handshake, by remote address and port, oldest first. */
   readonly #unproven = new Map<string, Socket>()
   #server: Server | undefined
   readonly #guard = new DescriptorGuard('node')
@@ -65,10 +62,7 @@ export class PeerSockets {
     return new Promise((resolve) => this.#server!.close(() => resolve()))
   }
 
-  /**
-   * Opens a connection, and calls `ready` once it is writable. The socket allows half-open
-   * connections.
-   */
+  /** Opens a connection, and calls `ready` once it is writable. The socket allows half-open connections. */
   dial({ host, port }: Address, lookup: LookupFunction, ready: () => void): Socket {
     const { certificates, unproven } = this.#options
     const way = { host, port, lookup, allowHalfOpen: true }
@@ -88,10 +82,7 @@ export class PeerSockets {
     return this.#keep(socket)
   }
 
-  /**
-   * Returns whether the other end's certificate is valid for `nodeId`. Always true without
-   * certificates.
-   */
+  /** Returns whether the other end's certificate is valid for `nodeId`. Always true without certificates. */
   isProven(socket: Socket, nodeId: string): boolean {
     if (this.#options.certificates === undefined) return true
     const certificate = socket instanceof TLSSocket ? socket.getPeerX509Certificate() : undefined
@@ -135,10 +126,7 @@ export class PeerSockets {
     return server
   }
 
-  /**
-   * Tracks a connection until its TLS handshake is complete. If there are too many, closes the
-   * oldest one.
-   */
+  /** Tracks a connection until its TLS handshake is complete. If there are too many, closes the oldest one. */
   #awaitProof(socket: Socket): void {
     const end = endOf(socket)
     const [oldest] = this.#unproven
@@ -162,8 +150,9 @@ export class PeerSockets {
 const readBuffer = new Uint8Array(256 * 1024)
 
 /**
- * Returns a socket that reads into one buffer, where Node would allocate one for each read. A server
- * cannot pass `onread` to the sockets that it accepts, so a new socket takes over the handle.
+ * Returns a socket that reads into one buffer, where Node would allocate one for each read. A
+ * server cannot pass `onread` to the sockets that it accepts, so a new socket takes over the
+ * handle.
  */
 function withSharedBuffer(accepted: Socket & { _handle?: unknown }): Socket {
   const callback = (bytes: number): boolean => {

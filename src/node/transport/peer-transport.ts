@@ -71,10 +71,7 @@ export type PeerTransportOptions = Partial<
   readonly random: Random
   /** Called with each message (peer-context.ts). The bytes are valid only during the call. */
   readonly receive: (from: Peer, message: Uint8Array, respond: Respond | undefined) => void
-  /**
-   * Receives the reason why this node does not talk to a peer. The same text is repeated at most
-   * once a minute.
-   */
+  /** Receives the reason why this node does not talk to a peer. The same text is repeated at most once a minute. */
   readonly logger: Logger
 }
 
@@ -87,10 +84,7 @@ export class PeerTransport implements Network {
   readonly #context: PeerContext
   /** Outgoing connections by address. */
   readonly #links = { bulk: new Map<string, OutboundConnection>(), probe: new Map<string, OutboundConnection>() }
-  /**
-   * Incoming connections: unidentified ones, oldest first, and identified ones by priority and
-   * node.
-   */
+  /** Incoming connections: unidentified ones, oldest first, and identified ones by priority and node. */
   readonly #unidentified = new Set<InboundConnection>()
   readonly #inbound = { bulk: new Map<string, InboundConnection>(), probe: new Map<string, InboundConnection>() }
   /** Incoming connections that are ending, whose peers have already opened new ones. */
@@ -255,10 +249,7 @@ export class PeerTransport implements Network {
     this.#renew(this.#certificates)
   }
 
-  /**
-   * Accepts no more messages, sends the queued ones for at most `graceMs`, and closes all
-   * connections.
-   */
+  /** Accepts no more messages, sends the queued ones for at most `graceMs`, and closes all connections. */
   async close(graceMs = 1_000): Promise<void> {
     if (this.#isClosing) return
     this.#isClosing = true
@@ -287,10 +278,7 @@ export class PeerTransport implements Network {
     this.#stopTicks = onIdleTicks(() => setImmediate(() => this.tick()))
   }
 
-  /**
-   * Reads the certificate files again. If they have changed, uses them and replaces all
-   * connections.
-   */
+  /** Reads the certificate files again. If they have changed, uses them and replaces all connections. */
   async #renew(certificates: ReloadingCertificate): Promise<void> {
     if (!(await certificates.reload())) return
     this.counters.renewals++

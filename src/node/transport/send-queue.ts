@@ -36,10 +36,7 @@ export class SendQueue {
   bytes = 0
   /** Messages that are queued or being written. */
   messages = 0
-  /**
-   * Whether the last taken frame ends within a message. The rest must follow on the same
-   * connection.
-   */
+  /** Whether the last taken frame ends within a message. The rest must follow on the same connection. */
   isWithinMessage = false
 
   constructor(limits: SendQueueLimits, budget: ByteBudget) {

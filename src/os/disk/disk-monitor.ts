@@ -1,6 +1,6 @@
 /**
- * Watches the free space on a node's disk (engine/storage/space/disk-reserve.ts) and shares it with every
- * shard. Logs when the disk is full and when it has space again. Also notices a disk that
+ * Watches the free space on a node's disk (engine/storage/space/disk-reserve.ts) and shares it with
+ * every shard. Logs when the disk is full and when it has space again. Also notices a disk that
  * hangs or is very slow (engine/storage/disk-health.ts).
  */
 import type { SunwiseError } from '../../base/errors.ts'
@@ -82,10 +82,7 @@ export class DiskMonitor {
     else this.reserve.tick(performance.now())
   }
 
-  /**
-   * Returns the timeline, after marking the calls that block a shard right now. `nowMs` is
-   * monotonic.
-   */
+  /** Returns the timeline, after marking the calls that block a shard right now. `nowMs` is monotonic. */
   currentTimeline(nowMs: number): DiskTimeline {
     for (const { control } of this.#options.memories())
       markBlockingCall(diskTimerWordsOf(control), this.timeline, nowMs)

@@ -1,7 +1,7 @@
 /**
  * Shows when the disk of a node was slow in the last 80 seconds: the times in which a write or a
- * sync of the log, or a read of a table, was in progress that took at least `LoadLimits.slowCallMs`.
- * All threads mark their calls in the same shared memory (disk-timer.ts).
+ * sync of the log, or a read of a table, was in progress that took at least
+ * `LoadLimits.slowCallMs`. All threads mark their calls in the same shared memory (disk-timer.ts).
  *
  * Time is monotonic, and divided into slots. The word `slot % slotCount` holds the number of the
  * slot if it is marked. Threads that mark the same slot write the same value, so they need no lock,

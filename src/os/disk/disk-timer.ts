@@ -36,10 +36,7 @@ export function isBlockedOnDisk(words: Int32Array): boolean {
   return (Atomics.load(words, Word.blockingCalls) & 1) === 1
 }
 
-/**
- * Marks the blocking call of a timer's thread, if there is one. That thread cannot do so until the
- * call ends.
- */
+/** Marks the blocking call of a timer's thread, if there is one. That thread cannot do so until the call ends. */
 export function markBlockingCall(words: Int32Array, timeline: DiskTimeline, nowMs: number): void {
   const blockedMs = isBlockedOnDisk(words) ? (Math.floor(nowMs) - Atomics.load(words, Word.blockedAtMs)) | 0 : 0
   if (blockedMs >= LoadLimits.slowCallMs) timeline.mark(nowMs - blockedMs, nowMs)
@@ -76,10 +73,7 @@ export class DiskTimer {
     Atomics.add(this.words, Word.blockingCalls, 1)
   }
 
-  /**
-   * Starts to time a call on the thread pool, which counts as slow after `slowMs`. See
-   * `PendingCall`.
-   */
+  /** Starts to time a call on the thread pool, which counts as slow after `slowMs`. See `PendingCall`. */
   begin(slowMs: number, sinceMs?: number): PendingCall {
     const call = { leftMs: slowMs, sinceMs }
     this.#pending.add(call)

@@ -50,10 +50,7 @@ import { fdatasync, fdatasyncSync, fsync, fsyncSync } from './syncs.ts'
 const zeros = new Uint8Array(1024 * 1024)
 const fileMode = 0o600
 const directoryMode = 0o700
-/**
- * All disks of a thread share one scheduler, because an inline read delays the reads of all of
- * them.
- */
+/** All disks of a thread share one scheduler, because an inline read delays the reads of all of them. */
 const readScheduler = new ReadScheduler(() => performance.now())
 
 /** Converts a file system error to a coded error. */
@@ -419,14 +416,12 @@ export function syncDirectoryNow(full: string): void {
   }
 }
 
-/**
- * Maximum unsynced bytes for an inline sync. Writing more takes milliseconds on any device, so the
- * pool does it.
- */
+/** Maximum unsynced bytes for an inline sync. Writing more takes milliseconds on any device, so the pool does it. */
 const inlineBytesMax = 512 * 1024
 /**
- * Syncs run inline while they take less than this on average. The pool costs two more wake-ups and a dozen
- * system calls. But on a slower disk, lists and unsynced writes would wait too long for the blocked thread.
+ * Syncs run inline while they take less than this on average. The pool costs two more wake-ups and
+ * a dozen system calls. But on a slower disk, lists and unsynced writes would wait too long for the
+ * blocked thread.
  */
 const inlineSyncMsMax = 2
 /** The weight of a sync in that average. */

@@ -35,9 +35,7 @@ export type VerifyCallback = (error: SunwiseError | undefined, caller: Caller | 
 
 export type AuthenticatorOptions = {
   readonly users: UserLookup
-  /**
-   * Whether a store without users serves everybody: the listener is on loopback, or `--insecure`.
-   */
+  /** Whether a store without users serves everybody: the listener is on loopback, or `--insecure`. */
   readonly allowsOpenStore: boolean
   /**
    * The caller of all requests, if reaching the listener already proves who the client is. That is
@@ -85,10 +83,7 @@ export class Authenticator {
     shareHashLock(this.#verified.hashLock)
   }
 
-  /**
-   * A number that changes whenever the users do. A `Caller` may be reused only while it stays the
-   * same.
-   */
+  /** A number that changes whenever the users do. A `Caller` may be reused only while it stays the same. */
   get version(): number {
     return this.#users.version
   }
@@ -130,9 +125,7 @@ export class Authenticator {
     return this.#verified.has(proof) && user !== undefined ? new Caller(user) : undefined
   }
 
-  /**
-   * Returns a session with the caller's rights, or undefined if the caller is not a stored user.
-   */
+  /** Returns a session with the caller's rights, or undefined if the caller is not a stored user. */
   createSession(caller: Caller): { readonly session: string; readonly expiresAtMs: number } | undefined {
     const { name, tokenId } = caller.requester
     const user = this.#users.find(name)
@@ -153,10 +146,7 @@ export class Authenticator {
     return owner?.name === user.name ? owner : undefined
   }
 
-  /**
-   * Returns the present rights of an earlier caller. Undefined if its token or password is no
-   * longer valid.
-   */
+  /** Returns the present rights of an earlier caller. Undefined if its token or password is no longer valid. */
   renew({ requester: { name, tokenId, passwordHash } }: Caller): Caller | undefined {
     if (tokenId !== undefined) return this.#ownerOf(tokenId)
     const user = this.#users.find(name)

@@ -61,9 +61,7 @@ export class LoginQueue<T extends QueuedLogin> {
     return this.#entries.length
   }
 
-  /**
-   * Adds an attempt. If the queue is full, returns the attempt that it dropped, possibly this one.
-   */
+  /** Adds an attempt. If the queue is full, returns the attempt that it dropped, possibly this one. */
   add(login: T): T | undefined {
     const source = this.#tallyOf(login.source)
     const name = this.#tallyOf(`${login.source} ${login.nameId}`)

@@ -17,9 +17,7 @@ import { ConnectionLimits } from '../../config.ts'
 
 /** Maximum memory of one scrypt call, whatever the parameters of the stored hash are. */
 const passwordHashBytesMax = 160 * 1024 * 1024
-/**
- * Maximum number of new passwords that wait to be hashed on a thread. Further ones get OVERLOADED.
- */
+/** Maximum number of new passwords that wait to be hashed on a thread. Further ones get OVERLOADED. */
 export const passwordHashesWaitingMax = 16
 
 type Cost = { readonly ln: number; readonly r: number; readonly p: number }
@@ -40,10 +38,7 @@ const lockLeaseNs = 10_000_000_000n
  */
 let lock: BigInt64Array = new BigInt64Array(1)
 let releasedAtMs = Number.NEGATIVE_INFINITY
-/**
- * New passwords are hashed one after another, so that only one of them competes with logins for the
- * lock.
- */
+/** New passwords are hashed one after another, so that only one of them competes with logins for the lock. */
 let lastNewHash: Promise<unknown> = Promise.resolve()
 let newHashes = 0
 

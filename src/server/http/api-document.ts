@@ -77,10 +77,7 @@ function operationOf(route: Route, tag: string) {
   }
 }
 
-/**
- * Returns a copy of `root` with references in place of named schemas, and adds those to
- * `components`.
- */
+/** Returns a copy of `root` with references in place of named schemas, and adds those to `components`. */
 function withReferences(root: object, components: Record<string, unknown>): unknown {
   const replace = (_name: string, value: { readonly $id?: string } | null): unknown => {
     if (value?.$id === undefined) return value

@@ -124,9 +124,7 @@ export class Handover extends Duplex {
     this.#hasResponded = false
   }
 
-  /**
-   * Passes input on, as far as it belongs to the request. Returns true when the request is over.
-   */
+  /** Passes input on, as far as it belongs to the request. Returns true when the request is over. */
   feed(input: InputQueue): boolean {
     while (!input.isEmpty && this.#takesInput && this.#httpContext.scheduler.mayWork(this.#connection)) {
       const piece = input.chunk.subarray(input.start, this.#endOfPiece(input))
@@ -192,9 +190,7 @@ export class Handover extends Duplex {
     return found === -1 ? chunk.length : found + emptyLine.length
   }
 
-  /**
-   * Called when Node has parsed the headers. Returns undefined if the request must not be served.
-   */
+  /** Called when Node has parsed the headers. Returns undefined if the request must not be served. */
   accept(incoming: IncomingMessage, response: ServerResponse): NodeHttpRequest | undefined {
     // Each piece should hold at most one request. If Node finds a second, it would run before the
     // first has finished, so close the connection.
@@ -225,10 +221,7 @@ export class Handover extends Duplex {
     return undefined
   }
 
-  /**
-   * Refuses input that is malformed or late, and closes the connection: the start of the next
-   * message is unknown.
-   */
+  /** Refuses input that is malformed or late, and closes the connection: the start of the next message is unknown. */
   fail(code: ErrorCode, detail: string): void {
     if (!this.writable) return
     this.#httpContext.counters.add(Counter.malformed)

@@ -42,10 +42,7 @@ const bodyGraceMs = 1000
 const bulkRequestBytes = 1024
 
 export type HttpContextOptions = RequestServices & {
-  /**
-   * Prefix of all request ids: short visible ASCII, different for each thread and each start of a
-   * node.
-   */
+  /** Prefix of all request ids: short visible ASCII, different for each thread and each start of a node. */
   readonly requestIdPrefix: string
 }
 
@@ -84,8 +81,9 @@ export class HttpContext {
   readonly arriving = new Set<ArrivingBody>()
   /**
    * Memory of the running lists and batches. Finished responses that a client has not received yet
-   * count in `Admission.responses`, so a slow client blocks no request in `bulkQueue`. Only the results
-   * of a request that also writes wait here for that budget, because they cannot be read again.
+   * count in `Admission.responses`, so a slow client blocks no request in `bulkQueue`. Only the
+   * results of a request that also writes wait here for that budget, because they cannot be read
+   * again.
    */
   readonly bulkMemory: SharedBudget
   #bodiesCheckedAtMs = Number.NEGATIVE_INFINITY

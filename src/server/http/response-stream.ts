@@ -106,10 +106,7 @@ export class ResponseStream {
     this.#finish()
   }
 
-  /**
-   * Sends `lastText` and closes the connection in the middle of the response. Only allowed after
-   * `started`.
-   */
+  /** Sends `lastText` and closes the connection in the middle of the response. Only allowed after `started`. */
   abort(lastText: string): void {
     if (this.over) return
     this.#pending += lastText

@@ -26,19 +26,13 @@ export type RecordedRequest = {
   keyAt(index: number): Uint8Array
   /** Returns whether the request only reads a key. Without keys, `index` is 0. */
   readsAt(index: number): boolean
-  /**
-   * Added to the request's duration in the metrics, to get the time that decides whether it was
-   * slow.
-   */
+  /** Added to the request's duration in the metrics, to get the time that decides whether it was slow. */
   readonly extraMs: number
   /** `queueMs` is the part of that time before the request was passed to the store. */
   details(): { readonly queueMs: number; readonly command?: string | undefined; readonly client?: string | undefined }
 }
 
-/**
- * The start of a key in base64url, its length, and a checksum that tells long keys with one start
- * apart.
- */
+/** The start of a key in base64url, its length, and a checksum that tells long keys with one start apart. */
 export type RecordedKey = { readonly start64: string; readonly bytes: number; readonly checksum: number }
 
 /** Returns a text that is the same for all records of one key. */

@@ -1,6 +1,6 @@
 /**
- * Carries a few small records from a serving thread to the node thread, which collects them twice
- * a second. Unlike a message, a record wakes no thread, and a busy node thread causes no backlog: at
+ * Carries a few small records from a serving thread to the node thread, which collects them twice a
+ * second. Unlike a message, a record wakes no thread, and a busy node thread causes no backlog: at
  * the limit, further records are dropped.
  *
  *     0 i32 records written   4 i32 records read   8 slots of equal size

@@ -75,10 +75,7 @@ export function checkStillAllowed(client: RedisClient, role: Role, database = cl
   throw new SunwiseError('FORBIDDEN', `The user has lost the role ${role} in the bucket "${bucket}"`)
 }
 
-/**
- * Caches the latest data command under its name as the client spelled it. Most pipelines repeat one
- * command.
- */
+/** Caches the latest data command under its name as the client spelled it. Most pipelines repeat one command. */
 let latest: { readonly name: string; readonly command: Command } | undefined
 
 function commandOf({ server: { commands } }: RedisClient, args: Args): Command | Refusal {

@@ -57,8 +57,8 @@ export type RedisClient = ScheduledConnection & {
   readonly closed: AbortSignal
   readonly bodyMemory: BodyMemory
   /**
-   * The time limit of requests to the store, while the oldest command is one that has waited for capacity.
-   * The commands behind it have waited too.
+   * The time limit of requests to the store, while the oldest command is one that has waited for
+   * capacity. The commands behind it have waited too.
    */
   timeoutMs: number | undefined
   /** When the client connected, on the monotonic clock. */
@@ -69,10 +69,7 @@ export type RedisClient = ScheduledConnection & {
   name: string
   libraryName: string
   libraryVersion: string
-  /**
-   * The user, with its current rights. Undefined until the client has logged in, if the store has
-   * users.
-   */
+  /** The user, with its current rights. Undefined until the client has logged in, if the store has users. */
   readonly caller: Caller | undefined
   /**
    * Number of subscribed channels and patterns. While there are any, RESP2 allows only the commands

@@ -1,7 +1,4 @@
-/**
- * The table of all supported Redis commands. The replies of `COMMAND` and the reference page are
- * generated from it.
- */
+/** The table of all supported Redis commands. The replies of `COMMAND` and the reference page are generated from it. */
 import { dataCommands } from '../../model/redis/data-commands.ts'
 import type { Command } from './client.ts'
 import { clientCommands } from './commands/clients.ts'

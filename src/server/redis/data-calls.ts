@@ -74,9 +74,7 @@ export const partsMax = 64
 
 export const isDataCall = (call: CommandCall): call is DataCall => 'run' in call.command
 
-/**
- * Runs commands on keys of one slot, in order and atomically. Calls `done` once, possibly at once.
- */
+/** Runs commands on keys of one slot, in order and atomically. Calls `done` once, possibly at once. */
 export function runInSlot(client: RedisClient, run: DataRun, done: Replied): void {
   // The first attempt has the light work limit. If the full limit is exceeded too, a transaction
   // fails as a whole. In a pipeline only the first command fails, and the caller runs the others
@@ -165,10 +163,7 @@ function optionsOf(client: RedisClient, isHeavy: boolean, contentOf: KeyspaceOpt
   return { nowMs: clock.epochMs(), valueBytesMax, seed: newSeed(), contentOf, unitsMax: unitsMaxOf(isHeavy) }
 }
 
-/**
- * Runs commands on keys that were already fetched. It never throws, because it runs within
- * callbacks of the router.
- */
+/** Runs commands on keys that were already fetched. It never throws, because it runs within callbacks of the router. */
 function runReads(
   client: RedisClient,
   run: DataRun,
@@ -435,9 +430,7 @@ function integerIn(reply: Reply): number {
   return typeof reply === 'number' ? reply : Number(textOf((reply as { bytes: Uint8Array }).bytes).slice(1))
 }
 
-/**
- * Returns the commands for each slot. A slot with many keys has several, which must run in order.
- */
+/** Returns the commands for each slot. A slot with many keys has several, which must run in order. */
 function splitBySlot({ command, args, keys }: DataCall, step: number): DataCall[][] {
   const slots = new Map<number, { command: DataCommand; args: string[]; keys: string[] }[]>()
   for (const [index, key] of keys.entries()) {
@@ -501,9 +494,7 @@ async function inParts<Item>(
   }
 }
 
-/**
- * Runs one part of a command: at once if the thread's turn has time left, and else in a later turn.
- */
+/** Runs one part of a command: at once if the thread's turn has time left, and else in a later turn. */
 export async function inTurn<Result>(client: RedisClient, work: () => Result | Promise<Result>): Promise<Result> {
   const { scheduler } = client.server.services
   if (scheduler.mayWork(client)) return work()

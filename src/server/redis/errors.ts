@@ -33,9 +33,7 @@ function wordOf({ code, outcome, retryable }: SunwiseError): string {
   return outcome === 'none' ? (words[code] ?? (retryable ? 'TRYAGAIN' : 'ERR')) : 'UNKNOWN'
 }
 
-/**
- * Returns the reply for whatever a command has thrown. Anything unexpected is an INTERNAL error.
- */
+/** Returns the reply for whatever a command has thrown. Anything unexpected is an INTERNAL error. */
 export function refusalOf(thrown: unknown): Refusal {
   if (thrown instanceof Refusal) return thrown
   const known = thrown instanceof SunwiseError

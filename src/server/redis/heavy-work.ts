@@ -26,16 +26,11 @@ const pauseMsMax = 100
 type Sender = { readonly signal: ClientSignal; readonly caller: { readonly name: string } | undefined }
 
 export class HeavyWork {
-  /**
-   * The queue needs no limit of its own, because each connection limits its unfinished commands.
-   */
+  /** The queue needs no limit of its own, because each connection limits its unfinished commands. */
   readonly #queue = new FairQueue({ userCapacity: 1 })
   #latestStart: Promise<void> = Promise.resolve()
 
-  /**
-   * Calls `work` after the earlier heavy work of the client's user. Rejects with ABORTED if the
-   * client has gone.
-   */
+  /** Calls `work` after the earlier heavy work of the client's user. Rejects with ABORTED if the client has gone. */
   run<Result>(client: Sender, work: () => Result | Promise<Result>): Promise<Result> {
     const { promise, resolve, reject } = Promise.withResolvers<Result>()
     const workIfConnected = async (): Promise<Result> => {

@@ -10,10 +10,7 @@ import { settled } from '../../os/settled.ts'
 import type { Services } from '../services.ts'
 
 const reusedMs = 1000
-/**
- * Maximum time that `soon` waits for the status, which itself waits much longer for an unresponsive
- * node.
- */
+/** Maximum time that `soon` waits for the status, which itself waits much longer for an unresponsive node. */
 const waitMsMax = 250
 
 /** The sizes of all buckets. Callers must show a user only the buckets that it may read. */
@@ -36,10 +33,7 @@ export class KeyEstimates {
     return this.#sharedRequest(0).current
   }
 
-  /**
-   * Like `current`, but returns the latest known sizes if they are recent, or if the request is
-   * slow or fails.
-   */
+  /** Like `current`, but returns the latest known sizes if they are recent, or if the request is slow or fails. */
   soon(): Promise<Sizes> {
     return this.#sharedRequest(reusedMs).soon
   }

@@ -29,10 +29,7 @@ export class RedisLogin {
     this.#caller = authenticator.anonymous
   }
 
-  /**
-   * The user's rights at this moment. Undefined without a login, and once its credentials are
-   * revoked.
-   */
+  /** The user's rights at this moment. Undefined without a login, and once its credentials are revoked. */
   get caller(): Caller | undefined {
     if (this.#version === this.#authenticator.version) return this.#caller
     const before = this.#caller

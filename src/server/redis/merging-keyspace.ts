@@ -51,14 +51,15 @@ export class MergingKeyspace extends Keyspace {
   createsAt: number | undefined
   /**
    * The index of the first command that removes or replaces a counter which an earlier one has
-   * incremented. The edit lacks that increment, so the replica returns no total to correct its reply.
+   * incremented. The edit lacks that increment, so the replica returns no total to correct its
+   * reply.
    */
   dropsTotalAt: number | undefined
   readonly #reduced = new Map<string, Reduced>()
   /**
-   * The keys whose expiry a command such as EXPIRE NX or SET NX has left unchanged. Their edits carry the old
-   * expiry. If such a key expired between the read and the edit, the edit would otherwise recreate
-   * it without an expiry.
+   * The keys whose expiry a command such as EXPIRE NX or SET NX has left unchanged. Their edits
+   * carry the old expiry. If such a key expired between the read and the edit, the edit would
+   * otherwise recreate it without an expiry.
    */
   readonly #keptExpiries = new Set<string>()
   #commands = 0
@@ -73,8 +74,8 @@ export class MergingKeyspace extends Keyspace {
   override run(command: DataCommand, args: Args, replyBytesMax?: number): Reply {
     const { name, role, merging } = command
     const index = this.#commands++
-    // `merging` says how a command becomes edits. A write without it, such as APPEND, depends on the
-    // current value, on which the sites may disagree.
+    // `merging` says how a command becomes edits. A write without it, such as APPEND, depends on
+    // the current value, on which the sites may disagree.
     if (role === 'write' && merging === undefined) return needsOneOrder(name.toUpperCase(), this.#bucket.name)
     if (merging?.except?.isIn(args) === true)
       return needsOneOrder(`${name.toUpperCase()} with ${merging.except.options}`, this.#bucket.name)

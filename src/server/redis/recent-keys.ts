@@ -1,10 +1,10 @@
 /**
- * Keeps the keys of a thread's latest puts, for the slow log and the samples. A put releases its buffer
- * when it starts, but only its end shows whether it is recorded.
+ * Keeps the keys of a thread's latest puts, for the slow log and the samples. A put releases its
+ * buffer when it starts, but only its end shows whether it is recorded.
  *
- * The keys follow each other in one ring, because a buffer for each of thousands of pipelined commands
- * would cost several cache misses per put. At the limit the oldest keys are overwritten, and a command
- * that took that long is recorded without its key.
+ * The keys follow each other in one ring, because a buffer for each of thousands of pipelined
+ * commands would cost several cache misses per put. At the limit the oldest keys are overwritten,
+ * and a command that took that long is recorded without its key.
  */
 import { copyWords } from '../../base/bytes.ts'
 

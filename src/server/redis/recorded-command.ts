@@ -1,7 +1,4 @@
-/**
- * Describes a Redis command to the counters of the load (../load/load-recorder.ts), without its
- * values.
- */
+/** Describes a Redis command to the counters of the load (../load/load-recorder.ts), without its values. */
 import { toBytes } from '../../model/redis/binary-text.ts'
 import type { RecordedRequest } from '../load/load-format.ts'
 import { clientAddressOf } from '../load/load-recorder.ts'
@@ -40,8 +37,8 @@ function queuedCallsOf({ transaction }: RedisClient): readonly CommandCall[] {
 export type CommandLoad = { readonly database: number; readonly keys: readonly string[]; readonly isRead: boolean }
 
 /**
- * Returns undefined if the command counts for no bucket. Call this before it runs, because EXEC empties
- * the queue of its transaction.
+ * Returns undefined if the command counts for no bucket. Call this before it runs, because EXEC
+ * empties the queue of its transaction.
  */
 export function loadOf(client: RedisClient, call: CommandCall): CommandLoad | undefined {
   const { database } = client
@@ -54,8 +51,8 @@ export function loadOf(client: RedisClient, call: CommandCall): CommandLoad | un
 }
 
 /**
- * Describes the command of a connection that has just ended. An object for each of thousands of pipelined
- * commands would cost cache misses at their start and their end.
+ * Describes the command of a connection that has just ended. An object for each of thousands of
+ * pipelined commands would cost cache misses at their start and their end.
  */
 export class RecordedCommand implements RecordedRequest {
   bucket: RecordedRequest['bucket'] = undefined

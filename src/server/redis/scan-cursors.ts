@@ -50,10 +50,7 @@ export class ScanCursors {
     return cursor
   }
 
-  /**
-   * Stores the position of a cursor. A call that fails puts its cursor back, so that the client can
-   * repeat it.
-   */
+  /** Stores the position of a cursor. A call that fails puts its cursor back, so that the client can repeat it. */
   put(user: string, database: number, cursor: number, { after }: CursorPosition): void {
     if (after !== undefined) this.#entries.set(user, cursor, { database, after: textOf(after) })
   }
@@ -72,8 +69,8 @@ export class ScanCursors {
   #takeOwn(user: string, database: number, cursor: number): Uint8Array | undefined {
     const entry = this.#entries.get(user, cursor)
     if (entry?.database !== database) return undefined
-    // Each page gets a new cursor. If the used ones stayed, one long scan would evict the cursors of
-    // the user's other scans. A cursor that is sent twice only repeats some keys.
+    // Each page gets a new cursor. If the used ones stayed, one long scan would evict the cursors
+    // of the user's other scans. A cursor that is sent twice only repeats some keys.
     this.#entries.delete(user, cursor)
     return toBytes(entry.after)
   }

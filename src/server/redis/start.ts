@@ -21,10 +21,7 @@ const tlsProfile = {
   alpn: undefined,
   refusePlain: () => '-ERR This port accepts only TLS. Use rediss://, or redis-cli --tls\r\n',
 }
-/**
- * A client's id includes the number of its thread, which keeps ids unique for up to this many
- * threads.
- */
+/** A client's id includes the number of its thread, which keeps ids unique for up to this many threads. */
 const threadsMax = 128
 
 export function createServer(services: Services): ProtocolServer {

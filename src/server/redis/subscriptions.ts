@@ -191,10 +191,7 @@ export class Subscriptions {
 class Delivery {
   count = 0
   readonly #payload: Uint8Array
-  /**
-   * A copy of the payload for deferred deliveries, which happen after the broadcast's bytes are
-   * gone.
-   */
+  /** A copy of the payload for deferred deliveries, which happen after the broadcast's bytes are gone. */
   #copy: Uint8Array | undefined
 
   constructor(payload: Uint8Array) {

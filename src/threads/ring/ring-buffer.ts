@@ -84,18 +84,13 @@ const capacityBytesMax = 2 ** 30
 /** Rounds up to a multiple of 8. */
 export const pad8 = (bytes: number): number => (bytes + 7) & ~7
 
-/**
- * Locates a ring buffer. It can be posted to another thread. Both sides are constructed from it.
- */
+/** Locates a ring buffer. It can be posted to another thread. Both sides are constructed from it. */
 export type RingRegion = {
   readonly buffer: SharedArrayBuffer
   readonly capacityBytes: number
 }
 
-/**
- * Creates a ring buffer in memory of its own. `capacityBytes` is a power of two from 128 B to 1
- * GiB.
- */
+/** Creates a ring buffer in memory of its own. `capacityBytes` is a power of two from 128 B to 1 GiB. */
 export function createRing(capacityBytes: number): RingRegion {
   const isPowerOfTwo = Number.isInteger(capacityBytes) && (capacityBytes & (capacityBytes - 1)) === 0
   assert(

@@ -21,10 +21,7 @@ import {
 } from './ring-buffer.ts'
 
 export type RingConsumerOptions = {
-  /**
-   * Largest message in bytes. A larger one is treated as corruption, so the producer's limit must
-   * not be higher.
-   */
+  /** Largest message in bytes. A larger one is treated as corruption, so the producer's limit must not be higher. */
   readonly messageBytesMax: number
 }
 
@@ -131,9 +128,7 @@ export class RingConsumer {
     return false
   }
 
-  /**
-   * Cancels `prepareSleep`, so that the producer does not ring the bell. Call it after any wake-up.
-   */
+  /** Cancels `prepareSleep`, so that the producer does not ring the bell. Call it after any wake-up. */
   awake(): void {
     if (Atomics.load(this.#header, HeaderWord.consumerSleeps) !== 0) {
       Atomics.store(this.#header, HeaderWord.consumerSleeps, 0)

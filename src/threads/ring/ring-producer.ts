@@ -57,10 +57,7 @@ export class RingProducer {
   i32: Int32Array
   /** Start of the reserved message in both views, a multiple of 8. */
   start = 0
-  /**
-   * Bytes of the outbox's oldest message that are already in the ring buffer, or -1 before its
-   * first piece.
-   */
+  /** Bytes of the outbox's oldest message that are already in the ring buffer, or -1 before its first piece. */
   #headSent = -1
 
   constructor(region: RingRegion, options: RingProducerOptions) {

@@ -1,7 +1,4 @@
-/**
- * Runs `cluster` and related commands against a fake server. Checks requests, output and
- * confirmations.
- */
+/** Runs `cluster` and related commands against a fake server. Checks requests, output and confirmations. */
 import assert from 'node:assert/strict'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'

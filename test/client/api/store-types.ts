@@ -1,6 +1,6 @@
 /**
- * Tests of the types of a store. Nothing here runs: `npm run check` fails if a type is wrong, or if a
- * line marked as an error compiles.
+ * Tests of the types of a store. Nothing here runs: `npm run check` fails if a type is wrong, or if
+ * a line marked as an error compiles.
  */
 import * as v from 'valibot'
 import type { Bucket, Deleted, Entry, PutResult, Store, Value } from '../../../src/client/api/store.ts'

@@ -163,8 +163,8 @@ test('leastReceipt(): a page is only as durable as its least durable partition',
 })
 
 /**
- * Lists the keys {t}0 to {t}2 with values. Replica b has a later version of the key `later`, and each
- * round takes 300 ms. `isView`: the page keeps the memory of a response.
+ * Lists the keys {t}0 to {t}2 with values. Replica b has a later version of the key `later`, and
+ * each round takes 300 ms. `isView`: the page keeps the memory of a response.
  */
 function listDiffering(later: number, timeoutMs: number) {
   const clock = new SimClock()

@@ -65,9 +65,7 @@ class Waiting {
     for (const node of this.nodes.values()) node.tick(nowMs)
   }
 
-  /**
-   * Tells a node to found a cluster. Returns its result, with `late` if it waited for responses.
-   */
+  /** Tells a node to found a cluster. Returns its result, with `late` if it waited for responses. */
   claim(name: string): string {
     let said = ''
     const beganMs = this.nowMs

@@ -106,9 +106,7 @@ export class MembershipSim {
     member.host.isUp = false
   }
 
-  /**
-   * Restarts a member with its stored incarnation. Nothing responds at an address that it leaves.
-   */
+  /** Restarts a member with its stored incarnation. Nothing responds at an address that it leaves. */
   restart(member: SimMember, address = member.address): void {
     this.crash(member)
     member.address = address

@@ -1,7 +1,4 @@
-/**
- * Tests the hints of one node, with a real shard on a simulated disk. The test responds for the
- * other nodes.
- */
+/** Tests the hints of one node, with a real shard on a simulated disk. The test responds for the other nodes. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'

@@ -1,7 +1,4 @@
-/**
- * Tests how a node responds to comparisons while its partitions change. The test decides when the
- * shard responds.
- */
+/** Tests how a node responds to comparisons while its partitions change. The test decides when the shard responds. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { noBytes } from '../../../src/base/bytes.ts'

@@ -1,6 +1,4 @@
-/**
- * Tests that Paxos agrees despite network faults and crashes, and makes progress once they stop.
- */
+/** Tests that Paxos agrees despite network faults and crashes, and makes progress once they stop. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
@@ -22,10 +20,7 @@ type Flight =
 
 type Voting = (state: VoterState<string>, request: PaxosRequest<string>) => ReturnType<typeof vote<string>>
 
-/**
- * Runs voters and proposers over a network that loses, repeats and reorders messages. Returns all
- * decisions.
- */
+/** Runs voters and proposers over a network that loses, repeats and reorders messages. Returns all decisions. */
 function run(
   seed: number,
   voting: Voting = vote,

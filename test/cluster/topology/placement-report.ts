@@ -70,10 +70,7 @@ export function changes(nodes: number, isMixed: boolean, partitions: number = Li
   })
 }
 
-/**
- * Returns the replica lists of `partitions`. The simpler schemes ignore `before`, the current
- * placement.
- */
+/** Returns the replica lists of `partitions`. The simpler schemes ignore `before`, the current placement. */
 type Scheme = (members: readonly PlacementMember[], partitions: number, before?: Placement) => Placement
 
 const ours: Scheme = (members, partitions, before) => placeReplicas(members, replicationFactor, before, partitions)
@@ -99,10 +96,7 @@ const tokens: Scheme = (members, partitions) => {
   })
 }
 
-/**
- * Weighted rendezvous hashing for each partition (Thaler and Ravishankar, 1998; logarithmic
- * weights).
- */
+/** Weighted rendezvous hashing for each partition (Thaler and Ravishankar, 1998; logarithmic weights). */
 const rendezvous: Scheme = (members, partitions) => {
   const hashers = members.map(({ nodeId, weight }) => ({ nodeId, weight, hashOf: hasherOf(nodeId) }))
   return Array.from({ length: partitions }, (_, partition) => {
@@ -127,10 +121,7 @@ function hasherOf(nodeId: string): (salt: number) => number {
   }
 }
 
-/**
- * Greatest load relative to its share, and movement relative to the fair one. Undefined if nothing
- * has to move.
- */
+/** Greatest load relative to its share, and movement relative to the fair one. Undefined if nothing has to move. */
 export type SchemeFigures = { readonly worst: number } & Readonly<Record<Change['name'], number | undefined>>
 
 export type PlacementFigures = {
@@ -165,10 +156,7 @@ export function placementFigures(sizes: readonly number[], partitions: number): 
   )
 }
 
-/**
- * Returns the share of key replicas that moves when a node joins `nodes` others, and the ideal
- * share.
- */
+/** Returns the share of key replicas that moves when a node joins `nodes` others, and the ideal share. */
 export function keysMoved(nodes: number, partitions: number, keys: number): { moved: number; fair: number } {
   const before = membersOf(nodes, false, 1)
   const after = [...before, memberOf(nodes, false, 1)]

@@ -1,7 +1,4 @@
-/**
- * Tests which replicas are read, written and counted at each stage of a move, and which requests
- * are refused.
- */
+/** Tests which replicas are read, written and counted at each stage of a move, and which requests are refused. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'

@@ -1,6 +1,4 @@
-/**
- * Helpers for topology tests: numbered members, checked transitions, and seeded random histories.
- */
+/** Helpers for topology tests: numbered members, checked transitions, and seeded random histories. */
 
 import assert from 'node:assert/strict'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'

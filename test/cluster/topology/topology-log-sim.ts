@@ -255,9 +255,7 @@ export class TopologyLogSim {
     return response
   }
 
-  /**
-   * Checks that the proposals match their outcomes, and that every node is on the decided topology log.
-   */
+  /** Checks that the proposals match their outcomes, and that every node is on the decided topology log. */
   checkEnd(): void {
     assert.equal(this.forks, 0, 'A node saw two topologies with the same epoch')
     this.book.checkOutcomes(this.namedOutcomes)

@@ -28,9 +28,7 @@ import { isAtRest } from './transition-invariants.ts'
 
 const seconds = 1000
 
-/**
- * Makes planned moves on random running nodes until `isDone`. Calls `request` if no move is left.
- */
+/** Makes planned moves on random running nodes until `isDone`. Calls `request` if no move is left. */
 function drive(
   sim: TopologyLogSim,
   isDone: () => boolean,
@@ -170,10 +168,7 @@ function run(seed: string): { readonly epochs: number; readonly messages: number
   return { epochs: sim.book.latest.epoch, messages: sim.happenings, wiped }
 }
 
-/**
- * Ends all faults and starts all nodes. Each node then gets a change decided and the whole topology
- * log.
- */
+/** Ends all faults and starts all nodes. Each node then gets a change decided and the whole topology log. */
 function heal(sim: TopologyLogSim): void {
   sim.faults = { ...noFaults }
   sim.reaches = () => true

@@ -1,7 +1,4 @@
-/**
- * What must hold for every transition from one epoch to the next, and when the transitions have
- * ended.
- */
+/** What must hold for every transition from one epoch to the next, and when the transitions have ended. */
 import { canRollBack } from '../../../src/cluster/topology/moves.ts'
 import { readSet, replicasOf } from '../../../src/cluster/topology/replica-sets.ts'
 import {

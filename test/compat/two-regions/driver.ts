@@ -1,6 +1,6 @@
 /**
- * A driver is a small program that calls the unmodified libraries of one language. It reads lines of
- * JSON, `[name, ...arguments]`, and responds to each with `{ result }` or `{ error }`. The first
+ * A driver is a small program that calls the unmodified libraries of one language. It reads lines
+ * of JSON, `[name, ...arguments]`, and responds to each with `{ result }` or `{ error }`. The first
  * argument is a Redis URL, so one driver serves all nodes and databases.
  */
 import assert from 'node:assert/strict'

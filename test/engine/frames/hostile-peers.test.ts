@@ -1,7 +1,7 @@
 /**
  * Changes the entries and results that the members of a cluster send each other. Results then match
- * calls that wait for them, so the code behind the decoders is tested, too. The members may lose data
- * or refuse requests, but must not throw, and must end every request.
+ * calls that wait for them, so the code behind the decoders is tested, too. The members may lose
+ * data or refuse requests, but must not throw, and must end every request.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

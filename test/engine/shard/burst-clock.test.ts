@@ -8,9 +8,7 @@ import { SimDisk } from '../../sim/sim-disk.ts'
 import { textOf, toBytes } from '../../support/bytes.ts'
 import { bucketOf, ShardFixture, send, strongBucket } from '../../support/engine/shard-fixture.ts'
 
-/**
- * Opens a node that takes 64 frames as one burst. `afterFrame` gets the number of frames so far.
- */
+/** Opens a node that takes 64 frames as one burst. `afterFrame` gets the number of frames so far. */
 function openFixture(afterFrame: (frames: number, clock: SimClock) => void = () => {}) {
   const clock = new SimClock()
   const fixture = new ShardFixture({ disk: new SimDisk(), clock, segmentBytes: 256 * 1024 }).open()

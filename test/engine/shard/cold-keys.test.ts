@@ -23,10 +23,7 @@ const segmentBytes = 16384
 /** Keys that end with an odd digit are in the strong bucket. */
 const isStrong = (key: string): boolean => /[13579]$/.test(key)
 
-/**
- * Checks the buffers of blocks that were read asynchronously: searches must get the bytes that were
- * read.
- */
+/** Checks the buffers of blocks that were read asynchronously: searches must get the bytes that were read. */
 class BlockWatch {
   readonly buffers = new Set<ArrayBufferLike>()
   readonly #asRead = new WeakMap<LoadedBlock, Uint8Array>()

@@ -163,10 +163,7 @@ test('Shard: a merge that cannot be written does not advance the dot set, and ca
   assert.ok(textOf(sim, node).includes('y'))
 })
 
-/**
- * Returns the hash halves below the root of the partition's tree, as a comparing replica receives
- * them.
- */
+/** Returns the hash halves below the root of the partition's tree, as a comparing replica receives them. */
 function halvesOf(sim: ClusterSim, node: SimNode): string {
   let halves: Uint8Array | undefined
   const request = {

@@ -1,7 +1,4 @@
-/**
- * Comparisons of large partitions. They take several iterations, in which other requests are
- * served.
- */
+/** Comparisons of large partitions. They take several iterations, in which other requests are served. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

@@ -1,7 +1,4 @@
-/**
- * Buckets with `conflict: 'lww'`: the last write wins, whatever its actor, its context and the
- * clock.
- */
+/** Buckets with `conflict: 'lww'`: the last write wins, whatever its actor, its context and the clock. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'

@@ -1,6 +1,4 @@
-/**
- * How a shard applies commands: grouping, order, visibility, preconditions, limits and responses.
- */
+/** How a shard applies commands: grouping, order, visibility, preconditions, limits and responses. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

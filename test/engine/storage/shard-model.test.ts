@@ -1,7 +1,7 @@
 /**
  * Compares a node with a simple model of a key-value store with contexts (workload/key-model.ts).
- * Some keys are in a strong bucket, and have conditions instead. Runs include clean stops, kills and
- * power cuts at random times.
+ * Some keys are in a strong bucket, and have conditions instead. Runs include clean stops, kills
+ * and power cuts at random times.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

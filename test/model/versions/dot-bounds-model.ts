@@ -1,10 +1,11 @@
 /**
- * A model of one key on three replicas, for the rule of src/model/versions/dot-bounds.ts. Sets, dot sets and
- * bounds are the real ones. Records arrive late, twice or never, and the requests of reads are delayed
- * without limit. Every filter passes the key, which is the worst that false positives can do.
+ * A model of one key on three replicas, for the rule of src/model/versions/dot-bounds.ts. Sets, dot
+ * sets and bounds are the real ones. Records arrive late, twice or never, and the requests of reads
+ * are delayed without limit. Every filter passes the key, which is the worst that false positives
+ * can do.
  *
- * The claim: if bounds agree, the replica that did not read has the digest of the record that was read.
- * So each read ends as if both had read.
+ * The claim: if bounds agree, the replica that did not read has the digest of the record that was
+ * read. So each read ends as if both had read.
  */
 import { noBytes } from '../../../src/base/bytes.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'

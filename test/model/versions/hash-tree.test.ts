@@ -27,9 +27,7 @@ function treeOf(entries: readonly Entry[]): HashTree {
   return tree
 }
 
-/**
- * Returns the leaves that differ, found like two replicas do, and the number of hash halves sent.
- */
+/** Returns the leaves that differ, found like two replicas do, and the number of hash halves sent. */
 function compare(a: HashTree, b: HashTree): { leaves: number[]; halves: number } {
   let nodes = a.low(0) === b.low(0) && a.high(0) === b.high(0) ? [] : [0]
   let halves = 2

@@ -1,7 +1,4 @@
-/**
- * Tests that a server with damaged tables starts and serves the rest, and that salvage drops only
- * damaged data.
- */
+/** Tests that a server with damaged tables starts and serves the rest, and that salvage drops only damaged data. */
 import assert from 'node:assert/strict'
 import { cpSync, lstatSync, readdirSync, readFileSync, unlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,7 +1,4 @@
-/**
- * Tests an embedded store whose node thread fails. A patched Worker class gives access to the
- * thread.
- */
+/** Tests an embedded store whose node thread fails. A patched Worker class gives access to the thread. */
 
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'

@@ -1,6 +1,7 @@
 /**
- * Cluster members with their own threads and directories, on a test double of the network. These tests
- * check the wiring. The rules of a member's lifecycle are tested in test/sim/cluster/lifecycle/.
+ * Cluster members with their own threads and directories, on a test double of the network. These
+ * tests check the wiring. The rules of a member's lifecycle are tested in
+ * test/sim/cluster/lifecycle/.
  */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
@@ -116,10 +117,7 @@ async function found(setup: Setup, names: readonly string[], shards: readonly nu
 /** Status, acks, context and value of a GET. Undefined if no response came in time. */
 type Got = readonly [number, string, string, string] | undefined
 
-/**
- * Sends requests from another process while this one, with the node threads of its members, is
- * blocked.
- */
+/** Sends requests from another process while this one, with the node threads of its members, is blocked. */
 function requestWhileStuck(server: RunningServer, paths: readonly string[]): readonly Got[] {
   const urls = paths.map((path) => `http://127.0.0.1:${server.address.port}${path}`)
   const script = `
@@ -479,10 +477,7 @@ test('A node that is closed during its admission to a cluster starts no more wor
   let server: RunningServer | undefined
   let closed: Promise<void> | undefined
   let clustersSet = 0
-  /**
-   * Closes the server in the iteration in which it is admitted, before the catalog records the
-   * admission.
-   */
+  /** Closes the server in the iteration in which it is admitted, before the catalog records the admission. */
   const at = (address: string): OpenPeers => {
     const open = peers.at(address)
     return async (options) => {

@@ -1,7 +1,4 @@
-/**
- * Creates certificates for tests: X.509 version 3 (RFC 5280) with Ed25519 keys, in the minimal DER
- * for that.
- */
+/** Creates certificates for tests: X.509 version 3 (RFC 5280) with Ed25519 keys, in the minimal DER for that. */
 import { generateKeyPairSync, type KeyObject, sign } from 'node:crypto'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -91,9 +88,7 @@ export class Authority {
   }
 }
 
-/**
- * Writes or replaces the certificate files of a node. `authorities` are those that the node trusts.
- */
+/** Writes or replaces the certificate files of a node. `authorities` are those that the node trusts. */
 export function writeCertificates(
   directory: string,
   { certificate, key }: Issued,

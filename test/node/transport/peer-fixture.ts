@@ -77,10 +77,7 @@ export const ways: readonly (readonly [string, (node: number) => Partial<PeerTra
   ],
 ]
 
-/**
- * Opens a raw connection to a transport. With `allowHalfOpen`, it stays writable after the other
- * end has closed.
- */
+/** Opens a raw connection to a transport. With `allowHalfOpen`, it stays writable after the other end has closed. */
 export async function rawConnection(
   t: TestContext,
   port: number,

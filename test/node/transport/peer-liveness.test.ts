@@ -1,7 +1,4 @@
-/**
- * Liveness under bulk traffic: probes overtake queued messages, dead peers are detected, and memory
- * stays bounded.
- */
+/** Liveness under bulk traffic: probes overtake queued messages, dead peers are detected, and memory stays bounded. */
 
 import assert from 'node:assert/strict'
 import { createServer } from 'node:net'

@@ -1,6 +1,7 @@
 /**
- * Limits the bytes that a pipelined request allocates in all threads of all nodes, including buffers and
- * background work. `node native-free-bench/tools/profile.ts LOAD` shows which functions allocate them.
+ * Limits the bytes that a pipelined request allocates in all threads of all nodes, including
+ * buffers and background work. `node native-free-bench/tools/profile.ts LOAD` shows which functions
+ * allocate them.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

@@ -85,8 +85,9 @@ function intercept(
 }
 
 /**
- * Runs `call`, and stalls it before its request number `step` to `users` or `emails`. To all others,
- * that looks like a crash. Returns a function that resumes it, or undefined if it had fewer requests.
+ * Runs `call`, and stalls it before its request number `step` to `users` or `emails`. To all
+ * others, that looks like a crash. Returns a function that resumes it, or undefined if it had fewer
+ * requests.
  */
 async function stallBefore(step: number, application: Application, call: () => Promise<unknown>) {
   const stalled = Promise.withResolvers<boolean>()

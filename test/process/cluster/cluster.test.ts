@@ -86,9 +86,7 @@ class Writer {
     }
   }
 
-  /**
-   * Lists all keys in pages, each from the next server. Retries a page if a refusal is temporary.
-   */
+  /** Lists all keys in pages, each from the next server. Retries a page if a refusal is temporary. */
   async checkList(servers: readonly ServerProcess[]): Promise<void> {
     const listed = new Map<string, string>()
     let cursor = ''

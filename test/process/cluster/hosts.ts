@@ -31,9 +31,7 @@ const addressOf = (host: number): string => `10.77.0.1${host}`
 const nodeOn = (host: number): string[] => ['ip', 'netns', 'exec', `h${host}`, process.execPath]
 const certifier = new Authority('hosts')
 
-/**
- * All nodes have the same settings, except for the HTTP address, which the test uses from outside.
- */
+/** All nodes have the same settings, except for the HTTP address, which the test uses from outside. */
 function startNode(root: string, host: number): TestProcess {
   const listed = hosts.map((other) => `${addressOf(other)}:7071`)
   const words = ['start', '--data-dir', join(root, `h${host}`), '--join', listed.join(',')]

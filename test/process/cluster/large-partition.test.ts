@@ -1,8 +1,10 @@
 /**
- * Runs everything that visits stored data on one large partition, and bounds the bytes that the nodes
- * read for it. SUNWISE_TEST_PARTITION_MB sets the size. With a billion keys, each partition has 1000.
+ * Runs everything that visits stored data on one large partition, and bounds the bytes that the
+ * nodes read for it. SUNWISE_TEST_PARTITION_MB sets the size. With a billion keys, each partition
+ * has 1000.
  *
- * All keys have one tag, and four buckets have a quarter of them each. The steps build on each other.
+ * All keys have one tag, and four buckets have a quarter of them each. The steps build on each
+ * other.
  */
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
@@ -50,7 +52,10 @@ const backgroundBytes = 5e6
 /** A start reads the program and the log, and a small share of the tables. */
 const startBytes = 40e6 + memoryMiB * MiB + 0.1 * partitionBytes
 
-/** The formula with a member's extra tenth, and what docs/reference/limits.md adds for the compaction of a large partition. */
+/**
+ * The formula with a member's extra tenth, and what docs/reference/limits.md adds for the
+ * compaction of a large partition.
+ */
 const peakBytesMax =
   memberResidentBytesMax(memoryMiB * MiB) + StorageLimits.compactionBytesPerKey * buckets.length * keys
 
@@ -112,8 +117,8 @@ class Trial implements AsyncDisposable {
   }
 
   /**
-   * Runs a step. `read` does not cover what compactions read to write it again. They run when a node is
-   * idle, so some of one step's compactions count in the next.
+   * Runs a step. `read` does not cover what compactions read to write it again. They run when a
+   * node is idle, so some of one step's compactions count in the next.
    */
   async step(name: string, bytesMax: Partial<Work> & Pick<Work, 'read'>, run: () => Promise<void>): Promise<void> {
     const { read: readBytesMax, compacted: compactedBytesMax = 2 * this.allBytes } = bytesMax

@@ -23,9 +23,7 @@ function faulty(root: string, shards: number, more: readonly string[]) {
 const loadAt = async (server: ServerProcess): Promise<ClusterLoad> =>
   JSON.parse(`${(await server.request('GET', '/v1/load')).body}`)
 
-/**
- * Repeats `act` until a slow request is found, because on a busy machine other waits may be longer.
- */
+/** Repeats `act` until a slow request is found, because on a busy machine other waits may be longer. */
 async function untilSlow(server: ServerProcess, wanted: Partial<SlowRequest>, act: () => Promise<unknown>) {
   let found: readonly SlowRequest[] = []
   const matches = (request: SlowRequest): boolean =>

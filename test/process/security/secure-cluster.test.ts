@@ -1,7 +1,7 @@
 /**
  * Runs the commands of docs/operations/secure-a-cluster.md unchanged, and then those of
- * recover-all-hosts.md, which continues it. The three hosts are network namespaces with the addresses
- * of the pages, and each has its own directory.
+ * recover-all-hosts.md, which continues it. The three hosts are network namespaces with the
+ * addresses of the pages, and each has its own directory.
  */
 import assert from 'node:assert/strict'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'

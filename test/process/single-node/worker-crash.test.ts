@@ -68,10 +68,7 @@ async function requestOnNewConnection(
 const isReady = (server: ServerProcess) => async (): Promise<boolean> =>
   (await requestOnNewConnection(server, 'GET', '/readyz'))?.status === 200
 
-/**
- * Returns the actor in the context of a response. It identifies the writes of one incarnation of
- * the node.
- */
+/** Returns the actor in the context of a response. It identifies the writes of one incarnation of the node. */
 function actorOf(response: HttpResponse): string {
   return Buffer.from(String(response.headers['sunwise-context']), 'base64url').subarray(5, 13).toString('hex')
 }

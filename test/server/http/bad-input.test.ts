@@ -1,7 +1,4 @@
-/**
- * Hostile input over raw sockets. It gets a 4xx or no response, changes no state, and does not stop
- * the server.
- */
+/** Hostile input over raw sockets. It gets a 4xx or no response, changes no state, and does not stop the server. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'

@@ -33,8 +33,8 @@ export class ControlledRouter implements DataRequests {
   readonly held: (() => void)[] = []
 
   /**
-   * The node's memory follows the largest value. V8 frees shared memory late, and Linux refuses to start
-   * a child of a process that has reserved more memory than the machine has.
+   * The node's memory follows the largest value. V8 frees shared memory late, and Linux refuses to
+   * start a child of a process that has reserved more memory than the machine has.
    */
   constructor(valueBytesMax: number) {
     this.#segmentBytes = (valueBytesMax > 2 ** 20 ? 64 : 4) * 2 ** 20

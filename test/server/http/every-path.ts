@@ -11,8 +11,9 @@ export type Start = (options?: Partial<HttpServerOptions>) => Promise<Harness>
 const certificate = pemOf(await createCertificate(temporaryDirectory(), 'localhost'))
 
 /**
- * Declares a test with one subtest per path, and a slow one that repeats them under TLS. The harness
- * asserts that its path served the requests. A test that needs plain TCP sets `tls` to false.
+ * Declares a test with one subtest per path, and a slow one that repeats them under TLS. The
+ * harness asserts that its path served the requests. A test that needs plain TCP sets `tls` to
+ * false.
  */
 export function testEveryPath(title: string, body: (start: Start) => Promise<void>, { tls = true } = {}): void {
   const declare = (name: string, transport: Pick<RequestPath, 'tls'>): void =>

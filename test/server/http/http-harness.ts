@@ -1,7 +1,4 @@
-/**
- * Shared by the HTTP tests: a server over a controlled router, a keep-alive client, and raw
- * sockets.
- */
+/** Shared by the HTTP tests: a server over a controlled router, a keep-alive client, and raw sockets. */
 
 import assert from 'node:assert/strict'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'

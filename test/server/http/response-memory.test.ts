@@ -18,9 +18,7 @@ async function startWithValue(start: Start): Promise<Harness> {
   return harness
 }
 
-/**
- * Sends all requests in one write, so that all are in progress before the first response has left.
- */
+/** Sends all requests in one write, so that all are in progress before the first response has left. */
 async function pipeline(harness: Harness, requests: readonly string[]): Promise<Socket> {
   const socket = harness.connect()
   await within('a connection', once(socket, 'connect'))

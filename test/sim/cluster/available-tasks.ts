@@ -1,7 +1,7 @@
 /**
  * What the clients of available buckets do. They read, put and delete keys, mostly with the context
- * of their last response. Two drivers send these operations and record their outcomes: the simulator
- * (workload.ts) and the torture run (test/torture/torture-clients.ts).
+ * of their last response. Two drivers send these operations and record their outcomes: the
+ * simulator (workload.ts) and the torture run (test/torture/torture-clients.ts).
  */
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { QuorumLevel, WriteRequestOptions } from '../../../src/model/requests.ts'

@@ -88,15 +88,12 @@ export const faultKinds = [
  * unsynced data while the node keeps running.
  */
 export const losingKinds = ['lostWrites', 'lostPages', 'lostDisk', 'oldSnapshot', 'bitRot', 'damage'] as const
-/**
- * After these faults, a restarted node cannot detect the loss. Reads may miss data until replicas
- * are compared.
- */
+/** After these faults, a restarted node cannot detect the loss. Reads may miss data until replicas are compared. */
 export const unnoticedKinds = ['lostWrites', 'lostPages', 'bitRot', 'oldImage'] as const
 /**
  * Restores an old image of the whole disk, like a VM snapshot. Only other nodes can show that.
- * `rollback` keeps within the limit in docs/reference/guarantees.md: the node reaches them when it starts, so
- * no read may miss anything. `oldImage` strikes at any time.
+ * `rollback` keeps within the limit in docs/reference/guarantees.md: the node reaches them when it
+ * starts, so no read may miss anything. `oldImage` strikes at any time.
  */
 export const imageKinds = ['oldImage', 'rollback'] as const
 /** Not a fault: the data directories of some or all nodes are moved to other disks. */
@@ -110,10 +107,7 @@ export const changeKinds = ['members'] as const
 export const factorKinds = ['replicas'] as const
 /** Moves partitions that clients use to other replicas. Much faster than a change of members. */
 export const moveKinds = ['moves'] as const
-/**
- * One node, always the same, is down for seconds. Meanwhile the others may drop tombstones that all
- * of them have.
- */
+/** One node, always the same, is down for seconds. Meanwhile the others may drop tombstones that all of them have. */
 export const outageKinds = ['outage'] as const
 /**
  * `offset` sets one clock a little off, too little for its node to correct it. `leap` sets all
@@ -128,8 +122,8 @@ export const timeKinds = ['offset', 'leap', 'late', 'lag'] as const
  */
 export const oneNodeKinds = ['oneNode'] as const
 /**
- * All nodes of a site but one, always the same, are killed or cut off from it for seconds. Without other
- * faults but `offset`, no request at that node may fail if it may degrade.
+ * All nodes of a site but one, always the same, are killed or cut off from it for seconds. Without
+ * other faults but `offset`, no request at that node may fail if it may degrade.
  */
 export const lastNodeKinds = ['lastNode'] as const
 /** Not a fault: a key is overwritten with large values, so that replicas reclaim space. */
@@ -224,15 +218,13 @@ export type ClusterSimOptions = {
   /** Maximum offset of a clock with the fault `offset`. Default: 240. */
   readonly offsetMsMax?: number
   /**
-   * Nodes use the time that they agree on, as in production. By default each uses its machine's clock,
-   * which tests that the order of writes does not depend on that agreement.
+   * Nodes use the time that they agree on, as in production. By default each uses its machine's
+   * clock, which tests that the order of writes does not depend on that agreement.
    */
   readonly usesStoreTime?: boolean
   /** What clients do beside reads, writes and deletes. Default: nothing. */
   readonly features?: readonly Feature[]
-  /**
-   * Number of clients that repeatedly list all keys, each page from another node. Default: none.
-   */
+  /** Number of clients that repeatedly list all keys, each page from another node. Default: none. */
   readonly listers?: number
   /** The listers scan at this level, as backups do. */
   readonly scans?: 'quorum' | 'all'
@@ -244,18 +236,14 @@ export type ClusterSimOptions = {
   readonly exchangePauseMs?: number
   /** Milliseconds between two stability rounds of a node. Default: twice that between exchanges. */
   readonly stabilityPauseMs?: number
-  /**
-   * Limits of all repair traffic (hints, exchanges, moves) and of hints. Default: as in production.
-   */
+  /** Limits of all repair traffic (hints, exchanges, moves) and of hints. Default: as in production. */
   readonly repairBytesPerSecond?: number
   readonly hintBytesMax?: number
   /** How long a node must be healthy before it leads its partitions again. Default: as in production. */
   readonly leadershipWaitMs?: number | undefined
   /** Milliseconds until writes below `sync` are on stable storage. Default: 100. */
   readonly syncIntervalMs?: number
-  /**
-   * Makes every iteration take equally long, so the order of responses does not depend on the seed.
-   */
+  /** Makes every iteration take equally long, so the order of responses does not depend on the seed. */
   readonly isSteady?: boolean
 }
 
@@ -1065,8 +1053,9 @@ export class ClusterSim {
   }
 
   /**
-   * Ends all cuts. TCP never drops a message and goes on with the connection, so the last node of a site
-   * learns that its requests are lost. With further faults it does not, and they must time out.
+   * Ends all cuts. TCP never drops a message and goes on with the connection, so the last node of a
+   * site learns that its requests are lost. With further faults it does not, and they must time
+   * out.
    */
   #mendLinks(): void {
     const survivor = this.nodes[this.#victim]!
@@ -1216,8 +1205,8 @@ export class ClusterSim {
   }
 
   /**
-   * TCP tells the peers of a restarted node that their requests are lost. Other faults leave that out,
-   * so that the requests must time out.
+   * TCP tells the peers of a restarted node that their requests are lost. Other faults leave that
+   * out, so that the requests must time out.
    */
   #resetConnectionsTo({ name }: SimNode): void {
     for (const peer of this.nodes)
@@ -1250,9 +1239,7 @@ export class ClusterSim {
     this.events.after(200 + random.fraction() * 4000, () => network.mend())
   }
 
-  /**
-   * Takes a snapshot of a node's disk, or restores the earlier one, which loses all later writes.
-   */
+  /** Takes a snapshot of a node's disk, or restores the earlier one, which loses all later writes. */
   #snapshot(node: SimNode, isUnnoticed: boolean): void {
     if (!node.isUp) return
     if (!node.hasSnapshot || this.random.chance(1, 3)) node.takeSnapshot()
@@ -1541,8 +1528,8 @@ export class ClusterSim {
       for (const { site, lagMs } of node.repair.siteLags.list())
         assert.equal(lagMs, 0, `${name} still reports a lag of ${site}`)
       const isIdle = (): boolean => node.repair.exchanges.isIdle && node.localShards.pendingCount === 0
-      // After a lost disk, a node compares every partition with every other replica. Over a slow link
-      // that takes more than a minute, so the node gets more time while it makes progress.
+      // After a lost disk, a node compares every partition with every other replica. Over a slow
+      // link that takes more than a minute, so the node gets more time while it makes progress.
       for (
         let dirty = node.repair.tracker.dirtyCount;
         !this.passUntil(isIdle, 20_000);
@@ -1654,10 +1641,7 @@ export class ClusterSim {
   }
 }
 
-/**
- * Returns the versions of a set as text, without the vector, which may differ between equal
- * replicas.
- */
+/** Returns the versions of a set as text, without the vector, which may differ between equal replicas. */
 function versionsText(versions: readonly Version[], actors: ActorRegistry): string {
   const texts = versions.map(
     ({ actor, counter, tombstone, value }) =>

@@ -1,7 +1,7 @@
 /**
  * Counts what the threads of a simulated node read from its disk, and gives each byte a price in
- * simulated time. With a price of 0.02 ms, 200 KB take as long to read as a gigabyte on a real disk.
- * So small data shows work that grows with the stored data.
+ * simulated time. With a price of 0.02 ms, 200 KB take as long to read as a gigabyte on a real
+ * disk. So small data shows work that grows with the stored data.
  *
  *   shard        A blocking read makes the shard busy. Until the price is paid, it takes no commands
  *                and has no ticks, and its responses wait. The node thread continues.

@@ -27,9 +27,7 @@ type ListRequest = {
 }
 
 const pauseMsMax = 250
-/**
- * Maximum number of pages per list. With many keys, lists of tiny pages would take most of a run.
- */
+/** Maximum number of pages per list. With many keys, lists of tiny pages would take most of a run. */
 const pagesMax = 32
 /** Maximum pause between two lists of a client once all faults are healed and only moves remain. */
 const quietPauseMsMax = 10_000
@@ -90,10 +88,7 @@ export class Listers {
     })
   }
 
-  /**
-   * Lists all keys with a prefix, each page from another node. Passes undefined if too many pages
-   * failed.
-   */
+  /** Lists all keys with a prefix, each page from another node. Passes undefined if too many pages failed. */
   #listAll(
     random: SeededRandom,
     { bucket, prefix, values, limitMax }: ListRequest,

@@ -1,6 +1,4 @@
-/**
- * Intercepts messages between the nodes of a simulated cluster, for tests that drop some of them.
- */
+/** Intercepts messages between the nodes of a simulated cluster, for tests that drop some of them. */
 
 import type { ErrorCode } from '../../../src/base/errors.ts'
 import { decodePartitionMessage, type PartitionMessage } from '../../../src/cluster/replica/partition-messages.ts'
@@ -23,8 +21,8 @@ export type Passing = {
 }
 
 /**
- * Calls `observe` for each message that arrives, and drops the message if it returns false. Returns a
- * function that removes the tap.
+ * Calls `observe` for each message that arrives, and drops the message if it returns false. Returns
+ * a function that removes the tap.
  */
 export function tap(sim: ClusterSim, observe: (passing: Passing) => boolean): () => void {
   const { deliver } = sim.network
@@ -53,9 +51,9 @@ export type DataItem = {
 const entryTypes = new Map(Object.entries(FrameKind).map(([type, kind]) => [kind as number, type as EntryType]))
 
 /**
- * Like `tap`, for each item of the data channel. The rest of a packet arrives without the items that
- * were dropped. If `observe` returns an error code for a result, that failure arrives in its place,
- * and so does another result.
+ * Like `tap`, for each item of the data channel. The rest of a packet arrives without the items
+ * that were dropped. If `observe` returns an error code for a result, that failure arrives in its
+ * place, and so does another result.
  */
 export function tapData(sim: ClusterSim, observe: (item: DataItem) => boolean | ErrorCode | ResponseFrame): () => void {
   const { deliver } = sim.network

@@ -9,10 +9,7 @@ import { sitesPrefix, sitesProfileOf } from './sites-profile.ts'
 import { strongPrefix, strongProfileOf } from './strong/strong-profile.ts'
 import { type Feature, featureKinds } from './workload.ts'
 
-/**
- * One in this many seeds changes the members. Every partition then moves, which takes as long as
- * ten other seeds.
- */
+/** One in this many seeds changes the members. Every partition then moves, which takes as long as ten other seeds. */
 const changesOneIn = 12
 /** Milliseconds between exchanges in many seeds. There only hints and reads repair replicas. */
 const seldomMs = 1e9
@@ -197,7 +194,10 @@ function mergingProfileOf(seed: string, operations: number): ClusterSimOptions {
 
 export const nxPrefix = 'nx-'
 
-/** Adds SET NX to the run of a merging seed. In every fourth run, replicas are only busy, so no key changes its origin. */
+/**
+ * Adds SET NX to the run of a merging seed. In every fourth run, replicas are only busy, so no key
+ * changes its origin.
+ */
 function nxProfileOf(seed: string, operations: number): ClusterSimOptions {
   const number = seed.slice(nxPrefix.length)
   if (Number(number) % 4 === 1) {
@@ -353,9 +353,9 @@ function themedProfileOf(seed: string, operations: number, theme: Theme, random:
 }
 
 /**
- * Draws a run with mixed faults. Each run has few kinds of faults, which strike often: many kinds would
- * hide each other's damage. Runs whose members change lose no disks. Voters that lose their disks
- * during a change are tested in test/cluster/topology/topology-log.test.ts.
+ * Draws a run with mixed faults. Each run has few kinds of faults, which strike often: many kinds
+ * would hide each other's damage. Runs whose members change lose no disks. Voters that lose their
+ * disks during a change are tested in test/cluster/topology/topology-log.test.ts.
  */
 function mixedProfileOf(seed: string, operations: number): ClusterSimOptions {
   const random = new SeededRandom(`profile ${seed}`)

@@ -14,9 +14,7 @@ export type Trial = {
   readonly features: readonly Feature[]
 }
 
-/**
- * Returns the smallest trial that failed. `fails` runs a trial. `isTimeUp` is called before each.
- */
+/** Returns the smallest trial that failed. `fails` runs a trial. `isTimeUp` is called before each. */
 export function shrink(trial: Trial, fails: (trial: Trial) => boolean, isTimeUp: () => boolean): Trial {
   let smallest = trial
   for (;;) {

@@ -202,8 +202,8 @@ export function requestChange(at: SimNode, apply: TopologyChange): { outcome: Ch
 }
 
 /**
- * Makes the shards of a node fail the entries for which `why` returns an error, and ignore those for
- * which it returns `silent`. Returns a function that ends this.
+ * Makes the shards of a node fail the entries for which `why` returns an error, and ignore those
+ * for which it returns `silent`. Returns a function that ends this.
  */
 export function refuseEntries(
   { node: { localShards } }: SimNode,

@@ -26,9 +26,7 @@ const lateWriteOneIn = 3
 /** Maximum number of bytes in transit. `send` refuses more. */
 export const bytesQueuedMax = 16 * 1024 * 1024
 const checksumBytes = 4
-/**
- * A 32-bit checksum detects all smaller numbers of flips, and misses one in four billion others.
- */
+/** A 32-bit checksum detects all smaller numbers of flips, and misses one in four billion others. */
 const flipsMax = 4
 
 export const noFaults: Readonly<NetworkFaults> = {
@@ -76,7 +74,10 @@ export class SimNetwork {
   refused = 0
   bytesSent = 0
 
-  /** With a separate `lifecycleRandom`, the messages of `isOfLifecycle` do not change what a seed does to the others. */
+  /**
+   * With a separate `lifecycleRandom`, the messages of `isOfLifecycle` do not change what a seed
+   * does to the others.
+   */
   constructor(events: EventQueue, random: SeededRandom, lifecycleRandom = random) {
     this.#randomOf = (bytes) => (isOfLifecycle(bytes) ? lifecycleRandom : random)
     this.#events = events

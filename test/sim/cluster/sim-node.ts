@@ -1,7 +1,7 @@
 /**
- * One node of the simulated cluster: the real `MemberLifecycle` and `Shard` over a simulated disk, clock
- * and thread links. Tests can kill it, cut its power, pause it, or wipe its disk. It restarts from
- * what its disk kept.
+ * One node of the simulated cluster: the real `MemberLifecycle` and `Shard` over a simulated disk,
+ * clock and thread links. Tests can kill it, cut its power, pause it, or wipe its disk. It restarts
+ * from what its disk kept.
  */
 
 import assert from 'node:assert/strict'
@@ -101,8 +101,8 @@ export type SimNodeOptions = {
   readonly acceptor: string
   readonly seeds: readonly string[]
   /**
-   * Without it, the node takes a shortcut. Its lifecycle begins at `opening`, in the cluster of `founds` or
-   * `seeds`, and it waits to be added like a former member.
+   * Without it, the node takes a shortcut. Its lifecycle begins at `opening`, in the cluster of
+   * `founds` or `seeds`, and it waits to be added like a former member.
    */
   readonly host?: SimHost
   readonly send: (to: string, bytes: Uint8Array) => boolean
@@ -110,10 +110,7 @@ export type SimNodeOptions = {
   readonly hintBytesMax: number
   readonly leadershipWaitMs: number | undefined
   readonly syncIntervalMs: number
-  /**
-   * Threads start each iteration after the full delay of `iterationMsMax`. Otherwise, the delay is
-   * random.
-   */
+  /** Threads start each iteration after the full delay of `iterationMsMax`. Otherwise, the delay is random. */
   readonly isSteady: boolean
   readonly hasFaults: boolean
   /** See `ClusterSimOptions.usesStoreTime`. */
@@ -143,10 +140,7 @@ const tablesDirectory = 'tables'
 const tickMs = 100
 const steadyTickMs = 50
 const iterationMsMax = 0.3
-/**
- * Maximum delays of a restarting shard, one drawn before it gets memory, and one before it reads
- * its log.
- */
+/** Maximum delays of a restarting shard, one drawn before it gets memory, and one before it reads its log. */
 const shardStartsMs = [5, 50, 500] as const
 const damageCodes = new Set<string>(['LOG_CORRUPT', 'TABLE_CORRUPT', 'CATALOG_CORRUPT'])
 /** The hash seed of all stores in the cluster. */
@@ -261,9 +255,7 @@ export class SimNode {
   refusedHints = 0
   /** Number of times that the shard stopped, alone or with the node. */
   shardStops = 0
-  /**
-   * One in this many frames between threads is refused, as if the ring buffer were full. 0: none.
-   */
+  /** One in this many frames between threads is refused, as if the ring buffer were full. 0: none. */
   refusalOneIn = 0
   /**
    * Maximum bytes of all versions of a key. Like in production, a record has space for the versions
@@ -729,9 +721,7 @@ export class SimNode {
     })
   }
 
-  /**
-   * Passes new buckets to a running shard with a delay. A starting shard gets them from the node.
-   */
+  /** Passes new buckets to a running shard with a delay. A starting shard gets them from the node. */
   #adoptBuckets(buckets: KnownBuckets): void {
     const run = this.#run
     if (run === undefined) {
@@ -924,10 +914,7 @@ export class SimNode {
     offsetsMs.most = Math.max(offsetsMs.most, offsetMs)
   }
 
-  /**
-   * Reads the encoded versions of a key, as for a client. Passes nothing if the node cannot serve
-   * it now.
-   */
+  /** Reads the encoded versions of a key, as for a client. Passes nothing if the node cannot serve it now. */
   inspect(bucketId: number, key: Uint8Array, done: (set: Uint8Array) => void): void {
     if (this.#run?.thread.shard === undefined || this.isPaused) return
     const { localShards, replicas } = this.node
@@ -1046,9 +1033,7 @@ export class SimNode {
     return isHit
   }
 
-  /**
-   * Flips some bits of a table, which the node must detect and repair. False if there is no table.
-   */
+  /** Flips some bits of a table, which the node must detect and repair. False if there is no table. */
   damageTable(): boolean {
     this.#options.events.after(this.#random.fraction() * 10_000, () => this.scrub())
     return this.#flipIn(tablesDirectory)
@@ -1170,9 +1155,7 @@ export class SimNode {
     })
   }
 
-  /**
-   * Runs all threads until no frames can move: commands are applied, made durable, and acknowledged.
-   */
+  /** Runs all threads until no frames can move: commands are applied, made durable, and acknowledged. */
   #iterate(run: Run): void {
     this.clock.advanceTo(this.#options.events.nowMs)
     for (let round = 0; this.#run === run; round++) {

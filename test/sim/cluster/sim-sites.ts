@@ -8,8 +8,9 @@ import type { ClusterSim } from './cluster-sim.ts'
 import type { SimNode } from './sim-node.ts'
 
 /**
- * `siteCut` cuts a site off. `siteLoss` kills all nodes of one for some seconds. `home` moves the home of
- * the strong buckets, and `lastSite` adds or removes the last site. Both move every partition.
+ * `siteCut` cuts a site off. `siteLoss` kills all nodes of one for some seconds. `home` moves the
+ * home of the strong buckets, and `lastSite` adds or removes the last site. Both move every
+ * partition.
  */
 export const siteKinds = ['siteCut', 'siteLoss', 'home', 'lastSite'] as const
 
@@ -41,8 +42,9 @@ export class SimSites {
   }
 
   /**
-   * Returns the site whose replicas a node counts, for the history. A node that is not a member, or was none
-   * when its request began, counts for a site of its own. `before` is the result from that time.
+   * Returns the site whose replicas a node counts, for the history. A node that is not a member, or
+   * was none when its request began, counts for a site of its own. `before` is the result from that
+   * time.
    */
   countedAt({ name, nodeId, node, isUp }: SimNode, before = this.of(name)): string | undefined {
     if (this.#sites.length === 0) return undefined

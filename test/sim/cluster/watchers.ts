@@ -1,7 +1,7 @@
 /**
- * Clients that watch a key or a prefix, and apply their events to a map. They pause at random, and go to
- * another node when theirs fails. Each event goes into the history as a read. Once the faults have ended,
- * each map must equal a list at the bucket's level.
+ * Clients that watch a key or a prefix, and apply their events to a map. They pause at random, and
+ * go to another node when theirs fails. Each event goes into the history as a read. Once the faults
+ * have ended, each map must equal a list at the bucket's level.
  */
 import assert from 'node:assert/strict'
 import { keyText } from '../../../src/base/bytes.ts'

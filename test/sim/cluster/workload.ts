@@ -126,10 +126,7 @@ const hotKeys = 2
 const usualKeys = 32
 const keyShares = 4
 const operationsPerBatch = 6
-/**
- * Large enough to fill the memory of nodes in short runs, and small enough for a dozen siblings in
- * one record.
- */
+/** Large enough to fill the memory of nodes in short runs, and small enough for a dozen siblings in one record. */
 const valueBytesDefault = 1000
 /** Names of temporary buckets, and their maximum number in a run. */
 const fleetingNames = ['first', 'second']
@@ -515,10 +512,7 @@ export class Workload {
     write.hasOneVersion = write.context !== undefined && isQuick && attempt.repeats === 0
   }
 
-  /**
-   * While partitions move, a write on less than a majority of the replicas may not have reached the
-   * new ones.
-   */
+  /** While partitions move, a write on less than a majority of the replicas may not have reached the new ones. */
   #staysWith(acks: number, space: Space): boolean {
     return !this.#sim.hasMoves || acks >= acksAt('quorum', space)
   }

@@ -82,14 +82,9 @@ export type ShardFixtureOptions = {
   readonly syncedEnds?: readonly LogPosition[]
   /** Maximum number of bytes queued for one shard. More are refused, as by a full ring buffer. */
   readonly queueBytesMax?: number
-  /**
-   * The catalog has already noted that there are unsynced writes. Otherwise the first one is
-   * synced.
-   */
+  /** The catalog has already noted that there are unsynced writes. Otherwise the first one is synced. */
   readonly unsyncedRecorded?: boolean
-  /**
-   * Default: a catalog for each disk, and waiting jobs run before each iteration.
-   */
+  /** Default: a catalog for each disk, and waiting jobs run before each iteration. */
   readonly tables?:
     | {
         readonly catalog: SimCatalog

@@ -75,10 +75,7 @@ for (const { name, capacityBytes, traffic: part } of runs) {
   }
 }
 
-/**
- * Strict alternation over two ring buffers: each side publishes a message and waits for the other
- * one.
- */
+/** Strict alternation over two ring buffers: each side publishes a message and waits for the other one. */
 async function alternate(role: Role, rounds: number, part: Partial<Traffic>): Promise<number> {
   const there = createRing(256)
   const back = createRing(256)

@@ -1,6 +1,6 @@
 /**
- * A window of requests in flight, and the calls that wait for it in order. A call that ends while it
- * waits was never sent, so its outcome is `none`.
+ * A window of requests in flight, and the calls that wait for it in order. A call that ends while
+ * it waits was never sent, so its outcome is `none`.
  *
  * A waiting call has no timer. One timer of the queue checks them all, and keeps the process alive.
  */
@@ -83,9 +83,9 @@ export class CallQueue {
   }
 
   /**
-   * Calls `start` in its turn, with the time that the call has left. `start` must `track` its request
-   * before it returns. Rejects with TIMEOUT or ABORTED if the call ends before that. A call that
-   * `hasBegun` goes to the front, so that no new call starts before it.
+   * Calls `start` in its turn, with the time that the call has left. `start` must `track` its
+   * request before it returns. Rejects with TIMEOUT or ABORTED if the call ends before that. A call
+   * that `hasBegun` goes to the front, so that no new call starts before it.
    *
    * @throws OVERLOADED, BAD_TIMEOUT, ABORTED
    */
@@ -114,8 +114,9 @@ export class CallQueue {
   }
 
   /**
-   * Counts a request of `cost` operations as in flight until it settles, and adapts the window to its
-   * duration. `limitMs` is the time limit of its call. `failureOf` finds a failure inside a result.
+   * Counts a request of `cost` operations as in flight until it settles, and adapts the window to
+   * its duration. `limitMs` is the time limit of its call. `failureOf` finds a failure inside a
+   * result.
    */
   track<Result>(
     request: Promise<Result>,
@@ -183,8 +184,9 @@ export class CallQueue {
   }
 
   /**
-   * Starts calls until the window is full. Under a lasting overload, the oldest call always has almost no
-   * time left. If it were sent, it would use the store and still fail, with an unknown outcome.
+   * Starts calls until the window is full. Under a lasting overload, the oldest call always has
+   * almost no time left. If it were sent, it would use the store and still fail, with an unknown
+   * outcome.
    */
   readonly #dispatch = (): void => {
     this.#isDispatchDue = false

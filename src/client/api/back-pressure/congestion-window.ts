@@ -1,11 +1,12 @@
 /**
  * Decides how much work may be in flight, from the time that requests take. It has no clock.
  *
- * Suppose a store serves 5,000 puts a second, and one put alone takes 10 ms. With 800 in flight, the
- * store is fully busy and each takes 160 ms. With 25,000 it is no faster, but all of them time out. So
- * the window aims at a **target**: the **base latency**, which it measures while it is small, plus a
- * short delay in the store's queues. A response before the target grows the window, and a later one
- * shrinks it, at most by a factor of two per round trip. LEDBAT (RFC 6817) does the same for packets.
+ * Suppose a store serves 5,000 puts a second, and one put alone takes 10 ms. With 800 in flight,
+ * the store is fully busy and each takes 160 ms. With 25,000 it is no faster, but all of them time
+ * out. So the window aims at a **target**: the **base latency**, which it measures while it is
+ * small, plus a short delay in the store's queues. A response before the target grows the window,
+ * and a later one shrinks it, at most by a factor of two per round trip. LEDBAT (RFC 6817) does the
+ * same for packets.
  *
  * Sizes are counted in operations on small values.
  */
@@ -87,8 +88,9 @@ export class CongestionWindow {
   }
 
   /**
-   * Returns how much of its time limit a call must have left to be sent. A wide margin costs nothing if
-   * a later call, which has `laterLeftMs`, can take its place. Otherwise a fair chance is enough.
+   * Returns how much of its time limit a call must have left to be sent. A wide margin costs
+   * nothing if a later call, which has `laterLeftMs`, can take its place. Otherwise a fair chance
+   * is enough.
    */
   neededMs(limitMs: number, laterLeftMs: number): number {
     // After a stall, the smaller window brings the latency back to its target.
@@ -99,8 +101,8 @@ export class CongestionWindow {
   }
 
   /**
-   * The base latency includes the delay that other clients cause, so busy clients raise each other's
-   * targets. That nearly stops at a quarter of the time limit, and entirely at half of it.
+   * The base latency includes the delay that other clients cause, so busy clients raise each
+   * other's targets. That nearly stops at a quarter of the time limit, and entirely at half of it.
    */
   #targetMs(limitMs: number): number {
     const baseMs = this.#baseMs

@@ -1,7 +1,7 @@
 /**
- * Adds back-pressure to the transport of a bucket, in the library and the client alike. A request is
- * sent at once if its window has space, and otherwise waits in a queue (call-queue.ts). A waiting
- * request has copies of its key, value and options, because the application may reuse them.
+ * Adds back-pressure to the transport of a bucket, in the library and the client alike. A request
+ * is sent at once if its window has space, and otherwise waits in a queue (call-queue.ts). A
+ * waiting request has copies of its key, value and options, because the application may reuse them.
  */
 
 import type { SunwiseError } from '../../../base/errors.ts'
@@ -35,8 +35,8 @@ const pageCost = 4
 /** The requests of an update that has had its turn. They use the window of writes. */
 export type UpdateSteps = {
   /**
-   * If the functions of many updates return together, calls `commit` when the window has space for its
-   * write of `bytes`. Otherwise returns undefined, and the caller may write at once.
+   * If the functions of many updates return together, calls `commit` when the window has space for
+   * its write of `bytes`. Otherwise returns undefined, and the caller may write at once.
    */
   deferWrite<Result>(limits: CallOptions, bytes: number, commit: () => Promise<Result>): Promise<Result> | undefined
   read<Result>(send: (transport: Transport) => Promise<Result>): Promise<Result>
@@ -112,8 +112,8 @@ export class QueuedTransport implements Transport {
   }
 
   /**
-   * Returns `list` for a call whose requests share a time limit. Only its first request waits. Each further
-   * one takes the place in the window that the one before it has left.
+   * Returns `list` for a call whose requests share a time limit. Only its first request waits. Each
+   * further one takes the place in the window that the one before it has left.
    */
   listInOneTurn(): Transport['list'] {
     const { scans } = this.#queues
@@ -131,8 +131,8 @@ export class QueuedTransport implements Transport {
   }
 
   /**
-   * Runs an update or a merge in its turn among the writes. Only its requests use the window. Its function
-   * does not, because that may wait for other calls of this queue.
+   * Runs an update or a merge in its turn among the writes. Only its requests use the window. Its
+   * function does not, because that may wait for other calls of this queue.
    */
   update<Result>(key: Key, limits: CallOptions, run: (steps: UpdateSteps) => Promise<Result>): Promise<Result> {
     const { writes } = this.#queues

@@ -1,8 +1,9 @@
 /**
  * The queues of one store, and the bound on their memory.
  *
- * Each bucket has its own queues, so a strong bucket without a quorum delays no other bucket. All writes
- * of a bucket share one queue, which keeps the order of each key's writes. Reads do not wait for them.
+ * Each bucket has its own queues, so a strong bucket without a quorum delays no other bucket. All
+ * writes of a bucket share one queue, which keeps the order of each key's writes. Reads do not wait
+ * for them.
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'

@@ -3,8 +3,8 @@ import { Limits } from '../../../config.ts'
 
 /**
  * Returns when a waiting call times out. An explicit `timeoutMs` counts from the call. The default
- * limit starts again whenever the call's queue advances, for up to `Limits.callWaitMsMax`. So a long
- * burst succeeds, but a store that hangs fails all its calls as soon as it fails a single one.
+ * limit starts again whenever the call's queue advances, for up to `Limits.callWaitMsMax`. So a
+ * long burst succeeds, but a store that hangs fails all its calls as soon as it fails a single one.
  */
 export function deadlineOf(calledAtMs: number, timeoutMs: number | undefined, advancedAtMs: number): number {
   if (timeoutMs !== undefined) return calledAtMs + timeoutMs

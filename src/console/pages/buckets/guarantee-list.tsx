@@ -3,9 +3,7 @@ import { Icon } from '../../components/icon.tsx'
 import { useStatus } from '../../state/status.ts'
 import { type BucketJson, guaranteesOf } from './guarantees.ts'
 
-/**
- * Lists the guarantees of a bucket. With `before`, also shows the guarantees that a change ends.
- */
+/** Lists the guarantees of a bucket. With `before`, also shows the guarantees that a change ends. */
 export function GuaranteeList({ bucket, before }: { bucket: BucketJson; before?: BucketJson | undefined }) {
   const status = useStatus()
   const replicationFactor = status?.replicationFactor ?? Limits.replicationFactorDefault

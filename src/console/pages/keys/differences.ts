@@ -1,8 +1,8 @@
 /**
  * Aligns any number of siblings, and merges the parts that an operator takes from them.
  *
- * JSON is aligned by its structure, text by lines, and binary data by offset. A difference in JSON is
- * always a whole member, so every selection gives valid JSON.
+ * JSON is aligned by its structure, text by lines, and binary data by offset. A difference in JSON
+ * is always a whole member, so every selection gives valid JSON.
  */
 import { type Bytes, hexLines } from './bytes.ts'
 import { draftOf, type Format, textOf } from './formats.ts'

@@ -1,6 +1,6 @@
 /**
- * Shows and changes a key of a merging bucket. Each button sends only its own change, so the changes
- * of other clients stay.
+ * Shows and changes a key of a merging bucket. Each button sends only its own change, so the
+ * changes of other clients stay.
  */
 import type { ComponentChildren } from 'preact'
 import { useMemo, useState } from 'preact/hooks'

@@ -21,9 +21,9 @@ export function mergeEvents(events: readonly StatusEvent[]): MergedEvent[] {
 }
 
 /**
- * Chooses `count` of the merged events, in their order. Half of the places go to the latest warnings
- * and errors, so that the consequences of a fault do not hide it. Of the events about slow requests,
- * all but the latest are chosen last.
+ * Chooses `count` of the merged events, in their order. Half of the places go to the latest
+ * warnings and errors, so that the consequences of a fault do not hide it. Of the events about slow
+ * requests, all but the latest are chosen last.
  */
 export function chooseEvents(events: readonly MergedEvent[], count: number): MergedEvent[] {
   const problems = events.filter(({ level }) => level !== 'info').slice(0, count / 2)

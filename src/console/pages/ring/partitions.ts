@@ -13,10 +13,7 @@ export type RingDocument = {
 
 export type RingNode = Pick<NodeStatus, 'nodeId' | 'name' | 'liveness' | 'condition'> & {
   readonly site?: string
-  /**
-   * Whether the node is still receiving writes that it missed. The status does not say in which
-   * partitions.
-   */
+  /** Whether the node is still receiving writes that it missed. The status does not say in which partitions. */
   readonly isBehind?: boolean
 }
 

@@ -71,10 +71,7 @@ export type CommitLogOptions = LogState & {
 export type RetiredSegment = { readonly segment: number; readonly sequence: number }
 
 type LiveSegment = Omit<LogSegment, 'bytes'> & {
-  /**
-   * End of the segment's last group, set when the segment is full. Later bytes may look like groups
-   * but are stale.
-   */
+  /** End of the segment's last group, set when the segment is full. Later bytes may look like groups but are stale. */
   bytes: number
   file: DiskFile | undefined
 }
@@ -93,10 +90,7 @@ export function segmentFileName(segment: number): string {
 export class CommitLog {
   readonly #options: CommitLogOptions
   readonly #live: LiveSegment[]
-  /**
-   * Free segments, taken from the front. Segments used before come first, so that unused memory
-   * stays untouched.
-   */
+  /** Free segments, taken from the front. Segments used before come first, so that unused memory stays untouched. */
   readonly #free: number[] = []
   readonly #freedWhilePinned: number[] = []
   /**
@@ -109,10 +103,7 @@ export class CommitLog {
   isPreparing = false
   /** Why no further segment is available: DISK_FULL or OVERLOADED. Undefined if waiting helps. */
   spaceError: SunwiseError | undefined
-  /**
-   * True from a DISK_FULL until a new file can be created. Meanwhile files of retired segments are
-   * reused.
-   */
+  /** True from a DISK_FULL until a new file can be created. Meanwhile files of retired segments are reused. */
   isLowOnSpace = false
   /** Free segments whose files already occupy disk space, in the order of their retirement. */
   readonly #allocated = new Set<number>()
@@ -427,10 +418,7 @@ export class CommitLog {
     })
   }
 
-  /**
-   * Takes a free segment. Avoids the one whose retirement markers are still needed, if there is
-   * another.
-   */
+  /** Takes a free segment. Avoids the one whose retirement markers are still needed, if there is another. */
   #takeFree(): number {
     const retired = this.#retired
     const isNeeded = retired !== undefined && this.#syncedSequence <= retired.sequence
@@ -491,7 +479,8 @@ export class CommitLog {
 
   /**
    * Removes the file of one free segment, except those that were retired last. Recovery needs their
-   * markers, and the next segments reuse them. A removed file that reappears after a crash is harmless.
+   * markers, and the next segments reuse them. A removed file that reappears after a crash is
+   * harmless.
    */
   removeFreeFile(): void {
     if (this.isRemoving || this.#isPinned || this.isLowOnSpace || this.#allocated.size <= freeFilesKept) return

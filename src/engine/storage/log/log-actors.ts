@@ -6,9 +6,7 @@ import type { ActorId, ActorTable } from '../../../model/versions/version-set.ts
 
 /** Records name actors by a u16. The last value stays free for partitions/purge-list.ts. */
 const actorsMax = 65_535
-/**
- * Number of indices reserved for this node's actors. Each start after an unclean stop may need one.
- */
+/** Number of indices reserved for this node's actors. Each start after an unclean stop may need one. */
 const ownActorsMin = 4096
 
 export class LogActors implements ActorTable {
@@ -62,10 +60,7 @@ export class LogActors implements ActorTable {
     return index < 0 ? this.#add(low, high) : index
   }
 
-  /**
-   * Adds actors that the log defines, from index `first` on. Returns false if this contradicts
-   * earlier definitions.
-   */
+  /** Adds actors that the log defines, from index `first` on. Returns false if this contradicts earlier definitions. */
   replay(first: number, ids: readonly ActorId[]): boolean {
     for (const [offset, { low, high }] of ids.entries()) {
       const index = first + offset

@@ -60,9 +60,7 @@ export type CounterEntry = { readonly partition: number; readonly actor: number;
 /** The dot set of a partition with replicas elsewhere, encoded. */
 export type TrackedDotSet = { readonly partition: number; readonly dotSet: Uint8Array }
 
-/**
- * The counters in a segment's head may take 1/8 of the segment, and so may the tracked dot sets.
- */
+/** The counters in a segment's head may take 1/8 of the segment, and so may the tracked dot sets. */
 const headShare = 8
 const counterEntryBytes = 12
 
@@ -82,9 +80,7 @@ export function trackedDotSetsBytesMax(segmentBytes: number): number {
 /** Space for the rest of a segment's head, and for the header of a group. */
 const segmentHeadBytes = 4096
 
-/**
- * Returns the size of the largest record that fits into an empty segment, whatever its head holds.
- */
+/** Returns the size of the largest record that fits into an empty segment, whatever its head holds. */
 export function sizeOfLargestRecord(segmentBytes: number): number {
   return segmentBytes - 2 * trackedDotSetsBytesMax(segmentBytes) - segmentHeadBytes
 }

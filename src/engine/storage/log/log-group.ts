@@ -89,10 +89,7 @@ export function sealGroup(
   i32[word + 1] = seal.crc32(u8, start + 8, start + groupBytes) ^ seal.low
 }
 
-/**
- * Whether a complete, undamaged group starts at `start`. `end` limits its length. The bytes may be
- * untrusted.
- */
+/** Whether a complete, undamaged group starts at `start`. `end` limits its length. The bytes may be untrusted. */
 export function isGroup(u8: Uint8Array, i32: Int32Array, start: number, end: number, seal: LogSeal): boolean {
   if (start + groupHeaderBytes > end) return false
   const word = start >>> 2
@@ -176,10 +173,7 @@ export function retirementMarker(sequence: number, synced: LogPosition, seal: Lo
   return marker
 }
 
-/**
- * Returns the sequence of the retired segment whose file starts at `start`, or -1 without a valid
- * marker.
- */
+/** Returns the sequence of the retired segment whose file starts at `start`, or -1 without a valid marker. */
 export function retiredSequence(u8: Uint8Array, i32: Int32Array, start: number, seal: LogSeal): number {
   const word = start >>> 2
   // The 32-bit checksum alone accepts some bytes that were never written as a marker, such as a

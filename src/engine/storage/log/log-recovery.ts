@@ -2,8 +2,9 @@
  * Reads a shard's commit log back: loads the files into the arena byte for byte, checks the groups,
  * and visits the records, oldest first.
  *
- * Say a group at byte 900 of a segment has a wrong checksum. If a later header says that the log was
- * synced up to byte 2000, the disk has damaged it. If no header says more than 900, a crash tore it.
+ * Say a group at byte 900 of a segment has a wrong checksum. If a later header says that the log
+ * was synced up to byte 2000, the disk has damaged it. If no header says more than 900, a crash
+ * tore it.
  *
  * The result is a prefix of what was written. At the first bad group there are two cases:
  * - No valid header or marker says that this place was on stable storage. It is a torn tail, and
@@ -50,17 +51,13 @@ export type RecoveredLog = LogState & {
 export type RecoveryOptions = SegmentFileOptions & {
   /** Continues after damage, instead of failing. */
   readonly salvage: boolean
-  /**
-   * Where a clean stop ended the log. It is on stable storage up to here, whatever its headers say.
-   */
+  /** Where a clean stop ended the log. It is on stable storage up to here, whatever its headers say. */
   readonly syncedEnd?: LogPosition | undefined
   /** Only reads: nothing is marked, synced or changed. */
   readonly readOnly: boolean
   /** Called now and then while files are read, to show that recovery makes progress. */
   readonly alive: () => void
-  /**
-   * Called for every record, including control records, in the order in which they were written.
-   */
+  /** Called for every record, including control records, in the order in which they were written. */
   readonly visit: (address: number, u8: Uint8Array, i32: Int32Array, at: number, sequence: number) => void
 }
 
@@ -77,9 +74,7 @@ export function listSegments(disk: Disk, directory: string): number[] {
     .map((name) => Number(name.slice(0, 5)))
 }
 
-/**
- * Returns how many segments an arena needs for all files in `directory`, up to the largest arena.
- */
+/** Returns how many segments an arena needs for all files in `directory`, up to the largest arena. */
 export function segmentsOnDisk(disk: Disk, directory: string, segmentBytes: number): number {
   const last = listSegments(disk, directory).at(-1)
   return last === undefined ? 0 : Math.min(last + 1, Math.floor(StorageLimits.arenaBytesMax / segmentBytes))
@@ -451,10 +446,7 @@ class Recovery {
     return highest
   }
 
-  /**
-   * Makes the result of recovery durable, so that a later power cut cannot change it, and closes
-   * the files.
-   */
+  /** Makes the result of recovery durable, so that a later power cut cannot change it, and closes the files. */
   persist(done: Done): void {
     const finish = (error: SunwiseError | undefined): void => {
       this.close()

@@ -66,10 +66,7 @@ export type LogResharderOptions = {
   readonly seal: LogSeal
   readonly oldDirectories: readonly string[]
   readonly oldSegmentBytes: number
-  /**
-   * Where a clean stop ended the old logs, one per directory. Undefined if the last stop was not
-   * clean.
-   */
+  /** Where a clean stop ended the old logs, one per directory. Undefined if the last stop was not clean. */
   readonly oldEnds?: readonly LogPosition[] | undefined
   /** One existing, empty directory per new shard. */
   readonly newDirectories: readonly string[]
@@ -94,10 +91,7 @@ export type Resharded = {
 
 type ReshardDone = (error: SunwiseError | undefined, resharded: Resharded | undefined) => void
 
-/**
- * Redistributes all old logs. Calls `done` when every new file and its directory entry are on
- * stable storage.
- */
+/** Redistributes all old logs. Calls `done` when every new file and its directory entry are on stable storage. */
 export function reshardLogs(options: LogResharderOptions, done: ReshardDone): void {
   const resharder = new LogResharder(options)
   let index = 0
@@ -260,10 +254,7 @@ class LogResharder {
     else present.join(dotSet)
   }
 
-  /**
-   * Returns actors, counters and dot sets for the start of a segment. They are repeated at the end
-   * of the log.
-   */
+  /** Returns actors, counters and dot sets for the start of a segment. They are repeated at the end of the log. */
   #head(shard: number): Uint8Array[] {
     const tracked = this.#trackedOf(shard)
     const dropped = this.#droppedOf(shard)

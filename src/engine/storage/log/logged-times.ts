@@ -6,13 +6,13 @@
 /** Milliseconds since 1970. */
 export type Times = {
   /**
-   * The latest horizon of any partition (model/versions/stability.ts). Tombstones before it may be gone,
-   * so writes need later stamps, even if the clock is set back.
+   * The latest horizon of any partition (model/versions/stability.ts). Tombstones before it may be
+   * gone, so writes need later stamps, even if the clock is set back.
    */
   readonly horizonMs: number
   /**
-   * A single node takes the ETags of strong keys from its clock (buckets/strong/apply.ts). All ETags
-   * issued so far are before this time, so that the next run can start above them.
+   * A single node takes the ETags of strong keys from its clock (buckets/strong/apply.ts). All
+   * ETags issued so far are before this time, so that the next run can start above them.
    */
   readonly etagsUntilMs: number
 }
@@ -45,9 +45,9 @@ export class LoggedTimes {
   }
 
   /**
-   * Returns the sequence at which the ETags of a run begin, in microseconds. Copies of a directory have
-   * the same times but different actors. So `actorWord` selects a place within the next step, and the
-   * copies do not issue the same ETags for different values.
+   * Returns the sequence at which the ETags of a run begin, in microseconds. Copies of a directory
+   * have the same times but different actors. So `actorWord` selects a place within the next step,
+   * and the copies do not issue the same ETags for different values.
    */
   firstSequence(actorWord: number): number {
     return 1000 * this.current.etagsUntilMs + ((actorWord >>> 0) % (1000 * stepMs))

@@ -12,8 +12,8 @@
  * All of this is written to the head of every log segment (log-control.ts) and restored from the
  * log. Dot sets that do not fit there are left out. Such a dot set lags, which is safe.
  *
- * Hints are local to this node and are not versions of the partition (engine/shard/hint-record.ts). They
- * use no counters and never enter a dot set. Otherwise other nodes would look for dots that no
+ * Hints are local to this node and are not versions of the partition (engine/shard/hint-record.ts).
+ * They use no counters and never enter a dot set. Otherwise other nodes would look for dots that no
  * replica has.
  */
 import { assert } from '../../../base/assert.ts'
@@ -46,10 +46,7 @@ export class PartitionDotSets {
   /** Highest counters that recovery found too far ahead of a lagging dot set. */
   readonly #unrecorded: HighestCounters = new Map()
   #trackedCount = 0
-  /**
-   * 1: some of this actor's data in the partition may be lost. Gaps between its dots may then be
-   * lost writes.
-   */
+  /** 1: some of this actor's data in the partition may be lost. Gaps between its dots may then be lost writes. */
   readonly #isReset = new Uint8Array(Limits.partitions)
   readonly #dotSets: (DotSet | undefined)[] = new Array(Limits.partitions).fill(undefined)
   readonly #versions = new RecordVersions()
@@ -110,10 +107,7 @@ export class PartitionDotSets {
     return partitions
   }
 
-  /**
-   * Returns the first dot set of a partition. It covers all data written here, or nothing if
-   * `isEmpty`.
-   */
+  /** Returns the first dot set of a partition. It covers all data written here, or nothing if `isEmpty`. */
   begun(partition: number, isEmpty: boolean): DotSet {
     assert(this.#dotSets[partition] === undefined, 'Only an untracked partition may get its first dot set')
     const dotSet = new DotSet()
@@ -239,10 +233,7 @@ export class PartitionDotSets {
     else if (!dotSet.add(actor, counter) && actor !== this.#actor) this.recordCounter(partition, actor, counter)
   }
 
-  /**
-   * Returns the highest counters for the head of a segment. Leaves out other actors below
-   * `oldestActor`.
-   */
+  /** Returns the highest counters for the head of a segment. Leaves out other actors below `oldestActor`. */
   counters(oldestActor: number): CounterEntry[] {
     const entries: CounterEntry[] = []
     for (let partition = 0; partition < Limits.partitions; partition++) {

@@ -2,9 +2,10 @@
  * One file of the commit log, as recovery finds it. This class says what the bytes show, and
  * log-recovery.ts decides what that means for the log. log-group.ts has the format.
  *
- * Files are reused without being cleared, so one file can show several sequences. Say it held segment
- * 4, which was retired, and a power cut tore the first write of segment 9. The file then has no
- * `head`, and its `claimedSequence` is 9. Its `sequenceSeen` and `secondMarkerSequence` may still be 4.
+ * Files are reused without being cleared, so one file can show several sequences. Say it held
+ * segment 4, which was retired, and a power cut tore the first write of segment 9. The file then
+ * has no `head`, and its `claimedSequence` is 9. Its `sequenceSeen` and `secondMarkerSequence` may
+ * still be 4.
  */
 import { otherFormat, SunwiseError } from '../../../base/errors.ts'
 import type { Disk, DiskFile } from '../../../env.ts'
@@ -161,8 +162,8 @@ export class SegmentFile {
   }
 
   /**
-   * Reports the synced positions of all valid groups from byte `from` on, and raises `sequenceSeen`.
-   * In a file whose `sequence` is unknown, the groups of any segment count.
+   * Reports the synced positions of all valid groups from byte `from` on, and raises
+   * `sequenceSeen`. In a file whose `sequence` is unknown, the groups of any segment count.
    */
   scan(from: number): void {
     const { i32, start } = this

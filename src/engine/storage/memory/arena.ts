@@ -126,9 +126,7 @@ export class Arena {
     return equalBytes(u8, keyStartAt(at), key, keyStart, keyBytes)
   }
 
-  /**
-   * Makes readers discard what they copied from a segment. Call it before overwriting the segment.
-   */
+  /** Makes readers discard what they copied from a segment. Call it before overwriting the segment. */
   invalidateSegment(segment: number): void {
     Atomics.add(this.generations, segment, 1)
   }

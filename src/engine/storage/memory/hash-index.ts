@@ -141,10 +141,7 @@ export class HashIndex {
     return 0
   }
 
-  /**
-   * Calls `visit(address)` for every record of a partition whose key has this hash. Usually that is
-   * one.
-   */
+  /** Calls `visit(address)` for every record of a partition whose key has this hash. Usually that is one. */
   visitHash(partition: number, hash: number, visit: (address: number) => void): void {
     const packed = this.#partitions[partition * 4 + 1]!
     if (packed === 0) return
@@ -174,10 +171,7 @@ export class HashIndex {
     return true
   }
 
-  /**
-   * Points the entry that the last `find` found to another record of its key. Readers see either
-   * record.
-   */
+  /** Points the entry that the last `find` found to another record of its key. Readers see either record. */
   replaceFound(address: number): void {
     Atomics.store(this.#foundView, this.foundWord, address | 0)
   }
@@ -254,9 +248,7 @@ export class HashIndex {
     return this.#chunkCount - this.#freeChunks.length + 2 * Limits.partitions < this.#chunksMax
   }
 
-  /**
-   * Returns the number of positions in a partition's directory. Visit its chunks with `visitChunk`.
-   */
+  /** Returns the number of positions in a partition's directory. Visit its chunks with `visitChunk`. */
   directorySize(partition: number): number {
     const packed = this.#partitions[partition * 4 + 1]!
     return packed === 0 ? 0 : 1 << (packed & ((1 << depthBits) - 1))
@@ -451,9 +443,7 @@ export class HashIndex {
     return true
   }
 
-  /**
-   * Fills a new chunk that readers cannot find yet. Every entry keeps its place, so it always fits.
-   */
+  /** Fills a new chunk that readers cannot find yet. Every entry keeps its place, so it always fits. */
   #copyMoved(view: Int32Array, base: number, fresh: number, movedBit: number): void {
     const target = this.#chunks[fresh >>> chunkSlabBits]!
     const targetBase = (fresh & chunkSlabMask) * chunkWords

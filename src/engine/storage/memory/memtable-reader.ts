@@ -106,9 +106,7 @@ export class MemtableReader {
     return this.#positions[ControlWord.recoveredPosition / 2]!
   }
 
-  /**
-   * Log position up to which records are on stable storage. It is set before they are published.
-   */
+  /** Log position up to which records are on stable storage. It is set before they are published. */
   get syncedPosition(): number {
     return this.#positions[ControlWord.syncedPosition / 2]!
   }
@@ -207,10 +205,7 @@ export class MemtableReader {
     return ReadResult.contended
   }
 
-  /**
-   * Whether memory has a tombstone as the newest record of a key. False if the record keeps
-   * changing.
-   */
+  /** Whether memory has a tombstone as the newest record of a key. False if the record keeps changing. */
   isDeleted(
     partition: number,
     hash: number,

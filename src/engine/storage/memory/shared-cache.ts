@@ -53,9 +53,7 @@ export type SharedCacheMemory = {
   readonly frameBytes: number
 }
 
-/**
- * Reserves address space for a cache of at most `bytes`. Only enabled ways use memory, see `grow`.
- */
+/** Reserves address space for a cache of at most `bytes`. Only enabled ways use memory, see `grow`. */
 export function createSharedCacheMemory(bytes: number, frameBytes: number): SharedCacheMemory {
   const sets = Math.max(1, Math.floor(bytes / (waysMax * frameBytes)))
   const frames = createSlabs(sets * waysMax * frameBytes)
@@ -107,9 +105,7 @@ export class SharedCache {
     return this.#setCount * (this.frameBytes + (setWords * 4) / waysMax)
   }
 
-  /**
-   * Exact on the shard thread, which alone changes it. Its memory budget reads it for every write.
-   */
+  /** Exact on the shard thread, which alone changes it. Its memory budget reads it for every write. */
   get ways(): number {
     return this.#control[ControlWord.ways]!
   }
@@ -123,10 +119,7 @@ export class SharedCache {
     return this.#control[ControlWord.displaced]! >>> 0
   }
 
-  /**
-   * Enables one more way. Only the shard thread may call it. Memory once used stays with the
-   * process.
-   */
+  /** Enables one more way. Only the shard thread may call it. Memory once used stays with the process. */
   grow(): void {
     if (!this.isComplete) Atomics.add(this.#control, ControlWord.ways, 1)
   }

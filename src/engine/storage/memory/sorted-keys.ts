@@ -28,9 +28,7 @@ import type { HashIndex } from './hash-index.ts'
 export type KeyPosition = { readonly bucketId: number; readonly key: Uint8Array }
 
 type Leaf = {
-  /**
-   * The greatest key that belongs to this leaf. Undefined: every key after the previous leaf does.
-   */
+  /** The greatest key that belongs to this leaf. Undefined: every key after the previous leaf does. */
   readonly last: KeyPosition | undefined
   /** Only the last leaf may have space for fewer than `leafHashesMax`. */
   hashes: Int32Array
@@ -58,13 +56,9 @@ const bytesPerHash = 8
 const leafBytes = leafHashesMax * bytesPerHash + leafObjectBytes
 /** Placing one new hash in a leaf costs as much as sorting this many hashes. */
 const insertionCost = 8
-/**
- * Bytes of a key that are compared at once as a number. They must fit into the 53 bits of a double.
- */
+/** Bytes of a key that are compared at once as a number. They must fit into the 53 bits of a double. */
 const headBytes = 6
-/**
- * A full leaf is only cleaned, not divided, if at most this share of its hashes leads to records.
- */
+/** A full leaf is only cleaned, not divided, if at most this share of its hashes leads to records. */
 const keptShare = 3 / 4
 /** Number of hashes in a leaf of `fillAtOnce`. The remaining space is for new keys. */
 const leafHashesFilled = leafHashesMax * keptShare
@@ -210,10 +204,7 @@ export class SortedKeys {
     return low
   }
 
-  /**
-   * Returns the greatest key that belongs to a leaf. Undefined for a last leaf without an upper
-   * limit.
-   */
+  /** Returns the greatest key that belongs to a leaf. Undefined for a last leaf without an upper limit. */
   lastOf(leaf: number): KeyPosition | undefined {
     return this.#leaves[leaf]!.last
   }
@@ -339,10 +330,7 @@ export class SortedKeys {
     leaf.hashes[leaf.count++] = hash
   }
 
-  /**
-   * Returns the current size limit of a leaf. It grows with the pass, so leaves reach their full
-   * size at its end.
-   */
+  /** Returns the current size limit of a leaf. It grows with the pass, so leaves reach their full size at its end. */
   #leafHashes(): number {
     return Math.max(leafHashesMin, Math.floor(leafHashesMax * this.#share))
   }
@@ -477,9 +465,7 @@ function sharedBytes(
   return 4 + bytes
 }
 
-/**
- * Compares the first `shared` bytes of a position and of the key in [start, end), buckets included.
- */
+/** Compares the first `shared` bytes of a position and of the key in [start, end), buckets included. */
 function compareShared(
   { bucketId, key }: KeyPosition,
   shared: number,
@@ -493,9 +479,7 @@ function compareShared(
   return compareBytes(key, 0, shared - 4, u8, start, Math.min(end, start + shared - 4))
 }
 
-/**
- * Returns some bytes of a key as a number, from byte `from` on, bucket included. Pads with zeros.
- */
+/** Returns some bytes of a key as a number, from byte `from` on, bucket included. Pads with zeros. */
 function headOf(from: number, bucketId: number, u8: Uint8Array, start: number, end: number): number {
   let head = 0
   for (let at = from; at < from + headBytes; at++) {

@@ -15,10 +15,7 @@ import { FoundRecord } from '../found-record.ts'
 import { copyWithoutValues } from '../record.ts'
 import type { Arena } from './arena.ts'
 
-/**
- * Records that can be staged before they are visible. At the limit, the shard stops reading its
- * ring buffers.
- */
+/** Records that can be staged before they are visible. At the limit, the shard stops reading its ring buffers. */
 const stagedRecordsMax = 1 << 15
 
 const slotsMax = stagedRecordsMax
@@ -77,10 +74,7 @@ export class StagedRecords {
     return 0
   }
 
-  /**
-   * Adds a record that replaces `old`, and returns its ordinal. `position` is a guess where the
-   * index has `old`.
-   */
+  /** Adds a record that replaces `old`, and returns its ordinal. `position` is a guess where the index has `old`. */
   add(address: number, hash: number, isCopy: boolean, old: FoundRecord, position: IndexPosition): number {
     assert(this.end - this.published < slotsMax, 'The staged table must have space')
     const ordinal = this.end++

@@ -2,17 +2,18 @@
  * What an ingest (ingests.ts) does in addition if its chunks are new writes, which a load brings
  * (cluster/bulk/bulk-loads.ts).
  *
- * **The first replica assigns the dots**, under its own actor, as it does for a put. They are in its
- * dot set and on stable storage before the job begins. A dot whose entry never reaches the table is
- * then like that of a failed put: no replica has it, and it leaves no gap. The dot set is ahead of the
- * data meanwhile, but no other replica sees that, because an ingest takes no part in exchanges, and
- * its partitions publish no dots (shared-dots.ts).
+ * **The first replica assigns the dots**, under its own actor, as it does for a put. They are in
+ * its dot set and on stable storage before the job begins. A dot whose entry never reaches the
+ * table is then like that of a failed put: no replica has it, and it leaves no gap. The dot set is
+ * ahead of the data meanwhile, but no other replica sees that, because an ingest takes no part in
+ * exchanges, and its partitions publish no dots (shared-dots.ts).
  *
  * **The other replicas** add the dots once each entry is in their table, or was merged.
  *
  * **Requests for the load's keys wait** in the shard until the table is committed. A write would
  * otherwise hide a record that it has not seen, and whose dot the dot set covers. That record would
- * count as deleted, although on other replicas its stamp may have replaced the write. Both would be lost.
+ * count as deleted, although on other replicas its stamp may have replaced the write. Both would be
+ * lost.
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../../base/hashing/key-hash.ts'

@@ -43,9 +43,7 @@ type PendingDrop = {
   /** Log position of the drop, and the number of records staged when it was on stable storage. */
   readonly loggedAt: number
   ordinal: number
-  /**
-   * Next position of the sweep in the partition's directory, and the directory's size at that time.
-   */
+  /** Next position of the sweep in the partition's directory, and the directory's size at that time. */
   position: number
   size: number
 }
@@ -109,9 +107,7 @@ export class DroppedPartitions {
     while (pending.phase === 'sweeping') this.#sweep(partition, pending)
   }
 
-  /**
-   * Undoes a drop: the node was given the partition again, or the drop was not written to the log.
-   */
+  /** Undoes a drop: the node was given the partition again, or the drop was not written to the log. */
   takeBack(partition: number): void {
     this.#isDropped[partition] = 0
     this.#pendingDrops.delete(partition)

@@ -97,9 +97,7 @@ export class Ingests {
   readonly #store: IngestingStore
   /** Ingests in progress by id, oldest first. */
   readonly #ingests = new Map<number, Ingest>()
-  /**
-   * The ingest whose table is being stored. Stays set until `settling` ends, even after `discard`.
-   */
+  /** The ingest whose table is being stored. Stays set until `settling` ends, even after `discard`. */
   #active: Ingest | undefined
   /** Buffers are reused, because shared memory is freed only after every thread has collected it. */
   #spare: Uint8Array[] = []

@@ -1,7 +1,8 @@
 /**
  * Visits the keys in some leaves of a partition, in slices between which the partition can be
- * written to. At the end of the pass, `collector` holds the newest entry (tables/format/leaf-entry.ts) of
- * every key. It stays current for as long as the pass is notified of changes.
+ * written to. At the end of the pass, `collector` holds the newest entry
+ * (tables/format/leaf-entry.ts) of every key. It stays current for as long as the pass is notified
+ * of changes.
  *
  *   memory   first, in hash order: hashes from `#hashEnd` on are not visited yet
  *   tables   then, leaf by leaf in their leaf indexes; keys in memory are skipped

@@ -1,8 +1,9 @@
 /**
  * Runs the passes over partitions of one shard (partition-pass.ts). A pass advances only by the
- * steps that its owner requests. A step reads about `RepairLimits.repairStepBytes` from tables, so the
- * owner can pace the reads. Steps run one after the other, in slices at the end of each iteration of
- * the shard thread. All passes are notified of changes for as long as they are followed.
+ * steps that its owner requests. A step reads about `RepairLimits.repairStepBytes` from tables, so
+ * the owner can pace the reads. Steps run one after the other, in slices at the end of each
+ * iteration of the shard thread. All passes are notified of changes for as long as they are
+ * followed.
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import { Limits, RepairLimits } from '../../../config.ts'

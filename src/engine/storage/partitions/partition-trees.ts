@@ -1,10 +1,10 @@
 /**
- * Keeps hash trees of partitions that have replicas on other nodes (model/versions/hash-tree.ts). A tree
- * is built in steps by a pass over the partition (partition-passes.ts), and then kept current. When
- * a record is replaced, its contribution is removed. Records that all replicas may forget are
- * removed as more writes become stable (record-tree.ts). Some changes come without notification, for
- * example when a transfer adds a table. The tree is then dropped, and nothing is read until repair
- * asks for it again.
+ * Keeps hash trees of partitions that have replicas on other nodes (model/versions/hash-tree.ts). A
+ * tree is built in steps by a pass over the partition (partition-passes.ts), and then kept current.
+ * When a record is replaced, its contribution is removed. Records that all replicas may forget are
+ * removed as more writes become stable (record-tree.ts). Some changes come without notification,
+ * for example when a transfer adds a table. The tree is then dropped, and nothing is read until
+ * repair asks for it again.
  */
 import { Limits } from '../../../config.ts'
 import { type HashTree, treeWords } from '../../../model/versions/hash-tree.ts'

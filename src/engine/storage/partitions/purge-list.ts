@@ -7,9 +7,9 @@
  * noon. If the value is replaced before, the same entry with the negated hash cancels it.
  *
  * Memory is limited. A full list forgets the end of its longest queue, and the tree must be rebuilt
- * when that queue gets there. By then, all entries that the queue kept have left it. The limit grows
- * with the partition, as the cost of a rebuild does. So the cost of rebuilds per record that leaves
- * does not depend on the size of the partition.
+ * when that queue gets there. By then, all entries that the queue kept have left it. The limit
+ * grows with the partition, as the cost of a rebuild does. So the cost of rebuilds per record that
+ * leaves does not depend on the size of the partition.
  */
 import { copyWords } from '../../../base/bytes.ts'
 import type { Stable } from '../../../model/versions/stability.ts'

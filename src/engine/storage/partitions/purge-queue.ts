@@ -1,6 +1,7 @@
 /**
  * A sorted queue of the entries of a purge list (purge-list.ts) that wait for the same number to
- * grow: the horizon, or the stable counter of one actor. An entry is **due** at a value of that number.
+ * grow: the horizon, or the stable counter of one actor. An entry is **due** at a value of that
+ * number.
  *
  *   entry, i32:   0 length of the entry in words | leaf << 16   1, 2 hash halves
  *                 3.. one or more waits: { u16 actor or `horizonTag`, u48 due }

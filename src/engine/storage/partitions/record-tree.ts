@@ -1,7 +1,8 @@
 /**
- * The hash tree of a partition, built from the entries of its records (tables/format/leaf-entry.ts). Each
- * adds its hash to a leaf. Records that any replica may have purged are left out (purgeable.ts).
- * Records that become purgeable later are removed from the tree (purge-list.ts).
+ * The hash tree of a partition, built from the entries of its records
+ * (tables/format/leaf-entry.ts). Each adds its hash to a leaf. Records that any replica may have
+ * purged are left out (purgeable.ts). Records that become purgeable later are removed from the tree
+ * (purge-list.ts).
  */
 import { HashTree } from '../../../model/versions/hash-tree.ts'
 import type { Stable } from '../../../model/versions/stability.ts'

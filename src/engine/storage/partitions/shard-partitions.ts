@@ -59,10 +59,7 @@ export class ShardPartitions {
   #damageVersionSeen = -1
   /** Partitions with damage in a table, as of the last `recordDamage`. */
   #damaged: ReadonlySet<number> = new Set()
-  /**
-   * The shard needs another actor: a partition's dot set no longer covers all dots of the current
-   * one.
-   */
+  /** The shard needs another actor: a partition's dot set no longer covers all dots of the current one. */
   wantsActor = false
 
   constructor(store: PartitionedStore) {
@@ -272,9 +269,7 @@ export class ShardPartitions {
     if (!this.dotSets.isReset(partition)) this.salvageable.add(partition)
   }
 
-  /**
-   * Withdraws all permissions to salvage, because they may have been given without `mayDiscard`.
-   */
+  /** Withdraws all permissions to salvage, because they may have been given without `mayDiscard`. */
   recordUnreadable(): void {
     this.salvageable.clear()
   }
@@ -343,8 +338,8 @@ export class ShardPartitions {
 
   /**
    * Returns the replicated and the dropped partitions. A crash may bring back the data of a dropped
-   * one, so its tombstones are still needed. Only those of the range say what is stable, because the
-   * result is copied to a job's thread.
+   * one, so its tombstones are still needed. Only those of the range say what is stable, because
+   * the result is copied to a job's thread.
    */
   replicated(firstPartition = 0, endPartition: number = Limits.partitions): ReplicatedPartitions {
     const stableOf = (partition: number): Stable =>

@@ -1,14 +1,14 @@
 /**
- * Shows every thread which dots the partitions of a shard have seen, and which of them may have left
- * no record. Reads start their dot bounds from this (model/versions/dot-bounds.ts).
+ * Shows every thread which dots the partitions of a shard have seen, and which of them may have
+ * left no record. Reads start their dot bounds from this (model/versions/dot-bounds.ts).
  *
  *     for each partition, 256 x i32:
  *       0 version: odd while the rest changes   1 bytes of the bounds; 0: none   2 the bounds
  *
  * `seen` has the bases of the dot set. It may lag, so a tick publishes it. `highest` covers every
- * tombstone that may have been purged, and must never lag behind a purge. It has the stable dots, and
- * the **inherited** ones: all that the dot set had when it last took dots from the log or from another
- * replica. Nobody remembers which of those were stable.
+ * tombstone that may have been purged, and must never lag behind a purge. It has the stable dots,
+ * and the **inherited** ones: all that the dot set had when it last took dots from the log or from
+ * another replica. Nobody remembers which of those were stable.
  */
 import { Limits } from '../../../config.ts'
 import { boundedActorsMax, DotBounds } from '../../../model/versions/dot-bounds.ts'

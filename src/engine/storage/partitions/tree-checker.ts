@@ -1,8 +1,8 @@
 /**
- * Checks hash trees against their data, as the last part of the scrub (tables/checks/scrubber.ts). After
- * each pass of the scrub over the tables, one tree after the other is built a second time, at the
- * rate of the scrub. If the two differ, a change was missed or memory is corrupt. The difference is
- * reported, and the tree is dropped.
+ * Checks hash trees against their data, as the last part of the scrub (tables/checks/scrubber.ts).
+ * After each pass of the scrub over the tables, one tree after the other is built a second time, at
+ * the rate of the scrub. If the two differ, a change was missed or memory is corrupt. The
+ * difference is reported, and the tree is dropped.
  */
 
 import { SunwiseError } from '../../../base/errors.ts'

@@ -42,9 +42,7 @@ export type DiskReserveOptions = {
 /** Name of the reserve in the data directory. */
 export const reservePath = 'reserve'
 const sectorBytes = 4096
-/**
- * While the disk is full, `version` increases when free space grows by this share of the reserve.
- */
+/** While the disk is full, `version` increases when free space grows by this share of the reserve. */
 const versionShare = 1 / 8
 
 export class DiskReserve {
@@ -199,10 +197,7 @@ export function writeDiskState(control: Int32Array, reserve: DiskReserve): void 
   Atomics.store(control, ControlWord.diskVersion, version | 0)
 }
 
-/**
- * Returns the size of the reserve: space for the largest flush, plus the same again for a
- * compaction.
- */
+/** Returns the size of the reserve: space for the largest flush, plus the same again for a compaction. */
 export function reserveBytesOf(flushBytes: number, memoryBytes: number): number {
   return Math.min(
     2 * flushBytes,

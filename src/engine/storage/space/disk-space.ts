@@ -35,9 +35,7 @@ const highShare = 1.5
 /** A node with less data has no reserve. */
 const dataBytesMin = 2 ** 20
 const backoffMs = { first: 1_000, max: 30_000 } as const
-/**
- * With less than this multiple of `lowBytes` free, a compaction that does not fit is not started.
- */
+/** With less than this multiple of `lowBytes` free, a compaction that does not fit is not started. */
 const lowSpaceFactor = 8
 /** A DISK_FULL within this time after growth resumed doubles the next wait. */
 const calmMs = 60_000
@@ -124,10 +122,7 @@ export class DiskSpace {
     this.#backoff.wait(nowMs)
   }
 
-  /**
-   * This run cannot have a reserve, for a reason other than lack of space. Only the free bytes
-   * decide now.
-   */
+  /** This run cannot have a reserve, for a reason other than lack of space. Only the free bytes decide now. */
   disableReserve(): void {
     this.onReleased()
     this.#isWithoutReserve = true

@@ -53,15 +53,10 @@ export const growthReserve = 3
 /** Share of the other segments that is kept free, so that writers can continue during a flush. */
 const freeShare = 1 / 3
 const freeSegmentsMin = 1
-/**
- * If a smaller share of the segments is live, copying it (recycler.ts) is cheaper than writing a
- * table.
- */
+/** If a smaller share of the segments is live, copying it (recycler.ts) is cheaper than writing a table. */
 const liveShareMin = 0.5
 const chunksPerTick = 256
-/**
- * On a full disk, a flush waits for this multiple of its size, because compactions need space too.
- */
+/** On a full disk, a flush waits for this multiple of its size, because compactions need space too. */
 const flushSpaceFactor = 3
 const retryMs = { first: 500, max: 10_000 } as const
 
@@ -126,18 +121,14 @@ export class Flusher {
     return this.#phase !== 'idle' || (this.failure === undefined && !this.#isSpaceWanted)
   }
 
-  /**
-   * Whether no flush is due. Slowing writers down now would only delay the flush that they need.
-   */
+  /** Whether no flush is due. Slowing writers down now would only delay the flush that they need. */
   get hasNothingDue(): boolean {
     if (this.#phase !== 'idle' || this.failure !== undefined) return false
     const allowed = this.#store.budget.segmentsAllowed()
     return this.#store.log.segmentsUsed + freeSegments(allowed) <= allowed
   }
 
-  /**
-   * Whether memory runs short and a flush frees it best, because most of the oldest data is live.
-   */
+  /** Whether memory runs short and a flush frees it best, because most of the oldest data is live. */
   get isDue(): boolean {
     const { log } = this.#store
     const allowed = this.#store.budget.segmentsAllowed()
@@ -170,10 +161,7 @@ export class Flusher {
     this.spaceShortages++
   }
 
-  /**
-   * There may be new space on the disk. Retries a flush that failed with DISK_FULL on the next
-   * tick.
-   */
+  /** There may be new space on the disk. Retries a flush that failed with DISK_FULL on the next tick. */
   retrySpace(): void {
     this.#isSpaceWanted = false
     if (this.failure?.code === 'DISK_FULL') this.#retry.reset()
@@ -326,10 +314,7 @@ export class Flusher {
   }
 }
 
-/**
- * Returns the maximum size of one flush of a shard, without the table's index. The disk needs as
- * much space.
- */
+/** Returns the maximum size of one flush of a shard, without the table's index. The disk needs as much space. */
 export function flushBytesOf(budgetBytes: number, segmentBytes: number): number {
   const segments = freeSegments(Math.floor(budgetBytes / segmentBytes))
   return Math.max(segmentBytes, Math.min(flushBytesMax, segments * segmentBytes))

@@ -18,10 +18,7 @@ import { WriteThrottle } from './write-throttle.ts'
 export type MemoryBudgetOptions = {
   readonly shards: number
   readonly budgetBytes: number
-  /**
-   * Maximum bytes of table filters and indexes before growth is refused. Default: see
-   * table-memory.ts.
-   */
+  /** Maximum bytes of table filters and indexes before growth is refused. Default: see table-memory.ts. */
   readonly indexBytesMax?: number | undefined
   /** Memory of the whole node, used in advice. Default: the sum of the shards' budgets. */
   readonly memoryBytes?: number | undefined
@@ -56,17 +53,12 @@ const spareShare = 3 / 20
 const spareBytesMax = 20 * 1024 * 1024
 const spareShareMin = 1 / 32
 const cachesGrowMs = 500
-/**
- * Writers are slowed down above this compaction debt, or when less than `marginShare` of the
- * segments is free.
- */
+/** Writers are slowed down above this compaction debt, or when less than `marginShare` of the segments is free. */
 const debtFree = 0.5
 const marginShare = 1 / 8
 /** Maximum delay of writers while the disk is full. */
 const fullDiskDelayMs = 250
-/**
- * The shard thread waits if the active segment has less space than this and a new one is coming.
- */
+/** The shard thread waits if the active segment has less space than this and a new one is coming. */
 const waitBelowFreeBytes = 128 * 1024
 
 export class MemoryBudget {
@@ -140,9 +132,7 @@ export class MemoryBudget {
     return this.#flusher.willHelp
   }
 
-  /**
-   * Whether the shard thread may accept more commands. If not, space is coming and it should wait.
-   */
+  /** Whether the shard thread may accept more commands. If not, space is coming and it should wait. */
   get mayContinue(): boolean {
     const isInReserve = this.#log.segmentsUsed > this.#segmentsUsable()
     return (!isInReserve && this.#log.freeBytes >= waitBelowFreeBytes) || !this.willFreeSpace()
@@ -219,10 +209,7 @@ export class MemoryBudget {
 
   // Filters and indexes of tables.
 
-  /**
-   * Estimated bytes of table filters and indexes once flushes and compactions have applied the
-   * deletes in memory.
-   */
+  /** Estimated bytes of table filters and indexes once flushes and compactions have applied the deletes in memory. */
   get #indexBytesWanted(): number {
     return this.#tables.indexBytes - this.#live.tombstones * this.#tables.indexBytesOfRecord
   }
@@ -237,10 +224,7 @@ export class MemoryBudget {
     return this.#indexBytesWanted > this.#indexBytesMax
   }
 
-  /**
-   * Recommended memory of the node in MiB, if table filters and indexes exceed their limit.
-   * Otherwise 0.
-   */
+  /** Recommended memory of the node in MiB, if table filters and indexes exceed their limit. Otherwise 0. */
   get memoryMiBWanted(): number {
     if (!this.isFullOfTables) return 0
     const { shards, memoryBytes = shards * this.#budgetBytes } = this.#options
@@ -279,9 +263,7 @@ export class MemoryBudget {
     return Atomics.load(this.#control, ControlWord.diskFull) === 1
   }
 
-  /**
-   * This shard's share of the free disk space, in bytes. Infinite if free space is not monitored.
-   */
+  /** This shard's share of the free disk space, in bytes. Infinite if free space is not monitored. */
   get diskBytes(): number {
     const freeKiB = Atomics.load(this.#control, ControlWord.diskFreeKiB)
     if (freeKiB === 0 && !this.isDiskFull) return Number.POSITIVE_INFINITY
@@ -290,10 +272,7 @@ export class MemoryBudget {
 
   // Write throttling.
 
-  /**
-   * Whether writers should wait briefly now to avoid a long wait later. Call it about once per
-   * iteration.
-   */
+  /** Whether writers should wait briefly now to avoid a long wait later. Call it about once per iteration. */
   isDelayed(nowMs: number): boolean {
     if (this.#log.failure !== undefined) return false
     const pressure = this.#pressure()

@@ -7,8 +7,8 @@
  * version of the key, the record must stay to hide that version. It only loses its values, and a
  * compaction purges it later.
  *
- * A purged record stays in the log until its segment is retired, so a restart brings it back. That is
- * harmless as long as later versions of the key also pass through the log: see `isInLog`.
+ * A purged record stays in the log until its segment is retired, so a restart brings it back. That
+ * is harmless as long as later versions of the key also pass through the log: see `isInLog`.
  */
 import { ExponentialBackoff } from '../../../base/backoff.ts'
 import { Limits } from '../../../config.ts'
@@ -106,8 +106,8 @@ export class Purger {
   }
 
   /**
-   * Whether the log may have a record of the partition that was purged from the index. After a restart
-   * that record would hide a table's version of its key, even a newer one.
+   * Whether the log may have a record of the partition that was purged from the index. After a
+   * restart that record would hide a table's version of its key, even a newer one.
    */
   isInLog(partition: number): boolean {
     const { log } = this.#store

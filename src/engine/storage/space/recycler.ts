@@ -71,10 +71,7 @@ export class Recycler {
   #lapGarbageBytes = 0
   /** Garbage at the start of a lap that gained almost nothing. -1: the last lap was useful. */
   #poorGarbageBytes = -1
-  /**
-   * The segment is retired when records below this ordinal are on stable storage. -1: no pass has
-   * finished copying.
-   */
+  /** The segment is retired when records below this ordinal are on stable storage. -1: no pass has finished copying. */
   #retireAfter = -1
 
   /** Bytes that clients have written since `#sinceMs`. Both restart after each segment's worth. */
@@ -128,10 +125,7 @@ export class Recycler {
     return monotonicMs - this.#sinceMs > quietAfterMs
   }
 
-  /**
-   * Continues the current pass, or starts one if it is needed. Clients wrote `writtenBytes` since
-   * the last tick.
-   */
+  /** Continues the current pass, or starts one if it is needed. Clients wrote `writtenBytes` since the last tick. */
   tick(epochMs: number, writtenBytes: number, monotonicMs: number): void {
     const { log } = this.#store
     // On a full disk, the files of free segments are the only space that the log can count on.

@@ -5,10 +5,7 @@
  * own recent speed, so it fits any machine.
  */
 
-/**
- * Minimum write rate, as a share of the top speed. With less, requests would exceed their
- * deadlines.
- */
+/** Minimum write rate, as a share of the top speed. With less, requests would exceed their deadlines. */
 const leastShare = 0.02
 /** Maximum unused allowance, in milliseconds at the current rate. */
 const burstMs = 20

@@ -124,10 +124,7 @@ export function flush(input: FlushInput, world: JobWorld, tools: StorageTools): 
   }
 }
 
-/**
- * Finds the live records of some segments through the index, one partition at a time, in the order
- * of a table.
- */
+/** Finds the live records of some segments through the index, one partition at a time, in the order of a table. */
 export class SegmentScanner {
   readonly #input: Pick<FlushInput, 'segments' | 'buckets' | 'dropsTombstones' | 'replicated'>
   readonly #arena: Arena

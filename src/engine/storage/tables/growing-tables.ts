@@ -1,17 +1,18 @@
 /**
  * Lets the ingests of a large partition (partitions/ingests.ts) write each record once. A partition
- * of 1 GB arrives in hundreds of ingests. If each added a run, compactions would rewrite the records
- * several times, although they are already in order. So these ingests append to one **growing table**
- * (table-journal.ts). Each commits the new length to the catalog, and its keys are then durable and
- * readable. When the ingests have stopped, a job **seals** the table (seal.ts).
+ * of 1 GB arrives in hundreds of ingests. If each added a run, compactions would rewrite the
+ * records several times, although they are already in order. So these ingests append to one
+ * **growing table** (table-journal.ts). Each commits the new length to the catalog, and its keys
+ * are then durable and readable. When the ingests have stopped, a job **seals** the table
+ * (seal.ts).
  *
  * - An ingest stores only keys that no table has, so its records hide nothing. They may therefore
  *   join a table at any depth of the stack, below the flushes that have happened since it began.
  * - Committed bytes never change, so readers and checkpoints can go on using an earlier length.
  * - Compactions leave the table alone while this class tracks it, or they would lose later pieces.
  * - After any failure or a restart, the table is **abandoned**: nothing writes to its files again,
- *   because a commit may be in doubt, or a job of the previous shard thread may still be running. It
- *   stays readable, and a compaction rewrites it soon (compaction-policy.ts).
+ *   because a commit may be in doubt, or a job of the previous shard thread may still be running.
+ *   It stays readable, and a compaction rewrites it soon (compaction-policy.ts).
  *
  * The table has no leaf index until it is sealed, so its partition takes no part in exchanges.
  */

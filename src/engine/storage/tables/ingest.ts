@@ -141,8 +141,8 @@ class IngestJob {
   readonly #finder: TableFinder
   readonly #writer: TableWriter
   /**
-   * The actors of earlier pieces, then the shard's, then new ones. The shard adds them in this order
-   * when it opens the table.
+   * The actors of earlier pieces, then the shard's, then new ones. The shard adds them in this
+   * order when it opens the table.
    */
   readonly #actors: ActorId[] = []
   /** Index of this run's actor in `#actors`. */
@@ -234,10 +234,7 @@ class IngestJob {
     if (reader.failed) throw damaged(chunk, 'a length is wrong')
   }
 
-  /**
-   * Loads a portable record into the cursor. False: it is large, malformed, or not a single-version
-   * record.
-   */
+  /** Loads a portable record into the cursor. False: it is large, malformed, or not a single-version record. */
   #loadInPlace(start: number, end: number): boolean {
     if (end - start > this.#portable.length) return false
     copyBytes(this.#input.bytes, start, this.#portable, 0, end - start)

@@ -27,10 +27,7 @@ export function contains(range: PartitionRange, partition: number): boolean {
   return partition >= range.firstPartition && partition < range.endPartition
 }
 
-/**
- * Returns the parts of `rows` inside `range`. Rows that are completely inside stay the same
- * objects.
- */
+/** Returns the parts of `rows` inside `range`. Rows that are completely inside stay the same objects. */
 export function clip<Row extends PartitionRange>(rows: readonly Row[], range: PartitionRange): Row[] {
   const clipped: Row[] = []
   for (const row of rows) {

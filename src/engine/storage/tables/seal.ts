@@ -1,7 +1,7 @@
 /**
- * Makes a growing table (growing-tables.ts) an ordinary one, as a job on a thread of the pool. Reads
- * its blocks, and writes the leaf index, the meta and the foot behind them. The blocks and the
- * journal do not change, so the table stays readable meanwhile, and after a failure.
+ * Makes a growing table (growing-tables.ts) an ordinary one, as a job on a thread of the pool.
+ * Reads its blocks, and writes the leaf index, the meta and the foot behind them. The blocks and
+ * the journal do not change, so the table stays readable meanwhile, and after a failure.
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import type { JobWorld } from '../../../env.ts'

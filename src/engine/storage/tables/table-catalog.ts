@@ -21,10 +21,7 @@ export type CatalogTables = {
   readonly damaged: DamageById
 }
 
-/**
- * Loads rows and stats of a shard that owns the partitions of `range`. @throws CATALOG_CORRUPT,
- * DISK_FAILED
- */
+/** Loads rows and stats of a shard that owns the partitions of `range`. @throws CATALOG_CORRUPT, DISK_FAILED */
 export function loadTables(catalog: Catalog, shard: number, range: PartitionRange): CatalogTables {
   const found = rowsOf(catalog, shard)
   const stats = new Map<string, TableStats>()
@@ -144,10 +141,7 @@ export function recordedDamage(catalog: Catalog): string[] {
   return [...new Set(lines)]
 }
 
-/**
- * Returns the table files that the catalog does not name. Interrupted flushes and compactions leave
- * them.
- */
+/** Returns the table files that the catalog does not name. Interrupted flushes and compactions leave them. */
 export function strayFiles(catalog: Catalog, disk: Disk, directory: string): string[] {
   const named = new Set(namedFiles(catalog))
   return disk.listNow(directory).filter((name) => name.endsWith('.sst') && !named.has(name))
@@ -171,18 +165,12 @@ export function tableFileName(tableId: string): string {
   return `${tableId}.sst`
 }
 
-/**
- * Returns the key of the catalog row that says up to which segment a shard's log is flushed to
- * tables.
- */
+/** Returns the key of the catalog row that says up to which segment a shard's log is flushed to tables. */
 export function flushedKey(shard: number): string {
   return `flushed/${shard}`
 }
 
-/**
- * Returns the edit that writes that row: the sequence of the last flushed segment, u32
- * little-endian.
- */
+/** Returns the edit that writes that row: the sequence of the last flushed segment, u32 little-endian. */
 export function flushedEdit(shard: number, through: number): CatalogEdit {
   return { op: 'put', key: flushedKey(shard), value: u32Bytes(through) }
 }

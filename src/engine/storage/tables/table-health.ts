@@ -29,10 +29,7 @@ export type Damage = PartitionRange & { readonly detail: string }
 export type DamageById = ReadonlyMap<string, readonly Damage[]>
 
 const formatVersion = 2
-/**
- * A table that cannot be read is tried again after this time. If it fails again, it counts as
- * damaged.
- */
+/** A table that cannot be read is tried again after this time. If it fails again, it counts as damaged. */
 const secondTryMs = 10_000
 /** Minimum time between the starts of two passes over all tables. */
 const passMsMin = 24 * 3_600_000
@@ -66,9 +63,7 @@ export class TableHealth {
     return this.#damage.size
   }
 
-  /**
-   * Whether some tables are suspect. Compactions wait until it is known which of them are damaged.
-   */
+  /** Whether some tables are suspect. Compactions wait until it is known which of them are damaged. */
   get hasSuspects(): boolean {
     return this.#suspects.size > 0
   }

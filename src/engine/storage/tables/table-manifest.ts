@@ -86,10 +86,7 @@ export class TableManifest {
   readonly newestSequence: number
   /** Smallest sequence of all rows. `sequenceMax` without rows. */
   readonly oldestSequence: number
-  /**
-   * Stacks by partition, from the shard's first. Adjacent partitions with the same rows share an
-   * array.
-   */
+  /** Stacks by partition, from the shard's first. Adjacent partitions with the same rows share an array. */
   readonly #stacks: readonly (readonly TableRow[])[]
   /** Cache the results of `runs` and `tableIds`. */
   #runs: number | undefined
@@ -181,10 +178,7 @@ export class TableManifest {
     return this.#orderProblem(edit, rest, added) ?? TableManifest.#make(this, [...rest, ...added])
   }
 
-  /**
-   * Returns a problem if a remaining row's sequence lies between those of removed and added rows in
-   * any partition.
-   */
+  /** Returns a problem if a remaining row's sequence lies between those of removed and added rows in any partition. */
   #orderProblem(edit: TableEdit, rest: readonly TableRow[], added: readonly TableRow[]): string | undefined {
     const isFlush = edit.remove.length === 0
     if (isFlush && edit.add.every(({ stats }) => stats.isGrowing)) return undefined

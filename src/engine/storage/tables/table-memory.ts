@@ -19,10 +19,7 @@ const indexBytesMin = 8 * MiB
 /** Recommended memory, relative to what the current data needs. */
 const advisedGrowth = 1.25
 
-/**
- * Returns the limit for a shard's table filters and indexes, in bytes. Beyond it, growth is
- * refused.
- */
+/** Returns the limit for a shard's table filters and indexes, in bytes. Beyond it, growth is refused. */
 export function indexBytesMax(budgetBytes: number): number {
   return Math.max(indexBytesMin, Math.floor(budgetBytes * StorageLimits.tableIndexShare))
 }

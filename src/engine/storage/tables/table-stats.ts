@@ -2,8 +2,9 @@
  * The stats of a table: what the catalog knows about it, so that compactions can be planned without
  * opening its file.
  *
- * To keep the stats small, sizes are stored for at most 64 **bands** of adjacent partitions. A table of
- * 512 partitions has 8 in each band, and each of them is estimated at an eighth of the band's bytes.
+ * To keep the stats small, sizes are stored for at most 64 **bands** of adjacent partitions. A
+ * table of 512 partitions has 8 in each band, and each of them is estimated at an eighth of the
+ * band's bytes.
  *
  * The catalog row, with little-endian numbers:
  *

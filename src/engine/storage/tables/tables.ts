@@ -65,8 +65,8 @@ export type TablesOptions = CatalogTables &
     /** Rate at which idle shards check tables for damage. 0 disables these checks. */
     readonly scrubBytesPerSecond: number
     /**
-     * Commits rows of this shard. `unnamed` lists the tables that it no longer names. `done` receives
-     * those that no shard names any more; the commit has deleted their stats.
+     * Commits rows of this shard. `unnamed` lists the tables that it no longer names. `done`
+     * receives those that no shard names any more; the commit has deleted their stats.
      */
     readonly commit: (
       edits: readonly CatalogEdit[],
@@ -122,10 +122,7 @@ export class Tables {
   #rows: TableManifest
   readonly #open = new Map<string, OpenTable>()
   readonly #stats = new Map<string, TableStats>()
-  /**
-   * Tables hold the content of log segments up to this sequence. Recovery does not need those
-   * segments.
-   */
+  /** Tables hold the content of log segments up to this sequence. Recovery does not need those segments. */
   flushedThrough: number
 
   // The parts that read tables.
@@ -324,10 +321,7 @@ export class Tables {
     this.#publish()
   }
 
-  /**
-   * Opens a table at the start, or marks it as unreadable. Retries once after a disk error, which
-   * may be transient.
-   */
+  /** Opens a table at the start, or marks it as unreadable. Retries once after a disk error, which may be transient. */
   #openOrMarkUnreadable(idText: string, mayRetry = true): void {
     try {
       this.#open.set(idText, this.#openTable(this.#stats.get(idText)!))
@@ -353,9 +347,7 @@ export class Tables {
     return this.view.openGrowing({ path, tableId, journalBytes: journalBytesOf(stats) }, before)
   }
 
-  /**
-   * Stops all changes. The results of running jobs are ignored. No row change may be in progress.
-   */
+  /** Stops all changes. The results of running jobs are ignored. No row change may be in progress. */
   freeze(): void {
     assert(!this.isCommitting, 'No commit may be running when the tables are frozen')
     this.#isClosed = true
@@ -370,10 +362,7 @@ export class Tables {
 
   // Flush and ingest.
 
-  /**
-   * Starts a job that writes segments as a table. Calls `done` when the table is durable. Call
-   * `commitFlush` next.
-   */
+  /** Starts a job that writes segments as a table. Calls `done` when the table is durable. Call `commitFlush` next. */
   flush(
     segments: readonly number[],
     done: (error: SunwiseError | undefined, prepared: PreparedFlush | undefined) => void,
@@ -475,10 +464,7 @@ export class Tables {
 
   // Compact.
 
-  /**
-   * Removes old tables, checks for damage and starts compactions, in small slices. Call it every 20
-   * to 100 ms.
-   */
+  /** Removes old tables, checks for damage and starts compactions, in small slices. Call it every 20 to 100 ms. */
   tick(monotonicMs: number, epochMs: number, removalMs: number, diskState: DiskState): void {
     this.#tickedMs = monotonicMs
     this.view.reclaim((table) => this.#removeIfOrphan(table))
@@ -666,10 +652,7 @@ export class Tables {
     else start()
   }
 
-  /**
-   * Opens the added tables, commits the edit, and publishes it to readers. Undoes everything on an
-   * error.
-   */
+  /** Opens the added tables, commits the edit, and publishes it to readers. Undoes everything on an error. */
   #commitEdit(edit: TableEdit, others: readonly CatalogEdit[], done: Done): void {
     const before = this.#rows
     const after = before.apply(edit)
@@ -761,9 +744,7 @@ export class Tables {
 
   // Record damage.
 
-  /**
-   * Records the damage of a table in the catalog and reports it. Empty `damage` clears the record.
-   */
+  /** Records the damage of a table in the catalog and reports it. Empty `damage` clears the record. */
   #quarantine(idText: string, damage: readonly Damage[]): void {
     this.schedule.changed()
     this.damageVersion++

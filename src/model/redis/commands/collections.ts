@@ -83,9 +83,7 @@ export function sampleOf<Item>(keyspace: Keyspace, items: Item[], count: number)
   })
 }
 
-/**
- * Returns all matches at once, as Redis does for small values.
- */
+/** Returns all matches at once, as Redis does for small values. */
 export function scan(keyspace: Keyspace, args: Args, type: CollectionType): Reply {
   cursorOf(args[2]!)
   const collection = keyspace.getCollection(args[1]!, type)

@@ -1,6 +1,7 @@
 /**
- * The edits that write commands make in a merging bucket. They come from the arguments, and not from
- * what the command has changed here: adding a member that is present must win over its concurrent removal.
+ * The edits that write commands make in a merging bucket. They come from the arguments, and not
+ * from what the command has changed here: adding a member that is present must win over its
+ * concurrent removal.
  */
 import { noBytes } from '../../../base/bytes.ts'
 import { type FieldEdit, fieldIncrement, fieldPut, fieldRemoval } from '../../versions/merging/edit.ts'

@@ -30,10 +30,7 @@ function move(keyspace: Keyspace, args: Args): number {
   return 1
 }
 
-/**
- * Parses an integer of at least `min`. As in Redis, a non-integer and a too small integer get the
- * same error text.
- */
+/** Parses an integer of at least `min`. As in Redis, a non-integer and a too small integer get the same error text. */
 function integerFrom(min: number, text: string, problem: string): number {
   const refusal = new Refusal(`ERR ${problem}`)
   const integer = integerOf(text, refusal)

@@ -31,10 +31,7 @@ export type Edit = {
 
 /** Identifies a write in all its attempts. */
 export type EditIdentity = {
-  /**
-   * The id of the client or coordinator that may send the write again. 0: the write is sent only
-   * once.
-   */
+  /** The id of the client or coordinator that may send the write again. 0: the write is sent only once. */
   readonly writer: number
   readonly sequence: number
   /** The writer's writes with lower sequences were applied once at most, and will not arrive again. */
@@ -53,10 +50,7 @@ export type EditWrite = EditIdentity & {
 
 /** The writes of one key that a replica applies together, in their order. */
 export type BundledEdits = {
-  /**
-   * The coordinator is the writer of those that no client has numbered. It has reserved a sequence
-   * for each.
-   */
+  /** The coordinator is the writer of those that no client has numbered. It has reserved a sequence for each. */
   readonly receiver: EditIdentity
   readonly writes: readonly EditWrite[]
 }
@@ -82,8 +76,8 @@ export type Edited = {
   /** One for each field with an `amount`, in their order. */
   readonly totals: readonly bigint[]
   /**
-   * The edit shares its identity with others, of which the replica has refused some. If a second replica
-   * got them too, its duplicate may be the one that counts, and it may lack this edit.
+   * The edit shares its identity with others, of which the replica has refused some. If a second
+   * replica got them too, its duplicate may be the one that counts, and it may lack this edit.
    */
   readonly isPartial: boolean
 }

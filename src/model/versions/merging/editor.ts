@@ -159,7 +159,10 @@ export class StateEditor {
     return amended(outcomes, { exists: false, expiresAtMs: 0 })
   }
 
-  /** Returns `Duplicate.expiredAtMs` for a group. A touch of an absent key extends nothing, as if it had just expired. */
+  /**
+   * Returns `Duplicate.expiredAtMs` for a group. A touch of an absent key extends nothing, as if it
+   * had just expired.
+   */
   #expiredAtMsFor(writes: readonly EditWrite[]): number {
     const last = writes.findLastIndex(({ edit }) => edit.setsExpiry)
     if (last < 0) return 0
@@ -201,8 +204,8 @@ export class StateEditor {
 
   #refusalOf(edit: Edit, type: MergingType): EditRefusal | undefined {
     const { clears, fields } = edit
-    // A duplicate of the winner does not get here. A loser must not become a recent write: the join would
-    // take its lack of an item for the removal of a duplicate that has won elsewhere.
+    // A duplicate of the winner does not get here. A loser must not become a recent write: the join
+    // would take its lack of an item for the removal of a duplicate that has won elsewhere.
     if (edit.ifAbsent && this.hasValue) return 'PRECONDITION_FAILED'
     if (!clears && fields.size > 0 && this.hasValue && (type !== this.#type || (type === 'string' && !edit.type)))
       return 'WRONG_TYPE'
@@ -257,8 +260,8 @@ export class StateEditor {
       this.#bytes -= sizeOf(key, this.#view.valueOf(key))
       if (removes || clears) {
         hasRemovedIncrements ||= (state.fields.get(key)?.subtotals.length ?? 0) > 0
-        // A repeated put only hides the earlier items. If two repeats each removed the first attempt
-        // of the other, then both writes would count as removed.
+        // A repeated put only hides the earlier items. If two repeats each removed the first
+        // attempt of the other, then both writes would count as removed.
         this.#removeField(key, isRepeat && value !== undefined ? 0 : stampUs)
       }
       let { items, subtotals } = state.fields.get(key) ?? emptyField
@@ -310,9 +313,10 @@ function incremented(subtotals: readonly Subtotal[], { actor, counter }: EditDot
 }
 
 /**
- * A key without a value can still hold the duplicate of an increment that was removed or has expired.
- * A replica that purges the key forgets that it is a duplicate, so it would count in a join with that
- * replica's next state. Therefore the duplicate is removed too, or marked as expired.
+ * A key without a value can still hold the duplicate of an increment that was removed or has
+ * expired. A replica that purges the key forgets that it is a duplicate, so it would count in a
+ * join with that replica's next state. Therefore the duplicate is removed too, or marked as
+ * expired.
  */
 function discardSurplus(state: MergingState, nowMs: number): void {
   for (const [key, { subtotals }] of state.fields)

@@ -1,11 +1,11 @@
 /**
- * What happens to the values of a key that expires. Say a session expires in the west during a network
- * partition, while the east has extended it. A write in the west must then start an empty session, but it
- * must not delete the old values, because they are alive in the east.
+ * What happens to the values of a key that expires. Say a session expires in the west during a
+ * network partition, while the east has extended it. A write in the west must then start an empty
+ * session, but it must not delete the old values, because they are alive in the east.
  *
- * So an expiry only marks items and increments as **expired**, which hides them from readers. When the
- * east's state arrives, the join **revives** them. Once the horizon has passed a mark, no such state can
- * arrive any more, and the marked values are removed.
+ * So an expiry only marks items and increments as **expired**, which hides them from readers. When
+ * the east's state arrives, the join **revives** them. Once the horizon has passed a mark, no such
+ * state can arrive any more, and the marked values are removed.
  */
 import { duplicatesIn, isCounted } from './recent-writes.ts'
 import {
@@ -72,10 +72,11 @@ const itemOf = ({ fields }: MergingState, key: string, item: Item): Item | undef
   fields.get(key)?.items.find((other) => compareEditDots(item, other) === 0)
 
 /**
- * Whether `live` has an expiry that `state` has not applied, not even as a duplicate. Say the east extends
- * a session, and the client repeats that write in the west, where the session has just expired. That
- * duplicate came too late to extend the session, so it does not count. But it does count if both
- * replicas had found the same values expired. A key that never got an expiry has extended nothing.
+ * Whether `live` has an expiry that `state` has not applied, not even as a duplicate. Say the east
+ * extends a session, and the client repeats that write in the west, where the session has just
+ * expired. That duplicate came too late to extend the session, so it does not count. But it does
+ * count if both replicas had found the same values expired. A key that never got an expiry has
+ * extended nothing.
  */
 export function hasUnseenExpiry(live: MergingState, state: MergingState): boolean {
   if (live.expiry.isUnset) return false
@@ -120,8 +121,8 @@ export function keepsAlive(live: MergingState, state: MergingState): boolean {
 }
 
 /**
- * Returns a copy of `state` in which only those values have expired that have also expired in `live`.
- * The key never expired there, so the writes that `live` has not seen are revived too.
+ * Returns a copy of `state` in which only those values have expired that have also expired in
+ * `live`. The key never expired there, so the writes that `live` has not seen are revived too.
  */
 export function revived(state: MergingState, live: MergingState): MergingState {
   const fields = new Map<string, Field>()

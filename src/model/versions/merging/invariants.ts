@@ -1,6 +1,6 @@
 /**
- * The rules that every join and every edit must keep (state.ts). A forged state can break them without
- * being malformed, so call these functions only if `expensiveChecks` are enabled.
+ * The rules that every join and every edit must keep (state.ts). A forged state can break them
+ * without being malformed, so call these functions only if `expensiveChecks` are enabled.
  */
 import { assert } from '../../../base/assert.ts'
 import { forEachSurplus } from './recent-writes.ts'

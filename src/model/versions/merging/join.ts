@@ -21,22 +21,22 @@ import {
 } from './state.ts'
 
 /**
- * Returns the join of the states of a key's siblings, and may change them. The order of the siblings
- * does not matter. `nowMs` becomes the time of the marks that the join makes.
+ * Returns the join of the states of a key's siblings, and may change them. The order of the
+ * siblings does not matter. `nowMs` becomes the time of the marks that the join makes.
  */
 export function joinStates(siblings: readonly MergingState[], nowMs: number): MergingState {
   if (siblings.length <= 1) return siblings[0] ?? emptyState()
   const createdAtMs = Math.max(...siblings.map((state) => state.createdAtMs))
-  // The write that created the key again would have marked these values as expired, had it seen them.
-  // It may have run on a replica that had already purged them.
+  // The write that created the key again would have marked these values as expired, had it seen
+  // them. It may have run on a replica that had already purged them.
   for (const state of siblings) if (hadEndedBy(state, createdAtMs)) expireAll(state, nowMs)
   const states = siblings.map((state) => siblings.filter((live) => keepsAlive(live, state)).reduce(revived, state))
   const joined = states.reduce(joinTwo)
   alignDuplicateItems(joined)
   const withValues = states.filter(hasValues)
   joined.expiry = latestExpiryOf(withValues.length > 0 ? withValues : states)
-  // A sibling that wrongly took the key for expired has chosen its expiry for a new key. That must not cut
-  // short the life of the old one, which continues.
+  // A sibling that wrongly took the key for expired has chosen its expiry for a new key. That must
+  // not cut short the life of the old one, which continues.
   const isMistaken = (state: MergingState): boolean =>
     !siblings.includes(state) || withValues.some((live) => outlives(live, state))
   const right = withValues.filter((state) => !isMistaken(state))
@@ -53,9 +53,10 @@ export function joinStates(siblings: readonly MergingState[], nowMs: number): Me
 }
 
 /**
- * Returns the expiry for a key that has none only because a sibling has missed it. Say the east creates a
- * counter, and the west increments it before the EXPIRE arrives. That keeps nothing alive on purpose, so the
- * east's expiry applies, even if it has passed there. Otherwise a rate limit would never end.
+ * Returns the expiry for a key that has none only because a sibling has missed it. Say the east
+ * creates a counter, and the west increments it before the EXPIRE arrives. That keeps nothing alive
+ * on purpose, so the east's expiry applies, even if it has passed there. Otherwise a rate limit
+ * would never end.
  */
 function missedExpiryOf(siblings: readonly MergingState[], unset: Expiry): Expiry {
   const { createdAtMs } = siblings.filter(({ expiry }) => expiry.stampUs === unset.stampUs).reduce(laterCreated)

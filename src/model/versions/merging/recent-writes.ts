@@ -5,8 +5,8 @@
  * **duplicates**. Readers subtract the second, which is the **surplus**. If one duplicate was
  * removed or has expired, then none counts.
  *
- * A state never forgets a write whose duplicate can still arrive. It forgets a write when its writer
- * confirms it (editor.ts), or when the horizon has passed it.
+ * A state never forgets a write whose duplicate can still arrive. It forgets a write when its
+ * writer confirms it (editor.ts), or when the horizon has passed it.
  */
 import {
   addTallies,
@@ -68,8 +68,8 @@ export function duplicatesIn(state: MergingState, other: MergingState, dot: Edit
 }
 
 /**
- * All duplicates of a write have put the same fields. So if one lacks an item, that was removed. And if
- * the item of one has expired, then all have.
+ * All duplicates of a write have put the same fields. So if one lacks an item, that was removed.
+ * And if the item of one has expired, then all have.
  */
 export function alignDuplicateItems(state: MergingState): void {
   const nameOf = ({ actor, counter }: EditDot): string => actor + counter
@@ -91,8 +91,8 @@ export function alignDuplicateItems(state: MergingState): void {
 }
 
 /**
- * Forgets the writes before the horizon. Their duplicates are all known by now, so every replica finds
- * the same surplus. It becomes a part of the subtotal's removal.
+ * Forgets the writes before the horizon. Their duplicates are all known by now, so every replica
+ * finds the same surplus. It becomes a part of the subtotal's removal.
  */
 export function forgetWritesBefore(state: MergingState, horizonMs: number): void {
   const isOld = ({ timeMs }: RecentWrite): boolean => timeMs < horizonMs
@@ -101,8 +101,8 @@ export function forgetWritesBefore(state: MergingState, horizonMs: number): void
 }
 
 /**
- * Returns false, and changes nothing, while a subtotal of the write has expired increments. That expiry
- * may still be undone, and the surplus with it.
+ * Returns false, and changes nothing, while a subtotal of the write has expired increments. That
+ * expiry may still be undone, and the surplus with it.
  */
 function removeSurplus(state: MergingState, write: RecentWrite): boolean {
   const surplus: [key: string, actor: string, amount: Tally][] = []

@@ -1,6 +1,7 @@
 /**
- * The stored form of a state (state.ts): the value of a version with `mergingContentType`. varint.ts has
- * the forms of numbers and texts. A `list` is a `uint` count and its items. Version 5:
+ * The stored form of a state (state.ts): the value of a version with `mergingContentType`.
+ * varint.ts has the forms of numbers and texts. A `list` is a `uint` count and its items. Version
+ * 5:
  *
  *     u8 version | u8 1: no field has a value, 2: the writes exceed `BucketLimits.hedgedWritesBytesMax`,
  *                     4: `isRevivable`
@@ -62,8 +63,8 @@ function writeWatermark(watermark: Watermark, counter: number): void {
 }
 
 /**
- * Whether the state at `start` has no value, but hides some that a join can revive (expiry.ts). Only
- * with such a state can siblings that are all deleted or expired join to a value.
+ * Whether the state at `start` has no value, but hides some that a join can revive (expiry.ts).
+ * Only with such a state can siblings that are all deleted or expired join to a value.
  */
 export function isRevivable(u8: Uint8Array, start: number): boolean {
   return (u8[start + 1]! & Flag.isRevivable) !== 0
@@ -281,8 +282,8 @@ export function decodeState(bytes: Uint8Array): MergingState | undefined {
 export type PlainCounter = { readonly total: bigint; readonly expiresAtMs: number; readonly stampUs: number }
 
 /**
- * Reads a counter without building its state, which would double the cost of a read. Returns undefined
- * unless the state has nothing but increments, and none of them has a duplicate.
+ * Reads a counter without building its state, which would double the cost of a read. Returns
+ * undefined unless the state has nothing but increments, and none of them has a duplicate.
  */
 export function plainCounterOf(bytes: Uint8Array): PlainCounter | undefined {
   return bytes[0] === version ? new StateReader(bytes, 2).plainCounter() : undefined

@@ -1,19 +1,20 @@
 /**
  * The value of a key in a merging bucket: a state-based CRDT (Shapiro et al., "Conflict-free
  * Replicated Data Types", 2011). Each version of the key holds one whole state. Readers join the
- * states of all siblings (join.ts). A write joins them too, edits the result (editor.ts), and replaces
- * them all. So replication and repair know nothing about this folder.
+ * states of all siblings (join.ts). A write joins them too, edits the result (editor.ts), and
+ * replaces them all. So replication and repair know nothing about this folder.
  *
- * Every type is a map of **fields**. A member of a set is a field with an empty value, and a string or
- * a counter is one field without a name. A field has:
+ * Every type is a map of **fields**. A member of a set is a field with an empty value, and a string
+ * or a counter is one field without a name. A field has:
  *
  * - **items**, the values that were put. A removal takes only the items that it has seen, as in the
  *   observed-remove set of Bieniusa et al. ("An Optimized Conflict-free Replicated Set", 2012).
- * - **subtotals**, one for each actor that has incremented it. Only that actor adds to a subtotal. A
- *   removal records how much of it is gone, so increments that it has not seen stay.
+ * - **subtotals**, one for each actor that has incremented it. Only that actor adds to a subtotal.
+ *   A removal records how much of it is gone, so increments that it has not seen stay.
  *
- * A state also lists its **recent writes**, to count their duplicates once (recent-writes.ts). And it
- * keeps what has expired for a while, because another site may have extended the key (expiry.ts).
+ * A state also lists its **recent writes**, to count their duplicates once (recent-writes.ts). And
+ * it keeps what has expired for a while, because another site may have extended the key
+ * (expiry.ts).
  *
  * docs/design/merging.md explains why these rules are enough.
  */

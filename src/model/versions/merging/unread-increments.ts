@@ -4,8 +4,8 @@
  * A counts seven more likes, and gets its copy of the delete when the partition heals.
  *
  * Later items survive that, because each has a stamp. But a subtotal does not record when its
- * increments were made. So if the key has a later write than the removal, the removal takes only the
- * increments that its coordinator has read, and those that precede it in its own bundle.
+ * increments were made. So if the key has a later write than the removal, the removal takes only
+ * the increments that its coordinator has read, and those that precede it in its own bundle.
  */
 import { removeExpiredBefore } from './expiry.ts'
 import { forgetWritesBefore } from './recent-writes.ts'
@@ -60,9 +60,9 @@ export class UnreadIncrements {
 
   /**
    * Whether a watermark includes a duplicate that the coordinator has not read (recent-writes.ts).
-   * A watermark from the read would make that duplicate count, and removing the whole subtotal would
-   * erase later increments. So the editor refuses the removal. That is rare, because the horizon must
-   * have passed the duplicate since the read.
+   * A watermark from the read would make that duplicate count, and removing the whole subtotal
+   * would erase later increments. So the editor refuses the removal. That is rare, because the
+   * horizon must have passed the duplicate since the read.
    */
   #hasUnreadSurplus(key: string, { actor, removed }: Subtotal): boolean {
     const read = subtotalOf(this.#read, key, actor)?.removed

@@ -1,6 +1,7 @@
 /**
- * The numbers and texts of this folder's formats. A `uint` is an LEB128 varint below 2^53. An `int` is a
- * zigzag varint of any size up to 128 bits. A `text` or `bytes` is its length as a `uint`, and its bytes.
+ * The numbers and texts of this folder's formats. A `uint` is an LEB128 varint below 2^53. An `int`
+ * is a zigzag varint of any size up to 128 bits. A `text` or `bytes` is its length as a `uint`, and
+ * its bytes.
  */
 import { ByteReader, ByteWriter, keyText, noBytes } from '../../../base/bytes.ts'
 

@@ -14,8 +14,9 @@
  *     surplus                 -1    -3    the second duplicate (recent-writes.ts)
  *     value                    1    13
  *
- * So a value is the latest item that has not expired, plus the increments that still count. The count
- * tells a counter at 0 from a deleted one: with no item and no increment left, a field has no value.
+ * So a value is the latest item that has not expired, plus the increments that still count. The
+ * count tells a counter at 0 from a deleted one: with no item and no increment left, a field has no
+ * value.
  */
 import { counterOf, encodeCounter } from '../counter.ts'
 import { forEachSurplus } from './recent-writes.ts'
@@ -47,10 +48,11 @@ export const totalOf = (value: FieldValue | undefined): bigint | undefined =>
 const noSurplus: ReadonlyMap<string, Tally> = new Map()
 
 /**
- * Reads the fields of one state. It reads no clock, and hides only what expiry.ts has marked as expired.
+ * Reads the fields of one state. It reads no clock, and hides only what expiry.ts has marked as
+ * expired.
  *
- * The view computes the surplus once. It stays valid while the caller adds increments and items to the
- * state. A removal can change the surplus, so the caller must then create a new view.
+ * The view computes the surplus once. It stays valid while the caller adds increments and items to
+ * the state. A removal can change the surplus, so the caller must then create a new view.
  */
 export class StateView {
   readonly #state: MergingState
@@ -63,8 +65,9 @@ export class StateView {
   }
 
   /**
-   * Returns the value of the field with this key (`fieldKeyOf`), or undefined if it has none. An item
-   * that is not an integer, such as "abc", hides the increments that were concurrent with its put.
+   * Returns the value of the field with this key (`fieldKeyOf`), or undefined if it has none. An
+   * item that is not an integer, such as "abc", hides the increments that were concurrent with its
+   * put.
    */
   valueOf(key: string): FieldValue | undefined {
     const { items, subtotals } = this.#state.fields.get(key) ?? emptyField

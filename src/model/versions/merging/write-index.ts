@@ -1,6 +1,6 @@
 /**
- * Finds, confirms and adds the recent writes of a state (recent-writes.ts) during one bundle of edits.
- * A hot key remembers thousands, so an edit must not visit them all.
+ * Finds, confirms and adds the recent writes of a state (recent-writes.ts) during one bundle of
+ * edits. A hot key remembers thousands, so an edit must not visit them all.
  */
 import { BucketLimits } from '../../../config.ts'
 import type { EditIdentity } from './edit.ts'

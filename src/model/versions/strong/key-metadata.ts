@@ -1,8 +1,8 @@
 /**
  * The metadata that a key of a strong bucket keeps beside its value. The key's record is one blind
  * version, whose stamp is the leader's term and a sequence within that term. So the later record
- * wins every merge, together with its metadata. The version of the set format (engine/storage/portable-record.ts)
- * covers this layout. Little-endian:
+ * wins every merge, together with its metadata. The version of the set format
+ * (engine/storage/portable-record.ts) covers this layout. Little-endian:
  *
  *     0 u64 keptUntilMs   8 ballot etag  24 u64 modifiedAtMs   32 u64 forgottenMs
  *    40 u8 1: in a transaction
@@ -22,10 +22,7 @@ import { DigestSum, digestText } from '../digest.ts'
 import { metadataHeadBytes } from '../version-set.ts'
 
 export type KeyMetadataHead = {
-  /**
-   * The term and the sequence of the last change. A step that only rewrites the record leaves the
-   * ETag unchanged.
-   */
+  /** The term and the sequence of the last change. A step that only rewrites the record leaves the ETag unchanged. */
   readonly etag: Ballot
   readonly modifiedAtMs: number
   /** The responses to requests of this time or earlier may be forgotten. */
@@ -34,9 +31,7 @@ export type KeyMetadataHead = {
   readonly isInTransaction: boolean
 }
 
-/**
- * The cached responses of one writer, which is a client or node that may still retry its requests.
- */
+/** The cached responses of one writer, which is a client or node that may still retry its requests. */
 export type WriterResponses = {
   readonly id: number
   /** The entry belongs to an idempotency record, and `id` is the fingerprint of the request. */
@@ -205,9 +200,10 @@ export type NextChange = {
 type Bytes = { readonly u8: Uint8Array; readonly start: number; readonly length: number }
 
 /**
- * Writes the key metadata after a change to the start of `into`, and returns its size. The functions
- * of responses.ts do the same, but must decode it. Returns -1 if they are needed: the request may
- * have run before, the reply cache may be full, or `old` is malformed. Changes `change.writer`.
+ * Writes the key metadata after a change to the start of `into`, and returns its size. The
+ * functions of responses.ts do the same, but must decode it. Returns -1 if they are needed: the
+ * request may have run before, the reply cache may be full, or `old` is malformed. Changes
+ * `change.writer`.
  */
 export function writeNextMetadata(old: Bytes, change: NextChange, response: Bytes, into: Uint8Array): number {
   let end = copyOtherWriters(old, change, into)

@@ -1,7 +1,7 @@
 /**
  * The requests to a strong bucket, their responses, and the intent of a transaction. Requests and
- * responses travel in packets (engine/frames/packet.ts). Responses and intents are also stored, with the
- * version of the record. Little-endian; "bytes" is a u32 length and the bytes.
+ * responses travel in packets (engine/frames/packet.ts). Responses and intents are also stored,
+ * with the version of the record. Little-endian; "bytes" is a u32 length and the bytes.
  *
  *   request    0 u32 StepRequestFlag   4 u32 mutationBytes
  *              8 u64 id  16 u64 sequence  24 u64 openFrom  32 u64 timeMs: the writer, or zeros
@@ -65,7 +65,10 @@ export type StepRequest = {
   readonly writer: Writer | undefined
   readonly slotLock?: SlotLock | undefined
   readonly operations: readonly StrongOperation[]
-  /** If the request is a combined write: all its parts, which succeed or fail one by one. The fields above are those of the first. */
+  /**
+   * If the request is a combined write: all its parts, which succeed or fail one by one. The fields
+   * above are those of the first.
+   */
   readonly parts?: readonly StepRequest[]
 }
 

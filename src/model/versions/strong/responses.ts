@@ -18,9 +18,7 @@ import { BucketLimits, Limits } from '../../../config.ts'
 import { type KeyMetadata, neededUntilMs, type WriterResponses, writerBytes } from './key-metadata.ts'
 import { decodeResponse, encodeResponse, isSuccessAt, type Writer } from './request-codec.ts'
 
-/**
- * Returns the response to a request that was not run. Another attempt of the request may have run.
- */
+/** Returns the response to a request that was not run. Another attempt of the request may have run. */
 export function refusal(code: ErrorCode, closedMs = 0): Uint8Array {
   return encodeResponse({ code, isFinal: false, operation: 0, etag: undefined, closedMs })
 }

@@ -9,9 +9,7 @@
  */
 import { BucketLimits, Limits } from '../../../config.ts'
 
-/**
- * Locked slots of one leader or shard. Further requests run without the lock that they ask for.
- */
+/** Locked slots of one leader or shard. Further requests run without the lock that they ask for. */
 export const slotLocksMax = 4_096
 
 /**
@@ -51,9 +49,7 @@ export class SlotLocks<Request> {
     return this.#slots.size === 0
   }
 
-  /**
-   * Returns whether a request may run now. If not, the caller refuses the request or calls `wait`.
-   */
+  /** Returns whether a request may run now. If not, the caller refuses the request or calls `wait`. */
   admits(key: number, slotLock: SlotLock | undefined, nowMs: number): boolean {
     const slot = this.#slots.get(key)
     if (slot === undefined) {

@@ -1,6 +1,7 @@
 /**
- * A step runs requests on keys of one partition in a strong bucket, one after another, and says which
- * keys to write. It is pure: a shard loads the keys and stores the result (buckets/strong/apply.ts).
+ * A step runs requests on keys of one partition in a strong bucket, one after another, and says
+ * which keys to write. It is pure: a shard loads the keys and stores the result
+ * (buckets/strong/apply.ts).
  *
  * In a cluster, a record of an earlier term may have reached only a minority, and could still lose
  * to another. So a step writes every such record that it reads again, in its own term. A request
@@ -46,10 +47,7 @@ export type StepInput = {
   readonly nextETag: () => Ballot
   /** The time that decides which values have expired, in milliseconds since 1970. */
   readonly nowMs: number
-  /**
-   * Records with the responses to requests up to this time may have been purged. Undefined on a
-   * single node.
-   */
+  /** Records with the responses to requests up to this time may have been purged. Undefined on a single node. */
   readonly closedMs: number | undefined
   /** Maximum size of several written records together. */
   readonly bytesMax: number
@@ -81,10 +79,7 @@ export type CommandSequenceOutput = {
 }
 
 export type StepOutput = {
-  /**
-   * The encoded responses, in the order of the requests. Requests beyond the last response were not
-   * run.
-   */
+  /** The encoded responses, in the order of the requests. Requests beyond the last response were not run. */
   readonly responses: readonly Uint8Array[]
   readonly writes: readonly KeyState[]
   /** The writes must apply together or not at all. */
@@ -349,10 +344,7 @@ class Step {
     return hasOtherKeys ? undefined : result?.output
   }
 
-  /**
-   * Adds a key's next value to `applied`, unless the value is unchanged. Returns the key's
-   * metadata.
-   */
+  /** Adds a key's next value to `applied`, unless the value is unchanged. Returns the key's metadata. */
   #set(entry: Entry, content: Content | undefined, applied: Changes): KeyMetadata {
     const { nextETag, nowMs } = this.#input
     const { key, content: current, metadata: before } = applied.get(entry) ?? entry.state

@@ -1,7 +1,7 @@
 /**
- * The requests to an undo log (buckets/strong/undo-logs.ts) and their responses. They are the operand
- * and the value of a mutation of the kind `undo`, so the mutation's format version covers them.
- * "bytes" is a u32 length and the bytes.
+ * The requests to an undo log (buckets/strong/undo-logs.ts) and their responses. They are the
+ * operand and the value of a mutation of the kind `undo`, so the mutation's format version covers
+ * them. "bytes" is a u32 length and the bytes.
  *
  *   open    u8 1 | bytes nonce                                  response: the token of the log
  *   read    u8 2 | bytes token | bytes prefix, after, upTo      response: u8 1: cut | keys, as in an
@@ -16,9 +16,7 @@ export const UndoKind = { open: 1, read: 2, close: 3 } as const
 
 export type UndoRequest = {
   readonly kind: number
-  /**
-   * The token of a log. In a request to open a log: random bytes that become part of the new token.
-   */
+  /** The token of a log. In a request to open a log: random bytes that become part of the new token. */
   readonly token: Uint8Array
   readonly prefix?: Uint8Array | undefined
   /** The list has passed this key, so the log forgets this key and all earlier keys. */

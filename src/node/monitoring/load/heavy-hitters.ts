@@ -1,8 +1,8 @@
 /**
  * Finds the most frequent items of a stream of weighted samples in bounded memory (Misra, Gries,
  * "Finding repeated elements", 1982). When the table is full, all items lose the median of their
- * credits, and those without credit leave. So an item with more than 2 / `capacity` of all weight is
- * never lost, and its counts lack at most that much.
+ * credits, and those without credit leave. So an item with more than 2 / `capacity` of all weight
+ * is never lost, and its counts lack at most that much.
  */
 import type { LoadSample } from '../../../server/load/load-format.ts'
 

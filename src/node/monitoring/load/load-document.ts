@@ -74,10 +74,7 @@ export function loadDocument(view: LoadView, servingNode: string): ClusterLoad {
 /** As in the list of users and in the events, only an admin of all buckets sees other users. */
 const maySee = (caller: Caller, user: string): boolean => caller.may('admin') || caller.name === user
 
-/**
- * Returns what the caller may see of a slow request of `node`. Undefined if it may not see the
- * bucket.
- */
+/** Returns what the caller may see of a slow request of `node`. Undefined if it may not see the bucket. */
 export function slowRequestOf(request: ReportedSlowRequest, node: LoadNode, view: LoadView): SlowRequest | undefined {
   const { agoMs, user, client, operation, key, skippedKeys, bytes, durationMs } = request
   const bucket = view.buckets.get(request.bucketId)
@@ -86,8 +83,8 @@ export function slowRequestOf(request: ReportedSlowRequest, node: LoadNode, view
   const cause = causeOf({ waitsMs })
   const other = view.nodes.find(({ nodeId }) => nodeId === request.replica)
   const replica = other?.name ?? request.replica
-  // The replica cannot know which requests it has delayed. But if it lacked CPU or its disk was slow
-  // for most of this wait, that is the cause.
+  // The replica cannot know which requests it has delayed. But if it lacked CPU or its disk was
+  // slow for most of this wait, that is the cause.
   const explains = (periods: LoadReport['slowDisk'] = []): boolean =>
     2 * overlapMs(periods, -agoMs - durationMs + waitsMs.queue, -agoMs) > waitsMs.replica
   const replicaLacksCpu = lacksCpu(other) || explains(other?.report?.starved)

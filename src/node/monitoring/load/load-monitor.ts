@@ -1,7 +1,7 @@
 /**
  * Finds out who causes the load of a node, on its node thread. It collects what the serving threads
- * have recorded (server/load/load-recorder.ts), keeps the log of slow requests, and serves the series
- * of buckets, `SLOWLOG`, and the load of the whole cluster.
+ * have recorded (server/load/load-recorder.ts), keeps the log of slow requests, and serves the
+ * series of buckets, `SLOWLOG`, and the load of the whole cluster.
  */
 import type { ClusterLoad } from '../../../cluster/load.ts'
 import type { LoadReport, LoadScope, ReportedSlowRequest } from '../../../cluster/load-report.ts'

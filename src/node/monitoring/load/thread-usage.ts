@@ -1,7 +1,7 @@
 /**
- * Remembers how long the node thread and the shards ran in the last minute, and how long they waited
- * for a core. It samples the kernel's totals (os/run-delay.ts), so requests pay nothing for it.
- * Times are monotonic.
+ * Remembers how long the node thread and the shards ran in the last minute, and how long they
+ * waited for a core. It samples the kernel's totals (os/run-delay.ts), so requests pay nothing for
+ * it. Times are monotonic.
  */
 import { type ThreadShares, troubleShares } from '../../../cluster/load.ts'
 import { LoadLimits } from '../../../config.ts'

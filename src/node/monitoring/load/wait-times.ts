@@ -6,11 +6,11 @@
  *
  * A wait for another node comes before the disk, because it is sampled for the requests of this
  * partition, while the disk may have been slow for others. A wait for the node's own shard that the
- * disk does not explain counts as a queue, and so does the time in which a thread was fully busy. What
- * no measurement explains is `other`.
+ * disk does not explain counts as a queue, and so does the time in which a thread was fully busy.
+ * What no measurement explains is `other`.
  *
- * A thread that waits for a core notices every response late, so queues, disks and replicas all look
- * slow. The time in which the node lacked CPU is therefore taken from all of them.
+ * A thread that waits for a core notices every response late, so queues, disks and replicas all
+ * look slow. The time in which the node lacked CPU is therefore taken from all of them.
  */
 import { type SlowRequest, type WaitCause, waitCauses } from '../../../cluster/load.ts'
 import { newLeader, type ReplicaWaits } from '../../../cluster/replica-waits.ts'

@@ -56,8 +56,8 @@ export class History {
   }
 
   /**
-   * Returns the most frequent error code if the node failed requests in the last two to four seconds,
-   * or else undefined. The code is empty if only operations within batches failed.
+   * Returns the most frequent error code if the node failed requests in the last two to four
+   * seconds, or else undefined. The code is empty if only operations within batches failed.
    */
   recentFailure(clients: readonly ClientTotals[]): string | undefined {
     const [before, now] = [this.#failures[0], failuresOf(clients)]

@@ -1,6 +1,7 @@
 /**
- * Works out which operations fail or are degraded, in which sites, buckets and partitions. It follows
- * the quorum rules of the coordinator, at the `r` and `w` of each bucket. All functions are pure.
+ * Works out which operations fail or are degraded, in which sites, buckets and partitions. It
+ * follows the quorum rules of the coordinator, at the `r` and `w` of each bucket. All functions are
+ * pure.
  */
 
 import { maskOf, nodesIn } from '../../../cluster/masks.ts'

@@ -19,9 +19,7 @@ export function encodeBase64(bytes: Uint8Array): string {
   return bufferOf(bytes).toString('base64')
 }
 
-/**
- * Decodes canonical base64url without padding into new memory. Returns undefined for other text.
- */
+/** Decodes canonical base64url without padding into new memory. Returns undefined for other text. */
 export function decodeBase64Url(text: string): Buffer | undefined {
   const bytes = Buffer.from(text, 'base64url')
   return bytes.toString('base64url') === text ? bytes : undefined

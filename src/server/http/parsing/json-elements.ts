@@ -134,10 +134,7 @@ export class JsonElements {
     this.#parsePending()
   }
 
-  /**
-   * Parses all waiting elements with one call. If that fails, parses them one by one to find the
-   * faulty element.
-   */
+  /** Parses all waiting elements with one call. If that fails, parses them one by one to find the faulty element. */
   #parsePending(): void {
     const bytes = this.#pendingBytes
     if (bytes === undefined) return

@@ -10,9 +10,7 @@
  */
 import { ByteAccumulator } from './byte-accumulator.ts'
 
-/**
- * `detect` skips a byte order mark. The text is an array if it begins with `[`, otherwise lines.
- */
+/** `detect` skips a byte order mark. The text is an array if it begins with `[`, otherwise lines. */
 export type JsonForm = 'array' | 'lines' | 'document' | 'detect'
 
 /** Limits of one element. */
@@ -75,9 +73,7 @@ export class JsonSplitter {
   readonly #carried = new ByteAccumulator()
   #carriedBytes = 0
   #depth = 0
-  /**
-   * `#members` counts the colons and commas outside strings, `#topMembers` the colons at depth 1.
-   */
+  /** `#members` counts the colons and commas outside strings, `#topMembers` the colons at depth 1. */
   #members = 0
   #topMembers = 0
   #isInString = false

@@ -68,10 +68,7 @@ export function checkKeyBytes(bytes: number): void {
   }
 }
 
-/**
- * Decodes the keys of one thread without allocating. It reuses one buffer, and one view of it for
- * each key length.
- */
+/** Decodes the keys of one thread without allocating. It reuses one buffer, and one view of it for each key length. */
 export class KeyDecoder {
   /** Large enough for the longest key as base64url. */
   readonly #scratch = new Uint8Array(2 * Limits.keyBytesMax)

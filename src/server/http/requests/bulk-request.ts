@@ -1,7 +1,7 @@
 /**
- * Runs a list, a batch or a transaction within the limits of its thread. Such a request may wait twice:
- * for capacity before it runs, and for the memory of its response, whose size is known only afterwards.
- * Both waits count against its time limit.
+ * Runs a list, a batch or a transaction within the limits of its thread. Such a request may wait
+ * twice: for capacity before it runs, and for the memory of its response, whose size is known only
+ * afterwards. Both waits count against its time limit.
  */
 import { waitMsOf } from '../../../base/collections/wait-queue.ts'
 import { clientGone, tooLate } from '../../../cluster/request-errors.ts'
@@ -17,8 +17,9 @@ export type BulkRequest<Result> = {
   /** Returns the memory that the response needs. */
   readonly sizeOf: (result: Result) => number
   /**
-   * Set if the request writes, and so must not run twice. Returns the result without the values that
-   * were read, because the client must learn of its writes even if those values find no memory.
+   * Set if the request writes, and so must not run twice. Returns the result without the values
+   * that were read, because the client must learn of its writes even if those values find no
+   * memory.
    */
   readonly withoutValues?: ((result: Result) => Result) | undefined
 }

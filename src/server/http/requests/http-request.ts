@@ -188,10 +188,7 @@ export abstract class HttpRequest implements RecordedRequest {
     return this.#user ?? anonymous.name
   }
 
-  /**
-   * Logs the connection in as the request's user. Returns false if that user has too many
-   * connections.
-   */
+  /** Logs the connection in as the request's user. Returns false if that user has too many connections. */
   logIn(requester: Requester): boolean {
     this.requester = requester
     this.#user ??= requester.name
@@ -291,9 +288,7 @@ export abstract class HttpRequest implements RecordedRequest {
     this.failWith(error.code, error.message, error.outcome, error.extra)
   }
 
-  /**
-   * Responds with a problem document. `headers` can add fields such as a context or an Allow list.
-   */
+  /** Responds with a problem document. `headers` can add fields such as a context or an Allow list. */
   failWith(
     code: ErrorCode,
     detail: string,
@@ -310,10 +305,7 @@ export abstract class HttpRequest implements RecordedRequest {
     this.respond(status, headers, Buffer.from(JSON.stringify(problem)))
   }
 
-  /**
-   * Responds after an exception. Coded errors are sent unchanged. All others are logged and sent as
-   * INTERNAL.
-   */
+  /** Responds after an exception. Coded errors are sent unchanged. All others are logged and sent as INTERNAL. */
   crash(thrown: unknown): void {
     const error = errorOf(thrown)
     if (error.code === 'INTERNAL') {
@@ -364,10 +356,7 @@ export abstract class HttpRequest implements RecordedRequest {
     connection.whenCaughtUp(decide)
   }
 
-  /**
-   * Starts the response. Returns false if the client has disconnected, and then the request has
-   * ended.
-   */
+  /** Starts the response. Returns false if the client has disconnected, and then the request has ended. */
   protected mayRespond(): boolean {
     if (this.gone) {
       this.abandon()

@@ -1,6 +1,4 @@
-/**
- * Reads the small JSON bodies of administrative routes, and validates them against their schemas.
- */
+/** Reads the small JSON bodies of administrative routes, and validates them against their schemas. */
 
 import type { Ajv, ErrorObject } from 'ajv'
 import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
@@ -13,9 +11,7 @@ import type { ObjectSchema } from '../schemas/schemas.ts'
 import type { NodeHttpRequest } from './node-request.ts'
 import { checkBodyEncoding, collectBody } from './request-body.ts'
 
-/**
- * The largest body is that of a user: a list of buckets, and a few fields, for which 64 is ample.
- */
+/** The largest body is that of a user: a list of buckets, and a few fields, for which 64 is ample. */
 const limits = {
   bytesMax: ConnectionLimits.propertiesBytesMax,
   depthMax: ConnectionLimits.jsonDepthMax,
@@ -24,9 +20,7 @@ const limits = {
 
 let ajv: Ajv | undefined
 
-/**
- * Loads ajv with the first body, because most threads never get one. It caches what it compiles.
- */
+/** Loads ajv with the first body, because most threads never get one. It caches what it compiles. */
 function loadAjv(): Ajv {
   const { Ajv } = packageRequire()('ajv') as typeof import('ajv')
   return new Ajv({ allErrors: true, meta: false, validateSchema: false, allowUnionTypes: true, keywords: ['x-error'] })

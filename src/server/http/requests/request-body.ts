@@ -5,8 +5,8 @@
  *
  * Memory is reserved as a body arrives: a multiple of the received bytes, at most its announced
  * length. A client that only announces a large body thus blocks no others, while a body that has
- * largely arrived has memory reserved for the rest. If memory is short, the body waits in its socket
- * (../../body-memory.ts), and very slow bodies are refused (http-context.ts).
+ * largely arrived has memory reserved for the rest. If memory is short, the body waits in its
+ * socket (../../body-memory.ts), and very slow bodies are refused (http-context.ts).
  */
 
 import { waitMsOf } from '../../../base/collections/wait-queue.ts'
@@ -16,9 +16,7 @@ import { ByteAccumulator, capacityFor } from '../parsing/byte-accumulator.ts'
 import type { HttpRequest } from './http-request.ts'
 import type { NodeHttpRequest } from './node-request.ts'
 
-/**
- * Receives a body. Either `end` or `fault` is called once, or neither if the client disconnects.
- */
+/** Receives a body. Either `end` or `fault` is called once, or neither if the client disconnects. */
 export type BodySink = {
   /** Receives a chunk and owns its memory. Throws a SunwiseError to refuse the body. */
   chunk(bytes: Buffer): void

@@ -23,9 +23,7 @@ export function takeFields(lines: Output): string[] {
   return texts.flatMap((line) => [line.slice(0, line.indexOf(':')), line.slice(line.indexOf(':') + 2)])
 }
 
-/**
- * Writes a line with a natural number, if there is one. `name` includes the colon and the space.
- */
+/** Writes a line with a natural number, if there is one. `name` includes the colon and the space. */
 export function writeNumber(lines: Output, name: Uint8Array, value: number | undefined): void {
   if (value === undefined) return
   lines.raw(name)

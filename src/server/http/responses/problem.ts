@@ -42,10 +42,7 @@ export const internalDetail = 'An unexpected error occurred; search the log of t
 /** Maximum length of the request path in a problem document. */
 const instanceCharactersMax = 512
 
-/**
- * Returns the error to send for an exception: itself if it has a code, otherwise INTERNAL without
- * its text.
- */
+/** Returns the error to send for an exception: itself if it has a code, otherwise INTERNAL without its text. */
 export function errorOf(thrown: unknown): SunwiseError {
   return thrown instanceof SunwiseError ? thrown : new SunwiseError('INTERNAL', internalDetail, { cause: thrown })
 }

@@ -41,10 +41,7 @@ const acksMembers = Array.from({ length: 8 }, (_, acks) =>
   Array.from({ length: 8 }, (_, replicas) => `,"acks":"${acks}/${replicas}"`),
 )
 
-/**
- * Appends the acknowledgements that a request got. `isComplete` adds the full receipt, which names
- * the replicas.
- */
+/** Appends the acknowledgements that a request got. `isComplete` adds the full receipt, which names the replicas. */
 export function pushReceipt(headers: string[], receipt: Receipt, isComplete = false): void {
   headers.push('Sunwise-Acks', `${receipt.acks}/${receipt.replicas}`)
   if (receipt.degraded) headers.push('Sunwise-Degraded', '1')
@@ -89,10 +86,7 @@ function metadataMembers(stored: ResponseValue): string {
   return `"contentType":${type}${expiry}${modified}`
 }
 
-/**
- * Returns all values of a key as a JSON list. It always uses `value64`, so that all values have the
- * same form.
- */
+/** Returns all values of a key as a JSON list. It always uses `value64`, so that all values have the same form. */
 export function siblingsJson(values: readonly ResponseValue[]): string {
   return `[${values.map((stored) => `{"value64":"${encodeBase64(stored.value)}",${metadataMembers(stored)}}`).join(',')}]`
 }

@@ -57,10 +57,7 @@ export class StreamConnection implements ProtocolConnection, ScheduledConnection
     return this.#permit.user
   }
 
-  /**
-   * Calls `sent` when the operating system has taken the bytes. Does not call it if the write
-   * fails.
-   */
+  /** Calls `sent` when the operating system has taken the bytes. Does not call it if the write fails. */
   write(bytes: Uint8Array, sent?: () => void): void {
     this.#writtenAtMs = Math.floor(this.#options.clock.monotonicMs())
     this.socket.write(bytes, (error) => {

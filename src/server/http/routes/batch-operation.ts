@@ -66,10 +66,7 @@ const transactionOperations = [...batchOperations.filter((op) => op !== 'edit'),
  */
 const isWriteOption = ({ type }: RequestOption): boolean => type !== 'counter' && type !== 'identity'
 
-/**
- * The parsers of options by their JSON names. `option` is undefined for a field that is only
- * checked.
- */
+/** The parsers of options by their JSON names. `option` is undefined for a field that is only checked. */
 const parsers = new Map(
   allOptions.map((each) => [
     each.http,

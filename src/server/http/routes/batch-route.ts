@@ -164,10 +164,7 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
   /** The operations to apply. */
   const operations: DataOperation[] = []
   request.keys = keysOfOperations(operations)
-  /**
-   * For each operation of the request, in order: the error that refuses it, or undefined if it is
-   * applied.
-   */
+  /** For each operation of the request, in order: the error that refuses it, or undefined if it is applied. */
   const errors: (SunwiseError | undefined)[] = []
 
   const add = (element: unknown): void => {
@@ -185,9 +182,7 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
     }
   }
 
-  /**
-   * Combines the results of the applied operations with the errors of the others, in request order.
-   */
+  /** Combines the results of the applied operations with the errors of the others, in request order. */
   const respond = responding(request, (results: readonly DataOperationResult[]) => {
     httpContext.counters.batch(bucket.id, results)
     let next = 0
@@ -218,10 +213,7 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
   })
 }
 
-/**
- * Like `BodySink`. `add` receives each parsed element, and can throw a SunwiseError to refuse the
- * request.
- */
+/** Like `BodySink`. `add` receives each parsed element, and can throw a SunwiseError to refuse the request. */
 type OperationSink = Pick<BodySink, 'end' | 'fault'> & { add(element: unknown): void }
 
 /** Parses the body of a batch or a transaction while it arrives. */

@@ -6,9 +6,7 @@ import type { Route, RouteResponse } from '../route.ts'
 import { text } from '../schemas/schemas.ts'
 import { type ConsoleFileName, consoleFile, consoleFiles } from './console-files.ts'
 
-/**
- * Trusted types make the browser refuse `innerHTML`, so no mistake can turn a value into markup.
- */
+/** Trusted types make the browser refuse `innerHTML`, so no mistake can turn a value into markup. */
 const policy = [
   "default-src 'self'",
   "base-uri 'none'",

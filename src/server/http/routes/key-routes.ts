@@ -207,9 +207,7 @@ export class KeyOperation implements RequestKeys {
     this.key = noBytes
   }
 
-  /**
-   * Decodes the key again, because `key` has been overwritten by the time that the request ends.
-   */
+  /** Decodes the key again, because `key` has been overwritten by the time that the request ends. */
   keyAt(): Uint8Array {
     const { target } = this.request
     const start = target.indexOf('/', keyPathStart.length) + 1
@@ -382,8 +380,8 @@ function conditionOf(request: HttpRequest, response: ReadResponse): 'proceed' | 
 }
 
 /**
- * Reads a key again once there is memory for a response of `bytes`. The value that was read is dropped,
- * because thousands of reads may wait.
+ * Reads a key again once there is memory for a response of `bytes`. The value that was read is
+ * dropped, because thousands of reads may wait.
  */
 function readAgain(operation: KeyOperation, bytes: number): void {
   const { request } = operation

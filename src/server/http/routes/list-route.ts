@@ -24,10 +24,7 @@ import { base64url, flag, listOf, named, object, text, versionMembers } from '..
 import { findBucket } from './key-routes.ts'
 import { listedText, listOptionsOf, requestPage, respondWithPage } from './list-page.ts'
 
-/**
- * Keys per page of a stream. With values there are fewer, because a whole page is in memory at
- * once.
- */
+/** Keys per page of a stream. With values there are fewer, because a whole page is in memory at once. */
 const streamPageKeys = 1000
 const streamPageValues = 64
 

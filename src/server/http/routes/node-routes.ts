@@ -36,9 +36,7 @@ function respondWithHealth(
   )
 }
 
-/**
- * Leaves out the series of other buckets for a user that is limited to some, as the status does.
- */
+/** Leaves out the series of other buckets for a user that is limited to some, as the status does. */
 function withBuckets(metrics: string, buckets: readonly string[] | undefined): string {
   if (buckets === undefined) return metrics
   return metrics.replace(/^\w+\{bucket="([^"]*)".*\n/gm, (line, name: string) => (buckets.includes(name) ? line : ''))

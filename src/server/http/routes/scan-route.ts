@@ -20,8 +20,8 @@ import { type Route, readErrors, responding } from '../route.ts'
 import { findBucket } from './key-routes.ts'
 
 /**
- * The buffers of pages that were sent. A new one for each page would cause many major collections. But
- * a collection frees those that no scan uses.
+ * The buffers of pages that were sent. A new one for each page would cause many major collections.
+ * But a collection frees those that no scan uses.
  */
 const idle: WeakRef<ByteWriter>[] = []
 

@@ -238,8 +238,8 @@ const postToken: Route<{ readonly user?: string; readonly description?: string }
       checkMayIssue(request, caller, user)
       const { id, hash, secret } = createToken()
       const token = { id, user, description, createdAtMs: Math.floor(clock.epochMs()), hash }
-      // A user who is not an admin may have only `ownTokensMax` tokens, so that it cannot use up the
-      // store's limit on tokens.
+      // A user who is not an admin may have only `ownTokensMax` tokens, so that it cannot use up
+      // the store's limit on tokens.
       const isSelfService = !caller.may('admin')
       change(request, { type: 'createToken', token, isSelfService }, { ...describeToken(token), token: secret })
     }),

@@ -1,7 +1,4 @@
-/**
- * Declares the routes of single keys. Their handlers are in key-routes.ts, which the fast path also
- * calls.
- */
+/** Declares the routes of single keys. Their handlers are in key-routes.ts, which the fast path also calls. */
 
 import { type Route, readErrors, writeErrors } from '../route.ts'
 import { keyParameters } from '../schemas/query.ts'

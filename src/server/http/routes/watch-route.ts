@@ -25,9 +25,7 @@ import { text } from '../schemas/schemas.ts'
 import { findBucket } from './key-routes.ts'
 
 const eventsType = 'text/event-stream'
-/**
- * The watcher pauses when this many bytes wait for the client. Also the maximum size of one write.
- */
+/** The watcher pauses when this many bytes wait for the client. Also the maximum size of one write. */
 const unsentBytesMax = 16 * 1024
 
 export const watchRoute: Route = {
@@ -77,9 +75,7 @@ class WatchStream implements WatchConsumer, ResponseSource {
   #unsentBytes = 0
   /** How much of the first event in the queue is sent. */
   #sentBytes = 0
-  /**
-   * Whether a write is waiting for the scheduler, for the check of credentials, or for the client.
-   */
+  /** Whether a write is waiting for the scheduler, for the check of credentials, or for the client. */
   #isSending = false
   #isEnded = false
 
@@ -100,9 +96,7 @@ class WatchStream implements WatchConsumer, ResponseSource {
     else this.#connection = connection
   }
 
-  /**
-   * Returns an error if there is no memory for the event of a read. The read then counts as failed.
-   */
+  /** Returns an error if there is no memory for the event of a read. The read then counts as failed. */
   refusalOf(response: ReadResponse): SunwiseError | undefined {
     if (this.#httpContext.watchEvents.hasSpaceFor(response, this.#form, this.#user)) return undefined
     return new SunwiseError('OVERLOADED', slowClientsDetail)
@@ -168,9 +162,7 @@ class WatchStream implements WatchConsumer, ResponseSource {
     this.#httpContext.scheduler.defer(this.#connection, () => this.#flushIfAllowed())
   }
 
-  /**
-   * Checks the credentials before each write, because a stream can outlive its token or its role.
-   */
+  /** Checks the credentials before each write, because a stream can outlive its token or its role. */
   #flushIfAllowed(): void {
     this.#httpContext.credentials.verify(this.#authorization, this.#remoteAddress, (error, caller) => {
       if (this.#isEnded) return

@@ -1,7 +1,4 @@
-/**
- * JSON Schema fragments that several routes share. The fast path also loads this file, so it
- * imports no validator.
- */
+/** JSON Schema fragments that several routes share. The fast path also loads this file, so it imports no validator. */
 import { levelNames } from '../../../model/names.ts'
 
 /**

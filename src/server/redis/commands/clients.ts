@@ -1,7 +1,4 @@
-/**
- * Implements `CLIENT` and `ACL WHOAMI`, which name, describe and close the connections of one
- * thread.
- */
+/** Implements `CLIENT` and `ACL WHOAMI`, which name, describe and close the connections of one thread. */
 
 import { RedisLimits } from '../../../config.ts'
 import { integerOf, syntaxError } from '../../../model/redis/arguments.ts'
@@ -16,9 +13,7 @@ export function nameOf(text: string, what = 'Client names'): string {
   throw new Refusal(`ERR ${what} cannot have more than ${RedisLimits.nameBytesMax} bytes.`)
 }
 
-/**
- * Throws a Refusal unless the caller is an admin of the whole store, and not just of some buckets.
- */
+/** Throws a Refusal unless the caller is an admin of the whole store, and not just of some buckets. */
 export function checkStoreAdmin({ caller }: RedisClient, command: string): void {
   if (caller?.may('admin') === true) return
   throw new Refusal(

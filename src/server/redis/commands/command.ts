@@ -89,10 +89,7 @@ function infoOf({ name, command, subcommands }: Entry): Reply {
   ]
 }
 
-/**
- * Returns the name and the documentation. The syntax is one argument, which redis-cli shows as its
- * hint.
- */
+/** Returns the name and the documentation. The syntax is one argument, which redis-cli shows as its hint. */
 function docsOf({ name, command, subcommands }: Entry): Reply[] {
   const fields: Reply[] = [
     'summary',

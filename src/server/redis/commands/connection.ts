@@ -1,7 +1,4 @@
-/**
- * Implements the commands with which a client sets up, checks and closes its connection, such as
- * HELLO and PING.
- */
+/** Implements the commands with which a client sets up, checks and closes its connection, such as HELLO and PING. */
 
 import { SunwiseError } from '../../../base/errors.ts'
 import { integerOf, syntaxError, wrongArity } from '../../../model/redis/arguments.ts'

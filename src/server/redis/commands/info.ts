@@ -1,7 +1,4 @@
-/**
- * Implements `INFO`. It reports only the fields that clients and tools read, and that are
- * meaningful for Sunwise.
- */
+/** Implements `INFO`. It reports only the fields that clients and tools read, and that are meaningful for Sunwise. */
 
 import type { BucketSize } from '../../../cluster/status.ts'
 import { distinctNamesOf } from '../../../model/redis/arguments.ts'

@@ -99,10 +99,7 @@ function unsubscribe(name: string, kind: Kind, noun: string, summary: string): S
   return { ...forSubscribers, name, arity: -1, syntax: `[${noun} ...]`, summary, serve }
 }
 
-/**
- * Matching patterns takes longer for a longer channel name. Beyond this length, a PUBLISH counts as
- * heavy work.
- */
+/** Matching patterns takes longer for a longer channel name. Beyond this length, a PUBLISH counts as heavy work. */
 const lightChannelBytesMax = RedisLimits.channelBytesMax / 8
 
 const messageBytesOf = ([, channel, message]: Args): number => channel!.length + message!.length
@@ -166,10 +163,7 @@ function countPatterns(client: RedisClient): Promise<Reply> {
   return withNames(client, Kind.pattern, '', (patterns) => patterns.size)
 }
 
-/**
- * Collects the subscribed names with a prefix. That is heavy work, because each thread looks at all
- * its names.
- */
+/** Collects the subscribed names with a prefix. That is heavy work, because each thread looks at all its names. */
 function withNames(
   client: RedisClient,
   kind: Kind,

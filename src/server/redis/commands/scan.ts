@@ -122,8 +122,8 @@ async function search(
     for (;;) {
       const matches = await collect(client, wanted, isEnough, reserve)
       if (matches !== undefined) return matches
-      // Searches that kept their matches could wait for each other forever. So this one starts over,
-      // with much more memory.
+      // Searches that kept their matches could wait for each other forever. So this one starts
+      // over, with much more memory.
       memory.release()
       const bytes = Math.min(8 * wantedBytes, RedisLimits.replyBytesMax)
       await responseQueue.reserve(user, () => reserve(bytes), untilMs - clock.monotonicMs(), client.closed)

@@ -49,10 +49,7 @@ async function fetchScripts(client: RedisClient, commands: readonly Args[]): Pro
     await heavyWork.run(client, () => scriptCache.fetch(user, sha, holder))
 }
 
-/**
- * Finds a cache that has each script. Every thread looks up each SHA-1, so a long list counts as
- * heavy work.
- */
+/** Finds a cache that has each script. Every thread looks up each SHA-1, so a long list counts as heavy work. */
 function locate(client: RedisClient, shas: readonly string[]): Promise<ReadonlyMap<string, string>> {
   const { scriptCache, heavyWork } = client.server
   const ask = () => scriptCache.locate(userOf(client), shas)
@@ -127,10 +124,7 @@ async function runJob(
   })
 }
 
-/**
- * For each connection, a promise that resolves when the messages of its earlier scripts are
- * published.
- */
+/** For each connection, a promise that resolves when the messages of its earlier scripts are published. */
 const published = new WeakMap<RedisClient, Promise<void>>()
 
 /**
@@ -176,10 +170,7 @@ async function evaluate(client: RedisClient, args: Args): Promise<Reply> {
 
 export const isScriptCall = ({ command }: CommandCall): boolean => 'serve' in command && command.serve === evaluate
 
-/**
- * Runs the scripts and data commands of a transaction, which have keys of one slot. Returns their
- * replies.
- */
+/** Runs the scripts and data commands of a transaction, which have keys of one slot. Returns their replies. */
 export async function runWithScripts(
   client: RedisClient,
   calls: readonly CommandCall[],

@@ -1,7 +1,4 @@
-/**
- * Implements the commands about the server and whole databases, such as CONFIG GET, FLUSHDB and
- * WAIT.
- */
+/** Implements the commands about the server and whole databases, such as CONFIG GET, FLUSHDB and WAIT. */
 
 import { SunwiseError, withOutcome } from '../../../base/errors.ts'
 import { Limits, RedisLimits } from '../../../config.ts'

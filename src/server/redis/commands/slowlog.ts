@@ -1,6 +1,4 @@
-/**
- * Implements SLOWLOG with the node's log of slow requests, which has all its threads and protocols.
- */
+/** Implements SLOWLOG with the node's log of slow requests, which has all its threads and protocols. */
 
 import { integerOf, wrongArity } from '../../../model/redis/arguments.ts'
 import type { Args } from '../../../model/redis/command.ts'

@@ -57,8 +57,8 @@ export function endTransaction(client: RedisClient): void {
 }
 
 /**
- * Keeps the memory for which the connection has waited before it took the command. Returns a refusal if
- * the transaction would be too large.
+ * Keeps the memory for which the connection has waited before it took the command. Returns a
+ * refusal if the transaction would be too large.
  */
 function reserve({ user = '', bodyMemory }: RedisClient, transaction: Transaction, bytes: number): Refusal | undefined {
   if (transaction.bytes + bytes > RedisLimits.requestBytesMax) {
@@ -103,10 +103,7 @@ function isOutsideSequence(call: CommandCall, hasScripts: boolean): boolean {
   return group === 'generic' || group === 'server' || (group === 'scripting' && hasScripts)
 }
 
-/**
- * Returns the start of an error message if the transaction cannot be atomic, and otherwise
- * undefined.
- */
+/** Returns the start of an error message if the transaction cannot be atomic, and otherwise undefined. */
 function whyNotAtomic(
   client: RedisClient,
   calls: readonly CommandCall[],
@@ -155,8 +152,8 @@ async function exec(client: RedisClient): Promise<Reply> {
     if (transaction.isSpoiled) throw new Refusal('EXECABORT Transaction discarded because of previous errors.')
     return await runQueued(client, transaction.queued, transaction.watched)
   } catch (thrown) {
-    // A watched key has changed, which Redis reports with a null reply. A hedged SET NX has the same
-    // code, but may still apply.
+    // A watched key has changed, which Redis reports with a null reply. A hedged SET NX has the
+    // same code, but may still apply.
     const error = thrown instanceof StoreRefusal ? thrown.error : undefined
     if (error?.code === 'PRECONDITION_FAILED' && error.outcome === 'none') return nullArray
     throw thrown

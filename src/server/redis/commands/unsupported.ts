@@ -40,10 +40,7 @@ const featuresByName = new Map(
   Object.entries(unsupportedCommands).flatMap(([feature, names]) => names.map((name) => [name, feature] as const)),
 )
 
-/**
- * Returns the refusal of a command that is not in the table, if Redis has it. The names are in
- * lower case.
- */
+/** Returns the refusal of a command that is not in the table, if Redis has it. The names are in lower case. */
 export function unsupportedRefusalOf(name: string, subcommand: string | undefined): Refusal | undefined {
   const known = featuresByName.has(name) ? name : `${name}|${subcommand}`
   const feature = featuresByName.get(known)

@@ -28,10 +28,7 @@ const bufferOf = (text: string): Buffer => Buffer.from(text, 'latin1')
 const wrapperBytes = bufferOf(wrapper)
 const malformed = new Refusal('ERR The script has run, but its reply is malformed')
 
-/**
- * An engine must serve only one user in one bucket, because its memory may keep data of earlier
- * scripts.
- */
+/** An engine must serve only one user in one bucket, because its memory may keep data of earlier scripts. */
 export class Engine {
   readonly #sandbox = new Sandbox()
 

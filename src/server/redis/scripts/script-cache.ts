@@ -86,10 +86,7 @@ export class ScriptCache {
     return holders
   }
 
-  /**
-   * Fetches a script from the cache that `locate` found. Does nothing if that cache has evicted it
-   * since.
-   */
+  /** Fetches a script from the cache that `locate` found. Does nothing if that cache has evicted it since. */
   async fetch(user: string, sha: string, holder: string): Promise<void> {
     if (this.find(user, sha) !== undefined) return
     for (const text of await this.#send('fetch', user, [sha, holder])) this.add(user, scriptOf(text))

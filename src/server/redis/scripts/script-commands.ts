@@ -31,10 +31,7 @@ const writeProblems = {
   forbidden: "NOPERM The user executing the script lacks the role write, and can't run this command",
 }
 
-/**
- * Thrown to abort a script that needs keys which were not read. The script then runs again with
- * them.
- */
+/** Thrown to abort a script that needs keys which were not read. The script then runs again with them. */
 export class MissingKeys {
   readonly keys: readonly string[]
 

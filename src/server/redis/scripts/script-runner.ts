@@ -36,23 +36,15 @@ import { quoted } from './script.ts'
 import { ScriptPool } from './script-pool.ts'
 import type { Job, Missing, ScriptJobResult, TaskResult } from './task.ts'
 
-/**
- * Maximum number of groups that one serving thread runs at a time. Each holds a copy of its keys.
- */
+/** Maximum number of groups that one serving thread runs at a time. Each holds a copy of its keys. */
 const scriptSlotsMax = 64
 
 export type Submission = {
   readonly user: string
   readonly database: number
-  /**
-   * Submissions with the same user, database and queue run in order. They have keys of the same
-   * slot.
-   */
+  /** Submissions with the same user, database and queue run in order. They have keys of the same slot. */
   readonly queue: string
-  /**
-   * Returns the bucket, and creates it if the job may write. A job that only reads may find no
-   * bucket.
-   */
+  /** Returns the bucket, and creates it if the job may write. A job that only reads may find no bucket. */
   readonly bucketOf: () => Promise<ResolvedBucket | undefined>
   readonly job: Job
   /** The declared and the watched keys. Each is named once. */
@@ -66,10 +58,7 @@ export type Submission = {
 
 type Waiting = Submission & {
   readonly deadlineMs: number
-  /**
-   * Whether the job gets a group to itself. Set after its group was refused, perhaps because of
-   * another job.
-   */
+  /** Whether the job gets a group to itself. Set after its group was refused, perhaps because of another job. */
   runsAlone: boolean
   /** The undeclared keys that the job needed in its latest run. */
   undeclared: readonly string[]
@@ -132,9 +121,7 @@ export class ScriptRunner {
     return promise
   }
 
-  /**
-   * Runs the groups of a queue. The jobs that have not ended after their group stay at its front.
-   */
+  /** Runs the groups of a queue. The jobs that have not ended after their group stay at its front. */
   async #drain(user: string, name: string): Promise<void> {
     for (let queue = this.#queues.get(name)!; queue.length > 0; this.#queues.set(name, queue)) {
       await this.#groups.run(user, () => this.#runNext(queue))
@@ -266,10 +253,7 @@ export class ScriptRunner {
     return copy
   }
 
-  /**
-   * Runs the jobs on the copy. Returns undefined if one of them has failed, and the others must run
-   * again.
-   */
+  /** Runs the jobs on the copy. Returns undefined if one of them has failed, and the others must run again. */
   async #compute(
     group: readonly Waiting[],
     bucket: ResolvedBucket | undefined,
@@ -311,9 +295,7 @@ export class ScriptRunner {
   }
 }
 
-/**
- * Returns the first jobs of a queue, as many as fit into one transaction together with `otherKeys`.
- */
+/** Returns the first jobs of a queue, as many as fit into one transaction together with `otherKeys`. */
 function groupOf(queue: readonly Waiting[], otherKeys: readonly string[]): readonly Waiting[] {
   const first = queue[0]
   const keys = new Set(otherKeys)
@@ -329,9 +311,7 @@ function groupOf(queue: readonly Waiting[], otherKeys: readonly string[]): reado
   return queue.slice(0, count)
 }
 
-/**
- * Returns all undeclared keys that a job needs. Fails the job if one transaction cannot have them.
- */
+/** Returns all undeclared keys that a job needs. Fails the job if one transaction cannot have them. */
 function withMissingKeys(job: Waiting, undeclared: readonly string[], { missing }: Missing): string[] | undefined {
   const keys = new Set([...job.keys, ...undeclared])
   for (const key of missing) {
@@ -368,10 +348,7 @@ function finish(group: readonly Waiting[], results: readonly ScriptJobResult[]):
   }
 }
 
-/**
- * Returns the operation that stores the change of a key, if any, on condition that the key is as it
- * was read.
- */
+/** Returns the operation that stores the change of a key, if any, on condition that the key is as it was read. */
 function commitOf(key: string, etag: ETag | undefined, changes: TaskResult['changes']): TransactOperation {
   const condition: { ifMatch?: ETag[]; ifNoneMatch?: '*' } =
     etag === undefined ? { ifNoneMatch: '*' } : { ifMatch: [etag] }
@@ -383,9 +360,7 @@ function commitOf(key: string, etag: ETag | undefined, changes: TaskResult['chan
   return { op: 'put', key: toBytes(key), value, options: { ...condition, ...expiry, contentType } }
 }
 
-/**
- * Handles a failed commit. After a conflict on an ETag, the jobs stay in their queue and run again.
- */
+/** Handles a failed commit. After a conflict on an ETag, the jobs stay in their queue and run again. */
 function failCommit(group: readonly Waiting[], error: SunwiseError): void {
   if (error.code !== 'PRECONDITION_FAILED' || error.outcome !== 'none') failGroup(group, error)
 }

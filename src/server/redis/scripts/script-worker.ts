@@ -27,10 +27,7 @@ const outputBytesMax = 1024 * 1024
 const seedsMax = 0x4000_0000
 const outOfMemory = 'ERR The script ran out of memory or stack, and changed nothing'
 
-/**
- * Creating an engine takes as long as running 30 scripts, so a thread caches a few engines with
- * small heaps.
- */
+/** Creating an engine takes as long as running 30 scripts, so a thread caches a few engines with small heaps. */
 const enginesMax = 8
 const engineBytesMax = 2 * 1024 * 1024
 

@@ -1,7 +1,4 @@
-/**
- * Parses a Lua script as a client has sent it: computes its SHA-1, and reads the flags in its
- * shebang line.
- */
+/** Parses a Lua script as a client has sent it: computes its SHA-1, and reads the flags in its shebang line. */
 import { hash } from 'node:crypto'
 import { RedisLimits } from '../../../config.ts'
 import { Refusal } from '../../../model/redis/reply.ts'

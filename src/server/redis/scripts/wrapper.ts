@@ -8,9 +8,7 @@
  * not compile.
  */
 
-/**
- * Runs the wrapper, which is the last argument, under a name that differs from that of the script.
- */
+/** Runs the wrapper, which is the last argument, under a name that differs from that of the script. */
 export const bootstrap = "return loadstring(table.remove(ARGV), '=wrapper')()"
 
 /**

@@ -11,10 +11,7 @@ import { decodeLogged, type LogReading, readLog, StoreFixture } from '../../../s
 import { fc } from '../../../support/property.ts'
 import { scale } from '../../../tier.ts'
 
-/**
- * One group of an undamaged log. It is parsed as log-group.ts describes it, without the code under
- * test.
- */
+/** One group of an undamaged log. It is parsed as log-group.ts describes it, without the code under test. */
 type Group = {
   readonly path: string
   readonly sequence: number
@@ -122,10 +119,7 @@ function assertCorrupt(reading: LogReading, path: string, offset: number, what: 
   assert.ok(reading.error.message.includes(`"${path}"`) && reading.error.message.includes(`byte ${offset}`), what)
 }
 
-/**
- * Checks the result of damage to exactly one group: corruption if it was synced, otherwise the log
- * ends there.
- */
+/** Checks the result of damage to exactly one group: corruption if it was synced, otherwise the log ends there. */
 function assertVerdict(reading: LogReading, sample: Sample, damaged: Group, what: string): void {
   const rest = sample.groups.filter((group) => group !== damaged)
   if (isBefore({ sequence: damaged.sequence, bytes: damaged.start }, syncedOf(rest))) {
@@ -435,9 +429,7 @@ for (const { files, recycled } of [
   })
 }
 
-/**
- * Returns a log and its files by sequence. Writes are synced until segment `syncedUntil` begins.
- */
+/** Returns a log and its files by sequence. Writes are synced until segment `syncedUntil` begins. */
 function partlySyncedLog({ segments, syncedUntil }: { segments: number; syncedUntil: number }): {
   disk: SimDisk
   paths: Map<number, string>

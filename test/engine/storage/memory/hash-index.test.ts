@@ -119,10 +119,7 @@ class Fixture {
     return this.reader.readRecord(partition, hash, 1, keyBytes, 0, keyBytes.length, this.#copy)
   }
 
-  /**
-   * Checks that the shard thread and readers find every entry, and that a walk visits each entry
-   * once.
-   */
+  /** Checks that the shard thread and readers find every entry, and that a walk visits each entry once. */
   check(): void {
     assert.equal(this.index.entries, this.entries.size)
     const partitions = new Map<number, number>()

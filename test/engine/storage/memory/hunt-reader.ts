@@ -63,10 +63,7 @@ if (parentPort !== null) {
       hashes[key] = hash.low
       partitions[key] = partitionOfSlot(slotOfKey(name, 0, name.length))
     }
-    /**
-     * The newest version of each key that this thread has read. Later reads must not return an
-     * older one.
-     */
+    /** The newest version of each key that this thread has read. Later reads must not return an older one. */
     const seen = new Int32Array(keys)
     const buffer = new ArrayBuffer(valueBytesMax + 512)
     const u8 = new Uint8Array(buffer)

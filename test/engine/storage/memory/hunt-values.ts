@@ -53,9 +53,7 @@ export function isDeletion(key: number, version: number): boolean {
   return version === 0 || (isTransient(key) && version % deletionPeriod === 0)
 }
 
-/**
- * Returns the last version up to `version` that leaves the key absent. 0: before its first write.
- */
+/** Returns the last version up to `version` that leaves the key absent. 0: before its first write. */
 export function lastDeletion(key: number, version: number): number {
   return isTransient(key) ? version - (version % deletionPeriod) : 0
 }

@@ -1,6 +1,4 @@
-/**
- * Creates the reader that a hunt tests, with delays at its race windows or with a deliberate bug.
- */
+/** Creates the reader that a hunt tests, with delays at its race windows or with a deliberate bug. */
 import assert from 'node:assert/strict'
 import { MemtableReader } from '../../../../src/engine/storage/memory/memtable-reader.ts'
 import type { ShardMemory } from '../../../../src/engine/storage/shard-memory.ts'

@@ -20,10 +20,7 @@ type RecordVisit = (u8: Uint8Array, i32: Int32Array, at: number) => void
 const neverDrops = { nowMs: 0, graceMs: 0, dropsTombstones: false, isRetiredBucket: () => false } as const
 const noKey = new Uint8Array(0)
 
-/**
- * Visits the newest published record of every key of a partition, live or dead. Records in memory
- * come first.
- */
+/** Visits the newest published record of every key of a partition, live or dead. Records in memory come first. */
 export function visitPartition(
   { arena, index, tables }: ShardStore,
   hashSeed: { readonly low: number; readonly high: number },

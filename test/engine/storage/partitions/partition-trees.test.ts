@@ -142,9 +142,7 @@ class Run {
     this.goOn()
   }
 
-  /**
-   * Sends a write without waiting for earlier ones. The store decides when to publish their groups.
-   */
+  /** Sends a write without waiting for earlier ones. The store decides when to publish their groups. */
   write(): void {
     const { random, clock } = this
     const kind = random.below(10)
@@ -203,9 +201,7 @@ class Run {
       if (!tree.growStable(store.partitions.trees.stableOf(this.partition))) pass.restart()
   }
 
-  /**
-   * Requests a tree, as a replica does to compare data. The tree is cached, or built during writes.
-   */
+  /** Requests a tree, as a replica does to compare data. The tree is cached, or built during writes. */
   query(): void {
     const responded = (error: SunwiseError | undefined): void => {
       assert.equal(error, undefined)

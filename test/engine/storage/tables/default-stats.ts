@@ -1,8 +1,6 @@
 import type { TableStats } from '../../../../src/engine/storage/tables/table-stats.ts'
 
-/**
- * Stats of a complete table without deletions, expiry or dead data. Tests override what they need.
- */
+/** Stats of a complete table without deletions, expiry or dead data. Tests override what they need. */
 export const defaultStats = {
   tombstones: 0,
   retainedTombstones: 0,

@@ -148,10 +148,7 @@ class DamageRun {
     this.disk.flipBit(path, Math.floor(this.disk.contentsOf(path).length * part), 2)
   }
 
-  /**
-   * Reads every key and returns those that fail with TABLE_CORRUPT. All others must return their
-   * latest value.
-   */
+  /** Reads every key and returns those that fail with TABLE_CORRUPT. All others must return their latest value. */
   readAll(): string[] {
     const damaged: string[] = []
     for (const [name, value] of this.values) {

@@ -7,8 +7,8 @@
  * flushes, compactions, starts, and the removal of log segments and tables.
  *
  * By default, each test tries an evenly spread sample of the calls. SUNWISE_TEST_SEED selects the
- * sample and SUNWISE_TEST_SCALE its size. `node test/engine/storage/tables/table-sweep.ts` crashes at
- * every call and every commit.
+ * sample and SUNWISE_TEST_SCALE its size. `node test/engine/storage/tables/table-sweep.ts` crashes
+ * at every call and every commit.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

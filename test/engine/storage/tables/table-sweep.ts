@@ -18,10 +18,7 @@ import { type CrashPoint, crashAt, tableWorkload } from '../workload/storage-wor
 const project = join(import.meta.dirname, '..', '..', '..', '..')
 const sayEvery = 100
 
-/**
- * Runs in a worker thread. Crashes a node at each place received and responds with the error, if
- * any.
- */
+/** Runs in a worker thread. Crashes a node at each place received and responds with the error, if any. */
 function work(): void {
   parentPort!.on('message', (point: CrashPoint) => {
     let wrong: string | undefined

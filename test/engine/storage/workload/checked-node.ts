@@ -1,7 +1,7 @@
 /**
- * A node on a simulated disk and catalog that can stop, crash and restart. Every response is checked
- * against the model (key-model.ts), and every start reads all keys. Any error that the options do
- * not name fails the test. A planned crash throws `SimCrash`: call `crash` to continue.
+ * A node on a simulated disk and catalog that can stop, crash and restart. Every response is
+ * checked against the model (key-model.ts), and every start reads all keys. Any error that the
+ * options do not name fails the test. A planned crash throws `SimCrash`: call `crash` to continue.
  */
 import assert from 'node:assert/strict'
 import type { ErrorCode } from '../../../../src/base/errors.ts'

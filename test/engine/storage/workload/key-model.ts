@@ -2,8 +2,9 @@
  * The model of one key: the states that its writes lead to, in order.
  *
  * A running node shows the last acknowledged state, or that of a pending write. After a stop or a
- * kill, it may also show a later write whose outcome was unknown. After a power cut, it may show any
- * state since the last one that was acknowledged or read as durable. It never shows a refused write.
+ * kill, it may also show a later write whose outcome was unknown. After a power cut, it may show
+ * any state since the last one that was acknowledged or read as durable. It never shows a refused
+ * write.
  */
 import assert from 'node:assert/strict'
 import { isDeepStrictEqual } from 'node:util'

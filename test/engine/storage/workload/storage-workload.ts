@@ -1,6 +1,6 @@
 /**
- * Random requests to a checked node. Small segments and a small budget keep recycling active. A test
- * chooses the faults in one of two ways:
+ * Random requests to a checked node. Small segments and a small budget keep recycling active. A
+ * test chooses the faults in one of two ways:
  *
  * - `runWithRandomFaults` draws stops, kills, power cuts, errors of jobs and a full disk.
  * - `run` follows a short script, which makes the same disk calls for the same seed. So a test can

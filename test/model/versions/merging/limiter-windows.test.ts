@@ -1,6 +1,7 @@
 /**
- * Two sites count on one key, and send its expiry as a command of its own. Their states arrive late, so
- * windows end and begin before the other site knows. In Redis such a counter always expires.
+ * Two sites count on one key, and send its expiry as a command of its own. Their states arrive
+ * late, so windows end and begin before the other site knows. In Redis such a counter always
+ * expires.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

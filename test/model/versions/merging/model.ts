@@ -1,7 +1,7 @@
 /**
- * The replicas of one key of a merging bucket, beside a model that forgets nothing. Writes are hedged and
- * repeated, records arrive in any order, and replicas forget and purge as soon as the horizon allows.
- * After every step, each replica must show what the model says.
+ * The replicas of one key of a merging bucket, beside a model that forgets nothing. Writes are
+ * hedged and repeated, records arrive in any order, and replicas forget and purge as soon as the
+ * horizon allows. After every step, each replica must show what the model says.
  *
  * A receiver's bundles have several edits. The key has space for the writes of only a few clients.
  */
@@ -332,8 +332,9 @@ export class KeyModel {
   }
 
   /**
-   * An increment must be shown if a replica has extended the key while it showed that increment. Only a later
-   * expiry can end it earlier, and not one from a replica where the increment had already expired.
+   * An increment must be shown if a replica has extended the key while it showed that increment.
+   * Only a later expiry can end it earlier, and not one from a replica where the increment had
+   * already expired.
    */
   #checkKeptAlive(replica: Replica): void {
     const { history } = replica

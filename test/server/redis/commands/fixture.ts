@@ -5,8 +5,8 @@ import type { ServerOptions } from '../../../../src/node/server.ts'
 import { type Resp, RespClient, startRedisServer } from '../../../support/redis.ts'
 
 /**
- * Returns a function that connects to a node until the test ends. The tests of a file share that node.
- * The first of them starts it, so a tier that runs none of them does not pay for it.
+ * Returns a function that connects to a node until the test ends. The tests of a file share that
+ * node. The first of them starts it, so a tier that runs none of them does not pay for it.
  */
 export function useServer(options: Partial<ServerOptions> = {}): (t: TestContext) => Promise<RespClient> {
   let server: ReturnType<typeof startRedisServer> | undefined

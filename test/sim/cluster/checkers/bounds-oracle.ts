@@ -1,7 +1,8 @@
 /**
- * Checks the claim of src/model/versions/dot-bounds.ts: if bounds agree, the replica that did not read had the
- * record that was read. Whenever a replica gives bounds, the oracle reads its record, past all caches.
- * Messages may be late, so it compares all bounds that were ever given for a key, even if they never met.
+ * Checks the claim of src/model/versions/dot-bounds.ts: if bounds agree, the replica that did not
+ * read had the record that was read. Whenever a replica gives bounds, the oracle reads its record,
+ * past all caches. Messages may be late, so it compares all bounds that were ever given for a key,
+ * even if they never met.
  */
 import { SunwiseError } from '../../../../src/base/errors.ts'
 import type { ThreadReads } from '../../../../src/cluster/replica/thread-reads.ts'

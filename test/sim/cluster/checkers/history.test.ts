@@ -1,7 +1,4 @@
-/**
- * The checker of simulated clusters: it finds each broken guarantee, and accepts all that may
- * happen.
- */
+/** The checker of simulated clusters: it finds each broken guarantee, and accepts all that may happen. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type Clocks, type Context, History, type Observation, type Space, type WriteRecord } from './history.ts'

@@ -23,8 +23,9 @@
  *   siblings       values of two blind writes, or two values with `lww`
  *   twice          one value is shown twice
  *
- * The number of replicas of a write or read comes from its receipt, so receipts are checked, too. With
- * several sites, the numbers are per site, and two requests have a replica in common only within one.
+ * The number of replicas of a write or read comes from its receipt, so receipts are checked, too.
+ * With several sites, the numbers are per site, and two requests have a replica in common only
+ * within one.
  *
  * One write can have several versions: two passes, duplicates from two replicas, or two attempts.
  * A client that saw only one of them does not replace the others. So a value counts as replaced
@@ -109,10 +110,7 @@ export type Observation = Viewpoint & {
   readonly key: string
   readonly shown: readonly number[] | 'present'
   readonly endedMs: number
-  /**
-   * Whether it repaired the replicas, as reads do and lists do not. Later observations must then
-   * agree with it.
-   */
+  /** Whether it repaired the replicas, as reads do and lists do not. Later observations must then agree with it. */
   readonly isRead: boolean
   /** The replicas that were inspected, if no client made this observation. */
   readonly replicas?: string

@@ -1,6 +1,7 @@
 /**
  * The fault `slowDisk` changes what reads cost on a node (disk-reads.ts). Builds of hash trees,
- * listings of leaves and exchanges then outlast their timeouts, while writes and other faults go on.
+ * listings of leaves and exchanges then outlast their timeouts, while writes and other faults go
+ * on.
  *
  * Clients of most runs write too little to fill the memory of a node. So this fault also writes
  * ballast to their partitions, which pushes their keys into tables.

@@ -1,7 +1,8 @@
 /**
- * The fault `upgrade` restarts nodes with the next release, rolls some back, and keeps asking for the
- * new cluster version, while other faults go on. The next release has no new formats here: the
- * simulator tests that nodes agree on when they may use them. test/process/operations/upgrade.test.ts has formats.
+ * The fault `upgrade` restarts nodes with the next release, rolls some back, and keeps asking for
+ * the new cluster version, while other faults go on. The next release has no new formats here: the
+ * simulator tests that nodes agree on when they may use them.
+ * test/process/operations/upgrade.test.ts has formats.
  */
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { upgradeCluster } from '../../../../src/cluster/cluster-upgrade.ts'

@@ -1,7 +1,7 @@
 /**
- * Simulated nodes that start with empty directories, and found, join and leave a cluster as real ones
- * do. The caller is their operator and their client. The cluster has few partitions, so that a join is
- * cheap. After each event it checks what must always hold.
+ * Simulated nodes that start with empty directories, and found, join and leave a cluster as real
+ * ones do. The caller is their operator and their client. The cluster has few partitions, so that a
+ * join is cheap. After each event it checks what must always hold.
  */
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../../../src/base/errors.ts'

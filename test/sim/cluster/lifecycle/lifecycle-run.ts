@@ -1,7 +1,8 @@
 /**
  * One run of a story, such as "a node joins", while a client writes and reads. Faults strike right
- * after the steps of the nodes: a change of state, the start or the end of a save, or a message. Each
- * fault ends by itself. The story must then end too, and every acknowledged write must be there.
+ * after the steps of the nodes: a change of state, the start or the end of a save, or a message.
+ * Each fault ends by itself. The story must then end too, and every acknowledged write must be
+ * there.
  */
 import assert from 'node:assert/strict'
 import type { MemberIntent } from '../../../../src/cluster/admin-requests.ts'

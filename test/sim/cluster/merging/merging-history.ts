@@ -1,15 +1,15 @@
 /**
- * Checks what the clients of a merging bucket have seen. Increment number i of a field adds 4^i, so the
- * digits of a total show how often each one has counted. Each put has a value of its own.
+ * Checks what the clients of a merging bucket have seen. Increment number i of a field adds 4^i, so
+ * the digits of a total show how often each one has counted. Each put has a value of its own.
  *
  *   once        no increment counts twice, and none that has not begun or was refused
  *   kept        an acknowledged increment or put stays, unless a removal may have seen it
  *   removed     what a removal must have seen does not come back
  *   decided     SET NX wins only on an absent key, and loses only to a value that later reads find
  *
- * "May have seen" follows the messages: a delete cannot remove what was written beyond a cut. The copy
- * of a hedged or failed removal can arrive at any later time, so the clocks limit it instead: it spares
- * the writes that began after its attempt had ended (docs/guides/merging-buckets.md).
+ * "May have seen" follows the messages: a delete cannot remove what was written beyond a cut. The
+ * copy of a hedged or failed removal can arrive at any later time, so the clocks limit it instead:
+ * it spares the writes that began after its attempt had ended (docs/guides/merging-buckets.md).
  */
 import { type Clocks, HistoryViolation, roundingMs } from '../checkers/history.ts'
 

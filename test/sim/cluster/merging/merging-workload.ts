@@ -26,8 +26,8 @@ import type { SimNode } from '../sim-node.ts'
 import { MergingHistory, type MergingWrite } from './merging-history.ts'
 
 /**
- * A `counter` is only incremented, a `reset` is also deleted, and a `window` expires. A `map` has counters
- * that are removed, and `fields` has values that are put and removed.
+ * A `counter` is only incremented, a `reset` is also deleted, and a `window` expires. A `map` has
+ * counters that are removed, and `fields` has values that are put and removed.
  */
 const kinds = ['counter', 'counter', 'reset', 'window', 'map', 'fields'] as const
 export const mergingKeys = kinds.map((kind, index) => `{tag${index % 2}}${kind}${index}`)

@@ -1,7 +1,4 @@
-/**
- * Damaged tables in a cluster: other replicas restore the lost data, and missing data never counts
- * as deleted.
- */
+/** Damaged tables in a cluster: other replicas restore the lost data, and missing data never counts as deleted. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { CompareVerb } from '../../../../src/engine/shard/command.ts'
@@ -88,9 +85,7 @@ function partitionOf(key: string): number {
 
 const tagOf = (key: string): string => key.slice(0, key.indexOf('}') + 1)
 
-/**
- * Lists all partitions of the keys from a node's own replica. Returns an error code if one failed.
- */
+/** Lists all partitions of the keys from a node's own replica. Returns an error code if one failed. */
 function listedBy({ sim }: SimClient, at: SimNode): string {
   let worst = ''
   for (const partition of new Set(keys.map(partitionOf))) {

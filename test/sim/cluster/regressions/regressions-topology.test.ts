@@ -643,8 +643,8 @@ const hasBucket = (node: SimNode, bucket: string): boolean =>
   node.node.topology!.buckets.some(({ name }) => name === bucket)
 
 test('Regression: reads of what is being decided. A change is visible only once it is decided (slow)', () => {
-  // Only one other voter accepted the change. That is not a majority, so no node shows it. A proposer
-  // that learns of it must complete it before its own change.
+  // Only one other voter accepted the change. That is not a majority, so no node shows it. A
+  // proposer that learns of it must complete it before its own change.
   for (const isHeard of [true, false]) {
     const { sim, first, others, watch, shown } = halfDecided(`minority ${isHeard}`, ['n1'], true)
     assert.equal(shown, 1, 'Two of five decide nothing')

@@ -18,9 +18,7 @@ import type { SimNode } from '../sim-node.ts'
 
 export type RepairCost = {
   readonly differing: number
-  /**
-   * Bytes of one round of exchanges without differences: every partition, compared from both sides.
-   */
+  /** Bytes of one round of exchanges without differences: every partition, compared from both sides. */
   readonly idleBytes: number
   /** Additional bytes of a round that repairs all differences. */
   readonly repairBytes: number

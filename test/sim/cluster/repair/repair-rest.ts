@@ -8,9 +8,9 @@ const restMs = 5000
 const stepMs = 500
 
 /**
- * Advances time until repair has rested for some seconds. In that time, each node must prove all its
- * replicas equal to those of the other nodes. No exchange may fail or find a difference, and no node
- * may read from its disk, except in the background.
+ * Advances time until repair has rested for some seconds. In that time, each node must prove all
+ * its replicas equal to those of the other nodes. No exchange may fail or find a difference, and no
+ * node may read from its disk, except in the background.
  */
 export function passUntilRepairRests(sim: ClusterSim, limitMs: number): void {
   const { events } = sim

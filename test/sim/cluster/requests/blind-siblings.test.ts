@@ -60,8 +60,8 @@ function putAsSingleNode(sim: ClusterSim, { node, clock }: SimNode, context: Uin
 }
 
 /**
- * Lets a single node store a value, and a joining node begin a blind write before it has that value.
- * The joining node dies before its second pass. Returns what the first node then shows.
+ * Lets a single node store a value, and a joining node begin a blind write before it has that
+ * value. The joining node dies before its second pass. Returns what the first node then shows.
  */
 function shownAfterFailedSecondPass(hasContext: boolean): string[] {
   const sim = new ClusterSim({ seed: 'grown', nodes: 2, members: 1, operations: 0, faults: [], keys: ['key'] })

@@ -92,9 +92,7 @@ test('Coordinator: a write retries until the nodes agree on the replicas of its 
   }
 })
 
-/**
- * Replaces 'before' by 'after' while the first replica is down. It restarts without the new value.
- */
+/** Replaces 'before' by 'after' while the first replica is down. It restarts without the new value. */
 function awayForAWrite(seed: string): { sim: ClusterSim; client: SimClient } {
   const { sim, client } = simCluster(seed, 3)
   const [first, second, third] = sim.replicasOf('key')

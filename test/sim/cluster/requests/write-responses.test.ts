@@ -1,6 +1,4 @@
-/**
- * Tests clients that continue from the responses of their own writes, without a read in between.
- */
+/** Tests clients that continue from the responses of their own writes, without a read in between. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ClusterSim } from '../cluster-sim.ts'

@@ -103,8 +103,9 @@ function replaceLeader({ sim, client, leader, second, third }: ReturnType<typeof
 }
 
 /**
- * Makes a cluster in which two replicas have 'stranded', and `next` has a rival with a later ballot. All
- * have the dot of 'stranded'. Calls `change`, and asserts that no read then returns the record that loses.
+ * Makes a cluster in which two replicas have 'stranded', and `next` has a rival with a later
+ * ballot. All have the dot of 'stranded'. Calls `change`, and asserts that no read then returns the
+ * record that loses.
  */
 function assertRivalIsSettled(seed: string, change: (next: SimNode, client: SimClient) => void): void {
   const cluster = withStranded(seed, undefined, options)

@@ -1,6 +1,7 @@
 /**
- * What Redis clients do in strong buckets. They use the same keys as the clients of strong-tasks.ts.
- * Each request is one command sequence, which the history records as a transaction.
+ * What Redis clients do in strong buckets. They use the same keys as the clients of
+ * strong-tasks.ts. Each request is one command sequence, which the history records as a
+ * transaction.
  */
 import { textOf } from '../../../../src/model/redis/binary-text.ts'
 import { encodeCommandSequence, repliesIn } from '../../../../src/model/redis/command-sequence.ts'

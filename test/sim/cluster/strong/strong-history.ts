@@ -1,6 +1,6 @@
 /**
- * Records the requests of clients to strong buckets, and has the linearizability checker judge them.
- * In the simulator, the history has every response that a node gave, even if the client had
+ * Records the requests of clients to strong buckets, and has the linearizability checker judge
+ * them. In the simulator, the history has every response that a node gave, even if the client had
  * stopped waiting.
  */
 import { checkLinearizable } from '../../../linearizability/checker.ts'

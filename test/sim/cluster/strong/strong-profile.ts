@@ -121,8 +121,8 @@ const clocksOneIn = 30
 /** In the last of this many rounds through the themes, some clients send Redis commands. */
 const redisOneIn = 3
 /**
- * In every other round, leadership returns so soon that it meets the next faults. Not where failovers
- * are timed: such quick changes lengthen them on purpose (src/buckets/strong/backoff.ts).
+ * In every other round, leadership returns so soon that it meets the next faults. Not where
+ * failovers are timed: such quick changes lengthen them on purpose (src/buckets/strong/backoff.ts).
  */
 const shortWaitMs = 300
 

@@ -60,9 +60,7 @@ function until({ sim }: SimClient, stage: Stage): void {
   )
 }
 
-/**
- * Runs sequential reads and writes, and checks that each read shows the last acknowledged write.
- */
+/** Runs sequential reads and writes, and checks that each read shows the last acknowledged write. */
 class Load {
   readonly #client: SimClient
   readonly #acked = new Map<string, string>()

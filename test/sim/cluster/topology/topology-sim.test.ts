@@ -1,7 +1,4 @@
-/**
- * Changes members under load and faults. Nodes must agree, data must move, all guarantees must
- * hold.
- */
+/** Changes members under load and faults. Nodes must agree, data must move, all guarantees must hold. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { cases, seed as firstSeed, seeds } from '../../../tier.ts'

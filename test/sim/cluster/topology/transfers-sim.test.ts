@@ -196,8 +196,8 @@ test('Transfers: a resync merges the tables with what the replica holds (slow)',
 })
 
 /**
- * Returns the duration of a transfer. Messages between the old members take `lagMs`: its first value
- * before the transfer, and its second one from the first chunk on.
+ * Returns the duration of a transfer. Messages between the old members take `lagMs`: its first
+ * value before the transfer, and its second one from the first chunk on.
  */
 function transferMs(lagMs: readonly [number, number], hasClients = true): number {
   const fixture = new Fixture('congestion', { ...slow, repairBytesPerSecond: 1_000_000 })

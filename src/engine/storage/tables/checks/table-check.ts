@@ -29,9 +29,7 @@ export type TableCheckOptions = StorageTools & {
   readonly tableId: TableId | undefined
   /** Reads the meta of a growing table. Default: the file has the meta. */
   readonly readMeta?: (() => Int32Array) | undefined
-  /**
-   * Called with the number of bytes read. It may wait, to slow the check down, or throw, to end it.
-   */
+  /** Called with the number of bytes read. It may wait, to slow the check down, or throw, to end it. */
   readonly throttle: (bytes: number) => void
   /** Where buffers come from. Default: new memory. */
   readonly memory?: BufferAllocator
@@ -62,9 +60,7 @@ export type TableCheckInput = {
   readonly bytesRead?: SharedCounter
 }
 
-/**
- * Runs the check as a job. The result lists the damage. @throws DISK_FAILED, or CLOSED if cancelled
- */
+/** Runs the check as a job. The result lists the damage. @throws DISK_FAILED, or CLOSED if cancelled */
 export function checkTableFile(input: TableCheckInput, world: JobWorld, tools: StorageTools): TableCheck {
   const { path, tableId, bytesRead, journalBytes = 0 } = input
   const { disk, memory } = world
@@ -78,9 +74,7 @@ export function checkTableFile(input: TableCheckInput, world: JobWorld, tools: S
   return withFile(disk, path, (file) => checkTable({ file, tableId, readMeta, ...tools, throttle, memory }))
 }
 
-/**
- * Checks a table. The result lists the damage. @throws DISK_FAILED, and the errors of `throttle`
- */
+/** Checks a table. The result lists the damage. @throws DISK_FAILED, and the errors of `throttle` */
 export function checkTable({ file, tableId, readMeta, crc32, codec, throttle, memory }: TableCheckOptions): TableCheck {
   const findings: { detail: string; firstPartition: number; endPartition: number }[] = []
   let meta: Int32Array

@@ -1,7 +1,7 @@
 /**
  * Measures how far compaction is behind, so that a shard can slow its writers down before reads get
- * slow or the disk fills up. For example, with the defaults a partition with 8 runs has no debt, one
- * with 15 has a debt of 0.5, and at 22 writers must wait.
+ * slow or the disk fills up. For example, with the defaults a partition with 8 runs has no debt,
+ * one with 15 has a debt of 0.5, and at 22 writers must wait.
  */
 
 import { partitionsOf } from '../partition-range.ts'
@@ -46,8 +46,8 @@ export function debt(
  * data. It is 0 where `dead` compactions begin, and 1 at `excessShareMax`. So compactions
  * speed up with the bytes written, in a store of any size.
  *
- * A table counts with at most its own size: deletes do not fill the disk, so slowing them down would
- * not help.
+ * A table counts with at most its own size: deletes do not fill the disk, so slowing them down
+ * would not help.
  */
 function spaceDebt(
   rows: TableManifest,

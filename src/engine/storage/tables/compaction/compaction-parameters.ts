@@ -15,9 +15,7 @@ export type CompactionParameters = {
   readonly deadShareMax: number
   /** Replaces `deadShareMax` while the shard is idle. */
   readonly idleDeadShareMax: number
-  /**
-   * While idle, newer runs are compacted with the next one once they reach this share of its size.
-   */
+  /** While idle, newer runs are compacted with the next one once they reach this share of its size. */
   readonly idleYoungShare: number
   /** Scales these thresholds for neighbours, so they join a compaction sooner. */
   readonly joinShare: number

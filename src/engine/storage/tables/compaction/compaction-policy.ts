@@ -1,6 +1,7 @@
 /**
  * Decides which runs of which partitions to compact next. A pure function of the table rows, their
- * stats and a little state. A **run** is one row in the stack of a partition (../table-manifest.ts).
+ * stats and a little state. A **run** is one row in the stack of a partition
+ * (../table-manifest.ts).
  *
  * Young runs are tiered and the oldest is levelled (lazy levelling: Dayan, Idreos, "Dostoevsky",
  * SIGMOD 2018), without a configured fan-out. The policy bounds the cost of a read: the number of
@@ -12,9 +13,9 @@
  * to K. Include older runs as long as that does not raise the level of the result. The level of a
  * run is the number of compactions that its most compacted byte went through.
  *
- * For example, K is 3, and a flush leaves runs of the levels 0, 0, 0, 2, newest first. Compacting the
- * first two is enough, and gives a run of level 1. The third joins them, because the result still has
- * level 1. The fourth would raise it to 3, so it stays. The stack is then 1, 2.
+ * For example, K is 3, and a flush leaves runs of the levels 0, 0, 0, 2, newest first. Compacting
+ * the first two is enough, and gives a run of level 1. The third joins them, because the result
+ * still has level 1. The fourth would raise it to 3, so it stays. The stack is then 1, 2.
  *
  * Each partition needs at most one of these compactions, the first that applies:
  *
@@ -35,17 +36,19 @@
  *              does the rewrite of an abandoned growing table (growing-tables.ts).
  *
  * The most urgent partition goes first, together with neighbours that need the same compaction, up
- * to `sliceBytesMax` of input. These partitions are a **slice**. A large compaction is therefore many
- * small atomic ones. An urgent compaction can run between them, and a crash loses one slice at most.
+ * to `sliceBytesMax` of input. These partitions are a **slice**. A large compaction is therefore
+ * many small atomic ones. An urgent compaction can run between them, and a crash loses one slice at
+ * most.
  *
  * Sizes and dead bytes are estimated for a **span**: adjacent partitions that have the same stack.
- * In a small partition they vary by chance. If each partition decided alone, some would be compacted
- * and their neighbours not, and every round would cut the tables into smaller ones. A small `dead`
- * or `settle` compaction also takes its neighbours along, up to `sliceBytesMin`, so spans grow together.
+ * In a small partition they vary by chance. If each partition decided alone, some would be
+ * compacted and their neighbours not, and every round would cut the tables into smaller ones. A
+ * small `dead` or `settle` compaction also takes its neighbours along, up to `sliceBytesMin`, so
+ * spans grow together.
  *
- * Tables also cover partitions in which they have no record, such as those of other nodes. Estimates
- * for such a partition are made from its neighbours, and mean nothing. So it starts no `dead` or
- * `settle` compaction, and it joins the compactions of its neighbours.
+ * Tables also cover partitions in which they have no record, such as those of other nodes.
+ * Estimates for such a partition are made from its neighbours, and mean nothing. So it starts no
+ * `dead` or `settle` compaction, and it joins the compactions of its neighbours.
  *
  * An idle store eventually stops compacting. A compaction of several runs leaves one run in each of
  * its partitions, and only a flush adds runs, so the number of compactions is finite. A table that
@@ -76,10 +79,7 @@ import { isBelowFlushes } from './run-placement.ts'
 
 /** A slice exists twice on disk while it is compacted, so it takes at most this share of a shard. */
 const sliceShareMax = 1 / 8
-/**
- * `sliceShareMax` never cuts a slice below this size: many small compactions cost more than they
- * save.
- */
+/** `sliceShareMax` never cuts a slice below this size: many small compactions cost more than they save. */
 const smallSliceBytes = 16 * 1024 * 1024
 
 /** Partitions in which a compaction is in progress. */
@@ -94,9 +94,7 @@ export type BusyRange = PartitionRange & {
 export type CompactionState = {
   /** Compactions in progress. */
   readonly busy: readonly BusyRange[]
-  /**
-   * No flush for a while: the shard has time for compactions that are only worthwhile when idle.
-   */
+  /** No flush for a while: the shard has time for compactions that are only worthwhile when idle. */
   readonly isIdle: boolean
   /** Partitions have moved away. The rewrites that free their space do not wait for an idle shard. */
   readonly hasDropped?: boolean
@@ -134,9 +132,7 @@ export type Compaction = PartitionRange & {
   readonly outputLevel: number
   /** The largest sequence of the inputs. */
   readonly outputSequence: number
-  /**
-   * The inputs include the oldest run of every partition: tombstones that no replica needs may go.
-   */
+  /** The inputs include the oldest run of every partition: tombstones that no replica needs may go. */
   readonly isLast: boolean
 }
 
@@ -281,17 +277,15 @@ class CompactionPicker {
 
   /**
    * Whether a partition has no records, and so only follows its neighbours. On a full disk there is
-   * no minimum slice. Compacting such a partition is then cheap, and releases the files of its rows.
+   * no minimum slice. Compacting such a partition is then cheap, and releases the files of its
+   * rows.
    */
   #isPassive(partition: number): boolean {
     if (this.#parameters.sliceBytesMin === 0) return false
     return this.#rows.rowsOf(partition).every((row) => isEmptyIn(statsOf(this.#stats, row), partition))
   }
 
-  /**
-   * Newest sequence being compacted in a partition. Infinite: leave it alone. Undefined: no
-   * compaction.
-   */
+  /** Newest sequence being compacted in a partition. Infinite: leave it alone. Undefined: no compaction. */
   #busySequence(partition: number): number | undefined {
     let busySequence: number | undefined
     for (const { firstPartition, endPartition, newestSequence } of this.#state.busy) {
@@ -342,10 +336,7 @@ class CompactionPicker {
 
   // Extend that compaction to a slice.
 
-  /**
-   * Extends the compaction `candidate` of `partition` to neighbours that need the same, within the
-   * size limits.
-   */
+  /** Extends the compaction `candidate` of `partition` to neighbours that need the same, within the size limits. */
   #sliceAround(partition: number, candidate: Candidate): Compaction {
     const inputs = new Set<TableRow>()
     let bytes = 0
@@ -447,9 +438,9 @@ class CompactionPicker {
   }
 
   /**
-   * Pads a small slice with the runs of the same age of a neighbour, whatever that needs itself. Only
-   * compactions based on estimates do this. Compactions based on the exact number of runs would
-   * just cost more.
+   * Pads a small slice with the runs of the same age of a neighbour, whatever that needs itself.
+   * Only compactions based on estimates do this. Compactions based on the exact number of runs
+   * would just cost more.
    */
   #paddingCandidate(partition: number, candidate: Candidate, at: number): Candidate | undefined {
     if ((candidate.reason !== 'dead' && candidate.reason !== 'settle') || this.#busySequence(at) !== undefined)

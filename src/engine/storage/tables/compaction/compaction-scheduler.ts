@@ -35,10 +35,7 @@ export type DiskState = {
 }
 
 export type CompactionSettings = {
-  /**
-   * Number of threads free to start another compaction. If undefined, a shard runs one compaction
-   * at a time.
-   */
+  /** Number of threads free to start another compaction. If undefined, a shard runs one compaction at a time. */
   readonly idleThreads?: (() => number) | undefined
   /**
    * Input size below which neighbouring partitions are compacted together: see
@@ -103,8 +100,8 @@ const overLimitRetryMs = 24 * 3_600_000
 /** A compaction that leaves more than this share of its input has purged almost nothing. */
 const futileShare = 0.99
 /**
- * Delay of the next attempt to purge, by the number of futile ones in a row. A record that has replaced
- * a lost write never becomes stable, and must not keep the disk busy.
+ * Delay of the next attempt to purge, by the number of futile ones in a row. A record that has
+ * replaced a lost write never becomes stable, and must not keep the disk busy.
  */
 const purgeDelaysMs = [0, 0, 300_000, 3_600_000, 86_400_000] as const
 /** While all replicas are up, the horizon is less than this behind the clock. */
@@ -114,9 +111,7 @@ const sliceBytesFloor = 256 * 1024
 
 export class CompactionScheduler {
   readonly #options: CompactionSchedulerOptions
-  /**
-   * Running compactions. No two overlap in both partitions and age, so they may end in any order.
-   */
+  /** Running compactions. No two overlap in both partitions and age, so they may end in any order. */
   readonly #inFlight = new Set<Compaction>()
   /** For each compaction: when it began, and the horizons of its partitions at that time. */
   readonly #began = new WeakMap<Compaction, { readonly epochMs: number; readonly horizonsMs: number[] }>()
@@ -135,14 +130,9 @@ export class CompactionScheduler {
   readsMemory = false
   #isLowOnSpace = false
   #failedForSpace = false
-  /**
-   * Maximum input of one compaction, in bytes. It shrinks after a compaction has filled the disk.
-   */
+  /** Maximum input of one compaction, in bytes. It shrinks after a compaction has filled the disk. */
   #sliceBytes = compactionDefaults.sliceBytesMax
-  /**
-   * Ranges whose smallest compaction did not fit on the disk. They are skipped until there may be
-   * space.
-   */
+  /** Ranges whose smallest compaction did not fit on the disk. They are skipped until there may be space. */
   readonly #tooLarge: Compaction[] = []
   /**
    * Compactions whose output would exceed the maximum table size. While their inputs are unchanged,
@@ -167,9 +157,7 @@ export class CompactionScheduler {
     return this.#inFlight.size === 0
   }
 
-  /**
-   * Whether compactions may still free space on a full disk. Writes that need space wait for them.
-   */
+  /** Whether compactions may still free space on a full disk. Writes that need space wait for them. */
   get isFreeingSpace(): boolean {
     return this.#isDiskFull && (!this.isIdle || (this.#mayHaveWork && !this.#failedForSpace))
   }
@@ -222,10 +210,7 @@ export class CompactionScheduler {
     return monotonicMs - this.#lastFlushMs > idleAfterMs
   }
 
-  /**
-   * Updates the counts of records deleted in memory. New counts may make new compactions
-   * worthwhile.
-   */
+  /** Updates the counts of records deleted in memory. New counts may make new compactions worthwhile. */
   #handleDeletions(monotonicMs: number, isFull: boolean): void {
     const { deletions } = this.#options
     if (!this.readsMemory || (isFull && !this.#isDiskFull)) {
@@ -323,8 +308,9 @@ export class CompactionScheduler {
   }
 
   /**
-   * Returns the purge times to store for the outputs of a compaction. Records that it could not purge,
-   * although they were due, get a later time. Otherwise the same compaction would start again at once.
+   * Returns the purge times to store for the outputs of a compaction. Records that it could not
+   * purge, although they were due, get a later time. Otherwise the same compaction would start
+   * again at once.
    */
   purgeTimesAfter(
     compaction: Compaction,
@@ -346,10 +332,7 @@ export class CompactionScheduler {
     return outputs.map(({ purgeTimes }) => postponed(purgeTimes, horizonMs, againMs))
   }
 
-  /**
-   * Call when a compaction job has succeeded. Allows larger compactions again and resets the retry
-   * pause.
-   */
+  /** Call when a compaction job has succeeded. Allows larger compactions again and resets the retry pause. */
   wrote(): void {
     // Another compaction may have failed meanwhile, so its wait goes on.
     this.#retry.delayMs = retryMs.first
@@ -375,10 +358,7 @@ export class CompactionScheduler {
     else if (code !== 'DISK_FULL') this.#retry.grow()
   }
 
-  /**
-   * Halves the size of future compactions. If this one was already the smallest, skips its range
-   * instead.
-   */
+  /** Halves the size of future compactions. If this one was already the smallest, skips its range instead. */
   #onOutOfSpace(compaction: Compaction): void {
     this.#failedForSpace = true
     const isLeast =

@@ -1,6 +1,7 @@
 /**
- * Estimates `deadBytes` of a new table: the bytes in older tables that its records replace or delete.
- * If a flush writes 10 MB, and older tables have 30% of its keys, a compaction would free about 3 MB.
+ * Estimates `deadBytes` of a new table: the bytes in older tables that its records replace or
+ * delete. If a flush writes 10 MB, and older tables have 30% of its keys, a compaction would free
+ * about 3 MB.
  */
 
 import { sumOf } from '../../../../base/collections/sum.ts'

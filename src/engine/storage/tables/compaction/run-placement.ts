@@ -19,9 +19,10 @@ export function sequenceOfFlush(rows: TableManifest): number {
 }
 
 /**
- * Returns the sequence of a growing table (growing-tables.ts). It will probably become the largest run
- * of its partition, so it goes to the bottom, where compactions of the other runs do not reach it. But
- * it goes on top of much data, which would otherwise be rewritten for every few tables below it.
+ * Returns the sequence of a growing table (growing-tables.ts). It will probably become the largest
+ * run of its partition, so it goes to the bottom, where compactions of the other runs do not reach
+ * it. But it goes on top of much data, which would otherwise be rewritten for every few tables
+ * below it.
  */
 export function sequenceOfIngested(rows: TableManifest, stats: StatsById, partition: number): number {
   const { runsLate, sliceBytesMax } = compactionDefaults
@@ -34,8 +35,8 @@ export function sequenceOfIngested(rows: TableManifest, stats: StatsById, partit
 }
 
 /**
- * Returns about the level that a run of this size would have if flushes had built it. At level 0, the
- * schedule would rewrite it together with the next few flushes.
+ * Returns about the level that a run of this size would have if flushes had built it. At level 0,
+ * the schedule would rewrite it together with the next few flushes.
  */
 export function levelOfIngested(bytes: number): number {
   return Math.ceil(Math.log2(1 + bytes / flushedRunBytes))

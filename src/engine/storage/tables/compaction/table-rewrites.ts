@@ -57,9 +57,7 @@ export class TableRewrites {
   /** Number of salvageable partitions, and when it last grew. */
   #ready = 0
   #readySinceMs = 0
-  /**
-   * The next rewrite starts at this partition if it can, so a failing range cannot block others.
-   */
+  /** The next rewrite starts at this partition if it can, so a failing range cannot block others. */
   #firstChoice = 0
   /** The last rows whose tables all had a leaf index. */
   #indexedRows: TableManifest | undefined
@@ -70,10 +68,7 @@ export class TableRewrites {
     this.#options = options
   }
 
-  /**
-   * Returns the compaction to run now, if any. When disk space is low, only one that needs at most
-   * `freeBytes`.
-   */
+  /** Returns the compaction to run now, if any. When disk space is low, only one that needs at most `freeBytes`. */
   next(monotonicMs: number, freeBytes: number | undefined, debt: number): Compaction | undefined {
     if (monotonicMs < this.#notBeforeMs) return undefined
     const urgent = this.#dropping() ?? this.#salvaging(monotonicMs, freeBytes)
@@ -104,10 +99,7 @@ export class TableRewrites {
     return [...new Set(health.damagedRanges(rows()).flatMap(partitionsOf))]
   }
 
-  /**
-   * Returns the damage that is left in the compaction's input tables, in partitions outside its
-   * range.
-   */
+  /** Returns the damage that is left in the compaction's input tables, in partitions outside its range. */
   leftBehind(range: Compaction): { readonly tableId: string; readonly left: readonly Damage[] }[] {
     const { health, rows } = this.#options
     return [...new Set(range.inputs.map(({ tableId }) => tableId))].flatMap((tableId) => {

@@ -86,8 +86,8 @@ function writeSample(writer: ByteWriter, buckets: readonly (readonly [number, Bu
 }
 
 /**
- * Returns the encoded sample for the pieces of a growing table. The counts are exact, but the keys of
- * a bucket all come from its first piece.
+ * Returns the encoded sample for the pieces of a growing table. The counts are exact, but the keys
+ * of a bucket all come from its first piece.
  */
 export function joinKeySamples(metas: readonly Int32Array[]): Uint8Array {
   const buckets = new Map<number, BucketSample>()

@@ -1,7 +1,7 @@
 /**
  * What repair needs to know about a record: its key, the key's leaf in the hash tree
- * (model/versions/hash-tree.ts), the digest of its dots, and when it leaves the tree. An entry is computed
- * from a record, or decoded from the leaf index of a table (leaf-index.ts):
+ * (model/versions/hash-tree.ts), the digest of its dots, and when it leaves the tree. An entry is
+ * computed from a record, or decoded from the leaf index of a table (leaf-index.ts):
  *
  *      0 u16 leaf | 0x8000 if there is a purge condition      2 u16 keyBytes
  *      4 u32 bucketId

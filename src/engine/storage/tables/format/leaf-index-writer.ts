@@ -109,8 +109,8 @@ export class LeafIndexWriter {
   }
 
   /**
-   * Writes the leaf blocks from file offset `start` on. Returns the leaf directory, and the bytes of
-   * each partition's blocks. @throws DISK_FULL, DISK_FAILED
+   * Writes the leaf blocks from file offset `start` on. Returns the leaf directory, and the bytes
+   * of each partition's blocks. @throws DISK_FULL, DISK_FAILED
    */
   finish(start: number, firstPartition: number, endPartition: number): { directory: number[]; bytes: number[] } {
     this.#closePiece()

@@ -35,10 +35,7 @@ export type TableIteratorOptions = PartitionRange & {
   readonly endBlock?: number
   /** Bytes to read at a time. A larger block is read whole. */
   readonly portionBytes: number
-  /**
-   * Called with the size of each block before the block is checked. It may wait, to slow the reader
-   * down.
-   */
+  /** Called with the size of each block before the block is checked. It may wait, to slow the reader down. */
   readonly throttle: (bytes: number) => void
   /** Partitions whose damaged blocks are skipped. Any other damaged block throws TABLE_CORRUPT. */
   readonly skipsDamageIn?: readonly number[] | undefined
@@ -106,9 +103,7 @@ export class TableIterator {
     return this.#open(this.#nextBlock)
   }
 
-  /**
-   * Moves to the first record from (partition, bucketId, key) on. Returns false if there is none.
-   */
+  /** Moves to the first record from (partition, bucketId, key) on. Returns false if there is none. */
   seek(partition: number, bucketId: number, key: Uint8Array): boolean {
     const { meta, firstPartition } = this.#options
     const from = Math.max(partition, firstPartition)
@@ -150,9 +145,7 @@ export class TableIterator {
     this.#memory.release(this.#portionU8)
   }
 
-  /**
-   * Partition of the next block. After `next` has thrown, that is the block that it failed to read.
-   */
+  /** Partition of the next block. After `next` has thrown, that is the block that it failed to read. */
   get nextPartition(): number {
     return partitionOfBlock(this.#options.meta, 0, Math.min(this.#nextBlock, this.#endBlock - 1))
   }

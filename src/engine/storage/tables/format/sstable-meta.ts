@@ -46,9 +46,7 @@ export function tableCorrupt(path: string, what: string): SunwiseError {
 
 type TableFoot = { readonly tableId: TableId; readonly metaOffset: number; readonly metaBytes: number }
 
-/**
- * Reads the head and foot of a file. Returns where its meta is. @throws TABLE_CORRUPT, DISK_FAILED
- */
+/** Reads the head and foot of a file. Returns where its meta is. @throws TABLE_CORRUPT, DISK_FAILED */
 export function readTableFoot(file: DiskFile, tableId: TableId | undefined, crc32: Crc32): TableFoot {
   const size = file.sizeNow()
   if (size < tableHeadBytes + tableFootBytes) throw tableCorrupt(file.path, `it has only ${size} bytes`)
@@ -220,10 +218,7 @@ export function metaActors(i32: Int32Array, base: number): ActorId[] {
   return actors
 }
 
-/**
- * Tests the filter. False: the table has no record of the key with this hash (a KeyHash with
- * `filterSeed`).
- */
+/** Tests the filter. False: the table has no record of the key with this hash (a KeyHash with `filterSeed`). */
 export function metaMayContain(i32: Int32Array, base: number, hashLow: number, hashHigh: number): boolean {
   return mayContain(
     i32,
@@ -235,10 +230,7 @@ export function metaMayContain(i32: Int32Array, base: number, hashLow: number, h
   )
 }
 
-/**
- * Returns the file offset of a block. If `block` is the block count, returns the end of the last
- * block.
- */
+/** Returns the file offset of a block. If `block` is the block count, returns the end of the last block. */
 export function blockOffset(i32: Int32Array, base: number, block: number): number {
   return (i32[base + i32[base + MetaWord.index]! + block * indexEntryWords]! >>> 0) * 4
 }
@@ -320,8 +312,8 @@ export function findBlock(
 }
 
 /**
- * Returns the separator of a block as a bucket and a key. The block and all later ones of the partition
- * have no lesser key. It must not be the first block of its partition.
+ * Returns the separator of a block as a bucket and a key. The block and all later ones of the
+ * partition have no lesser key. It must not be the first block of its partition.
  */
 export function separatorOf(meta: Int32Array, partition: number, block: number): { bucketId: number; key: Uint8Array } {
   const heap = new Uint8Array(meta.buffer, meta.byteOffset + 4 * meta[MetaWord.heap]!, meta[MetaWord.heapBytes])
@@ -340,9 +332,7 @@ export function separatorOf(meta: Int32Array, partition: number, block: number):
   return { bucketId: view.getUint32(0), key: sortKey.subarray(4, prefixBytes + restBytes) }
 }
 
-/**
- * Whether a separator sorts after a key when both have the same first eight bytes after the prefix.
- */
+/** Whether a separator sorts after a key when both have the same first eight bytes after the prefix. */
 function isLongerAfter(
   u8: Uint8Array,
   length: number,

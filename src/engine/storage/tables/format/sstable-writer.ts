@@ -54,8 +54,8 @@ export type TableWriterOptions = {
   /** The file offset and the number of the first block. Default: the file begins here. */
   readonly start?: { readonly offset: number; readonly block: number } | undefined
   /**
-   * Returns the size of a block, if the file has all blocks already. The writer then writes only what
-   * follows them. Add their records, and call `closeBlock` at the end of each.
+   * Returns the size of a block, if the file has all blocks already. The writer then writes only
+   * what follows them. Add their records, and call `closeBlock` at the end of each.
    */
   readonly storedBytesOf?: (block: number) => number
   readonly tableId: TableId
@@ -68,9 +68,7 @@ export type TableWriterOptions = {
   readonly leafIndex?: { readonly disk: Disk } | undefined
   /** Compresses blocks that shrink by at least an eighth. Default: no compression. */
   readonly codec?: BlockCodec | undefined
-  /**
-   * Called with the size of each block before it is written. It may wait, to slow the writer down.
-   */
+  /** Called with the size of each block before it is written. It may wait, to slow the writer down. */
   readonly throttle: (bytes: number) => void
   /** Maximum file offset of the blocks' end. Default: the limit of the format. */
   readonly bytesMax?: number | undefined
@@ -110,10 +108,7 @@ export class TableWriter {
   // The open partition.
   #partition = -1
   #firstPartition = -1
-  /**
-   * Separators of the open partition's blocks, one after the other, and where each ends. The first
-   * one is empty.
-   */
+  /** Separators of the open partition's blocks, one after the other, and where each ends. The first one is empty. */
   #separators: Uint8Array
   #separatorEnds: number[] = []
   #partitionBlock = 0
@@ -417,10 +412,7 @@ export class TableWriter {
     this.#portion = 0
   }
 
-  /**
-   * Returns a buffer of at least `bytes` that starts with the content of `view`, and releases
-   * `view`.
-   */
+  /** Returns a buffer of at least `bytes` that starts with the content of `view`, and releases `view`. */
   #grown(view: ArrayBufferView, bytes: number): Uint8Array {
     const grown = this.#memory.allocate(bytes)
     grown.set(new Uint8Array(view.buffer, 0, view.byteLength))

@@ -77,9 +77,7 @@ export const blockBytesWanted = 2048
  */
 export const sharedBlockBytesMax = 8192
 const blockRecordsWanted = 4
-/**
- * A `length` in the index of at least this value encodes a heap offset: `length - longSeparator`.
- */
+/** A `length` in the index of at least this value encodes a heap offset: `length - longSeparator`. */
 export const longSeparator = 16
 /** Maximum size of a table: the index stores file offsets as u32 counts of 4 bytes. */
 export const tableBytesMax = 2 ** 34
@@ -131,17 +129,14 @@ export function tableHeadOf({ low, high }: TableId): Uint8Array {
   return new Uint8Array(Int32Array.of(tableMagic, tableFormatVersion, low, high, 0, 0, 0, 0).buffer)
 }
 
-/**
- * Returns a byte of the sort key of (bucketId, key): the bucket id in big-endian order, then the
- * key.
- */
+/** Returns a byte of the sort key of (bucketId, key): the bucket id in big-endian order, then the key. */
 export function sortByte(bucketId: number, u8: Uint8Array, keyStart: number, index: number): number {
   return index < 4 ? (bucketId >>> (24 - 8 * index)) & 0xff : u8[keyStart + index - 4]!
 }
 
 /**
- * Stores `bytes[start, end)`, a separator without its prefix, in the index entry at word `entry`. The
- * rest of a long one is appended to `heap`, which begins at `heapOffset` of the meta's heap.
+ * Stores `bytes[start, end)`, a separator without its prefix, in the index entry at word `entry`.
+ * The rest of a long one is appended to `heap`, which begins at `heapOffset` of the meta's heap.
  */
 export function storeSeparator(
   index: Int32Array,
@@ -182,10 +177,7 @@ export function tableIdOf(text: string): TableId | undefined {
 /** Compresses and decompresses blocks. The node provides it, because it depends on the engine. */
 export type BlockCodec = {
   compress(bytes: Uint8Array): Uint8Array
-  /**
-   * Returns the original bytes. @throws any error if `bytes` is damaged or decompresses to more
-   * than `rawBytes`
-   */
+  /** Returns the original bytes. @throws any error if `bytes` is damaged or decompresses to more than `rawBytes` */
   decompress(bytes: Uint8Array, rawBytes: number): Uint8Array
 }
 
@@ -235,18 +227,13 @@ export function blockOffsetBytes(records: number): number {
   return pad4(2 * records)
 }
 
-/**
- * Returns where record `index` starts in a block with `records` records and the payload [start,
- * end).
- */
+/** Returns where record `index` starts in a block with `records` records and the payload [start, end). */
 export function startInBlock(u8: Uint8Array, start: number, end: number, records: number, index: number): number {
   const at = end - blockOffsetBytes(records) + 2 * index
   return start + (u8[at]! | (u8[at + 1]! << 8)) * 4
 }
 
-/**
- * Compares the key of the record at `at` with (bucketId, key). Negative: the record comes first.
- */
+/** Compares the key of the record at `at` with (bucketId, key). Negative: the record comes first. */
 export function compareRecordKey(
   u8: Uint8Array,
   i32: Int32Array,
@@ -268,10 +255,7 @@ export function compareRecordKey(
   return own - keyBytes
 }
 
-/**
- * Returns where a key's record starts in the payload [start, end) of a checked block. -1: not
- * found.
- */
+/** Returns where a key's record starts in the payload [start, end) of a checked block. -1: not found. */
 export function findInBlock(
   u8: Uint8Array,
   i32: Int32Array,
@@ -296,10 +280,7 @@ export function findInBlock(
   return -1
 }
 
-/**
- * Whether all records of a checked block are within its payload and in order. Call it before
- * reading a whole block.
- */
+/** Whether all records of a checked block are within its payload and in order. Call it before reading a whole block. */
 export function isBlockInOrder(u8: Uint8Array, i32: Int32Array, start: number, end: number, records: number): boolean {
   const recordsEnd = end - blockOffsetBytes(records)
   let next = start

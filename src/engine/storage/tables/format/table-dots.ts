@@ -5,8 +5,8 @@
  *     (partitions + 1) x word of the partition's first dot, from the start of this section
  *     dots x { u16 actor, u16 counterHigh, u32 counterLow }
  *
- * A record that is not known by its dots (../../record-versions.ts) is **marked**: the filter has a second
- * hash of its key. A false positive only costs a read.
+ * A record that is not known by its dots (../../record-versions.ts) is **marked**: the filter has a
+ * second hash of its key. A false positive only costs a read.
  */
 import type { KeyHash } from '../../../../base/hashing/key-hash.ts'
 import { hintBucketId } from '../../../../config.ts'

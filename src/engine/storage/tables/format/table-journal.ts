@@ -1,18 +1,19 @@
 /**
- * The format of a growing table (growing-tables.ts). It has one partition. Its file is the beginning
- * of an SSTable (sstable.ts), and a second file, its journal, takes the place of the meta:
+ * The format of a growing table (growing-tables.ts). It has one partition. Its file is the
+ * beginning of an SSTable (sstable.ts), and a second file, its journal, takes the place of the
+ * meta:
  *
  *   ID.sst           head | blocks of piece 1 | blocks of piece 2 ...
  *   ID.journal.sst   meta of piece 1 | meta of piece 2 ...
  *
- * A **piece** is what one ingest has appended. Its meta is an ordinary one without a leaf index, and
- * its actors begin with those of the piece before. The table's stats in the catalog say how much of
- * the journal is committed. Later bytes in either file mean nothing.
+ * A **piece** is what one ingest has appended. Its meta is an ordinary one without a leaf index,
+ * and its actors begin with those of the piece before. The table's stats in the catalog say how
+ * much of the journal is committed. Later bytes in either file mean nothing.
  *
  * In memory, the metas are joined into one, so that readers treat the table like any other. Bloom
- * filters cannot be joined. So the joined meta has a filter that passes every key, and a lookup then
- * tests the filter of the one piece that can have its key. It has no dots (table-dots.ts), so all
- * replicas read its keys until it is sealed.
+ * filters cannot be joined. So the joined meta has a filter that passes every key, and a lookup
+ * then tests the filter of the one piece that can have its key. It has no dots (table-dots.ts), so
+ * all replicas read its keys until it is sealed.
  *
  *   header | filter | filters of the pieces | piece table | directory | index | actor table | heap
  *   piece table: (pieces + 1) x { first block, word of its filter }; the extra entry ends the last
@@ -186,8 +187,8 @@ function joinIndexes(
 }
 
 /**
- * Tests the filter of the piece that has `block`. False: the block has no record of the key with this
- * hash. Always true for an ordinary table.
+ * Tests the filter of the piece that has `block`. False: the block has no record of the key with
+ * this hash. Always true for an ordinary table.
  */
 export function pieceMayContain(i32: Int32Array, base: number, block: number, hash: KeyHash): boolean {
   let high = i32[base + MetaWord.pieces]! - 1

@@ -68,8 +68,9 @@ export type MergingIteratorOptions = {
   readonly dropsTombstones: boolean
   readonly isRetiredBucket: (bucketId: number) => boolean
   /**
-   * Partitions with other replicas. Their expired versions and tombstones stay as they are until all
-   * replicas may purge them, because replicas compare what they have. Undefined: there are none.
+   * Partitions with other replicas. Their expired versions and tombstones stay as they are until
+   * all replicas may purge them, because replicas compare what they have. Undefined: there are
+   * none.
    */
   readonly replicated?: ReplicatedPartitions | undefined
   /**
@@ -96,10 +97,7 @@ export type MergeCounts = {
 export class MergingIterator {
   readonly counts: MergeCounts = { records: 0, superseded: 0, expired: 0, droppedTombstones: 0, retired: 0, hidden: 0 }
   readonly #options: MergingIteratorOptions
-  /**
-   * Inputs that have a record, sorted by their current keys. With equal keys the newest input comes
-   * first.
-   */
+  /** Inputs that have a record, sorted by their current keys. With equal keys the newest input comes first. */
   readonly #open: MergeInput[] = []
   readonly #age = new Map<MergeInput, number>()
   /** Inputs that are not open yet, sorted by first partition, the lowest last. */

@@ -16,9 +16,7 @@ export type FetchedBlocks = {
   readonly u8: Uint8Array
 }
 
-/**
- * Fetched blocks by table id. Undefined: the read failed, and a direct read will report the error.
- */
+/** Fetched blocks by table id. Undefined: the read failed, and a direct read will report the error. */
 export type FetchedPage = ReadonlyMap<string, FetchedBlocks | undefined>
 
 const nothing: FetchedPage = new Map()

@@ -186,8 +186,8 @@ export class TableFinder {
   }
 
   /**
-   * Raises `bounds` to the dots of all tables that may have a key, and reads no file. Returns false if no
-   * table has the key, or if only its record can tell (table-dots.ts).
+   * Raises `bounds` to the dots of all tables that may have a key, and reads no file. Returns false
+   * if no table has the key, or if only its record can tell (table-dots.ts).
    */
   includeDots(
     bounds: DotBounds,

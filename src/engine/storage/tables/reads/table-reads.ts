@@ -264,8 +264,9 @@ function blocksOfPage(
 type PagePart = { readonly meta: Int32Array; readonly needed: BlockRange; readonly page: BlockRange }
 
 /**
- * Returns the blocks of `page` that the merge can reach. It ends as soon as it has used up the fetched blocks of
- * one table. A smaller table spreads as many bytes over a wider range of keys, so most of them would be wasted.
+ * Returns the blocks of `page` that the merge can reach. It ends as soon as it has used up the
+ * fetched blocks of one table. A smaller table spreads as many bytes over a wider range of keys, so
+ * most of them would be wasted.
  */
 function blocksBeforeEnd(
   meta: Int32Array,

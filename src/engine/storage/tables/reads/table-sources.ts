@@ -39,10 +39,7 @@ export class SeekingSource extends TableIterator {
   }
 }
 
-/**
- * Yields the records of one bucket in all partitions of an iterator. Skips the blocks of other
- * buckets.
- */
+/** Yields the records of one bucket in all partitions of an iterator. Skips the blocks of other buckets. */
 export class BucketSource extends TableIterator {
   readonly #firstPartition: number
   readonly #bucketId: number

@@ -122,10 +122,7 @@ export type TableViewOptions = {
   readonly disk: Disk
   readonly memory: TableMemory
   readonly crc32: Crc32
-  /**
-   * Returns the index of an actor in the shard's table, and adds it if it is new. -1: the table is
-   * full.
-   */
+  /** Returns the index of an actor in the shard's table, and adds it if it is new. -1: the table is full. */
   readonly actorIndex: (low: number, high: number) => number
 }
 
@@ -212,8 +209,8 @@ export class TableView {
   }
 
   /**
-   * Like `open`, for a growing table. If it is open at an earlier length, pass that as `before`, and
-   * only the rest of the journal is read.
+   * Like `open`, for a growing table. If it is open at an earlier length, pass that as `before`,
+   * and only the rest of the journal is read.
    */
   openGrowing(table: JournaledTable, before?: { readonly meta: Int32Array; readonly journalBytes: number }): OpenTable {
     const { disk, crc32 } = this.#options
@@ -314,10 +311,7 @@ export class TableView {
     Atomics.add(this.#control, ViewWord.version, 1)
   }
 
-  /**
-   * Schedules a table for closing, after it was removed from the published runs. `reclaim` closes
-   * it.
-   */
+  /** Schedules a table for closing, after it was removed from the published runs. `reclaim` closes it. */
   leave(table: OpenTable): void {
     this.#obsolete.push({ table, version: Atomics.load(this.#control, ViewWord.version) })
   }

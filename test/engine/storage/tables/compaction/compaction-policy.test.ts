@@ -1,7 +1,4 @@
-/**
- * Tests the policy in three ways: measured with a simulated shard, against a model of reads, and
- * case by case.
- */
+/** Tests the policy in three ways: measured with a simulated shard, against a model of reads, and case by case. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -72,9 +69,7 @@ type Measures = {
   fileBytesMost: number
 }
 
-/**
- * Keys of one table by partition, ascending. A key is stored as `2 * key`, plus 1 for a tombstone.
- */
+/** Keys of one table by partition, ascending. A key is stored as `2 * key`, plus 1 for a tombstone. */
 type Content = { readonly stats: TableStats; readonly cells: readonly Uint32Array[] }
 type Job = { readonly compaction: Compaction; readonly outputs: readonly Content[]; bytesLeft: number }
 
@@ -117,8 +112,8 @@ class SimulatedShard {
   }
 
   /**
-   * Flushes `keys` at `bytesPerSecond`, while requests are slow and so the throttle gives compactions
-   * only what their debt demands. Returns the size of the tables right after the flush.
+   * Flushes `keys` at `bytesPerSecond`, while requests are slow and so the throttle gives
+   * compactions only what their debt demands. Returns the size of the tables right after the flush.
    */
   writeThrottled(keys: Uint32Array, isDelete: boolean, bytesPerSecond: number): number {
     this.#flush(keys, isDelete)
@@ -195,10 +190,7 @@ class SimulatedShard {
     this.measures.debtMost = Math.max(this.measures.debtMost, debt(this.rows, this.stats, this.#options.parameters))
   }
 
-  /**
-   * Runs compactions until they have written `bytes`. In an idle shard, runs them until nothing is
-   * left.
-   */
+  /** Runs compactions until they have written `bytes`. In an idle shard, runs them until nothing is left. */
   #work(bytes: number, isIdle = false, nowMs = 0): void {
     let left = bytes
     for (;;) {
@@ -975,9 +967,7 @@ class ModelShard {
   readonly #newest = new Map<string, number>()
   readonly #catalog = new Map<string, Uint8Array>()
   #running: Compaction[] = []
-  /**
-   * Compactions that were running when the shard lost partitions. Their edits may no longer apply.
-   */
+  /** Compactions that were running when the shard lost partitions. Their edits may no longer apply. */
   readonly #overtaken = new Set<Compaction>()
   #writes = 0
   #tables = 0

@@ -19,10 +19,7 @@ const diskState = { freeBytes: Number.POSITIVE_INFINITY, isLowOnSpace: false, is
 const pickMs = 10_000
 const tombstonesUntil = (timeMs: number): PurgeTimes => ({ share: purgeShareUnit / 2, timesMs: [timeMs] })
 
-/**
- * An idle shard with one table. Half of its records are tombstones that were kept for other
- * replicas.
- */
+/** An idle shard with one table. Half of its records are tombstones that were kept for other replicas. */
 class Scene {
   readonly stats = new Map<string, TableStats>()
   rows = TableManifest.empty(partitions)
@@ -67,8 +64,9 @@ class Scene {
   }
 
   /**
-   * Runs for an hour in which `horizonAt` gives the horizon. The tombstones have the purge time `timeMs`,
-   * but compactions remove them only after `neededUntilMs`. Returns the time of each, from the start.
+   * Runs for an hour in which `horizonAt` gives the horizon. The tombstones have the purge time
+   * `timeMs`, but compactions remove them only after `neededUntilMs`. Returns the time of each,
+   * from the start.
    */
   rewrites(timeMs: number, neededUntilMs: number, horizonAt: (nowMs: number) => number | undefined): number[] {
     const times: number[] = []

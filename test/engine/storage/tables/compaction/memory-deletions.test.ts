@@ -1,7 +1,4 @@
-/**
- * Keys that are deleted in memory but still in tables: how they are counted, and how compactions
- * drop them.
- */
+/** Keys that are deleted in memory but still in tables: how they are counted, and how compactions drop them. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { PoolingAllocator } from '../../../../../src/base/memory/buffer-allocator.ts'

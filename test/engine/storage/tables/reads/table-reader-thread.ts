@@ -17,10 +17,7 @@ export const keysOfTable: readonly Uint8Array[] = Array.from({ length: 200 }, (_
 export type ReaderThreadInit = {
   readonly memory: TableMemory
   readonly reader: number
-  /**
-   * An Int32Array. Element 0 stops all threads when set to 1. Element N counts the lookups of
-   * reader N.
-   */
+  /** An Int32Array. Element 0 stops all threads when set to 1. Element N counts the lookups of reader N. */
   readonly stop: SharedArrayBuffer
   readonly tables: number
 }

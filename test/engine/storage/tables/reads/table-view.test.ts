@@ -1,7 +1,4 @@
-/**
- * The view of a shard's tables. Readers on any thread find published tables. No table closes while
- * in use.
- */
+/** The view of a shard's tables. Readers on any thread find published tables. No table closes while in use. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
