@@ -29,7 +29,7 @@ class Fixture {
   }
 }
 
-test('Promises: a promise is confirmed only once it is stored, and waiting promises share a commit', () => {
+test('PromisedTerms: a promise is confirmed only once it is stored, and waiting promises share a commit', () => {
   const fixture = new Fixture()
   const { catalog, results } = fixture
   for (const partition of [1, 1, 2, 3]) fixture.promise(partition, first)
@@ -43,7 +43,7 @@ test('Promises: a promise is confirmed only once it is stored, and waiting promi
   assert.deepEqual([fixture.restart().of(3), fixture.restart().of(4)], [first, floor])
 })
 
-test('Promises: a term that was only learned, or whose commit failed, is stored before it is promised', () => {
+test('PromisedTerms: a term that was only learned, or whose commit failed, is stored before it is promised', () => {
   const fixture = new Fixture()
   fixture.promisedTerms.learn(1, first)
   fixture.catalog.fail({ error: 'ENOSPC' })
@@ -55,14 +55,14 @@ test('Promises: a term that was only learned, or whose commit failed, is stored 
   assert.deepEqual(fixture.results, ['DISK_FULL', '1'])
 })
 
-test('Promises: nothing is stored or promised before the rollback mark has advanced', () => {
+test('PromisedTerms: nothing is stored or promised before the rollback mark has advanced', () => {
   const fixture = new Fixture()
   fixture.advance = (done) => done(new SunwiseError('DISK_FAILED', 'The mark is not stored'))
   fixture.promise(1, first)
   assert.deepEqual([fixture.results, fixture.catalog.pending], [['DISK_FAILED'], 0])
 })
 
-test('Promises.admit() refuses earlier terms and earlier stages, separately for each partition', () => {
+test('PromisedTerms.admit() refuses earlier terms and earlier stages, separately for each partition', () => {
   const fixture = new Fixture()
   const laterThan = (partition: number, term: number) => fixture.promisedTerms.admit(partition, term)?.extra?.['term']
   assert.deepEqual([laterThan(1, second), laterThan(1, second), laterThan(1, first)], [undefined, undefined, second])
@@ -72,7 +72,7 @@ test('Promises.admit() refuses earlier terms and earlier stages, separately for 
   assert.equal(laterThan(1, second), firstTerm(2))
 })
 
-test('Promises.adopt() durably refuses every leader of that round', () => {
+test('PromisedTerms.adopt() durably refuses every leader of that round', () => {
   const fixture = new Fixture()
   fixture.promisedTerms.adopt(1, second, (error) => fixture.results.push(error?.code ?? 'adopted'))
   assert.equal(fixture.results.length, 0)
@@ -84,7 +84,7 @@ test('Promises.adopt() durably refuses every leader of that round', () => {
   assert.equal(promisedTerms.admit(1, nextTerm(last, 0)), undefined)
 })
 
-test('Promises: a row has exactly these bytes, and a damaged one stops the node', () => {
+test('PromisedTerms: a row has exactly these bytes, and a damaged one stops the node', () => {
   const fixture = new Fixture()
   fixture.promise(1, second)
   fixture.catalog.drain()

@@ -9,7 +9,7 @@ test('Flusher: leaves mostly dead segments to the recycler only while recycling 
     recycler,
     arena: { segments: 6, segmentBytes: 16_384 },
     index: { hasCapacity: () => true },
-    live: { toBytes: () => 1000 },
+    live: { sizeOfSegment: () => 1000 },
     log: { segmentsUsed: 3, full: [{ segment: 0 }, { segment: 1 }] },
     budget: { segmentsAllowed: () => 6, isDiskFull: false },
   }

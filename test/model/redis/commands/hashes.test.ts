@@ -39,7 +39,7 @@ test('HSCAN returns all matches, and stops a search that takes too long (slow)',
 test('A value that is not an object of strings is refused, and can be deleted', () => {
   const database = new Database()
   database.put('h', hashContentType, '{"a":1}')
-  database.check(['hset h a 1', /no JSON object of strings/], ['del h', 1])
+  database.check(['hset h a 1', /not a JSON object of strings/], ['del h', 1])
 })
 
 test('HRANDFIELD with values refuses a count whose double does not fit in 64 bits', () => {
