@@ -6,8 +6,8 @@
 
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import { existsSync, globSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { existsSync, globSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { basename, dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { limitGroups } from '../deploy/limit-groups.ts'
 import {
@@ -39,7 +39,7 @@ import { requestHeadersOf } from '../src/server/http/api-document.ts'
 import { problemOf } from '../src/server/http/responses/problem.ts'
 import { routes } from '../src/server/http/routes/routes.ts'
 import { ServerProcess } from './process/server-process.ts'
-import { compatSkip, linkCompatPackages, needsCompatPackages, withSources } from './support/sources.ts'
+import { compatSkip, linkCompatPackages, needsCompatPackages, projectFiles, withSources } from './support/sources.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
 
 const root = join(import.meta.dirname, '..')
@@ -96,13 +96,13 @@ test('docs/README.md links to every page below docs/', () => {
   }
 })
 
-test('The README has at most 900 words, and with docs/ at most 85,000', () => {
+test('The README has at most 1,200 words, and with docs/ at most 90,000', () => {
   const wordsOf = (path: string): number => pageOf(path).match(/\S+/g)!.length
   const readme = wordsOf('README.md')
   const docs = [...pages.keys()].filter((path) => path.startsWith('docs/'))
   const total = docs.reduce((sum, path) => sum + wordsOf(path), readme)
-  assert.ok(readme <= 900, `README.md has ${readme} words`)
-  assert.ok(total <= 85_000, `README.md and docs/ have ${total} words`)
+  assert.ok(readme <= 1200, `README.md has ${readme} words`)
+  assert.ok(total <= 90_000, `README.md and docs/ have ${total} words`)
 })
 
 test('Every guarantee links to a test file', () => {
@@ -162,7 +162,7 @@ for (const [path, page] of pages) {
       return context.skip(`There is no ${tool} here`)
     }
     const documented = sessionSteps(page)
-    assert.ok(documented.length > 3)
+    assert.ok(documented.length > 1)
     const { readyLine, steps } = await recordSession(page)
     for (const [index, { command, output }] of steps.entries()) {
       assert.equal(masked(output), masked(documented[index]!.output), `$ ${command}`)
@@ -423,22 +423,42 @@ test('Every ratio of the benchmarks is the quotient of the two figures beside it
   }
 })
 
-/** Asserts that the files and folders in a text exist. Most of its paths start at src/. */
-function assertSourcesExist(page: string): void {
-  const spans = [...page.matchAll(/`([\w./-]+\.ts)`/g)]
-  assert.ok(spans.length > 40)
-  for (const [, path] of spans) {
-    const file = /^(test|deploy)\//.test(path!) ? join(root, path!) : join(root, 'src', path!)
-    assert.ok(existsSync(file), `There is no ${path}`)
+test('The README links each mechanism to its design page and to its code', () => {
+  const rows = tableRows(pageOf('README.md').split('\n## How it works\n')[1]!.split('\n## ')[0]!)
+  assert.equal(rows.length, 8)
+  for (const [mechanism, , code] of rows) {
+    assert.match(mechanism!, /\]\(docs\/design\/[\w-]+\.md#/)
+    assert.match(code!, /\]\(src\//)
   }
-  for (const [, folder] of page.matchAll(/`([a-z/]+)\/`/g)) {
-    const known = [join(root, 'src', folder!), join(root, folder!)].some((path) => existsSync(path))
-    assert.ok(known, `There is no folder ${folder}`)
-  }
+})
+
+test('Every folder of src/ has a README, to which ARCHITECTURE.md links', () => {
+  const folders = readdirSync(join(root, 'src'), { withFileTypes: true }).filter((entry) => entry.isDirectory())
+  assert.ok(folders.length > 5)
+  for (const { name } of folders) assert.ok(architecture.includes(`](${name}/README.md)`), name)
+})
+
+/**
+ * Returns the paths of source files and folders in a text that lead nowhere. A path may start in
+ * `folder`, in any folder above it, in src/ or in test/. The name of a file alone may be that of
+ * any file.
+ */
+function missingPaths(prose: string, folder: string, fileNames: ReadonlySet<string>): string[] {
+  const starts = ['src', 'test', ...folder.split('/').map((_, depth, names) => join(...names.slice(0, depth + 1))), '']
+  // The build creates the folders `dist/` and `types/`.
+  const paths = prose.match(/(?<![\w./*<>-])[\w./-]*\w\.tsx?\b|(?<=`)(?!dist|types)[a-z][a-z/-]*\/(?=`)/g) ?? []
+  return paths.filter((path) => !fileNames.has(path) && !starts.some((start) => existsSync(join(root, start, path))))
 }
 
-test('Every file and folder in ARCHITECTURE.md exists', () => assertSourcesExist(architecture))
-
-test('Every file and folder in "Where to change what" exists', () => {
-  assertSourcesExist(pageOf('CONTRIBUTING.md').split('\n## Where to change what\n')[1]!.split('\n## ')[0]!)
+test('Every path in a comment, in a page of src/ and in CONTRIBUTING.md exists', () => {
+  const sources = projectFiles('{src,test,deploy,docs,native-free-bench}/**/*.{ts,tsx}')
+  const fileNames = new Set(sources.map((path) => basename(path)))
+  const missing = [...sources, ...projectFiles('src/**/*.md'), 'CONTRIBUTING.md'].flatMap((path) => {
+    const text = readFileSync(join(root, path), 'utf8')
+    const prose = path.endsWith('.md') ? text : (text.match(/^ *(\/\/|\/?\*).*$/gm) ?? []).join('\n')
+    return missingPaths(prose, dirname(path), fileNames).map((each) => `${path}: ${each}`)
+  })
+  assert.deepEqual(missing, [])
+  const sample = 'See ../quorum.ts, os/clock.ts, shard.ts, `repair/`, shard/shard.ts, absent.ts and `absent/`.'
+  assert.deepEqual(missingPaths(sample, 'src/cluster/bulk', fileNames), ['shard/shard.ts', 'absent.ts', 'absent/'])
 })

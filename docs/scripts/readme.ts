@@ -39,7 +39,7 @@ import { unsupportedCommands } from '../../src/server/redis/commands/unsupported
 import { program } from '../../test/support/test-process.ts'
 import { evidenceTable, readEvidence } from './evidence.ts'
 import { readRepair, readScale, repairTable, scaleTables } from './scale.ts'
-import { billionTable, costList, deploymentTable, largeTable, memoryText, readLarge } from './storage-sizing.ts'
+import { billionTable, deploymentTable, largeTable, memoryText, readLarge } from './storage-sizing.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 
@@ -731,7 +731,6 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
     'bench-results': questionSections(benchmarks),
     'bench-micro': microTable(benchmarks),
     'bench-setups': setupTable(benchmarks),
-    cost: ifRatesMeasured(benchmarks, () => costList(benchmarks, readLarge(root))),
     deployments: ifRatesMeasured(benchmarks, () => deploymentTable(benchmarks, readLarge(root))),
     memory: memoryText(),
     sizing: ifRatesMeasured(benchmarks, () => sizingTable(benchmarks)),

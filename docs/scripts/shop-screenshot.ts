@@ -1,5 +1,5 @@
 /**
- * Takes the README's picture of examples/shop while its link is cut. It needs `chromium`.
+ * Takes the picture of examples/shop while its link is cut. It needs `chromium`.
  *
  *   node docs/scripts/shop-screenshot.ts [DIRECTORY]
  */

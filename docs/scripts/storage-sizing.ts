@@ -16,7 +16,7 @@ const replicas = 3
 const clusterBytesPerRecord = 52
 /** Under sustained overwrites, tables and their indexes grow up to this multiple of the live data. */
 const overwriteFactor = 2
-/** The example deployments, which the README shows too. */
+/** The example deployments of docs/operations/sizing.md. */
 const examples = [
   { name: 'Small', perSecond: 1100, keys: 100e3, readsFrom: 'memory' },
   { name: 'Busy', perSecond: 10_000, keys: 1e6, readsFrom: 'memory' },
@@ -144,20 +144,6 @@ export function deploymentTable(results: readonly CaseResult[], evidence: LargeE
       row('**Disk per node, GB**', ({ storage }) => text(storage.diskGB)),
     ],
   ).join('\n')
-}
-
-/** Returns the README's short form of the deployments. */
-export function costList(results: readonly CaseResult[], evidence: LargeEvidence): string {
-  const lines = deploymentsOf(results, evidence).map(
-    ({ perSecond, keys, readsFrom, nodes, coresPerNode, storage }) =>
-      `- ${text(perSecond)} requests/second, ${text(keys)} keys ${readsFrom === 'disk' ? 'on' : 'in'} ${readsFrom}: ` +
-      `${nodes} nodes, each ${coresPerNode} ${coresPerNode === 1 ? 'core' : 'cores'} and ${storage.processGiB} GiB of memory`,
-  )
-  return [
-    '[Estimates](docs/operations/sizing.md) for one region, 1 KB values and ten reads per write:',
-    '',
-    ...lines,
-  ].join('\n')
 }
 
 /** Returns what each node needs in clusters that hold a billion keys. */

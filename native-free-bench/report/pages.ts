@@ -108,16 +108,16 @@ function runOf({ environment }: PublishedResult) {
 export function readmeSummary(results: readonly PublishedResult[]): string {
   const rows = questions.flatMap((question) => question.rows).filter(({ readmeLabel }) => readmeLabel !== undefined)
   const measured = measuredRows(rows, results)
-  const lines = measured.map(({ row, result: { sunwise, unit }, comparison }) => {
+  const cells = measured.map(({ row, result: { sunwise, unit }, comparison }) => {
     const perSecond = unit === 'ns/op' ? 1e9 / sunwise.value : sunwise.value
-    return `- ${row.readmeLabel}: ${numberText(perSecond)} per second, **${verdictOf(comparison!)}**`
+    return [row.readmeLabel!, numberText(perSecond), verdictOf(comparison!)]
   })
   const cores = new Set(measured.map(({ result }) => Number.parseInt(runOf(result).machine, 10)))
   const spread = Math.max(...measured.map(({ comparison }) => comparison!.baseline.spread ?? 0))
   const note =
     `Servers and clients shared ${[...cores].join(' or ')} cores. These [comparisons](docs/reference/benchmarks.md) ` +
     `are rough: their spread was up to ${Math.round(100 * spread)} % between rounds.`
-  return `${lines.join('\n')}\n\n${wrapped(note)}`
+  return `${markdownTable(['Work', 'Per second', 'Sunwise is'], cells)}\n\n${wrapped(note)}`
 }
 
 const isMicro = (result: CaseResult): boolean => microCases.some(({ name }) => name === result.name)

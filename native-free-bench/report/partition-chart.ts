@@ -22,7 +22,7 @@ const paint = {
   partition: `fill="${gray}" fill-opacity="0.2"`,
 }
 
-/** The chart opens the README, so it cannot assume that the reader knows the kinds of buckets. */
+/** The chart is for newcomers, so it cannot assume that the reader knows the kinds of buckets. */
 const headings: Readonly<Record<string, string>> = {
   available: 'Plain values (available bucket): each region accepts writes by itself',
   merging: 'Counters (merging bucket): each region counts, and the counts add up afterwards',

@@ -1,4 +1,4 @@
-/** Computes the tables of docs/operations/sizing.md, and the README's cost, from measured CPU times. */
+/** Computes the tables of docs/operations/sizing.md from measured CPU times. */
 import { latencyPerSecond, mixLatency } from '../cases/mix.ts'
 import {
   atLowRate,

@@ -32,7 +32,7 @@ export type ChildSystem = Required<System> & { readonly pid: number }
 
 const exitTimeoutMs = 20_000
 
-/** Calls the function `name` of `systems/MODULE.ts` in a new process. `options` is plain data. */
+/** Calls the function `name` of a module of this folder in a new process. `options` is plain data. */
 export function inChild<Module extends keyof Modules, Name extends keyof Modules[Module] & string>(
   module: Module,
   name: Name,

@@ -1,4 +1,4 @@
-/** The entry of the web console. src/ARCHITECTURE.md describes its folders. */
+/** The entry of the web console. README.md describes its folders. */
 import { render } from 'preact'
 import { App } from './shell/app.tsx'
 import { resumeSession } from './state/session.ts'

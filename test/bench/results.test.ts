@@ -79,8 +79,8 @@ function memoryGet(unit: Unit, value: number, spread: number, ...others: [string
 test('A row shows the fastest of its own baselines, with a ratio in the direction of the unit', () => {
   const summaryOf = (unit: Unit, spread: number): string =>
     readmeSummary([memoryGet(unit, 100, spread, ['lmdb', 50], ['lmdb', 400], ['other', 1], ['other', 900])])
-  assert.match(summaryOf('op/s', 0), /: 100 per second, \*\*4 times slower than lmdb/)
-  assert.match(summaryOf('ns/op', 0.2), /: 10,000,000 per second, \*\*2 times slower than lmdb.*\s20 %/s)
+  assert.match(summaryOf('op/s', 0), /\| 100 \| 4 times slower than lmdb/)
+  assert.match(summaryOf('ns/op', 0.2), /\| 10,000,000 \| 2 times slower than lmdb.*\s20 %/s)
 })
 
 test('An answer follows its result, and names no winner within the noise', () => {

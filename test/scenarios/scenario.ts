@@ -35,7 +35,7 @@
  * The header of a transcript says what it shows, and where that is in the sources:
  *
  *   # Shows: one or more sentences.
- *   # Where: what happens, src/file.ts: name; what happens next, src/other.ts.
+ *   # Where: what happens, FILE: name; what happens next, OTHER_FILE.
  */
 
 import { readFileSync } from 'node:fs'

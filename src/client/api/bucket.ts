@@ -654,7 +654,10 @@ function operandOf(by: number | undefined, { min, max }: IncrementOptions): Uint
 /** Returns the operand of an edit, which the server checks. @throws BAD_REQUEST */
 function jsonOf(changes: object): Uint8Array {
   if (contentTypeOf(changes) === DefaultType.json) return encodeValue(changes)
-  throw new SunwiseError('BAD_REQUEST', "The changes of an edit are not an object; expected one such as { add: ['red'] }")
+  throw new SunwiseError(
+    'BAD_REQUEST',
+    "The changes of an edit are not an object; expected one such as { add: ['red'] }",
+  )
 }
 
 function checkInteger(name: string, value: number | undefined): void {

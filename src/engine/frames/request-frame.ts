@@ -16,16 +16,16 @@
  *
  *     read       read a key                   digest, or empty              record or digest, unless `same`
  *     prepare    promise the term, then read  the same                      the same
- *     write      assign a dot to a mutation   model/versions/mutation-codec.ts    write-summary.ts, or record
- *     apply      run a strong request         strong/request-codec.ts       its response
+ *     write      assign a dot to a mutation   mutation-codec.ts             write-summary.ts, or record
+ *     apply      run a strong request         request-codec.ts of strong/   its response
  *     replicate  merge a record               record | dot set or node      causal context, or empty
  *     takeOver   lead the key's partition     empty                         empty
- *     edit       change a merging value       merging/edit-codec.ts         outcomes, and record
+ *     edit       change a merging value       edit-codec.ts                 outcomes, and record
  *     step       run several strong requests  requests (buckets/strong/)    responses and requests
  *     keepHint   store a hint                 its value (hint-record.ts)    empty
  *     dropHint   remove a hint                empty                         empty
- *     list       list keys with this prefix   engine/shard/list-codec.ts           page
- *     load       store new keys as tables     bulk/load-codec.ts            outcome, or empty
+ *     list       list keys with this prefix   list-codec.ts                 page
+ *     load       store new keys as tables     bulk-codec.ts                 outcome, or empty
  *
  * A record is a portable record (engine/storage/portable-record.ts). A digest is u32 low, u32 high,
  * and the u32 epoch in which it was read. If a router sends a read with `inTerm`, the u64 term of

@@ -25,7 +25,7 @@
  *     buildTree   -
  *                 -> u32 bytes read from tables, after one step of building the hash tree
  *     children    u16 x inner nodes of the tree
- *                 -> i32 x 2 x 16 per node: the hash halves of its children (model/versions/hash-tree.ts).
+ *                 -> i32 x 2 x 16 per node: the hash halves of its children (hash-tree.ts).
  *                    Empty if the tree is not built
  *     leafKeys    u16 x leaves, in ascending order
  *                 -> u32 bytes read from tables, u16 number of leaves that the response covers, then
@@ -50,7 +50,7 @@
  *
  * These verbs store what a transfer or a load has received (engine/storage/partitions/ingests.ts):
  *
- *     addChunk    u32 id, u32 index, u32 bucketId, u32 checksum | chunk (engine/storage/tables/ingest.ts)
+ *     addChunk    u32 id, u32 index, u32 bucketId, u32 checksum | chunk (storage/tables/ingest.ts)
  *                 -> u8 1 if the ingest has enough for a table
  *     ingest      u32 id, u8 1 if all its transfers belong to moves
  *                 -> empty, once the table is durable

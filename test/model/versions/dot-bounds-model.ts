@@ -244,7 +244,8 @@ export class BoundsModel {
   #isKnownByDots(set: VersionSet): boolean {
     if (set.versions.length > 1 && !this.#needs('the record has no siblings')) return !isDeleted(set)
     if (set.isAltered && !this.#needs('the record is not altered')) return !isDeleted(set)
-    if (isDeleted(set) && !this.#needs('the record is not a tombstone')) return !set.isAltered && set.versions.length < 2
+    if (isDeleted(set) && !this.#needs('the record is not a tombstone'))
+      return !set.isAltered && set.versions.length < 2
     const u8 = encodeSet(set, plainActors)
     return isKnownByDots(u8, new Int32Array(u8.buffer, u8.byteOffset, u8.length >>> 2), 0)
   }

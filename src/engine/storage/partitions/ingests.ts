@@ -7,7 +7,7 @@
  *   locking      only for a load (bulk-ingest.ts): until its dots are synced, and earlier writes visible
  *   writing      a job writes the keys that are new to the shard as a table (tables/ingest.ts)
  *   committing   one catalog commit adds the table, or extends a growing one (tables/growing-tables.ts)
- *   settling     syncs the log, so that its position shows the change (repair/rollback-check.ts)
+ *   settling     syncs the log, so that its position shows the change (rollback-check.ts)
  *   merging      hands out the other keys, which the caller merges one by one
  *
  * Clients write meanwhile. These rules keep that safe:
