@@ -22,6 +22,7 @@ import {
   sectionOf,
   sessionSteps,
   startCommandOf,
+  sunwiseFunction,
   tableRows,
 } from '../docs/scripts/readme.ts'
 import { readScale, scaleChart } from '../docs/scripts/scale.ts'
@@ -155,7 +156,7 @@ test('The table of limits shows the values of the configuration', () => {
 
 for (const [path, page] of pages) {
   if (!page.includes('<!-- session:begin -->')) continue
-  const tier = path === 'docs/tutorials/getting-started.md' ? '(slow)' : '(nightly)'
+  const tier = path.startsWith('docs/tutorials/') ? '(slow)' : '(nightly)'
   test(`The terminals of ${path} print what the page shows ${tier}`, async (context) => {
     for (const tool of ['bash', 'curl']) {
       if (spawnSync(tool, ['--version']).error === undefined) continue
@@ -180,6 +181,30 @@ test('masked() hides only the parts of an output that differ between runs', () =
   assert.equal(masked('{"expiresAtMs":1795394827620,"value":"Ada"}'), '{"expiresAtMs":TIME,"value":"Ada"}')
   assert.notEqual(masked('HTTP/1.1 204 No Content'), masked('HTTP/1.1 200 OK'))
   assert.notEqual(masked('{"code":"NOT_FOUND"}'), masked('{"code":"CONFLICT"}'))
+})
+
+test('masked() keeps whether replicas agree, and whether a shard has done any work', () => {
+  const replicas = (...rows: string[]): string => masked(`node  values  etag\n${rows.join('\n')}\n`)
+  const [one, other] = ['709c4d337afac087', 'e2dd6b59a975e252']
+  const agreeing = replicas(`n1 1 ${one}`, `n2 1 ${one}`)
+  assert.equal(agreeing, replicas(`n2 1 ${other}`, `n1 1 ${other}`))
+  assert.notEqual(agreeing, replicas(`n1 1 ${one}`, `n2 1 ${other}`))
+  assert.notEqual(agreeing, replicas(`n1 1 ${one}`, `n3 1 ${one}`))
+  const writes = (...counts: number[]): string =>
+    masked(counts.map((count, shard) => `sunwise_shard_writes_total{shard="${shard}"} ${count}\n`).join(''))
+  assert.equal(writes(0, 8005), writes(8010, 0))
+  assert.notEqual(writes(0, 8005), writes(40, 8005))
+})
+
+test('The tutorials need neither a global install nor a recent Node on the PATH', () => {
+  for (const [path, page] of pages) {
+    if (!path.startsWith('docs/tutorials/')) continue
+    // npm and npx find the clone's own Node, but the shell finds that of the system.
+    assert.doesNotMatch(page, /(?<!npx )\bnode \S+\.[jt]s\b/, path)
+    assert.doesNotMatch(page, /\bnpm .*(?:-g|--global)\b/, path)
+    const [beforeDefinition] = page.split(sunwiseFunction)
+    assert.doesNotMatch(beforeDefinition!, /(?<!npm run -s )\bsunwise [a-z]/, path)
+  }
 })
 
 test('The TypeScript examples of each page compile and print the output that the page shows (nightly)', async (context) => {

@@ -534,6 +534,9 @@ export function sessionSteps(page: string): Step[] {
 const commonFields =
   /^(Date|Connection|Keep-Alive|Cache-Control|Cross-Origin-Resource-Policy|X-Frame-Options|Sunwise-Request-Id): .*\n/gm
 
+/** The progress that a command reports only when it is slow. The recording omits it. */
+const progressLines = /^import [\d,]+ records? · .*\n/gm
+
 const started = /^sunwise \S+ ready nodes=\d+ http=(\S+) .*\bpid=(\d+)$/m
 
 /** The ports on the pages. A recording replaces them with consecutive free ports. */
@@ -638,6 +641,20 @@ function replaced(text: string, pairs: readonly (readonly [string, string])[]): 
   return pairs.reduce((changed, [from, to]) => changed.replaceAll(from, to), text)
 }
 
+/** The line with which a tutorial gets the command `sunwise` in a clone. */
+export const sunwiseFunction = 'sunwise() { npm run -s sunwise -- "$@"; }'
+
+/** Resumes the nodes that a failed session has left paused, because they would never stop. */
+function resumeNodes(directory: string): void {
+  for (const file of globSync('data/*/*.pid', { cwd: directory })) {
+    try {
+      process.kill(Number(readFileSync(join(directory, file), 'utf8')), 'SIGCONT')
+    } catch {
+      // The node has ended.
+    }
+  }
+}
+
 /** Runs the commands of a page in one shell against a new cluster. Returns its ready line and their output. */
 export async function recordSession(page: string): Promise<{ readyLine: string; steps: Step[] }> {
   const commands = sessionSteps(page).map(({ command }) => command)
@@ -654,8 +671,8 @@ export async function recordSession(page: string): Promise<{ readyLine: string; 
     writeFileSync(join(directory, '.curlrc'), 'silent\nshow-error\n')
     const { child, line } = await startCluster(startCommandOf(page), directory, ports)
     try {
-      // The pages call the program by its name.
-      const sunwise = `sunwise() { node ${program} "$@"; }`
+      // A guide assumes that the program is installed. A tutorial must define the command itself.
+      const sunwise = page.includes(sunwiseFunction) ? '' : `sunwise() { node ${program} "$@"; }`
       const parts = commands.map((command, index) => `printf '\\036${index}\\n'\n${replaced(command, toActual)}\n`)
       const endpoint = `http://127.0.0.1:${ports[0]}`
       const environment = {
@@ -680,6 +697,7 @@ export async function recordSession(page: string): Promise<{ readyLine: string; 
       return { readyLine: replaced(line, toDocumented), steps }
     } finally {
       const ended = new Promise((resolve) => child.on('exit', resolve))
+      resumeNodes(directory)
       child.kill('SIGTERM')
       await ended
     }
@@ -689,7 +707,7 @@ export async function recordSession(page: string): Promise<{ readyLine: string; 
 }
 
 function textOf(output: string): string {
-  const plain = output.replaceAll('\r', '').replace(commonFields, '')
+  const plain = output.replaceAll('\r', '').replace(commonFields, '').replace(progressLines, '')
   return plain === '' || plain.endsWith('\n') ? plain : `${plain}\n`
 }
 
@@ -707,6 +725,20 @@ function withSession(document: string, steps: readonly Step[]): string {
   return withSection(document, 'session', section)
 }
 
+const sortedLines = (text: string): string => `${text.trimEnd().split('\n').sort().join('\n')}\n`
+
+/** Sorts the rows of `cluster explain` and numbers their ETags, so that equal ETags stay equal. */
+function maskedReplicas(rows: string): string {
+  const sorted = sortedLines(rows)
+  const etags = [...new Set(sorted.match(/[0-9a-f]{16}$/gm))]
+  return sorted.replace(/[0-9a-f]{16}$/gm, (etag) => `ETAG${etags.indexOf(etag)}`)
+}
+
+/** Hides which shard has which value, and the size of each value, but not whether it is zero. */
+function maskedShards(lines: string): string {
+  return sortedLines(lines.replace(/shard="\d+"/g, 'shard').replace(/ [1-9]\d*$/gm, ' POSITIVE'))
+}
+
 /** Replaces values that differ between runs, such as ETags and times, with placeholders. */
 export function masked(text: string): string {
   return (
@@ -720,6 +752,11 @@ export function masked(text: string): string {
       // One more replica may have responded at the same moment.
       .replace(/(Sunwise-Acks: |"acks":")[123]\/3/g, '$1ACKS')
       .replace(/\b(node|shards|pid)=\S+/g, '$1=VALUE')
+      // Each cluster places its partitions differently.
+      .replace(/^partition \d+/gm, 'partition NUMBER')
+      .replace(/(?<=^node +values +etag\n)(?:n\d .*\n)+/gm, maskedReplicas)
+      .replace(/(?:^sunwise_shard_.*\n)+/gm, maskedShards)
+      .replace(/(?<= records stored; .*) in .*/g, ' in TIME')
   )
 }
 
