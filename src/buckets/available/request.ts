@@ -29,7 +29,7 @@ import { noWriteOptions, type Writable } from '../router/mutations.ts'
 import { digestETagOf, type RecordFormat } from '../router/response-builder.ts'
 import { PageScan, type ScanPage, type ScanParts, type ScanRequest } from '../router/scan.ts'
 import { checkPutOrDelete, checkUnordered } from '../wrong-kind.ts'
-import { blindPutCombiner } from './combiner.ts'
+import { blindWriteCombiner } from './combiner.ts'
 import { SummaryResponse } from './summary-response.ts'
 
 export const availableFormat: RecordFormat = {
@@ -45,7 +45,7 @@ class KeyWrite extends ClientRequest<WriteResponse> {
   #isDelete = false
   #needsResponse = true
   #borrows = false
-  #isBlindPut = false
+  #isBlind = false
 
   write(
     bucket: ResolvedBucket,
@@ -61,15 +61,15 @@ class KeyWrite extends ClientRequest<WriteResponse> {
     this.#partition = frame.partition
     this.#keyBytes = key.length
     this.#isDelete = mutation.kind === 'delete'
-    this.#isBlindPut = mutation.isBlind && !this.#isDelete
+    this.#isBlind = mutation.isBlind
     this.#needsResponse = options.needsResponse !== false
     this.#borrows = options.borrows === true
     this.run(bucket, options, done)
   }
 
   protected override begin(): void {
-    // Only a cluster has blind puts. The shard of a single node keeps their order, and stores each cheaply.
-    if (this.#isBlindPut) this.parts.writeQueues.submit(this.frame, this, blindPutCombiner)
+    // Only a cluster has blind writes. The shard of a single node keeps their order, and stores each cheaply.
+    if (this.#isBlind) this.parts.writeQueues.submit(this.frame, this, blindWriteCombiner)
     else super.begin()
     // The service has copied the frame. Release its buffer now, so that the next request reuses it
     // while it is still in the processor's cache.
@@ -109,8 +109,8 @@ export class AvailableRequests extends KeyReads implements BucketRequests {
     this.#writes = new ClientRequestPool(() => new KeyWrite(parts))
   }
 
-  queueOf(op: WriteOperation['op'], { context }: WriteRequestOptions): string | undefined {
-    return op === 'put' && context === undefined ? op : undefined
+  queueOf(_op: WriteOperation['op'], { context }: WriteRequestOptions): string | undefined {
+    return context === undefined ? 'blind' : undefined
   }
 
   mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void {

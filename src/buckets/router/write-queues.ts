@@ -29,10 +29,14 @@ import type { ClientSignal } from '../../model/requests.ts'
 export type Combiner = {
   /** Returns whether a write can be a part of a combined one. */
   takes(write: RequestFrame): boolean
+  /** Returns whether such a write can be a part of one that begins with `first`. Default: it can. */
+  mayJoin?(first: RequestFrame, write: RequestFrame): boolean
   /** Returns a request that owns its buffer. */
   combine(writes: readonly RequestFrame[]): RequestFrame
   /** Returns the body of each write's response. */
   split(response: ResponseFrame, writes: readonly RequestFrame[]): readonly Uint8Array[]
+  /** Returns the flags of the response to the part that follows `previous`. Default: those of `response`. */
+  flagsOf?(response: ResponseFrame, write: RequestFrame, previous: RequestFrame | undefined): number
 }
 
 /** The receiver of a write's response. All requests of a connection have the same signal. */
@@ -230,6 +234,7 @@ export class WriteQueues {
       if (bytes > combinedBytesMax || latestMs - earliestMs > lostTimeShare * (latestMs - nowMs)) break
       if (write.combiner !== first.combiner || !areAlike(first.frame, write.frame) || isAbandoned(write, nowMs)) break
       if (this.#isMember && write.handler.signal !== first.handler.signal) break
+      if (first.combiner.mayJoin?.(first.frame, write.frame) === false) break
     }
     return count
   }
@@ -262,9 +267,14 @@ export class WriteQueues {
     // A handler may start a request that reuses the memory of `result`.
     const whole = new ResponseFrame().copy(result)
     const frames = writes.map(({ frame }) => frame)
-    const bodies = writes[0]!.combiner!.split(whole, frames)
+    const combiner = writes[0]!.combiner!
+    const bodies = combiner.split(whole, frames)
+    const flags = frames.map((frame, index) => combiner.flagsOf?.(whole, frame, frames[index - 1]) ?? whole.flags)
     const part = new ResponseFrame()
-    for (const [index, write] of writes.entries()) this.#respond(write, part.createLike(whole, bodies[index]!))
+    for (const [index, write] of writes.entries()) {
+      part.createLike(whole, bodies[index]!).flags = flags[index]!
+      this.#respond(write, part)
+    }
     part.release()
     whole.release()
   }

@@ -63,18 +63,20 @@ export function summarizeRecord(
 }
 
 /**
- * Writes the summary of a blind put that a later one has replaced before any replica stored it. Its
- * context covers nothing, because that put may have the lower stamp, as a repeat does.
+ * Writes the summary of a blind write that a later one has replaced before any replica stored it.
+ * Its context covers nothing, because that write may have the lower stamp, as a repeat does.
  */
 export function summarizeReplaced(
   result: ResponseFrame,
   frame: RequestFrame,
   stamp: Stamp,
+  isPut: boolean,
   expiresAtMs: number,
 ): ResponseFrame {
   const etag = { low: stamp.timeUs >>> 0, high: stamp.id >>> 0 }
-  const word = write(result, frame, { vector: [], lastBlindStamp: undefined }, noActors, 1, etag)
-  putTwoWords(result.i32, putTwoWords(result.i32, word, expiresAtMs), Math.floor(stamp.timeUs / 1000))
+  const word = write(result, frame, { vector: [], lastBlindStamp: undefined }, noActors, isPut ? 1 : 0, etag)
+  const modifiedAtMs = isPut ? Math.floor(stamp.timeUs / 1000) : 0
+  putTwoWords(result.i32, putTwoWords(result.i32, word, isPut ? expiresAtMs : 0), modifiedAtMs)
   return result
 }
 

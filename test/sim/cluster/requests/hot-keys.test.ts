@@ -181,3 +181,29 @@ test('Hot keys: pipelined writes do not start together if a new default gives th
   })
   assert.equal(shared.size, buckets.length)
 })
+
+test('Hot keys: puts and deletes share messages, and each delete says whether the key had a value (slow)', () => {
+  using cluster = start('available')
+  const { sim, client, node } = cluster
+  const random = new SeededRandom(seed)
+  let value: string | undefined
+  for (let round = 0; round < 20; round++) {
+    const sentBefore = sim.network.sent
+    const expected: (boolean | undefined)[] = []
+    const attempts = Array.from({ length: 200 }, (_, index) => {
+      const next = random.chance(round % 4, 4) ? `v${index}` : undefined
+      const isExpired = next !== undefined && random.chance(1, 10)
+      expected.push(next === undefined ? value !== undefined : undefined)
+      value = isExpired ? undefined : next
+      return client.begin(node, key, next, isExpired ? { expiresAtMs: Math.floor(node.clock.epochMs()) - 60_000 } : {})
+    })
+    cluster.finish(attempts)
+    assert.deepEqual(
+      attempts.map(({ error, response }) => error ?? response!.existed),
+      expected,
+      `round ${round} with seed ${seed}`,
+    )
+    assert.deepEqual(client.values(node, key, 'quorum'), value === undefined ? [] : [value])
+    assert.ok(sim.network.sent - sentBefore < 100, `${sim.network.sent - sentBefore} messages`)
+  }
+})
