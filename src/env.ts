@@ -30,7 +30,15 @@ export type Clock = {
   epochMs(): EpochMs
   /** How far a time of this clock is ahead of the time for clients (cluster/time/). Default: 0. */
   storeTimeOffsetMsAt?(epochMs: number): number
+  /**
+   * How far `monotonicMs` is behind that of the other threads. Default: 0. The clock of an
+   * application's thread stands still while the application blocks it, and so do its deadlines.
+   */
+  pausedMs?(): number
 }
+
+/** Returns a time of `clock.monotonicMs` that is not a deadline, as other threads count it. Call it at that time. */
+export const sharedMsOf = (clock: Clock, ownMs = clock.monotonicMs()): number => ownMs + (clock.pausedMs?.() ?? 0)
 
 /** Random numbers: unpredictable in production, derived from the seed in the simulator. */
 export type Random = {

@@ -41,6 +41,11 @@ export class PauseMonitor {
     return gapMs < pauseMsMin ? this.#pausedMs : this.#pausedMs + gapMs
   }
 
+  /** Returns `awakeMs` as a tick at `nowMs` would set it. It stands still while a pause lasts. */
+  awakeAt(nowMs: number): number {
+    return this.awakeMs + Math.max(0, Math.min(nowMs - this.tickMs, pauseMsMin))
+  }
+
   /** Updates `lastPause`, and returns the monotonic time. */
   poll(): number {
     const nowMs = this.#clock.monotonicMs()
@@ -54,7 +59,7 @@ export class PauseMonitor {
   tick(): number {
     const nowMs = this.poll()
     this.#pausedMs = this.pausedMs(nowMs)
-    this.awakeMs += Math.min(nowMs - this.tickMs, pauseMsMin)
+    this.awakeMs = this.awakeAt(nowMs)
     this.tickMs = nowMs
     return nowMs
   }

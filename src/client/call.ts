@@ -2,7 +2,7 @@
 
 import { SunwiseError } from '../base/errors.ts'
 import { refusalCodes } from '../model/write-kinds.ts'
-import type { CallOptions } from './api/store.ts'
+import type { RequestLimits } from './api/back-pressure/time-limit.ts'
 import type { HttpResponse } from './response-parser.ts'
 
 /** Headers by their lower-case names. Undefined values are left out. */
@@ -29,6 +29,8 @@ export type HttpCall = {
   readonly key?: Uint8Array | undefined
   /** The bucket of a write of one key. Writes are ordered only within a bucket. */
   readonly bucket?: string
+  /** The bucket and the level of a pipelined request. Requests of one group tend to hang together. */
+  readonly group?: string
   /** Whether a write needs no order among other such writes of its key, as an increment. */
   readonly commutes?: boolean
   /** Whether the request tests if a server responds. It gets a new connection. */
@@ -40,7 +42,7 @@ export type HttpCall = {
   /** Statuses that count as success. */
   readonly accepted: readonly number[]
   /** The time limit covers all attempts together. */
-  readonly options: CallOptions
+  readonly options: RequestLimits
   /** Whether the sender numbers this write of `key`, when its turn has come (write-order.ts). */
   readonly isNumbered?: boolean
   /**

@@ -6,6 +6,10 @@
  * other request has a connection to itself, and so has a large value. A connection whose oldest
  * request is late takes no new ones. Neither reads nor the other requests can take all connections.
  *
+ * While a node hangs, so do all requests with `w: 'all'`, and others must not queue behind them. So
+ * each **group**, which is a bucket and a level, prefers connections of its own, and no group that
+ * can pipeline takes more than half of all connections.
+ *
  * After a request was given up in silence, the connections that were silent for as long are
  * suspect. They take no new requests until they receive something, and the idle ones are closed.
  *
@@ -36,6 +40,8 @@ const lateMs = { least: 50, factor: 3, most: 1000 } as const
 const pipelineMax = { requests: 256, bytes: 256 * 1024 } as const
 /** Maximum connections of one pool until it is known whether the server pipelines. */
 const firstConnectionsMax = 2
+/** Further groups share the connections of others, because each connection costs system calls. */
+const separateGroupsMax = 4
 /** A connection that was idle for longer is not used, because the server may be closing it. */
 const idleMsMax = 25_000
 /** Time for which a server is believed to lack a quorum. The next request then finds out again. */
@@ -84,6 +90,7 @@ export class Endpoint {
   readonly #connectionsMax: number
   /** Maximum connections for gets, and for all other requests together. */
   readonly #connectionsOfKindMax: number
+  readonly #connectionsOfGroupMax: number
   #connections: HttpConnection[] = []
   readonly #gets = new Pool(true, true)
   readonly #repeatedGets = new Pool(false, true)
@@ -128,6 +135,7 @@ export class Endpoint {
     this.tracedOrigin = url.origin
     this.#connectionsMax = connectionsMax
     this.#connectionsOfKindMax = Math.max(1, connectionsMax - Math.ceil(connectionsMax / 8))
+    this.#connectionsOfGroupMax = Math.max(separateGroupsMax, Math.ceil(connectionsMax / 2))
     this.#target = {
       origin: this.origin,
       host: url.hostname.replace(/^\[|\]$/g, ''),
@@ -215,9 +223,13 @@ export class Endpoint {
     const busy = this.#connections.filter(({ isClosed, size }) => !isClosed && size > 0)
     const busyWithGets = busy.filter(({ pool }) => (pool as Pool).isForGets)
     const free = Math.min(this.#connectionsMax - busy.length, this.#connectionsOfKindMax - busyWithGets.length)
+    // If the gets of a group hang everywhere, they must leave connections for the others.
+    const ofGroup = busy.filter(({ group }) => group === connection.group).length
+    const freeInGroup = this.#connectionsOfGroupMax - ofGroup
     const { queue } = this.#repeatedGets
     for (let attempt = connection.oldest?.next; attempt !== undefined && queue.size < free; attempt = attempt.next) {
-      if (!attempt.isCancelled) attempt.blocked(nowMs)
+      if (attempt.isCancelled || (attempt.call.group === connection.group && queue.size >= freeInGroup)) continue
+      attempt.blocked(nowMs)
     }
   }
 
@@ -271,15 +283,21 @@ export class Endpoint {
         this.#firstPool = (turn + 1) % pools.length
       } else stalled++
     }
+    for (const connection of this.#connections) connection.flush(nowMs)
   }
 
-  /** Moves waiting requests of a pool to one connection, and sends them. Returns whether any moved. */
+  /** Moves the first waiting requests of a pool to one connection. Returns whether any moved. */
   #fillConnection(pool: Pool, nowMs: number): boolean {
     const { queue } = pool
-    if (queue.size === 0) return false
+    if (queue.first === undefined) return false
+    const { group } = queue.first.call
     const depth = pool.isPipelined ? (this.depth ?? 1) : 1
-    let connection = depth === 1 ? undefined : this.#sharedConnection(pool, depth, nowMs)
-    for (let attempt = queue.first; attempt !== undefined; attempt = queue.first) {
+    let connection = depth === 1 ? undefined : this.#sharedConnection(pool, group, depth, nowMs)
+    for (
+      let attempt: Attempt | undefined = queue.first;
+      attempt !== undefined && attempt.call.group === group;
+      attempt = queue.first
+    ) {
       if (connection !== undefined && isFull(connection, depth)) break
       if (!attempt.mayUse(connection)) continue
       connection ??= this.#freeConnection(pool, nowMs)
@@ -288,17 +306,33 @@ export class Endpoint {
       attempt.queue = undefined
       connection.add(attempt)
     }
-    connection?.flush(nowMs)
     return true
   }
 
-  /** Returns a busy connection of the pool that can take more requests. */
-  #sharedConnection(pool: Pool, depth: number, nowMs: number): HttpConnection | undefined {
+  /** Returns a busy connection of the pool for a request of `group`, or undefined if it should have another. */
+  #sharedConnection(pool: Pool, group: string | undefined, depth: number, nowMs: number): HttpConnection | undefined {
+    let busy = 0
+    let ofKind = 0
+    let ofGroup = 0
+    let others = 0
+    let ownLate: HttpConnection | undefined
+    let ofOther: HttpConnection | undefined
     for (const connection of this.#connections) {
-      if (connection.pool !== pool || connection.size === 0 || isFull(connection, depth)) continue
-      if (!connection.hasAbandonedWrite && !isLate(connection, nowMs) && !this.#isSuspect(connection)) return connection
+      if (connection.size === 0) continue
+      const isOwn = connection.group === group
+      busy++
+      if ((connection.pool as Pool).isForGets === pool.isForGets) ofKind++
+      if (isOwn) ofGroup++
+      if (connection.pool !== pool || isFull(connection, depth)) continue
+      if (connection.hasAbandonedWrite || this.#isSuspect(connection)) continue
+      if (isLate(connection, nowMs)) {
+        if (isOwn) ownLate = connection
+      } else if (isOwn) return connection
+      else if (others++ === 0) ofOther = connection
     }
-    return undefined
+    if (ownLate !== undefined && ofGroup >= this.#connectionsOfGroupMax) return ownLate
+    const isExhausted = busy >= this.#connectionsMax || ofKind >= this.#connectionsOfKindMax
+    return isExhausted || others >= separateGroupsMax ? ofOther : undefined
   }
 
   /** Returns an idle or a new connection, or undefined if the pool may not have another one. */

@@ -67,15 +67,14 @@ export abstract class Attempt {
   readonly call: HttpCall
   readonly headerLines: string
   /** When the client stops waiting for the response. */
-  readonly endsAtMs: number
+  abstract readonly endsAtMs: number
   /** Whether an earlier attempt may have been applied. */
   readonly isRepeat: boolean
 
-  constructor(call: HttpCall, headerLines: string, endsAtMs: number, isRepeat: boolean) {
+  constructor(call: HttpCall, headerLines: string, isRepeat: boolean) {
     this.isRepeat = isRepeat
     this.call = call
     this.headerLines = headerLines
-    this.endsAtMs = endsAtMs
   }
 
   /** The query parameters with the number of a write, or nothing. */
@@ -120,6 +119,8 @@ export class HttpConnection {
   isConnecting = true
   isClosed = false
   pool: Pool | undefined = undefined
+  /** The group of the request that found the connection idle (call.ts). */
+  group: string | undefined = undefined
   /** When the last response arrived. */
   usedAtMs: number
   /** Size of the bodies of all requests without a response. */
@@ -218,6 +219,7 @@ export class HttpConnection {
 
   /** Adds a request, which the next `flush` sends. */
   add(attempt: Attempt): void {
+    if (this.size === 0) this.group = attempt.call.group
     attempt.connection = this
     if (attempt.isRepeat) this.#repeats++
     this.bodyBytes += attempt.call.body?.length ?? 0

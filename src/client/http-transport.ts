@@ -84,6 +84,7 @@ export class HttpTransport implements Transport {
       headers: headersOf(request, noHeaders),
       isRead: true,
       isPipelined: true,
+      group: this.#groupOf(request.r),
       // The bytes are only needed to choose a server.
       key: this.#sender.hasSeveralServers ? keyToBytes(key) : undefined,
       latencyClass: 'get',
@@ -120,6 +121,7 @@ export class HttpTransport implements Transport {
       isPipelined: true,
       key: bytes,
       bucket: this.#name,
+      group: this.#groupOf(request.w),
       commutes: op === 'increment',
       latencyClass: 'write',
       accepted: needsValue ? accepted.writeIfPresent : accepted.write,
@@ -223,6 +225,10 @@ export class HttpTransport implements Transport {
 
   #call(call: HttpCall): Promise<HttpResponse> {
     return this.#sender.call(call, this.#trace)
+  }
+
+  #groupOf(level: GetOptions['r']): string {
+    return level === undefined ? this.#name : `${this.#name} ${level}`
   }
 
   #pathOf(key: Key, query: string): string {

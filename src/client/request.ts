@@ -3,6 +3,7 @@
 import { type Outcome, SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import { performance } from '../os/real-time.ts'
+import { awakeClock } from './api/back-pressure/time-limit.ts'
 import type { CallTrace } from './api/tracing.ts'
 import { type HttpCall, headerLinesOf } from './call.ts'
 import type { Endpoint } from './endpoint.ts'
@@ -23,7 +24,13 @@ export class Request {
   headerLines: string
   readonly bytes: number
   readonly startedAtMs: number
-  readonly deadlineMs: number
+  readonly timeoutMs: number
+  /** Whether that is a default limit, which counts awake time (api/back-pressure/time-limit.ts). */
+  readonly #isDefault: boolean
+  /** When the limit ends, on its own clock. */
+  #endMs: number
+  /** When the first attempt began. */
+  firstAttemptAtMs = Number.POSITIVE_INFINITY
   readonly attemptsMax: number
   readonly resolve: (response: HttpResponse) => void
   readonly reject: (error: unknown) => void
@@ -58,29 +65,46 @@ export class Request {
     attemptsMax: number,
     resolve: (response: HttpResponse) => void,
     reject: (error: unknown) => void,
+    isDefault = false,
   ) {
     this.call = call
     this.headerLines = headerLinesOf(call)
     this.bytes = call.body?.length ?? 0
     this.startedAtMs = nowMs
-    this.deadlineMs = nowMs + timeoutMs
+    this.timeoutMs = timeoutMs
+    this.#isDefault = isDefault
+    this.#endMs = this.ownTimeAt(nowMs) + timeoutMs
     this.attemptsMax = attemptsMax
     this.resolve = resolve
     this.reject = reject
   }
 
-  get timeoutMs(): number {
-    return this.deadlineMs - this.startedAtMs
+  /** Returns the time on the clock of its limit. */
+  ownTimeAt(nowMs: number): number {
+    return this.#isDefault ? awakeClock.at(nowMs) : nowMs
+  }
+
+  /** When the request times out, unless the application blocks its thread before that. */
+  get deadlineMs(): number {
+    if (!this.#isDefault) return this.#endMs
+    const nowMs = performance.now()
+    return nowMs + this.#endMs - awakeClock.at(nowMs)
+  }
+
+  /** Starts a default limit again, because the writes that this one waits for have advanced. */
+  restartLimit(nowMs: number): void {
+    if (this.#isDefault && nowMs - this.startedAtMs < Limits.callWaitMsMax)
+      this.#endMs = awakeClock.at(nowMs) + this.timeoutMs
   }
 
   /** Whether it is too late at `atMs` to repeat an attempt that may have been applied. */
   isPastRepeats(atMs: number): boolean {
-    return !this.call.isRead && atMs - this.startedAtMs >= Limits.repeatMsMax
+    return !this.call.isRead && atMs - this.firstAttemptAtMs >= Limits.repeatMsMax
   }
 
   /** Whether half of the time has passed. */
   isLate(nowMs: number): boolean {
-    return nowMs > (this.startedAtMs + this.deadlineMs) / 2
+    return this.ownTimeAt(nowMs) > this.#endMs - this.timeoutMs / 2
   }
 
   markTried(endpoint: Endpoint): void {
@@ -131,19 +155,26 @@ export class RequestAttempt extends Attempt {
   readonly request: Request
   readonly endpoint: Endpoint
   readonly startedAtMs: number
+  readonly #ownStartMs: number
   readonly #events: AttemptEvents
 
   constructor(request: Request, endpoint: Endpoint, nowMs: number, events: AttemptEvents) {
-    super(
-      request.call,
-      request.headerLines + (request.requiresQuorum ? quorumLine : ''),
-      request.deadlineMs,
-      request.isUnsure,
-    )
+    super(request.call, request.headerLines + (request.requiresQuorum ? quorumLine : ''), request.isUnsure)
     this.request = request
     this.endpoint = endpoint
     this.startedAtMs = nowMs
+    this.#ownStartMs = request.ownTimeAt(nowMs)
     this.#events = events
+    request.firstAttemptAtMs = Math.min(request.firstAttemptAtMs, nowMs)
+  }
+
+  get endsAtMs(): number {
+    return this.request.deadlineMs
+  }
+
+  /** Returns how much of the request's time limit this attempt has used. */
+  usedMs(nowMs: number): number {
+    return this.request.ownTimeAt(nowMs) - this.#ownStartMs
   }
 
   override get numberParameters(): string {

@@ -12,23 +12,39 @@
  * A key stores each numbered write until a later one confirms it, and a write confirms only those
  * that had settled when it got its number. So a burst on one key leaves in **rounds**. Each starts,
  * and gets its numbers, when the round before it has settled.
+ *
+ * Rounds also pace the burst. A server cannot combine all writes, such as those with a context, so
+ * the last one of a round may wait for all others. A round therefore has only as many writes as the
+ * key has lately served in `roundMs`. The default limit of the others starts again with each round.
  */
+import { performance } from '../os/real-time.ts'
 import type { HttpCall } from './call.ts'
 import type { Endpoint } from './endpoint.ts'
 import type { Attempt, HttpConnection } from './http-connection.ts'
 
 /** Size of the hash table. A power of two. */
 const slotCount = 1024
-/** Maximum unsettled writes of a round. */
-const roundSizeMax = 128
+/** Bounds of the number of unsettled writes in a round, and that number in the first round. */
+const roundSizes = { least: 8, first: 32, most: 128 } as const
+/** A round should take no longer than this, which is well within the default limit. */
+const roundMs = 1500
 
-type Round = { size: number; hasStarted: boolean }
+/** The latest round of a key. */
+type Round = {
+  /** Its unsettled writes, and their limit. */
+  size: number
+  sizeMax: number
+  startedAtMs: number
+  served: number
+}
 
 /** What the order needs of a request. */
 type Ordered<Request extends Ordered<Request>> = {
   readonly call: HttpCall
+  readonly startedAtMs: number
   readonly attempt: (Attempt & { readonly endpoint: Endpoint }) | undefined
   place: Place<Request> | undefined
+  restartLimit(nowMs: number): void
 }
 
 /** The place of an unsettled write among those of its key. */
@@ -36,6 +52,8 @@ export class Place<Request extends Ordered<Request>> {
   readonly request: Request
   readonly hash: number
   round!: Round
+  /** False while the write waits for a later round. */
+  isInRound = false
   earlier: Place<Request> | undefined = undefined
   later: Place<Request> | undefined = undefined
   /** For the latest write of a key: that of the next key in its slot of the hash table. */
@@ -93,17 +111,24 @@ export class WriteOrder<Request extends Ordered<Request>> {
     if (place.earlier !== undefined) place.earlier.later = place
     this.#setLatest(place)
     freeFrom(place)
-    const latest = place.earlier?.round
-    place.round = latest !== undefined && latest.size < roundSizeMax ? latest : { size: 0, hasStarted: !latest }
-    place.round.size++
-    return place.round.hasStarted
+    const round = place.earlier?.round ?? {
+      size: 0,
+      sizeMax: roundSizes.first,
+      startedAtMs: request.startedAtMs,
+      served: 0,
+    }
+    place.round = round
+    place.isInRound = place.earlier?.isInRound !== false && round.size < round.sizeMax
+    if (place.isInRound) round.size++
+    return place.isInRound
   }
 
   /** Removes a settled request, and starts the writes that waited for it. */
-  remove(request: Request): void {
+  remove(request: Request, isServed: boolean): void {
     if (request.place === undefined) return
-    const { earlier, later, hash, round } = request.place
-    round.size--
+    const { earlier, later, hash, round, isInRound } = request.place
+    if (isInRound) round.size--
+    if (isInRound && isServed) round.served++
     // A connection may hold an abandoned request for long, which must not hold the others.
     request.place = request.place.earlier = request.place.later = undefined
     if (earlier !== undefined) earlier.later = later
@@ -114,14 +139,23 @@ export class WriteOrder<Request extends Ordered<Request>> {
     }
     later.earlier = earlier
     freeFrom(later)
-    if (earlier === undefined && !later.round.hasStarted) this.#startRound(later)
+    if (earlier === undefined && !later.isInRound) this.#startRound(later)
     else if (!earlier?.isWaiting) this.#release(later)
   }
 
   #startRound(first: Place<Request>): void {
-    first.round.hasStarted = true
-    for (let place: Place<Request> | undefined = first; place?.round === first.round; place = place.later)
-      this.#start(place.request)
+    const nowMs = performance.now()
+    const { round } = first
+    const fitting = Math.floor((round.served * roundMs) / Math.max(1, nowMs - round.startedAtMs))
+    round.sizeMax = Math.min(roundSizes.most, Math.max(roundSizes.least, fitting))
+    const starting: Request[] = []
+    for (let place: Place<Request> | undefined = first; place !== undefined; place = place.later) {
+      if (round.served > 0) place.request.restartLimit(nowMs)
+      place.isInRound = starting.length < round.sizeMax
+      if (place.isInRound) starting.push(place.request)
+    }
+    Object.assign(round, { size: starting.length, startedAtMs: nowMs, served: 0 })
+    for (const request of starting) this.#start(request)
   }
 
   /** Starts waiting writes: those that are free, or as many as one connection can carry. */

@@ -15,6 +15,10 @@ const headBytes = 16
 export const linkFrameBytes = (message: Uint8Array): number => pad4(headBytes + message.length)
 export const linkSendTime = (i32: Int32Array, start: number): number => i32[(start >> 2) + 3]!
 
+export function delayLinkSendTime(i32: Int32Array, start: number, delayMs: number): void {
+  i32[(start >> 2) + 3]! += delayMs
+}
+
 export function decodeLinkMessage(u8: Uint8Array, i32: Int32Array, start: number): unknown {
   return decodeMessage(u8, start + headBytes, start + headBytes + i32[(start >> 2) + 2]!)
 }

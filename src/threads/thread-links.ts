@@ -15,6 +15,10 @@
  * A **caller** is a thread number and a run number. The run changes when the thread restarts. The
  * new thread could otherwise mistake the response to an old request for the response to its own.
  *
+ * The clock of an application's thread stands still while the application blocks it. Its requests
+ * may wait in an unpublished part of a ring buffer meanwhile, so only their receiver can tell how
+ * long that was. It moves each deadline to its own clock.
+ *
  * In each iteration the thread calls `drain`, flushes its shard and calls `publish`. It may sleep
  * only if `prepareSleep` returns true.
  */
@@ -31,7 +35,8 @@ import { mutationCodeAt } from '../model/versions/mutation-codec.ts'
 import { firstMutationAt, isSingleRequest } from '../model/versions/strong/request-codec.ts'
 import { performance } from '../os/real-time.ts'
 import type { Doorbell } from './doorbell.ts'
-import type { RingRegion } from './ring/ring-buffer.ts'
+import { delayLinkSendTime } from './request-link-format.ts'
+import { HeaderWord, headerOf, type RingRegion } from './ring/ring-buffer.ts'
 import { RingConsumer, type RingHandler, stopDrain } from './ring/ring-consumer.ts'
 import { RingProducer } from './ring/ring-producer.ts'
 
@@ -55,6 +60,13 @@ function isQuickRequest(u8: Uint8Array, i32: Int32Array, start: number): boolean
     isSingleRequest(u8, bodyStart, bodyBytes) &&
     mutationCodeAt(u8, firstMutationAt(bodyStart)) !== MutationKinds.commandSequence.code
   )
+}
+
+/** Moves the deadline of a request, if it has one. */
+function delayDeadline(u8: Uint8Array, i32: Int32Array, start: number, delayMs: number): void {
+  const kind = frameKindAt(u8, start)
+  if (kind <= FrameKind.list) frame.moveTo(u8, i32, start).deadline += delayMs
+  else if (kind === FrameKind.request) delayLinkSendTime(i32, start, delayMs)
 }
 
 /** The ring buffers between this thread and a peer, one for each direction. */
@@ -87,6 +99,7 @@ type Peer = {
   readonly thread: number
   readonly caller: number
   readonly producer: RingProducer
+  readonly outgoingHeader: Int32Array
   readonly consumer: RingConsumer
   readonly handle: RingHandler
   /** Whether `publish` has to publish to this peer. */
@@ -99,6 +112,7 @@ export class ThreadLinks implements Shards, Responses {
   readonly count: number
   readonly #bell: Doorbell
   readonly #isShardUp: (shard: number) => boolean
+  readonly #pausedMs: (() => number) | undefined
   readonly #peers: (Peer | undefined)[] = []
   readonly #list: Peer[] = []
   /** How many times each thread was connected. */
@@ -114,7 +128,9 @@ export class ThreadLinks implements Shards, Responses {
   /** Responses dropped because the caller was gone or its outbox was full. Their requests time out. */
   droppedResponses = 0
 
-  constructor(shards: number, bell: Doorbell, isShardUp: (shard: number) => boolean) {
+  /** `pausedMs` is that of this thread's clock (env.ts). */
+  constructor(shards: number, bell: Doorbell, isShardUp: (shard: number) => boolean, pausedMs?: () => number) {
+    this.#pausedMs = pausedMs
     this.count = shards
     this.#bell = bell
     this.#isShardUp = isShardUp
@@ -136,9 +152,11 @@ export class ThreadLinks implements Shards, Responses {
     const run = this.#runs[thread] ?? 0
     this.#runs[thread] = run + 1
     const caller = thread | ((run & runMask) << threadBits)
+    const incomingHeader = headerOf(link.incoming)
     const peer: Peer = {
       thread,
       caller,
+      outgoingHeader: headerOf(link.outgoing),
       producer: new RingProducer(link.outgoing, {
         outboxBytesMax: ThreadLimits.ringOutboxBytesMax,
         messageBytesMax: ThreadLimits.ringMessageBytesMax,
@@ -146,6 +164,8 @@ export class ThreadLinks implements Shards, Responses {
       consumer: new RingConsumer(link.incoming, { messageBytesMax: ThreadLimits.ringMessageBytesMax }),
       handle: (u8, i32, start, bytes) => {
         const kind = frameKindAt(u8, start)
+        const pausedMs = incomingHeader[HeaderWord.pausedMs]!
+        if (pausedMs !== 0) delayDeadline(u8, i32, start, pausedMs)
         if (isResponseKind(kind)) this.#onResponse(u8, i32, start, thread)
         else if (kind === FrameKind.broadcast) this.onBroadcast(caller, u8, start, bytes)
         else this.#onCommand(caller, u8, i32, start, bytes)
@@ -259,6 +279,9 @@ export class ThreadLinks implements Shards, Responses {
 
   #publishTo(peer: Peer): void {
     peer.unpublished = 0
+    // The atomic store that publishes the frames makes this word visible too.
+    const pausedMs = (this.#pausedMs?.() ?? 0) | 0
+    if (peer.outgoingHeader[HeaderWord.pausedMs] !== pausedMs) peer.outgoingHeader[HeaderWord.pausedMs] = pausedMs
     if (peer.producer.publish()) this.#bell.ring(peer.thread as ThreadId)
   }
 

@@ -16,7 +16,19 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'queues a call without counting its wait',
-    patch: patchOf('queued-transport.ts', 'own.timeoutMs = leftMs', ''),
+    patch: patchOf('queued-transport.ts', 'own.timeoutMs = left.timeoutMs', ''),
     test: queueTest('An explicit time limit counts from the call, and no call is sent that could not finish'),
+  },
+  {
+    name: 'lets a write pass an earlier one of its key at another level',
+    patch: patchOf('waiting-call.ts', 'if (list !== this.#only) this.index()', ''),
+    test: queueTest('A write passes no earlier write of its key, whatever their levels'),
+  },
+  {
+    name: 'sends all calls for a stalled partition',
+    patch: patchOf('call-queue.ts', 'found?.requests === 0 ? undefined : found', 'undefined'),
+    test: queueTest(
+      'Requests that others overtake leave the window, and their partition gets one further call at a time',
+    ),
   },
 ]

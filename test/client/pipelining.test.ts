@@ -68,6 +68,30 @@ test('Client gives each request its own connection through a proxy', async () =>
   }
 })
 
+test('Writes do not share a connection with those of another bucket or level, which may hang', async () => {
+  using _ = withoutMoves()
+  await using server = await ScriptedServer.start()
+  await using client = await clientOf(server)
+  server.onRequest = holding('late')
+  const late = Promise.allSettled([client.put('late1', 'v', { w: 'all' }), client.bucket('strong').put('late2', 'v')])
+  await client.put('healthy', 'v')
+  await client.close()
+  await late
+})
+
+test('Reads that hang at one level leave connections for the others', async () => {
+  using _ = withoutMoves()
+  await using server = await ScriptedServer.start()
+  await using client = await clientOf(server, { connectionsMax: 16 })
+  server.onRequest = holding('late')
+  const late = Promise.allSettled(keysOf(50, 'late').map((key) => client.get(key, { r: 'all' })))
+  await until('the reads were repeated on further connections', () => server.socketsUsed >= 8)
+  await readAll(client, keysOf(3))
+  assert.ok(server.socketsUsed < 14, `${server.socketsUsed} connections`)
+  await client.close()
+  await late
+})
+
 test('Reads that wait behind a late read are repeated on other connections', async () => {
   await using server = await ScriptedServer.start()
   await using client = await clientOf(server)

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { awakeClock } from '../../src/client/api/back-pressure/time-limit.ts'
 import type { WriteRequest } from '../../src/client/api/transport.ts'
 import { HttpSender } from '../../src/client/http-sender.ts'
 import { HttpTransport } from '../../src/client/http-transport.ts'
@@ -72,7 +73,9 @@ test('Increments run together, but keep their place among other writes', async (
   await expect('+1', '+2', 'put', '+3', '+4')
 })
 
-test('A burst on one key leaves in rounds, and each confirms the one before it', async () => {
+test('A burst on one key leaves in rounds, and each confirms the one before it', async (t) => {
+  const nowMs = performance.now()
+  t.mock.method(performance, 'now', () => nowMs)
   await using held = new AsyncDisposableStack()
   held.use(withoutMoves())
   const server = held.use(await ScriptedServer.start())
@@ -82,7 +85,7 @@ test('A burst on one key leaves in rounds, and each confirms the one before it',
   const transport = new HttpTransport(sender, 'default')
   await Promise.all(Array.from({ length: 300 }, () => transport.write('delete', 'key', undefined, {}, () => {})))
   const confirmed = server.requests.map(({ head }) => /openFrom=(\d+)/.exec(head)![1])
-  assert.deepEqual([...new Set(confirmed)], ['1', '129', '257'])
+  assert.deepEqual([...new Set(confirmed)], ['1', '33', '161', '289'])
 })
 
 test('A write whose time has ended while it waited for its round is not sent', async (t) => {
@@ -105,4 +108,27 @@ test('A write whose time has ended while it waited for its round is not sent', a
   await assert.rejects(late, { code: 'TIMEOUT', outcome: 'none' })
   await Promise.all([round, patient])
   assert.equal(server.requests.length, 2)
+})
+
+test('Rounds pace the writes of a key that the server serves slowly, so that all succeed', async (t) => {
+  await using held = new AsyncDisposableStack()
+  held.use(withoutMoves())
+  const server = held.use(await ScriptedServer.start())
+  const sender = new HttpSender({ endpoints: [server.origin], connectionsMax: 16, attemptsMax: 5 })
+  held.defer(() => sender.close())
+  const transport = new HttpTransport(sender, 'default')
+  const write = () => transport.write('delete', 'key', undefined, {}, () => {})
+  await until('the client knows that the server pipelines', () =>
+    Promise.all([write(), write()]).then(() => server.probes > 0),
+  )
+  let nowMs = performance.now()
+  t.mock.method(performance, 'now', () => nowMs)
+  t.mock.method(awakeClock, 'at', () => nowMs)
+  server.onRequest = (request) => {
+    nowMs += 100
+    request.respond()
+  }
+  server.requestsPerRead.length = 0
+  await Promise.all(Array.from({ length: 300 }, write))
+  assert.ok(Math.max(...server.requestsPerRead) <= 32, server.requestsPerRead.join())
 })

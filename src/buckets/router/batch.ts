@@ -10,7 +10,7 @@
 import { copyOf, keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import type { Clock } from '../../env.ts'
+import { type Clock, sharedMsOf } from '../../env.ts'
 import type {
   BatchRequestOptions,
   Callback,
@@ -89,8 +89,8 @@ class Batch {
     this.#target = target
     this.#clock = clock
     this.#options = options
-    this.#beganMs = clock.monotonicMs()
-    this.#deadlineMs = this.#beganMs + (options.timeoutMs ?? Limits.timeoutMsDefault)
+    this.#beganMs = sharedMsOf(clock)
+    this.#deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? Limits.timeoutMsDefault)
     this.#done = done
     this.#results = new Array(count)
     this.#left = count

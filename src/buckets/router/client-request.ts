@@ -9,7 +9,7 @@ import type { LocalShards } from '../../cluster/replica/local-shards.ts'
 import { type Durability, DurabilityNumber, Limits, versionSetBytesMax } from '../../config.ts'
 import { type Handler, RequestFlag, RequestFrame, type Service } from '../../engine/frames/request-frame.ts'
 import type { ResponseFrame } from '../../engine/frames/response-frame.ts'
-import type { Random } from '../../env.ts'
+import { type Random, sharedMsOf } from '../../env.ts'
 import type { Callback, ClientSignal, ResolvedBucket, WriteRequestOptions } from '../../model/requests.ts'
 import type { Mutation } from '../../model/versions/mutation.ts'
 import { mutationBytes, writeMutation } from '../../model/versions/mutation-codec.ts'
@@ -98,7 +98,7 @@ export abstract class ClientRequest<Response> implements Handler {
     frame.deadline = Math.ceil(nowMs + (options.timeoutMs ?? Limits.timeoutMsDefault))
     // The operations of a client's batch count from its beginning. The coordinator uses this time
     // to hold back writes that began before a pause of the process (../../cluster/pause-guard.ts).
-    frame.began = options.beganMs ?? nowMs
+    frame.began = options.beganMs ?? sharedMsOf(this.parts.clock, nowMs)
     frame.user = hashOfText(options.user)
     if (this.parts.member !== undefined) frame.settingsHash = settingsHashOf(bucket)
     frame.bytesMax = versionSetBytesMax(bucket.valueBytesMax)

@@ -16,6 +16,7 @@ import { FrameKind } from '../../engine/frames/frame.ts'
 import { RequestFlag } from '../../engine/frames/request-frame.ts'
 import { ResponseFrame } from '../../engine/frames/response-frame.ts'
 import { intentKeyOf } from '../../engine/shard/reserved-keys.ts'
+import { sharedMsOf } from '../../env.ts'
 import type {
   Callback,
   CommandSequenceRequest,
@@ -104,7 +105,7 @@ class StrongRequest extends ClientRequest<unknown> {
       if (returnsValue === true) this.#withValue = index === 0 ? onlyFirst : [...this.#withValue, index]
       if (expiresAtMs === 0 || kind !== 'put') continue
       expiries ??= new Array<number>(operations.length)
-      expiries[index] = expiresAtMs - clock.epochMs() + clock.monotonicMs()
+      expiries[index] = expiresAtMs - clock.epochMs() + sharedMsOf(clock)
     }
     this.#expiries = expiries ?? none
     this.#partition = frame.partition
@@ -173,7 +174,7 @@ class StrongRequest extends ClientRequest<unknown> {
       if (expiresAtMs === 0 || expiresAtMs > modifiedAtMs) return false
       // The clocks of this node and the leader may each be off by the maximum offset, in opposite
       // directions. A value with less time left than that may expire at once without any fault.
-      return (this.#expiries[index] ?? 0) > this.parts.clock.monotonicMs() + 2 * ClusterLimits.clockOffsetMsMax
+      return (this.#expiries[index] ?? 0) > sharedMsOf(this.parts.clock) + 2 * ClusterLimits.clockOffsetMsMax
     })
   }
 }

@@ -8,6 +8,7 @@
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { performance } from '../../os/real-time.ts'
+import { limitOf, nowFor, type RequestLimits } from './back-pressure/time-limit.ts'
 import type { OperationResult, StoreOperation } from './transport.ts'
 
 /** The operations of a batch, and the functions that send them to their bucket. */
@@ -19,16 +20,16 @@ export type BatchSource = {
    * @throws SunwiseError
    */
   operationAt(index: number, isDelayed: boolean): StoreOperation
-  send(operations: readonly StoreOperation[], timeoutMs: number | undefined): Promise<readonly OperationResult[]>
+  send(operations: readonly StoreOperation[], limit: RequestLimits): Promise<readonly OperationResult[]>
   /** Sends a write that is too large for a batch. */
-  sendAlone(operation: StoreOperation, timeoutMs: number | undefined): Promise<OperationResult>
+  sendAlone(operation: StoreOperation, limit: RequestLimits): Promise<OperationResult>
 }
 
 type BatchLimits = {
   /** The time limit of the whole batch, if its caller has set one. */
   readonly timeoutMs: number | undefined
-  /** Otherwise the batch ends when no operation has succeeded for this long. */
-  readonly idleMsMax: number
+  /** Otherwise the batch ends when no operation has succeeded for this long, or for the default limit. */
+  readonly idleMsMax: number | undefined
 }
 
 /** Upper bound for the JSON of an operation's field names, numbers, content type and idempotency key. */
@@ -49,7 +50,7 @@ export class LongBatch<Result> {
   readonly #results: Result[]
   readonly #beganMs = performance.now()
   /** When the batch began, or an operation last ended without a failure of the store. */
-  #progressMs = this.#beganMs
+  #progressMs: number
   /** Whether the store has failed all operations of the latest request. */
   #isFailing = false
   #requests = 0
@@ -64,6 +65,7 @@ export class LongBatch<Result> {
   ) {
     this.#source = source
     this.#limits = limits
+    this.#progressMs = nowFor(limits.idleMsMax)
     this.#resultOf = resultOf
     this.#results = new Array(source.length)
   }
@@ -125,18 +127,18 @@ export class LongBatch<Result> {
 
   async #send(operations: readonly StoreOperation[]): Promise<readonly OperationResult[]> {
     const isFirst = this.#requests++ === 0
-    const leftMs = isFirst ? this.#limits.timeoutMs : this.#leftMs()
-    if (leftMs !== undefined && leftMs <= 0) this.#stop('TIMEOUT', 'Its time limit has passed')
+    const limit = isFirst ? { timeoutMs: this.#limits.timeoutMs } : this.#furtherLimit()
+    if ((limit.timeoutMs ?? limit.defaultMs ?? 1) <= 0) this.#stop('TIMEOUT', 'Its time limit has passed')
     const unsent = this.#unsent
     if (unsent !== undefined) return operations.map(() => unsent)
     try {
       const [first] = operations
       const isAlone = first?.value !== undefined && bytesMaxOf(first) > Limits.batchBytesMax
       const results = isAlone
-        ? [await this.#source.sendAlone(first, leftMs).catch(failedAlone)]
-        : await this.#source.send(operations, leftMs)
+        ? [await this.#source.sendAlone(first, limit).catch(failedAlone)]
+        : await this.#source.send(operations, limit)
       this.#isFailing = results.every((result) => 'error' in result && result.error.status >= 500)
-      if (!this.#isFailing) this.#progressMs = performance.now()
+      if (!this.#isFailing) this.#progressMs = nowFor(this.#limits.idleMsMax)
       this.#mayHaveWritten ||= operations.some(({ op }) => op !== 'get')
       return results
     } catch (error) {
@@ -148,11 +150,12 @@ export class LongBatch<Result> {
     }
   }
 
-  /** Returns the time limit of a further request, or undefined if it has that of any call. */
-  #leftMs(): number | undefined {
+  /** Returns the time limit of a further request. It is empty if the request has that of any call. */
+  #furtherLimit(): RequestLimits {
     const { timeoutMs, idleMsMax } = this.#limits
-    if (timeoutMs !== undefined) return Math.floor(this.#beganMs + timeoutMs - performance.now())
-    return this.#isFailing ? Math.floor(this.#progressMs + idleMsMax - performance.now()) : undefined
+    if (timeoutMs !== undefined) return { timeoutMs: Math.floor(this.#beganMs + timeoutMs - performance.now()) }
+    const leftMs = this.#progressMs + (idleMsMax ?? Limits.timeoutMsDefault) - nowFor(idleMsMax)
+    return this.#isFailing ? limitOf(idleMsMax, Math.floor(leftMs)) : {}
   }
 
   #stop(code: SunwiseError['code'], reason: string): void {

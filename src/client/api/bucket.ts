@@ -14,10 +14,10 @@ import { checkIdempotencyKey } from '../../model/idempotency-key.ts'
 import { DefaultType } from '../../model/versions/content-types.ts'
 import { safeSuffix } from '../../model/versions/counter.ts'
 import { incrementOperand, writeKinds } from '../../model/write-kinds.ts'
-import { performance } from '../../os/real-time.ts'
 import { type InternalBucketOptions, ownQueues } from './back-pressure/own-queues.ts'
 import { QueuedTransport, type UpdateSteps } from './back-pressure/queued-transport.ts'
 import type { StoreQueues } from './back-pressure/store-queues.ts'
+import { nowFor } from './back-pressure/time-limit.ts'
 import { type BatchSource, LongBatch } from './batches.ts'
 import { conditionOf, requireSelection } from './conditions.ts'
 import { quotedKey, textOfBytes } from './key-bytes.ts'
@@ -139,11 +139,9 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     this.name = name
     this.#store = store
     this.#options = { ...options }
-    const { queues, timeoutMs = Limits.timeoutMsDefault } = store
-    this.#transport =
-      options[ownQueues] === undefined
-        ? new QueuedTransport(transport, queues, name, store.timeoutMs)
-        : new QueuedTransport(transport, queues, `${name}/${options[ownQueues]}`, timeoutMs)
+    const { queues, timeoutMs } = store
+    const own = options[ownQueues]
+    this.#transport = new QueuedTransport(transport, queues, own ? `${name}/${own}` : name, timeoutMs, Boolean(own))
     this.#schema = options.schema === undefined ? undefined : new ValueSchema(options.schema, timeoutMs)
   }
 
@@ -330,7 +328,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     let deleted = 0
     const deleteKeys = async (keys: Page['keys']): Promise<void> => {
       const deleteAt = (index: number) => new StoreOperation('delete', keys[index]!.key, undefined, noOptions)
-      const limits = { ...options, timeoutMs: time.forRequest() }
+      const limits = { ...options, ...time.forRequest() }
       const errors: SunwiseError[] = []
       for (const result of await this.#runBatch(keys.length, deleteAt, limits, unchanged)) {
         if ('error' in result) errors.push(result.error)
@@ -503,8 +501,8 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     options: MergeOptions,
   ): Promise<Entry<Content> | undefined> {
     const report = degradedReporterOf(options)
-    const calledAtMs = performance.now()
     const { timeoutMs = this.#transport.timeoutMs } = options
+    const calledAtMs = nowFor(timeoutMs)
     const [own, ownOptions, schema] = [ownKeyOf(key), { ...options }, this.#schema]
     let mayHaveWritten = false
     const next = (values: readonly StoredValue[]): unknown => {
@@ -527,6 +525,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
         options: ownOptions,
         calledAtMs,
         timeoutMs,
+        isUrgent: this.#transport.isUrgent,
       }),
     )
     try {
@@ -549,9 +548,9 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     const source: BatchSource = {
       length,
       operationAt,
-      send: (operations, timeoutMs) => transport.batch(operations, { r, w, durability, timeoutMs, signal }),
-      sendAlone: async ({ key, value, write }, timeoutMs) => {
-        const request = { ...write, w, durability, timeoutMs, signal }
+      send: (operations, limit) => transport.batch(operations, { r, w, durability, signal, ...limit }),
+      sendAlone: async ({ key, value, write }, limit) => {
+        const request = { ...write, w, durability, signal, ...limit }
         return { op: 'put', response: await transport.write('put', key, value, request, unchanged) }
       },
     }
@@ -559,8 +558,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
       if ('response' in result) report(result.response)
       return resultOf(result, key)
     }
-    const idleMsMax = transport.timeoutMs ?? Limits.timeoutMsDefault
-    return new LongBatch(source, { timeoutMs, idleMsMax }, reported).run()
+    return new LongBatch(source, { timeoutMs, idleMsMax: transport.timeoutMs }, reported).run()
   }
 }
 

@@ -5,7 +5,7 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import { performance } from '../../os/real-time.ts'
+import { limitOf, nowFor, type RequestLimits } from './back-pressure/time-limit.ts'
 import { checkTimeout, degradedReporterOf, keysMaxOf } from './option-checks.ts'
 import type { ListOptions } from './store.ts'
 import { keyToOwnBytes } from './to-bytes.ts'
@@ -30,20 +30,20 @@ export class TimeLimit {
     this.#defaultMs = defaultMs
   }
 
-  /** Returns the `timeoutMs` of the next request. @throws TIMEOUT if no time is left */
-  forRequest(): number | undefined {
+  /** Returns the limit of the next request. @throws TIMEOUT if no time is left */
+  forRequest(): RequestLimits {
     const limitMs = this.#timeoutMs ?? this.#defaultMs
-    if (limitMs === undefined) return undefined
-    const nowMs = performance.now()
+    if (limitMs === undefined) return {}
+    const nowMs = nowFor(this.#timeoutMs)
     if (this.#beganMs === undefined) {
       this.#beganMs = nowMs
-      return this.#timeoutMs
+      return { timeoutMs: this.#timeoutMs }
     }
     // A default limit excludes the first request's wait in a queue. That request counts for at most
     // half of the limit, because a node works no longer on a page.
     this.#deadlineMs ??= Math.max(this.#beganMs + limitMs, this.#timeoutMs === undefined ? nowMs + limitMs / 2 : 0)
     const leftMs = Math.floor(this.#deadlineMs - nowMs)
-    if (leftMs > 0) return leftMs
+    if (leftMs > 0) return limitOf(this.#timeoutMs, leftMs)
     const message = `The call did not finish within ${limitMs} ms; narrow its range of keys, or raise timeoutMs`
     throw new SunwiseError('TIMEOUT', message, { outcome: 'none' })
   }
@@ -106,9 +106,9 @@ export class ListPages {
     return keys
   }
 
-  async #requestPage(timeoutMs: number | undefined): Promise<Page['keys']> {
+  async #requestPage(time: RequestLimits): Promise<Page['keys']> {
     const limit = Math.min(this.#pageKeys, this.#keysLeft)
-    const page = await this.#transport.list({ ...this.#request, cursor: this.cursor, limit, timeoutMs })
+    const page = await this.#transport.list({ ...this.#request, cursor: this.cursor, limit, ...time })
     this.#report(page)
     this.cursor = page.cursor
     this.#keysLeft = page.cursor === undefined ? 0 : this.#keysLeft - page.keys.length

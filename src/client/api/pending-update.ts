@@ -4,10 +4,9 @@
  */
 
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
-import { clearTimeout, performance, setTimeout, type Timer } from '../../os/real-time.ts'
 import { addAbortListener, removeAbortListener } from './abort-listeners.ts'
 import type { UpdateSteps } from './back-pressure/queued-transport.ts'
-import { deadlineOf } from './back-pressure/time-limit.ts'
+import { deadlineOf, limitOf, nowFor, onDeadline, type RequestLimits } from './back-pressure/time-limit.ts'
 import { quotedKey } from './key-bytes.ts'
 import type { FoundValues } from './results.ts'
 import type { CallOptions, Entry, GetOptions, MergeOptions, NextValue, StoredValue, Written } from './store.ts'
@@ -32,14 +31,17 @@ export type UpdateRequest = {
   readonly needsStrongBucket: boolean
   readonly options: MergeOptions
   readonly trace: CallTrace | undefined
+  /** On the clock of its time limit (back-pressure/time-limit.ts). */
   readonly calledAtMs: number
   /** Undefined for the default limit, which does not count the wait in a queue that advances. */
   readonly timeoutMs: number | undefined
+  /** Whether even the default limit counts that wait. */
+  readonly isUrgent: boolean
 }
 
 /** The queue of a key, as its calls see it. */
 export type KeyQueue = {
-  /** When an attempt last settled its calls, or waited for the window. */
+  /** When an attempt last settled its calls, or waited for the window, in awake time. */
   readonly advancedAtMs: number
   remove(call: PendingUpdate): void
 }
@@ -57,8 +59,8 @@ export class PendingUpdate {
   conflicts = 0
   readonly #resolvers = Promise.withResolvers<Entry | undefined>()
   readonly #queue: KeyQueue
-  readonly #addedAtMs = performance.now()
-  #timer: Timer
+  readonly #addedAtMs = nowFor(undefined)
+  readonly #stopTimer: () => void
 
   constructor(request: UpdateRequest, queue: KeyQueue) {
     const { signal, r, w, durability, expiresAtMs } = request.options
@@ -68,21 +70,25 @@ export class PendingUpdate {
     // remove the value that the next call builds on.
     this.mayShareWrite = (r ?? w ?? durability ?? expiresAtMs) === undefined
     this.#queue = queue
-    this.#timer = this.#startTimer()
+    this.#stopTimer = onDeadline(
+      () => this.leftMs,
+      () => this.timeOut(),
+    )
     if (signal !== undefined) addAbortListener(signal, this.#abort)
   }
 
-  /** When the call times out, on the clock of `performance.now()`. */
-  get deadlineMs(): number {
-    const { calledAtMs, timeoutMs } = this.request
-    return deadlineOf(calledAtMs, timeoutMs, Math.max(this.#addedAtMs, this.#queue.advancedAtMs))
+  /** The time until the call times out. */
+  get leftMs(): number {
+    const { calledAtMs, timeoutMs, isUrgent } = this.request
+    const advancedAtMs = isUrgent ? 0 : Math.max(this.#addedAtMs, this.#queue.advancedAtMs)
+    return deadlineOf(calledAtMs, timeoutMs, advancedAtMs) - nowFor(timeoutMs)
   }
 
   /** Returns the time limit and the signal for a request of this call. */
-  get limits(): CallOptions & { readonly timeoutMs: number } {
-    const { signal } = this.request.options
-    const timeoutMs = Math.max(1, Math.floor(this.deadlineMs - performance.now()))
-    return signal === undefined ? { timeoutMs } : { timeoutMs, signal }
+  get limits(): RequestLimits {
+    const { timeoutMs, options } = this.request
+    const limit = limitOf(timeoutMs, Math.max(1, Math.floor(this.leftMs)))
+    return options.signal === undefined ? limit : { ...limit, signal: options.signal }
   }
 
   /** Has no effect on a call that has settled. The same goes for `reject`. */
@@ -102,15 +108,6 @@ export class PendingUpdate {
     else this.#fail('PRECONDITION_FAILED', 'other writers came first until the time ran out. Try again')
   }
 
-  #startTimer(): Timer {
-    const { deadlineMs } = this
-    const onDeadline = (): void => {
-      if (this.deadlineMs > deadlineMs) this.#timer = this.#startTimer()
-      else this.timeOut()
-    }
-    return setTimeout(onDeadline, Math.max(1, Math.ceil(deadlineMs - performance.now())))
-  }
-
   readonly #abort = (): void => this.#fail('ABORTED', 'the caller aborted it', this.request.options.signal!.reason)
 
   #fail(code: ErrorCode, reason: string, cause?: unknown): void {
@@ -120,7 +117,7 @@ export class PendingUpdate {
 
   #settle(): void {
     this.isSettled = true
-    clearTimeout(this.#timer)
+    this.#stopTimer()
     const { signal } = this.request.options
     if (signal !== undefined) removeAbortListener(signal, this.#abort)
     this.#queue.remove(this)

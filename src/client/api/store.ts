@@ -475,6 +475,7 @@ export type CallOptions = {
    * Time limit of the call in milliseconds, including its wait behind other calls. It must be above
    * 0 and at most 600,000, or the call fails with BAD_TIMEOUT. If neither the call nor the client
    * sets one, a call may wait up to two minutes in a queue that advances, and then has 5,000 ms.
+   * That default does not count the time in which the application blocks its thread.
    */
   readonly timeoutMs?: number | undefined
   /**

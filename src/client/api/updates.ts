@@ -13,7 +13,8 @@
 
 import { backoffDelay } from '../../base/backoff.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { clearTimeout, performance, setTimeout, sleep } from '../../os/real-time.ts'
+import { clearTimeout, setTimeout, sleep } from '../../os/real-time.ts'
+import { limitOf, nowFor } from './back-pressure/time-limit.ts'
 import { quotedKey } from './key-bytes.ts'
 import { isPromise } from './maybe-async.ts'
 import { checkTimeout } from './option-checks.ts'
@@ -30,6 +31,9 @@ const sharedUpdatesBytesMax = 256 * 1024
 
 /** The pause after a conflict is at most a multiple of the attempt's duration, within these bounds. */
 const pauseFactor = { first: 1, max: 32 } as const
+
+/** Durations leave out the time in which the application has blocked its thread. */
+const awakeNow = (): number => nowFor(undefined)
 
 /** What the function of a call did in one attempt. With neither field, it left the key unchanged. */
 type Decision = {
@@ -75,7 +79,7 @@ class UpdateQueue implements KeyQueue {
   #writeMs = 0
 
   get advancedAtMs(): number {
-    return this.#isDeferred ? performance.now() : this.#advancedAtMs
+    return this.#isDeferred ? awakeNow() : this.#advancedAtMs
   }
 
   add(request: UpdateRequest): Promise<Entry | undefined> {
@@ -110,10 +114,10 @@ class UpdateQueue implements KeyQueue {
    */
   async #attempt(calls: readonly PendingUpdate[]): Promise<void> {
     const first = calls[0]!
-    const beganMs = performance.now()
+    const beganMs = awakeNow()
     const shareAttempts = attemptsFromNow(first)
     const found = await read(first)
-    const readMs = performance.now() - beganMs
+    const readMs = awakeNow() - beganMs
     const isStrong = found.receipt.linearizable !== undefined
     // Only a merging bucket has neither an order nor contexts. A put there would drop concurrent changes.
     if (!isStrong && found.context === undefined) throw mergesByItself(first.request)
@@ -122,14 +126,14 @@ class UpdateQueue implements KeyQueue {
     for (const { call } of decisions) shareAttempts(call)
     const isWritten = await this.#inWindow(decisions, () => {
       // A write that cannot finish in time would turn a known failure into an unknown outcome.
-      const lateMs = performance.now() + 2 * Math.min(readMs, this.#writeMs)
-      for (const { call, write } of decisions) if (write !== undefined && call.deadlineMs <= lateMs) call.timeOut()
+      const neededMs = 2 * Math.min(readMs, this.#writeMs)
+      for (const { call, write } of decisions) if (write !== undefined && call.leftMs <= neededMs) call.timeOut()
       // If a call has ended, its write must not be sent. The later decisions build on that write,
       // so they are dropped too.
       const ended = decisions.findIndex(({ call, write }) => call.isSettled && write !== undefined)
       return this.#commit(ended === -1 ? decisions : decisions.slice(0, ended), found)
     })
-    if (!isWritten) await pause(first, performance.now() - beganMs)
+    if (!isWritten) await pause(first, awakeNow() - beganMs)
   }
 
   /** Runs `commit` when the window of writes allows it. That wait does not count towards a default limit. */
@@ -140,7 +144,7 @@ class UpdateQueue implements KeyQueue {
     const limits = decisions.length === 1 && writer?.request.timeoutMs !== undefined ? writer.limits : {}
     const deferred = writer?.request.bucket.deferWrite(limits, bytes, () => {
       this.#isDeferred = false
-      this.#advancedAtMs = performance.now()
+      this.#advancedAtMs = awakeNow()
       return commit()
     })
     if (deferred === undefined) return commit()
@@ -154,10 +158,10 @@ class UpdateQueue implements KeyQueue {
   async #commit(decisions: readonly Decision[], found: FoundValues): Promise<boolean> {
     const writers = decisions.filter(({ write }) => write !== undefined).map(({ call }) => call)
     const writes = decisions.flatMap(({ write }) => write ?? [])
-    const beganMs = performance.now()
+    const beganMs = awakeNow()
     try {
       settle(decisions, found, writers.length === 0 ? [] : await send(writers, writes))
-      if (decisions.length > 0) this.#advancedAtMs = performance.now()
+      if (decisions.length > 0) this.#advancedAtMs = awakeNow()
     } catch (error) {
       const isUnwritten = error instanceof SunwiseError && error.outcome === 'none'
       if (isUnwritten && error.code === 'PRECONDITION_FAILED') {
@@ -170,7 +174,7 @@ class UpdateQueue implements KeyQueue {
         else call.reject(error)
       }
     } finally {
-      this.#writeMs = performance.now() - beganMs
+      this.#writeMs = awakeNow() - beganMs
     }
     return true
   }
@@ -190,14 +194,14 @@ async function read(call: PendingUpdate): Promise<FoundValues> {
  */
 async function decide(calls: readonly PendingUpdate[], found: FoundValues, budgetMs: number): Promise<Decision[]> {
   const decisions: Decision[] = []
-  const endMs = performance.now() + budgetMs
+  const endMs = awakeNow() + budgetMs
   let state = stateOf(found)
   let bytes = 0
   for (const call of calls) {
     if (call.isSettled) continue
     const { key, next, options } = call.request
     const isFirst = decisions.length === 0
-    if (!isFirst && (performance.now() >= endMs || bytes >= sharedUpdatesBytesMax)) break
+    if (!isFirst && (awakeNow() >= endMs || bytes >= sharedUpdatesBytesMax)) break
     try {
       const values = state.values.map((value) => new ValueResult(key, value))
       const work = next(values)
@@ -221,11 +225,12 @@ async function decide(calls: readonly PendingUpdate[], found: FoundValues, budge
 /** Sends the writes of several calls as one request, with the longest of their time limits. */
 async function send(calls: readonly PendingUpdate[], writes: readonly Replacement[]): Promise<readonly Written[]> {
   const { request, limits } = calls[0]!
-  const timeoutMs = Math.max(...calls.map((call) => call.limits.timeoutMs))
+  const longest = calls.reduce((most, call) => (call.leftMs > most.leftMs ? call : most))
+  const shared = limitOf(longest.request.timeoutMs, Math.max(1, Math.floor(longest.leftMs)))
   const shareAttempts = attemptsFromNow(calls[0]!)
   for (const call of calls) call.isWriting = true
   try {
-    return await request.bucket.write(request.key, writes, calls.length === 1 ? limits : { timeoutMs })
+    return await request.bucket.write(request.key, writes, calls.length === 1 ? limits : shared)
   } finally {
     for (const call of calls) {
       call.isWriting = false
@@ -261,8 +266,8 @@ function settle(decisions: readonly Decision[], found: FoundValues, results: rea
 }
 
 /** Waits after a conflict. More conflicts mean more writers, so it waits longer, but leaves time to try again. */
-function pause({ conflicts, deadlineMs }: PendingUpdate, attemptMs: number): Promise<void> {
-  const spareMs = Math.max(0, deadlineMs - performance.now() - 2 * attemptMs)
+function pause({ conflicts, leftMs }: PendingUpdate, attemptMs: number): Promise<void> {
+  const spareMs = Math.max(0, leftMs - 2 * attemptMs)
   const pauseMsMax = Math.min(attemptMs * backoffDelay(pauseFactor, conflicts), spareMs / 4)
   return sleep(Math.random() * pauseMsMax)
 }
@@ -294,7 +299,7 @@ async function waitFor<Result>(
 ): Promise<Result | typeof unfinished> {
   const { promise, resolve } = Promise.withResolvers<typeof unfinished>()
   const stop = (): void => resolve(unfinished)
-  const timer = endMs === undefined ? undefined : setTimeout(stop, Math.max(0, endMs - performance.now()))
+  const timer = endMs === undefined ? undefined : setTimeout(stop, Math.max(0, endMs - awakeNow()))
   call.result.then(stop, stop)
   try {
     return await Promise.race([work, promise])

@@ -7,9 +7,10 @@
  */
 
 import { reasonOf, SunwiseError } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
 import { isCollectionType } from '../../model/versions/collection-format.ts'
-import { clearTimeout, setTimeout } from '../../os/real-time.ts'
 import { addAbortListener, removeAbortListener } from './abort-listeners.ts'
+import { nowFor, onDeadline } from './back-pressure/time-limit.ts'
 import { quotedKey } from './key-bytes.ts'
 import { andThen, isPromise, type MaybePromise, mapInOrder } from './maybe-async.ts'
 import { checkTimeout } from './option-checks.ts'
@@ -40,10 +41,10 @@ const verdictOfThrown = (cause: unknown): Verdict => ({ issues: [{ message: reas
 
 export class ValueSchema {
   readonly #standard: StandardSchema['~standard']
-  readonly #timeoutMs: number
+  readonly #timeoutMs: number | undefined
 
   /** `timeoutMs` applies to calls without their own. @throws BAD_REQUEST */
-  constructor(schema: StandardSchema, timeoutMs: number) {
+  constructor(schema: StandardSchema, timeoutMs: number | undefined) {
     const standard = (schema as Partial<StandardSchema> | null)?.['~standard']
     if (standard?.version !== 1 || typeof standard.validate !== 'function') {
       const expected = 'a validator with version 1 of the Standard Schema interface, such as one of zod or valibot'
@@ -145,7 +146,7 @@ export class ValueSchema {
 
   /** Runs the schema on a value, or on what a stored value decodes to. @throws TIMEOUT, ABORTED */
   #validate(key: Key, value: unknown, { timeoutMs = this.#timeoutMs, signal }: CallOptions): MaybePromise<Verdict> {
-    checkTimeout(timeoutMs)
+    if (timeoutMs !== undefined) checkTimeout(timeoutMs)
     // Reading the bytes of an entry with siblings throws HAS_SIBLINGS, which is not an issue of the schema.
     const stored = value instanceof ValueResult ? new ValueResult(key, value) : undefined
     let work: MaybePromise<Verdict>
@@ -162,19 +163,24 @@ export class ValueSchema {
 function limited(
   work: Promise<Verdict>,
   key: Key,
-  timeoutMs: number,
+  timeoutMs: number | undefined,
   signal: AbortSignal | undefined,
 ): Promise<Verdict> {
   const { promise, resolve, reject } = Promise.withResolvers<Verdict>()
   const fail = (code: 'TIMEOUT' | 'ABORTED', why: string, cause?: unknown): void =>
     reject(new SunwiseError(code, `Cannot check the value of ${quotedKey(key)}: ${why}`, { outcome: 'none', cause }))
-  const timer = setTimeout(() => fail('TIMEOUT', `the schema took more than ${timeoutMs} ms`), timeoutMs)
+  const limitMs = timeoutMs ?? Limits.timeoutMsDefault
+  const deadlineMs = nowFor(timeoutMs) + limitMs
+  const stopTimer = onDeadline(
+    () => deadlineMs - nowFor(timeoutMs),
+    () => fail('TIMEOUT', `the schema took more than ${limitMs} ms`),
+  )
   const onAbort = (): void => fail('ABORTED', 'the caller aborted the call', signal?.reason)
   if (signal !== undefined) addAbortListener(signal, onAbort)
   if (signal?.aborted === true) onAbort()
   void work.then(resolve)
   return promise.finally(() => {
-    clearTimeout(timer)
+    stopTimer()
     if (signal !== undefined) removeAbortListener(signal, onAbort)
   })
 }

@@ -2,6 +2,8 @@
 
 import { type Outcome, SunwiseError } from '../../base/errors.ts'
 import { addAbortListener, removeAbortListener } from '../../client/api/abort-listeners.ts'
+import type { RequestLimits } from '../../client/api/back-pressure/time-limit.ts'
+import { isTimeout } from '../../client/api/option-checks.ts'
 import type { FoundValues, TransportWriteResponse } from '../../client/api/results.ts'
 import type { BatchOptions, GetOptions, Key } from '../../client/api/store.ts'
 import { keyToBytes, keyToOwnBytes } from '../../client/api/to-bytes.ts'
@@ -34,6 +36,7 @@ import type {
   TransactOperation,
   WriteRequestOptions,
 } from '../../model/requests.ts'
+import { clearTimeout, setImmediate, setTimeout } from '../../os/real-time.ts'
 import { Operation as Counted } from '../../server/client-counters.ts'
 import { parseContext } from '../../server/http/parsing/request-fields.ts'
 import type { EmbeddedStore } from './embedded-store.ts'
@@ -55,10 +58,13 @@ export class LocalTransport implements Transport {
     this.#trace = trace
   }
 
-  get<Result>(key: Key, request: GetOptions, resultOf: (found: FoundValues, key: Key) => Result): Promise<Result> {
+  get<Result>(
+    key: Key,
+    request: GetOptions & RequestLimits,
+    resultOf: (found: FoundValues, key: Key) => Result,
+  ): Promise<Result> {
     return new Promise((resolve, reject) => {
-      const { r, timeoutMs, signal } = request
-      const options = request === noOptions ? noOptions : { r, timeoutMs }
+      const options = request === noOptions ? noOptions : { r: request.r, timeoutMs: timeoutOf(request) }
       const bucket = this.#beginRequest()
       let bytes = keyToBytes(key)
       let hasEnded = false
@@ -76,7 +82,7 @@ export class LocalTransport implements Transport {
         )
         return error === undefined ? resolve(resultOf(found!, key)) : reject(libraryErrorOf(error))
       }
-      this.embedded.parts.router.get(bucket, bytes, options, signal === undefined ? done : abortable(signal, done))
+      this.embedded.parts.router.get(bucket, bytes, options, this.#limited(request, 'none', done))
       // The key is recorded when the call ends. By then, the application's buffer may hold anything.
       if (!hasEnded && typeof key !== 'string') bytes = keyToOwnBytes(key)
     })
@@ -104,9 +110,9 @@ export class LocalTransport implements Transport {
 
   batch(operations: readonly StoreOperation[], request: BatchOptions): Promise<readonly OperationResult[]> {
     return new Promise((resolve, reject) => {
-      const { r, w, durability, timeoutMs, signal } = request
+      const { r, w, durability, signal } = request
       const converted = operations.map((operation) => new RouterOperation(operation) as DataOperation)
-      const options = { r, w, durability, timeoutMs, signal }
+      const options = { r, w, durability, timeoutMs: timeoutOf(request), signal }
       const bucket = this.#beginRequest()
       checkQuorum('r', r, bucket)
       checkQuorum('w', w, bucket)
@@ -121,13 +127,13 @@ export class LocalTransport implements Transport {
 
   transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed> {
     return new Promise((resolve, reject) => {
-      const { timeoutMs, signal, idempotencyKey } = request
+      const { signal, idempotencyKey } = request
       const bucket = this.#beginRequest()
       const converted = operations.map((operation) => new RouterOperation(operation) as TransactOperation)
       this.embedded.parts.router.transact(
         bucket,
         converted,
-        { timeoutMs, signal, idempotencyKey },
+        { timeoutMs: timeoutOf(request), signal, idempotencyKey },
         this.#settling(
           Counted.transaction,
           bucket,
@@ -143,8 +149,9 @@ export class LocalTransport implements Transport {
 
   list(request: PageRequest): Promise<Page> {
     return new Promise((resolve, reject) => {
-      const { cursor, signal, ...others } = request
-      const options = { ...others, cursor: typeof cursor === 'string' ? Buffer.from(cursor, 'base64url') : cursor }
+      const { cursor, signal: _signal, defaultMs: _defaultMs, ...others } = request as PageRequest & RequestLimits
+      const position = typeof cursor === 'string' ? Buffer.from(cursor, 'base64url') : cursor
+      const options = { ...others, cursor: position, timeoutMs: timeoutOf(request) }
       const bucket = this.#beginRequest()
       const { counters, recordedCall, parts } = this.embedded
       const startedAtMs = counters.beginCall()
@@ -153,7 +160,7 @@ export class LocalTransport implements Transport {
         counters.call(Counted.list, error, startedAtMs, 0, recordedCall)
         return page === undefined ? reject(libraryErrorOf(error)) : resolve(page)
       }
-      parts.router.list(bucket, options, signal === undefined ? done : abortable(signal, done))
+      parts.router.list(bucket, options, this.#limited(request, 'none', done))
     })
   }
 
@@ -191,7 +198,7 @@ export class LocalTransport implements Transport {
     operation: number,
     bucket: ResolvedBucket,
     operations: CallOperation | readonly CallOperation[],
-    { signal }: GetOptions,
+    limits: RequestLimits,
     resultOf: (response: Response) => Result,
     resolve: (result: Result) => void,
     reject: (error: SunwiseError) => void,
@@ -205,9 +212,42 @@ export class LocalTransport implements Transport {
       counters.call(operation, error, startedAtMs, bytes, recordedCall)
       return error === undefined ? resolve(resultOf(response!)) : reject(libraryErrorOf(error))
     }
-    return signal === undefined ? done : abortable(signal, done)
+    return this.#limited(limits, 'unknown', done)
+  }
+
+  /**
+   * Also calls `done` when the signal aborts, or an explicit time limit ends. The router enforces
+   * that limit too, and says more about its cause. But its clock leaves out the time in which the
+   * application has blocked this thread.
+   *
+   * @throws ABORTED
+   */
+  #limited<Response>(
+    { timeoutMs, signal }: RequestLimits,
+    outcome: Outcome,
+    done: Callback<Response>,
+  ): Callback<Response> {
+    if (timeoutMs === undefined) return signal === undefined ? done : abortable(signal, done)
+    const clock = this.embedded.runtime.applicationClock!
+    const pausedMs = clock.pausedMsNow()
+    let hasEnded = false
+    const end: Callback<Response> = (error, response) => {
+      hasEnded = true
+      clearTimeout(timer)
+      done(error, response)
+    }
+    const limited = signal === undefined ? end : abortable(signal, end)
+    const check = (): void => {
+      if (hasEnded || clock.pausedMsNow() === pausedMs) return
+      const message = `The call did not finish within ${timeoutMs} ms, because the application has blocked its thread`
+      limited(new SunwiseError('TIMEOUT', message, { outcome }), undefined)
+    }
+    const timer = setTimeout(() => setImmediate(check), isTimeout(timeoutMs) ? timeoutMs : 1).unref()
+    return limited
   }
 }
+
+const timeoutOf = ({ timeoutMs, defaultMs }: RequestLimits): number | undefined => timeoutMs ?? defaultMs
 
 const addValueBytes = (sum: number, { value }: CallOperation): number => sum + (value?.length ?? 0)
 
@@ -215,7 +255,7 @@ function writeOptionsOf(request: WriteRequest): WriteRequestOptions {
   if (request === noOptions) return noOptions
   return {
     w: request.w,
-    timeoutMs: request.timeoutMs,
+    timeoutMs: timeoutOf(request),
     context: request.context === undefined ? undefined : parseContext(request.context),
     ifMatch: request.ifMatch,
     ifNoneMatch: request.ifNoneMatch,

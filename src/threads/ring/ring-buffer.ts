@@ -8,6 +8,7 @@
  *          256  i32 read index        bytes ever released, modulo 2^32             by the consumer
  *          384  i32 consumer sleeps   1: ring its bell after publishing            cleared by both
  *          512  i32 producer waits    1: ring its bell when half the ring is free  cleared by both
+ *          640  i32 paused ms         how far the producer's clock is behind       by the producer
  *         1024  data, capacityBytes: a power of two
  *
  * Each index has 128 bytes of its own, which is a pair of cache lines, because the prefetcher
@@ -66,6 +67,7 @@ export const HeaderWord = {
   read: 64,
   consumerSleeps: 96,
   producerWaits: 128,
+  pausedMs: 160,
 } as const
 
 /** See the first word in the drawing of a frame. */

@@ -22,7 +22,7 @@ async function run(all: readonly StoreOperation[], respond?: Respond, timeoutMs 
   const source: BatchSource = {
     length: all.length,
     operationAt: (index) => all[index]!,
-    send: async (operations, leftMs) => {
+    send: async (operations, { timeoutMs: leftMs }) => {
       requests.push(operations.map(({ op, key }) => `${op} ${key}`))
       return (await respond?.(operations, requests.length, leftMs ?? timeoutMs)) ?? operations.map(() => succeeded)
     },
@@ -99,7 +99,7 @@ test('An explicit time limit covers all parts of a LongBatch', async (t) => {
   const source: BatchSource = {
     length: 3 * batchOperationsMax,
     operationAt: (index) => put(`${index}`),
-    send: async (operations, leftMs) => {
+    send: async (operations, { timeoutMs: leftMs }) => {
       nowMs += 60
       limits.push(leftMs)
       return operations.map(() => succeeded)

@@ -4,6 +4,7 @@ import { type TestContext, test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { KeySpace } from '../../../src/client/adapters/key-space.ts'
 import { StoreQueues } from '../../../src/client/api/back-pressure/store-queues.ts'
+import { awakeClock, type RequestLimits } from '../../../src/client/api/back-pressure/time-limit.ts'
 import { StoreBucket, type StoreState } from '../../../src/client/api/bucket.ts'
 import type { PageRequest } from '../../../src/client/api/transport.ts'
 import { performance } from '../../../src/os/real-time.ts'
@@ -13,7 +14,8 @@ import { toBytes } from '../../support/bytes.ts'
 function bucketWith(t: TestContext, pages: string) {
   const seen = { nowMs: 0, limits: [] as (number | undefined)[] }
   t.mock.method(performance, 'now', () => seen.nowMs)
-  const spend = ({ timeoutMs }: PageRequest): void => {
+  t.mock.method(awakeClock, 'at', () => seen.nowMs)
+  const spend = ({ defaultMs, timeoutMs = defaultMs }: RequestLimits): void => {
     seen.limits.push(timeoutMs)
     seen.nowMs += Math.min(80, timeoutMs ?? 80)
     if ((timeoutMs ?? 80) < 80) throw new SunwiseError('TIMEOUT', 'Too late', { outcome: 'none' })

@@ -2,6 +2,20 @@
  * A window of requests in flight, and the calls that wait for it in order. A call that ends while
  * it waits was never sent, so its outcome is `none`.
  *
+ * **A call that cannot be served must not hold up those that can.** Suppose two of five nodes are
+ * down, so that some partitions lack a quorum. Their requests are retried for seconds, and would
+ * soon fill the window. Three rules prevent that:
+ *
+ * 1. A late request leaves the window once the store has promptly served one that was sent after
+ *    it. The store is then not busy, so the request waits for a reason of its own.
+ * 2. Its partition is then **stalled**. The queue holds back the other calls for that partition,
+ *    and sends one at a time until one is served. So a burst adds few retries to a store in
+ *    trouble.
+ * 3. If late requests fill the window, the newest call for another partition is sent as a probe.
+ *    That gives rule 1 its evidence.
+ *
+ * A write never passes an earlier one of its key (waiting-call.ts).
+ *
  * A waiting call has no timer. One timer of the queue checks them all, and keeps the process alive.
  */
 
@@ -13,7 +27,8 @@ import { addAbortListener, removeAbortListener } from '../abort-listeners.ts'
 import { checkTimeout } from '../option-checks.ts'
 import type { CallOptions } from '../store.ts'
 import { CongestionWindow, type Flight } from './congestion-window.ts'
-import { deadlineOf } from './time-limit.ts'
+import { awakeClock, limitOf, type RequestLimits } from './time-limit.ts'
+import { type KeyOrder, type Progress, partitionOf, type Subject, WaitingCall } from './waiting-call.ts'
 
 /** What the queues of one store share. */
 export interface QueueGroup {
@@ -24,49 +39,64 @@ export interface QueueGroup {
   release(bytes: number): void
 }
 
+export type QueueOptions = {
+  readonly initialSize: number
+  /** Whether the default limit of a call includes its whole wait. */
+  readonly isUrgent: boolean
+  /** Undefined for a queue of reads. */
+  readonly order?: KeyOrder
+}
+
 /** A check of the deadlines visits all calls, so a long queue pauses for a millisecond per this many. */
 const callsPerPauseMs = 4000
+/** The search for a probe ends after this many calls. */
+const probeCandidatesMax = 1000
 const never = Number.POSITIVE_INFINITY
 
-class WaitingCall {
-  previous: WaitingCall | undefined = undefined
-  next: WaitingCall | undefined = undefined
-  readonly calledAtMs = performance.now()
-  readonly timeoutMs: number | undefined
-  readonly signal: AbortSignal | undefined
-  readonly bytes: number
-  readonly start: (leftMs: number) => Promise<unknown>
-  resolve!: (result: unknown) => void
-  reject!: (error: unknown) => void
-  onAbort: (() => void) | undefined = undefined
-
-  constructor({ timeoutMs, signal }: CallOptions, bytes: number, start: WaitingCall['start']) {
-    this.timeoutMs = timeoutMs
-    this.signal = signal
-    this.bytes = bytes
-    this.start = start
-  }
+/** A request in flight. */
+type Sent = {
+  previous: Sent | undefined
+  next: Sent | undefined
+  readonly flight: Flight
+  readonly subject: Subject
+  /** Defined once the request has left the window. */
+  stall: Stall | undefined
 }
+
+/** The requests of a partition that have left the window, and the calls that are held back for them. */
+type Stall = Progress & { readonly partition: number | undefined; requests: number; readonly held: Set<WaitingCall> }
 
 export class CallQueue {
   readonly #group: QueueGroup
+  readonly #options: QueueOptions
   readonly #window: CongestionWindow
+  /** The requests in the window, oldest first. */
+  readonly #sent = new LinkedList<Sent>()
   readonly #waiting = new LinkedList<WaitingCall>()
-  /** When the store last served a request of this queue, and why it has failed one since then. */
-  #advancedAtMs = 0
-  #failure: SunwiseError | undefined = undefined
+  /** The calls whose turn has come, but which wait for a stall or for an earlier write of their key. */
+  readonly #held = new LinkedList<WaitingCall>()
+  /** By partition. A stall lasts until one of its requests is served, or until no call waits. */
+  readonly #stalls = new Map<number | undefined, Stall>()
+  readonly #progress: Progress = { advancedAtMs: 0, failure: undefined }
+  /** When the latest request was sent that the store has served promptly. */
+  #promptAtMs = 0
   #isDispatchDue = false
   #timer: Timer | undefined = undefined
   #checkAtMs = never
+  /** No call times out before this time, and no probe is sent before the other. */
+  #deadlineMs = never
+  #probeAtMs = 0
 
-  constructor(group: QueueGroup, initialSize: number) {
+  constructor(group: QueueGroup, options: QueueOptions) {
     this.#group = group
-    this.#window = new CongestionWindow(initialSize)
+    this.#options = options
+    this.#window = new CongestionWindow(options.initialSize)
   }
 
   /** Whether a new call must `wait` before it sends its request. */
   get isBlocked(): boolean {
-    return this.hasWaitingCalls || this.#window.isFull
+    const waiting = this.#options.order?.size ?? this.#waiting.size
+    return waiting > 0 || this.#window.isFull || this.#stalls.size > 0
   }
 
   /** Whether even a call that has had its turn must wait before its next request. */
@@ -75,11 +105,11 @@ export class CallQueue {
   }
 
   get hasWaitingCalls(): boolean {
-    return this.#waiting.size > 0
+    return this.#waiting.size + this.#held.size > 0
   }
 
   get isIdle(): boolean {
-    return !this.hasWaitingCalls && this.#window.used === 0
+    return !this.hasWaitingCalls && this.#window.used === 0 && this.#stalls.size === 0
   }
 
   /**
@@ -91,22 +121,27 @@ export class CallQueue {
    */
   wait<Result>(
     limits: CallOptions,
+    subject: Subject,
     bytes: number,
-    start: (leftMs: number) => Promise<Result>,
+    start: (limit: RequestLimits) => Promise<Result>,
     hasBegun = false,
   ): Promise<Result> {
     const { timeoutMs, signal } = limits
     if (timeoutMs !== undefined) checkTimeout(timeoutMs)
     if (signal?.aborted) throw abortedBy(signal)
     this.#group.reserve(bytes)
-    const call = new WaitingCall(limits, bytes, start)
+    const call = new WaitingCall(limits, subject, bytes, start, this.#progress)
+    this.#options.order?.add(call, this.#waiting)
     if (hasBegun) this.#waiting.unshift(call)
     else this.#waiting.push(call)
     if (signal !== undefined) {
       call.onAbort = () => this.#fail(call, abortedBy(signal))
       addAbortListener(signal, call.onAbort)
     }
-    this.#checkBy(this.#deadlineOf(call), call.calledAtMs)
+    const nowMs = performance.now()
+    this.#deadlineMs = Math.min(this.#deadlineMs, nowMs + (timeoutMs ?? Limits.timeoutMsDefault))
+    this.#checkSoon(nowMs)
+    if (!this.#window.isFull) this.#dispatchSoon()
     return new Promise<unknown>((resolve, reject) => {
       call.resolve = resolve
       call.reject = reject
@@ -120,95 +155,186 @@ export class CallQueue {
    */
   track<Result>(
     request: Promise<Result>,
+    subject: Subject,
     cost: number,
     limitMs: number = Limits.timeoutMsDefault,
     failureOf?: (result: Result) => SunwiseError | undefined,
   ): Promise<Result> {
-    const flight = this.#occupy(cost)
+    return this.#track(request, this.#occupy(subject, cost), limitMs, failureOf)
+  }
+
+  /** Like `track`, for a read in a queue of writes. Its duration says nothing about theirs. */
+  trackUntimed<Result>(request: Promise<Result>, subject: Subject): Promise<Result> {
+    return this.#track(request, this.#occupy(subject, 1), undefined)
+  }
+
+  #track<Result>(
+    request: Promise<Result>,
+    sent: Sent,
+    limitMs: number | undefined,
+    failureOf?: (result: Result) => SunwiseError | undefined,
+  ): Promise<Result> {
     // `finally` would create two more promises.
     return request.then(
       (result) => {
-        this.#onSettled(flight, limitMs, failureOf?.(result))
+        this.#onSettled(sent, limitMs, failureOf?.(result))
         return result
       },
       (error: SunwiseError) => {
-        this.#onSettled(flight, limitMs, error)
+        this.#onSettled(sent, limitMs, error)
         throw error
       },
     )
   }
 
-  /** Like `track`, for a read in a queue of writes. Its duration says nothing about theirs. */
-  async trackUntimed<Result>(request: Promise<Result>): Promise<Result> {
-    const flight = this.#occupy(1)
-    try {
-      const result = await request
-      this.#recordProgress(performance.now())
-      return result
-    } finally {
-      this.#release(flight, performance.now())
+  #occupy(subject: Subject, cost: number): Sent {
+    const nowMs = awakeClock.at(performance.now())
+    if (this.#window.used === 0) this.#group.busyQueues++
+    // All queues lead to the same store, so a burst over ten buckets sends a tenth as much to each.
+    const flight = this.#window.occupy(cost * this.#group.busyQueues, nowMs)
+    const sent: Sent = { previous: undefined, next: undefined, flight, subject, stall: undefined }
+    this.#sent.push(sent)
+    if (this.#stallOf(subject) !== undefined) this.#markStalled(sent, nowMs)
+    return sent
+  }
+
+  #leaveWindow(sent: Sent, nowMs: number): void {
+    this.#sent.remove(sent)
+    this.#window.release(sent.flight, nowMs)
+    if (this.#window.used === 0) this.#group.busyQueues--
+  }
+
+  #onSettled(sent: Sent, limitMs: number | undefined, error: SunwiseError | undefined): void {
+    const nowMs = awakeClock.at(performance.now())
+    const { flight, stall } = sent
+    const isServed = error === undefined || (error.status < 500 && !isCallersFault(error))
+    if (stall === undefined) this.#leaveWindow(sent, nowMs)
+    if (isServed) {
+      if (nowMs - flight.sentAtMs < this.#window.lateMs) this.#promptAtMs = Math.max(this.#promptAtMs, flight.sentAtMs)
+      if (limitMs !== undefined) this.#window.recordResponse(flight, limitMs, nowMs)
+    } else if (stall === undefined && (error.code === 'TIMEOUT' || error.code === 'OVERLOADED'))
+      this.#window.recordOverload(flight)
+    if (isServed || !isCallersFault(error)) {
+      const failure = isServed ? undefined : error
+      recordProgress(this.#progress, failure, nowMs)
+      recordProgress(this.#options.order, failure, nowMs)
+      recordProgress(stall, failure, nowMs)
+    }
+    if (stall !== undefined && --stall.requests === 0) this.#endStall(stall, isServed)
+    this.#dispatchSoon()
+  }
+
+  // Stalls.
+
+  /** Returns the stall that a request has to respect. One with several partitions respects none. */
+  #stallOf(subject: Subject): Stall | undefined {
+    const partition = this.#stalls.size === 0 ? undefined : partitionOf(subject)
+    return partition === undefined ? undefined : this.#stalls.get(partition)
+  }
+
+  #markStalled(sent: Sent, nowMs: number): void {
+    const partition = partitionOf(sent.subject)
+    const fresh = { partition, requests: 0, held: new Set<WaitingCall>(), advancedAtMs: nowMs, failure: undefined }
+    sent.stall = this.#stalls.get(partition) ?? fresh
+    sent.stall.requests++
+    this.#stalls.set(partition, sent.stall)
+    this.#leaveWindow(sent, nowMs)
+  }
+
+  /** Call this when a stall has no requests left. Unless the last was served, only one of its calls will start. */
+  #endStall(stall: Stall, isServed: boolean): void {
+    if (isServed) this.#stalls.delete(stall.partition)
+    for (const call of [...stall.held].reverse()) {
+      if (isServed) call.progress = this.#progress
+      call.resume!()
     }
   }
 
-  #recordProgress(nowMs: number): void {
-    this.#advancedAtMs = nowMs
-    this.#failure = undefined
+  /** Holds the first call back if it may not start, and returns whether it did. */
+  #holdBack(call: WaitingCall): boolean {
+    const { order } = this.#options
+    const found = this.#stallOf(call.subject)
+    const stall = found?.requests === 0 ? undefined : found
+    if (stall === undefined && order?.isFirst(call) !== false) return false
+    order?.index()
+    this.#waiting.remove(call)
+    this.#held.push(call)
+    stall?.held.add(call)
+    call.progress = found ?? order!
+    call.resume = () => {
+      call.resume = undefined
+      stall?.held.delete(call)
+      this.#held.remove(call)
+      this.#waiting.unshift(call)
+      this.#dispatchSoon()
+    }
+    return true
   }
 
-  #occupy(cost: number): Flight {
-    if (this.#window.used === 0) this.#group.busyQueues++
-    // All queues lead to the same store, so a burst over ten buckets sends a tenth as much to each.
-    return this.#window.occupy(cost * this.#group.busyQueues, performance.now())
+  /** Sends the newest call that needs no partition of the requests in the window. */
+  #probe(nowMs: number): void {
+    const { order } = this.#options
+    const busy = new Set(this.#sent.toArray().map(({ subject }) => partitionOf(subject)))
+    let call = this.#waiting.last
+    for (let left = probeCandidatesMax; call !== undefined && left > 0; call = call.previous, left--) {
+      const partition = partitionOf(call.subject)
+      if (partition !== undefined && (busy.has(partition) || this.#stalls.has(partition))) continue
+      order?.index()
+      if (order?.isFirst(call) !== false && this.#hasEnoughTime(call, nowMs)) return this.#start(call, nowMs)
+    }
   }
 
-  #release(flight: Flight, nowMs: number): void {
-    this.#window.release(flight, nowMs)
-    if (this.#window.used === 0) this.#group.busyQueues--
-    if (this.#isDispatchDue || !this.hasWaitingCalls) return
+  // Waiting calls.
+
+  #dispatchSoon(): void {
+    if (this.#isDispatchDue || (this.#waiting.size === 0 && this.#stalls.size === 0)) return
     this.#isDispatchDue = true
     // Not at once, because calls that need no I/O would then keep the event loop from running.
     setImmediate(this.#dispatch)
   }
 
-  #onSettled(flight: Flight, limitMs: number, error: SunwiseError | undefined): void {
-    const nowMs = performance.now()
-    this.#release(flight, nowMs)
-    if (error?.code === 'ABORTED' || error?.code === 'BAD_TIMEOUT') return
-    if (error === undefined || error.status < 500) {
-      this.#recordProgress(nowMs)
-      this.#window.recordResponse(flight, limitMs, nowMs)
-    } else {
-      this.#failure = error
-      if (error.code === 'TIMEOUT' || error.code === 'OVERLOADED') this.#window.recordOverload(flight)
-    }
-  }
-
-  /**
-   * Starts calls until the window is full. Under a lasting overload, the oldest call always has
-   * almost no time left. If it were sent, it would use the store and still fail, with an unknown
-   * outcome.
-   */
+  /** Starts calls until the window is full. */
   readonly #dispatch = (): void => {
     this.#isDispatchDue = false
     const window = this.#window
-    let timeout: SunwiseError | undefined
+    const awakeMs = awakeClock.at(performance.now())
+    const overtakenAtMs = Math.min(awakeMs - window.lateMs, this.#promptAtMs)
+    while (this.#waiting.size > 0 && (this.#sent.first?.flight.sentAtMs ?? never) < overtakenAtMs)
+      this.#markStalled(this.#sent.first!, awakeMs)
+    const timeouts = new Timeouts()
     for (let call = this.#waiting.first; call !== undefined && !window.isFull; call = this.#waiting.first) {
       const nowMs = performance.now()
-      const leftMs = this.#deadlineOf(call) - nowMs
-      const laterLeftMs = this.#deadlineOf(this.#waiting.last!) - nowMs
-      if (leftMs >= window.neededMs(call.timeoutMs ?? Limits.timeoutMsDefault, laterLeftMs)) this.#start(call, leftMs)
-      else if (window.used > 0 && mayGainTime(call, nowMs)) return
-      else {
-        timeout ??= this.#timeoutError()
-        this.#fail(call, timeout)
-      }
+      if (this.#holdBack(call)) continue
+      if (this.#hasEnoughTime(call, nowMs)) this.#start(call, nowMs)
+      else if (window.used > 0 && this.#mayGainTime(call, nowMs)) return
+      else this.#fail(call, timeouts.of(call))
     }
+    if (this.hasWaitingCalls) return
+    for (const { partition, requests } of this.#stalls.values()) if (requests === 0) this.#stalls.delete(partition)
   }
 
-  #start(call: WaitingCall, leftMs: number): void {
+  /**
+   * Under a lasting overload, the oldest call always has almost no time left. If it were sent, it
+   * would use the store and still fail, with an unknown outcome.
+   */
+  #hasEnoughTime(call: WaitingCall, nowMs: number): boolean {
+    const { isUrgent } = this.#options
+    const laterLeftMs = this.#waiting.last!.leftMs(nowMs, isUrgent)
+    return call.leftMs(nowMs, isUrgent) >= this.#window.neededMs(call.timeoutMs ?? Limits.timeoutMsDefault, laterLeftMs)
+  }
+
+  /** Whether the next response would start the time limit of a call again. */
+  #mayGainTime({ timeoutMs, calledAtMs, progress }: WaitingCall, nowMs: number): boolean {
+    const followsQueue = progress === this.#progress || progress === this.#options.order
+    if (timeoutMs !== undefined || this.#options.isUrgent || !followsQueue) return false
+    return awakeClock.at(nowMs) - calledAtMs < Limits.callWaitMsMax
+  }
+
+  #start(call: WaitingCall, nowMs: number): void {
+    const limit = limitOf(call.timeoutMs, Math.ceil(call.leftMs(nowMs, this.#options.isUrgent)))
     this.#remove(call)
     try {
-      call.start(Math.ceil(leftMs)).then(call.resolve, call.reject)
+      call.start(limit).then(call.resolve, call.reject)
     } catch (error) {
       call.reject(error)
     }
@@ -217,60 +343,78 @@ export class CallQueue {
   #fail(call: WaitingCall, error: SunwiseError): void {
     this.#remove(call)
     call.reject(error)
+    this.#dispatchSoon()
   }
 
   #remove(call: WaitingCall): void {
+    call.resume?.()
     this.#waiting.remove(call)
+    this.#options.order?.remove(call)
     this.#group.release(call.bytes)
     if (call.onAbort !== undefined) removeAbortListener(call.signal!, call.onAbort)
     if (this.hasWaitingCalls) return
     clearTimeout(this.#timer)
-    this.#checkAtMs = never
+    this.#checkAtMs = this.#deadlineMs = never
   }
 
-  #deadlineOf({ calledAtMs, timeoutMs }: WaitingCall): number {
-    return deadlineOf(calledAtMs, timeoutMs, this.#advancedAtMs)
-  }
-
-  /** Makes sure that the deadlines are checked soon after `atMs`. */
-  #checkBy(atMs: number, nowMs: number): void {
-    const checkAtMs = Math.max(atMs, nowMs + this.#waiting.size / callsPerPauseMs)
+  /** Makes sure that `#check` runs when a call may time out, or a request may be late. */
+  #checkSoon(nowMs: number): void {
+    const dueMs = Math.min(this.#deadlineMs, nowMs + this.#window.lateMs / 2)
+    const checkAtMs = Math.max(dueMs, nowMs + (this.#waiting.size + this.#held.size) / callsPerPauseMs)
     if (checkAtMs >= this.#checkAtMs) return
     clearTimeout(this.#timer)
     this.#checkAtMs = checkAtMs
     // If the application has blocked the event loop, responses are read before the immediate runs.
-    this.#timer = setTimeout(() => setImmediate(this.#checkDeadlines), Math.ceil(checkAtMs - nowMs))
+    this.#timer = setTimeout(() => setImmediate(this.#check), Math.ceil(checkAtMs - nowMs))
   }
 
-  readonly #checkDeadlines = (): void => {
+  readonly #check = (): void => {
     const nowMs = performance.now()
-    let earliestMs = never
-    let timeout: SunwiseError | undefined
-    for (let call = this.#waiting.first, next = call?.next; call !== undefined; call = next, next = call?.next) {
-      const deadlineMs = this.#deadlineOf(call)
-      if (deadlineMs > nowMs) earliestMs = Math.min(earliestMs, deadlineMs)
-      else {
-        timeout ??= this.#timeoutError()
-        this.#fail(call, timeout)
-      }
-    }
     this.#checkAtMs = never
-    this.#checkBy(earliestMs, nowMs)
+    if (nowMs >= this.#deadlineMs) this.#failExpired(nowMs)
+    const { isFull, lateMs } = this.#window
+    const awakeMs = awakeClock.at(nowMs)
+    if (isFull && awakeMs >= Math.max(this.#probeAtMs, this.#sent.first!.flight.sentAtMs + lateMs)) {
+      this.#probeAtMs = awakeMs + lateMs
+      this.#probe(nowMs)
+    }
     this.#dispatch()
+    if (this.hasWaitingCalls) this.#checkSoon(nowMs)
   }
 
-  /** Calls that time out together share an error, because its stack costs more than a waiting call. */
-  #timeoutError(): SunwiseError {
-    const cause = this.#failure
-    const advice = cause ? `They failed: ${cause.message}` : 'Make fewer calls at once, use batch, or raise timeoutMs'
-    const message = `The call was not sent, because its time ran out behind earlier calls. ${advice}`
-    return new SunwiseError('TIMEOUT', message, { outcome: 'none', cause })
+  #failExpired(nowMs: number): void {
+    const timeouts = new Timeouts()
+    let earliestMs = never
+    for (const call of [...this.#held.toArray(), ...this.#waiting.toArray()]) {
+      const leftMs = call.leftMs(nowMs, this.#options.isUrgent)
+      if (leftMs > 0) earliestMs = Math.min(earliestMs, nowMs + leftMs)
+      else this.#fail(call, timeouts.of(call))
+    }
+    this.#deadlineMs = earliestMs
   }
 }
 
-/** Whether the next response would start the time limit of a call again. */
-const mayGainTime = ({ timeoutMs, calledAtMs }: WaitingCall, nowMs: number): boolean =>
-  timeoutMs === undefined && nowMs - calledAtMs < Limits.callWaitMsMax
+/** Calls that time out together share an error, because its stack costs more than a waiting call. */
+class Timeouts {
+  #latest: SunwiseError | undefined = undefined
+
+  of({ progress: { failure: cause } }: WaitingCall): SunwiseError {
+    if (this.#latest !== undefined && this.#latest.cause === cause) return this.#latest
+    const advice = cause ? `They failed: ${cause.message}` : 'Make fewer calls at once, use batch, or raise timeoutMs'
+    const message = `The call was not sent, because its time ran out behind earlier calls. ${advice}`
+    this.#latest = new SunwiseError('TIMEOUT', message, { outcome: 'none', cause })
+    return this.#latest
+  }
+}
+
+function recordProgress(progress: Progress | undefined, failure: SunwiseError | undefined, nowMs: number): void {
+  if (progress === undefined) return
+  progress.failure = failure
+  if (failure === undefined) progress.advancedAtMs = nowMs
+}
+
+/** Such an error says nothing about the store. */
+const isCallersFault = ({ code }: SunwiseError): boolean => code === 'ABORTED' || code === 'BAD_TIMEOUT'
 
 const abortedBy = ({ reason }: AbortSignal): SunwiseError =>
   new SunwiseError('ABORTED', 'The caller aborted the call before it was sent', { outcome: 'none', cause: reason })

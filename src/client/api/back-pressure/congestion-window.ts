@@ -1,5 +1,6 @@
 /**
- * Decides how much work may be in flight, from the time that requests take. It has no clock.
+ * Decides how much work may be in flight, from the time that requests take. It has no clock, and
+ * its caller passes awake time (time-limit.ts).
  *
  * Suppose a store serves 5,000 puts a second, and one put alone takes 10 ms. With 800 in flight,
  * the store is fully busy and each takes 160 ms. With 25,000 it is no faster, but all of them time
@@ -19,6 +20,9 @@ const queueingMs = 150
 const halfLifeMs = 2000
 /** A request that has waited needs at least this much time, to outlast a slow sync or a collection. */
 const neededMsMin = 400
+
+/** A request is late after `least` ms plus `factor` times the usual latency. */
+const late = { least: 100, factor: 3 } as const
 
 /** A request that occupies a part of the window. */
 export class Flight {
@@ -52,6 +56,11 @@ export class CongestionWindow {
 
   get isFull(): boolean {
     return this.used >= this.size
+  }
+
+  /** The time after which a request has taken far longer than the others. */
+  get lateMs(): number {
+    return late.least + late.factor * this.#latencyMs
   }
 
   /** Counts a request of `cost` operations until `release`. */

@@ -1,7 +1,7 @@
 /**
  * An option of `store.bucket` for adapters whose calls are urgent: sessions, rate limiters and
  * locks. Its value names queues of their own, so that they wait behind no burst of the application.
- * Their time limit always counts from the call.
+ * Their default time limit includes the whole wait in those queues.
  *
  * The symbol is registered, because a bundler may load the package twice.
  */

@@ -25,7 +25,9 @@ import {
   type WriteRequest,
 } from '../transport.ts'
 import type { CallQueue } from './call-queue.ts'
-import type { BucketQueues, StoreQueues } from './store-queues.ts'
+import type { LevelQueues, Levels, StoreQueues } from './store-queues.ts'
+import type { RequestLimits } from './time-limit.ts'
+import type { Subject } from './waiting-call.ts'
 
 /** A value of this size costs a store about as much as one more operation. */
 const bytesPerOperation = 4096
@@ -49,9 +51,18 @@ export class QueuedTransport implements Transport {
   readonly #name: string
   /** The time limit of calls that have none. If it is undefined too, they may wait longer: see time-limit.ts. */
   readonly timeoutMs: number | undefined
+  /** See own-queues.ts. */
+  readonly isUrgent: boolean
 
   /** Transports with the same `name` share their queues. */
-  constructor(transport: Transport, store: StoreQueues, name: string, timeoutMs: number | undefined) {
+  constructor(
+    transport: Transport,
+    store: StoreQueues,
+    name: string,
+    timeoutMs: number | undefined,
+    isUrgent: boolean,
+  ) {
+    this.isUrgent = isUrgent
     this.#transport = transport
     this.#store = store
     this.#name = name
@@ -59,22 +70,22 @@ export class QueuedTransport implements Transport {
   }
 
   get<Result>(key: Key, request: GetOptions, resultOf: (found: FoundValues, key: Key) => Result): Promise<Result> {
-    const { gets } = this.#queues
+    const { gets } = this.#queuesFor(request)
     if (gets.isBlocked)
-      return this.#wait(gets, request, 1, sizeOf(key), (own) => this.#transport.get(key, own, resultOf))
+      return this.#wait(gets, request, key, 1, sizeOf(key), (own) => this.#transport.get(key, own, resultOf))
     // An embedded store reads its memory before `get` returns, so most of its reads are never in flight.
     let isInFlight = true
     const result = this.#transport.get(key, request, (found) => {
       isInFlight = false
       return resultOf(found, key)
     })
-    return isInFlight ? gets.track(result, 1, this.#limitOf(request)) : result
+    return isInFlight ? gets.track(result, key, 1, this.#limitOf(request)) : result
   }
 
   has(key: Key, request: GetOptions): Promise<Presence> {
-    const { gets } = this.#queues
-    if (gets.isBlocked) return this.#wait(gets, request, 1, sizeOf(key), (own) => this.#transport.has(key, own))
-    return gets.track(this.#transport.has(key, request), 1, this.#limitOf(request))
+    const { gets } = this.#queuesFor(request)
+    if (gets.isBlocked) return this.#wait(gets, request, key, 1, sizeOf(key), (own) => this.#transport.has(key, own))
+    return gets.track(this.#transport.has(key, request), key, 1, this.#limitOf(request))
   }
 
   write<Result>(
@@ -84,15 +95,15 @@ export class QueuedTransport implements Transport {
     request: WriteRequest,
     resultOf: (response: TransportWriteResponse) => Result,
   ): Promise<Result> {
-    const { writes } = this.#queues
+    const { writes } = this.#queuesFor(request)
     const valueBytes = value?.length ?? 0
     const cost = costOf(1, valueBytes)
     if (!writes.isBlocked) {
-      return writes.track(this.#transport.write(op, key, value, request, resultOf), cost, this.#limitOf(request))
+      return writes.track(this.#transport.write(op, key, value, request, resultOf), key, cost, this.#limitOf(request))
     }
     const ownKey = ownKeyOf(key)
     const ownValue = value && pooledCopyOf(value)
-    return this.#wait(writes, request, cost, ownKey.length + valueBytes, (own) =>
+    return this.#wait(writes, request, ownKey, cost, ownKey.length + valueBytes, (own) =>
       this.#transport.write(op, ownKey, ownValue, own, resultOf),
     )
   }
@@ -106,9 +117,11 @@ export class QueuedTransport implements Transport {
   }
 
   list(request: PageRequest): Promise<Page> {
-    const { scans } = this.#queues
-    if (!scans.isBlocked) return scans.track(this.#transport.list(request), pageCost, this.#limitOf(request))
-    return this.#wait(scans, request, pageCost, request.prefix?.length ?? 0, (own) => this.#transport.list(own))
+    const { scans } = this.#queuesFor(request)
+    if (!scans.isBlocked) return scans.track(this.#transport.list(request), undefined, pageCost, this.#limitOf(request))
+    return this.#wait(scans, request, undefined, pageCost, request.prefix?.length ?? 0, (own) =>
+      this.#transport.list(own),
+    )
   }
 
   /**
@@ -116,10 +129,11 @@ export class QueuedTransport implements Transport {
    * further one takes the place in the window that the one before it has left.
    */
   listInOneTurn(): Transport['list'] {
-    const { scans } = this.#queues
     let first: PageRequest | undefined
     return (request) => {
-      if (first !== undefined) return scans.track(this.#transport.list(request), pageCost, this.#limitOf(first))
+      const { scans } = this.#queuesFor(request)
+      if (first !== undefined)
+        return scans.track(this.#transport.list(request), undefined, pageCost, this.#limitOf(first))
       first = request
       return this.list(request)
     }
@@ -134,28 +148,33 @@ export class QueuedTransport implements Transport {
    * Runs an update or a merge in its turn among the writes. Only its requests use the window. Its
    * function does not, because that may wait for other calls of this queue.
    */
-  update<Result>(key: Key, limits: CallOptions, run: (steps: UpdateSteps) => Promise<Result>): Promise<Result> {
-    const { writes } = this.#queues
+  update<Result>(
+    key: Key,
+    limits: CallOptions & Levels,
+    run: (steps: UpdateSteps) => Promise<Result>,
+  ): Promise<Result> {
+    const { writes } = this.#queuesFor(limits)
     const timeoutMs = this.#limitOf(limits)
     const start = async (): Promise<Result> => {
       // It may now wait for the other updates of its key.
       this.#store.reserve(sizeOf(key))
       try {
         return await run({
-          deferWrite: (left, bytes, commit) => (writes.isOverfull ? writes.wait(left, bytes, commit, true) : undefined),
-          read: (send) => writes.trackUntimed(send(this.#transport)),
+          deferWrite: (left, bytes, commit) =>
+            writes.isOverfull ? writes.wait(left, undefined, bytes, commit, true) : undefined,
+          read: (send) => writes.trackUntimed(send(this.#transport), key),
           write: (sent, send) =>
-            writes.track(send(this.#transport), costOf(sent.length, sizeOfOperations(sent)), timeoutMs),
+            writes.track(send(this.#transport), key, costOf(sent.length, sizeOfOperations(sent)), timeoutMs),
         })
       } finally {
         this.#store.release(sizeOf(key))
       }
     }
-    return writes.isBlocked ? writes.wait({ timeoutMs, signal: limits.signal }, sizeOf(key), start) : start()
+    return writes.isBlocked ? writes.wait({ timeoutMs, signal: limits.signal }, key, sizeOf(key), start) : start()
   }
 
-  get #queues(): BucketQueues {
-    return this.#store.of(this.#name)
+  #queuesFor(request: CallOptions & Levels): LevelQueues {
+    return this.#store.of(this.#name, this.isUrgent, request)
   }
 
   #limitOf(request: CallOptions): number | undefined {
@@ -168,32 +187,34 @@ export class QueuedTransport implements Transport {
     send: (operations: readonly StoreOperation<Op>[], request: Request) => Promise<Result>,
     failureOf?: (result: Result) => SunwiseError | undefined,
   ): Promise<Result> {
-    const queue = operations.every(({ op }) => op === 'get' || op === 'check')
-      ? this.#queues.scans
-      : this.#queues.writes
+    const { scans, writes } = this.#queuesFor(request)
+    const queue = operations.every(({ op }) => op === 'get' || op === 'check') ? scans : writes
     const bytes = sizeOfOperations(operations)
     const cost = costOf(Math.max(1, operations.length), bytes)
-    if (!queue.isBlocked) return queue.track(send(operations, request), cost, this.#limitOf(request), failureOf)
+    if (!queue.isBlocked)
+      return queue.track(send(operations, request), operations, cost, this.#limitOf(request), failureOf)
     const copies = operations.map(
       ({ op, key, value, write }) => new StoreOperation(op, key, value && pooledCopyOf(value), write),
     )
-    return this.#wait(queue, request, cost, bytes, (own) => send(copies, own), failureOf)
+    return this.#wait(queue, request, copies, cost, bytes, (own) => send(copies, own), failureOf)
   }
 
   /** Sends a request in its turn, with the time that it has left. */
-  #wait<Request extends CallOptions, Result>(
+  #wait<Request extends RequestLimits, Result>(
     queue: CallQueue,
     request: Request,
+    subject: Subject,
     cost: number,
     bytes: number,
     send: (request: Request) => Promise<Result>,
     failureOf?: (result: Result) => SunwiseError | undefined,
   ): Promise<Result> {
     const limitMs = this.#limitOf(request)
-    const own = { ...request, timeoutMs: limitMs }
-    return queue.wait(own, bytes, (leftMs) => {
-      own.timeoutMs = leftMs
-      return queue.track(send(own), cost, limitMs, failureOf)
+    const own = { ...request, timeoutMs: limitMs, defaultMs: request.defaultMs }
+    return queue.wait(own, subject, bytes, (left) => {
+      own.timeoutMs = left.timeoutMs
+      own.defaultMs = left.defaultMs && Math.min(left.defaultMs, own.defaultMs ?? left.defaultMs)
+      return queue.track(send(own), subject, cost, limitMs, failureOf)
     })
   }
 }

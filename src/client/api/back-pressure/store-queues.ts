@@ -1,16 +1,20 @@
 /**
  * The queues of one store, and the bound on their memory.
  *
- * Each bucket has its own queues, so a strong bucket without a quorum delays no other bucket. All
- * writes of a bucket share one queue, which keeps the order of each key's writes. Reads do not wait
- * for them.
+ * Each bucket has its own queues, so a strong bucket without a quorum delays no other bucket. So
+ * does each consistency level, because `r: 'all'` fails while a node is down, and other levels do
+ * not. Reads do not wait for writes, and the writes of a key keep their order over all levels.
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'
 import { sleep } from '../../../os/real-time.ts'
 import { CallQueue, type QueueGroup } from './call-queue.ts'
+import { KeyOrder } from './waiting-call.ts'
 
-export type BucketQueues = {
+/** The levels that a call names. They have not been checked yet. */
+export type Levels = { readonly r?: unknown; readonly w?: unknown }
+
+export type LevelQueues = {
   readonly writes: CallQueue
   readonly gets: CallQueue
   /** For reads of many keys: lists, and batches and transactions without a write. */
@@ -24,6 +28,44 @@ const callBytes = 1024
 /** Idle queues are dropped whenever this many further buckets were used. */
 const idleBucketsMax = 1024
 
+/** More than all valid pairs of `r` and `w`. Calls with further ones use the queues of the default. */
+const levelsMax = 256
+
+class BucketQueues {
+  readonly #group: QueueGroup
+  readonly #isUrgent: boolean
+  readonly #order = new KeyOrder()
+  readonly #byLevels = new Map<string, LevelQueues>()
+  readonly #default: LevelQueues
+
+  constructor(group: QueueGroup, isUrgent: boolean) {
+    this.#group = group
+    this.#isUrgent = isUrgent
+    this.#default = this.#create('')
+  }
+
+  get all(): CallQueue[] {
+    return [...this.#byLevels.values()].flatMap((queues) => Object.values(queues))
+  }
+
+  at({ r, w }: Levels): LevelQueues {
+    if (r === undefined && w === undefined) return this.#default
+    const name = `${String(r)} ${String(w)}`
+    return this.#byLevels.get(name) ?? (this.#byLevels.size < levelsMax ? this.#create(name) : this.#default)
+  }
+
+  #create(name: string): LevelQueues {
+    const ofReads = { initialSize: initialSizes.reads, isUrgent: this.#isUrgent }
+    const queues = {
+      writes: new CallQueue(this.#group, { ...ofReads, initialSize: initialSizes.writes, order: this.#order }),
+      gets: new CallQueue(this.#group, ofReads),
+      scans: new CallQueue(this.#group, ofReads),
+    }
+    this.#byLevels.set(name, queues)
+    return queues
+  }
+}
+
 export class StoreQueues implements QueueGroup {
   busyQueues = 0
   readonly #byName = new Map<string, BucketQueues>()
@@ -31,10 +73,13 @@ export class StoreQueues implements QueueGroup {
   #bytes = 0
   #isClosed = false
 
-  /** Returns the queues with this name. Do not keep them while they are idle. @throws CLOSED */
-  of(name: string): BucketQueues {
+  /**
+   * Returns the queues with this name, for a call with these levels. Do not keep them while they
+   * are idle. @throws CLOSED
+   */
+  of(name: string, isUrgent: boolean, levels: Levels): LevelQueues {
     if (this.#isClosed) throw new SunwiseError('CLOSED', 'The store is closed')
-    return this.#byName.get(name) ?? this.#create(name)
+    return (this.#byName.get(name) ?? this.#create(name, isUrgent)).at(levels)
   }
 
   reserve(bytes: number): void {
@@ -55,22 +100,18 @@ export class StoreQueues implements QueueGroup {
   async close(closeStore: () => Promise<void>): Promise<void> {
     this.#isClosed = true
     for (const queues of this.#byName.values()) {
-      while (Object.values(queues).some((queue) => queue.hasWaitingCalls)) await sleep(5)
+      while (queues.all.some((queue) => queue.hasWaitingCalls)) await sleep(5)
     }
     await closeStore()
   }
 
-  #create(name: string): BucketQueues {
+  #create(name: string, isUrgent: boolean): BucketQueues {
     if (++this.#created % idleBucketsMax === 0) {
       for (const [other, queues] of this.#byName) {
-        if (Object.values(queues).every((queue) => queue.isIdle)) this.#byName.delete(other)
+        if (queues.all.every((queue) => queue.isIdle)) this.#byName.delete(other)
       }
     }
-    const queues = {
-      writes: new CallQueue(this, initialSizes.writes),
-      gets: new CallQueue(this, initialSizes.reads),
-      scans: new CallQueue(this, initialSizes.reads),
-    }
+    const queues = new BucketQueues(this, isUrgent)
     this.#byName.set(name, queues)
     return queues
   }

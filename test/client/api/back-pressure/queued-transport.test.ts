@@ -4,9 +4,11 @@ import { getEventListeners } from 'node:events'
 import { type TestContext, test } from 'node:test'
 import { setImmediate as nextIteration } from 'node:timers/promises'
 import { SunwiseError } from '../../../../src/base/errors.ts'
+import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { bucketOf } from '../../../../src/client/adapters/key-space.ts'
 import { unstorageDriver } from '../../../../src/client/adapters/unstorage.ts'
 import { StoreQueues } from '../../../../src/client/api/back-pressure/store-queues.ts'
+import { awakeClock, type RequestLimits } from '../../../../src/client/api/back-pressure/time-limit.ts'
 import { StoreBucket } from '../../../../src/client/api/bucket.ts'
 import type { BucketOptions, CallOptions, Key, Store } from '../../../../src/client/api/store.ts'
 import type { Transport } from '../../../../src/client/api/transport.ts'
@@ -14,6 +16,8 @@ import { Updates } from '../../../../src/client/api/updates.ts'
 import { Limits } from '../../../../src/config.ts'
 import { performance } from '../../../../src/os/real-time.ts'
 import { rejectsWith } from '../../../support/errors.ts'
+import { until } from '../../../support/wait.ts'
+import { seed } from '../../../tier.ts'
 
 const firstWindow = 256
 const response = { values: [], context: 'context', receipt: {} } as never
@@ -26,8 +30,9 @@ class HeldStore {
   readonly sent: string[] = []
   readonly limits: (number | undefined)[] = []
   readonly #updates = new Updates()
-  readonly #held: PromiseWithResolvers<void>[] = []
+  readonly #held: (PromiseWithResolvers<void> & { readonly text: string })[] = []
   #nowMs = 0
+  #blockedMs = 0
 
   /** With `t`, the time passes only in `respond`. */
   constructor(t?: TestContext) {
@@ -35,6 +40,7 @@ class HeldStore {
     const { now } = performance
     performance.now = () => this.#nowMs
     t.after(() => Object.assign(performance, { now }))
+    t.mock.method(awakeClock, 'at', (nowMs: number) => nowMs - this.#blockedMs)
   }
 
   bucket(name = 'default', options?: BucketOptions): StoreBucket {
@@ -65,14 +71,27 @@ class HeldStore {
     await nextIteration()
   }
 
+  /** Ends the requests that `matches` selects, and leaves the others in flight. */
+  async respondTo(matches: (text: string) => boolean, afterMs = 1, error?: SunwiseError): Promise<void> {
+    const { true: ending = [], false: others = [] } = Object.groupBy(this.#held, ({ text }) => `${matches(text)}`)
+    this.#held.splice(0, this.#held.length, ...ending, ...others)
+    await this.respond(afterMs, ending.length, error)
+  }
+
+  /** Lets time pass in which the application blocks its thread. */
+  block(durationMs: number): void {
+    this.#nowMs += durationMs
+    this.#blockedMs += durationMs
+  }
+
   async respondToAll(eachAfterMs = 1, count?: number): Promise<void> {
     while (this.#held.length > 0) await this.respond(eachAfterMs, count)
   }
 
-  #hold(text: string, { timeoutMs }: CallOptions): Promise<void> {
+  #hold(text: string, { timeoutMs, defaultMs }: RequestLimits): Promise<void> {
     this.sent.push(text)
-    this.limits.push(timeoutMs)
-    this.#held.push(Promise.withResolvers())
+    this.limits.push(timeoutMs ?? defaultMs)
+    this.#held.push({ ...Promise.withResolvers(), text })
     return this.#held.at(-1)!.promise
   }
 }
@@ -251,4 +270,108 @@ test('The watch of unstorage does not wait behind a burst of reads', async (t) =
   await store.respondToAll()
   await Promise.all(calls)
   assert.equal(last, 'has unstorage:watch')
+})
+
+const noQuorum = new SunwiseError('QUORUM_NOT_MET', 'Two replicas are down', { outcome: 'none' })
+
+test('Calls at a level that is not served hold up no call at another level', async (t) => {
+  const store = new HeldStore(t)
+  const bucket = store.bucket()
+  const job = [
+    burst(1000, (key) => bucket.get(key, { r: 'all' })),
+    burst(1000, (key) => bucket.put(key, 'v', { w: 'all' })),
+  ]
+  const calls = [bucket.get('user'), bucket.put('user', 'v')]
+  await store.respondTo((text) => text.includes('user'))
+  await store.respondTo((text) => text.includes('user'))
+  await Promise.all(calls)
+  await store.respondToAll()
+  assert.deepEqual(await Promise.all(job), [{ ok: 1000 }, { ok: 1000 }])
+})
+
+test('A write passes no earlier write of its key, whatever their levels', async (t) => {
+  const random = new SeededRandom(seed)
+  const store = new HeldStore(t)
+  const bucket = store.bucket()
+  const controller = new AbortController()
+  const calls = Array.from({ length: 1500 }, (_, index) => {
+    const [key, value] = [`k${random.u32() % 40}`, `${index}`]
+    const options = { w: ([undefined, 'all', 1] as const)[random.u32() % 3], signal: undefined as never }
+    if (index % 10 === 9) return bucket.put(key, value, { ...options, signal: controller.signal }).catch(() => {})
+    if (index % 10 === 8) return bucket.batch([{ op: 'put', key: Buffer.from(key), value }], options)
+    return bucket.put(key, value, options)
+  })
+  await store.respond(1, 100)
+  controller.abort()
+  for (let round = 0; round < 50; round++) await store.respondTo(() => random.chance(1, 2), 40)
+  for (let round = 0; round < 1500; round++) await store.respond(1)
+  await Promise.all(calls)
+  const writes = store.sent.map((text) => text.split(' '))
+  for (const [key, own] of Map.groupBy(writes, ([, key]) => key)) {
+    const values = own.map(([, , value]) => Number(value))
+    assert.deepEqual(
+      values,
+      values.toSorted((a, b) => a - b),
+      `${key} with seed ${seed}`,
+    )
+  }
+})
+
+test('Requests that others overtake leave the window, and their partition gets one further call at a time', async (t) => {
+  const store = new HeldStore(t)
+  const bucket = store.bucket()
+  const isLost = (text: string): boolean => text.includes('{lost}')
+  const [lost, others] = [[], []] as [Promise<unknown>[], Promise<unknown>[]]
+  for (let index = 0; index < 2000; index++) {
+    lost.push(bucket.get(`{lost}${index}`).catch(({ code, outcome }) => `${code} ${outcome}`))
+    others.push(bucket.get(`{other}${index}`))
+  }
+  for (let round = 0; round < 60; round++) await store.respondTo((text) => !isLost(text), round === 3 ? 90 : 20)
+  await Promise.all(others)
+  const sent = store.sent.filter(isLost).length
+  assert.ok(sent < 500, `${sent} calls were sent to the lost partition`)
+  await store.respondTo(isLost, 1000, noQuorum)
+  assert.equal(store.sent.filter(isLost).length, sent + 1)
+  await store.respondToAll()
+  assert.equal((await Promise.all(lost)).filter((end) => end === 'QUORUM_NOT_MET none').length, sent)
+  assert.equal(store.sent.filter(isLost).length, 2000, 'the others follow once one is served')
+})
+
+test('If the window has only late requests, a call for another partition passes those that wait', async () => {
+  const store = new HeldStore()
+  const bucket = store.bucket()
+  const controller = new AbortController()
+  const job = (): Promise<unknown> =>
+    burst(300, (key) => bucket.put(`{lost}${key}`, 'v', { signal: controller.signal }))
+  const calls = [
+    job(),
+    bucket.put('user', 'v'),
+    bucket.put('{lost}k299', 'later', { signal: controller.signal }).catch(() => {}),
+    job(),
+  ]
+  await until('the probe is sent', () => store.sent.includes('put user v'))
+  assert.equal(store.sent.length, firstWindow + 1)
+  controller.abort()
+  await store.respondToAll()
+  await Promise.all(calls)
+})
+
+test('Time in which the application blocks its thread counts only against an explicit limit', async (t) => {
+  const store = new HeldStore(t)
+  const urgent = bucketOf(store as Pick<Store, never> as Store, 'default', 'locks')
+  const ends = [
+    puts(store.bucket(), 1000),
+    puts(urgent, 1000),
+    burst(300, (key) => store.bucket('merges').merge(key, () => 'v')),
+    puts(store.bucket('explicit'), 300, { timeoutMs: 10_000 }),
+  ]
+  const sent = store.limits.filter((limitMs) => limitMs === 10_000).length
+  store.block(Limits.callWaitMsMax + 60_000)
+  await store.respondToAll()
+  assert.deepEqual(await Promise.all(ends), [
+    { ok: 1000 },
+    { ok: 1000 },
+    { ok: 300 },
+    { ok: sent, 'TIMEOUT none': 300 - sent },
+  ])
 })

@@ -1,0 +1,178 @@
+/** A call fails only for a reason of its own: with real nodes, through the client and in an embedded store. */
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { bucketOf } from '../../../src/client/adapters/key-space.ts'
+import { acquireLock } from '../../../src/client/adapters/lock.ts'
+import { connect } from '../../../src/client/connect.ts'
+import { Limits } from '../../../src/config.ts'
+import { open, type Store } from '../../../src/index.ts'
+import { RespClient } from '../../support/redis.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { patient, until } from '../../support/wait.ts'
+import { foundCluster } from '../found-cluster.ts'
+import { redisFlags, type ServerProcess } from '../server-process.ts'
+
+const small = { shards: 1, memoryBytes: 128 * 2 ** 20 }
+const block = (ms: number): void => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms)
+
+/** Starts all calls at once, and counts how they end. */
+async function burst(count: number, call: (index: number) => Promise<unknown>): Promise<Record<string, number>> {
+  const ends: Record<string, number> = {}
+  for (const result of await Promise.allSettled(Array.from({ length: count }, (_, index) => call(index)))) {
+    const end = result.status === 'fulfilled' ? 'ok' : `${result.reason.code} ${result.reason.outcome}`
+    ends[end] = (ends[end] ?? 0) + 1
+  }
+  return ends
+}
+
+function startServers(held: AsyncDisposableStack, count: number): Promise<readonly ServerProcess[]> {
+  const root = temporaryDirectory()
+  const flags = ['--shards', '1', ...redisFlags]
+  return foundCluster(
+    held,
+    Array.from({ length: count }, (_, index) => ({ directory: join(root, `${index}`), flags, hasOwnSession: true })),
+  )
+}
+
+const clientOf = (servers: readonly ServerProcess[]) => connect(servers.map(({ ready }) => ready.http))
+
+async function memberOf([first, ...others]: readonly ServerProcess[]): Promise<Store> {
+  const store = await open({ dir: temporaryDirectory(), join: [first!.ready.peer!], ...small })
+  await until('the member has its partitions', async () => {
+    const { isAtRest, members } = JSON.parse(String((await first!.request('GET', '/v1/cluster')).body))
+    return isAtRest && members.length === others.length + 2
+  })
+  return store
+}
+
+for (const [kind, signal] of [
+  ['client', 'SIGKILL'],
+  ['client', 'SIGSTOP'],
+  ['member', 'SIGSTOP'],
+] as const) {
+  const tier = signal === 'SIGKILL' ? 'slow' : 'nightly'
+  test(`Calls, a lock and a session succeed beside thousands that lack a quorum: ${kind}, ${signal} (${tier})`, async () => {
+    await using held = new AsyncDisposableStack()
+    const servers = await startServers(held, kind === 'client' ? 3 : 2)
+    const store = held.use(kind === 'client' ? clientOf(servers.slice(0, 2)) : await memberOf(servers))
+    const sessions = bucketOf(store, 'default', 'sessions')
+    await store.put('session', 'ada', { w: 'all', ...patient })
+    const lock = await acquireLock(store, 'report', { ttlMs: 15_000 })
+    servers.at(-1)!.signal(signal)
+    await until('a write is served again', () => store.put('user', 'v').then(Boolean, () => false))
+    const job = new AbortController()
+    const failing = Promise.all([
+      burst(3000, (index) => store.get(`job${index}`, { r: 'all', signal: job.signal })),
+      burst(3000, (index) => store.put(`job${index}`, 'v', { w: 'all', signal: job.signal })),
+    ])
+    for (const endMs = performance.now() + 8000; performance.now() < endMs; await sleep(100)) {
+      const limit = { timeoutMs: 3000 }
+      await Promise.all([store.get('user', limit), store.put('user', 'v', limit), sessions.get('session', limit)])
+    }
+    assert.equal(lock.signal.aborted, false)
+    job.abort()
+    for (const ends of await failing) assert.equal(ends['ok'], undefined)
+    await lock.release()
+  })
+}
+
+test('A call succeeds beside thousands at its own level whose partitions lack a quorum (nightly)', async () => {
+  await using held = new AsyncDisposableStack()
+  const servers = await startServers(held, 4)
+  const store = held.use(clientOf(servers.slice(0, 3)))
+  await servers[3]!.kill()
+  const keys = Array.from({ length: 400 }, (_, index) => `{${index}}`)
+  const statusOf = async (key: string) =>
+    (await servers[0]!.request('GET', `/v1/kv/default/${encodeURIComponent(key)}?r=all`)).status
+  const statuses = await Promise.all(keys.map(statusOf))
+  const [lost, healthy] = [503, 404].map((status) => keys.filter((_, index) => statuses[index] === status))
+  assert.ok(lost!.length > 200 && healthy!.length > 50, `${lost!.length} lost, ${healthy!.length} healthy`)
+  const job = new AbortController()
+  const lostKey = (index: number): string => `${lost![index % lost!.length]}${index}`
+  const failing = Promise.all([
+    burst(3000, (index) => store.get(lostKey(index), { r: 'all', signal: job.signal })),
+    burst(3000, (index) => store.put(lostKey(index), 'v', { w: 'all', signal: job.signal })),
+  ])
+  for (const key of healthy!.slice(0, 50)) {
+    await Promise.all([
+      store.get(key, { r: 'all', timeoutMs: 2000 }),
+      store.put(key, 'v', { w: 'all', timeoutMs: 2000 }),
+    ])
+    await sleep(100)
+  }
+  job.abort()
+  for (const ends of await failing) assert.equal(ends['ok'], undefined)
+})
+
+test('Calls succeed after the application has blocked its thread for longer than their default limit (slow)', async () => {
+  await using held = new AsyncDisposableStack()
+  const servers = await startServers(held, 2)
+  const stores: Record<string, Store> = {
+    client: held.use(clientOf(servers)),
+    library: held.use(await open({ dir: temporaryDirectory(), ...small })),
+    member: held.use(await memberOf(servers)),
+  }
+  const large = new Uint8Array(700_000)
+  const calls = Object.entries(stores).flatMap(([name, store]) => {
+    const strong = store.bucket('strong')
+    const puts = Array.from({ length: 600 }, (_, index) => ({ op: 'put' as const, key: `b${index}`, value: 'v' }))
+    const checked = (results: readonly { error?: unknown }[]): void =>
+      assert.equal(results.find(({ error }) => error)?.error, undefined)
+    return Object.entries({
+      puts: burst(1001, (index) => store.put(`${name}${index}`, 'v')),
+      gets: burst(101, (index) => strong.get(`${index}`)),
+      large: burst(5, (index) => strong.put(`${name} large ${index}`, large)),
+      increments: burst(50, () => strong.increment(name)),
+      updates: burst(10, () => strong.update<number>(`${name} updated`, (old = 0) => old + 1)),
+      batch: burst(1, () => store.batch(puts).then(checked)),
+      list: burst(1, () => store.listPage({ values: false })),
+      session: burst(1, () => bucketOf(store, 'default', 'sessions').put(name, 'v')),
+    }).map(async ([call, ends]) => [`${name} ${call}`, Object.keys(await ends).join()])
+  })
+  const explicit = Object.values(stores).map((store) =>
+    burst(1, () => store.bucket('strong').update('explicit', () => 'v', { timeoutMs: 1000 })),
+  )
+  block(Limits.timeoutMsDefault + 1000)
+  assert.deepEqual(
+    (await Promise.all(calls)).filter(([, ends]) => ends !== 'ok'),
+    [],
+  )
+  assert.deepEqual(await Promise.all(explicit), Array(3).fill({ 'TIMEOUT none': 1 }))
+  for (const [name, store] of Object.entries(stores)) {
+    assert.equal((await store.bucket('strong').get(name))?.text(), '50')
+    assert.equal(await store.bucket('strong').get('explicit'), undefined)
+  }
+})
+
+test('A burst of writes to one key succeeds, and applies in order (slow)', async (t) => {
+  await using held = new AsyncDisposableStack()
+  const servers = await startServers(held, 3)
+  const store = held.use(clientOf(servers))
+  const merging = await store.putBucket('merging', { conflict: 'merge' }, patient)
+  for (const [name, bucket, count] of [
+    ['available', store, 2000],
+    ['merging', merging, 2000],
+    ['strong', store.bucket('strong'), 600],
+  ] as const) {
+    const beganMs = performance.now()
+    const ends = await burst(count, (index) => (index % 2 ? bucket.put('hot', `${index}`) : bucket.delete('hot')))
+    t.diagnostic(`${name}: ${Math.round(performance.now() - beganMs)} ms`)
+    assert.deepEqual([ends, (await bucket.get('hot'))?.text()], [{ ok: count }, `${count - 1}`], name)
+  }
+  const keyed = (index: number) => store.bucket('strong').increment('total', 1, { idempotencyKey: `${index}` })
+  assert.deepEqual(await burst(500, keyed), { ok: 500 })
+  await store.putBucket('db1', {}, patient)
+  await store.putBucket('db2', { conflict: 'merge' }, patient)
+  for (const database of [0, 1, 2]) {
+    using redis = await RespClient.connect(servers[0]!.redisPort)
+    const beganMs = performance.now()
+    assert.equal(await redis.call('select', database), 'OK')
+    const call = (index: number) => (index % 2 ? redis.call('set', 'hot', index) : redis.call('del', 'hot'))
+    const replies = await Promise.all(Array.from({ length: 1000 }, (_, index) => call(index)))
+    t.diagnostic(`database ${database}: ${Math.round(performance.now() - beganMs)} ms`)
+    assert.deepEqual(new Set(replies.slice(1)), new Set(['OK', 1]))
+    assert.equal(await redis.call('get', 'hot'), '999')
+  }
+})
