@@ -110,7 +110,8 @@ export class Coordinator implements Service {
     const service = coordinator.serviceOf(frame)
     const problem = this.#checkLevel(frame, bucket)
     if (problem !== undefined || service === undefined) return handler.onResult(problem ?? bucketsChanged(), token)
-    // Most requests would start at once in either queue, so their replica plan need not be looked up.
+    // Most requests would start at once in either queue, so there is no need to look up their
+    // replica plan.
     const isPlain = frame.bytes <= smallFrameBytesMax && this.waitingCount === 0
     if (isPlain && hasCapacity(this.parts.budget, frame.bytes, Share.far)) return service.submit(frame, handler, token)
     // Loads have their own limits. In a queue, they would fill the window for the writes of other clients.

@@ -88,7 +88,10 @@ export class PageScan {
   readonly #request: ScanRequest
   readonly #done: Callback<ScanPage>
   readonly #deadlineMs: number
-  /** The replica map word of each confirmed partition. While it is the same, no new epoch has begun. */
+  /**
+   * The 32-bit word that the shared replica map holds for each confirmed partition. As long as that
+   * word is unchanged, no new epoch has begun.
+   */
   readonly #words = new Map<number, number>()
   /** Number of partitions that are read to their end. The next one continues after `#after`. */
   #ended = 0

@@ -340,7 +340,7 @@ class LeaderRequest extends Operation {
     this.#refresh()
     // An error of an earlier attempt must not disturb the current one. Its success counts, above.
     if (attempt !== this.#attempt) return
-    // The replica has left the replica plan meanwhile, so its error says nothing about the current ones.
+    // This replica is no longer in the plan, so its error says nothing about the current replicas.
     if (this.#position < 0) return this.#wait(result, nowMs)
     this.#failure = result
     // `lateMs`: the leader has refused the request as expired by its own clock. If the request has

@@ -1,7 +1,7 @@
 /**
  * Stores the terms that a node has promised (promised-terms.ts).
  *
- *   catalog row `promisedTerms`: u8 version (2) | u64 term for each partition, little-endian
+ *   catalog row `promises`: u8 version (2) | u64 term for each partition, little-endian
  *   No row: nothing was promised.
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'

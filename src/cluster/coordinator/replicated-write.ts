@@ -284,7 +284,7 @@ export class ReplicatedWrite<Owner extends WriteOwner> extends QuorumCall {
     const delayMs = bit === this.quorum.plan.self ? ownHedgeMs : this.#hedgeDelayMs
     this.#askedMs = nowMs
     this.timer.hedgeAt(nowMs + delayMs + transferTimeMs(this.frame.bodyBytes, this.timer.deadlineMs - nowMs))
-    // The replica plan may be outdated, because the record is then replicated by the current one.
+    // An outdated replica plan does no harm here, because the replication uses the current plan.
     this.call(this.quorum.replicaAt(position), this.frame, position)
   }
 

@@ -25,7 +25,7 @@ export type Defer = (run: () => void) => void
 export type PeerPacketsOptions = {
   readonly clock: Clock
   readonly random: Random
-  /** Returns the epoch by which this node replica plans. */
+  /** Returns the epoch of the topology that this node uses to choose replicas. */
   readonly epoch: () => number
   readonly replicaPlans: Pick<ReplicaPlans, 'minEpochOf'>
   readonly promisedTerms: Pick<Acceptor, 'learn'>

@@ -36,7 +36,10 @@ export class SharedReplicaMap {
   static readonly bytes = keyBytes + 4 * Limits.partitions
   readonly #key: Uint8Array
   readonly #words: Uint32Array
-  /** The word of all partitions if the shared replica map never changes, otherwise 0. Saves atomic loads. */
+  /**
+   * If this map never changes, all partitions have the same word, which is kept here to save atomic
+   * loads. Otherwise this is 0.
+   */
   #fixed = 0
 
   constructor(memory = new SharedArrayBuffer(SharedReplicaMap.bytes)) {

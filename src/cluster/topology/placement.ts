@@ -1,7 +1,7 @@
 /**
- * Chooses which nodes hold which partitions. The result is recorded in the topology, and changes
- * only when the members or the number of replicas change. Then no more replicas move than
- * necessary.
+ * Chooses which nodes hold which partitions, by consistent hashing. The result is recorded in the
+ * topology, and changes only when the members or the number of replicas change. Then no more
+ * replicas move than necessary. model/slots.ts hashes a key to its partition.
  *
  * 1. Keep: replicas stay on nodes that are still members.
  * 2. Walk: incomplete lists are filled from the ring of virtual nodes, clockwise from the
@@ -14,8 +14,9 @@
  * 4. Level: nodes below their share take replicas from the nodes furthest above theirs. At the end
  *    all are within one replica of their share, as far as zones allow. At first this evens out
  *    the walk. Later it moves data to nodes that join.
- * 5. Order: the first node of a list coordinates. Lists are reordered so that each node is first in
- *    its share of them. This moves no data.
+ * 5. Order: the first node of a list is the preferred replica, which usually leads the partition in
+ *    strong buckets. Lists are reordered so that each node is first in its share of them. This
+ *    moves no data.
  *
  * The result is deterministic and does not depend on the order of members. It takes a few
  * milliseconds for a hundred nodes.
@@ -25,7 +26,7 @@ import { KeyHash } from '../../base/hashing/key-hash.ts'
 import { Limits } from '../../config.ts'
 import { countBy, fairShares, type PlacementMember, type ZoneSpread, zoneSpreadOf } from './fair-shares.ts'
 
-/** Preference lists: the node ids of each partition's replicas, the coordinator first. */
+/** Preference lists: the node ids of each partition's replicas, the preferred one first. */
 export type Placement = readonly (readonly string[])[]
 
 /**

@@ -65,7 +65,7 @@ export type LifecycleNetwork = Network & {
   setCluster(clusterId: string): void
 }
 
-/** The options of the `ClusterMember` that its lifecycle neither decides nor needs: shards, limits and so on. */
+/** The options that the lifecycle only passes on to the `ClusterMember`, such as its shards. */
 export type MemberResources = Omit<
   ClusterMemberOptions,
   | Exclude<keyof LifecycleOptions, 'random'>

@@ -1,7 +1,8 @@
 /**
- * Summarises a replica's data for one partition in 34 KiB: a tree with 4096 leaves over the hashes
- * of (key, dots) of all its keys. Two replicas compare their roots, then the children of each node
- * that differs. So the traffic is proportional to the number of leaves that differ.
+ * A Merkle tree, which summarises a replica's data for one partition in 34 KiB. Its 4096 leaves
+ * cover the hashes of (key, dots) of all its keys. Two replicas compare their roots, then the
+ * children of each node that differs. So the traffic is proportional to the number of leaves that
+ * differ.
  *
  * A leaf is the sum of its hashes, each half modulo 2^32, and a node is the sum of its children. So
  * a write subtracts the key's old hash and adds the new one, without reading the leaf's other keys.
