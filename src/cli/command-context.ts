@@ -38,16 +38,10 @@ function createClient(context: CommandContext, connectionsMax: number): HttpClie
   }
   const { environment } = context.terminal
   // The client reads the variables itself, so that `--user` overrides a token in the environment.
-  const given = (name: 'tokenFile' | 'user' | 'passwordFile' | 'ca'): string | undefined =>
-    context.options[name] === undefined && environment[SettingTable[name].env]
-      ? undefined
-      : context.settings[name] || undefined
-  const credentials = {
-    tokenFile: given('tokenFile'),
-    user: given('user'),
-    passwordFile: given('passwordFile'),
-    ca: given('ca'),
-  }
+  const given = (['tokenFile', 'user', 'passwordFile', 'ca'] as const)
+    .filter((name) => context.options[name] !== undefined || environment[SettingTable[name].env] === undefined)
+    .filter((name) => context.settings[name] !== '')
+  const credentials = Object.fromEntries(given.map((name) => [name, context.settings[name]]))
   return new HttpClient({ endpoint, bucket, timeoutMs: timeout, connectionsMax, credentials, environment })
 }
 

@@ -16,6 +16,7 @@ import type { StartServer } from './node/start-command.ts'
 import {
   configVariable,
   type OutputFormat,
+  refuseEmpty,
   refuseUrlAsPath,
   resolveSettings,
   type SettingName,
@@ -91,7 +92,7 @@ function addSettings(command: Command, names: readonly SettingName[]): void {
 const configBytesMax = 1024 * 1024
 
 function readConfig(path: string | undefined): { path: string; content: unknown } | undefined {
-  if (path === undefined || path === '') return undefined
+  if (path === undefined) return undefined
   let text: string
   try {
     const bytes = readFileSync(path)
@@ -125,6 +126,7 @@ function contextOf(
   fallbacks: Partial<Record<SettingName, string>>,
 ): Omit<CommandContext, 'cleanup'> {
   const configPath = options['config'] ?? terminal.environment[configVariable]?.trimEnd()
+  refuseEmpty(options['config'] === undefined ? configVariable : '--config', configPath)
   refuseUrlAsPath('The configuration file', '<file>', configPath)
   const file = readConfig(typeof configPath === 'string' ? configPath : undefined)
   const { values, warnings } = resolveSettings({ flags: options, environment: terminal.environment, file, fallbacks })
@@ -135,30 +137,27 @@ function contextOf(
   return { terminal, settings: values, output: values.output, options }
 }
 
-/** Checks the operands and flags of a command whose help calls them a file or a directory. */
-function refuseUrlsAsPaths(command: Command): void {
-  for (const [index, operand] of command.registeredArguments.entries())
-    refuseUrlAsPath(`The ${operand.name()}`, `<${operand.name()}>`, command.processedArgs[index])
-  for (const option of command.options)
-    refuseUrlAsPath(`--${option.name()}`, option.flags, command.getOptionValue(option.attributeName()))
-}
+/** Operands and flags that are data, so they may be empty. An empty `key` fails later, with BAD_KEY. */
+const mayBeEmpty = ['key', 'value', 'add', 'remove']
+/** Parts of keys, in which white space counts like any other character. */
+const keyParts = ['prefix', 'gt', 'gte', 'lt', 'lte']
 
-/** The flags for which the empty text is a value, or does no harm. */
-const mayBeEmpty = ['prefix', 'description', 'content-type', 'zone', 'cluster-hosts', 'ca']
-
-/**
- * Refuses the empty flags that a script passes when its variable is unset. With `--config ""` or
- * `--user ""`, a command would otherwise reach the default store, or use another login.
- */
-function refuseEmptyFlags(command: Command): void {
-  for (const option of command.options) {
-    if (command.getOptionValue(option.attributeName()) !== '' || mayBeEmpty.includes(option.name())) continue
-    throw new SunwiseError('BAD_CONFIG', `--${option.name()} is empty; give it a value, or leave it out`)
+/** Refuses operands and flags that are empty, and URLs in those that the help calls a file or a directory. */
+function checkWords(command: Command): void {
+  const check = (source: string, name: string, usage: string, value: unknown): void => {
+    refuseUrlAsPath(source, usage, value)
+    if (mayBeEmpty.includes(name) || (keyParts.includes(name) && value !== '')) return
+    // The placeholder of a comma-separated list is a plural, such as <hosts>.
+    for (const word of [value].flat()) refuseEmpty(source, word, usage.endsWith('s>'))
   }
+  for (const [index, operand] of command.registeredArguments.entries())
+    check(`The ${operand.name()} argument`, operand.name(), `<${operand.name()}>`, command.processedArgs[index])
+  for (const option of command.options)
+    check(`--${option.name()}`, option.name(), option.flags, command.getOptionValue(option.attributeName()))
 }
 
 /** Builds the command tree. Calls `done` with the exit code of the command that ran. */
-function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: ExitCode) => void): Command {
+export function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: ExitCode) => void): Command {
   const program = new Command('sunwise')
   program
     .description('A Dynamo-style key-value store: server, client and tools')
@@ -191,8 +190,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
           using cleanup = new DisposableStack()
           const context = { ...contextOf(terminal, options, fallbacks), cleanup }
           output = context.output
-          refuseUrlsAsPaths(command)
-          if (settings.includes('endpoint')) refuseEmptyFlags(command)
+          checkWords(command)
           done(await action(context, ...operands))
         } catch (error) {
           reportFailure(terminal, error, output)
@@ -319,7 +317,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     'write records from a file, from standard input (-), or from redis://host:port/db. A file has NDJSON, a JSON array, or an export of DynamoDB, Consul or etcd, also in gzip',
     commandsOf(() => import('./data/import-command.ts'))('importCommand'),
   )
-    .option('--key-field <name>', 'field that contains the key, or two with a comma. The whole record is the value')
+    .option('--key-field <names>', 'field that contains the key, or two with a comma. The whole record is the value')
     .option('--skip <count>', 'records to skip at the beginning')
     .option('--cluster-hosts <hosts>', 'other hosts of a Redis Cluster that may be read, comma-separated')
     .option('--concurrency <count>', 'batches in progress at a time (default: 8)')
@@ -489,6 +487,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   addChange('adjust <node>', 'change the weight or the zone of a node', ofChanges('clusterAdjustCommand'))
     .option('--weight <number>', 'share of the data, relative to the other nodes')
     .option('--zone <name>', 'failure domain of the node, such as its rack')
+    .option('--without-zone', 'take the node out of its zone')
   addChange(
     'remove [nodes...]',
     'remove nodes that are down and will not come back, or waiting nodes; a running node leaves',

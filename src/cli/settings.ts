@@ -5,7 +5,8 @@
  *
  * Precedence: flag, environment, file, default. An unknown name is an error with a suggestion,
  * because a misspelled `SUNWISE_DURABILTY` must not silently mean the default. Other programs share
- * the environment, so a variable that resembles no setting only causes a warning.
+ * the environment, so a variable that resembles no setting only causes a warning. An empty value is
+ * an error too: see `refuseEmpty`.
  */
 
 import { durationExpected, parseDurationMs } from '../base/duration.ts'
@@ -79,7 +80,7 @@ function parseWeight(text: string): number | undefined {
   return weight >= 0.01 && weight <= 100 ? weight : undefined
 }
 
-/** Returns a parser of comma-separated lists, which may be empty. */
+/** Returns a parser of comma-separated lists. Only a default can be the empty list. */
 const listWhere =
   (isValid: (item: string) => boolean) =>
   (text: string): readonly string[] | undefined => {
@@ -433,6 +434,21 @@ export function refuseUrlAsPath(source: string, argument: string | undefined, va
   throw new SunwiseError('BAD_CONFIG', `${source} is a URL ("${scheme}"), but must be a local path. ${advice}`)
 }
 
+/**
+ * Refuses a value that is empty or only white space, and a list with such an item. A script passes
+ * `--join "$PEERS"` also when its variable is unset. If that meant the default, each host would
+ * start a separate store.
+ *
+ * @throws SunwiseError `BAD_CONFIG`
+ */
+export function refuseEmpty(source: string, value: unknown, isList = false): void {
+  const items = [value].flat().flatMap((item) => (isList && typeof item === 'string' ? item.split(',') : [item]))
+  const empty = items.filter((item) => item === null || (typeof item === 'string' && item.trim() === ''))
+  if (empty.length === items.length)
+    throw new SunwiseError('BAD_CONFIG', `${source} is empty; give it a value, or leave it out`)
+  if (empty.length > 0) throw new SunwiseError('BAD_CONFIG', `${source} has an empty item; fill it in, or remove it`)
+}
+
 /** Returns the variables that name a setting, and a warning for each unknown one. */
 function ownVariablesOf(environment: SettingSources['environment']): {
   readonly variables: Readonly<Record<string, string>>
@@ -441,11 +457,12 @@ function ownVariablesOf(environment: SettingSources['environment']): {
   const known: string[] = [configVariable, ...secretVariables, ...settingNames.map((name) => SettingTable[name].env)]
   const variables: Record<string, string> = {}
   const warnings: string[] = []
-  for (const [name, raw = ''] of Object.entries(environment)) {
+  for (const [name, raw] of Object.entries(environment)) {
+    if (!name.startsWith('SUNWISE_') || raw === undefined) continue
     // A file of variables with Windows line ends leaves a carriage return in each value.
     const value = raw.replace(/[\r\n]+$/, '')
-    // An empty variable counts as unset, because shells and compose files often cannot unset one.
-    if (!name.startsWith('SUNWISE_') || value === '') continue
+    // Kubernetes sets the zone from a label of the pod, and to the empty text if there is none.
+    if (value === '' && (name === SettingTable.zone.env || !known.includes(name))) continue
     if (foreignVariables.some((pattern) => pattern.test(`${name}=${value}`))) continue
     if (known.includes(name)) {
       variables[name] = value
@@ -487,11 +504,11 @@ export function resolveSettings(sources: SettingSources): ResolvedSettings {
       [setting.flag, sources.flags[name]],
       [setting.env, variables[setting.env]],
       [`"${name}" in ${sources.file?.path}`, Object.hasOwn(file, name) ? file[name] : undefined],
-      [`default of ${setting.flag}`, sources.fallbacks?.[name] ?? setting.fallback],
     ]
-    const found = candidates.find(([, raw]) => raw !== undefined)
-    if (found === undefined) continue
-    const [source, raw] = found
+    const given = candidates.find(([, raw]) => raw !== undefined)
+    if (given !== undefined) refuseEmpty(...given, setting.isList)
+    const [source, raw] = given ?? [`default of ${setting.flag}`, sources.fallbacks?.[name] ?? setting.fallback]
+    if (raw === undefined) continue
     refuseUrlAsPath(source, setting.argument, raw)
     const text = textOf(raw, setting.isList === true)
     const value = text === undefined ? undefined : setting.parse(text)

@@ -76,6 +76,8 @@ const optionsOfConnect = new OptionValidator<ConnectOptions>(
   },
   { endpoint: 'endpoints', username: 'user', deadline: 'timeoutMs', timeout: 'timeoutMs' },
   'BAD_CONFIG',
+  {},
+  ['endpoints'],
 )
 
 /**

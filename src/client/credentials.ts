@@ -48,9 +48,12 @@ export function processEnvironment(): Environment {
   return copy
 }
 
-/** An empty variable counts as unset. */
-const variableOf = (environment: Environment, name: string): string | undefined =>
-  withoutLineEnd(environment[name] ?? '') || undefined
+/** Refuses an empty variable, because the client would otherwise use another login, or none. */
+function variableOf(environment: Environment, name: string): string | undefined {
+  const value = environment[name]
+  if (value?.trim() === '') throw refusal(`${name} is empty; give it a value, or leave it out`)
+  return value && withoutLineEnd(value)
+}
 
 /** The error leaves out the path, which may be a secret that was given in the wrong place. */
 function textIn(path: string | undefined, what: string): string | undefined {
@@ -104,9 +107,15 @@ export function authorizationOf(url: URL, given: Credentials, environment: Envir
     givenPassword ?? variable('SUNWISE_PASSWORD') ?? textIn(variable('SUNWISE_PASSWORD_FILE'), 'password')
   const user = hasUserInUrl ? decoded(url.username) : given.user
   if (user !== undefined) return basic(user, password())
+  // With `token: tenant.token`, a tenant without a token must not get the login of the process.
+  const inherit = (authorization: string): string => {
+    const missing = ['token', 'tokenFile', 'user'].find((name) => name in given)
+    if (missing === undefined) return authorization
+    throw refusal(`The option '${missing}' is undefined; leave it out to use the login of the environment`)
+  }
   if (givenPassword === undefined) {
     const inherited = variable('SUNWISE_TOKEN') ?? textIn(variable('SUNWISE_TOKEN_FILE'), 'token')
-    if (inherited !== undefined) return bearer(inherited.trim())
+    if (inherited !== undefined) return inherit(bearer(inherited.trim()))
   }
   const inheritedUser = variable('SUNWISE_USER')
   if (inheritedUser === undefined) {
@@ -115,7 +124,7 @@ export function authorizationOf(url: URL, given: Credentials, environment: Envir
   }
   // Dockerfiles use SUNWISE_USER for the account of the process, so it counts only with a password.
   const found = password()
-  return found === undefined ? undefined : basic(inheritedUser, found)
+  return found === undefined ? undefined : inherit(basic(inheritedUser, found))
 }
 
 /**

@@ -64,7 +64,7 @@ test('Settings: flags take precedence over environment, file and default', () =>
         other === '' ? 'environment' : 'environment',
         value,
       ],
-      [{ environment: { [env]: '' }, file: fileOf({ [name]: text }) }, 'file', value],
+      [{ environment: { [env]: undefined }, file: fileOf({ [name]: text }) }, 'file', value],
       [{ fallbacks: { [name]: text } }, 'default', value],
     ]
     for (const [sources, origin, expected] of cases) {
@@ -109,7 +109,7 @@ test('Settings: the error for a bad value names its source, the value and the ex
       /^"durability" in sunwise.json is "always"; expected sync, interval or os/,
     ],
     [{ file: fileOf({ shards: [1] }) }, /"shards" in sunwise.json is \[1\]/],
-    [{ file: fileOf({ shards: null }) }, /is null/],
+    [{ file: fileOf({ shards: null }) }, /is empty/],
     [{ flags: { http: 'x:99999' } }, /--http is "x:99999"/],
     [{ flags: { endpoint: 'http://u:p@x:y/' } }, /^--endpoint is "http:\/\/\*\*\*@x:y\/"/],
     [{ flags: { endpoint: 'http://x/path?query' } }, /--endpoint/],
@@ -173,7 +173,6 @@ test('Settings: units of Kubernetes, Windows line ends, and arrays for every lis
     if (Array.isArray(value))
       assert.deepEqual(resolve({ file: fileOf({ [name]: text.split(',') }) }).values[name], value)
   }
-  assert.deepEqual(resolve({ file: fileOf({ join: [] }) }).values.join, [])
 })
 
 /** Returns commander's name for the value of a flag: `--data-dir` is `dataDir`. */

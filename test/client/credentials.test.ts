@@ -38,7 +38,7 @@ test('Credentials come from options, files, the URL, and else from the environme
     ['ada:p%40ss%20%C3%BC:x@', {}, other, basic('ada:p@ss ü:x')],
     ['ada@', { password: secret }, other, basic()],
     ['', {}, { SUNWISE_TOKEN: `${secret}\r`, SUNWISE_USER: 'ada', SUNWISE_PASSWORD: 'other' }, bearer],
-    ['', {}, { SUNWISE_TOKEN: '', SUNWISE_TOKEN_FILE: secretFile }, bearer],
+    ['', {}, { SUNWISE_TOKEN_FILE: secretFile }, bearer],
     ['', {}, { SUNWISE_USER: 'ada', SUNWISE_PASSWORD_FILE: secretFile }, basic()],
     ['', {}, { SUNWISE_USER: 'account-of-a-dockerfile' }, undefined],
   ]

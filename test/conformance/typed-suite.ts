@@ -230,7 +230,7 @@ export function typedSuite(name: string, open: () => Store): void {
       assert.deepEqual(prefix === 'paged:' ? pages.flat().sort() : pages.flat(), keys)
       assert.deepEqual(jsonOf(first).entries[0].value.name, 'Ada')
       assert.deepEqual(last.entries[0]?.content, ada)
-      assert.deepEqual(jsonOf(await store.listPage({ prefix: keys[0], values: false })), {
+      assert.deepEqual(jsonOf(await store.listPage({ prefix: keys[0]!, values: false })), {
         entries: [{ key: keys[0] }],
       })
       await rejectsWith(users.listPage({ prefix: `${prefix}1`, cursor }), 'BAD_CURSOR', 'none')
@@ -377,7 +377,7 @@ export function typedSuite(name: string, open: () => Store): void {
       (await strong.update(key, () => 5, { ...limits, ttlMs: undefined, contentType: undefined })).content,
       5,
     )
-    const range = { prefix: '{undefined}', gt: undefined, limit: undefined, values: undefined, reverse: undefined }
+    const range = { prefix: '{undefined}', limit: undefined, values: undefined, reverse: undefined }
     assert.deepEqual(await Array.fromAsync(strong.list(range), ({ content }) => content), [5])
     await store.putBucket('undefined', { ttlMs: hourMs, r: 'one', durability: 'os' })
     const before = await propertiesOf(store, 'undefined')

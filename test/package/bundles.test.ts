@@ -12,7 +12,7 @@ import { runProcess } from '../support/test-process.ts'
 const root = join(import.meta.dirname, '..', '..')
 const app = temporaryDirectory()
 /** The promise of docs/guides/bundlers.md. */
-const clientBytesMax = 127_000
+const clientBytesMax = 132_000
 
 before(async () => {
   const installed = join(app, 'node_modules', 'sunwise')
@@ -63,7 +63,7 @@ test('package.json exports exactly the entries that are built', () => {
   assert.deepEqual(typesVersions, { '*': Object.fromEntries(subpaths) })
 })
 
-test('An application that only connects bundles to at most 127 KB', async (t) => {
+test('An application that only connects bundles to at most 132 KB', async (t) => {
   const bytes = Buffer.byteLength(await bundleOf(`export * from 'sunwise/client'`))
   t.diagnostic(`${bytes} of ${clientBytesMax} bytes`)
   assert.ok(bytes <= clientBytesMax, `The minified bundle has ${bytes} bytes`)

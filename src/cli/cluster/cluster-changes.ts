@@ -182,7 +182,10 @@ export async function clusterRemoveCommand(context: CommandContext, ...nodes: st
 /** Changes the weight or the zone of a node. */
 export async function clusterAdjustCommand(context: CommandContext, node: string): Promise<void> {
   const client = clientOf(context)
-  const { weight, zone } = context.options
+  const { weight, withoutZone } = context.options
+  if (withoutZone === true && context.options['zone'] !== undefined)
+    throw new SunwiseError('BAD_CONFIG', '--zone and --without-zone contradict each other: give only one of them')
+  const zone = withoutZone === true ? '' : textOption(context, 'zone')
   if (weight === undefined && zone === undefined)
     throw new SunwiseError('BAD_CONFIG', 'Nothing to change: give --weight or --zone')
   const names = await NodeNames.of(client)
@@ -190,7 +193,7 @@ export async function clusterAdjustCommand(context: CommandContext, node: string
   const body = {
     nodeId,
     ...(weight === undefined ? {} : { weight: context.settings.weight }),
-    ...(zone === undefined ? {} : { zone: context.settings.zone }),
+    ...(zone === undefined ? {} : { zone }),
   }
   await change(context, client, 'adjust', body, `${names.nameOf(nodeId)} is adjusted`)
 }

@@ -305,7 +305,7 @@ export async function listCommand(context: CommandContext, prefix?: string): Pro
     r,
     reverse: context.options['reverse'] === true,
     ...Object.fromEntries(bounds),
-    prefix: prefix ? keyOf(context, prefix) : undefined,
+    ...(prefix !== undefined && { prefix: keyOf(context, prefix) }),
     limit,
   })
   for await (const { keyBytes: key, values: stored, etag } of listed) {
@@ -322,11 +322,11 @@ export async function listCommand(context: CommandContext, prefix?: string): Pro
 }
 
 /** Prints `put` or `delete` and the key, until it is interrupted. With `--values`, the winning value follows. */
-export async function watchCommand(context: CommandContext, argument = ''): Promise<void> {
-  const key = keyOf(context, argument)
+export async function watchCommand(context: CommandContext, argument?: string): Promise<void> {
+  const key = keyOf(context, argument ?? '')
   const client = clientOf(context)
   const events: AsyncIterable<Omit<WatchEvent, 'entry'> & Partial<WatchEvent>> = client.bucket().watch({
-    ...(context.options['key'] === true ? { key } : { prefix: key }),
+    ...(context.options['key'] === true ? { key } : argument !== undefined && { prefix: key }),
     values: context.options['values'] === true,
     onDegraded: degradedWarner(context, 'read'),
   })

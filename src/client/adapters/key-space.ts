@@ -127,8 +127,7 @@ export function keySpaceOf(
     options,
   )
   const { bucket = defaults.bucket, prefix = defaults.prefix, timeoutMs } = options
-  // With an empty prefix, the adapter would take all keys of the bucket for its own.
-  if (typeof prefix !== 'string' || prefix === '' || Buffer.byteLength(prefix) > prefixBytesMax) {
+  if (typeof prefix !== 'string' || Buffer.byteLength(prefix) > prefixBytesMax) {
     throw new SunwiseError('BAD_CONFIG', `The option 'prefix' is not a string of 1 to ${prefixBytesMax} bytes`)
   }
   if (timeoutMs !== undefined && !(timeoutMs > 0 && timeoutMs <= Limits.timeoutMsMax)) {

@@ -16,6 +16,7 @@
  */
 import { randomUUID } from 'node:crypto'
 import { SunwiseError } from '../../base/errors.ts'
+import { isEmpty } from '../../base/option-validator.ts'
 import { Limits } from '../../config.ts'
 import { clearTimeout, performance, setTimeout, sleep, type Timer } from '../../os/real-time.ts'
 import type { Bucket, CallOptions, Store } from '../api/store.ts'
@@ -56,6 +57,8 @@ export function tryLock(store: Store, name: string, options: LockOptions = {}): 
 async function acquire(store: Store, name: string, options: LockOptions, waits: boolean): Promise<Lock | undefined> {
   const { timeoutMs = 30_000, ...others } = options
   const keys = keySpaceOf(store, others, defaults, { ttlMs: true, signal: true })
+  if (name === undefined || isEmpty(name))
+    throw new SunwiseError('BAD_KEY', 'The name of the lock is empty; name what the lock protects')
   const { ttlMs = 10_000, signal } = options
   if (!(ttlMs >= ttlMsMin && ttlMs <= ttlMsMax)) {
     throw new SunwiseError('BAD_TTL', `The lease of a lock is ${ttlMs} ms; expected ${ttlMsMin} to ${ttlMsMax}`)

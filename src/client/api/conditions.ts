@@ -1,11 +1,10 @@
 /**
- * The options that limit what a call may change. With `ifMatch: entry?.etag`, two callers that both
- * find a seat free would both book it, if undefined meant "no condition". So these options must
- * have a value when they are present.
+ * The options that limit what a call may read or change. With `ifMatch: entry?.etag`, two callers
+ * that both find a seat free would both book it, if undefined meant "no condition". So these
+ * options must have a value when they are present.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { ClearOptions, PutOptions } from './store.ts'
-import { keyToBytes } from './to-bytes.ts'
 import type { WriteRequest } from './transport.ts'
 
 const conditionAdvice =
@@ -23,13 +22,17 @@ export const guardsOfWrite = {
   max: boundAdvice,
 }
 
-export const guardsOfClear = {
-  prefix: prefixAdvice,
+/** With `prefix: tenant.prefix`, a tenant without a prefix must not see the keys of all others. */
+export const guardsOfRange = {
+  key: 'pass the key to watch',
+  prefix: 'pass a prefix that is not empty, or leave it out for all keys',
   gt: boundAdvice,
   gte: boundAdvice,
   lt: boundAdvice,
   lte: boundAdvice,
 }
+
+export const guardsOfClear = { ...guardsOfRange, prefix: prefixAdvice }
 
 type Condition = Pick<WriteRequest, 'ifMatch' | 'ifNoneMatch'>
 
@@ -67,6 +70,6 @@ export function requireCondition(check: PutOptions, index: number): void {
 
 /** @throws BAD_REQUEST unless the options have either a prefix or `all: true` */
 export function requireSelection({ prefix, all }: ClearOptions): void {
-  const isExplicit = prefix === undefined ? all === true : !all && keyToBytes(prefix).length > 0
+  const isExplicit = prefix === undefined ? all === true : !all
   if (!isExplicit) refuse('Cannot tell which keys to clear', prefixAdvice)
 }

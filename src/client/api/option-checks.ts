@@ -7,7 +7,7 @@ import { quote } from '../../base/suggestion.ts'
 import { Limits } from '../../config.ts'
 import { type CallName, type OperationName, type OptionNameIn, optionsIn } from '../../model/request-options.ts'
 import { editParts, writeKindNames } from '../../model/write-kinds.ts'
-import { guardsOfClear, guardsOfWrite, requireCondition } from './conditions.ts'
+import { guardsOfClear, guardsOfRange, guardsOfWrite, requireCondition } from './conditions.ts'
 import type {
   BatchOperation,
   BatchOptions,
@@ -42,8 +42,15 @@ const setOf = (names: readonly string[]): Record<string, true> => Object.fromEnt
 const namesOf = <Call extends CallName>(call: Call) =>
   setOf(optionsIn('calls', call).map(({ name }) => name)) as Record<OptionNameIn<'calls', Call>, true>
 
+/** `ifUnchanged: null` stands for an absent key. The others are data, or have errors of their own. */
+const mayBeEmpty = ['ifUnchanged', 'context', 'key', 'value', ...editParts]
+
+/** `cursor: null` is the first page. An empty key or bound fails later, with BAD_KEY. */
+const rangeValidatorOf = <Options>(known: Record<keyof Options, true>, guards = guardsOfRange) =>
+  new OptionValidator<Options>(known, elsewhere, 'BAD_REQUEST', guards, ['cursor', 'key', 'gt', 'gte', 'lt', 'lte'])
+
 const writeValidatorOf = <Options>(known: Record<keyof Options, true>) =>
-  new OptionValidator<Options>(known, elsewhere, 'BAD_REQUEST', guardsOfWrite)
+  new OptionValidator<Options>(known, elsewhere, 'BAD_REQUEST', guardsOfWrite, mayBeEmpty)
 
 /** The validator of the options of each call. */
 export const optionsOf = {
@@ -57,10 +64,10 @@ export const optionsOf = {
   increment: writeValidatorOf<IncrementOptions>(namesOf('increment')),
   edit: new OptionValidator<EditOptions>(namesOf('edit'), elsewhere),
   transaction: writeValidatorOf<TransactionOptions>(namesOf('transaction')),
-  clear: new OptionValidator<ClearOptions>(namesOf('clear'), elsewhere, 'BAD_REQUEST', guardsOfClear),
-  watch: new OptionValidator<WatchOptions>(namesOf('watch'), elsewhere),
-  list: new OptionValidator<ListOptions>(namesOf('list'), elsewhere),
-  listPage: new OptionValidator<ListPageOptions>({ ...namesOf('list'), cursor: true }, elsewhere),
+  clear: rangeValidatorOf<ClearOptions>(namesOf('clear'), guardsOfClear),
+  watch: rangeValidatorOf<WatchOptions>(namesOf('watch')),
+  list: rangeValidatorOf<ListOptions>(namesOf('list')),
+  listPage: rangeValidatorOf<ListPageOptions>({ ...namesOf('list'), cursor: true }),
   bucket: new OptionValidator<BucketOptions>({ schema: true }, { validator: 'schema' }),
   putBucket: new OptionValidator<BucketOptions & CallOptions>(
     { schema: true, timeoutMs: true, signal: true },
@@ -84,6 +91,10 @@ const propertiesOfBucket = new OptionValidator<BucketInfo>(
     nonExclusiveNx: true,
   },
   elsewhere,
+  'BAD_REQUEST',
+  {},
+  // Null removes the bucket's own setting.
+  ['durability', 'ttlMs'],
 )
 
 /** Checks the arguments of `putBucket`. @throws BAD_REQUEST */

@@ -628,19 +628,20 @@ export type BatchOptions = GetOptions & WriteOptions
 
 /**
  * Selects keys. The bounds are whole keys, which are compared by their bytes. They need a prefix
- * with a whole tag, such as `{user:42}`, because only the keys of one tag are sorted.
+ * with a whole tag, such as `{user:42}`, because only the keys of one tag are sorted. A prefix or a
+ * bound that is empty or undefined is refused.
  */
 export type KeyRange = {
   /** Only keys that begin with these bytes. Default: all keys. */
-  readonly prefix?: Key | undefined
+  readonly prefix?: Key
   /** Only keys greater than this one. */
-  readonly gt?: Key | undefined
+  readonly gt?: Key
   /** Only keys greater than or equal to this one. */
-  readonly gte?: Key | undefined
+  readonly gte?: Key
   /** Only keys less than this one. */
-  readonly lt?: Key | undefined
+  readonly lt?: Key
   /** Only keys less than or equal to this one. */
-  readonly lte?: Key | undefined
+  readonly lte?: Key
 }
 
 /** The options of `list`. `r` counts the replicas of each partition. @interface */
@@ -660,21 +661,17 @@ export type ListPageOptions = ListOptions & {
   readonly cursor?: string | null | undefined
 }
 
-/**
- * The options of `clear`: either a prefix that is not empty, or `all`. A prefix or a bound that is
- * undefined or null fails with BAD_REQUEST. `r` is for the list that finds the keys.
- */
-export type ClearOptions = BatchOptions & { readonly [Name in keyof KeyRange]?: Key } & (
-    | { readonly prefix: Key; readonly all?: never }
-    | { readonly all: true; readonly prefix?: never }
-  )
+/** The options of `clear`: either a prefix or `all`. `r` is for the list that finds the keys. */
+export type ClearOptions = BatchOptions &
+  KeyRange &
+  ({ readonly prefix: Key; readonly all?: never } | { readonly all: true; readonly prefix?: never })
 
-/** The options of `watch`. */
+/** The options of `watch`. A prefix or a key that is empty or undefined is refused. */
 export type WatchOptions = {
   /** Watches the keys that begin with this. Default: all keys. */
-  readonly prefix?: Key | undefined
+  readonly prefix?: Key
   /** Watches one key, instead of a prefix. If it has no value, the first event is a delete. */
-  readonly key?: Key | undefined
+  readonly key?: Key
   /** Whether events have entries. Default: true. */
   readonly values?: boolean | undefined
   /** Called once, when the loop has handled the events of all present values. */

@@ -21,8 +21,7 @@ function requestOf(options: WatchOptions): Omit<WatchRequest, 'degradedMsMax'> {
   optionsOf.watch.check(options)
   const { key, prefix, values = true, onReady, signal, timeoutMs = timeoutMsDefault } = options
   checkSignal(signal)
-  // A key that is undefined by mistake must not watch the whole bucket.
-  if ('key' in options && (key === undefined) === (prefix === undefined))
+  if (key !== undefined && prefix !== undefined)
     throw new SunwiseError('BAD_REQUEST', 'Cannot watch: give either a key or a prefix')
   if (onReady !== undefined && typeof onReady !== 'function')
     throw new SunwiseError('BAD_REQUEST', `The option onReady is of type ${typeof onReady}; expected a function`)

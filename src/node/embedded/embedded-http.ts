@@ -13,11 +13,11 @@ export type HttpOptions = {
   /** Address to listen on, `host:port`. Port 0 takes a free one. Default: no HTTP. */
   readonly http?: string | undefined
   /** PEM files with which `http` serves TLS. */
-  readonly tls?: KeyPairFiles | undefined
+  readonly tls?: KeyPairFiles
   /** Clients of `http` come through a proxy that ends TLS. */
   readonly behindTlsProxy?: boolean | undefined
   /** File with the first admin, `NAME:PASSWORD`. It is read only while the store has no users. */
-  readonly adminFile?: string | undefined
+  readonly adminFile?: string
   /** Host names that clients may use, besides localhost, IP addresses and those in `tls`. */
   readonly allowedHosts?: readonly string[] | undefined
 }

@@ -15,12 +15,12 @@ export type MemberOptions = {
    * Address to listen on for other nodes, `host:port`. Port 0 takes a free one. Default with
    * `join`: as for `--peer`.
    */
-  readonly peer?: string | undefined
+  readonly peer?: string
   /**
-   * Addresses of the cluster's nodes, the same list for all of them. If empty, the store founds a
-   * cluster or stays in its current one.
+   * Addresses of the cluster's nodes, the same list for all of them. Without it, the store founds
+   * a cluster or stays in its current one. An empty list is refused.
    */
-  readonly join?: readonly string[] | undefined
+  readonly join?: readonly string[]
   /**
    * Time to wait until a cluster admits the store, in milliseconds. Default 60,000. `open` then
    * rejects with TIMEOUT. With Infinity it waits for ever.
@@ -31,7 +31,7 @@ export type MemberOptions = {
   /** Human-readable name, used by `members()` and commands. Must be unique in the cluster. */
   readonly name?: string | undefined
   /** Data centre of the node when it joins. Each site has its own replicas of every key. */
-  readonly site?: string | undefined
+  readonly site?: string
   /** Location of the node. Replicas of a key are in different zones if there are enough zones. */
   readonly zone?: string | undefined
   /** Share of the data relative to other members, 0.01 to 100. Default: 1. */
@@ -39,9 +39,9 @@ export type MemberOptions = {
   /** Waits until an operator runs `sunwise cluster add`, instead of taking data at once. */
   readonly manualJoin?: boolean | undefined
   /** Name or id of a member that will not come back. This store takes its place. */
-  readonly replaces?: string | undefined
+  readonly replaces?: string
   /** PEM files with which nodes authenticate each other. Required on any address but loopback. */
-  readonly peerCertificates?: CertificateFiles | undefined
+  readonly peerCertificates?: CertificateFiles
   /** Allows addresses other than loopback without certificates, and `http` without users. */
   readonly insecure?: boolean | undefined
 }

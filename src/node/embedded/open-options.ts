@@ -62,6 +62,12 @@ export type OpenOptions = MemberOptions &
     readonly signal?: AbortSignal | undefined
   }
 
+/**
+ * The options that must not be undefined. Without them the store would start, but outside its
+ * cluster, in the wrong place of it, or unprotected.
+ */
+const guardedOptions = ['join', 'peer', 'site', 'replaces', 'peerCertificates', 'tls', 'adminFile']
+
 export const optionsOfCheckpoint = new OptionValidator<CheckpointOptions>(
   { onProgress: true, signal: true },
   { timeoutMs: 'signal' },
@@ -117,6 +123,7 @@ export const optionsOfOpen = new OptionValidator<OpenOptions>(
     tlsCert: 'tls',
   },
   'BAD_CONFIG',
+  Object.fromEntries(guardedOptions.map((name) => [name, 'give it a value, or leave it out'])),
 )
 
 /** Returns the data directory, or undefined for a temporary store. @throws BAD_CONFIG */
@@ -127,6 +134,7 @@ export function directoryOf({ dir, temporary }: OpenOptions): string | undefined
   if (temporary !== undefined && typeof temporary !== 'boolean') fail("the option 'temporary' must be true or false")
   if (/^(https?|rediss?):\/\//.test(String(dir)))
     fail("its directory is a URL. For a server, use connect from 'sunwise/client'")
+  if (String(dir).trim() === '') fail("the option 'dir' is only white space; give the path of a directory")
   if (dir === ':memory:' && temporary !== false) return undefined
   if (temporary !== true) return dir ?? fail("give its directory as 'dir', or set 'temporary: true' in a test")
   return dir === undefined

@@ -128,6 +128,7 @@ test('cluster accepts members by name, id, id prefix or address, also several at
   await stand.print('cluster', 'replace', nodeId, 'cc')
   await stand.print('cluster', 'stay', 'db2')
   await stand.print('cluster', 'adjust', nodeId, '--weight', '1.5', '--zone', 'b')
+  await stand.print('cluster', 'adjust', nodeId, '--without-zone')
   await stand.print('cluster', 'add')
   await stand.print('cluster', 'add', 'db3')
   await stand.print('cluster', 'replicas', '5')
@@ -139,6 +140,7 @@ test('cluster accepts members by name, id, id prefix or address, also several at
     `/v1/cluster/replace {"nodeId":"${nodeId}","by":"${joiner.nodeId}","mode":"now"}`,
     `/v1/cluster/stay {"nodeId":"${other.nodeId}","mode":"now"}`,
     `/v1/cluster/adjust {"nodeId":"${nodeId}","weight":1.5,"zone":"b","mode":"now"}`,
+    `/v1/cluster/adjust {"nodeId":"${nodeId}","zone":"","mode":"now"}`,
     '/v1/cluster/join {"mode":"now"}',
     `/v1/cluster/join {"nodeIds":["${joiner.nodeId}"],"mode":"now"}`,
     '/v1/cluster/replicas {"replicationFactor":5,"mode":"now"}',

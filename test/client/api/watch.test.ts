@@ -127,7 +127,7 @@ async function testWatch(t: TestContext, store: Store): Promise<void> {
   await t.test('ends when its store closes', async () => {
     const events = store.watch({ key: 'last' })
     await events.next()
-    const lasts = [events.next(), store.watch({ key: undefined, prefix: 'starting' }).next()]
+    const lasts = [events.next(), store.watch({ prefix: 'starting' }).next()]
     await store.close()
     for (const last of lasts) assert.equal((await within('the end', last)).done, true)
     await assert.rejects(store.watch().next(), { code: 'CLOSED' })

@@ -44,7 +44,7 @@ export const clearRoute: Route = {
     checkQuorum('r', query.r, bucket)
     checkQuorum('w', query.w, bucket)
     // A script whose variable for the key or the prefix is empty must not empty the whole bucket.
-    if (query.all ? query.prefix !== undefined : !query.prefix?.length) {
+    if (query.all === (query.prefix !== undefined)) {
       const message =
         'Cannot tell which keys to delete. Give either /KEY for one key, ?prefix=TEXT for many, or ?all=1 for all'
       throw new SunwiseError('BAD_REQUEST', message)

@@ -1,5 +1,5 @@
 /**
- * Parses query strings. Unknown, repeated and inapplicable parameters are refused and never
+ * Parses query strings. Unknown, empty, repeated and inapplicable parameters are refused and never
  * ignored. Values out of range are refused and never clamped. Only keys and prefixes are
  * percent-decoded, because no other value needs it.
  *
@@ -284,5 +284,13 @@ function parseParameter(text: string, allowed: readonly string[]): ParsedParamet
     throw new SunwiseError('BAD_REQUEST', message)
   }
   const { option, parse } = queryParameters.get(name)!
-  return { text, allowed, name, option, value: parse(name, equals === -1 ? '' : text.slice(equals + 1)) }
+  const raw = equals === -1 ? '' : text.slice(equals + 1)
+  // The parser runs first, because its error says which values it accepts.
+  const value = parse(name, raw)
+  if (raw !== '') return { text, allowed, name, option, value }
+  // With `?prefix=$TENANT` and an unset variable, a script must not get the keys of all tenants.
+  const problem = `The query parameter ${name} is empty`
+  if (value instanceof Uint8Array && option !== 'prefix')
+    throw new SunwiseError('BAD_KEY', `${problem}; give a whole key`)
+  throw new SunwiseError('BAD_REQUEST', `${problem}; give it a value, or leave it out`)
 }
