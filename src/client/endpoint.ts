@@ -73,6 +73,8 @@ export class Endpoint {
   nodeId: string | undefined = undefined
   /** Its site, once it is known and if the cluster has several. */
   site: string | undefined = undefined
+  /** Whether it belongs to another store than the client's (store-choice.ts). */
+  isForeign = false
   /** Whether the server keeps connections open. If so, a response that closes one means that the server is stopping. */
   keepsConnections = false
   /** Requests that the server runs concurrently on one connection. Undefined until it was asked. */

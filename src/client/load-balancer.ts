@@ -1,5 +1,7 @@
 /**
- * Chooses the server for each attempt, and learns the ring and the sites in the background.
+ * Chooses the server for each attempt, and learns the ring and the sites in the background. The
+ * same survey of all endpoints finds their stores, and servers of another store get no requests
+ * (store-choice.ts).
  *
  * Servers that hold the key come first, if the ring is known, then the others in rotation. Servers
  * with an open circuit follow, and silent ones (liveness.ts) come last.
@@ -12,6 +14,7 @@
  * second, that server then comes after those of all sites, and gets requests without the header.
  */
 
+import type { SunwiseError } from '../base/errors.ts'
 import { tryParseJson } from '../base/json.ts'
 import { ClusterLimits } from '../config.ts'
 import { performance } from '../os/real-time.ts'
@@ -20,10 +23,13 @@ import type { HttpCall } from './call.ts'
 import type { Endpoint } from './endpoint.ts'
 import type { Request, RequestAttempt } from './request.ts'
 import type { HttpResponse } from './response-parser.ts'
-import { identityIn, type Ring, replicasOf, ringIn } from './ring-routes.ts'
+import { identityIn, type Ring, replicasOf, ringIn, storeIdIn } from './ring-routes.ts'
+import { StoreChoice } from './store-choice.ts'
 
 /** Usual and minimum interval between refreshes of the ring while there are requests. */
 const ringAgeMs = { usual: 10_000, least: 250 } as const
+/** Time for which the first calls wait for further endpoints to name their stores. */
+const surveyWaitMs = 250
 const noReplicas: readonly string[] = []
 
 /** Sends one request. Returns undefined if it fails. With `probeMs` as its time limit, it gets a new connection. */
@@ -32,14 +38,23 @@ type Get = (endpoint: Endpoint, path: string, probeMs?: number) => Promise<HttpR
 export class LoadBalancer {
   readonly #endpoints: readonly Endpoint[]
   readonly #get: Get
+  /** Runs when a survey of all endpoints has ended. */
+  onSurveyed = (): void => {}
   #rotation: number
   /** The client's site. Undefined in a cluster of one site. */
   #site: string | undefined
-  /** Until the site is known, requests try the endpoints in their order. */
-  #isSiteKnown = false
+  /** Requests that began before the site was known try the endpoints in their order. */
+  #siteKnownAtMs = Number.POSITIVE_INFINITY
   #ring: Ring | undefined
+  #ringStoreId: string | undefined
   #ringDueAtMs = 0
   #isFetchingRing = false
+  readonly #stores = new StoreChoice()
+  /** When the latest survey began, and the latest that has ended. */
+  #surveyBeganMs = Number.NEGATIVE_INFINITY
+  #surveyedMs = Number.NEGATIVE_INFINITY
+  /** When an endpoint last named a store while no other did. */
+  #firstNamedMs = Number.NEGATIVE_INFINITY
 
   constructor(endpoints: readonly Endpoint[], get: Get) {
     this.#endpoints = endpoints
@@ -61,11 +76,22 @@ export class LoadBalancer {
   /**
    * Returns the server for the next attempt, which is `target` if that is given, and decides
    * whether the attempt requires a quorum. Returns undefined while the request must wait for
-   * probes.
+   * probes, and an error if the endpoints belong to different stores.
    */
-  route(request: Request, target: Endpoint | undefined, nowMs: number): Endpoint | undefined {
+  route(request: Request, target: Endpoint | undefined, nowMs: number): Endpoint | SunwiseError | undefined {
     const { call, startedAtMs } = request
     this.advance(nowMs)
+    const stores = this.#stores
+    if (!stores.isSettled) {
+      if (this.#awaitsFirstSurvey(request, nowMs)) return undefined
+      if (!stores.decide()) {
+        // An older survey may have seen a restore that was half done.
+        if (this.#surveyedMs >= startedAtMs || request.isLate(nowMs)) return stores.error()
+        this.refreshRingSoon()
+        return undefined
+      }
+    }
+    request.storeLine = stores.headerLine
     // A change of buckets, users or the cluster cannot move once it is sent, so it finds its server first.
     if (target === undefined && !call.isRead && !call.isRepeatable && call.key === undefined) {
       this.probeAll(startedAtMs, request.timeoutMs, nowMs)
@@ -81,12 +107,33 @@ export class LoadBalancer {
     return endpoint
   }
 
+  /**
+   * Whether a request waits before the client chooses its first store. If each client took the store
+   * that responded first, several could take the same lock, each in another store.
+   */
+  #awaitsFirstSurvey({ timeoutMs }: Request, nowMs: number): boolean {
+    if (this.#stores.isChosen || this.#surveyedMs === this.#surveyBeganMs) return false
+    return nowMs < Math.max(this.#surveyBeganMs, this.#firstNamedMs) + Math.min(surveyWaitMs, timeoutMs / 8)
+  }
+
+  /** Call this when a server has refused a request with WRONG_STORE. Returns whether it has named its store. */
+  recordWrongStore(endpoint: Endpoint, error: SunwiseError): boolean {
+    const id = storeIdIn(error.extra)
+    if (id !== undefined && this.#recordStore(endpoint, id)) this.#ringDueAtMs = 0
+    return id !== undefined && this.#endpoints.length > 1
+  }
+
+  #recordStore(endpoint: Endpoint, id: string | undefined): boolean {
+    if (id !== undefined && !this.#stores.isNamed) this.#firstNamedMs = performance.now()
+    return this.#stores.record(endpoint, id)
+  }
+
   #chooseNext(request: Request, nowMs: number): Endpoint {
     const { call, tried } = request
     const untried = tried && this.choose(call, tried, nowMs)
     if (untried !== undefined) return untried
     request.tried = undefined
-    const best = this.choose(call, undefined, nowMs)!
+    const best = this.choose(call, undefined, nowMs, request.startedAtMs)!
     // A write follows the one before it, but a busy key must not stay at a worse server for ever.
     const followed = request.place?.earlier?.request.attempt?.endpoint ?? best
     return followed === best || this.#rankOf(followed, call, nowMs) > this.#rankOf(best, call, nowMs) ? best : followed
@@ -116,13 +163,13 @@ export class LoadBalancer {
    * first, and then the others in rotation. A silent server is not an alternative to one that was
    * tried.
    */
-  choose(call: HttpCall, tried: readonly Endpoint[] | undefined, nowMs: number): Endpoint | undefined {
+  choose(call: HttpCall, tried: readonly Endpoint[] | undefined, nowMs: number, beganMs = nowMs): Endpoint | undefined {
     const { key } = call
     const all = this.#endpoints
     const replicas = key === undefined || this.#ring === undefined ? noReplicas : replicasOf(this.#ring, key)
     let best: Endpoint | undefined
     let bestRank = Number.POSITIVE_INFINITY
-    const first = this.#isSiteKnown ? this.#rotation : 0
+    const first = beganMs < this.#siteKnownAtMs ? this.#stores.firstIn(all) : this.#rotation
     for (let offset = 0; offset < all.length && bestRank > 0; offset++) {
       const endpoint = all[(first + offset) % all.length]!
       if (tried !== undefined && (tried.includes(endpoint) || endpoint.liveness.isSilent(nowMs))) continue
@@ -136,8 +183,9 @@ export class LoadBalancer {
     return best
   }
 
-  /** Orders servers by their health, and then by their tier. Lower is better. */
+  /** Orders servers by their health, and then by their tier. Lower is better, and Infinity is never chosen. */
   #rankOf(endpoint: Endpoint, call: HttpCall, nowMs: number): number {
+    if (endpoint.isForeign) return Number.POSITIVE_INFINITY
     const health = endpoint.liveness.isSilent(nowMs) ? 8 : endpoint.circuit.isOpen ? 4 : 0
     return health + this.#tierOf(endpoint, call, nowMs)
   }
@@ -163,6 +211,7 @@ export class LoadBalancer {
     if (this.#isFetchingRing || nowMs < this.#ringDueAtMs) return
     this.#isFetchingRing = true
     this.#ringDueAtMs = nowMs + ringAgeMs.usual
+    this.#surveyBeganMs = nowMs
     void this.#fetchRing().finally(() => {
       this.#isFetchingRing = false
     })
@@ -208,30 +257,50 @@ export class LoadBalancer {
     } else endpoint.circuit.probeFailed(performance.now())
   }
 
+  #recordSiteKnown(): void {
+    this.#siteKnownAtMs = Math.min(this.#siteKnownAtMs, performance.now())
+  }
+
   async #fetchRing(): Promise<void> {
-    const queried = this.#endpoints.filter(({ circuit }) => !circuit.isOpen)
-    const epochs = await Promise.all(
+    const stores = this.#stores
+    // During a restore, the circuits of the servers that now have the new store have opened.
+    const isInDoubt = !stores.isSettled && stores.isNamed
+    const queried = this.#endpoints.filter(({ circuit, isForeign }) => isInDoubt || isForeign || !circuit.isOpen)
+    const identities = await Promise.all(
       queried.map(async (endpoint) => {
         const response = await this.#get(endpoint, '/v1/cluster')
-        const identity = identityIn(documentOf(response))
+        const document = documentOf(response)
+        const id = storeIdIn(document)
+        // After a refusal such as 401, the store that the endpoint has named before is still valid.
+        if (id !== undefined || response === undefined || response.status >= 500) this.#recordStore(endpoint, id)
+        const identity = identityIn(document)
         if (identity !== undefined) {
           endpoint.nodeId = identity.nodeId
           endpoint.site = identity.site
-          this.#site = this.#endpoints.find(({ nodeId }) => nodeId !== undefined)!.site
+          this.#site = this.#endpoints.find(({ nodeId, isForeign }) => nodeId !== undefined && !isForeign)?.site
         }
-        if (response !== undefined && endpoint === this.#endpoints[0]) this.#isSiteKnown = true
-        return identity?.epoch ?? -1
+        if (response !== undefined && endpoint === this.#endpoints[0]) this.#recordSiteKnown()
+        return identity
       }),
     )
-    this.#isSiteKnown = true
+    this.#recordSiteKnown()
+    this.#surveyedMs = this.#surveyBeganMs
+    const mayProceed = stores.decide()
+    stores.warnOfForeign()
+    this.onSurveyed()
+    const epochs = identities.map((identity, index) => (queried[index]!.isForeign ? -1 : (identity?.epoch ?? -1)))
     const newest = Math.max(-1, ...epochs)
-    if (newest < 0 || newest === this.#ring?.epoch) return
+    // The ring of a new store may have the same epoch as that of the old one.
+    if (!mayProceed || newest < 0 || (newest === this.#ring?.epoch && stores.id === this.#ringStoreId)) return
     const response = await this.#get(queried[epochs.indexOf(newest)]!, '/v1/ring')
-    this.#ring = ringIn(documentOf(response)) ?? this.#ring
+    const ring = ringIn(documentOf(response))
+    if (ring === undefined) return
+    this.#ring = ring
+    this.#ringStoreId = stores.id
   }
 }
 
-/** Returns undefined if the request has failed, or its response is not JSON. */
+/** Returns undefined if there is no response, or it is not JSON. */
 function documentOf(response: HttpResponse | undefined): unknown {
-  return response?.status === 200 ? tryParseJson(textOfBytes(response.body)) : undefined
+  return response && tryParseJson(textOfBytes(response.body))
 }

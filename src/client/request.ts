@@ -50,6 +50,8 @@ export class Request {
   isUnsure = false
   /** Whether the latest attempt tells its server to refuse it without a quorum. */
   requiresQuorum = false
+  /** The header line with which the latest attempt names the client's store, if it has several endpoints. */
+  storeLine = ''
   /** The last error that a server returned, preferably one that is not a timeout. */
   refusal: SunwiseError | undefined = undefined
   /** Defined for an unsettled write of one key. */
@@ -159,7 +161,11 @@ export class RequestAttempt extends Attempt {
   readonly #events: AttemptEvents
 
   constructor(request: Request, endpoint: Endpoint, nowMs: number, events: AttemptEvents) {
-    super(request.call, request.headerLines + (request.requiresQuorum ? quorumLine : ''), request.isUnsure)
+    super(
+      request.call,
+      request.headerLines + request.storeLine + (request.requiresQuorum ? quorumLine : ''),
+      request.isUnsure,
+    )
     this.request = request
     this.endpoint = endpoint
     this.startedAtMs = nowMs

@@ -28,6 +28,13 @@ export function identityIn(document: unknown): ServerIdentity | undefined {
   return { nodeId, epoch, site: hasOtherSite ? site : undefined }
 }
 
+/** Returns the id of the store in a response of `/v1/cluster`, or in a problem document. */
+export function storeIdIn(document: unknown): string | undefined {
+  const id = isObject(document) ? (stringIn(document, 'clusterId') ?? stringIn(document, 'storeId')) : undefined
+  // The id becomes part of a header line.
+  return id?.match(/^\w{1,64}$/)?.[0]
+}
+
 /** Parses a response of `/v1/ring`. Returns undefined if any part of it is invalid. */
 export function ringIn(document: unknown): Ring | undefined {
   if (!isObject(document)) return undefined

@@ -12,6 +12,7 @@ import { join } from 'node:path'
 import type { Worker } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { SharedText } from '../base/memory/shared-text.ts'
 import type { Upgrade } from '../cluster/cluster-upgrade.ts'
 import { readResyncList } from '../cluster/repair/resync-list-format.ts'
 import { SharedReplicaMap } from '../cluster/replica/shared-replica-map.ts'
@@ -144,6 +145,8 @@ export class Node {
     logger: { emit: (name, fields) => this.logger.emit(name, fields) },
     onFatal: (cause) => this.#fatal(cause),
   })
+  /** See `ServingInit.storeId`. */
+  readonly #storeId = new SharedArrayBuffer(64)
   /** Shared memory of a cluster member, the same for all workers. */
   readonly #memberMemory: Omit<MemberInit, 'nodeId'> | undefined
   /** Resolves when all commits of table rows so far have ended. */
@@ -179,7 +182,10 @@ export class Node {
     this.#budgetBytes = shardBudgetOf(options.config, options)
     this.#threads = threads
     this.time = new TimeAgreement(new StoreClock(new HostClock()), catalog, options.logger)
-    if (options.isMember !== true) this.time.tick(true)
+    if (options.isMember !== true) {
+      this.time.tick(true)
+      this.publishStoreId()
+    }
     this.#jobs = new JobPool(lock.directory)
     this.#diskMonitor = this.#newDiskMonitor()
     this.metadata = new MetadataRegistry(
@@ -305,7 +311,9 @@ export class Node {
   /** Settings for the threads that listen. */
   get serving(): ServingInit | undefined {
     const { serving } = this.#options
-    return serving && { ...serving, nodeId: this.identity.nodeId, warnings: this.status.warnings }
+    return (
+      serving && { ...serving, nodeId: this.identity.nodeId, warnings: this.status.warnings, storeId: this.#storeId }
+    )
   }
 
   /** Reasons to send requests to another node. Empty when all shards serve. */
@@ -357,6 +365,11 @@ export class Node {
   }
 
   // For the cluster member (member-runner.ts).
+
+  /** Tells the threads that serve clients the id of the store. Call this once, when it can no longer change. */
+  publishStoreId(): void {
+    new SharedText(this.#storeId, 0).write(this.identity.clusterId)
+  }
 
   /** Activates the newest cluster version of this build. The cluster member replaces this, to ask all nodes. */
   raiseVersion: (requester: Requester | undefined) => Promise<Upgrade> = async () => {
@@ -451,7 +464,12 @@ export class Node {
       serveApi: async () => {
         const { nodeId } = this.identity
         await this.serveApi(
-          this.serving ?? { ...servingOf(this.#options.config), nodeId, warnings: this.status.warnings },
+          this.serving ?? {
+            ...servingOf(this.#options.config),
+            nodeId,
+            warnings: this.status.warnings,
+            storeId: this.#storeId,
+          },
         )
       },
     })

@@ -104,6 +104,8 @@ export type ServingInit = {
   readonly nodeId: string
   /** A `SharedText` with the warnings of `/readyz`, one per line. */
   readonly warnings: SharedArrayBuffer
+  /** A `SharedText` with the id of the store. It is empty until the node has one, and then never changes. */
+  readonly storeId: SharedArrayBuffer
   readonly limits: ServerLimits
   readonly allowedHosts: readonly string[]
   readonly redisBucket?: string | undefined

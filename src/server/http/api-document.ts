@@ -16,7 +16,7 @@ function errorsOf({ errors = [], access, isProbe, path, body }: Route): Set<Erro
   codes.push('URI_TOO_LONG', 'HEADERS_TOO_LARGE', 'INTERNAL')
   if (access !== 'public') codes.push('UNAUTHENTICATED', 'FORBIDDEN', 'TOO_MANY_LOGINS')
   if (path.includes('{bucket}')) codes.push('BAD_BUCKET')
-  if (isProbe !== true) codes.push('ORIGIN_REFUSED')
+  if (isProbe !== true) codes.push('ORIGIN_REFUSED', 'WRONG_STORE')
   if (body !== undefined) codes.push('UNPROCESSABLE', 'UNSUPPORTED_MEDIA_TYPE', 'REQUEST_TOO_LARGE')
   return new Set(codes)
 }
@@ -110,7 +110,8 @@ export function apiDocument(routes: Readonly<Record<string, readonly Route[]>>, 
 }
 
 /** Returns the names of the request headers that a route reads. */
-export function requestHeadersOf({ headers = [], errors }: Route) {
+export function requestHeadersOf({ headers: own = [], errors, isProbe }: Route) {
+  const headers = isProbe === true ? own : [...own, 'Sunwise-Store' as const]
   // Exactly the routes that can fail with NO_QUORUM obey `Sunwise-Quorum`, so none declares it.
   return errors?.includes('NO_QUORUM') ? [...headers, 'Sunwise-Quorum' as const] : headers
 }

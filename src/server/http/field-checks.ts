@@ -18,7 +18,7 @@ function adviceFor(name: string): string {
   const parameter = parameterNames.find((each) => each.toLowerCase() === word.replaceAll('-', ''))
   if (parameter !== undefined) return `; use the query parameter '${parameter}'`
   if (word.startsWith('idempotency')) return "; use the header 'Idempotency-Key'"
-  return suggest(name, ['Sunwise-Context', 'Sunwise-Quorum'])
+  return suggest(name, ['Sunwise-Context', 'Sunwise-Quorum', 'Sunwise-Store'])
 }
 
 /**

@@ -3,6 +3,7 @@
  * fastify's path. Routes with `isProbe`, such as health checks and metrics, are exempt.
  */
 import { SunwiseError } from '../../base/errors.ts'
+import { quote } from '../../base/suggestion.ts'
 import { ConnectionLimits } from '../../config.ts'
 import { checkUnknownFields } from './field-checks.ts'
 import { badHost } from './parsing/host-list.ts'
@@ -58,4 +59,15 @@ export function checkRequest(request: HttpRequest): void {
     throw new SunwiseError('BAD_REQUEST', 'The Sunwise-Quorum header supports only required')
   }
   checkUnknownFields(fields, request.safe)
+  if (fields.store !== undefined) checkStore(fields.store, request.httpContext.services.storeId())
+}
+
+/**
+ * Refuses a request that is meant for another store. This precedes the login, because the client's
+ * credentials are of that store too. A node without a store has no keys yet, and refuses nothing.
+ */
+function checkStore(wanted: string, storeId: string | undefined): void {
+  if (storeId === undefined || storeId === wanted) return
+  const message = `This node belongs to the store ${storeId}, not to ${quote(wanted)}; send the request to a node of that one`
+  throw new SunwiseError('WRONG_STORE', message, { extra: { storeId } })
 }

@@ -136,6 +136,7 @@ export class Harness {
       },
       version: '1.2.3',
       nodeId: 'n1',
+      storeId: () => 's1',
       allowedHosts: ['kv.example'],
       ...options,
     }

@@ -34,6 +34,7 @@ export class RequestFields {
   context: string | undefined = undefined
   idempotencyKey: string | undefined = undefined
   quorum: string | undefined = undefined
+  store: string | undefined = undefined
   /** Name of a field that was repeated but must not be. */
   repeated: string | undefined = undefined
   /**
@@ -117,6 +118,9 @@ export class RequestFields {
         break
       case 'sunwise-quorum':
         this.quorum = this.#single(name, this.quorum, value)
+        break
+      case 'sunwise-store':
+        this.store = this.#single(name, this.store, value)
         break
       case 'idempotency-key':
         this.idempotencyKey = this.#single(name, this.idempotencyKey, value)

@@ -27,9 +27,11 @@ import { findBucket } from './key-routes.ts'
 const errors: readonly ErrorCode[] = ['CONFLICT', 'NOT_READY', 'OVERLOADED', 'TIMEOUT']
 
 function clusterOf(request: NodeHttpRequest): ClusterRequests {
-  const { cluster } = request.httpContext.services
+  const { cluster, storeId } = request.httpContext.services
   if (cluster !== undefined) return cluster
-  throw new SunwiseError('CONFLICT', 'This node is not part of a cluster; start it with --peer')
+  // A client with several endpoints compares their stores.
+  const extra = { storeId: storeId() }
+  throw new SunwiseError('CONFLICT', 'This node is not part of a cluster; start it with --peer', { extra })
 }
 
 /**

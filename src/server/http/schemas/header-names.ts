@@ -11,6 +11,7 @@ export const requestHeaders = {
     'For 10 minutes, an equal request with this text gets the first response, and any other to the same tag or key gets 422. 1 to 255 visible ASCII characters. Needs a strong bucket',
   'Sunwise-Quorum':
     'With the value required, a node that lacks a quorum for any key refuses the request with NO_QUORUM, and changes nothing',
+  'Sunwise-Store': 'Id of a store. A node of another store refuses the request with WRONG_STORE, and changes nothing',
   'Content-Type': 'Content type of the value; it is stored, and returned by reads',
   Prefer: 'return=representation makes a write return the value',
   Accept: 'application/x-ndjson returns one JSON object per line',
