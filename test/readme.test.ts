@@ -470,8 +470,9 @@ test('Every folder of src/ has a README, to which ARCHITECTURE.md links', () => 
  */
 function missingPaths(prose: string, folder: string, fileNames: ReadonlySet<string>): string[] {
   const starts = ['src', 'test', ...folder.split('/').map((_, depth, names) => join(...names.slice(0, depth + 1))), '']
-  // The build creates the folders `dist/` and `types/`.
-  const paths = prose.match(/(?<![\w./*<>-])[\w./-]*\w\.tsx?\b|(?<=`)(?!dist|types)[a-z][a-z/-]*\/(?=`)/g) ?? []
+  // Builds and test runs create the three folders that are left out.
+  const paths =
+    prose.match(/(?<![\w./*<>-])[\w./-]*\w\.tsx?\b|(?<=`)(?!dist|types|test-results)[a-z][a-z/-]*\/(?=`)/g) ?? []
   return paths.filter((path) => !fileNames.has(path) && !starts.some((start) => existsSync(join(root, start, path))))
 }
 

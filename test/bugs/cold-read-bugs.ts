@@ -93,7 +93,7 @@ const byTest: Record<string, readonly Row[]> = {
     ['confirms a read of all replicas by dots', keyReads, "|| level === 'all'", ''],
   ],
   'a slow or hung disk of the serving node fails no read of available keys': [
-    ['waits for its own disk until the deadline', keyReads, 'replicasInWord(this.routeWord) > 1', 'false'],
+    ['waits for its own disk until the deadline', keyReads, 'replicasInWord(this.mapWord) > 1', 'false'],
   ],
 }
 

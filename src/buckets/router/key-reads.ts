@@ -40,7 +40,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
   protected readonly reads: KeyReads
   protected options!: ReadOptions
   /** The partition's word in the shared replica map when the read began. */
-  protected routeWord = 0
+  protected mapWord = 0
   /** Whether the read waits for this thread to load a block. The frame may then have an earlier deadline. */
   #isLoading = false
   #deadline = 0
@@ -74,7 +74,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     bucket: ResolvedBucket,
     key: Uint8Array,
     options: ReadOptions,
-    routeWord: number,
+    mapWord: number,
     way: 'local' | 'ordered' | 'peeked' | 'remote',
     hasMemory: boolean,
     done: Callback<ReadResponse>,
@@ -83,13 +83,13 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     const level = options.r ?? bucket.r
     const frame = this.frame.create(FrameKind.read, bucket.id, key, reads.bodyBytes)
     frame.level = levelCodeOf(level)
-    frame.flags = reads.flagsOf(routeWord, level) | (way === 'ordered' ? RequestFlag.afterWrites : 0)
+    frame.flags = reads.flagsOf(mapWord, level) | (way === 'ordered' ? RequestFlag.afterWrites : 0)
     frame.setDigest(0, 0)
     // The coordinator counts this node's record only if the epoch is still the same.
-    frame.digestEpoch = epochInWord(routeWord)
+    frame.digestEpoch = epochInWord(mapWord)
     this.options = options
-    this.routeWord = routeWord
-    this.#isEnough = reads.isEnough(routeWord, level)
+    this.mapWord = mapWord
+    this.#isEnough = reads.isEnough(mapWord, level)
     this.#hasMemory = hasMemory
     this.#isLoading = way === 'local'
     this.#coordinatedMs = -1
@@ -157,7 +157,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     const { service, localShards, clock } = this.parts
     if (!this.#isLoading) return service.submit(frame, this, 0)
     this.#deadline = frame.deadline
-    if (replicasInWord(this.routeWord) > 1) {
+    if (replicasInWord(this.mapWord) > 1) {
       const nowMs = clock.monotonicMs()
       frame.deadline = Math.ceil(nowMs + Math.min(this.reads.times.hedgeMs, (frame.deadlineMs(nowMs) - nowMs) / 2))
     }
@@ -189,7 +189,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     frame.deadline = this.#deadline
     // If the replica map has changed meanwhile, the partition may have been dropped, and the key
     // would then seem absent.
-    const isValid = result instanceof ResponseFrame && sharedReplicaMap.at(frame.partition) === this.routeWord
+    const isValid = result instanceof ResponseFrame && sharedReplicaMap.at(frame.partition) === this.mapWord
     if (member === undefined || (isValid && this.#isEnough)) return this.onResult(result)
     if (!(result instanceof ResponseFrame)) frame.flags |= RequestFlag.hedged
     else if (isValid && reads.record.loadBody(result) === undefined && reads.mayUseRecord())
@@ -204,7 +204,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     const { responses, onDegraded } = this.parts
     const { record, format } = this.reads
     const { u8, keyStart, keyBytes, partition } = this.frame
-    const confirmation = responses.confirmationOf(result, this.routeWord)
+    const confirmation = responses.confirmationOf(result, this.mapWord)
     if (confirmation.isDegraded) onDegraded?.('read')
     this.deliverRead(
       responses.ofRecord(this.bucket, u8, keyStart, keyBytes, partition, record, confirmation, format, this.options),
@@ -233,14 +233,14 @@ export class KeyReads {
     this.#reads = new ClientRequestPool(() => new Read(parts, this))
   }
 
-  /** Whether this node's replica is enough for a level. `routeWord` is from the shared replica map. */
-  isEnough(routeWord: number, level: QuorumLevel): boolean {
-    return isOneEnough(routeWord, level)
+  /** Whether this node's replica is enough for a level. `mapWord` is from the shared replica map. */
+  isEnough(mapWord: number, level: QuorumLevel): boolean {
+    return isOneEnough(mapWord, level)
   }
 
   /** Returns the flags of a request. With `all`, every replica reads its record, which also finds a silent loss. */
-  flagsOf(routeWord: number, level: QuorumLevel): number {
-    const isAlone = levelCodeOf(level) === 1 || (routeWord !== 0 && this.isEnough(routeWord, level))
+  flagsOf(mapWord: number, level: QuorumLevel): number {
+    const isAlone = levelCodeOf(level) === 1 || (mapWord !== 0 && this.isEnough(mapWord, level))
     return isAlone || level === 'all' ? 0 : RequestFlag.byDots
   }
 
@@ -270,32 +270,30 @@ export class KeyReads {
     const { sharedReplicaMap, localShards, responses, member } = this.parts
     const { record, format } = this
     const partition = partitionOfKey(key)
-    const routeWord = sharedReplicaMap.at(partition)
+    const mapWord = sharedReplicaMap.at(partition)
     const level = options.r ?? bucket.r
-    const isEnough = this.isEnough(routeWord, level)
+    const isEnough = this.isEnough(mapWord, level)
     // A node outside a cluster is the only replica, so it can never meet a higher level.
     if (member === undefined && !isEnough) return done(checkLevel(level, bucket.replicationFactor, 1, 'r'), undefined)
     // This thread must not read by itself if the partition is not published to it (word 0), if the
     // read must wait for earlier writes, or if lost data could make the key seem absent.
-    const mayPeek = routeWord !== 0 && order !== 'after' && !localShards.isResyncing(partition)
-    const wanted = !isEnough && this.flagsOf(routeWord, level) & RequestFlag.byDots ? 'bounds' : 'record'
+    const mayPeek = mapWord !== 0 && order !== 'after' && !localShards.isResyncing(partition)
+    const wanted = !isEnough && this.flagsOf(mapWord, level) & RequestFlag.byDots ? 'bounds' : 'record'
     let peeked: Peeked = mayPeek
       ? localShards.reads.peek(record, partition, bucket.id, key, 0, key.length, responses.allocate, wanted)
       : 'needsShard'
     // Check the replica map again. It changes before a partition is dropped, so an unchanged word
     // proves that the read saw the partition's data.
-    if (peeked === 'found' && (sharedReplicaMap.at(partition) !== routeWord || !this.mayUseRecord()))
+    if (peeked === 'found' && (sharedReplicaMap.at(partition) !== mapWord || !this.mayUseRecord()))
       peeked = 'needsShard'
     if (peeked === 'found' && isEnough) {
-      const confirmation = responses.own(routeWord, this.isDurable(partition))
+      const confirmation = responses.own(mapWord, this.isDurable(partition))
       const response = responses.ofRecord(bucket, key, 0, key.length, partition, record, confirmation, format, options)
       return response instanceof Error ? done(response, undefined) : done(undefined, response)
     }
     const unordered = peeked === 'found' ? 'peeked' : peeked === 'needsBlock' ? 'local' : 'remote'
     // An ordered read that could not end at once goes to the shard. If this thread read the key
     // later, it might see a later write.
-    this.#reads
-      .take()
-      .read(bucket, key, options, routeWord, order === undefined ? unordered : 'ordered', hasMemory, done)
+    this.#reads.take().read(bucket, key, options, mapWord, order === undefined ? unordered : 'ordered', hasMemory, done)
   }
 }

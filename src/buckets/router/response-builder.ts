@@ -107,16 +107,16 @@ export class ResponseBuilder {
   }
 
   /** Returns the replicas that confirmed a response: those in its receipt, or else this node's own. */
-  confirmationOf(result: ResponseFrame, routeWord: number): Confirmation {
+  confirmationOf(result: ResponseFrame, mapWord: number): Confirmation {
     return result.receiptBytes > 0
       ? this.#receipts.of(result.receiptIn(this.#span))
-      : this.own(routeWord, result.has(ResponseFlag.durable))
+      : this.own(mapWord, result.has(ResponseFlag.durable))
   }
 
-  /** Returns the confirmation of this node alone. `routeWord` is from the shared replica map. */
-  own(routeWord: number, durable: boolean): Confirmation {
-    const epoch = epochInWord(routeWord)
-    const replicas = replicasInWord(routeWord)
+  /** Returns the confirmation of this node alone. `mapWord` is from the shared replica map. */
+  own(mapWord: number, durable: boolean): Confirmation {
+    const epoch = epochInWord(mapWord)
+    const replicas = replicasInWord(mapWord)
     if (this.#ownEpoch !== epoch) this.#own = []
     this.#ownEpoch = epoch
     const at = 2 * replicas + (durable ? 1 : 0)

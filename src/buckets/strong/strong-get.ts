@@ -55,7 +55,7 @@ export class StrongGet extends KeyRead {
     if (results instanceof SunwiseError) return this.deliver(results, undefined)
     if (results.length !== 1)
       return this.deliver(new SunwiseError('INTERNAL', 'The leader has responded to another request'), undefined)
-    const confirmation = responses.confirmationOf(result, this.routeWord)
+    const confirmation = responses.confirmationOf(result, this.mapWord)
     this.deliver(undefined, strongReadResponse(responses, results[0]!, confirmation, this.options))
   }
 
@@ -81,8 +81,8 @@ export class LinearizableGets extends KeyReads {
    * This node's replica is enough only if no other node holds the partition. Another holder may be
    * taking it over, even if it serves no reads yet.
    */
-  override isEnough(routeWord: number): boolean {
-    return isSoleHolder(routeWord)
+  override isEnough(mapWord: number): boolean {
+    return isSoleHolder(mapWord)
   }
 
   /** Dots do not say which record is chosen, so each replica of the majority reads its own. */

@@ -242,7 +242,7 @@ export abstract class QuorumCall extends Operation {
 
   /** Retries the replicas that failed transiently. Starts over if the topology has changed. */
   protected retry(nowMs: number): void {
-    if (this.quorum.plan !== this.quorum.currentRoute) this.#stopAndStartOver(nowMs)
+    if (this.quorum.plan !== this.quorum.currentPlan) this.#stopAndStartOver(nowMs)
     else this.callReplicas(this.quorum.takeRetries())
   }
 

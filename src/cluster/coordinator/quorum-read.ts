@@ -144,7 +144,7 @@ export class QuorumRead extends QuorumCall {
 
   #read(nowMs: number, hasWaited: boolean): void {
     const { frame, quorum } = this
-    const plan = quorum.currentRoute
+    const plan = quorum.currentPlan
     quorum.select(plan, this.groupsOf(plan), frame.level, this.excluded)
     if (!this.awaitQuorum(nowMs, hasWaited)) return
     this.#calledMs = nowMs

@@ -52,12 +52,12 @@ export class QuorumTracker {
 
   // The replicas.
 
-  /** The replica plan that was selected. It differs from `currentRoute` once the topology has changed. */
+  /** The replica plan that was selected. It differs from `currentPlan` once the topology has changed. */
   get plan(): ReplicaPlan {
     return this.#plan
   }
 
-  get currentRoute(): ReplicaPlan {
+  get currentPlan(): ReplicaPlan {
     return this.#parts.replicaPlans.of(this.#frame.partition, this.#scope ?? scopeOfLevelCode(this.#frame.level))
   }
 
@@ -112,7 +112,7 @@ export class QuorumTracker {
    * votes. Returns false if a mask cannot hold the replicas of both replica plans.
    */
   followTopology(): boolean {
-    const plan = this.currentRoute
+    const plan = this.currentPlan
     const nodes = [...new Set([...this.#nodes, ...plan.nodes])]
     if (nodes.length > positionsMax) return false
     this.#plan = plan

@@ -162,7 +162,7 @@ export class ReplicatedWrite<Owner extends WriteOwner> extends QuorumCall {
   }
 
   #runIfReachable(nowMs: number, hasWaited: boolean): void {
-    const plan = this.quorum.currentRoute
+    const plan = this.quorum.currentPlan
     this.quorum.select(plan, plan.groups, this.frame.level)
     if (!this.awaitQuorum(nowMs, hasWaited)) return
     // The router built the mutation from the bucket's settings, such as its time to live. If this
@@ -254,7 +254,7 @@ export class ReplicatedWrite<Owner extends WriteOwner> extends QuorumCall {
    */
   assignDot(nowMs: number, mayDuplicate = true): void {
     const { valueBytesMax, replicationFactor } = this.#bucket
-    const plan = this.quorum.currentRoute
+    const plan = this.quorum.currentPlan
     // The size limit grows with the number of replicas. After the replication factor was lowered, a
     // partition still has its former replicas until it has moved, so use the larger number.
     const replicas = Math.max(replicationFactor, countOf(plan.groups[0]!)) * (1 + plan.otherSites.length)
@@ -295,7 +295,7 @@ export class ReplicatedWrite<Owner extends WriteOwner> extends QuorumCall {
     if (slow >= 0) return this.#resend(slow, nowMs)
     // Say A is silent, and B and C were at another epoch. `retry` waits for A, so ask them again.
     if (this.nextOf(this.#assigners[0]! & quorum.askable) < 0)
-      votes.forget(votes.toRetry & maskOf(quorum.nodes, quorum.currentRoute.nodes))
+      votes.forget(votes.toRetry & maskOf(quorum.nodes, quorum.currentPlan.nodes))
     this.timer.hedgeAt(nowMs + this.#hedgeDelayMs)
     this.askNext()
   }

@@ -92,7 +92,7 @@ class Replication extends Operation {
   protected begin(): void {
     const { frame, holder } = this
     const nowMs = this.#parts.clock.monotonicMs()
-    const plan = this.#quorum.currentRoute
+    const plan = this.#quorum.currentPlan
     this.#writers = plan.writers
     this.#hinted = 0
     this.#isLate = false
@@ -311,7 +311,7 @@ class Replication extends Operation {
   }
 
   #retry(): void {
-    if (!this.hasResponded && this.#quorum.plan !== this.#quorum.currentRoute) this.#followTopology()
+    if (!this.hasResponded && this.#quorum.plan !== this.#quorum.currentPlan) this.#followTopology()
     if (this.hasResponded) return
     this.#ask(this.#quorum.takeRetries(this.#counted))
     this.#advance()

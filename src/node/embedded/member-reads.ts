@@ -27,9 +27,9 @@ export class MemberReads {
   get(bucketId: number, key: Uint8Array, keyBytes: number): Uint8Array | undefined {
     const partition = partitionOfSlot(slotOfKey(key, 0, keyBytes))
     for (;;) {
-      const routeWord = this.#routeWordOf(partition)
+      const mapWord = this.#routeWordOf(partition)
       const value = this.#options.reads.get(bucketId, key, keyBytes)
-      if (this.#options.sharedReplicaMap.at(partition) === routeWord) return value
+      if (this.#options.sharedReplicaMap.at(partition) === mapWord) return value
     }
   }
 
@@ -37,9 +37,9 @@ export class MemberReads {
   getInto(bucketId: number, key: Uint8Array, keyBytes: number, into: Uint8Array): number {
     const partition = partitionOfSlot(slotOfKey(key, 0, keyBytes))
     for (;;) {
-      const routeWord = this.#routeWordOf(partition)
+      const mapWord = this.#routeWordOf(partition)
       const result = this.#options.reads.getInto(bucketId, key, keyBytes, into)
-      if (this.#options.sharedReplicaMap.at(partition) === routeWord) return result
+      if (this.#options.sharedReplicaMap.at(partition) === mapWord) return result
     }
   }
 
@@ -50,10 +50,10 @@ export class MemberReads {
    */
   #routeWordOf(partition: number): number {
     const { sharedReplicaMap, readerOf, shards } = this.#options
-    const routeWord = sharedReplicaMap.at(partition)
-    const isHere = replicasInWord(routeWord) > 0
+    const mapWord = sharedReplicaMap.at(partition)
+    const isHere = replicasInWord(mapWord) > 0
     if (!isHere || readerOf(shardOfPartition(partition, shards)).isResyncing?.(partition) === true) throw notHere()
-    return routeWord
+    return mapWord
   }
 }
 
