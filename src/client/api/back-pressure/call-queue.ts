@@ -11,7 +11,7 @@
  * 2. Its partition is then **stalled**. The queue holds back the other calls for that partition,
  *    and sends one at a time until one is served. So a burst adds few retries to a store in
  *    trouble.
- * 3. If late requests fill the window, the newest call for another partition is sent as a probe.
+ * 3. While such requests fill the window, the newest call for another partition is sent as a probe.
  *    That gives rule 1 its evidence.
  *
  * A write never passes an earlier one of its key (waiting-call.ts).
@@ -49,6 +49,10 @@ export type QueueOptions = {
 
 /** A check of the deadlines visits all calls, so a long queue pauses for a millisecond per this many. */
 const callsPerPauseMs = 4000
+/** The interval of the checks, each of which may send a probe. */
+const checkMs = 100
+/** Without a stall, probes begin when the store has served no request of a full window for this long. */
+const stuckMs = 300
 /** The search for a probe ends after this many calls. */
 const probeCandidatesMax = 1000
 const never = Number.POSITIVE_INFINITY
@@ -83,9 +87,8 @@ export class CallQueue {
   #isDispatchDue = false
   #timer: Timer | undefined = undefined
   #checkAtMs = never
-  /** No call times out before this time, and no probe is sent before the other. */
+  /** No call times out before this time. */
   #deadlineMs = never
-  #probeAtMs = 0
 
   constructor(group: QueueGroup, options: QueueOptions) {
     this.#group = group
@@ -271,10 +274,17 @@ export class CallQueue {
     return true
   }
 
-  /** Sends the newest call that needs no partition of the requests in the window. */
+  #isStuck(nowMs: number): boolean {
+    if (!this.#window.isFull) return false
+    const sinceMs = Math.max(this.#progress.advancedAtMs, this.#sent.first!.flight.sentAtMs)
+    return this.#stalls.size > 0 || awakeClock.at(nowMs) - sinceMs >= stuckMs
+  }
+
+  /** Sends the newest call that needs no partition of a late request. */
   #probe(nowMs: number): void {
     const { order } = this.#options
-    const busy = new Set(this.#sent.toArray().map(({ subject }) => partitionOf(subject)))
+    const late = this.#sent.toArray().filter(({ flight }) => awakeClock.at(nowMs) - flight.sentAtMs >= stuckMs)
+    const busy = new Set(late.map(({ subject }) => partitionOf(subject)))
     let call = this.#waiting.last
     for (let left = probeCandidatesMax; call !== undefined && left > 0; call = call.previous, left--) {
       const partition = partitionOf(call.subject)
@@ -357,9 +367,9 @@ export class CallQueue {
     this.#checkAtMs = this.#deadlineMs = never
   }
 
-  /** Makes sure that `#check` runs when a call may time out, or a request may be late. */
+  /** Makes sure that `#check` runs when a call may time out, and at its usual interval. */
   #checkSoon(nowMs: number): void {
-    const dueMs = Math.min(this.#deadlineMs, nowMs + this.#window.lateMs / 2)
+    const dueMs = Math.min(this.#deadlineMs, nowMs + checkMs)
     const checkAtMs = Math.max(dueMs, nowMs + (this.#waiting.size + this.#held.size) / callsPerPauseMs)
     if (checkAtMs >= this.#checkAtMs) return
     clearTimeout(this.#timer)
@@ -372,12 +382,7 @@ export class CallQueue {
     const nowMs = performance.now()
     this.#checkAtMs = never
     if (nowMs >= this.#deadlineMs) this.#failExpired(nowMs)
-    const { isFull, lateMs } = this.#window
-    const awakeMs = awakeClock.at(nowMs)
-    if (isFull && awakeMs >= Math.max(this.#probeAtMs, this.#sent.first!.flight.sentAtMs + lateMs)) {
-      this.#probeAtMs = awakeMs + lateMs
-      this.#probe(nowMs)
-    }
+    if (this.#isStuck(nowMs)) this.#probe(nowMs)
     this.#dispatch()
     if (this.hasWaitingCalls) this.#checkSoon(nowMs)
   }
