@@ -107,6 +107,8 @@ export const changeKinds = ['members'] as const
 export const factorKinds = ['replicas'] as const
 /** Moves partitions that clients use to other replicas. Much faster than a change of members. */
 export const moveKinds = ['moves'] as const
+/** For seconds, replicas get no records from each other. So a write stays on its first replica, and fails. */
+export const mergeKinds = ['lostMerges'] as const
 /** One node, always the same, is down for seconds. Meanwhile the others may drop tombstones that all of them have. */
 export const outageKinds = ['outage'] as const
 /**
@@ -131,6 +133,7 @@ export const churnKinds = ['churn'] as const
 export type FaultKind = (
   | typeof ambushKinds
   | typeof churnKinds
+  | typeof mergeKinds
   | typeof slowDiskKinds
   | typeof upgradeKinds
   | typeof timeKinds
@@ -344,6 +347,7 @@ export class ClusterSim {
   readonly violations: string[] = []
   readonly #byName = new Map<string, SimNode>()
   readonly #founds: Topology
+  #mergesLostUntilMs = 0
 
   constructor(options: ClusterSimOptions) {
     this.options = options
@@ -429,6 +433,7 @@ export class ClusterSim {
           ? splitPacket(bytes)
           : [bytes]
     this.network.deliver = (from, to, bytes) => {
+      if (!this.isHealed && this.events.nowMs < this.#mergesLostUntilMs && hasKind(bytes, FrameKind.replicate)) return
       this.note('m', from, to, bytes.length)
       this.#byName.get(to)?.receive({ nodeId: idOf(from), address: from }, bytes)
     }
@@ -949,6 +954,9 @@ export class ClusterSim {
         break
       case 'lag':
         this.#lagSome()
+        break
+      case 'lostMerges':
+        this.#mergesLostUntilMs = this.events.nowMs + this.#drawAbsenceMs(4000)
         break
       case 'churn':
         this.#churn(random.pick(this.keys.slice(0, 2)), churn.writes)

@@ -4,7 +4,7 @@
  */
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { type ClusterSimOptions, type FaultKind, faultKinds, losingKinds, unnoticedKinds } from './cluster-sim.ts'
-import { mergingKeys, nxKeys } from './merging/merging-workload.ts'
+import { mergingKeys, nxKeys, timedKeys } from './merging/merging-workload.ts'
 import { sitesPrefix, sitesProfileOf } from './sites-profile.ts'
 import { strongPrefix, strongProfileOf } from './strong/strong-profile.ts'
 import { type Feature, featureKinds } from './workload.ts'
@@ -134,6 +134,31 @@ const hotKeyOneIn = 20
 /** Returns one of the seeds with a hot key. */
 export const hotKeySeedOf = (index: number): string => String(index * hotKeyOneIn + 15)
 
+/**
+ * Partitions with one replica move, while writes reach only their old or only their new replica and
+ * then fail. Clients mostly read, because further writes would replace the failed ones.
+ */
+const singleReplica = {
+  nodes: 2,
+  replicationFactor: 1,
+  faults: ['moves', 'lag', 'lostMerges'],
+  faultRate: 3,
+  lagOneIn: 1,
+  features: ['batches', 'impatience'],
+  hasNoContexts: true,
+  clients: 8,
+  readsOneIn: 0.5,
+  thinkMsMax: 600,
+  deletePercent: 5,
+  valueBytes: 10,
+  exchangePauseMs: seldomMs,
+  keys: keysInTwoPartitions(4),
+} satisfies Partial<ClusterSimOptions>
+const singleReplicaOneIn = 100
+
+/** Returns one of the seeds whose partitions have one replica. */
+export const singleReplicaSeedOf = (index: number): string => String(index * singleReplicaOneIn + 81)
+
 type Theme = 'mixed' | 'order' | 'conflicts' | 'streaks' | 'purges' | 'oneFault'
 /** Themes of the seeds, in turn. */
 const themes: readonly Theme[] = [
@@ -165,12 +190,35 @@ const lateRemovalsOneIn = 15
 /** Returns one of the seeds with late removals. */
 export const lateRemovalsSeedOf = (index: number): string => `${mergingPrefix}${index * lateRemovalsOneIn}`
 
+/** Clients repeat writes in another site, after others have changed the expiry of their keys. */
+const repeatedExpiries = {
+  nodes: 6,
+  sites: [3, 3],
+  faults: ['siteCut', 'offset', 'offset', 'offset', 'offset'],
+  offsetMsMax: 240,
+  // A slow link is like a short network partition for every write.
+  linkMs: 100,
+  conflict: 'merge',
+  features: ['retries'],
+  clients: 6,
+  thinkMsMax: 250,
+  exchangePauseMs: seldomMs,
+  keys: timedKeys,
+} satisfies Partial<ClusterSimOptions>
+const repeatedExpiriesOneIn = 15
+
+/** Returns one of the seeds with repeated expiries. */
+export const repeatedExpiriesSeedOf = (index: number): string => `${mergingPrefix}${index * repeatedExpiriesOneIn + 14}`
+
 /** Runs the clients of a merging bucket in the cluster of another seed. Half of these have sites, or degrade. */
 function mergingProfileOf(seed: string, operations: number): ClusterSimOptions {
-  const index = Number(seed.slice(mergingPrefix.length)) / lateRemovalsOneIn
+  const number = Number(seed.slice(mergingPrefix.length))
+  const index = number / lateRemovalsOneIn
   // A quorum write would tell the first replica of an acknowledged removal, so some runs use the level `one`.
   if (index % 2 === 0) return { seed, operations, ...lateRemovals, clients: 1, thinkMsMax: 200, w: 'one' }
   if (index % 2 === 1) return { seed, operations, ...lateRemovals, clients: 3, thinkMsMax: 600 }
+  if (seed === repeatedExpiriesSeedOf(Math.floor(number / repeatedExpiriesOneIn)))
+    return { seed, operations, ...repeatedExpiries }
   const random = new SeededRandom(`merging ${seed}`)
   const prefix = random.pick(['', sitesPrefix])
   for (;;) {
@@ -301,6 +349,8 @@ function plainProfileOf(seed: string, operations: number): ClusterSimOptions {
   if (seed.startsWith(sitesPrefix)) return sitesProfileOf(seed, operations)
   if (seed.startsWith(strongPrefix)) return strongProfileOf(seed, operations)
   if (seed === hotKeySeedOf(Math.floor(Number(seed) / hotKeyOneIn))) return { seed, operations, ...hotKey }
+  if (seed === singleReplicaSeedOf(Math.floor(Number(seed) / singleReplicaOneIn)))
+    return { seed, operations, ...singleReplica }
   const random = new SeededRandom(`theme ${seed}`)
   const theme = themes[Number(seed) % themes.length] ?? random.pick(themes)
   if (theme === 'conflicts')

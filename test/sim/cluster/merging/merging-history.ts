@@ -5,6 +5,7 @@
  *   once        no increment counts twice, and none that has not begun or was refused
  *   kept        an acknowledged increment or put stays, unless a removal may have seen it
  *   removed     what a removal must have seen does not come back
+ *   replaced    an expiry does not come back after a write that has seen any of its attempts
  *   decided     SET NX wins only on an absent key, and loses only to a value that later reads find
  *
  * "May have seen" follows the messages: a delete cannot remove what was written beyond a cut. The
@@ -16,6 +17,14 @@ import { type Clocks, HistoryViolation, roundingMs } from '../checkers/history.t
 /** By node: the latest time there of which a node may know. */
 export type Knowledge = ReadonlyMap<string, number>
 
+/** `site` is undefined unless a majority of that site took part. */
+type Ack = {
+  readonly atMs: number
+  readonly site: string | undefined
+  /** A fault may take the only disk that has it. */
+  readonly mayBeLost: boolean
+}
+
 export type MergingAttempt = {
   readonly node: string
   readonly atMs: number
@@ -23,6 +32,11 @@ export type MergingAttempt = {
   endedMs: number
   /** Becomes undefined if the attempt is known to have lacked a majority there. */
   site: string | undefined
+  /** Set by the response of its node, even if that does not reach the client. */
+  ack?: Ack
+  modifiedAtMs?: number | undefined
+  /** Undefined if the response does not tell. */
+  hasSetExpiry?: boolean | undefined
 }
 
 export type MergingWrite = {
@@ -42,12 +56,8 @@ export type MergingWrite = {
   readonly beganMs: number
   /** The attempts that may have applied. */
   readonly attempts: MergingAttempt[]
-  /** Set by the response. `site` is undefined unless a majority of that site took part. */
-  ack?: {
-    readonly atMs: number
-    readonly site: string | undefined
-    /** A fault may take the only disk that has it. */
-    readonly mayBeLost: boolean
+  /** Set by the response. */
+  ack?: Ack & {
     /** Undefined if a duplicate may be applied later. */
     readonly knowledge: Knowledge | undefined
   }
@@ -59,6 +69,8 @@ export type MergingRead = {
   /** The values of fields. With `only`, nothing is known of the others. */
   readonly fields: ReadonlyMap<string, string>
   readonly only?: string
+  /** The write whose expiry the key has, if the read can tell. */
+  readonly expiryOwner?: MergingWrite | undefined
   readonly beganMs: number
   readonly endedMs: number
   /** The site of which it has read a majority. `all`: it has read every replica, or they have converged. */
@@ -79,6 +91,7 @@ export class MergingHistory {
     const byKey = Map.groupBy(applied, ({ key }) => key)
     for (const read of this.reads) {
       const writes = byKey.get(read.key) ?? []
+      checkExpiry(read, writes, isStrict)
       const names = new Set([...read.fields.keys(), ...writes.flatMap(({ field }) => field ?? [])])
       for (const name of read.only === undefined ? names : [read.only]) {
         const own = writes.filter(({ field }) => field === undefined || field === name)
@@ -133,7 +146,7 @@ export class MergingHistory {
 type Start = Pick<MergingRead, 'beganMs' | 'site'>
 
 /** Whether a request must see a write. */
-function follows(later: Start, { ack }: MergingWrite, isStrict: boolean): boolean {
+function follows(later: Start, { ack }: { readonly ack?: Ack }, isStrict: boolean): boolean {
   if (ack === undefined || ack.mayBeLost) return false
   if (later.site === 'all') return ack.atMs <= later.beganMs
   return isStrict && later.site !== undefined && later.site === ack.site && ack.atMs < later.beganMs
@@ -150,6 +163,37 @@ function removalOf(
   const isSeenBy = ({ beganMs, attempts }: MergingWrite): boolean =>
     attempts.every(({ site }) => follows({ beganMs, site }, write, isStrict))
   return writes.find((each) => each.removes && follows(read, each, isStrict) && isSeenBy(each))
+}
+
+/** @throws HistoryViolation if a read shows an expiry that a later write has replaced */
+function checkExpiry(read: MergingRead, writes: readonly MergingWrite[], isStrict: boolean): void {
+  const owner = read.expiryOwner
+  // An attempt that found no key has set nothing that a later write could replace.
+  if (owner === undefined || owner.attempts.some(({ hasSetExpiry }) => hasSetExpiry === false)) return
+  const hasSeenOwner = ({ beganMs, attempts }: MergingWrite): boolean =>
+    attempts.every(({ site }) => owner.attempts.some((attempt) => follows({ beganMs, site }, attempt, isStrict)))
+  // A repeat replaces the expiry that it finds. That may be of a third write, which has outranked
+  // the later one. Then each of the three has replaced another.
+  const mayFormCycle = (later: MergingWrite): boolean => {
+    const laterMs = Math.min(...later.attempts.map(({ modifiedAtMs = 0 }) => modifiedAtMs))
+    const isRival = ({ site, atMs, modifiedAtMs = Number.POSITIVE_INFINITY }: MergingAttempt): boolean =>
+      modifiedAtMs >= laterMs && owner.attempts.some((attempt) => attempt.site === site && atMs <= attempt.endedMs)
+    return (
+      owner.attempts.length > 1 &&
+      writes.some((each) => each !== owner && each !== later && each.attempts.some(isRival))
+    )
+  }
+  const replacement = writes.find(
+    (each) =>
+      each.attempts.every(({ hasSetExpiry }) => hasSetExpiry) &&
+      follows(read, each, isStrict) &&
+      hasSeenOwner(each) &&
+      !mayFormCycle(each),
+  )
+  if (replacement === undefined) return
+  throw new HistoryViolation(
+    `the expiry of ${owner.label} is back after ${replacement.label}: ${read.label} of ${read.key}`,
+  )
 }
 
 function problemOf(

@@ -23,7 +23,7 @@ import { fieldIncrement, fieldPut, noEdit } from '../../../../src/model/versions
 import { type WriteNumber, WriteNumbers } from '../../../../src/model/write-numbers.ts'
 import type { ClusterSim } from '../cluster-sim.ts'
 import type { SimNode } from '../sim-node.ts'
-import { MergingHistory, type MergingWrite } from './merging-history.ts'
+import { type MergingAttempt, MergingHistory, type MergingWrite } from './merging-history.ts'
 
 /**
  * A `counter` is only incremented, a `reset` is also deleted, and a `window` expires. A `map` has
@@ -33,8 +33,11 @@ const kinds = ['counter', 'counter', 'reset', 'window', 'map', 'fields'] as cons
 export const mergingKeys = kinds.map((kind, index) => `{tag${index % 2}}${kind}${index}`)
 /** A `claim` gets SET NX and deletes. A `limit` is a counter whose expiry comes only from `SET 0 NX EX`. */
 export const nxKeys = ['{tag0}claim0', '{tag1}claim1', '{tag0}limit']
+/** These keys are never deleted. Each write has its own long TTL, so a read shows whose expiry holds. */
+export const timedKeys = ['{tag0}timed-counter', '{tag1}timed-fields', '{tag0}timed-string']
+const dayMs = 86_400_000
 /** Longer than any jump of a clock. */
-const limitTtlMs = 100 * 86_400_000
+const limitTtlMs = 100 * dayMs
 
 /** Returns the write that the Redis front end makes of SET NX. */
 export function setNx(value: string, ttlMs?: number): Omit<WriteOperation, 'key'> {
@@ -89,7 +92,7 @@ export class MergingWorkload {
           events.after(random.fraction() ** 2 * (options.thinkMsMax ?? 200), next)
         }
         const key = random.pick(this.#sim.keys)
-        const planned = random.chance(1, 4) ? undefined : this.#plan(key)
+        const planned = random.chance(1, isTimed(key) ? 2 : 4) ? undefined : this.#plan(key)
         if (planned === undefined) this.#read(key, this.#sim.anyServing(), done)
         else this.#write(planned, own, done)
       }
@@ -98,7 +101,8 @@ export class MergingWorkload {
   }
 
   get #keys(): readonly string[] {
-    return this.#sim.bucket.nonExclusiveNx ? [...mergingKeys, ...nxKeys] : mergingKeys
+    const { bucket, keys } = this.#sim
+    return [...mergingKeys, ...(bucket.nonExclusiveNx ? nxKeys : []), ...keys.filter(isTimed)]
   }
 
   #knowledgeOf(node: string): Map<string, number> {
@@ -109,6 +113,7 @@ export class MergingWorkload {
 
   /** Returns undefined if a field has had all its increments. */
   #plan(key: string): Planned | undefined {
+    if (isTimed(key)) return this.#planTimed(key)
     const { random } = this.#sim
     const isOfFields = key.includes('map') || key.includes('fields')
     const field = isOfFields ? random.pick(['a', 'b']) : ''
@@ -125,15 +130,43 @@ export class MergingWorkload {
       const value = `v${this.history.writes.length}`
       return { key, field, value, removes: true, operation: edit({ set: { [field]: value } }) }
     }
-    const digit = this.#increments.get(key + field) ?? 0
-    if (digit === incrementsMax) return undefined
-    this.#increments.set(key + field, digit + 1)
+    const digit = this.#nextDigit(key + field)
+    if (digit === undefined) return undefined
     const amount = 4n ** BigInt(digit)
     const options = key.includes('window') ? { ttlMs: this.#drawTtl() } : {}
     const operation: Planned['operation'] = isOfFields
       ? { op: 'edit', edit: { ...noEdit, type: 'hash', fields: new Map([[field, fieldIncrement(amount)]]) } }
       : { op: 'increment', value: Buffer.from(String(amount)), options }
     return { key, field, digit, removes: false, operation }
+  }
+
+  #nextDigit(counter: string): number | undefined {
+    const digit = this.#increments.get(counter) ?? 0
+    if (digit === incrementsMax) return undefined
+    this.#increments.set(counter, digit + 1)
+    return digit
+  }
+
+  #planTimed(key: string): Planned | undefined {
+    const { length } = this.history.writes
+    const options = { ttlMs: (length + 1) * dayMs }
+    const value = `v${length}`
+    const write = (op: WriteOperation['op'], text = '') => ({ op, value: Buffer.from(text), options })
+    if (this.#sim.random.chance(1, 2)) return { key, field: undefined, removes: false, operation: write('touch') }
+    if (key.includes('string')) return { key, field: '', value, removes: true, operation: write('put', value) }
+    if (key.includes('fields'))
+      return { key, field: 'a', value, removes: true, operation: write('edit', JSON.stringify({ set: { a: value } })) }
+    const digit = this.#nextDigit(key)
+    if (digit === undefined) return undefined
+    return { key, field: '', digit, removes: false, operation: write('increment', String(4n ** BigInt(digit))) }
+  }
+
+  /** Returns the write that has given a timed key its expiry. */
+  #expiryOwnerOf(key: string, at: SimNode, { expiresAtMs }: Pick<ResponseValue, 'expiresAtMs'>) {
+    if (!isTimed(key)) return undefined
+    const owner = this.history.writes[Math.round(((expiresAtMs ?? 0) - at.clock.epochMs()) / dayMs) - 1]
+    assert.equal(owner?.key, key, `No write has given ${key} the expiry ${expiresAtMs}`)
+    return owner
   }
 
   /** Returns undefined if the key is to get another write. */
@@ -213,7 +246,7 @@ export class MergingWorkload {
         if (mustServe && !isImpatient && !signal.aborted) sim.recordFailure(at, write.label, 'no response')
         giveUp()
       })
-      const sent = {
+      const sent: MergingAttempt = {
         node: at.name,
         atMs: events.nowMs,
         endedMs: events.nowMs + timeoutMs,
@@ -230,7 +263,13 @@ export class MergingWorkload {
           sim.note('w', write.label, error?.code ?? 'ok', 0)
           if (error?.outcome === 'none') write.attempts.splice(write.attempts.indexOf(sent), 1)
           sent.endedMs = Math.min(sent.endedMs, events.nowMs)
-          if (response !== undefined) sent.site = this.#siteOf(at, w, response.receipt)
+          if (response !== undefined) {
+            sent.site = this.#siteOf(at, w, response.receipt)
+            sent.ack = { atMs: events.nowMs, site: sent.site, mayBeLost: sim.isOfVictimAlone(response.receipt) }
+            sent.modifiedAtMs = response.modifiedAtMs
+            // An increment sets an expiry only if it creates the key, and a touch only if it finds one.
+            if (operation.op !== 'increment') sent.hasSetExpiry = operation.op !== 'touch' || response.existed
+          }
           if (signal.aborted) return
           if (error !== undefined && needsNoNumber(error) && write.attempts.length === 0) {
             signal.aborted = true
@@ -252,16 +291,15 @@ export class MergingWorkload {
             this.history.reads.push({ ...decision, fields: new Map(), site: sent.site })
           if (error !== undefined && mustServe) sim.recordFailure(at, write.label, error.code)
           // Some responses are lost on their way to the client.
-          if (response === undefined || (number !== undefined && random.chance(1, 8))) return giveUp()
+          if (response === undefined || (number !== undefined && random.chance(1, isTimed(write.key) ? 4 : 8)))
+            return giveUp()
           signal.aborted = true
-          const { receipt, isHedged = false, totals = [] } = response
+          const { isHedged = false, totals = [] } = response
           const { site } = sent
           if (number !== undefined) number.mayHaveDuplicate ||= isHedged
           this.acked++
           write.ack = {
-            atMs: events.nowMs,
-            site,
-            mayBeLost: sim.isOfVictimAlone(receipt),
+            ...sent.ack!,
             knowledge: isHedged || write.attempts.length > 1 ? undefined : new Map(this.#knowledgeOf(at.name)),
           }
           // A repeat reports the current total, which is 0 if the field has been removed.
@@ -329,7 +367,8 @@ export class MergingWorkload {
     const { hasMoves, victimId, options } = this.#sim
     const keepsReplicas = !hasMoves && victimId === undefined && options.sites === undefined
     const site = r === 'all' && keepsReplicas ? 'all' : this.#siteOf(at, r, receipt)
-    this.history.reads.push({ label, key, fields: fieldsOf(values[0]), beganMs, endedMs: this.#sim.events.nowMs, site })
+    const [fields, expiryOwner] = [fieldsOf(values[0]), values[0] && this.#expiryOwnerOf(key, at, values[0])]
+    this.history.reads.push({ label, key, fields, expiryOwner, beganMs, endedMs: this.#sim.events.nowMs, site })
   }
 
   readAll(at: SimNode): void {
@@ -383,7 +422,8 @@ export class MergingWorkload {
   }
 }
 
-const isDeletable = (key: string): boolean => !/counter|limit/.test(key)
+const isTimed = (key: string): boolean => timedKeys.includes(key)
+const isDeletable = (key: string): boolean => !/counter|limit|timed/.test(key)
 const deleteOf = (key: string): Planned => ({ key, field: undefined, removes: true, operation: { op: 'delete' } })
 const identityOf = ({ writeId, sequence, openFrom }: WriteNumber) => ({ id: writeId, sequence, openFrom })
 
