@@ -50,6 +50,21 @@ export const bugs: readonly Bug[] = [
     patch: patchOf('buckets/merging/request.ts')('outcome.isPartial && isHedged', 'false'),
     test: simTest('a hedged bundle is not acknowledged if its replica has refused a part of it'),
   },
+  {
+    name: 'ranks a repeated expiry by the time of the repeat',
+    patch: inJoin('!hasRepeatedExpiry(state, states)', 'true'),
+    test: simTest('an extension that is repeated in another site does not bring an expired key back'),
+  },
+  {
+    name: 'forgets which write has set the expiry of a join',
+    patch: inJoin('joined.expiryDots = withWinnerFirst(joined, siblings)', ''),
+    test: stateTest('a state with a repeated and a concurrent expiry ranks by the one that it shows'),
+  },
+  {
+    name: 'prefers an expiry to the repeat that has replaced it',
+    patch: inExpiry('!hasSeen(state, next)', 'true'),
+    test: stateTest('a repeated expiry does not give way to one that its replica has replaced'),
+  },
 
   // Removals.
   {

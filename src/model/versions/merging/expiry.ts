@@ -11,6 +11,7 @@ import { duplicatesIn, isCounted } from './recent-writes.ts'
 import {
   compareEditDots,
   type Duplicate,
+  type EditDot,
   type Field,
   hasSeen,
   type Item,
@@ -72,20 +73,47 @@ const itemOf = ({ fields }: MergingState, key: string, item: Item): Item | undef
   fields.get(key)?.items.find((other) => compareEditDots(item, other) === 0)
 
 /**
- * Whether `live` has an expiry that `state` has not applied, not even as a duplicate. Say the east
- * extends a session, and the client repeats that write in the west, where the session has just
- * expired. That duplicate came too late to extend the session, so it does not count. But it does
- * count if both replicas had found the same values expired. A key that never got an expiry has
- * extended nothing.
+ * Returns the duplicates with which `state` has applied the expiry that has this dot in `live`. Say
+ * the east extends a session, and the client repeats that write in the west, where the session has
+ * just expired. That duplicate came too late to extend the session, so it does not count. But it
+ * does count if both replicas had found the same values expired.
+ */
+function timelyDuplicatesIn(state: MergingState, live: MergingState, dot: EditDot): readonly Duplicate[] {
+  const original = duplicatesIn(live, live, dot).find((each) => compareEditDots(each, dot) === 0)
+  return duplicatesIn(state, live, dot).filter(
+    ({ expiredAtMs }) => expiredAtMs <= live.createdAtMs || expiredAtMs === original?.expiredAtMs,
+  )
+}
+
+/**
+ * Whether `live` has an expiry that `state` has not applied, not even as a duplicate. A key that
+ * never got an expiry has extended nothing.
  */
 export function hasUnseenExpiry(live: MergingState, state: MergingState): boolean {
   if (live.expiry.isUnset) return false
-  return live.expiryDots.some((dot) => {
-    if (hasSeen(state, dot)) return false
-    const original = duplicatesIn(live, live, dot).find((each) => compareEditDots(each, dot) === 0)
-    const wasInTime = ({ expiredAtMs }: Duplicate): boolean =>
-      expiredAtMs <= live.createdAtMs || expiredAtMs === original?.expiredAtMs
-    return !duplicatesIn(state, live, dot).some(wasInTime)
+  return live.expiryDots.some((dot) => !hasSeen(state, dot) && timelyDuplicatesIn(state, live, dot).length === 0)
+}
+
+/**
+ * Whether the join must ignore the expiry of `state`, because a sibling has an earlier attempt of
+ * its write. Say the east extends a key and then shortens it, and the client repeats the extension
+ * in the west. The repeat has the latest stamp, but a write ranks as its first attempt, and the
+ * east's expiry has outranked that.
+ *
+ * The repeat stays if it has seen any attempt of the expiry that would win instead. It may have
+ * replaced later ones too, which no sibling has any more.
+ */
+export function hasRepeatedExpiry(state: MergingState, siblings: readonly MergingState[]): boolean {
+  const [dot] = state.expiryDots
+  if (dot === undefined) return false
+  const earlier = siblings.filter(({ expiry }) => expiry.stampUs < state.expiry.stampUs)
+  const isOtherAttempt = (duplicate: Duplicate): boolean => compareEditDots(duplicate, dot) !== 0
+  if (!earlier.some((other) => timelyDuplicatesIn(other, state, dot).some(isOtherAttempt))) return false
+  const nextUs = Math.max(...earlier.map(({ expiry }) => expiry.stampUs))
+  return earlier.some((other) => {
+    const [next] = other.expiryDots
+    if (other.expiry.stampUs !== nextUs || next === undefined) return false
+    return !hasSeen(state, next) && timelyDuplicatesIn(state, other, next).length === 0
   })
 }
 

@@ -1,6 +1,15 @@
 /** Joins the states of a key's siblings (state.ts). */
 import { expensiveChecks } from '../../../base/assert.ts'
-import { expireAll, hasUnseenExpiry, isExpired, keepsAlive, outlives, revived, showsValueOf } from './expiry.ts'
+import {
+  expireAll,
+  hasRepeatedExpiry,
+  hasUnseenExpiry,
+  isExpired,
+  keepsAlive,
+  outlives,
+  revived,
+  showsValueOf,
+} from './expiry.ts'
 import { assertJoinKeeps, assertState } from './invariants.ts'
 import { alignDuplicateItems, compareDuplicates } from './recent-writes.ts'
 import {
@@ -45,6 +54,7 @@ export function joinStates(siblings: readonly MergingState[], nowMs: number): Me
   if (continues && joined.expiry.stampUs > latestExpiryOf(right).stampUs)
     joined.expiry = { ...joined.expiry, onlyLengthens: true }
   if (joined.expiry.isUnset) joined.expiry = missedExpiryOf(siblings, joined.expiry)
+  joined.expiryDots = withWinnerFirst(joined, siblings)
   const newest = (continues ? right : siblings).reduce(laterCreated)
   joined.createdAtMs = newest.createdAtMs
   joined.expiredAtMs = newest.expiredAtMs
@@ -59,16 +69,25 @@ export function joinStates(siblings: readonly MergingState[], nowMs: number): Me
  * would never end.
  */
 function missedExpiryOf(siblings: readonly MergingState[], unset: Expiry): Expiry {
-  const { createdAtMs } = siblings.filter(({ expiry }) => expiry.stampUs === unset.stampUs).reduce(laterCreated)
+  const holders = siblings.filter(({ expiry }) => expiry.stampUs === unset.stampUs)
+  const { createdAtMs } = holders.reduce(laterCreated)
   const missed = siblings.filter(
     (state) =>
       !state.expiry.isUnset &&
       state.expiry.stampUs > unset.stampUs &&
+      !hasRepeatedExpiry(state, holders) &&
       // The expiry of an earlier key, which had ended or was deleted, is not meant for this one.
       !hadEndedBy(state, createdAtMs) &&
       !isAllRemoved(state),
   )
   return missed.length > 0 ? latestExpiryOf(missed) : unset
+}
+
+/** Returns the expiry dots of a join, beginning with that of the expiry which it has chosen. */
+function withWinnerFirst({ expiry, expiryDots }: MergingState, siblings: readonly MergingState[]): EditDot[] {
+  const winner = siblings.find((state) => state.expiry.stampUs === expiry.stampUs)?.expiryDots[0]
+  const rankOf = (dot: EditDot): number => (winner !== undefined && compareEditDots(dot, winner) === 0 ? 0 : 1)
+  return expiryDots.toSorted((a, b) => rankOf(a) - rankOf(b))
 }
 
 /** Whether a state had expired when its key was created again. */
@@ -98,7 +117,8 @@ const compareExpiries = (a: Expiry, b: Expiry): number =>
 
 /** Returns the expiry that was set last, unless it may only lengthen a concurrent one that is longer. */
 function latestExpiryOf(states: readonly MergingState[]): Expiry {
-  const latest = states.map(({ expiry }) => expiry).reduce((a, b) => (compareExpiries(a, b) >= 0 ? a : b))
+  const ranked = states.filter((state) => !hasRepeatedExpiry(state, states))
+  const latest = ranked.map(({ expiry }) => expiry).reduce((a, b) => (compareExpiries(a, b) >= 0 ? a : b))
   if (!latest.onlyLengthens) return latest
   const holders = states.filter(({ expiry }) => expiry.stampUs === latest.stampUs)
   const concurrent = states.filter((state) => holders.every((holder) => hasUnseenExpiry(state, holder)))

@@ -90,7 +90,7 @@ export type MergingState = {
   readonly fields: Map<string, Field>
   recentWrites: readonly RecentWrite[]
   expiry: Expiry
-  /** The latest writes that have set the expiry. There are several if they were concurrent. */
+  /** The latest writes that have set the expiry. If they were concurrent, the one that won is first. */
   expiryDots: readonly EditDot[]
   /** When a write last found the key without a value, in milliseconds since 1970. */
   createdAtMs: number

@@ -406,6 +406,74 @@ test('Merging: the late copy of a bundle that shortens and then extends a key en
   assert.equal(shown(acknowledged, applied(session, 1, bundle).key), 'hash cart=3,user=ada expires')
 })
 
+test('Merging: a repeated expiry ranks as its first attempt', () => {
+  const ttl = { expiresAtMs: lastMs + 3_600_000 }
+  const extension = { ...ttl, setsExpiry: true }
+  for (const [before, write] of [
+    [plus(1n), extension],
+    [plus(1n), persisting],
+    [put('old'), { ...put('new'), ...ttl }],
+    [adding('old'), { ...adding('new'), ...extension }],
+    [undefined, { ...put('new'), ...ttl }],
+    [undefined, { ...plus(1n), ...ttl }],
+  ] as const) {
+    const key = before === undefined ? [] : edited([], 1, before)
+    const first = edited(key, 1, write, { writer: 7 })
+    const shortened = edited(first, 1, touching(100))
+    // Another replica has shortened the key without having seen any attempt.
+    const concurrent = before && edited(key, 3, touching(100))
+    const west = edited(key, 2, write, { writer: 7, isRepeat: true })
+    const joined = edited([...first, ...west], 2, noEdit)
+    assert.match(shown(shortened, west), /expires/)
+    lastMs += 200
+    assert.equal(shown(shortened, west), 'absent')
+    assert.equal(shown(shortened, joined), 'absent')
+    if (concurrent !== undefined) assert.equal(shown(first, concurrent, west), 'absent')
+    assert.notEqual(shown(first, west), 'absent')
+  }
+})
+
+test('Merging: a repeated expiry does not end the value that has replaced its first attempt', () => {
+  const key = edited([], 1, put('old'))
+  const brief = { ...put('brief'), ...touching(100) }
+  const first = edited(key, 1, brief, { writer: 7 })
+  const replaced = edited(first, 1, put('lasting'))
+  const createdAgain = edited(edited(first, 1, deleting), 1, plus(1n))
+  const west = edited(key, 2, brief, { writer: 7, isRepeat: true })
+  assert.equal(shown(replaced, west), 'string =lasting')
+  assert.equal(shown(createdAgain, west), 'string =1')
+})
+
+test('Merging: a repeated expiry does not give way to one that its replica has replaced', () => {
+  const key = edited([], 1, plus(1n))
+  const first = edited(key, 1, persisting, { writer: 7 })
+  const replaced = edited(key, 2, touching(100))
+  const west = edited(edited(replaced, 2, persisting), 2, persisting, { writer: 7, isRepeat: true })
+  assert.equal(shown(first, replaced, west), 'string =1')
+  assert.equal(shown(edited([...first, ...replaced], 1, noEdit), west), 'string =1')
+  assert.equal(shown(edited([...first, ...west], 2, noEdit), replaced), 'string =1')
+
+  const shortening = touching(100)
+  const east = edited(first, 1, shortening, { writer: 8 })
+  const overruled = edited(edited(key, 2, shortening, { writer: 8, isRepeat: true }), 2, persisting)
+  assert.equal(shown(east, edited(overruled, 2, persisting, { writer: 7, isRepeat: true })), 'string =1')
+})
+
+test('Merging: a state with a repeated and a concurrent expiry ranks by the one that it shows', () => {
+  for (const isRepeatLast of [true, false]) {
+    const key = edited([], 1, plus(1n))
+    const extension = touching(3_600_000)
+    const first = edited(key, 1, extension, { writer: 7 })
+    const early = edited(key, 3, persisting)
+    const east = edited(first, 1, touching(100))
+    const repeat = edited(key, 2, extension, { writer: 7, isRepeat: true })
+    const other = isRepeatLast ? early : edited(key, 3, persisting)
+    const joins = [edited([...repeat, ...other], 2, noEdit), edited([...other, ...repeat], 2, noEdit)]
+    lastMs += 200
+    for (const west of joins) assert.equal(shown(east, west), isRepeatLast ? 'absent' : 'string =1')
+  }
+})
+
 test('Merging: an extension holds although its duplicate finds the key expired', () => {
   for (const [edit, total] of [
     [{}, 100],

@@ -9,7 +9,7 @@ import { lowerLimits } from '../../../support/limits.ts'
 import { cases, seed, seeds } from '../../../tier.ts'
 import type { ClusterSimOptions } from '../cluster-sim.ts'
 import { hasKind } from '../packets.ts'
-import { lateRemovalsSeedOf, mergingPrefix, profileOf } from '../profile.ts'
+import { lateRemovalsSeedOf, mergingPrefix, profileOf, repeatedExpiriesSeedOf } from '../profile.ts'
 import type { SimNode } from '../sim-node.ts'
 import { assertNoViolations, Cluster, key } from './merging-cluster.ts'
 
@@ -178,6 +178,24 @@ test('Merging: both sites write during a cut, and an increment that is repeated 
   cluster.assertEverywhere(['111'])
 })
 
+test('Merging: an extension that is repeated in another site does not bring an expired key back', () => {
+  for (const clientOffsetMs of [undefined, 20_000]) {
+    using cluster = new Cluster('repeat', { nodes: 2, sites: [1, 1] })
+    const { sim } = cluster
+    const [east, west] = sim.nodes as [SimNode, SimNode]
+    cluster.write(east, 'increment', '1', { w: 'each' })
+    sim.sites.cutOff('east')
+    const identity = { id: 7, issuedAtMs: clientOffsetMs && Math.floor(east.clock.epochMs()) + clientOffsetMs }
+    cluster.write(east, 'touch', '', { ttlMs: 3_600_000, identity })
+    cluster.write(east, 'touch', '', { ttlMs: 2000 })
+    sim.pass(3000)
+    cluster.write(west, 'touch', '', { ttlMs: 3_600_000, identity: { ...identity, isRepeat: true } })
+    sim.network.mend()
+    assert.deepEqual(cluster.client.values(west, key, 'one'), ['1'])
+    cluster.assertEverywhere([])
+  }
+})
+
 test('Merging: a delete removes the increments that its replica has missed', () => {
   using cluster = new Cluster('missed', { exchangePauseMs: 1e9 })
   const [first, second] = cluster.replicas
@@ -265,6 +283,10 @@ test('Merging: random runs keep all guarantees (slow)', () => {
 
 test('Merging: random runs with late removals keep all guarantees (slow)', () => {
   for (const number of seeds(3)) assertNoViolations(profileOf(lateRemovalsSeedOf(number), 200))
+})
+
+test('Merging: random runs with repeated expiries keep all guarantees (slow)', () => {
+  for (const number of seeds(3)) assertNoViolations(profileOf(repeatedExpiriesSeedOf(number), 200))
 })
 
 test('Merging: random runs with many writers and tiny limits keep all guarantees (slow)', () => {
