@@ -92,6 +92,14 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
+    name: 'reads the only replica of a moving partition alone',
+    patch: { file: 'src/cluster/replica/shared-replica-map.ts', find: '(word & movingBit) !== 0', replace: 'false' },
+    test: {
+      file: 'test/sim/cluster/topology/stage-fences.test.ts',
+      name: 'Moves: a write that a read has returned is on the new replicas while a single one moves',
+    },
+  },
+  {
     name: 'returns a write that only a quorum of the old replicas has',
     patch: { file: 'src/buckets/available/reads.ts', find: '|| !this.#needsNewReplicas', replace: '|| true' },
     test: {

@@ -25,7 +25,7 @@
  *
  * Lists repair nothing. So a list shows the merged state of R replicas, like a read. But
  * after a write that reached too few replicas, a later list may lack a key that an earlier one
- * showed.
+ * showed. That includes a write that is on only one side of a move.
  *
  * The cursor holds a partition and a key, but no nodes or epochs. So any member can continue the
  * list, even after moves and restarts. A replica that has another view of the topology refuses the

@@ -9,7 +9,8 @@
  *       bits 0-2   number of replicas in this site that serve reads. This node is one of them
  *       bit 3      the cluster has no other member, and no other node ever held the partition
  *       bit 4      other sites have replicas, too
- *       bits 5-31  epoch of the topology
+ *       bit 5      the partition moves
+ *       bits 6-31  epoch of the topology
  *
  * One word describes a partition, so no reader sees half of an update. All words are cleared before
  * the node adopts another epoch. A reader checks the word before and after its read. If it is the
@@ -28,7 +29,8 @@ const countBits = 3
 const countMask = 2 ** countBits - 1
 const soleBit = 1 << countBits
 const otherSitesBit = soleBit << 1
-const epochShift = countBits + 2
+const movingBit = otherSitesBit << 1
+const epochShift = countBits + 3
 const epochBits = 32 - epochShift
 const firstEpoch = 1
 
@@ -95,7 +97,10 @@ export class SharedReplicaMap {
       // strong read use this replica without asking a leader (buckets/strong/strong-get.ts).
       const isSole = members.length === 1 && readers.length === 1 && state.since === firstEpoch
       const near = hasOneSite ? readers.length : readers.filter((node) => siteOf(node) === site).length
-      const flags = (isSole ? soleBit : 0) | (near < readers.length ? otherSitesBit : 0)
+      const flags =
+        (isSole ? soleBit : 0) |
+        (near < readers.length ? otherSitesBit : 0) |
+        (state.stage === 'stable' ? 0 : movingBit)
       Atomics.store(this.#words, partition, isPublished ? wordOf(epoch, flags, near) : 0)
     }
     return isAll
@@ -107,8 +112,13 @@ export function replicasInWord(word: number): number {
   return word & countMask
 }
 
-/** Whether this node's replica alone meets a level. */
+/**
+ * Whether this node's replica alone meets a level. While a partition moves, its only replica is not
+ * a quorum, because the record must be on the other side of the move too
+ * (buckets/available/reads.ts).
+ */
 export function isOneEnough(word: number, level: QuorumLevel): boolean {
+  if ((word & movingBit) !== 0) return level === 'one' || level === 1
   const needsOtherSites = (word & otherSitesBit) !== 0 && (level === 'each' || level === 'all')
   return !needsOtherSites && acksNeeded(level, replicasInWord(word)) === 1
 }

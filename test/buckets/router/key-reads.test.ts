@@ -226,7 +226,7 @@ test('A worker sends only those operations of a batch to the node thread that it
 
 test('SharedReplicaMap publishes epochs up to the largest that fits, and nothing beyond', () => {
   const { sharedReplicaMap } = new Fixture()
-  const last = 2 ** 27 - 1
+  const last = 2 ** 26 - 1
   sharedReplicaMap.publish(topologyOf(last, [second, third, self]), self, () => true)
   assert.deepEqual([epochInWord(sharedReplicaMap.at(0)), replicasInWord(sharedReplicaMap.at(0))], [last, 3])
   sharedReplicaMap.publish(topologyOf(last + 1, [self]), self, () => true)

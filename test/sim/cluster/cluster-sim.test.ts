@@ -9,7 +9,7 @@ import { cases, seed as firstSeed, isFullSize, seeds } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, type FaultKind, faultKinds, losingKinds } from './cluster-sim.ts'
 import { Channel, tap, tapData } from './message-tap.ts'
 import { framesIn } from './packets.ts'
-import { clientsOf, hotKeySeedOf, profileOf } from './profile.ts'
+import { clientsOf, hotKeySeedOf, profileOf, singleReplicaSeedOf } from './profile.ts'
 import { SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
@@ -82,6 +82,10 @@ test('ClusterSim: reads of hot keys that race writes are never stale, and never 
   const used = sumOfCounts(results)
   if (!isFullSize) return
   for (const rule of ['quorum', 'median']) assert.ok(used[rule]! > 0, `Some read was settled by: ${rule}`)
+})
+
+test('ClusterSim: reads never go back while single replicas move (slow)', () => {
+  for (const number of seeds(4)) run(profileOf(singleReplicaSeedOf(number), sweepOperations))
 })
 
 const faultsExcept = (...kinds: readonly FaultKind[]): FaultKind[] => faultKinds.filter((kind) => !kinds.includes(kind))

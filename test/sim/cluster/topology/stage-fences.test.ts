@@ -1,11 +1,13 @@
 /**
  * A coordinator that is a stage behind must not use the old replicas alone, once the move counts on
- * the new ones. In each case a partition moves from A, B and C to A, B and D. X holds no replica.
+ * the new ones. In most cases a partition moves from A, B and C to A, B and D. X holds no replica.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { TopologyChange } from '../../../../src/cluster/topology/proposals.ts'
 import { nextOf, type Stage } from '../../../../src/cluster/topology/topology.ts'
 import { topologyLogCodec } from '../../../../src/cluster/topology/topology-log-messages.ts'
+import { changeReplicationFactor } from '../../../../src/cluster/topology/transitions.ts'
 import { RequestFlag } from '../../../../src/engine/frames/request-frame.ts'
 import { partitionOfKey } from '../../../../src/model/slots.ts'
 import { toBytes } from '../../../support/bytes.ts'
@@ -119,3 +121,42 @@ test('Moves: a write that a read has returned is on a majority of the new replic
     assert.deepEqual([stageAt(c), heldBy(b, d)], ['streaming', 1])
   }
 })
+
+const singleReplicaChanges: Record<string, TopologyChange> = {
+  moves: (before) => {
+    const [from, to] = before.members.map(({ nodeId }) => nodeId) as [string, string]
+    const at = before.partitions.findIndex(({ old }) => old[0] === from)
+    return nextOf(before, { partitions: before.partitions.with(at, { ...before.partitions[at]!, new: [to] }) })
+  },
+  'grows to three': (before) => changeReplicationFactor(before, 3),
+}
+
+for (const [name, change] of Object.entries(singleReplicaChanges)) {
+  test(`Moves: a write that a read has returned is on the new replicas while a single one ${name} (slow)`, () => {
+    const options = { nodes: 3, replicationFactor: 1, operations: 0, faults: [], exchangePauseMs: 1e9 }
+    const sim = new ClusterSim({ seed: 'single replica', ...options })
+    const client = new SimClient(sim).start()
+    const [a, ...others] = sim.nodes as [SimNode, ...SimNode[]]
+    // The move stays in its stage, and only a read can bring the write to the new replicas.
+    tapData(sim, ({ message, entry }) => message === undefined && entry?.has(RequestFlag.handoff) !== true)
+    requestChange(a, change)
+    const findMoving = (): number =>
+      a.node.topology!.partitions.findIndex(({ old, stage }) => stage === 'streaming' && old[0] === a.nodeId)
+    assert.ok(sim.passUntil(() => findMoving() >= 0, 30_000))
+    const moving = findMoving()
+    const keys = Array.from({ length: 10_000 }, (_, index) => `key${index}`)
+    const key = keys.find((each) => partitionOfKey(toBytes(each)) === moving)!
+    assert.deepEqual(client.values(a, key), [])
+
+    const mend = partFromData(client, ...others)
+    assert.equal(client.attempt(a, key, 'partial', { timeoutMs: 200 }).error?.code, 'QUORUM_NOT_MET')
+    assert.deepEqual(client.values(a, key, 'one'), ['partial'], 'The level `one` needs no other node')
+    sim.pass(1000)
+    mend()
+    const isOnNewReplica = (): boolean => others.some((node) => client.held(node, key) === 'partial')
+    assert.equal(isOnNewReplica(), false)
+    assert.deepEqual(client.values(a, key), ['partial'])
+    assert.equal(isOnNewReplica(), true)
+    sim.dispose()
+  })
+}
