@@ -395,6 +395,7 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
       'siblings (default) keeps concurrent writes, lww only the last one, and merge adds up counters, sets and maps. It cannot be changed later',
     )
     .option('--durability <level>', 'when a write is acknowledged: sync, interval or os')
+    .option('--server-durability', 'use the durability of the server again (default)')
     .option('--ttl <duration>', 'default time to live of values, or none')
     .option('--value-max <size>', 'maximum size of a value')
     .option('--non-atomic-multi', 'a Redis MULTI that cannot be atomic, such as one across slots, runs as a batch')

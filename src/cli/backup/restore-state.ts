@@ -10,17 +10,17 @@ export class RestoreState {
   expected: readonly string[] = []
   readonly #withUsers: boolean
   readonly #complete: string[] = []
-  #current: { readonly name: string; readonly before: RestoreCounts } | undefined
+  #current: { readonly name: string; readonly before: RestoreCounts; readonly undo: string | undefined } | undefined
   #hasWritten = false
 
   constructor(withUsers: boolean) {
     this.#withUsers = withUsers
   }
 
-  /** Call this before the first change of a bucket. */
-  beginBucket(name: string): void {
+  /** Call this before the first change of a bucket. `undo` is the command that resets its settings, if any. */
+  beginBucket(name: string, undo: string | undefined): void {
     this.#hasWritten = true
-    this.#current = { name, before: { ...this.counts } }
+    this.#current = { name, before: { ...this.counts }, undo }
   }
 
   completeBucket(): void {
@@ -51,6 +51,7 @@ export class RestoreState {
       `the restore is incomplete; ${advice}`,
       `  buckets restored: ${this.#complete.join(', ') || 'none'}`,
       current && `  bucket restored in part: ${current.name}, with ${counted(stored - current.before.stored, 'key')}`,
+      current?.undo && `  its settings were changed; to undo that, run "${current.undo}"`,
       missing.length > 0 && `  buckets not restored: ${missing.join(', ')}`,
       failed > 0 && `  failed: ${counted(failed, 'key')}`,
       this.#withUsers && `  users and tokens: ${logins}`,

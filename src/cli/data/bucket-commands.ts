@@ -46,7 +46,7 @@ export async function bucketCreateCommand(context: CommandContext, name: string)
     r: levelOption(context, 'r'),
     w: levelOption(context, 'w'),
     conflict: textOption(context, 'conflict'),
-    durability: durabilityOption(context),
+    durability: durabilityOption(context) ?? (options['serverDurability'] === true ? null : undefined),
     ttl: ttlMs === undefined ? ttl : formatDurationMs(ttlMs),
     valueBytesMax: parsedOption(context, 'valueMax', parseBytes, 'a size such as 64kb'),
     nonAtomicMulti: typeof options['nonAtomicMulti'] === 'boolean' ? options['nonAtomicMulti'] : undefined,

@@ -17,7 +17,7 @@ import { until } from '../../support/wait.ts'
 import { FakeTerminal } from '../fake-terminal.ts'
 import { succeed, sunwise } from '../run-command.ts'
 import { partsOf } from './backup-parts.ts'
-import { startMember } from './fake-member.ts'
+import { settings, startMember } from './fake-member.ts'
 
 type Member = Awaited<ReturnType<typeof startMember>>
 
@@ -128,13 +128,14 @@ test('A restore from a damaged pipe says what it has written, and can be repeate
     assert.match(await restore(Buffer.concat(parts.slice(0, frames))), /^nothing was restored/)
   assert.deepEqual([...new Set(target.requests.map(({ method }) => method))], ['GET'])
 
-  const [advice, ...state] = (await restore(intoSecondBucket(stream, 1))).split('\n')
+  const [advice, ...state] = (await restore(intoSecondBucket(stream, 1))).split('\n').slice(2)
   assert.match(advice!, /the restore is incomplete; run it again with --overwrite and an intact copy/)
   const written = target.buckets.get('carts')!.size
   assert.ok(written > 0 && written < 1001)
-  assert.deepEqual(state.slice(0, 4), [
+  assert.deepEqual(state.slice(0, 5), [
     '  buckets restored: default',
     `  bucket restored in part: carts, with ${written.toLocaleString('en-US')} keys`,
+    '  its settings were changed; to undo that, run "sunwise bucket create carts --value-max 1024"',
     '  buckets not restored: last',
     '  users and tokens: none restored',
   ])
@@ -152,9 +153,11 @@ test('A restore that is interrupted while it waits for its pipe says what it has
   stdin.write(intoSecondBucket(await streamOf(source), 0))
   const running = sunwise('backup restore -', stdin, target.env, terminal)
   await until('the second bucket is created', () => target.buckets.has('carts'))
+  // This is all that remains of a process that is killed.
+  assert.match(terminal.errorText, /bucket carts; if its restore does not end, run ".* create carts --value-max 1024"/)
   terminal.signal('SIGINT')
   assert.deepEqual(terminal.exitCodes, [1])
-  assert.match(terminal.errorText, /buckets restored: default\n.*in part: carts, with 0 keys/)
+  assert.match(terminal.errorText, /buckets restored: default\n.*in part: carts, with 0 keys\n.*--value-max 1024"/)
   stdin.end()
   await running
 })
@@ -190,6 +193,8 @@ test('A bucket that is deleted during a backup is not restored, and one that is 
     const { errors } = await succeed(`backup restore ${path} --overwrite`, stream, target.env)
     assert.equal(/gone was deleted during the backup/.test(errors), path === '-')
     assert.equal(target.buckets.get('gone')?.size, path === '-' ? 1000 : 0)
+    const change = target.requests.findLast(({ method, path }) => method === 'PUT' && path === '/v1/buckets/gone')
+    if (path === '-') assert.deepEqual({ name: 'default', ...JSON.parse(String(change!.body)) }, settings)
   }
 })
 

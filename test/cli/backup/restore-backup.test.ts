@@ -12,6 +12,7 @@ import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
 import { FakeTerminal } from '../fake-terminal.ts'
 import { succeed, sunwise } from '../run-command.ts'
+import { partsOf } from './backup-parts.ts'
 
 /** Starts a server with the user `admin`. */
 async function start(held: AsyncDisposableStack, directory: string, password: string, valueMax = '4mb') {
@@ -155,4 +156,31 @@ test('A restore into one node writes tables, and gives no bucket a limit that it
   const { context } = (await fresh.store.get('k1'))!
   await fresh.store.put('k1', randomBytes(2_000_000), { context })
   assert.equal((await fresh.store.get('k1'))?.values.length, 1)
+})
+
+test('An interrupted restore names the command that gives a bucket its settings back (slow)', async (t) => {
+  const root = temporaryDirectory(t)
+  await using old = await open({ dir: join(root, 'old'), shards: 1 })
+  await using target = await open({ dir: join(root, 'new'), shards: 1 })
+  const at = (name: string): string => `--data-dir ${join(root, name)} --timeout 30s`
+  await old.putBucket('default', { valueBytesMax: 5000, w: 'all', durability: 'os', ttlMs: 60_000 })
+  await old.put('key', 'value')
+  const piped = new FakeTerminal()
+  await succeed(`backup create - ${at('old')}`, '', {}, piped)
+  const truncated = Buffer.concat(partsOf(piped.outputBytes).slice(0, 3))
+  const limitOf = async () => (await target.buckets()).find(({ name }) => name === 'default')!.valueBytesMax
+  const interrupt = async (): Promise<string> => {
+    const { errors } = await sunwise(`backup restore - --overwrite ${at('new')}`, truncated)
+    return /to undo that, run "sunwise (.*)"/.exec(errors)![1]!
+  }
+
+  await target.putBucket('default', { valueBytesMax: 4000, r: 'one', nonAtomicMulti: true })
+  const before = await target.buckets()
+  await succeed(`${await interrupt()} ${at('new')}`)
+  assert.deepEqual(await target.buckets(), before)
+
+  await interrupt()
+  assert.equal(await interrupt(), 'bucket create default --value-max 5000', 'A second attempt still names the limit')
+  await succeed(`backup restore - --overwrite ${at('new')}`, piped.outputBytes)
+  assert.equal(await limitOf(), 5000)
 })
