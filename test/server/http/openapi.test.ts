@@ -7,6 +7,7 @@ import { Harness } from './http-harness.ts'
 type Operation = {
   readonly operationId: string
   readonly parameters?: readonly { readonly name: string; readonly in: string }[]
+  readonly requestBody?: unknown
   readonly responses: Readonly<Record<string, unknown>>
 }
 type Document = {
@@ -75,6 +76,23 @@ test('The OpenAPI document lists ORIGIN_REFUSED for exactly the routes that refu
     const { status } = await harness.call(method, concrete(path), { headers: { Origin: 'http://evil.example' } })
     const { responses } = document.paths[path]![method.toLowerCase()]!
     assert.equal(JSON.stringify(responses).includes('ORIGIN_REFUSED'), status === 403, `${method} ${path}`)
+  }
+})
+
+test('Every body in the OpenAPI document is JSON, text or binary, so that no client encodes bytes as JSON', async () => {
+  type Body = { readonly content?: Record<string, { readonly schema: Record<string, unknown> }> }
+  const document: Document = JSON.parse(await documentText())
+  for (const operation of Object.values(document.paths).flatMap((methods) => Object.values(methods))) {
+    const { operationId, requestBody, responses } = operation
+    for (const { content = {} } of [requestBody ?? {}, ...Object.values(responses)] as Body[]) {
+      assert.notEqual(Object.keys(content)[0], '*/*', `${operationId} must name a concrete media type first`)
+      for (const [mediaType, { schema }] of Object.entries(content)) {
+        const where = `${operationId} ${mediaType}`
+        if (mediaType.endsWith('json')) assert.ok(schema['type'] ?? schema['$ref'] ?? schema['anyOf'], where)
+        else if (/^text\/|xml$/.test(mediaType)) assert.deepEqual(schema, { type: 'string' }, where)
+        else assert.deepEqual(schema, { type: 'string', format: 'binary' }, where)
+      }
+    }
   }
 })
 

@@ -17,6 +17,7 @@ import { Operation } from '../../client-counters.ts'
 import { encodeBase64Url } from '../parsing/base64.ts'
 import { runBulk } from '../requests/bulk-request.ts'
 import { type Route, readErrors, responding } from '../route.ts'
+import { binary } from '../schemas/schemas.ts'
 import { findBucket } from './key-routes.ts'
 
 /**
@@ -44,7 +45,7 @@ export const scanRoute: Route = {
     200: {
       description: 'A page of rows, which may be empty',
       headers: ['Sunwise-Cursor', 'Sunwise-Bucket', 'Sunwise-Listed', 'Sunwise-Degraded', 'Sunwise-Congested'],
-      content: { [rowsContentType]: {} },
+      content: { [rowsContentType]: binary },
     },
   },
   errors: [...readErrors, 'BAD_CURSOR', 'LIST_INTERRUPTED'],

@@ -2,11 +2,13 @@
 
 import { type Route, readErrors, writeErrors } from '../route.ts'
 import { keyParameters } from '../schemas/query.ts'
-import { base64, editParts, integer, listOf, named, object, text } from '../schemas/schemas.ts'
+import { base64, binary, editParts, integer, listOf, named, object, text } from '../schemas/schemas.ts'
 import { handleKey } from './key-routes.ts'
 
 const path = '/v1/kv/{bucket}/{key}'
-const anyBytes = { '*/*': { description: 'Any bytes' } }
+/** A value has any content type. Generators of clients need a concrete one, and take the first. */
+const anyBytes = { 'application/octet-stream': binary, '*/*': binary }
+const totals = { 'application/json': editParts.increment }
 const siblings = named(
   'Siblings',
   listOf(
@@ -117,9 +119,9 @@ export const valueRoutes: readonly Route[] = [
       200: {
         description: 'Changed; the body has the totals of the fields that were incremented',
         headers: changedHeaders,
-        content: { 'application/json': editParts.increment },
+        content: totals,
       },
-      202: degradedChange,
+      202: { ...degradedChange, content: totals },
       204: { description: 'Changed', headers: changedHeaders },
     },
     errors: [...writeErrors, 'BAD_TTL', 'NEEDS_MERGING_BUCKET', 'WRONG_TYPE', 'VALUE_TOO_LARGE'],

@@ -13,7 +13,7 @@ import type { NodeHttpRequest } from '../requests/node-request.ts'
 import { checkBodyEncoding, collectBody } from '../requests/request-body.ts'
 import { problemOfError, problemSchema } from '../responses/problem.ts'
 import { jsonResponse, type Route, responding, respondWith, writeErrors } from '../route.ts'
-import { flag, integer, listOf, whole } from '../schemas/schemas.ts'
+import { binary, flag, integer, listOf, whole } from '../schemas/schemas.ts'
 import { findBucket } from './key-routes.ts'
 
 const loadBytesMin = 64 * 1024
@@ -26,7 +26,7 @@ export const writeRowsRoute: Route = {
   summary: 'Writes a sorted page of binary rows, for a restore. Not atomic',
   query: ['timeout'],
   headers: ['Content-Type'],
-  streamedBody: { [rowsContentType]: {} },
+  streamedBody: { [rowsContentType]: binary },
   responses: {
     200: jsonResponse(
       'How many rows were stored as tables, were put, or had expired, and the indices of the others',

@@ -15,6 +15,8 @@ export const text = { type: 'string' }
 export const integer = { type: 'integer', minimum: 0 }
 export const flag = { type: 'boolean', description: 'true or false' }
 export const base64 = { type: 'string', contentEncoding: 'base64' }
+/** A body of raw bytes. Without the format, a generated client would encode it as JSON. */
+export const binary = { type: 'string', format: 'binary' }
 export const writeId = { type: 'integer', minimum: 1, maximum: Number.MAX_SAFE_INTEGER } as const
 export const base64url = { type: 'string', pattern: '^[A-Za-z0-9_-]*$' }
 export const duration = { type: 'string', pattern: '^[0-9]{1,15}(\\.[0-9]{1,20})?(ms|s|m|h|d)$' }
