@@ -64,7 +64,7 @@ test('cert keeps its authority, overwrites nothing, and writes nothing if it ref
     [['db2', 'db3:7071'], /not a host name or an IP address/],
     [['../db2'], /not a host name/],
     [['10.0.0.256'], /not a host name/],
-    [['db2,'], /not a host name/],
+    [['db2,'], /has an empty item/],
     [['db2', '--days', '0'], /--days is "0"/],
   ] as const) {
     const { code, errors } = await runCert(directory, ...hosts)
