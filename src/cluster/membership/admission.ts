@@ -10,6 +10,10 @@
  * time. So two nodes cannot both found a cluster at the same time. A node that lost its disk and
  * cannot reach its cluster cannot found a second one either.
  *
+ * Say A, B and C all get that command at once, so that each has only its own vote. B and C then
+ * abort their attempts and vote for A, because A has the lowest id. A node votes only for the nodes
+ * in its own `--join`: two unlisted founders could each complete a majority with their own vote.
+ *
  * A silent founder may have succeeded. So a vote binds until the founder itself says that it has no
  * cluster, also across a restart (member/lifecycle/founder-vote.ts). If it is lost before any node
  * learns the outcome, its voters need empty directories. They have no data yet.
@@ -63,7 +67,7 @@ const messageShape = v.pipe(
     v.object({
       type: v.literal('vote'),
       nonce: nonceShape,
-      /** False: another node is founding a cluster. */
+      /** False: another node is founding a cluster, or the sender does not list the founder. */
       isGranted: flag,
       /**
        * The voter's placement as a founding member, sent only with a granted vote. Undefined: the
@@ -92,6 +96,7 @@ const voteMs = 10_000
 export type Founder = { readonly nodeId: string; readonly clusterId: string }
 
 export type MemberAdmissionOptions = {
+  readonly nodeId: string
   /** The cluster that this node founds when an operator requests it. */
   readonly clusterId: string
   /** Undefined: this node does not become a founding member of another node's cluster. */
@@ -123,6 +128,8 @@ type Vote = { readonly isGranted: boolean; readonly member: NewMember | undefine
 export class MemberAdmission {
   readonly #options: MemberAdmissionOptions
   readonly #nonce = new Uint8Array(nonceBytes)
+  /** The id of the node that has responded at each seed. That node may announce another address. */
+  readonly #seedIds = new Map<string, string>()
   #nextMs = 0
   #isOver = false
   #claim: Claim | undefined
@@ -172,9 +179,11 @@ export class MemberAdmission {
     if (message === undefined || this.#isOver) return undefined
     const { nonce } = message
     if (message.type === 'claim') return admissionCodec.encode(this.#handleClaim(from, message, nowMs))
-    if (message.type === 'request' && this.#claim === undefined)
-      return admissionCodec.encode({ type: 'noCluster', nonce })
+    // A founder must not release its voters. It responds anyway, so that they learn its id.
+    if (message.type === 'request')
+      return admissionCodec.encode(this.#claim === undefined ? { type: 'noCluster', nonce } : refusedVote(nonce))
     if (!equalBytes(nonce, 0, this.#nonce, 0, nonceBytes)) return undefined
+    if (this.#options.seeds.includes(from.address)) this.#seedIds.set(from.address, from.nodeId)
     if (message.type === 'noCluster' && from.nodeId === this.#vote?.nodeId) this.#vote = undefined
     if (message.type === 'vote') this.#takeVote(from, message, nowMs)
     if (message.type === 'welcome') this.#onWelcome(from, message, nowMs)
@@ -190,12 +199,21 @@ export class MemberAdmission {
     return this.#vote !== undefined && nowMs < this.#vote.untilMs
   }
 
-  #handleClaim({ nodeId }: Sender, { nonce, clusterId }: ClaimMessage, nowMs: number): AdmissionMessage {
-    const isOther = this.#vote !== undefined && this.#vote.nodeId !== nodeId
-    if (this.#claim !== undefined || isOther) return { type: 'vote', nonce, isGranted: false, placement: undefined }
+  #mayVoteFor({ nodeId, address }: Sender): boolean {
+    if (this.#vote !== undefined) return this.#vote.nodeId === nodeId
+    const isListed = this.#options.seeds.includes(address) || [...this.#seedIds.values()].includes(nodeId)
+    return isListed && (this.#claim === undefined || nodeId < this.#options.nodeId)
+  }
+
+  #handleClaim(from: Sender, { nonce, clusterId }: ClaimMessage, nowMs: number): AdmissionMessage {
+    if (!this.#mayVoteFor(from)) return refusedVote(nonce)
+    const { nodeId } = from
+    const aborted = this.#claim
+    this.#claim = undefined
     this.#vote = { nodeId, clusterId, untilMs: nowMs + voteMs, isOfThisRun: true }
     this.#options.random.fill(this.#nonce)
     this.#nextMs = nowMs
+    aborted?.done(refused(otherFounds), [])
     return { type: 'vote', nonce, isGranted: true, placement: this.#options.placement }
   }
 
@@ -203,7 +221,8 @@ export class MemberAdmission {
     const claim = this.#claim
     if (claim === undefined || !this.#options.seeds.includes(address)) return
     claim.votes.set(address, { isGranted, member: placement && { nodeId, address, ...placement } })
-    if (claim.votes.size === this.#options.seeds.length) this.#count(claim, nowMs)
+    // A refusal is not final, because the voter's founder may still abort its attempt.
+    if (this.#options.seeds.every((seed) => claim.votes.get(seed)?.isGranted)) this.#count(claim, nowMs)
   }
 
   #count({ untilMs, votes, done }: Claim, nowMs: number): void {
@@ -218,7 +237,7 @@ export class MemberAdmission {
       const others = [...votes.values()].flatMap(({ member }) => member ?? [])
       return done(undefined, others)
     }
-    if (granted < votes.size) return done(refused(otherFounds), [])
+    if (granted < votes.size) return done(refused(`${otherFounds}. ${onlyListed}`), [])
     const silent = seeds.filter((seed) => !votes.has(seed)).join(', ')
     done(refused(`most of the nodes in --join must be running, and ${silent} did not respond`), [])
   }
@@ -241,6 +260,11 @@ type Sender = { readonly nodeId: string; readonly address: string }
 const otherFounds =
   'another node is founding one, or has done so. If "sunwise status" shows none, check that this node and all in ' +
   '--join reach that node, and try again. If it is lost for good, restart the waiting nodes with empty directories'
+const onlyListed = 'Only a node that the others list in --join can found a cluster'
+
+function refusedVote(nonce: Uint8Array): VoteMessage {
+  return { type: 'vote', nonce, isGranted: false, placement: undefined }
+}
 
 function refused(why: string): SunwiseError {
   return new SunwiseError('CONFLICT', `Cannot found a cluster: ${why}`)

@@ -489,8 +489,9 @@ export class MemberLifecycle {
 
   #newAdmission(): MemberAdmission {
     const { record, wanted, random, network } = this.#options
-    const { nodeId: _nodeId, address: _address, ...placement } = this.#registration.namedSelf
+    const { nodeId, address: _address, ...placement } = this.#registration.namedSelf
     return new MemberAdmission({
+      nodeId,
       clusterId: record.cluster().clusterId,
       // With a manual join, the node waits until an operator adds it.
       placement: wanted.isManualJoin === true ? undefined : placement,

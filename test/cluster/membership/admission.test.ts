@@ -48,7 +48,7 @@ class Waiting {
       const clusterId = clusterOf(name)
       this.nodes.set(
         address,
-        new MemberAdmission({ clusterId, placement: placementOf(name), seeds, random, send, admitted }),
+        new MemberAdmission({ nodeId: name, clusterId, placement: placementOf(name), seeds, random, send, admitted }),
       )
     }
   }
@@ -94,6 +94,7 @@ test('Admission: late responses neither release a newer vote nor count for a new
   const nodeOf = (name: string, seed: string) => {
     const sent: Uint8Array[] = []
     const admission = new MemberAdmission({
+      nodeId: name,
       clusterId: clusterOf(name),
       placement: undefined,
       seeds: [seed],
@@ -109,7 +110,8 @@ test('Admission: late responses neither release a newer vote nor count for a new
   founder.admission.claim(0, (error) => outcomes.push(error?.code ?? 'founded'))
   const lateVote = voter.receive(founder.sent.at(-1))
   voter.admission.tick(3000)
-  assert.equal(founder.receive(voter.sent.at(-1)), undefined, 'It still counts votes')
+  voter.receive(founder.receive(voter.sent.at(-1)))
+  assert.equal(voter.admission.votedFor?.nodeId, 'a', 'It still counts votes')
   founder.admission.tick(3000)
   const release = founder.receive(voter.sent.at(-1))
   voter.receive(release)
@@ -184,6 +186,21 @@ test('Admission: only one of two concurrent founders succeeds', () => {
   }
 })
 
+test('Admission: a node votes for a listed founder that announces another address than the listed one', () => {
+  const waiting = new Waiting('a', 'b')
+  const claim = admissionCodec.encode({ type: 'claim', nonce, clusterId: clusterOf('a') })
+  const votedFor = (): string | undefined => {
+    waiting.nodes.get('b:1')!.receive({ nodeId: 'a', address: '10.0.0.1:1' }, claim, 0)
+    return waiting.nodes.get('b:1')!.votedFor?.nodeId
+  }
+  assert.equal(votedFor(), undefined)
+  waiting.down.add('b:1')
+  waiting.nodes.get('a:1')!.claim(0, () => {})
+  // Now b learns which node responds at the listed address, although that node is counting votes.
+  waiting.tick(0)
+  assert.equal(votedFor(), 'a')
+})
+
 test('Admission: a founder that was paused for too long while it counted votes fails', () => {
   for (const [countedMs, isFounded] of [
     [4_000, true],
@@ -204,6 +221,7 @@ test('Admission: a node whose listed peer is in a cluster joins that one instead
   const said: (string | undefined)[] = []
   const admitted: ClusterIdentity[] = []
   const admission: MemberAdmission = new MemberAdmission({
+    nodeId: 'self',
     clusterId: clusterOf('self'),
     placement: undefined,
     seeds: ['a:1', 'b:1'],
@@ -231,6 +249,7 @@ test('MemberAdmission queries all seeds repeatedly, and accepts the first welcom
   const requested: string[] = []
   const admitted: ClusterIdentity[] = []
   const admission = new MemberAdmission({
+    nodeId: 'self',
     clusterId: clusterOf('self'),
     placement: undefined,
     seeds: ['a:1', 'b:2'],

@@ -67,6 +67,44 @@ test('A node that crashes after its vote does not vote for a second founder (slo
   cluster.settle(cluster.nodes)
 })
 
+for (const [count, listed] of [
+  [2, 2],
+  [3, 3],
+  [5, 5],
+  [4, 2],
+  [5, 3],
+] as const) {
+  test(`Init on ${count} hosts at once, ${listed} of them in --join, founds exactly one cluster (slow)`, () => {
+    const seeds = Array.from({ length: listed }, (_, index) => `n${index}`)
+    for (const [round, gapMs] of [0, 0, 1, 5, 20].entries()) {
+      using cluster = new LifecycleCluster(`at once ${round}`)
+      const nodes = Array.from({ length: count }, () => cluster.add({ join: seeds }))
+      // The last node begins, so that the nodes with lower ids find votes that are given already.
+      const replies = nodes.toReversed().map((node) => {
+        cluster.pass(gapMs)
+        return node.init()
+      })
+      const errors = replies.flatMap((reply) => cluster.wait(reply).error ?? [])
+      assert.equal(errors.length, count - 1)
+      for (const { message } of errors) assert.match(message, /another node is founding one|is in cluster \w+ already/)
+      assert.equal(replies.find(({ result }) => result)!.result!.members.length, listed, 'All listed nodes found it')
+      cluster.until('all have joined', () => nodes.every((node) => node.isIn(node.topology)))
+    }
+  })
+}
+
+test('Two nodes that are not in --join cannot each found a cluster with half of the listed nodes (slow)', () => {
+  using cluster = new LifecycleCluster('unlisted')
+  const [first, second] = cluster.addFounders(2) as Three
+  const [third, fourth] = [cluster.add({ join }), cluster.add({ join })]
+  for (const node of [first, third]) cluster.isolate(node, [second, fourth])
+  for (const reply of [third.init(), fourth.init()])
+    assert.match(cluster.wait(reply).error?.message ?? 'founded', /Only a node that the others list in --join/)
+  cluster.network.mend()
+  assert.ifError(cluster.wait(first.init()).error)
+  cluster.settle(cluster.nodes)
+})
+
 test('No second cluster is founded, however long the first founder is cut off (slow)', () => {
   using cluster = new LifecycleCluster('cut off')
   const [first, second, voter] = cluster.addFounders(3) as Three

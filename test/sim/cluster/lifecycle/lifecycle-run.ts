@@ -35,6 +35,7 @@ const stories = {
     const [first, second] = nodes as [LifecycleNode, LifecycleNode]
     if (run.random.chance(2, 3)) run.cutFor(first, [second], run.random.pick([5000, 20_000]))
     first.init()
+    if (run.random.chance(1, 2)) for (const node of nodes.slice(1)) node.init()
     run.pass(run.random.pick([0, 100, 2000]))
     // The second operator knows nothing of the first.
     const isInCluster = (): boolean => {
