@@ -206,12 +206,12 @@ export const EventTable = {
   ),
   'member.down': error(
     'a member has not responded for seconds',
-    (f: Member & { address: string; unreachableSite?: string }) =>
+    (f: Member & { address: string; unreachableSite?: string; isLeaving?: boolean }) =>
       f.unreachableSite === undefined
         ? `${f.member} is down: it does not respond at ${f.address}. Start it, or check the network. ` +
-          `If it is lost for good: sunwise cluster remove ${f.member}`
+          `If it is lost for good: sunwise cluster remove ${f.member}${f.isLeaving ? ' --force' : ''}`
         : `${f.member} is down: no node of its site "${f.unreachableSite}" responds. Check the network and the nodes. ` +
-          `Only if the site is lost for good: sunwise cluster remove --site ${f.unreachableSite}`,
+          `Only if the site is lost for good: sunwise cluster remove --site ${f.unreachableSite} --force`,
   ),
   'member.stopped': warn(
     'a member announced its stop',
@@ -253,7 +253,8 @@ export const EventTable = {
     (f: Member & { epoch: number }) =>
       `${f.member} and this node have different topologies for epoch ${f.epoch}: members were removed by force on ` +
       'both sides of a network split, or a copy of a data directory is running. Compare "sunwise cluster members" ' +
-      'on both nodes, then run "sunwise cluster adjust" on the correct one. All nodes follow the next change',
+      'on both nodes, then run "sunwise cluster adjust NODE --weight NUMBER" on the correct one, with a slightly ' +
+      'different weight. All nodes follow the next change',
   ),
 
   'moves.started': moves.started,

@@ -495,7 +495,7 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
     ofChanges('clusterRemoveCommand'),
   )
     .option('--site <name>', 'remove all nodes of this site, after they have handed over their data')
-    .option('--force', 'remove one node or a lost site at once, even if it had the only copy of some writes')
+    .option('--force', 'remove lost nodes or a lost site at once, even if they had the only copy of some writes')
   addChange('home [site]', 'show or move the home site of strong buckets', ofChanges('clusterHomeCommand')).option(
     '--span',
     'let their quorums span all sites, so that they survive the loss of one. Needs three sites',

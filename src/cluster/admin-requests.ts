@@ -8,8 +8,8 @@ import type { Requester } from '../model/requests.ts'
  *   join      waiting nodes, or else the node that gets the request
  *   leave     the nodes hand over their data; a join that is in progress is cancelled
  *   stay      cancels a leave
- *   remove    the nodes are down for good, or only wait to be added. `force` removes one member,
- *             even if it may have the only copy
+ *   remove    the nodes are down for good, or only wait to be added. `force` removes members at
+ *             once, even if they may have the only copy
  *   replace   `by`, which waits to be admitted, takes the place of the node
  *   adjust    changes the node's share of the data, or its zone
  *

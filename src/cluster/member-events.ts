@@ -85,7 +85,12 @@ export class MemberEvents {
     if (state === 'dead' && isReplaced(this.#members!, entry))
       logger.emit('member.changed', { member, change: 'is down, and its replacement has begun' })
     else if (state === 'dead')
-      logger.emit('member.down', { member, address, ...(!this.#reachesSite(site) && { unreachableSite: site }) })
+      logger.emit('member.down', {
+        member,
+        address,
+        ...(entry.state === 'leaving' && { isLeaving: true }),
+        ...(!this.#reachesSite(site) && { unreachableSite: site }),
+      })
     if (state === 'left') logger.emit('member.stopped', { member })
   }
 

@@ -211,7 +211,8 @@ export class ClusterAdmin {
       const nodeIds = nodeIdsIn(topology)
       if (isRefusal(nodeIds)) return done(errorOfRefusal(nodeIds), undefined)
       const bypassesVoters = lacksMajority(member, nodeIds)
-      const operand = site === undefined ? memberOperand(topology.members, nodeIds[0]!) : `--site ${site}`
+      const nodes = nodeIds.map((nodeId) => memberOperand(topology.members, nodeId))
+      const operand = site === undefined ? nodes.join(' ') : `--site ${site}`
       if (bypassesVoters && hasCredentials(requester)) return done(bypassRefused(operand), undefined)
       if (mode === 'preview') {
         if (site === undefined) return done(undefined, forcePlanDocument(topology, nodeIds, isAlive))
@@ -279,7 +280,7 @@ function lacksMajority(member: ClusterMember, removed: readonly string[]): boole
  * with this node's users, so a revoked token could undo its own revocation.
  */
 function bypassRefused(operand: string): SunwiseError {
-  const name = operand.replace('--site', 'the site')
+  const name = operand.startsWith('--site ') ? operand.replace('--site', 'the site') : operand.replaceAll(' ', ', ')
   const why = 'this node reaches no majority of the voters, so it cannot tell whether your credentials were revoked'
   const advice = `Run this on the host of a surviving node: sunwise cluster remove ${operand} --force --data-dir DIR`
   return new SunwiseError('FORBIDDEN', `Cannot remove ${name} by force over the network: ${why}. ${advice}`)

@@ -286,9 +286,9 @@ export class MemberObserver implements MemberView, MemberLoad {
 }
 
 /**
- * Returns a finding for each member that is down. Its detail says whether another node replaces it.
- * A site whose members are all down gets one finding instead. `toReplace` are the members whose
- * replacement is refused.
+ * Returns a finding for each member that is down. Its detail says whether it is leaving, or another
+ * node replaces it. A site whose members are all down gets one finding instead. `toReplace` are the
+ * members whose replacement is refused.
  */
 export function downFindings(
   { members }: Topology,
@@ -296,13 +296,18 @@ export function downFindings(
   toReplace: readonly string[] = [],
 ): Finding[] {
   const sites = Map.groupBy(members, ({ site }) => site)
+  const leavingOf = ({ state }: TopologyMember): string => (state === 'leaving' ? state : '')
   return [...sites].flatMap(([site, inSite]): Finding[] => {
     const down = inSite.filter(({ nodeId }) => !isUp(nodeId))
     if (sites.size > 1 && down.length === inSite.length) return [{ kind: 'siteDown', site }]
     return down.map((node) => ({
       kind: 'down',
       node: nodeLabel(members, node),
-      detail: isReplaced(members, node) ? 'replaced' : toReplace.includes(node.nodeId) ? 'replacementRefused' : '',
+      detail: isReplaced(members, node)
+        ? 'replaced'
+        : toReplace.includes(node.nodeId)
+          ? 'replacementRefused'
+          : leavingOf(node),
     }))
   })
 }

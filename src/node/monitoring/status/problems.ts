@@ -71,16 +71,16 @@ const wordings = {
   siteDown: {
     severity: 'warning',
     message: ({ who, are }) => `the site${are === 'is' ? '' : 's'} ${who} ${are} unreachable`,
-    // As for `noQuorum`, the command mentions `--force` when it is refused.
+    // An unreachable site can be removed only by force. The command first says what is lost.
     advice: (site) =>
-      `Check the network and the nodes. A site catches up by itself when it returns. Only if it is lost for good: sunwise cluster remove --site ${site}`,
+      `Check the network and the nodes. A site catches up by itself when it returns. Only if it is lost for good: sunwise cluster remove --site ${site} --force`,
   },
   down: {
     severity: 'warning',
     message: ({ who, are }) => `${who} ${are} down`,
     advice: (node, detail) =>
       replacementAdvice.get(detail) ??
-      `Check the process and the network. Only if a node is lost for good: sunwise cluster remove ${node}`,
+      `Check the process and the network. Only if a node is lost for good: sunwise cluster remove ${node}${detail === 'leaving' ? ' --force' : ''}`,
   },
   siteLags: {
     severity: 'warning',

@@ -145,13 +145,7 @@ function changeRoute(route: {
   }
 }
 
-/** @throws SunwiseError `UNPROCESSABLE` if several nodes are removed by force */
 function memberChange(intent: MemberIntent, mode: ChangeMode = 'now'): ClusterChange {
-  if (intent.type === 'remove' && intent.force && intent.nodeIds.length > 1)
-    throw new SunwiseError(
-      'UNPROCESSABLE',
-      'Cannot remove several nodes by force: remove one at a time, or their whole site',
-    )
   return { type: 'member', intent, mode }
 }
 
@@ -207,7 +201,7 @@ export const clusterRoutes: readonly Route[] = [
   changeRoute({
     operationId: 'removeFromCluster',
     name: 'remove',
-    summary: 'Removes lost or waiting nodes. With `force` one node, even if it had the only copy of some keys',
+    summary: 'Removes lost or waiting nodes. With `force` at once, even if they had the only copy of some keys',
     required: ['nodeIds'],
     optional: ['force', 'mode'],
     changeOf: ({ nodeIds, force = false, mode }) => memberChange({ type: 'remove', nodeIds, force }, mode),

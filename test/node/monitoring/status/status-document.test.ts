@@ -240,7 +240,7 @@ test('An unreachable site is one problem, which also explains its nodes and its 
     problems.map(({ site, message }) => [site, message]),
     [['west', 'the site west is unreachable']],
   )
-  assert.match(problems[0]!.advice, /sunwise cluster remove --site west$/)
+  assert.match(problems[0]!.advice, /sunwise cluster remove --site west --force$/)
   assert.deepEqual(
     sites.map(({ nodesUp, lagMs }) => [nodesUp, lagMs]),
     [

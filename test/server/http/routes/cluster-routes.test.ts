@@ -65,7 +65,6 @@ test('Cluster changes are validated before the node is queried', async () => {
     ['leave', { nodeIds: [nodeId], force: true }, /no field 'force'/],
     ['leave', { nodeIds: [nodeId], mod: 'now' }, /did you mean 'mode'/],
     ['remove', { nodeIds: [nodeId], force: 1 }, /true or false/],
-    ['remove', { nodeIds: [nodeId, by], force: true }, /one at a time/],
     ['remove', [nodeId], /JSON object/],
     ['replace', { nodeId }, /needs by/],
     ['adjust', { nodeId, weight: 0 }, /from 0.01 to 100/],
@@ -84,7 +83,7 @@ test('Cluster changes are validated before the node is queried', async () => {
     ['join', {}, { type: 'join', nodeIds: undefined }, 'now'],
     ['leave', { nodeIds: [nodeId] }, { type: 'leave', nodeIds: [nodeId] }, 'now'],
     ['stay', { nodeId, mode: 'preview' }, { type: 'stay', nodeId }, 'preview'],
-    ['remove', { nodeIds: [nodeId], force: true }, { type: 'remove', nodeIds: [nodeId], force: true }, 'now'],
+    ['remove', { nodeIds: [nodeId, by], force: true }, { type: 'remove', nodeIds: [nodeId, by], force: true }, 'now'],
     ['replace', { nodeId, by, mode: 'preview' }, { type: 'replace', nodeId, by }, 'preview'],
     ['adjust', { nodeId, weight: 2 }, { type: 'adjust', nodeId, weight: 2, zone: undefined }, 'now'],
   ] as const

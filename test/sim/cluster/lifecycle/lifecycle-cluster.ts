@@ -143,12 +143,11 @@ export class LifecycleNode implements SimHost {
 
   /** Runs `sunwise cluster init`. */
   init(): Reply<Topology> {
-    return this.#request((done) => this.sim.lifecycle.found(done))
+    return this.request((done) => this.sim.lifecycle.found(done))
   }
 
-  /** Requests a change of members. The node must have a topology. */
-  change(intent: MemberIntent): Reply<unknown> {
-    const admin = new ClusterAdmin({
+  get admin(): ClusterAdmin {
+    return new ClusterAdmin({
       nodeId: this.nodeId,
       logger: { emit: () => {} },
       check: () => undefined,
@@ -156,20 +155,24 @@ export class LifecycleNode implements SimHost {
       lastContactWith: () => ({ sinceMs: undefined, lagMs: undefined }),
       self: () => this.sim.lifecycle.self,
     })
-    return this.#request((done) =>
-      admin.change(this.sim.node, { type: 'member', intent, mode: 'now' }, undefined, done),
+  }
+
+  /** Requests a change of members. The node must have a topology. */
+  change(intent: MemberIntent): Reply<unknown> {
+    return this.request((done) =>
+      this.admin.change(this.sim.node, { type: 'member', intent, mode: 'now' }, undefined, done),
     )
   }
 
   /** Writes a key to a quorum. The key is its own value. */
   put(key: string, bucket = this.#bucket): Reply<unknown> {
     const write = { op: 'put', key: toBytes(key), value: toBytes(key), options: { w: 'quorum' } } as const
-    return this.#request((done) => this.#router().mutate(bucket, write, done))
+    return this.request((done) => this.#router().mutate(bucket, write, done))
   }
 
   /** Reads whether a key has its value. */
   has(key: string, r: 'one' | 'quorum' | 'all' = 'quorum'): Reply<boolean> {
-    return this.#request((done) =>
+    return this.request((done) =>
       this.#router().get(this.#bucket, toBytes(key), { r }, (error, found) =>
         done(
           error,
@@ -197,7 +200,7 @@ export class LifecycleNode implements SimHost {
     })
   }
 
-  #request<Result>(send: (done: Callback<Result>) => void): Reply<Result> {
+  request<Result>(send: (done: Callback<Result>) => void): Reply<Result> {
     const reply: Reply<Result> = {}
     this.sim.actOnLifecycle(() => send((error, result) => Object.assign(reply, { isDone: true, error, result })))
     return reply

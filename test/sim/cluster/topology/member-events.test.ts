@@ -73,7 +73,7 @@ test('The log advises the removal of a site, not of one node, if no node of that
   third.start()
   untilLogged(sim, first, third, 'member.up')
   const siteIsCut = adviceAfter(() => sim.sites.cutOff('west'))
-  assert.match(siteIsCut, /no node of its site "west" responds.* sunwise cluster remove --site west$/)
+  assert.match(siteIsCut, /no node of its site "west" responds.* sunwise cluster remove --site west --force$/)
 })
 
 test('Nodes log the writes that they keep for a member, and its resync on a copied directory (nightly)', (t) => {
