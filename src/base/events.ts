@@ -96,6 +96,11 @@ function duration(ms: number): string {
   return ms < 7_200_000 ? `${Math.round(ms / 60_000)} min` : `${Math.round(ms / 3_600_000)} h`
 }
 
+/** Returns the words for a peer. `name` is undefined if the topology has no node at that address. */
+export function peerLabel(name: string | undefined, address: string): string {
+  return `${name ?? 'the node'} at ${address}`
+}
+
 const free = ({ freeBytes, directory }: { freeBytes: number; directory: string }): string =>
   `${Math.floor(freeBytes / 2 ** 20)} MiB are free in "${directory}"`
 
@@ -395,7 +400,8 @@ export const EventTable = {
 
   'peer.failed': warn(
     'a connection to another node failed',
-    (f: Reason & { address: string }) => `Peer ${f.address}: ${f.reason}`,
+    (f: Reason & { address: string; member?: string | undefined }) =>
+      `No connection with ${peerLabel(f.member, f.address)}: ${f.reason}`,
     summed,
   ),
   'peer.unprotected': warn(
@@ -472,6 +478,11 @@ export function messageOf<Name extends EventName>(name: Name, fields: FieldsOf<N
  */
 export function isForAdmins(name: string): boolean {
   return !Object.hasOwn(EventTable, name) || EventTable[name as EventName].isForAdmins === true
+}
+
+/** Whether the repeats of an event are summed up. False for unknown events. */
+export function isSummed(name: string): boolean {
+  return Object.hasOwn(EventTable, name) && EventTable[name as EventName].isSummed === true
 }
 
 /** Returns the text to log for a thrown value: the stack trace, if the value has one. */

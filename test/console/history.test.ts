@@ -95,3 +95,28 @@ test('Console: slow requests and other news do not push the death of a node off 
     [40, 20, 19, 0],
   )
 })
+
+test('Console: the failed connections of a network partition are folded, and do not hide its cause', () => {
+  const failed = (atMs: number, node: string, message: string) => ({
+    atMs,
+    node,
+    level: 'warn',
+    event: 'peer.failed',
+    message,
+  })
+  const merged = mergeEvents([
+    { atMs: 0, node: 'a', level: 'error', event: 'member.down', message: 'c is down' },
+    failed(1, 'a', 'c is silent'),
+    failed(2, 'b', 'd is silent'),
+    failed(9000, 'b', 'c is silent'),
+    failed(60_000, 'a', 'c is silent (7 more in the last 60 s)'),
+  ])
+  assert.deepEqual(
+    merged.map(({ atMs, nodes, message, count }) => `${atMs} ${nodes} ${count}: ${message}`),
+    ['60000 a,b 9: c is silent', '2 b 1: d is silent', '0 a 1: c is down'],
+  )
+  assert.deepEqual(
+    chooseEvents(merged, 2).map(({ atMs }) => atMs),
+    [60_000, 0],
+  )
+})

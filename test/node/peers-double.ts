@@ -46,6 +46,7 @@ export class PeersDouble {
         versionWith: () => undefined,
         hasDuplicateAt: async () => false,
         traffic: () => ({ connected: 0, queueBytes: 0, counters: new PeerCounters() }),
+        refusals: () => [],
         setCluster: () => {},
         setVersions: () => {},
         close: async () => {

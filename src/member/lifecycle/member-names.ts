@@ -3,13 +3,20 @@
  * id, and so do the messages between nodes.
  */
 import { SunwiseError } from '../../base/errors.ts'
-import { memberOperand, type Topology } from '../../cluster/topology/topology.ts'
+import { memberOperand, nodeLabel, type Topology } from '../../cluster/topology/topology.ts'
 
 type Nodes = Pick<Topology, 'members' | 'waiting'>
 
 /** Replaces the id of each member or waiting node that has a name of its own. The text may suggest a command. */
 export function withNames(text: string, { members, waiting }: Nodes): string {
   return text.replace(/\b[0-9a-f]{16}\b/g, (id) => memberOperand([...members, ...waiting], id))
+}
+
+/** Returns the name of the node at an address. Of a lost member and its replacement, that is the later one. */
+export function nameAt(address: string, { members, waiting }: Nodes): string | undefined {
+  const nodes = [...members, ...waiting]
+  const node = nodes.findLast((each) => each.address === address)
+  return node && nodeLabel(nodes, node)
 }
 
 /** Returns a part of a document, such as a risk, with names in its explanation. */

@@ -24,6 +24,7 @@ export type MemberObserverOptions = {
   readonly nodeId: string
   readonly clock: Clock
   readonly address: () => string | undefined
+  readonly refusals: () => readonly string[]
   /** Returns undefined until the node may show its cluster to clients. */
   readonly member: () => ClusterMember | undefined
   readonly lifecycle: Pick<MemberLifecycle, 'state' | 'status' | 'waitsFor' | 'refusal' | 'isForked' | 'member'>
@@ -124,6 +125,7 @@ export class MemberObserver implements MemberView, MemberLoad {
       return [
         { kind: 'waiting', node: name, detail: `it is ${this.#options.lifecycle.waitsFor}` },
         ...this.#unreadable(),
+        ...this.#refusals(),
       ]
     const { clockSync } = member.peers
     const own: readonly (Finding | false)[] = [
@@ -133,7 +135,7 @@ export class MemberObserver implements MemberView, MemberLoad {
     ]
     // A node that has just started has not heard from the others yet.
     const ofCluster = memberStatus === 'member' ? this.#clusterFindings(member, (nodeId) => member.isAlive(nodeId)) : []
-    return [...own.filter((finding) => finding !== false), ...this.#unreadable(), ...ofCluster]
+    return [...own.filter((finding) => finding !== false), ...this.#unreadable(), ...this.#refusals(), ...ofCluster]
   }
 
   /** Also works while the node waits for its cluster, because unreadable messages may be the reason. */
@@ -146,6 +148,14 @@ export class MemberObserver implements MemberView, MemberLoad {
     return senders.length === 0
       ? []
       : [{ kind: 'unreadable', node: this.name, detail: listOf(senders.sort(compareNames)) }]
+  }
+
+  /** A refused node cannot report, so each node that has met it reports it. */
+  #refusals(): Finding[] {
+    const refusals = this.#options.refusals()
+    return refusals.length === 0
+      ? []
+      : [{ kind: 'handshakeRefused', node: this.name, detail: refusals.join('; and with ') }]
   }
 
   tick(): void {

@@ -10,6 +10,8 @@ import type { PeerTraffic } from '../transport/peer-counters.ts'
 export type Peers = LifecycleNetwork & {
   /** Returns counters of the traffic with other nodes. */
   traffic(): PeerTraffic
+  /** Returns a text for each peer with which a handshake was refused recently. */
+  refusals(): readonly string[]
   /** Returns the bytes that wait on the bulk connection to an address. */
   queueBytesOf(address: string): number
   /**
@@ -40,5 +42,7 @@ export type OpenPeers = (options: {
   readonly foundOtherCluster: (address: string) => void
   /** Called likewise if the cluster there can use only these versions, and this node none of them. */
   readonly foundOtherVersion: (address: string, versions: VersionRange) => void
+  /** Returns the name of the node that the topology has at an address. */
+  readonly nameAt?: (address: string) => string | undefined
   readonly logger: Logger
 }) => Promise<Peers>

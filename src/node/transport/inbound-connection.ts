@@ -164,7 +164,7 @@ export class InboundConnection {
     const hello = helloCodec.decode(payload)
     if (hello === undefined) {
       if (!hasOtherFormat(payload)) return 'content'
-      this.#refuse('version', 'its handshake has another format')
+      this.#refuse(undefined, 'version', 'its handshake has another format')
       return undefined
     }
     const { nodeId, address, clusterId, isProven, versions, counters } = this.#context
@@ -176,12 +176,12 @@ export class InboundConnection {
     // The version of another cluster says nothing about whether the peer can take part in its own.
     if (version === undefined) {
       const reason = mismatch ?? (self.clusterId === undefined ? 'version' : 'clusterVersion')
-      this.#refuse(reason, mismatch === undefined ? versionMismatch(versions(), hello.versions) : undefined)
+      this.#refuse(hello, reason, mismatch === undefined ? versionMismatch(versions(), hello.versions) : undefined)
       return undefined
     }
     const reason = mismatch ?? (isProven(this.#socket, hello.nodeId) ? this.#admit(this, hello) : 'certificate')
     if (reason !== undefined) {
-      this.#refuse(reason, undefined, isSelf)
+      this.#refuse(hello, reason, undefined, isSelf)
       return undefined
     }
     this.peer = hello
@@ -192,10 +192,10 @@ export class InboundConnection {
   }
 
   /** Sends the reason to the peer and closes the connection. `isSelf`: this node dialed itself. */
-  #refuse(reason: HandshakeRefusal, more?: string, isSelf = false): void {
+  #refuse(hello: Hello | undefined, reason: HandshakeRefusal, more?: string, isSelf = false): void {
     const { counters, warn, versions } = this.#context
     counters.count('in', reason)
-    if (!isSelf) warn(`${this.#socket.remoteAddress}`, reason, more)
+    if (!isSelf) warn(hello?.address ?? `${this.#socket.remoteAddress}`, reason, more)
     this.#end()
     const frame = encodeFrame(0, FrameType.refused, encodeRefused({ reason, versions: versions() }))
     this.#socket.end(frame)

@@ -32,7 +32,7 @@ import { readPeerCertificates } from './peer-certificates.ts'
 import type { PeerContext } from './peer-context.ts'
 import { PeerCounters, type PeerTraffic } from './peer-counters.ts'
 import { PeerSockets } from './peer-sockets.ts'
-import { peerProblemText } from './peer-warnings.ts'
+import { PeerWarnings, type PeerWarningsOptions } from './peer-warnings.ts'
 
 /** Bytes that can wait for all peers together. */
 const queueBytesAllMax = 256 * 1024 * 1024
@@ -52,28 +52,29 @@ export const peerProbeConnectionsInMax = 256
 
 export type PeerTransportOptions = Partial<
   Pick<PeerContext, 'returned' | 'lost' | 'foundOtherCluster' | 'foundOtherVersion'>
-> & {
-  /** Sixteen lower-case hexadecimal digits. */
-  readonly nodeId: string
-  /** Same format as `nodeId`. Undefined until the node has joined a cluster. */
-  readonly clusterId?: string | undefined
-  readonly host: string
-  /** 0 takes any free port. */
-  readonly port: number
-  /** `host:port` where other nodes reach this one, if it differs from the listening address. */
-  readonly advertised?: string | undefined
-  readonly certificates?: CertificateFiles | undefined
-  /** Allows addresses other than loopback without certificates. */
-  readonly insecure: boolean
-  /** The cluster versions that this node can use. Default: all that this build supports. */
-  readonly versions?: VersionRange
-  readonly clock: Clock
-  readonly random: Random
-  /** Called with each message (peer-context.ts). The bytes are valid only during the call. */
-  readonly receive: (from: Peer, message: Uint8Array, respond: Respond | undefined) => void
-  /** Receives the reason why this node does not talk to a peer. The same text is repeated at most once a minute. */
-  readonly logger: Logger
-}
+> &
+  Pick<PeerWarningsOptions, 'nameAt'> & {
+    /** Sixteen lower-case hexadecimal digits. */
+    readonly nodeId: string
+    /** Same format as `nodeId`. Undefined until the node has joined a cluster. */
+    readonly clusterId?: string | undefined
+    readonly host: string
+    /** 0 takes any free port. */
+    readonly port: number
+    /** `host:port` where other nodes reach this one, if it differs from the listening address. */
+    readonly advertised?: string | undefined
+    readonly certificates?: CertificateFiles | undefined
+    /** Allows addresses other than loopback without certificates. */
+    readonly insecure: boolean
+    /** The cluster versions that this node can use. Default: all that this build supports. */
+    readonly versions?: VersionRange
+    readonly clock: Clock
+    readonly random: Random
+    /** Called with each message (peer-context.ts). The bytes are valid only during the call. */
+    readonly receive: (from: Peer, message: Uint8Array, respond: Respond | undefined) => void
+    /** Receives the reason why this node does not talk to a peer. The same text is repeated at most once a minute. */
+    readonly logger: Logger
+  }
 
 const linksMax = { bulk: PeerLimits.addressesMax, probe: peerProbeConnectionsOutMax } as const
 const inboundMax = { bulk: connectionsMax, probe: peerProbeConnectionsInMax } as const
@@ -90,6 +91,7 @@ export class PeerTransport implements Network {
   /** Incoming connections that are ending, whose peers have already opened new ones. */
   readonly #leaving = new Set<InboundConnection>()
   readonly #sockets: PeerSockets
+  readonly #warnings: PeerWarnings
   readonly #certificates: ReloadingCertificate | undefined
   #stopTicks: (() => void) | undefined
   #clusterId: string | undefined
@@ -112,8 +114,8 @@ export class PeerTransport implements Network {
         for (const [address, link] of this.#links.probe) if (parsePeerAddress(address)?.host === name) link.renew()
       },
     })
-    const warn: PeerContext['warn'] = (address, problem, more) =>
-      logger.emit('peer.failed', { address, reason: peerProblemText(problem, more) })
+    this.#warnings = new PeerWarnings(options)
+    const warn: PeerContext['warn'] = (address, problem, more) => this.#warnings.warn(address, problem, more)
     this.#sockets = new PeerSockets({
       certificates,
       accepted: (socket) => this.#accept(socket),
@@ -209,6 +211,11 @@ export class PeerTransport implements Network {
   /** Returns the state of all addresses that this node sends bulk messages to. */
   peers(): readonly OutboundConnection[] {
     return [...this.#links.bulk.values()]
+  }
+
+  /** Returns a text for each peer with which a handshake was refused recently. */
+  refusals(): readonly string[] {
+    return this.#warnings.refusals()
   }
 
   /** Returns counters of the traffic with other nodes. */
@@ -336,6 +343,7 @@ export class PeerTransport implements Network {
     }
     this.#unidentified.delete(connection)
     inbound.set(hello.nodeId, connection)
+    this.#warnings.admitted(hello.address)
     if (before?.isLeft === true && this.#leaving.size < connectionsMax) {
       this.#leaving.add(before)
       connection.follow(before)

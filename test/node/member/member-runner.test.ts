@@ -29,6 +29,7 @@ import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
 import { PeersDouble } from '../peers-double.ts'
 import { Authority, writeCertificates } from '../transport/certificates.ts'
+import { openPeer } from '../transport/peer-fixture.ts'
 
 const MiB = 1024 * 1024
 const root = temporaryDirectory()
@@ -402,6 +403,27 @@ test('A member told to join another cluster stops and says why (slow)', async ()
   const other = await begin({ started, peers }, 'foreign', [])
   await begin({ started, peers, log }, 'settled', [other.peerAddress!])
   await until('it ends', async () => log.some((line) => line.startsWith('fatal: Cannot join')))
+})
+
+test('The status and the log name the member at whose address a node is refused (slow)', async () => {
+  await using started = new Started()
+  const peers = { at: (): OpenPeers => tcpPeers({ listen: { host: '127.0.0.1', port: 0 } }) }
+  const log: string[] = []
+  const server = await begin({ started, peers, log }, 'refusing', [])
+  await server.joined
+  const refuse = async (advertised: string, expected: string): Promise<void> => {
+    await using stranger = (await openPeer({ advertised })).transport
+    await until('the status shows it', async () => {
+      stranger.send(server.peerAddress!, Uint8Array.of(0), 'bulk')
+      return (await request(server, 'GET', '/v1/status')).body.includes(expected)
+    })
+    assert.ok(
+      log.some((line) => line.includes(`No connection with ${expected}`)),
+      log.join('\n'),
+    )
+  }
+  await refuse('stranger:1', 'the node at stranger:1: it belongs to another cluster')
+  await refuse(server.peerAddress!, `${server.nodeId} at ${server.peerAddress}: it belongs to another cluster`)
 })
 
 test('Members that all restart under new addresses find each other over TCP (nightly)', async () => {

@@ -39,17 +39,24 @@ test('EventLog writes a repeated event once, and then one sum per period', (t) =
   }
   fail('a:1', 1000)
   fail('b:1', 1)
-  assert.deepEqual(take(), ['Peer a:1: it is stopping', 'Peer b:1: it is stopping'])
+  assert.deepEqual(take(), [
+    'No connection with the node at a:1: it is stopping',
+    'No connection with the node at b:1: it is stopping',
+  ])
   t.mock.timers.tick(ThreadLimits.eventPeriodMs)
-  assert.deepEqual(take(), ['Peer a:1: it is stopping (999 more in the last 60 s)'])
+  assert.deepEqual(take(), ['No connection with the node at a:1: it is stopping (999 more in the last 60 s)'])
   fail('a:1', 7)
   t.mock.timers.tick(ThreadLimits.eventPeriodMs)
-  assert.deepEqual(take(), ['Peer a:1: it is stopping (7 more in the last 60 s)'])
+  assert.deepEqual(take(), ['No connection with the node at a:1: it is stopping (7 more in the last 60 s)'])
   t.mock.timers.tick(ThreadLimits.eventPeriodMs)
   fail('a:1', 3)
-  assert.deepEqual(take(), ['Peer a:1: it is stopping'], 'After a quiet period, it is news again')
+  assert.deepEqual(
+    take(),
+    ['No connection with the node at a:1: it is stopping'],
+    'After a quiet period, it is news again',
+  )
   log.flush()
-  assert.deepEqual(take(), ['Peer a:1: it is stopping (2 more in the last 1 s)'])
+  assert.deepEqual(take(), ['No connection with the node at a:1: it is stopping (2 more in the last 1 s)'])
 })
 
 test('EventLog limits the lines of an event whose messages all differ', (t) => {
@@ -58,7 +65,9 @@ test('EventLog limits the lines of an event whose messages all differ', (t) => {
   assert.equal(take().length, eventMessagesMax)
   t.mock.timers.tick(ThreadLimits.eventPeriodMs)
   assert.equal(written[0]?.fields['repeats'], 480)
-  assert.deepEqual(take(), ['Peer a:500: wrong (the last of 480 similar events in the last 60 s)'])
+  assert.deepEqual(take(), [
+    'No connection with the node at a:500: wrong (the last of 480 similar events in the last 60 s)',
+  ])
 })
 
 test('EventLog never sums up a change of state, so the last line is true', (t) => {

@@ -47,7 +47,13 @@ export function EventList({ history, nowMs }: { history: ClusterHistory; nowMs: 
   )
 }
 
-function EventItem({ event: { atMs, level, event, message, nodes }, nowMs }: { event: MergedEvent; nowMs: number }) {
+function EventItem({
+  event: { atMs, level, event, message, nodes, count },
+  nowMs,
+}: {
+  event: MergedEvent
+  nowMs: number
+}) {
   const tone = levelTones[level] ?? 'neutral'
   const isToday = Math.floor(atMs / dayMs) === Math.floor(nowMs / dayMs)
   return (
@@ -62,6 +68,7 @@ function EventItem({ event: { atMs, level, event, message, nodes }, nowMs }: { e
       </p>
       <small class="muted" title={`Logged by ${nodes.join(', ')}`}>
         <code>{event}</code> on {nodes.length > 3 ? `${nodes.length} nodes` : nodes.toSorted().join(', ')}
+        {count > 1 && `, ${count} times`}
       </small>
     </li>
   )

@@ -82,6 +82,11 @@ const wordings = {
       replacementAdvice.get(detail) ??
       `Check the process and the network. Only if a node is lost for good: sunwise cluster remove ${node}${detail === 'leaving' ? ' --force' : ''}`,
   },
+  handshakeRefused: {
+    severity: 'warning',
+    message: ({ who, detail }) => `${who} cannot complete the handshake with ${detail}`,
+    advice: 'Correct the certificates, the release or the data directory of the wrong node, or stop it',
+  },
   siteLags: {
     severity: 'warning',
     message: ({ who, are }) => `the site${are === 'is' ? '' : 's'} ${who} ${are} behind with the writes of other sites`,

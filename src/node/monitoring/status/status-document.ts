@@ -76,6 +76,7 @@ const impactCauses: readonly ProblemKind[] = [
 const harmless: readonly ProblemKind[] = [
   'stalled',
   'joinRefused',
+  'handshakeRefused',
   'barred',
   'siteLags',
   'certificateExpires',

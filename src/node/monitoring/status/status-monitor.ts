@@ -92,7 +92,15 @@ export type MemberView = {
  * Problems that are not warnings of `/readyz`: it reports them as reasons for not being ready, or
  * they are not about this node. Other code logs or counts them.
  */
-const unwarned: readonly ProblemKind[] = ['waiting', 'noUsers', 'shardDown', 'removed', 'down', 'requestsFail']
+const unwarned: readonly ProblemKind[] = [
+  'waiting',
+  'noUsers',
+  'shardDown',
+  'removed',
+  'down',
+  'handshakeRefused',
+  'requestsFail',
+]
 /** Problems that the monitor does not log, because the code that detects them logs more detail. */
 const unlogged: readonly ProblemKind[] = [
   ...unwarned,
