@@ -42,6 +42,7 @@ type Round = {
 type Ordered<Request extends Ordered<Request>> = {
   readonly call: HttpCall
   readonly startedAtMs: number
+  readonly storeLine: string
   readonly attempt: (Attempt & { readonly endpoint: Endpoint }) | undefined
   place: Place<Request> | undefined
   restartLimit(nowMs: number): void
@@ -73,6 +74,8 @@ export class Place<Request extends Ordered<Request>> {
     if (this.isFree) return true
     for (let place = this.earlier; place !== undefined; place = place.earlier) {
       if (connection === undefined || place.request.attempt?.connection !== connection) return false
+      // If the two name different stores, the server may refuse only the earlier one.
+      if (place.request.storeLine !== this.request.storeLine) return false
       // That write has checked the ones before it.
       if (!place.isFree) break
     }

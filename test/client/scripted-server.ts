@@ -20,7 +20,7 @@ export type ScriptedRequest = {
   /** Responds with the key as the value. `lines` are further headers. */
   respond(lines?: string): void
   /** Responds with the problem document of an error. */
-  refuse(code: ErrorCode): void
+  refuse(code: ErrorCode, extra?: Record<string, unknown>): void
 }
 
 export class ScriptedServer implements AsyncDisposable {
@@ -85,8 +85,8 @@ export class ScriptedServer implements AsyncDisposable {
           response.text = `HTTP/1.1 200 OK\r\n${lines}Content-Length: ${key.length}\r\n\r\n${key}`
           send()
         }
-        const refuse = (code: ErrorCode): void => {
-          const problem = FakeServer.problemOf(code)
+        const refuse = (code: ErrorCode, extra?: Record<string, unknown>): void => {
+          const problem = FakeServer.problemOf(code, extra)
           const text = JSON.stringify(problem)
           const headers = `Content-Type: application/problem+json\r\nContent-Length: ${text.length}\r\n`
           response.text = `HTTP/1.1 ${problem['status']} Refused\r\n${headers}\r\n${text}`

@@ -132,3 +132,37 @@ test('Rounds pace the writes of a key that the server serves slowly, so that all
   await Promise.all(Array.from({ length: 300 }, write))
   assert.ok(Math.max(...server.requestsPerRead) <= 32, server.requestsPerRead.join())
 })
+
+test('A write does not follow one that named no store yet, because the server refuses only that one', async () => {
+  await using held = new AsyncDisposableStack()
+  held.use(withoutMoves())
+  const server = held.use(await ScriptedServer.start())
+  // The server names no store until it refuses a request, as if its response to the survey were late.
+  const endpoints = [server.origin, 'http://127.0.0.1:1']
+  const sender = new HttpSender({ endpoints, timeoutMs: 60_000, connectionsMax: 16, attemptsMax: 5 })
+  held.defer(() => sender.close())
+  const transport = new HttpTransport(sender, 'default')
+  const put = (key: string, value: string) => transport.write('put', key, Buffer.from(value), {}, () => {})
+  await until('the client knows that the server pipelines', () =>
+    Promise.all([put('a', ''), put('b', '')]).then(() => server.probes > 0),
+  )
+  const applied: string[] = []
+  const refusals: (() => void)[] = []
+  server.onRequest = (request) => {
+    const refuse = () => request.refuse('WRONG_STORE', { storeId: 'store' })
+    if (request.head.includes('sunwise-store: store')) {
+      if (request.key === 'key') applied.push(request.body)
+      request.respond()
+    } else if (request.key === 'key') refusals.push(refuse)
+    else refuse()
+  }
+  const first = put('key', 'first')
+  await until('the first write has arrived', () => refusals.length > 0)
+  const get = () => transport.has('other', {})
+  await get()
+  const second = put('key', 'second')
+  await get()
+  refusals[0]!()
+  await Promise.all([first, second])
+  assert.deepEqual(applied, ['first', 'second'])
+})
