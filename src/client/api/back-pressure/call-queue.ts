@@ -79,7 +79,7 @@ export class CallQueue {
   readonly #waiting = new LinkedList<WaitingCall>()
   /** The calls whose turn has come, but which wait for a stall or for an earlier write of their key. */
   readonly #held = new LinkedList<WaitingCall>()
-  /** By partition. A stall lasts until one of its requests is served, or until no call waits. */
+  /** By partition. A stall lasts until its last request is served, or until no call waits. */
   readonly #stalls = new Map<number | undefined, Stall>()
   readonly #progress: Progress = { advancedAtMs: 0, failure: undefined }
   /** When the latest request was sent that the store has served promptly. */
@@ -223,7 +223,7 @@ export class CallQueue {
       recordProgress(this.#options.order, failure, nowMs)
       recordProgress(stall, failure, nowMs)
     }
-    if (stall !== undefined && --stall.requests === 0) this.#endStall(stall, isServed)
+    if (stall !== undefined && --stall.requests === 0 && isServed) this.#endStall(stall)
     this.#dispatchSoon()
   }
 
@@ -244,13 +244,18 @@ export class CallQueue {
     this.#leaveWindow(sent, nowMs)
   }
 
-  /** Call this when a stall has no requests left. Unless the last was served, only one of its calls will start. */
-  #endStall(stall: Stall, isServed: boolean): void {
-    if (isServed) this.#stalls.delete(stall.partition)
+  /** Releases all calls of a stall whose last request was served. After a failure, `#dispatch` releases one. */
+  #endStall(stall: Stall): void {
+    this.#stalls.delete(stall.partition)
     for (const call of [...stall.held].reverse()) {
-      if (isServed) call.progress = this.#progress
+      call.progress = this.#progress
       call.resume!()
     }
+  }
+
+  /** Resumes one call of each stall without requests. That causes a further dispatch, in case it sends none. */
+  #resumeFailedStalls(): void {
+    for (const { requests, held } of this.#stalls.values()) if (requests === 0) held.values().next().value?.resume?.()
   }
 
   /** Holds the first call back if it may not start, and returns whether it did. */
@@ -311,6 +316,7 @@ export class CallQueue {
     const overtakenAtMs = Math.min(awakeMs - window.lateMs, this.#promptAtMs)
     while (this.#waiting.size > 0 && (this.#sent.first?.flight.sentAtMs ?? never) < overtakenAtMs)
       this.#markStalled(this.#sent.first!, awakeMs)
+    if (!window.isFull) this.#resumeFailedStalls()
     const timeouts = new Timeouts()
     for (let call = this.#waiting.first; call !== undefined && !window.isFull; call = this.#waiting.first) {
       const nowMs = performance.now()

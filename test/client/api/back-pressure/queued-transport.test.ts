@@ -9,6 +9,7 @@ import { bucketOf } from '../../../../src/client/adapters/key-space.ts'
 import { unstorageDriver } from '../../../../src/client/adapters/unstorage.ts'
 import { StoreQueues } from '../../../../src/client/api/back-pressure/store-queues.ts'
 import { awakeClock, type RequestLimits } from '../../../../src/client/api/back-pressure/time-limit.ts'
+import { KeyOrder } from '../../../../src/client/api/back-pressure/waiting-call.ts'
 import { StoreBucket } from '../../../../src/client/api/bucket.ts'
 import type { BucketOptions, CallOptions, Key, Store } from '../../../../src/client/api/store.ts'
 import type { Transport } from '../../../../src/client/api/transport.ts'
@@ -335,6 +336,36 @@ test('Requests that others overtake leave the window, and their partition gets o
   await store.respondToAll()
   assert.equal((await Promise.all(lost)).filter((end) => end === 'QUORUM_NOT_MET none').length, sent)
   assert.equal(store.sent.filter(isLost).length, 2000, 'the others follow once one is served')
+})
+
+test('A failure in a stalled partition starts its next call, and does not visit all the others', async (t) => {
+  const store = new HeldStore(t)
+  const bucket = store.bucket()
+  const patient = { timeoutMs: 600_000 }
+  const controller = new AbortController()
+  const put = (key: string, options?: CallOptions) => bucket.put(`{lost}${key}`, 'v', { ...patient, ...options })
+  const calls = [burst(firstWindow - 1, put)]
+  await store.respond(200, 0)
+  calls.push(
+    puts(bucket, 1),
+    burst(1, (key) => put(key, { signal: controller.signal })),
+  )
+  calls.push(
+    burst(1, (key) => put(key, { timeoutMs: 1000 })),
+    burst(500, put),
+  )
+  await store.respondTo((text) => !text.includes('{lost}'))
+  controller.abort()
+  const visits = t.mock.method(KeyOrder.prototype, 'index')
+  // The first call now has too little time, so the one after it must start.
+  await store.respond(900, undefined, noQuorum)
+  for (let round = 0; round < 500; round++) await store.respond(1, undefined, noQuorum)
+  assert.deepEqual((await Promise.all(calls)).slice(2), [
+    { 'ABORTED none': 1 },
+    { 'TIMEOUT none': 1 },
+    { 'QUORUM_NOT_MET none': 500 },
+  ])
+  assert.ok(visits.mock.callCount() < 1000, `${visits.mock.callCount()} calls were held back again`)
 })
 
 test('If the window has only late requests, a call for another partition passes those that wait', async () => {
