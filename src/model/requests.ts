@@ -59,7 +59,7 @@ export type ReadOptions = {
  * do not set their own.
  */
 export type BatchRequestOptions = Pick<ReadOptions, 'r'> &
-  Pick<WriteRequestOptions, 'w' | 'durability' | 'timeoutMs' | 'signal' | 'user'>
+  Pick<WriteRequestOptions, 'w' | 'durability' | 'timeoutMs' | 'signal' | 'timeoutSignal' | 'user'>
 
 /** Identifies a write over all its attempts, so that a repeat counts once. */
 export type WriteIdentity = {
@@ -127,13 +127,18 @@ export type WriteRequestOptions = {
   readonly user?: string | undefined
   /** Ignored for an operation of a batch, which uses the batch's signal. */
   readonly signal?: ClientSignal | undefined
+  /**
+   * Aborts when the caller has received TIMEOUT before the deadline, because its clock runs while
+   * that of this thread stands still. Unlike `signal`, it does not identify a connection.
+   */
+  readonly timeoutSignal?: ClientSignal | undefined
   /** Set by a batch: when the batch began, by the monotonic clock of the thread that runs it. */
   readonly beganMs?: number | undefined
 }
 
 export type TransactRequestOptions = Pick<
   WriteRequestOptions,
-  'timeoutMs' | 'signal' | 'identity' | 'idempotencyKey' | 'user'
+  'timeoutMs' | 'signal' | 'timeoutSignal' | 'identity' | 'idempotencyKey' | 'user'
 > &
   Pick<ReadOptions, 'isStoredForm'> & {
     /** Acquires or releases the lock on the keys' slot. Other requests for the slot wait while it is locked. */

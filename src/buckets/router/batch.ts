@@ -148,7 +148,8 @@ class Batch {
       this.#waiting.delete(index)
       const leftMs = Math.ceil(this.#deadlineMs - this.#clock.monotonicMs())
       // Rounding up may exceed the largest valid timeout, which would fail the operation's check.
-      if (leftMs > 0) this.#start(index, operation, Math.min(leftMs, Limits.timeoutMsMax))
+      if (leftMs > 0 && this.#options.timeoutSignal?.aborted !== true)
+        this.#start(index, operation, Math.min(leftMs, Limits.timeoutMsMax))
       else {
         this.#underWay++
         this.#settle(index, { op: operation.op, error: notStarted() })
@@ -175,7 +176,7 @@ class Batch {
 
   /** Returns the write's own options, with those of the batch as defaults. */
   #writeOptions(own: WriteRequestOptions, timeoutMs: number | undefined): WriteRequestOptions {
-    const { w, durability, signal, user } = this.#options
+    const { w, durability, signal, timeoutSignal, user } = this.#options
     if ((w ?? durability ?? timeoutMs ?? signal ?? user) === undefined) return own
     // A spread that adds properties would take longer than the rest of the write.
     return {
@@ -194,6 +195,7 @@ class Batch {
       idempotencyKey: own.idempotencyKey,
       user: own.user ?? user,
       signal,
+      timeoutSignal,
       beganMs: this.#beganMs,
     } satisfies Record<keyof WriteRequestOptions, unknown>
   }

@@ -80,6 +80,7 @@ export abstract class ClientRequest<Response> implements Handler {
   protected bucket!: ResolvedBucket
   #done: Callback<Response> | undefined = undefined
   #signal: ClientSignal | undefined = undefined
+  #timeoutSignal: ClientSignal | undefined = undefined
 
   constructor(parts: RouterParts) {
     this.parts = parts
@@ -90,7 +91,7 @@ export abstract class ClientRequest<Response> implements Handler {
   /** Fills the rest of the request's header, and starts the request. */
   protected run(
     bucket: ResolvedBucket,
-    options: Pick<WriteRequestOptions, 'timeoutMs' | 'signal' | 'user' | 'beganMs'>,
+    options: Pick<WriteRequestOptions, 'timeoutMs' | 'signal' | 'timeoutSignal' | 'user' | 'beganMs'>,
     done: Callback<Response>,
   ): void {
     const { frame } = this
@@ -105,6 +106,7 @@ export abstract class ClientRequest<Response> implements Handler {
     this.bucket = bucket
     this.#done = done
     this.#signal = options.signal
+    this.#timeoutSignal = options.timeoutSignal
     this.begin()
   }
 
@@ -136,7 +138,7 @@ export abstract class ClientRequest<Response> implements Handler {
   }
 
   isAborted(): boolean {
-    return this.#signal?.aborted === true
+    return this.#signal?.aborted === true || this.#timeoutSignal?.aborted === true
   }
 
   /** Ends the request without a response, and passes its callback to `next`. */
@@ -152,7 +154,7 @@ export abstract class ClientRequest<Response> implements Handler {
   /** Ends the request. A borrowed response refers to its buffers, so they are released after the callback. */
   protected deliver(error: SunwiseError | undefined, response: Response | undefined): void {
     const done = this.#done!
-    this.#done = this.#signal = undefined
+    this.#done = this.#signal = this.#timeoutSignal = undefined
     try {
       done(error, response)
     } finally {

@@ -310,7 +310,7 @@ export class WriteQueues {
 
 /** Such a write must not start, because its client may have written the key again. */
 const isAbandoned = ({ deadlineMs, handler }: Waiting, nowMs: number): boolean =>
-  deadlineMs <= nowMs || handler.signal?.aborted === true
+  deadlineMs <= nowMs || handler.signal?.aborted === true || handler.isAborted?.(0) === true
 
 /** Whether one header serves both writes. */
 function areAlike(a: RequestFrame, b: RequestFrame): boolean {

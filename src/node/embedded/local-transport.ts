@@ -100,10 +100,11 @@ export class LocalTransport implements Transport {
     resultOf: (response: TransportWriteResponse) => Result,
   ): Promise<Result> {
     return new Promise((resolve, reject) => {
-      const options = writeOptionsOf(request)
+      const timeoutSignal = timeoutSignalOf(request)
+      const options = writeOptionsOf(request, timeoutSignal)
       const bucket = this.#beginRequest()
       const write = { op, key: keyToOwnBytes(key), value, options }
-      const done = this.#settling(Counted[op], bucket, write, request, resultOf, resolve, reject)
+      const done = this.#settling(Counted[op], bucket, write, request, timeoutSignal, resultOf, resolve, reject)
       this.embedded.parts.router.mutate(bucket, write, done)
     })
   }
@@ -112,7 +113,8 @@ export class LocalTransport implements Transport {
     return new Promise((resolve, reject) => {
       const { r, w, durability, signal } = request
       const converted = operations.map((operation) => new RouterOperation(operation) as DataOperation)
-      const options = { r, w, durability, timeoutMs: timeoutOf(request), signal }
+      const timeoutSignal = timeoutSignalOf(request)
+      const options = { r, w, durability, timeoutMs: timeoutOf(request), signal, timeoutSignal }
       const bucket = this.#beginRequest()
       checkQuorum('r', r, bucket)
       checkQuorum('w', w, bucket)
@@ -120,7 +122,7 @@ export class LocalTransport implements Transport {
         this.embedded.counters.batch(bucket.id, results)
         return results.map((result) => ('error' in result ? { error: libraryErrorOf(result.error) } : result))
       }
-      const done = this.#settling(Counted.batch, bucket, converted, request, counted, resolve, reject)
+      const done = this.#settling(Counted.batch, bucket, converted, request, timeoutSignal, counted, resolve, reject)
       this.embedded.parts.router.batch(bucket, converted, options, done)
     })
   }
@@ -128,17 +130,19 @@ export class LocalTransport implements Transport {
   transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed> {
     return new Promise((resolve, reject) => {
       const { signal, idempotencyKey } = request
+      const timeoutSignal = timeoutSignalOf(request)
       const bucket = this.#beginRequest()
       const converted = operations.map((operation) => new RouterOperation(operation) as TransactOperation)
       this.embedded.parts.router.transact(
         bucket,
         converted,
-        { timeoutMs: timeoutOf(request), signal, idempotencyKey },
+        { timeoutMs: timeoutOf(request), signal, timeoutSignal, idempotencyKey },
         this.#settling(
           Counted.transaction,
           bucket,
           converted,
           request,
+          timeoutSignal,
           ({ results }: TransactionResponse) => results,
           resolve,
           reject,
@@ -199,6 +203,7 @@ export class LocalTransport implements Transport {
     bucket: ResolvedBucket,
     operations: CallOperation | readonly CallOperation[],
     limits: RequestLimits,
+    timeoutSignal: TimeoutSignal | undefined,
     resultOf: (response: Response) => Result,
     resolve: (result: Result) => void,
     reject: (error: SunwiseError) => void,
@@ -212,13 +217,13 @@ export class LocalTransport implements Transport {
       counters.call(operation, error, startedAtMs, bytes, recordedCall)
       return error === undefined ? resolve(resultOf(response!)) : reject(libraryErrorOf(error))
     }
-    return this.#limited(limits, 'unknown', done)
+    return this.#limited(limits, 'unknown', done, timeoutSignal)
   }
 
   /**
    * Also calls `done` when the signal aborts, or an explicit time limit ends. The router enforces
    * that limit too, and says more about its cause. But its clock leaves out the time in which the
-   * application has blocked this thread.
+   * application has blocked this thread. So `timeoutSignal` tells it to start no further write.
    *
    * @throws ABORTED
    */
@@ -226,6 +231,7 @@ export class LocalTransport implements Transport {
     { timeoutMs, signal }: RequestLimits,
     outcome: Outcome,
     done: Callback<Response>,
+    timeoutSignal?: TimeoutSignal,
   ): Callback<Response> {
     if (timeoutMs === undefined) return signal === undefined ? done : abortable(signal, done)
     const clock = this.embedded.runtime.applicationClock!
@@ -240,6 +246,7 @@ export class LocalTransport implements Transport {
     const check = (): void => {
       if (hasEnded || clock.pausedMsNow() === pausedMs) return
       const message = `The call did not finish within ${timeoutMs} ms, because the application has blocked its thread`
+      if (timeoutSignal !== undefined) timeoutSignal.aborted = true
       limited(new SunwiseError('TIMEOUT', message, { outcome }), undefined)
     }
     const timer = setTimeout(() => setImmediate(check), isTimeout(timeoutMs) ? timeoutMs : 1).unref()
@@ -249,9 +256,14 @@ export class LocalTransport implements Transport {
 
 const timeoutOf = ({ timeoutMs, defaultMs }: RequestLimits): number | undefined => timeoutMs ?? defaultMs
 
+type TimeoutSignal = { aborted: boolean }
+
+const timeoutSignalOf = ({ timeoutMs }: RequestLimits): TimeoutSignal | undefined =>
+  timeoutMs === undefined ? undefined : { aborted: false }
+
 const addValueBytes = (sum: number, { value }: CallOperation): number => sum + (value?.length ?? 0)
 
-function writeOptionsOf(request: WriteRequest): WriteRequestOptions {
+function writeOptionsOf(request: WriteRequest, timeoutSignal?: TimeoutSignal): WriteRequestOptions {
   if (request === noOptions) return noOptions
   return {
     w: request.w,
@@ -265,6 +277,7 @@ function writeOptionsOf(request: WriteRequest): WriteRequestOptions {
     durability: request.durability,
     idempotencyKey: request.idempotencyKey,
     signal: request.signal,
+    timeoutSignal,
   }
 }
 

@@ -146,6 +146,25 @@ test('Calls succeed after the application has blocked its thread for longer than
   }
 })
 
+test('A write that has timed out while the application blocked its thread replaces no later write (slow)', async () => {
+  await using store = await open({ dir: temporaryDirectory(), peer: '127.0.0.1:0', ...small })
+  await store.putBucket('strong', { consistency: 'strong' })
+  const strong = store.bucket('strong')
+  await strong.put('k', 'first', patient)
+  const hasty = { timeoutMs: 2000 }
+  const puts = Array.from({ length: 1000 }, (_, index) => ({ op: 'put' as const, key: `b${index}`, value: 'old' }))
+  const calls = Promise.allSettled([
+    strong.put('k', 'old', hasty),
+    strong.put('k', 'old', hasty),
+    store.batch(puts, hasty),
+  ])
+  block(hasty.timeoutMs + 100)
+  await calls
+  await Promise.all([strong.delete('k', patient), store.put('b999', 'new', patient)])
+  await sleep(hasty.timeoutMs)
+  assert.deepEqual([(await strong.get('k'))?.text(), (await store.get('b999', patient))?.text()], [undefined, 'new'])
+})
+
 test('A burst of writes to one key succeeds, and applies in order (slow)', async (t) => {
   await using held = new AsyncDisposableStack()
   const servers = await startServers(held, 3)
