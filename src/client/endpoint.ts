@@ -323,8 +323,10 @@ export class Endpoint {
       if (connection.size === 0) continue
       const isOwn = connection.group === group
       busy++
-      if ((connection.pool as Pool).isForGets === pool.isForGets) ofKind++
-      if (isOwn) ofGroup++
+      const isOfKind = (connection.pool as Pool).isForGets === pool.isForGets
+      if (isOfKind) ofKind++
+      // Gets that are served promptly are no reason to send a write behind a late one.
+      if (isOwn && (isOfKind || isLate(connection, nowMs))) ofGroup++
       if (connection.pool !== pool || isFull(connection, depth)) continue
       if (connection.hasAbandonedWrite || this.#isSuspect(connection)) continue
       if (isLate(connection, nowMs)) {
