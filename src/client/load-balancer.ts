@@ -108,8 +108,8 @@ export class LoadBalancer {
   }
 
   /**
-   * Whether a request waits before the client chooses its first store. If each client took the store
-   * that responded first, several could take the same lock, each in another store.
+   * Whether a request waits before the client chooses its first store. If each client took the
+   * store that responded first, several could take the same lock, each in another store.
    */
   #awaitsFirstSurvey({ timeoutMs }: Request, nowMs: number): boolean {
     if (this.#stores.isChosen || this.#surveyedMs === this.#surveyBeganMs) return false

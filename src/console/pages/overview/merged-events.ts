@@ -36,8 +36,8 @@ export function mergeEvents(events: readonly StatusEvent[]): MergedEvent[] {
 
 /**
  * Chooses `count` of the merged events, in their order. Half of the places go to the latest
- * warnings and errors, so that the consequences of a fault do not hide it. Of each summed event, such
- * as slow requests or failed connections, all but the latest are chosen last.
+ * warnings and errors, so that the consequences of a fault do not hide it. Of each summed event,
+ * such as slow requests or failed connections, all but the latest are chosen last.
  */
 export function chooseEvents(events: readonly MergedEvent[], count: number): MergedEvent[] {
   const isLatest = (event: MergedEvent): boolean => events.find((other) => other.event === event.event) === event
