@@ -171,10 +171,20 @@ export const ClusterLimits = {
    * tell whether its own change was applied.
    */
   topologyChangesMax: 64,
-  /** Maximum size of an encoded topology. The largest valid one takes 2.6 MiB. */
+  /** Maximum size of an encoded topology. The largest valid one takes 2.8 MiB. */
   topologyBytesMax: 3 * MiB,
   /** Nodes that can wait for an operator to add them. */
   waitingNodesMax: 64,
+  /** How long a member is down before it is evicted (`cluster heal-after`): default, minimum and maximum. */
+  healAfterMsDefault: 10 * 60_000,
+  healAfterMsMin: 10_000,
+  healAfterMsMax: 30 * 86_400_000,
+  /** Time after its eviction in which a node rejoins by itself. The cluster then forgets it. */
+  rejoinMsMax: 86_400_000,
+  /** Evicted nodes that the cluster remembers. Beyond that, it forgets the earliest. */
+  evictedNodesMax: 256,
+  /** Removed nodes that may still hand over their data. Beyond that, the cluster forgets the earliest. */
+  removedNodesMax: 1000,
   /** Buckets of a cluster. Creating one more is 409 TOO_MANY_BUCKETS. */
   bucketsMax: 1000,
   /** Users of a cluster, and tokens of all users together. One more is 409 CONFLICT. */

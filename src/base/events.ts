@@ -17,6 +17,12 @@ export type EventFields = Readonly<Record<string, string | number | boolean | un
 export const removedAdvice = {
   handingOver: 'keep it running until it reports that it has handed over all data',
   handedOver: 'this node has handed over all data: stop it, or run "sunwise cluster add" at this node to rejoin',
+  evicted: 'keep it running: it hands over what only it has, and then joins again by itself',
+  /** `node` is the node's id. */
+  forgotten: (node: string) =>
+    'it hands over nothing by itself, because the cluster no longer keeps tombstones for it. ' +
+    'Either start it with an empty directory, and lose the writes that only it has. ' +
+    `Or run "sunwise cluster remove ${node}" to let it hand them over, which can bring back deleted values and count increments twice`,
 } as const
 
 type Traits = {
@@ -191,6 +197,14 @@ export const EventTable = {
     (_: None) =>
       `this node is no longer a member of its cluster and only forwards requests; ${removedAdvice.handingOver}`,
   ),
+  'node.evicted': warn(
+    'the node was evicted while it was down, and joins again',
+    (_: None) => `this node was evicted while it was down; ${removedAdvice.evicted}`,
+  ),
+  'node.forgotten': error(
+    'the node was evicted so long ago that an operator must decide about its data',
+    (f: { nodeId: string }) => `this node was away for too long; ${removedAdvice.forgotten(f.nodeId)}`,
+  ),
   'node.handedOver': info('a removed node can be stopped', (_: None) => removedAdvice.handedOver),
   'node.error': error(
     'work in the background failed',
@@ -232,10 +246,26 @@ export const EventTable = {
   ),
   'member.joined': info('a member has its share of the data', (f: Member) => `${f.member} has joined the cluster`),
   'member.leaving': info('a member hands over its data', (f: Member) => `${f.member} is leaving the cluster`),
+  'member.evicted': warn(
+    'a member stayed down, and its replicas are rebuilt on the others',
+    (f: Member) => `${f.member} is evicted, because it stayed down. The other members rebuild its replicas`,
+  ),
   'member.left': info('a member left, or was removed', (f: Member) => `${f.member} has left the cluster`),
   'member.changed': info(
     'a member has another name, address, zone or weight, is replaced, or stays after all',
     (f: Member & { change: string }) => `${f.member} ${f.change}`,
+  ),
+
+  'healing.due': warn(
+    'a member that is down will be evicted',
+    (f: Member & { partitions: number; dueInMs: number }) =>
+      `${f.member} will be evicted ${f.dueInMs === 0 ? 'now' : `in ${duration(f.dueInMs)}, unless it returns`}. ` +
+      `${f.partitions} partitions lack a copy`,
+  ),
+  'healing.waits': warn(
+    'a member that is down cannot be evicted',
+    (f: Member & { partitions: number; reason: string; why: string }) =>
+      `${f.partitions} partitions lack a copy, but ${f.member} is not evicted, because ${f.why}`,
   ),
 
   'node.upgraded': info(

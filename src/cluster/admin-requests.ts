@@ -42,6 +42,8 @@ export type ClusterChange =
   | { readonly type: 'replicas'; readonly replicationFactor: number; readonly mode: ChangeMode }
   /** Sets the home site of strong buckets, and whether their quorums span all sites. */
   | { readonly type: 'home'; readonly site: string; readonly spans: boolean; readonly mode: ChangeMode }
+  /** Sets how long a member is down before it is evicted. 0: never. */
+  | { readonly type: 'healAfter'; readonly healAfterMs: number }
   /** Founds a cluster at this node, which must be waiting for one. */
   | { readonly type: 'init' }
   /** Gives barred voters their votes back, without the members that are down. */
@@ -56,6 +58,7 @@ export type ClusterChangeName =
   | 'remove-site'
   | 'home'
   | 'replicas'
+  | 'heal-after'
   | 'init'
   | 'recover'
   | 'upgrade'

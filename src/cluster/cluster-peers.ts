@@ -135,6 +135,7 @@ export class ClusterPeers {
 
   readonly handlers: ChannelHandlers = {
     [Channel.membership]: (from, message, respond) => {
+      this.reachability.heard(from.nodeId)
       const acknowledge = respond && ((ack: Uint8Array) => respond(framed(Channel.membership, ack)))
       return this.membership.receive(
         from.address,
@@ -147,6 +148,7 @@ export class ClusterPeers {
     [Channel.rollback]: (from, message) => this.rollback.receive(this.network.remember(from), afterChannel(message)),
     // The pong takes the same path as a response to a request, so `respond` is not used.
     [Channel.ping]: (from) => {
+      this.reachability.heard(from.nodeId)
       this.network.send(this.network.remember(from), Channel.pong, noBytes)
       return true
     },

@@ -5,6 +5,7 @@
  */
 
 import { SunwiseError } from '../base/errors.ts'
+import { standingOf } from '../cluster/topology/former-members.ts'
 import type { TopologyLog } from '../cluster/topology/topology-log.ts'
 import { ReceivedPacket } from '../engine/frames/packet.ts'
 import { RequestFrame } from '../engine/frames/request-frame.ts'
@@ -96,19 +97,22 @@ export class DataChannel {
   #admits(from: Peer, bytes: Uint8Array, senderEpoch: number): boolean | undefined {
     const { network, rollback, clockSync } = this.#peers
     rollback.peers.recordPosition(from.nodeId, senderRunIn(bytes), senderPositionIn(bytes))
-    const epoch = this.#options.topologyLog.topology?.epoch
-    if (epoch === undefined) return undefined
+    const { topology } = this.#options.topologyLog
+    if (topology === undefined) return undefined
     network.remember(from)
     // The stored topology is on hold until the rollback check has a verdict.
     const isChecking = this.#options.replicaMap() === undefined
     // A sender with a newer epoch has the topology that this node lacks.
-    const isAhead = senderEpoch > epoch
+    const isAhead = senderEpoch > topology.epoch
     if (isAhead && !isChecking) this.#options.topologyLog.recordEpoch(senderEpoch, from.address)
     // The sender is not a member in this node's topology, but may be one in the newer topology. It
     // may then have evidence that this node's files were rolled back, and the rollback check has
     // not asked it yet.
-    const needsEpoch = isAhead && !network.members.has(from.nodeId)
-    return !isChecking && !needsEpoch && rollback.admits(from.nodeId) && clockSync.admits(from.nodeId)
+    const isMember = network.members.has(from.nodeId)
+    if (isAhead && !isMember) return false
+    // The tombstones that defeat the data of a forgotten node may be gone.
+    if (!isMember && standingOf(topology, from.nodeId) === 'unknown') return false
+    return !isChecking && rollback.admits(from.nodeId) && clockSync.admits(from.nodeId)
   }
 
   /**

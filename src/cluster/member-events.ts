@@ -112,7 +112,7 @@ export class MemberEvents {
       if (weight !== old.weight) changed(`now has the weight ${weight}`)
     }
     if (state === old?.state) return
-    if (state === 'leaving') logger.emit('member.leaving', { member })
+    if (state === 'leaving') logger.emit(entry.eviction ? 'member.evicted' : 'member.leaving', { member })
     else if (old?.state === 'leaving') changed('stays in the cluster')
     else if (state === 'joining') logger.emit('member.joining', { member, address })
     else logger.emit('member.joined', { member })

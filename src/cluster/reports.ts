@@ -9,6 +9,7 @@ import { Codec, type Decoded } from '../base/codec.ts'
 import { flag, hex64, type Infer, maybe, u32, uint, versionNumber } from '../base/shape.ts'
 import { RepairLimits } from '../config.ts'
 import type { ClusterVersion } from './cluster-version.ts'
+import { healingReportShape } from './healing/healing-report.ts'
 import { loadReportShape, loadScopeShape } from './load-report.ts'
 import type { PeerCalls, SideCalls } from './replica/peer-calls.ts'
 import { taskKinds } from './status.ts'
@@ -74,6 +75,8 @@ const reportShape = v.object({
   epoch: u32,
   backlogs: v.array(backlogShape),
   lags: v.array(lagShape),
+  /** Absent outside a cluster. */
+  healing: v.optional(healingReportShape),
 })
 export type NodeReport = Infer<typeof reportShape>
 

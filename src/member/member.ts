@@ -1,7 +1,7 @@
 /**
  * Composes the protocols of one cluster member: the parts that reach the other nodes (`peers`),
- * agree on the topology (`topologyLog`), run requests (`coordinator`), and make replicas equal
- * (`repair`). A standalone node has no `ClusterMember`. member/lifecycle/member-lifecycle.ts
+ * agree on the topology (`topologyLog`), run requests (`coordinator`), make replicas equal
+ * (`repair`), and evict dead members (`healer`). A standalone node has no `ClusterMember`. member/lifecycle/member-lifecycle.ts
  * creates it, and decides when the node joins, serves and leaves.
  *
  * The class has no thread. Its owner passes request frames to `coordinator`, other requests for
@@ -22,6 +22,7 @@ import { type Confirm, ConfirmCall } from '../cluster/bulk/confirm.ts'
 import { ClusterPeers, type PeerSettings } from '../cluster/cluster-peers.ts'
 import { QuorumList } from '../cluster/coordinator/quorum-list.ts'
 import { DataChannel } from '../cluster/data-channel.ts'
+import { Healer } from '../cluster/healing/healer.ts'
 import { nodesIn } from '../cluster/masks.ts'
 import { Repair, type RepairSettings } from '../cluster/repair/repair.ts'
 import { RepairBudget } from '../cluster/repair/repair-budget.ts'
@@ -140,6 +141,7 @@ export class ClusterMember {
   readonly notifications: MemberNotifications
   readonly repair: Repair
   readonly repairBudget: RepairBudget
+  readonly healer: Healer
   /** Collects the reports of all members. */
   readonly reports: Reports
   readonly #options: ClusterMemberOptions
@@ -270,6 +272,8 @@ export class ClusterMember {
       bucketOf,
       buckets: () => this.#buckets.values(),
       isRetiredBucket: isRetired,
+      // A node that has left must not wait for a dead member before it can be switched off.
+      givesUpOn: (target) => !network.members.has(self) && this.healer.isOverdue(target),
       peers: this.peers,
       topologyLog: this.topologyLog,
       resyncList: this.#resyncList,
@@ -277,6 +281,14 @@ export class ClusterMember {
       links: { oldestMsOf: (site) => this.coordinator.siteLinks.oldestMsOf(site) },
     })
     const { hints, replicaManager, transfers, backlogs, siteLags } = this.repair
+    this.healer = new Healer({
+      ...options,
+      self,
+      reachability,
+      topology: () => replicaMap().topology,
+      gather: (done) => this.gather({}, done),
+      change: (apply, done) => this.change(apply, done),
+    })
 
     // The requests of clients.
     this.#bulkLoads = new BulkLoads({ ...options, self, replicaMap, replicas, localShards, congestion })
@@ -362,7 +374,8 @@ export class ClusterMember {
       report: ({ startsRepair, sinceMs, load }) => {
         if (startsRepair === true) backlogs.repairAll()
         const description = options.describe(sinceMs, load)
-        return { ...description, epoch: replicaMap().epoch, backlogs: backlogs.list(), lags: siteLags.list() }
+        const progress = { backlogs: backlogs.list(), lags: siteLags.list(), healing: this.healer.report }
+        return { ...description, ...progress, epoch: replicaMap().epoch }
       },
       send: (to, bytes) => network.send(to, Channel.reports, bytes),
     })
@@ -624,6 +637,7 @@ export class ClusterMember {
     this.peers.packets.tick()
     this.peers.calls.tick()
     this.repair.tick(nowMs)
+    this.healer.tick()
     if (!this.#isAllPublished) this.#publishReplicaMap()
   }
 

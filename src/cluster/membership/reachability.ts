@@ -53,6 +53,8 @@ type Peer = {
   /** When the member counts as gone, unless it responds. Infinite while nothing is amiss. */
   goneAtMs: number
   respondedMs: number
+  /** When gossip or a ping last came from the member. It shows only that one direction works. */
+  heardMs: number
   /** Since when a response is expected. Infinite if none is. */
   expectedMs: number
   pingedMs: number
@@ -83,6 +85,7 @@ export class Reachability {
       isSilent: false,
       goneAtMs: this.#awakeMs + firstResponseMs,
       respondedMs: Number.NEGATIVE_INFINITY,
+      heardMs: Number.NEGATIVE_INFINITY,
       expectedMs: Number.POSITIVE_INFINITY,
       slowWaitMs: 0,
       slowAtMs: 0,
@@ -142,6 +145,19 @@ export class Reachability {
 
   #recentWaitMs({ slowWaitMs, slowAtMs }: Peer): number {
     return this.#awakeMs - slowAtMs < slowMemoryMs ? slowWaitMs : 0
+  }
+
+  /** Returns how long ago a member last showed that it runs. Undefined if it has not since this node started. */
+  heardAgoMs(nodeId: string): number | undefined {
+    const peer = this.#peers.get(nodeId)
+    const agoMs = peer && Math.round(this.#awakeMs - Math.max(peer.heardMs, peer.respondedMs))
+    return Number.isFinite(agoMs) ? agoMs : undefined
+  }
+
+  /** Call this with each ping or gossip message of a node. */
+  heard(nodeId: string): void {
+    const peer = this.#peers.get(nodeId)
+    if (peer !== undefined) peer.heardMs = this.#awakeMs
   }
 
   /** Call this with each request to a node. */

@@ -75,6 +75,8 @@ export type HintStoreOptions = {
   readonly bucketOf: (id: number) => ResolvedBucket | undefined
   /** Whether a bucket with this id existed and was deleted. */
   readonly isRetiredBucket: (id: number) => boolean
+  /** Whether the hints for a target count as too old at once. Default: for none. */
+  readonly givesUpOn?: (target: string) => boolean
   readonly replicas: Pick<Replicas, 'of' | 'own'>
   /** Durability for buckets that set none. */
   readonly durability: Durability
@@ -433,7 +435,7 @@ export class HintStore implements HintSink {
         return
       }
       if (!hint.isWaiting || hint.notBeforeMs > nowMs) continue
-      if (nowMs - hint.latestMs > this.#ageMsMax) {
+      if (nowMs - hint.latestMs > this.#ageMsMax || this.#givesUp(hint)) {
         this.#expire(hint)
       } else if (!this.#isTargetReplica(hint)) {
         if (this.#hints.byTarget.get(hint.target)!.busy >= reassignedMax) continue
@@ -443,6 +445,11 @@ export class HintStore implements HintSink {
         else this.#expire(hint)
       } else if (!hint.isStored && !hint.isStoring) this.#storeKey(hint)
     }
+  }
+
+  /** A hint for an unknown bucket cannot go to another replica, so it stays. */
+  #givesUp({ target, bucketId }: Hint): boolean {
+    return this.#options.givesUpOn?.(target) === true && this.#options.bucketOf(bucketId) !== undefined
   }
 
   /** Drops an old hint once a replica has its data. Exchanges then repair the target. */

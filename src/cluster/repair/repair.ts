@@ -39,7 +39,7 @@ export type RepairSettings = {
 
 export type RepairOptions = RepairSettings &
   Omit<TransfersOptions, 'replicaMap' | 'isOnResyncList'> &
-  Pick<HintStoreOptions, 'replicaPlans' | 'isRetiredBucket'> &
+  Pick<HintStoreOptions, 'replicaPlans' | 'isRetiredBucket' | 'givesUpOn'> &
   Pick<StabilityRoundsOptions, 'chosenRecords'> &
   Pick<SiteLagsOptions, 'links'> & {
     readonly logger: Logger
@@ -102,7 +102,7 @@ export class Repair {
       ...options,
       isAlive,
       holdersOf: (partition) => replicaManager.holdersOf(partition),
-      members: () => network.members.keys(),
+      topology: () => replicaMap().topology,
       changedAt: (partition) => replicaMap().changedAt(partition),
       pauseMs: options.stabilityPauseMs,
       onGap: (partition, peer) => this.exchanges.closeGap(partition, peer),

@@ -14,7 +14,8 @@
  * A move continues without an old replica that is down. That node may have writes that no other
  * has, and hands them over when it returns. If the horizon had passed them by then, the tombstones
  * that defeat them might be purged. So after a partition has moved, its horizon waits until every
- * other member has reported that it has nothing left to hand over.
+ * other member has reported that it has nothing left to hand over. A node that was evicted before
+ * it could report that limits the horizon until it is forgotten (held-horizons.ts).
  *
  * A dot set has a gap if a write was replaced before it arrived, or if its message was lost.
  * Nothing behind the gap becomes stable, so the round requests an exchange (anti-entropy.ts), which
@@ -38,7 +39,9 @@ import { type ActorTable, counterOf, descends } from '../../model/versions/versi
 import type { LocalShards } from '../replica/local-shards.ts'
 import { attestedPartitionsMax } from '../replica/partition-messages.ts'
 import type { Replica } from '../replica/replica.ts'
+import type { Topology } from '../topology/topology.ts'
 import { responseTimeoutMs } from './exchange.ts'
+import { HeldHorizons } from './held-horizons.ts'
 
 export type StabilityRoundsOptions = {
   readonly self: string
@@ -47,7 +50,7 @@ export type StabilityRoundsOptions = {
   readonly replicas: { of(node: string): Pick<Replica, 'attest'> }
   /** Returns all nodes that hold a partition. Empty if this node is not among them. */
   readonly holdersOf: (partition: number) => readonly string[]
-  readonly members: () => Iterable<string>
+  readonly topology: () => Pick<Topology, 'members' | 'evicted' | 'removed'>
   /** Returns the epoch in which the replicas of a partition last changed. */
   readonly changedAt: (partition: number) => number
   readonly isAlive: (node: string) => boolean
@@ -79,8 +82,9 @@ export class StabilityRounds {
   readonly #actors = new ActorRegistry()
   /** By partition: the times that become its horizon once some dots are stable. */
   readonly #pending = new Map<number, PendingHorizon | undefined>()
-  /** By member: the highest `handedOverEpoch` that it has reported. */
+  /** By member or evicted node: the highest `handedOverEpoch` that it has reported. */
   #handedOver = new Map<string, number>()
+  readonly #held = new HeldHorizons()
   #nextPartition = 0
   /** A sum that changes whenever the node has a reason to be `busy`, as of the last round. */
   #demand = 0
@@ -120,14 +124,16 @@ export class StabilityRounds {
   }
 
   #run(partitions: readonly number[]): void {
-    const { replicas, holdersOf, members, changedAt, isAlive, clock } = this.#options
+    const { replicas, holdersOf, changedAt, isAlive, clock } = this.#options
+    const topology = this.#options.topology()
+    if (this.#held.adopt(topology)) this.#pending.clear()
+    const members = topology.members.map(({ nodeId }) => nodeId)
     // A member that has not reported yet counts as epoch 1, because nothing moved before that
     // epoch.
-    this.#handedOver = new Map([...members()].map((node) => [node, this.#handedOver.get(node) ?? 1]))
+    const known = [...members, ...this.#held.evicted]
+    this.#handedOver = new Map(known.map((node) => [node, this.#handedOver.get(node) ?? 1]))
     const mayHandOver = (partition: number): string[] =>
-      [...this.#handedOver]
-        .filter(([node, epoch]) => epoch < changedAt(partition) && !holdersOf(partition).includes(node))
-        .map(([node]) => node)
+      members.filter((node) => this.#mayHaveData(node, partition) && !holdersOf(partition).includes(node))
     // Computed before the requests, so a report of a finished hand-over counts only in the next
     // round. In this round, a replica may have attested before the handed-over writes reached it.
     const awaited = new Map(partitions.map((partition) => [partition, mayHandOver(partition)]))
@@ -160,6 +166,11 @@ export class StabilityRounds {
     }
   }
 
+  /** Whether a node has not reported a finished hand-over since the partition last moved. */
+  #mayHaveData(node: string, partition: number): boolean {
+    return this.#handedOver.get(node)! < this.#options.changedAt(partition)
+  }
+
   /**
    * Tells the shard what is stable in a partition. `isComplete` is false if a former replica may
    * still have writes to hand over, or if the replicas changed during the round. The horizon then
@@ -181,7 +192,8 @@ export class StabilityRounds {
         assert(descends(attestations.get(node)!.vector, stable.vector), 'A stable dot must be on every replica')
     this.#pending.set(partition, pending)
     if (isComplete) chosenRecords.onAttested(partition, replicas, this.#actors)
-    const encoded = encodeStable(stable, this.#actors)
+    const horizonMs = this.#held.limit(partition, stable.horizonMs, (node) => this.#mayHaveData(node, partition))
+    const encoded = encodeStable({ ...stable, horizonMs }, this.#actors)
     localShards.compare(CompareVerb.joinStable, partition, encoded, responseTimeoutMs, () => {})
     // `stableOf` returns `before` itself while its dots are not on all replicas. They were already
     // pending in the previous round, so they are not just in flight.

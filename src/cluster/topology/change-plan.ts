@@ -49,6 +49,8 @@ export type RiskCode =
   | 'DISK_SPACE'
   /** Keys or writes that only this node has are lost with it. */
   | 'DATA_LOSS'
+  /** A former member may hand over versions of keys whose tombstones are gone. */
+  | 'OLD_DATA'
 
 /** Why a change is not safe: a code for programs, a text for people. */
 export type Risk = { readonly risk: RiskCode; readonly why: string }

@@ -18,6 +18,7 @@ export function invariantsOf(topology: Topology): readonly string[] {
     problems.push(`There are ${length} partitions`)
   checkMembers(topology, problems)
   checkWaiting(topology, problems)
+  checkFormerMembers(topology, problems)
   checkBuckets(topology, problems)
   problems.push(...userProblems(topology))
   checkPartitions(topology, problems)
@@ -33,6 +34,8 @@ function checkMembers({ members, voters, epoch, home }: Topology, problems: stri
     if (index > 0 && compareMembers(members[index - 1]!, member) >= 0) problems.push(`Member ${nodeId} is out of order`)
     if (replaces !== undefined && ids.get(replaces)?.state !== 'leaving')
       problems.push(`Member ${nodeId} replaces ${replaces}, which is not leaving`)
+    if (member.eviction !== undefined && member.state !== 'leaving')
+      problems.push(`Member ${nodeId} is evicted, but not leaving`)
   }
   const replaced = members.flatMap(({ replaces }) => replaces ?? [])
   if (new Set(replaced).size !== replaced.length) problems.push('A member is replaced twice')
@@ -47,6 +50,13 @@ function checkWaiting({ waiting, members }: Topology, problems: string[]): void 
   const ids = new Set(waiting.map(({ nodeId }) => nodeId))
   if (ids.size !== waiting.length) problems.push('A waiting node is listed twice')
   for (const { nodeId } of members) if (ids.has(nodeId)) problems.push(`Member ${nodeId} waits to be added`)
+}
+
+function checkFormerMembers({ members, evicted, removed }: Topology, problems: string[]): void {
+  const former = [...evicted.map(({ nodeId }) => nodeId), ...removed]
+  const ids = new Set(former)
+  if (ids.size !== former.length) problems.push('A former member is listed twice')
+  for (const { nodeId } of members) if (ids.has(nodeId)) problems.push(`Member ${nodeId} is listed as a former one`)
 }
 
 function checkBuckets({ buckets, nextBucketId, replicationFactor }: Topology, problems: string[]): void {

@@ -22,6 +22,8 @@
  * A partition that needs a node that does not respond stays where it is, while others move. If a
  * node falls silent during a move, the wave is rolled back after a while. Once reads go to the new
  * replicas this is impossible. Then the wave waits until the node responds or is removed by force.
+ * If nothing could move for that same while, joins and removals finish member by member. Otherwise
+ * one partition without a majority would keep all later nodes from voting.
  *
  * The object has no thread, clock or socket of its own: `receive` and `tick` drive it.
  */
@@ -43,8 +45,8 @@ import {
 } from './moves.ts'
 import type { ChangeDone, TopologyChange } from './proposals.ts'
 import { type SiteOf, siteLookupOf } from './sites.ts'
-import type { PartitionState, Stage, Topology } from './topology.ts'
-import { finish } from './transitions.ts'
+import { isRefusal, type PartitionState, type Stage, type Topology } from './topology.ts'
+import { finish, finishUnblocked } from './transitions.ts'
 
 /**
  * Number of partitions in the first wave of moves, and the minimum for later ones. Small waves
@@ -76,6 +78,11 @@ export const moveDefaults: MoveParameters = { requestIntervalMs: 200, abortAfter
 /** After a request from the driver, this node reports its progress for this many intervals. */
 const reportIntervals = 10
 
+/** Whether a node drives the moves and the healing: it is the first voter that it can reach. */
+export function isDriver({ voters }: Topology, nodeId: string, isAlive: (nodeId: string) => boolean): boolean {
+  return voters.find((voter) => voter === nodeId || isAlive(voter)) === nodeId
+}
+
 function isSame(a: MoveProgress | undefined, b: MoveProgress): boolean {
   return a !== undefined && a.epoch === b.epoch && a.isDone === b.isDone
 }
@@ -96,6 +103,8 @@ export class MoveDriver {
   #silentSinceMs: number | undefined
   /** A topology in which nothing can move while these nodes are silent. It is not examined again until that changes. */
   #stuck: { readonly topology: Topology; readonly silent: string } | undefined
+  /** Since when nothing could move. */
+  #stuckSinceMs: number | undefined
 
   constructor(options: MoveDriverOptions) {
     this.#options = options
@@ -149,7 +158,8 @@ export class MoveDriver {
     if (isDue) this.#nextRequestMs = nowMs + this.#parameters.requestIntervalMs
     const { nodeId, isAlive } = this.#options
     const topology = this.#options.topology()
-    if (topology === undefined || topology.voters.find((voter) => voter === nodeId || isAlive(voter)) !== nodeId) {
+    if (topology === undefined || !isDriver(topology, nodeId, isAlive)) {
+      this.#stuckSinceMs = undefined
       this.#reported.clear()
       this.#waveSize = new WaveSize()
       return
@@ -199,17 +209,28 @@ export class MoveDriver {
     const siteOf = siteLookupOf(topology)
     const canMove = (partition: PartitionState): boolean => missingOf(partition, isResponsive, siteOf).length === 0
     const silent = topology.members.flatMap(({ nodeId }) => (isResponsive(nodeId) ? [] : [nodeId])).join()
-    if (this.#stuck?.topology === topology && this.#stuck.silent === silent) return
+    if (this.#stuck?.topology === topology && this.#stuck.silent === silent)
+      return this.#finishUnblocked(topology, nowMs)
     const able = [...new Set(planned)].filter(canMove)
     this.#stuck = able.length === 0 ? { topology, silent } : undefined
+    if (able.length > 0) this.#stuckSinceMs = undefined
     if (able.length === 0 || !able.every((partition) => this.#isPassed(partition, isResponsive, siteOf))) return
     this.#change((each) => beginMoves(each, size, canMove))
   }
 
   /** Completes joins and removals once nothing is left to move for them. */
   #finish(topology: Topology): void {
+    this.#stuckSinceMs = undefined
     this.#waveSize = new WaveSize()
     if (topology.members.some(({ state }) => state !== 'normal')) this.#change(finish)
+  }
+
+  #finishUnblocked(topology: Topology, nowMs: number): void {
+    this.#stuckSinceMs ??= nowMs
+    if (nowMs - this.#stuckSinceMs < this.#parameters.abortAfterMs) return
+    this.#stuckSinceMs = undefined
+    const apply: TopologyChange = (each) => finishUnblocked(each, this.#responsiveNodes(each))
+    if (!isRefusal(apply(topology))) this.#change(apply)
   }
 
   /** Returns a predicate for whether a node responds. Looks up each node once for all partitions. */

@@ -45,6 +45,15 @@ export const nodeShape = v.object({
   name: v.exactOptional(textWhere(isMemberName, 'it is not a valid name')),
 })
 
+/** Marks a node that the cluster has removed by itself, because it stayed down (../healing/). */
+export const evictionShape = v.object({
+  /** The store time of the eviction. */
+  atMs: uint,
+  /** The members of its site when it went down. While the site has fewer, it is not replaced. */
+  siteSize: u32,
+  wasJoining: flag,
+})
+
 export const memberShape = v.object({
   ...nodeShape.entries,
   /** The epoch in which the node became a member. */
@@ -56,7 +65,12 @@ export const memberShape = v.object({
   state: oneOf(['joining', 'normal', 'leaving']),
   /** The leaving member whose replicas this member takes over. */
   replaces: maybe(hexId),
+  /** Set while the member is leaving because it was evicted. */
+  eviction: v.exactOptional(evictionShape),
 })
+
+/** A node that has left after its eviction, and may still return. */
+export const evictedNodeShape = v.object({ ...nodeShape.entries, eviction: evictionShape })
 
 /** A node that joins when an operator adds it (waiting-nodes.ts). */
 export const waitingNodeShape = v.object({
@@ -125,6 +139,11 @@ export const topologyShape = v.object({
   tokens: list(tokenShape, ClusterLimits.tokensMax),
   /** The nodes that wait for an operator to add them. None is a member. */
   waiting: list(waitingNodeShape, ClusterLimits.waitingNodesMax),
+  /** How long a member is down before it is evicted. 0: never. */
+  healAfterMs: integer(0, ClusterLimits.healAfterMsMax),
+  /** The former members whose data is still accepted, the earliest first (former-members.ts). */
+  evicted: list(evictedNodeShape, ClusterLimits.evictedNodesMax),
+  removed: list(hexId, ClusterLimits.removedNodesMax),
   /** The epoch in which the current moves began, or 0 without moves. All are at the same stage. */
   wave: u32,
   /**

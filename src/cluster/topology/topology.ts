@@ -28,12 +28,21 @@
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import type { Infer } from '../../base/shape.ts'
 import { ClusterLimits } from '../../config.ts'
+import { formerMembersAfter } from './former-members.ts'
 import { placeReplicas } from './placement.ts'
 import { canSpan, siteLookupOf, siteNamesOf } from './sites.ts'
-import type { memberShape, topologyShape, waitingNodeShape } from './topology-shapes.ts'
+import type {
+  evictedNodeShape,
+  evictionShape,
+  memberShape,
+  topologyShape,
+  waitingNodeShape,
+} from './topology-shapes.ts'
 
 export type TopologyMember = Infer<typeof memberShape>
 export type WaitingNode = Infer<typeof waitingNodeShape>
+export type Eviction = Infer<typeof evictionShape>
+export type EvictedNode = Infer<typeof evictedNodeShape>
 
 export const stages = ['stable', 'writeBothReadOld', 'streaming', 'writeBothReadNew', 'cleanUp'] as const
 export type Stage = (typeof stages)[number]
@@ -69,7 +78,7 @@ export function memberNamed(members: readonly TopologyMember[], name: string): T
   return members.find((member) => member.name === name && member.state !== 'leaving')
 }
 
-type Nodes = readonly (TopologyMember | WaitingNode)[]
+type Nodes = readonly (TopologyMember | WaitingNode | EvictedNode)[]
 
 const isLeaving = (node: Nodes[number]): boolean => 'state' in node && node.state === 'leaving'
 
@@ -189,7 +198,8 @@ export function isSameList(a: readonly string[], b: readonly string[]): boolean 
 
 /**
  * Returns the epoch after `topology`, with these changes. If the home leaves, another site takes
- * its place. Strong buckets stop spanning sites if that no longer protects them.
+ * its place. Strong buckets stop spanning sites if that no longer protects them. Members that are
+ * gone are listed as evicted or removed.
  */
 export function nextOf(topology: Topology, changed: Partial<Topology>): Topology {
   const next = { ...topology, ...changed, epoch: topology.epoch + 1 }
@@ -198,7 +208,7 @@ export function nextOf(topology: Topology, changed: Partial<Topology>): Topology
   const placed = placedMembers({ members })
   const home = placed.some(({ site }) => site === next.home) ? next.home : placed[0]!.site
   const spans = next.spans && canSpan(placed, next.replicationFactor)
-  return { ...next, members, home, spans, voters: votersOf(members, home) }
+  return { ...next, ...formerMembersAfter(topology, members), members, home, spans, voters: votersOf(members, home) }
 }
 
 /**
@@ -258,6 +268,7 @@ export type RefusalCode =
   | 'TOO_MANY_WAITING'
   /** The replication factor is out of range, or below the `r` or `w` of a bucket. */
   | 'BAD_REPLICATION_FACTOR'
+  | 'BAD_HEAL_AFTER'
   | 'BAD_BUCKET'
   | 'BUCKET_IMMUTABLE'
   | 'BUCKET_NEEDED'

@@ -8,15 +8,17 @@
  */
 
 import { assert } from '../../base/assert.ts'
+import { formatDurationMs } from '../../base/duration.ts'
 import { problemOf } from '../../base/shape.ts'
 import { ClusterLimits, Limits } from '../../config.ts'
 import { defaultSiteName } from '../../model/names.ts'
 import { supportedVersions } from '../cluster-version.ts'
 import { levelAbove, withBuiltInBuckets } from './buckets.ts'
-import { canRollBack, movesLeft, rolledBack, stageOfMoves } from './moves.ts'
+import { canRollBack, movesLeft, rolledBack, stageOfMoves, unsettledOf } from './moves.ts'
 import { readSet, replicasOf } from './replica-sets.ts'
 import { canSpan, everySite, groupsIn, siteLookupOf, siteNamesOf } from './sites.ts'
 import {
+  type Eviction,
   electableMembers,
   type Metadata,
   type MetadataChange,
@@ -46,12 +48,20 @@ export type NewMember = {
   readonly acceptor?: string | undefined
 }
 
+/** How a member leaves. */
+type Departure = {
+  /** The member cannot hand over its data. */
+  readonly isDown?: boolean
+  /** Set if the cluster has decided this, and no operator. */
+  readonly eviction?: Eviction
+}
+
 export type MemberChange =
   | ({ readonly type: 'join' } & NewMember)
-  /** `isDown`: the member cannot hand over its data. */
-  | { readonly type: 'leave'; readonly nodeId: string; readonly isDown?: boolean }
+  /** For a member that is being evicted, this makes its removal final. */
+  | ({ readonly type: 'leave'; readonly nodeId: string } & Departure)
   /** A new member takes the place of a leaving one. */
-  | { readonly type: 'replace'; readonly leaver: string; readonly isDown?: boolean; readonly joiner: NewMember }
+  | ({ readonly type: 'replace'; readonly leaver: string; readonly joiner: NewMember } & Departure)
   | {
       readonly type: 'adjust'
       readonly nodeId: string
@@ -101,6 +111,9 @@ export function create(creation: Creation): Topology | TopologyRefusal {
     users,
     tokens,
     waiting: [],
+    healAfterMs: ClusterLimits.healAfterMsDefault,
+    evicted: [],
+    removed: [],
     wave: 0,
     isPlanDue: false,
     partitions: Array.from({ length: partitions }, () => settledAt(list, epoch)),
@@ -175,6 +188,7 @@ type Members = readonly TopologyMember[]
 function takesBack({ members }: Topology, change: MemberChange): boolean {
   const isJoining = (nodeId: string): boolean =>
     members.some((member) => member.nodeId === nodeId && member.state === 'joining')
+  if (change.type === 'replace') return isJoining(change.leaver)
   return change.type === 'stay' || (change.type === 'leave' && isJoining(change.nodeId))
 }
 
@@ -189,13 +203,13 @@ function changedMembers(topology: Topology, members: Members, change: MemberChan
     case 'join':
       return joined(topology, members, change, undefined)
     case 'leave':
-      return left(topology, members, change.nodeId, change.isDown ?? false)
+      return left(topology, members, change.nodeId, change)
     case 'replace': {
       // A node repeats its request if the response to the first one was late.
-      const isRepeat = members.some(
-        ({ nodeId, replaces }) => nodeId === change.joiner.nodeId && replaces === change.leaver,
-      )
-      const without = isRepeat ? members : left(topology, members, change.leaver, change.isDown ?? false)
+      const heir = members.find(({ replaces }) => replaces === change.leaver)?.nodeId
+      if (heir !== undefined && heir !== change.joiner.nodeId)
+        return refusal('MEMBER_LEAVING', `Cannot replace ${change.leaver}: ${heir} is already replacing it`)
+      const without = heir === undefined ? left(topology, members, change.leaver, change) : members
       return 'refused' in without ? without : joined(topology, without, change.joiner, change.leaver)
     }
     case 'stay':
@@ -224,9 +238,11 @@ function joined(
   return nameTaken(members, member) ?? [...members, member]
 }
 
-function left(topology: Topology, members: Members, nodeId: string, isDown: boolean): Members | TopologyRefusal {
+function left(topology: Topology, members: Members, nodeId: string, departure: Departure): Members | TopologyRefusal {
   const leaver = members.find((member) => member.nodeId === nodeId)
   if (leaver === undefined) return refusal('MEMBER_UNKNOWN', `Cannot let ${nodeId} leave: it is not a member`)
+  const { isDown = false, eviction } = departure
+  if (leaver.eviction !== undefined && eviction === undefined) return withoutEvictions(members, [nodeId])
   if (leaver.state === 'leaving') return refusal('MEMBER_LEAVING', `Cannot let ${nodeId} leave: it is already leaving`)
   if (isDown && mayHoldOnlyCopy(topology, nodeId)) {
     return refusal(
@@ -237,17 +253,29 @@ function left(topology: Topology, members: Members, nodeId: string, isDown: bool
     )
   }
   // If this node was replacing another member, that member still leaves.
-  return members.map((member) => (member === leaver ? { ...member, state: 'leaving', replaces: undefined } : member))
+  const leaving: TopologyMember = { ...leaver, state: 'leaving', replaces: undefined, ...(eviction && { eviction }) }
+  return members.map((member) => (member === leaver ? leaving : member))
+}
+
+/** Returns the members, of which these no longer count as evicted. */
+function withoutEvictions(members: Members, nodeIds: readonly string[]): Members {
+  return members.map((member) => {
+    const { eviction: _, ...rest } = member
+    return nodeIds.includes(member.nodeId) ? rest : member
+  })
 }
 
 function stayed(members: Members, nodeId: string): Members | TopologyRefusal {
   const leaver = members.find((member) => member.nodeId === nodeId)
   if (leaver === undefined) return refusal('MEMBER_UNKNOWN', `Cannot let ${nodeId} stay: it is not a member`)
   if (leaver.state !== 'leaving') return members
-  return members.map((member) => {
-    if (member === leaver) return { ...member, state: 'normal' }
+  const state = leaver.eviction?.wasJoining === true ? 'joining' : 'normal'
+  const after = withoutEvictions(members, [nodeId]).map((member): TopologyMember => {
+    if (member.nodeId === nodeId) return { ...member, state }
     return member.replaces === nodeId ? { ...member, state: 'leaving', replaces: undefined } : member
   })
+  const others = after.filter((member) => member.nodeId !== nodeId)
+  return nameTaken(others, leaver) ?? after
 }
 
 /** Returns whether, in some partition, the other replicas of its site form no majority and so may lack writes. */
@@ -303,8 +331,8 @@ export function forceRemove(topology: Topology, ...nodeIds: readonly string[]): 
   // still decide.
   const members = hasNormal
     ? rest
-    : rest.map((member) => ({ ...member, state: 'normal' as const, replaces: undefined }))
-  const next = nextOf(topology, { members })
+    : rest.map(({ eviction: _, ...member }) => ({ ...member, state: 'normal' as const, replaces: undefined }))
+  const next = nextOf({ ...topology, members: withoutEvictions(topology.members, nodeIds) }, { members })
   const spare = placedMembers(next)[0]!.nodeId
   const siteOf = siteLookupOf(topology)
   const partitions = topology.partitions.map((partition) => {
@@ -353,6 +381,40 @@ export function finish(topology: Topology): Topology | TopologyRefusal {
     .filter(({ state }) => state !== 'leaving')
     .map((member) => ({ ...member, state: 'normal' as const, replaces: undefined }))
   return nextOf(topology, { members: stayed })
+}
+
+/**
+ * Completes what can be completed while the remaining moves are blocked. The joining members that
+ * are alive become normal, so that they can vote. Leaving members without partitions are removed.
+ */
+export function finishUnblocked(topology: Topology, isAlive: (nodeId: string) => boolean): Topology | TopologyRefusal {
+  const cannot = 'Cannot finish the change of members'
+  if (topology.wave !== 0) return refusal('MOVES_UNDER_WAY', `${cannot}: partitions are moving`)
+  // A leaving member is only in the old lists of partitions that have yet to move.
+  const holders = new Set(unsettledOf(topology).flatMap(({ old }) => old))
+  const isGone = ({ nodeId, state }: TopologyMember): boolean => state === 'leaving' && !holders.has(nodeId)
+  const hasJoined = ({ nodeId, state }: TopologyMember): boolean => state === 'joining' && isAlive(nodeId)
+  if (!topology.members.some((member) => isGone(member) || hasJoined(member)))
+    return refusal('NOTHING_TO_FINISH', `${cannot}: all of it waits for nodes that are down`)
+  const members = topology.members
+    .filter((member) => !isGone(member))
+    .map((member) => ({
+      ...member,
+      state: hasJoined(member) ? ('normal' as const) : member.state,
+      replaces: holders.has(member.replaces!) ? member.replaces : undefined,
+    }))
+  return nextOf(topology, { members })
+}
+
+/** Sets how long a member is down before it is evicted. 0 turns healing off. */
+export function changeHealAfter(topology: Topology, healAfterMs: number): Topology | TopologyRefusal {
+  const { healAfterMsMin: least, healAfterMsMax: most } = ClusterLimits
+  if (healAfterMs !== 0 && !(Number.isInteger(healAfterMs) && healAfterMs >= least && healAfterMs <= most)) {
+    const range = `${formatDurationMs(least)} to ${formatDurationMs(most)}`
+    return refusal('BAD_HEAL_AFTER', `Cannot set heal-after to ${healAfterMs} ms: it must be ${range}, or off`)
+  }
+  if (healAfterMs === topology.healAfterMs) return refusal('NO_CHANGE', 'Cannot set heal-after: it has this value')
+  return nextOf(topology, { healAfterMs })
 }
 
 /** Changes buckets or users. */

@@ -47,7 +47,7 @@ export type LifecycleRecord = {
   /** Whether a cluster has admitted the node. */
   isJoining(): boolean
   putJoining(cluster: ClusterIdentity, done: Done): void
-  /** Whether the node was a member. If it no longer is, an operator has removed it. */
+  /** Whether the node was a member. If it no longer is, it was removed or evicted. */
   wasMember(): boolean
   putMember(done: Done): void
 }

@@ -14,8 +14,11 @@
  *      v
  *   entering ---- reaches its quorums, or 5 s ----> serving
  *      ^                                               | is no longer in the topology
- *      | an operator adds it again                     v
- *   removed <---- has no data left ---------------- handingOver
+ *      | it was evicted, or an operator adds it        v
+ *   removed <---- has no data left ---------------- handingOver <----> forgotten
+ *
+ * What a former member does depends on its standing (cluster/topology/former-members.ts). An evicted
+ * one joins again straight from `handingOver`, and a forgotten one waits for an operator.
  *
  * A member serves while partitions move to it or away from it (cluster/topology/move-driver.ts).
  * Replacing is joining with another proposal (registration.ts). Every state can end in `stopped`.
@@ -27,8 +30,8 @@
  *   the row `joining`  It seeks again, and refuses to found a cluster.
  *   a topology         It catches up with the members (epoch-gate.ts). If its proposal was decided
  *                      meanwhile, it passes through `joining`. Otherwise it proposes itself again.
- *   the row `member`   Likewise, but it never proposes itself. If the topology lacks it, an operator
- *                      has removed it, and it goes from `joining` to `handingOver`.
+ *   the row `member`   Likewise, but it does not propose itself. If the topology lacks it, it was
+ *                      removed or evicted, and it goes from `joining` to `handingOver`.
  *
  * The object has no thread, clock or socket of its own: `receive` and `tick` drive it.
  */
@@ -44,6 +47,7 @@ import {
   type Peer,
   type Respond,
 } from '../../cluster/replica/peer-network.ts'
+import { type Standing, standingOf } from '../../cluster/topology/former-members.ts'
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import { siteNamesOf } from '../../cluster/topology/sites.ts'
 import { hasSite, type Topology, type TopologyMember } from '../../cluster/topology/topology.ts'
@@ -65,7 +69,7 @@ type Entering = { readonly name: 'entering'; readonly untilMs: number; readonly 
 type State =
   | { readonly name: 'starting' | 'seeking' | 'admitted' | 'opening' | 'joining' | 'awaitingApproval' }
   | Entering
-  | { readonly name: 'serving' | 'handingOver' | 'removed' | 'stopped' }
+  | { readonly name: 'serving' | 'handingOver' | 'forgotten' | 'removed' | 'stopped' }
 export type LifecycleState = State['name']
 
 type Opening = Partial<Pick<ClusterMemberOptions, 'founds' | 'isClusterNew' | 'seeds'>>
@@ -151,9 +155,19 @@ export class MemberLifecycle {
     return this.#log.waitsFor
   }
 
+  /** How the topology lists this node. Requires one. */
+  get standing(): Standing {
+    return standingOf(this.member!.topology!, this.#options.nodeId)
+  }
+
+  /** Whether this node was a member, and may have data that it has not handed over. */
+  get hasOldData(): boolean {
+    return this.#wasMember && this.state !== 'removed'
+  }
+
   /** Set while the node tries to join in vain. */
   get refusal(): JoinRefusal | undefined {
-    return this.state === 'joining' ? this.#registration.refusalIn(this.member!.topology!) : undefined
+    return this.state === 'joining' ? this.#registration.refusalIn(this.member!) : undefined
   }
 
   /** Whether another node has a different topology for the current epoch. */
@@ -259,6 +273,8 @@ export class MemberLifecycle {
         return this.#serving(member)
       case 'handingOver':
         return this.#handingOver(member, nowMs)
+      case 'forgotten':
+        return this.#forgotten()
       case 'removed':
         return this.#removed(nowMs)
       default:
@@ -324,7 +340,7 @@ export class MemberLifecycle {
     const { refusal } = this
     if (refusal !== undefined) this.#log.waiting(waitsToJoin(wanted.name ?? nodeId, refusal.reason))
     else this.#log.waiting(`waiting for ${wanted.join.join(', ')} to let this node join the cluster`)
-    if (registration.conflictIn(topology) === undefined) registration.proposeJoin(member)
+    registration.proposeJoin(member)
   }
 
   /** Waits for an operator. A node that was taken off the list does not ask again until it restarts. */
@@ -364,17 +380,32 @@ export class MemberLifecycle {
     if (this.#own !== undefined) return this.#enter(nowMs)
     const { replicaManager, hints } = member.repair
     const left = replicaManager.hasScanned ? replicaManager.leftOver.length : 'some'
-    if (left !== 0 || hints.count > 0 || hints.isLoading) {
-      const has = `${left} partitions and ${hints.count} writes`
-      return this.#log.waiting(`this node still has ${has} to hand over to members of its cluster`)
+    const { nodeId, logger } = this.#options
+    const standing = this.standing
+    // As a member it delivers its hints just as well.
+    if (standing === 'evicted' && left === 0) return this.#registration.proposeRejoin(member)
+    if (left === 0 && hints.count === 0 && !hints.isLoading) {
+      logger.emit('node.handedOver', {})
+      return this.#become({ name: 'removed' })
     }
-    this.#options.logger.emit('node.handedOver', {})
-    this.#become({ name: 'removed' })
+    if (standing === 'unknown' && replicaManager.hasScanned && !hints.isLoading) {
+      logger.emit('node.forgotten', { nodeId })
+      return this.#become({ name: 'forgotten' })
+    }
+    const has = `${left} partitions and ${hints.count} writes`
+    this.#log.waiting(`this node still has ${has} to hand over to members of its cluster`)
+  }
+
+  /** The members refuse this node's data, until an operator accepts the risks. */
+  #forgotten(): void {
+    if (this.standing !== 'unknown') this.#become({ name: 'handingOver' })
   }
 
   /** The node may be switched off. It does not come back by itself. */
   #removed(nowMs: number): void {
     if (this.#own !== undefined) this.#enter(nowMs)
+    // This node may have missed that an operator added it, and that it was then evicted.
+    else if (this.standing === 'evicted') this.#leave()
   }
 
   // Transitions.
@@ -442,7 +473,8 @@ export class MemberLifecycle {
   }
 
   #leave(): void {
-    this.#options.logger.emit('node.removed', {})
+    if (this.standing !== 'unknown')
+      this.#options.logger.emit(this.standing === 'evicted' ? 'node.evicted' : 'node.removed', {})
     this.#become({ name: 'handingOver' })
   }
 

@@ -1,6 +1,7 @@
 /**
  * Makes the topology describe this node as its settings do. It proposes that the node joins,
- * replaces a member or waits for approval, and later that it has another address or name.
+ * replaces a member or waits for approval, and later that it has another address or name, or that
+ * its eviction ends.
  *
  * Each proposal follows from the current topology, and a repeated one is refused. So nothing here
  * is stored, and a node that has crashed simply proposes again.
@@ -10,16 +11,26 @@
  * only if no process with its id responds there.
  */
 
+import { formatDurationMs } from '../../base/duration.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import type { EvictionWait } from '../../cluster/healing/healing-report.ts'
+import { cancelEviction, canStay, rejoin } from '../../cluster/topology/evictions.ts'
+import { withNames } from '../../cluster/topology/member-names.ts'
 import type { ChangeOutcome, TopologyChange } from '../../cluster/topology/proposals.ts'
-import { hasSite, memberNamed, type Topology, type TopologyMember } from '../../cluster/topology/topology.ts'
-import { changeMembers, type MemberChange } from '../../cluster/topology/transitions.ts'
+import {
+  hasSite,
+  isRefusal,
+  memberNamed,
+  placedMembers,
+  type Topology,
+  type TopologyMember,
+} from '../../cluster/topology/topology.ts'
+import { changeMembers, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
 import { addWaiting, dropWaiting, type JoinChange } from '../../cluster/topology/waiting-nodes.ts'
 import type { Done } from '../../env.ts'
 import { defaultSiteName, isNodeId } from '../../model/names.ts'
 import type { ClusterMember } from '../member.ts'
 import type { LifecycleOptions, OwnEntry } from './lifecycle-options.ts'
-import { withNames } from './member-names.ts'
 
 /** Minimum time between two attempts to change the topology. */
 const retryMs = 1000
@@ -36,6 +47,8 @@ export class Registration {
   #refusal: string | undefined
   /** Whether --replaces has named a member. If an operator then removes that member, the node simply joins. */
   #hasFoundReplaced = false
+  /** Why this node does not replace the member that has its name or address. */
+  #takeOverWait: EvictionWait | undefined
   #isStopped = false
 
   constructor(options: LifecycleOptions, fail: (error: SunwiseError) => void) {
@@ -76,41 +89,60 @@ export class Registration {
     // A node may pass its own name even if no member has it. So the same command works for its
     // first start and for its replacement.
     if (replaces === undefined || isNodeId(replaces) || replaces === name) return undefined
-    this.#hasFoundReplaced ||= this.#replacedIn(topology) !== undefined
+    this.#hasFoundReplaced ||= [...topology.members, ...topology.evicted].some((node) => node.name === replaces)
     if (this.#hasFoundReplaced) return undefined
     const message = `Cannot replace "${replaces}": the cluster has no member of this name. See "sunwise cluster members"`
     return new SunwiseError('BAD_CONFIG', message)
   }
 
   /**
-   * Describes another member with this node's address or name, if there is one. That is usually
-   * this node's former identity, from before it lost its disk. This node must replace it instead of
-   * joining next to it. Members that are leaving do not count.
+   * Finds another member with this node's address or name. That is usually this node's former
+   * identity, from before it lost its disk. This node must replace it instead of joining next to it.
+   * Members that are leaving do not count.
    */
-  conflictIn(topology: Topology): string | undefined {
+  #conflictOf(member: ClusterMember): TopologyMember | undefined {
     const { address, name } = this.namedSelf
-    const replaced = this.#replacedIn(topology)
-    const others = topology.members.filter(({ state, nodeId }) => state !== 'leaving' && nodeId !== replaced)
-    const describe = ({ nodeId }: TopologyMember, problem: string, otherwise: string): string => {
-      const advice = `if its disk is lost, start with --replaces ${nodeId} to take its place; if not, ${otherwise}`
-      return withNames(`Another member, ${problem}; ${advice}`, topology)
-    }
-    const here = others.find((member) => member.address === address)
-    if (here !== undefined)
-      return describe(here, `${here.nodeId}, already has this address`, 'start that member at its new address')
-    const named = name === undefined ? undefined : memberNamed(others, name)
-    return named && describe(named, `at ${named.address}, already has the name "${name}"`, 'choose another --name')
+    const replaced = this.#replacedBy(member)
+    const others = placedMembers(member.topology!).filter(({ nodeId }) => nodeId !== replaced)
+    return (
+      others.find((other) => other.address === address) ?? (name === undefined ? undefined : memberNamed(others, name))
+    )
   }
 
-  refusalIn(topology: Topology): JoinRefusal | undefined {
-    const reason = this.conflictIn(topology) ?? this.#refusal
-    return reason === undefined ? undefined : { reason, replaces: this.#replacedIn(topology) }
+  /** Whether this node replaces a conflicting member by itself, once that has been down for `heal-after`. */
+  #mayTakeOver(member: ClusterMember, other: TopologyMember): boolean {
+    const topology = member.topology!
+    const isFree = topology.healAfterMs > 0 && !this.needsApproval(topology) && this.#replacedBy(member) === undefined
+    return isFree && other.site === this.self.site && !member.isAlive(other.nodeId)
+  }
+
+  refusalIn(member: ClusterMember): JoinRefusal | undefined {
+    const other = this.#conflictOf(member)
+    const reason = other === undefined ? this.#refusal : this.#describeConflict(member, other)
+    return reason === undefined ? undefined : { reason, replaces: this.#replacedBy(member) }
+  }
+
+  #describeConflict(member: ClusterMember, other: TopologyMember): string {
+    const topology = member.topology!
+    const [problem, otherwise] =
+      other.address === this.self.address
+        ? [`${other.nodeId}, already has this address`, 'start that member at its new address']
+        : [`at ${other.address}, already has the name "${other.name}"`, 'choose another --name']
+    const advice = `if its disk is lost, start with --replaces ${other.nodeId} to take its place; if not, ${otherwise}`
+    const wait = this.#takeOverWait
+    const outlook = wait
+      ? `This node does not take its place by itself, because ${wait.why}`
+      : `This node takes its place by itself once it has been down for ${formatDurationMs(topology.healAfterMs)}`
+    const text = `Another member, ${problem}; ${advice}${this.#mayTakeOver(member, other) ? `. ${outlook}` : ''}`
+    return withNames(text, topology)
   }
 
   /** Proposes this node as a member, or as a waiting node if it needs approval. */
   proposeJoin(member: ClusterMember): void {
     const joiner = { ...this.namedSelf, acceptor: member.topologyLog.acceptor }
-    const leaver = this.#replacedIn(member.topology!)
+    const other = this.#conflictOf(member)
+    if (other !== undefined) return this.#proposeTakeOver(member, other, joiner)
+    const leaver = this.#replacedBy(member)
     // Gossip still calls a member alive that has just died, and the moves would then wait for its data.
     if (leaver !== undefined && member.peers.reachability.isUnconfirmed(leaver)) return
     const change: JoinChange =
@@ -124,16 +156,43 @@ export class Registration {
     )
   }
 
+  #proposeTakeOver(member: ClusterMember, other: TopologyMember, joiner: NewMember): void {
+    if (!this.#mayTakeOver(member, other) || !this.#beginChange()) return
+    const apply: TopologyChange = (before) => {
+      const { outlooks, changes } = member.healer.decideReplacement(before, other.nodeId, joiner)
+      this.#takeOverWait = outlooks[0]?.wait
+      return changeMembers(before, changes)
+    }
+    if (isRefusal(apply(member.topology!))) this.#nextChangeMs = this.#options.clock.monotonicMs() + retryMs
+    else member.requestChange(apply, (outcome) => this.#endChange(member, outcome))
+  }
+
+  /** Proposes that this node, which was evicted, is a member again. */
+  proposeRejoin(member: ClusterMember): void {
+    const { site: _site, zone: _zone, weight: _weight, ...self } = this.namedSelf
+    this.#propose(member, (before) => rejoin(before, { ...self, acceptor: member.topologyLog.acceptor }))
+  }
+
   /** Proposes to take this node off the list of waiting nodes. */
   withdraw(member: ClusterMember): void {
     this.#propose(member, (before) => dropWaiting(before, [this.#options.nodeId]))
   }
 
-  /** Returns the id of the member to replace. Undefined if there is none, or if it has already left. */
-  #replacedIn({ members }: Topology): string | undefined {
+  /**
+   * Returns the id of the member that --replaces stands for. If that one is leaving already, this
+   * node takes over from a replacement that is down. Undefined: it simply joins.
+   */
+  #replacedBy(member: ClusterMember): string | undefined {
+    const { members } = member.topology!
     const { replaces } = this.#options.wanted
     if (replaces === undefined) return undefined
-    return (members.find(({ nodeId }) => nodeId === replaces) ?? memberNamed(members, replaces))?.nodeId
+    const named =
+      members.find(({ nodeId }) => nodeId === replaces) ??
+      memberNamed(members, replaces) ??
+      members.findLast(({ name }) => name === replaces)
+    if (named?.state !== 'leaving') return named?.nodeId
+    const heir = members.find((other) => other.replaces === named.nodeId)?.nodeId
+    return heir !== undefined && member.isAlive(heir) ? named.nodeId : heir
   }
 
   // While it is a member.
@@ -150,11 +209,13 @@ export class Registration {
     })
   }
 
-  /** Proposes this node's address or name, if the topology has another. */
+  /** Proposes this node's address or name, if the topology has another, and cancels its eviction. */
   update(member: ClusterMember, own: TopologyMember): void {
     const { network, wanted } = this.#options
     if (own.address !== network().address) this.#updateAddress(member, own)
     else if (wanted.name !== undefined && wanted.name !== own.name) this.#updateName(member, wanted.name)
+    else if (own.eviction !== undefined && canStay(member.topology!, own.nodeId))
+      this.#propose(member, (before) => cancelEviction(before, own.nodeId))
   }
 
   #updateAddress(member: ClusterMember, { nodeId, address: known }: TopologyMember): void {

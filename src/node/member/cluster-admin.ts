@@ -4,6 +4,7 @@
  */
 
 import { SunwiseError } from '../../base/errors.ts'
+import { removedAdvice } from '../../base/events.ts'
 import type {
   ClusterChange,
   ClusterLeaders,
@@ -13,7 +14,9 @@ import type {
 } from '../../cluster/admin-requests.ts'
 import type { GatheredReports } from '../../cluster/reports.ts'
 import { barredError } from '../../cluster/topology/barred-voters.ts'
-import { type ChangePlan, planOfHome, planOfReplicationFactor } from '../../cluster/topology/change-plan.ts'
+import { type ChangePlan, planOfHome, planOfReplicationFactor, type Risk } from '../../cluster/topology/change-plan.ts'
+import { removeFormer } from '../../cluster/topology/evictions.ts'
+import { standingOf } from '../../cluster/topology/former-members.ts'
 import { isAliveOrJoining } from '../../cluster/topology/moves.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import type { ChangeDone, TopologyChange } from '../../cluster/topology/proposals.ts'
@@ -28,6 +31,7 @@ import {
   type TopologyRefusal,
 } from '../../cluster/topology/topology.ts'
 import {
+  changeHealAfter,
   changeHome,
   changeMembers,
   changeReplicationFactor,
@@ -60,6 +64,8 @@ export type ClusterAdminOptions = {
   readonly lastContactWith: (site: string) => LastContact
   /** Returns the member entry with which this node would join. */
   readonly self: () => OwnEntry
+  /** Returns whether this node has left its cluster, and has not handed over its data yet. */
+  readonly hasOldData: () => boolean
 }
 
 /** Proposes a change for the requester, and responds with the outcome. */
@@ -177,6 +183,17 @@ export class ClusterAdmin {
         if (mode === 'now') return propose((before) => changeHome(before, site, spans))
         return preview((current) => planOfHome(current, site, spans, isAlive))
       }
+      case 'healAfter': {
+        // Scripts and charts set this at each run, so the current value is no error.
+        const isSet: ChangeDone = (outcome) =>
+          outcome.type === 'refused' && outcome.refusal.refused === 'NO_CHANGE'
+            ? done(undefined, { epoch: member.topology!.epoch })
+            : changed(outcome)
+        return member.requestChange(
+          (before) => check(before, requester) ?? changeHealAfter(before, change.healAfterMs),
+          isSet,
+        )
+      }
       case 'recover':
         return this.#recover(member, changed)
       case 'repair':
@@ -197,13 +214,16 @@ export class ClusterAdmin {
     changed: ChangeDone,
   ): void {
     const isAlive = (nodeId: string): boolean => member.isAlive(nodeId)
-    const waiting = waitingToRemove(topology, intent)
-    if (waiting.length > 0) {
-      if (mode === 'now') return propose((before) => dropWaiting(before, waiting))
-      const dropped = dropWaiting(topology, waiting)
-      if (isRefusal(dropped)) return done(errorOfRefusal(dropped), undefined)
-      return done(undefined, { epoch: topology.epoch, isPossible: true, isSafe: true, risks: [] })
+    const changeList = (apply: TopologyChange, risks: readonly Risk[]): void => {
+      if (mode === 'now') return propose(apply)
+      const after = apply(topology)
+      if (isRefusal(after)) return done(errorOfRefusal(after), undefined)
+      done(undefined, { epoch: topology.epoch, isPossible: true, isSafe: risks.length === 0, risks })
     }
+    const waiting = waitingToRemove(topology, intent)
+    if (waiting.length > 0) return changeList((before) => dropWaiting(before, waiting), [])
+    const former = formerToRemove(topology, intent, isAlive)
+    if (former.length > 0) return changeList((before) => removeFormer(before, former), [oldDataRisk])
     if ((intent.type === 'remove' || intent.type === 'removeSite') && intent.force) {
       const site = intent.type === 'removeSite' ? intent.site : undefined
       const nodeIdsIn = (current: Topology): readonly string[] | TopologyRefusal =>
@@ -227,8 +247,16 @@ export class ClusterAdmin {
     }
     const own = { ...this.#options.self(), acceptor: member.topologyLog.acceptor }
     const context = { own, isAlive }
-    const resolve = (before: Topology): readonly MemberChange[] | TopologyRefusal =>
-      memberChangesOf(before, intent, context)
+    const resolve = (before: Topology): readonly MemberChange[] | TopologyRefusal => {
+      const changes = memberChangesOf(before, intent, context)
+      const joinsItself =
+        !isRefusal(changes) && changes.some((each) => each.type === 'join' && each.nodeId === own.nodeId)
+      if (!joinsItself || standingOf(before, own.nodeId) !== 'unknown' || !this.#options.hasOldData()) return changes
+      return refusal(
+        'BAD_MEMBER',
+        `Cannot add this node, which was away for too long: ${removedAdvice.forgotten(own.nodeId)}`,
+      )
+    }
     if (mode === 'preview') {
       const wanted = resolve(topology)
       if (!isRefusal(wanted)) return this.#plan(member, (planContext) => planDocument(planContext, wanted), done)
@@ -254,6 +282,30 @@ function waitingToRemove(topology: Topology, intent: MemberIntent): readonly str
     return intent.nodeIds.some((nodeId) => isWaiting(topology, nodeId)) ? intent.nodeIds : []
   if (intent.type !== 'removeSite' || topology.members.some(({ site }) => site === intent.site)) return []
   return topology.waiting.flatMap(({ nodeId, site }) => (site === intent.site ? nodeId : []))
+}
+
+/**
+ * Returns the evicted or forgotten nodes to remove. Empty if the intent is about members. An unknown
+ * node counts only while it runs, so that a mistyped id is still an error.
+ */
+function formerToRemove(
+  topology: Topology,
+  intent: MemberIntent,
+  isAlive: (nodeId: string) => boolean,
+): readonly string[] {
+  if (intent.type !== 'remove' && intent.type !== 'leave') return []
+  const isFormer = (nodeId: string): boolean => {
+    const standing = standingOf(topology, nodeId)
+    return standing === 'evicted' || (standing === 'unknown' && intent.type === 'remove' && isAlive(nodeId))
+  }
+  return intent.nodeIds.some(isFormer) ? intent.nodeIds : []
+}
+
+const oldDataRisk: Risk = {
+  risk: 'OLD_DATA',
+  why:
+    'The cluster keeps no tombstones for a removed node. If the node runs with its old directory, it hands over ' +
+    'the writes that only it has, which can bring back deleted values and count increments twice',
 }
 
 /** Returns the members of a site that is removed by force. `self` is the node that removes it. */

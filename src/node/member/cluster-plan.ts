@@ -3,8 +3,10 @@
  * estimates, based on what members hold now.
  */
 
+import { diskRisksOf, replicaBytesOf } from '../../cluster/disk-risks.ts'
 import type { GatheredReports } from '../../cluster/reports.ts'
 import { blockedRisks, type ChangePlan, forceRisks, planOf, type Risk } from '../../cluster/topology/change-plan.ts'
+import { explainedWithNames } from '../../cluster/topology/member-names.ts'
 import { durationMsOf } from '../../cluster/topology/move-driver.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'
 import { hasMajority, readSet } from '../../cluster/topology/replica-sets.ts'
@@ -18,7 +20,6 @@ import {
   withSpans,
 } from '../../cluster/topology/topology.ts'
 import { forceRemove, type MemberChange } from '../../cluster/topology/transitions.ts'
-import { explainedWithNames } from '../../member/lifecycle/member-names.ts'
 import { compareNames } from '../../model/names.ts'
 import { changeDocument } from './cluster-report.ts'
 
@@ -51,8 +52,8 @@ export function planDocument(
   const nodes = plan.nodes
     .map((share) => ({ ...share, bytes: sizeOfReplicas(share.receives) }))
     .sort((a, b) => compareNames(nameOf(a.nodeId), nameOf(b.nodeId)))
-  const risks = [...siteRisks(topology, plan), ...plan.risks, ...nodes.flatMap((node) => diskRisk(node, reports))].map(
-    (risk) => explainedWithNames(risk, topology),
+  const risks = [...siteRisks(topology, plan), ...plan.risks, ...diskRisksOf(topology, plan, reports)].map((risk) =>
+    explainedWithNames(risk, topology),
   )
   const most = Math.max(0, ...plan.nodes.map(({ receives }) => receives))
   return {
@@ -158,14 +159,6 @@ export function silentOf({ members }: Topology, reports: GatheredReports): reado
   return members.map(({ nodeId }) => nodeId).filter((nodeId) => !reports.has(nodeId))
 }
 
-/** Returns the average bytes of a partition's replica on the nodes that reported. Undefined if they hold none. */
-function replicaBytesOf({ partitions }: Topology, reports: GatheredReports): number | undefined {
-  let replicas = 0
-  for (const { old } of partitions) for (const nodeId of old) if (reports.has(nodeId)) replicas++
-  const bytes = [...reports.values()].reduce((sum, { figures }) => sum + (figures['dataBytes'] ?? 0), 0)
-  return replicas === 0 ? undefined : bytes / replicas
-}
-
 /** Returns a risk for each site that has replicas, and would have none. */
 function siteRisks(topology: Topology, { nodes }: ChangePlan): readonly Risk[] {
   const siteOf = siteLookupOf({ members: [...topology.members, ...topology.waiting] })
@@ -175,23 +168,4 @@ function siteRisks(topology: Topology, { nodes }: ChangePlan): readonly Risk[] {
     const home = site === topology.home ? ', and the home of strong buckets would move to another site' : ''
     return [{ risk: 'FEWER_REPLICAS', why: `The site "${site}" would no longer have replicas${home}` }]
   })
-}
-
-function diskRisk(
-  { nodeId, bytes }: { readonly nodeId: string; readonly bytes: number | null },
-  reports: GatheredReports,
-): readonly Risk[] {
-  const report = reports.get(nodeId)
-  if (report === undefined || bytes === null || bytes === 0) return []
-  if (report.findings.some(({ kind }) => kind === 'diskFull'))
-    return [{ risk: 'DISK_SPACE', why: `${nodeId} would get data, but its disk is full` }]
-  // Zero without a full disk means that the free space is unknown.
-  const free = report.figures['diskFreeBytes'] ?? 0
-  if (free === 0 || bytes <= free) return []
-  const why = `${nodeId} would get about ${mebibytes(bytes)} MiB, and its disk has ${mebibytes(free)} MiB free`
-  return [{ risk: 'DISK_SPACE', why }]
-}
-
-function mebibytes(bytes: number): number {
-  return Math.round(bytes / 1024 / 1024)
 }

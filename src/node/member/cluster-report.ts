@@ -2,12 +2,12 @@
 
 import type { InspectedReplica } from '../../buckets/key-inspector.ts'
 import type { BarredVoters } from '../../cluster/topology/barred-voters.ts'
+import { explainedWithNames } from '../../cluster/topology/member-names.ts'
 import { type BlockedMoves, blockedMovesOf, movesLeft, stageOfMoves } from '../../cluster/topology/moves.ts'
 import { ackGroups, acksNeeded, readGroups, scopeOfLevel } from '../../cluster/topology/replica-sets.ts'
 import { siteLookupOf, siteNamesOf, strongScope } from '../../cluster/topology/sites.ts'
 import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
 import type { MemberChange } from '../../cluster/topology/transitions.ts'
-import { explainedWithNames } from '../../member/lifecycle/member-names.ts'
 import { compareNames } from '../../model/names.ts'
 import type { ResolvedBucket } from '../../model/requests.ts'
 import { partitionOfSlot, slotOfKey } from '../../model/slots.ts'

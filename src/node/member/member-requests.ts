@@ -46,6 +46,7 @@ export class MemberRequests implements NodeThread {
         lagMs: observer.lastLagBehind(site),
       }),
       self: () => lifecycle.self,
+      hasOldData: () => lifecycle.hasOldData,
     })
   }
 

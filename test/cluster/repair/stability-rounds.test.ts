@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { StabilityRounds } from '../../../src/cluster/repair/stability-rounds.ts'
+import type { EvictedNode, TopologyMember } from '../../../src/cluster/topology/topology.ts'
 import { Limits } from '../../../src/config.ts'
 import { ActorRegistry } from '../../../src/model/versions/actor-registry.ts'
 import { decodeStable, encodeAttested, type Stable } from '../../../src/model/versions/stability.ts'
@@ -24,6 +25,10 @@ class Fixture {
     compare: (_verb: number, partition: number, bytes: Uint8Array) =>
       this.stable.set(partition, decodeStable(bytes, this.#actors.indexOf) as Stable),
   }
+  /** The members that hold no partition, and the former members. */
+  others = ['former']
+  evicted: string[] = []
+  removed: string[] = []
   /** The partitions whose attestations went into a proof. */
   readonly proving = new Set<number>()
   readonly chosenRecords = { misses: 0, onAttested: (partition: number) => void this.proving.add(partition) }
@@ -41,7 +46,11 @@ class Fixture {
       }),
     },
     holdersOf: () => this.holders,
-    members: () => [...this.holders, 'former'],
+    topology: () => ({
+      members: [...this.holders, ...this.others].map((nodeId) => ({ nodeId }) as TopologyMember),
+      evicted: this.evicted.map((nodeId) => ({ nodeId }) as EvictedNode),
+      removed: this.removed,
+    }),
     changedAt: () => this.changedAt,
     isAlive: () => true,
     chosenRecords: this.chosenRecords,

@@ -1721,6 +1721,10 @@ function topologyOf(
     users: [],
     tokens: [],
     waiting: [],
+    // These runs have an operator. Those without one are in healing/.
+    healAfterMs: 0,
+    evicted: [],
+    removed: [],
     wave: 0,
     isPlanDue: false,
     partitions: Array.from({ length: Limits.partitions }, (_, partition) => {

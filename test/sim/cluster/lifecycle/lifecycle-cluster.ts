@@ -154,6 +154,7 @@ export class LifecycleNode implements SimHost {
       redisAddressOf: () => undefined,
       lastContactWith: () => ({ sinceMs: undefined, lagMs: undefined }),
       self: () => this.sim.lifecycle.self,
+      hasOldData: () => this.sim.lifecycle.hasOldData,
     })
   }
 

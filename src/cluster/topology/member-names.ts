@@ -3,7 +3,7 @@
  * id, and so do the messages between nodes.
  */
 import { SunwiseError } from '../../base/errors.ts'
-import { memberOperand, nodeLabel, type Topology } from '../../cluster/topology/topology.ts'
+import { memberOperand, nodeLabel, type Topology } from './topology.ts'
 
 type Nodes = Pick<Topology, 'members' | 'waiting'>
 

@@ -1,0 +1,219 @@
+/**
+ * Decides which members are **evicted** because they stay down, as a pure function. An eviction is
+ * an ordinary removal (../topology/transitions.ts), except that the node may come back
+ * (../topology/former-members.ts). healer.ts gathers the evidence and proposes the changes.
+ *
+ * A member is evicted after it has been down for `heal-after`, unless there is a reason to wait:
+ *
+ *   outage         more than a quarter of its site is down, or was evicted and not replaced. The
+ *                  rest must not drown in copies
+ *   tooFewNodes    its site would have fewer nodes than replicas, so no copy could be added
+ *   fewerZones     keys would be in fewer zones. The zone will probably return
+ *   needsForce     it may have the only copy of a quorum's write. A person decides about losses
+ *   endsSpan       strong buckets would no longer span sites
+ *   tooFewVoters   the voters after the change would have no majority that is up
+ *   stillReached   another member hears from it. A broken link is no dead node
+ *   diskSpace      the others lack the space for its data
+ *
+ * A member that is down while it joins does not count towards the first three. Its eviction cancels
+ * the join. Ceph, CockroachDB and TiKV heal in a similar way (docs/operations/healing.md).
+ */
+import { diskRisksOf } from '../disk-risks.ts'
+import type { GatheredReports } from '../reports.ts'
+import { planOf } from '../topology/change-plan.ts'
+import { hasMajority, readSet } from '../topology/replica-sets.ts'
+import { siteNamesOf } from '../topology/sites.ts'
+import { isRefusal, nextOf, placedMembers, type Topology, type TopologyMember } from '../topology/topology.ts'
+import { type MemberChange, membersAfter, type NewMember } from '../topology/transitions.ts'
+import type { EvictionWait, Outlook } from './healing-report.ts'
+
+export type Silence = {
+  /** How long the member has been down, without the time of an outage. */
+  readonly downMs: number
+  /** The members of its site when it went down. */
+  readonly siteSize: number
+}
+
+export type Evidence = {
+  /** The members that the deciding node cannot reach, by id. */
+  readonly silences: ReadonlyMap<string, Silence>
+  /** Recent reports of the other members. Without them, nobody is evicted. */
+  readonly reports: GatheredReports | undefined
+  /** The store time. */
+  readonly nowMs: number
+}
+
+export type Decision = {
+  /** One for each member that is down and not leaving. */
+  readonly outlooks: readonly Outlook[]
+  /** The evictions that are due now. They belong in one epoch. */
+  readonly changes: readonly MemberChange[]
+}
+
+type IsDown = (nodeId: string) => boolean
+
+const healingOff: EvictionWait = {
+  reason: 'off',
+  why: 'healing is turned off',
+  advice: 'To turn it on: sunwise cluster heal-after 10m',
+}
+
+export function decideEvictions(topology: Topology, evidence: Evidence): Decision {
+  const isDown: IsDown = (nodeId) => evidence.silences.has(nodeId)
+  const down = placedMembers(topology).filter(({ nodeId }) => isDown(nodeId))
+  const outlooks: Outlook[] = []
+  let changes: readonly MemberChange[] = []
+  // Each site is decided by itself, so that a wait in one does not hold up the others.
+  for (const inSite of Map.groupBy(down, ({ site }) => site).values()) {
+    const found = inSite.map((member) => outlookOf(topology, member, evidence, siteWaitOf(topology, member, isDown)))
+    const isDue = ({ dueInMs, wait }: Outlook): boolean => dueInMs === 0 && wait === undefined
+    const due = inSite.filter((_, index) => isDue(found[index]!))
+    const wanted = [...changes, ...due.map((member) => evictionOf(member, evidence))]
+    const { reports } = evidence
+    const isReady = due.length > 0 && reports !== undefined
+    const wait = isReady ? (lossWaitOf(topology, wanted, isDown) ?? diskWaitOf(topology, wanted, reports)) : undefined
+    if (isReady && wait === undefined) changes = wanted
+    outlooks.push(...found.map((outlook) => (isDue(outlook) ? { ...outlook, wait } : outlook)))
+  }
+  return { outlooks, changes }
+}
+
+/**
+ * Decides whether an empty node replaces the member whose name or address it has. The site keeps its
+ * size, so only the zones, losses and other members' evidence matter.
+ */
+export function decideReplacement(topology: Topology, evidence: Evidence, leaver: string, joiner: NewMember): Decision {
+  const member = placedMembers(topology).find(({ nodeId }) => nodeId === leaver)
+  if (member === undefined || !evidence.silences.has(leaver)) return { outlooks: [], changes: [] }
+  const inSite = placedMembers(topology).filter(({ site }) => site === member.site)
+  const zones = inSite.map((each) => (each === member ? (joiner.zone ?? '') : each.zone))
+  const { eviction } = evictionOf(member, evidence)
+  const change: MemberChange = { type: 'replace', leaver, isDown: true, eviction, joiner }
+  const outlook = outlookOf(topology, member, evidence, zoneWaitOf(topology, inSite, zones), change)
+  const isDue = outlook.dueInMs === 0 && outlook.wait === undefined && evidence.reports !== undefined
+  return { outlooks: [outlook], changes: isDue ? [change] : [] }
+}
+
+function evictionOf({ nodeId, state }: TopologyMember, { silences, nowMs }: Evidence) {
+  const eviction = { atMs: nowMs, siteSize: silences.get(nodeId)!.siteSize, wasJoining: state === 'joining' }
+  return { type: 'leave', nodeId, isDown: true, eviction } as const
+}
+
+function outlookOf(
+  topology: Topology,
+  member: TopologyMember,
+  evidence: Evidence,
+  siteWait: EvictionWait | undefined,
+  change: MemberChange = evictionOf(member, evidence),
+): Outlook {
+  const { nodeId } = member
+  const { healAfterMs } = topology
+  const { silences, reports } = evidence
+  const dueInMs = Math.max(0, Math.ceil(healAfterMs - silences.get(nodeId)!.downMs))
+  if (healAfterMs === 0) return { nodeId, dueInMs, wait: healingOff }
+  const wait =
+    siteWait ??
+    lossWaitOf(topology, [change], (each) => silences.has(each)) ??
+    (dueInMs === 0 && reports !== undefined ? reachedWaitOf(nodeId, healAfterMs, reports) : undefined)
+  return { nodeId, dueInMs, wait }
+}
+
+/** Returns the reason to wait that follows from the members of a site that are down, taken together. */
+export function siteWaitOf(topology: Topology, member: TopologyMember, isDown: IsDown): EvictionWait | undefined {
+  const { replicationFactor } = topology
+  const placed = placedMembers(topology).filter(({ site }) => site === member.site)
+  const normal = placed.filter(({ state }) => state === 'normal')
+  const up = normal.filter(({ nodeId }) => !isDown(nodeId))
+  const where = siteNamesOf(topology).length > 1 ? `the site "${member.site}"` : 'the cluster'
+  const advice = 'Start the nodes that are down, or add new ones'
+  if (placed.every(({ nodeId }) => isDown(nodeId))) return { reason: 'outage', why: `${where} is unreachable`, advice }
+  const isJoining = member.state === 'joining'
+  // Without the node that replaces it, a member would leave for good.
+  if (isJoining && member.replaces === undefined) return undefined
+
+  const counted = placed.filter(({ nodeId, state }) => state === 'normal' || !isDown(nodeId)).length
+  const unreplaced = unreplacedIn(topology, member.site, counted)
+  const lost = normal.length - up.length + unreplaced
+  const size = counted + unreplaced
+  if (!isJoining && lost > 1 && 4 * lost > size) {
+    const why = `${lost} of the ${size} nodes of ${where} are down${unreplaced > 0 ? ' or were evicted' : ''}, which looks like an outage`
+    return { reason: 'outage', why, advice }
+  }
+  if (up.length < replicationFactor) {
+    const why = `${where} would have only ${up.length} ${up.length === 1 ? 'node' : 'nodes'} for ${replicationFactor} replicas`
+    const isNodeComing = placed.some(({ nodeId, state }) => state === 'joining' && !isDown(nodeId))
+    return { reason: 'tooFewNodes', why, advice: isNodeComing ? 'This ends when the new node has joined' : advice }
+  }
+  return isJoining
+    ? undefined
+    : zoneWaitOf(
+        topology,
+        normal,
+        up.map(({ zone }) => zone),
+      )
+}
+
+/** Returns how many evicted members a site of this size still lacks. */
+function unreplacedIn({ members, evicted }: Topology, site: string, size: number): number {
+  const sizes = [...members, ...evicted].flatMap((node) =>
+    node.site === site && node.eviction?.wasJoining === false ? node.eviction.siteSize : [],
+  )
+  // An operator may have made the site smaller on purpose, so it lacks at most the evicted ones.
+  return Math.min(sizes.length, Math.max(size, ...sizes) - size)
+}
+
+function zoneWaitOf(
+  { replicationFactor }: Topology,
+  members: readonly TopologyMember[],
+  zonesLeft: readonly string[],
+): EvictionWait | undefined {
+  const [before, after] = [new Set(members.map(({ zone }) => zone)), new Set(zonesLeft)]
+  if (after.size >= Math.min(before.size, replicationFactor)) return undefined
+  const lost = [...before.difference(after)].map((zone) => `"${zone}"`).join(' and ')
+  const why = `no node would be left in the zone ${lost}, so keys would be in fewer zones`
+  return { reason: 'fewerZones', why, advice: 'Start the nodes of that zone, or add a new node there' }
+}
+
+/** Returns the reason why these changes are for a person to decide. */
+function lossWaitOf(topology: Topology, changes: readonly MemberChange[], isDown: IsDown): EvictionWait | undefined {
+  const members = membersAfter(topology, changes)
+  if (isRefusal(members)) {
+    const why = members.refused === 'FORCE_NEEDED' ? 'it may hold the only copy of some writes' : members.why
+    return { reason: 'needsForce', why, advice: 'Start it again' }
+  }
+  const after = nextOf(topology, { members })
+  if (after.spans !== topology.spans)
+    return { reason: 'endsSpan', why: 'strong buckets would no longer span sites', advice: 'Start it, or add a node' }
+  if (hasMajority(after.voters, (voter) => !isDown(voter))) return undefined
+  const why = 'most of the voters that the cluster would then have are down'
+  return { reason: 'tooFewVoters', why, advice: `Start ${after.voters.filter(isDown).join(' or ')}` }
+}
+
+function reachedWaitOf(nodeId: string, healAfterMs: number, reports: GatheredReports): EvictionWait | undefined {
+  for (const [other, { healing }] of reports) {
+    if (healing === undefined) continue
+    const silent = healing.silent.find((each) => each.nodeId === nodeId)
+    if (silent !== undefined && (silent.heardAgoMs ?? healAfterMs) >= healAfterMs) continue
+    const advice = `Check the network of ${nodeId} in both directions, or stop it`
+    return { reason: 'stillReached', why: `${other} still hears from it`, advice }
+  }
+  return undefined
+}
+
+function diskWaitOf(
+  topology: Topology,
+  changes: readonly MemberChange[],
+  reports: GatheredReports,
+): EvictionWait | undefined {
+  const plan = planOf(topology, changes, (nodeId) => reports.has(nodeId))
+  const [risk] = isRefusal(plan) ? [] : diskRisksOf(topology, plan, reports)
+  return risk && { reason: 'diskSpace', why: risk.why, advice: 'Free some space, or add a node' }
+}
+
+/** Returns the number of partitions that have a replica on a node that is down. */
+export function partitionsLackingCopy(
+  { partitions }: Pick<Topology, 'partitions'>,
+  isAlive: (nodeId: string) => boolean,
+): number {
+  return partitions.filter((partition) => !readSet(partition).every(isAlive)).length
+}

@@ -1,0 +1,178 @@
+/**
+ * Heals the cluster: measures how long members are down, and proposes the evictions that
+ * decision.ts finds due. Moves then rebuild their replicas (../topology/move-driver.ts).
+ *
+ * Every node measures, so that any can take over as the driver, but only the driver decides. Time
+ * counts on the monotonic clock, and only while this node runs and reaches a majority of the
+ * voters. So a restart, a pause or a wrong clock can only delay an eviction. The time of an outage
+ * does not count either. Otherwise the last nodes to return from one would be evicted at once.
+ *
+ * The object has no thread, clock or socket of its own: `tick` drives it.
+ */
+import type { PauseMonitor } from '../../base/pause-monitor.ts'
+import type { Clock, Logger } from '../../env.ts'
+import type { Reachability } from '../membership/reachability.ts'
+import type { GatheredReports } from '../reports.ts'
+import { forgetEvicted } from '../topology/evictions.ts'
+import { withNames } from '../topology/member-names.ts'
+import { isDriver } from '../topology/move-driver.ts'
+import type { ChangeDone, TopologyChange } from '../topology/proposals.ts'
+import { hasMajority } from '../topology/replica-sets.ts'
+import { isRefusal, memberLabel, placedMembers, type Topology } from '../topology/topology.ts'
+import { changeMembers, type NewMember } from '../topology/transitions.ts'
+import {
+  type Decision,
+  decideEvictions,
+  decideReplacement,
+  type Evidence,
+  partitionsLackingCopy,
+  type Silence,
+  siteWaitOf,
+} from './decision.ts'
+import type { HealingReport, Outlook } from './healing-report.ts'
+
+export type HealerOptions = {
+  readonly self: string
+  readonly clock: Clock
+  readonly pauses: Pick<PauseMonitor, 'awakeMs'>
+  readonly logger: Logger
+  readonly topology: () => Topology
+  readonly reachability: Pick<Reachability, 'isAlive' | 'heardAgoMs'>
+  /** Collects the reports of the members that this node can reach. */
+  readonly gather: (done: (reports: GatheredReports) => void) => void
+  readonly change: (apply: TopologyChange, done: ChangeDone) => void
+}
+
+const stepMs = 500
+/** Interval at which reports are collected while a member is overdue. Older ones are no evidence. */
+const reportsEveryMs = 5000
+/** The log is silent about a member that is down for less than this, as during a restart. */
+const quietMs = 5000
+
+export class Healer {
+  readonly #options: HealerOptions
+  #silences: ReadonlyMap<string, Silence> = new Map()
+  #countedMs: number
+  /** The latest reports, and when they were requested. They are undefined until the first arrive. */
+  #gathered: { readonly atMs: number; readonly reports: GatheredReports | undefined } | undefined
+  #isChanging = false
+  /** By member: what the log has last said about its eviction. */
+  #logged = new Map<string, string>()
+  /** What will happen to each member that is down. Undefined unless this node decides that. */
+  outlooks: readonly Outlook[] | undefined
+
+  constructor(options: HealerOptions) {
+    this.#options = options
+    this.#countedMs = options.pauses.awakeMs
+  }
+
+  readonly #isAlive = (nodeId: string): boolean => this.#options.reachability.isAlive(nodeId)
+
+  get report(): HealingReport {
+    const { topology, reachability } = this.#options
+    const silent = topology().members.flatMap(({ nodeId }) =>
+      this.#isAlive(nodeId) ? [] : { nodeId, heardAgoMs: reachability.heardAgoMs(nodeId) },
+    )
+    return { silent, outlooks: this.outlooks }
+  }
+
+  /** Whether a member has been down for `heal-after`, as far as this node knows. */
+  isOverdue(nodeId: string): boolean {
+    const { healAfterMs } = this.#options.topology()
+    return healAfterMs > 0 && (this.#silences.get(nodeId)?.downMs ?? 0) >= healAfterMs
+  }
+
+  /** Decides whether this node, which is no member yet, replaces a member that is down. Call it until it does. */
+  decideReplacement(topology: Topology, leaver: string, joiner: NewMember): Decision {
+    return this.#decide((evidence) => decideReplacement(topology, evidence, leaver, joiner))
+  }
+
+  /** Requires a topology. */
+  tick(): void {
+    const { self, pauses, clock } = this.#options
+    const elapsedMs = pauses.awakeMs - this.#countedMs
+    if (elapsedMs < stepMs) return
+    this.#countedMs = pauses.awakeMs
+    const topology = this.#options.topology()
+    const reachesVoters = hasMajority(topology.voters, this.#isAlive)
+    this.#count(topology, reachesVoters ? elapsedMs : 0)
+    this.outlooks = undefined
+    if (!reachesVoters || !isDriver(topology, self, this.#isAlive)) return
+
+    const decide = (before: Topology): Decision => this.#decide((evidence) => decideEvictions(before, evidence))
+    const { outlooks, changes } = decide(topology)
+    this.outlooks = outlooks
+    this.#log(topology, outlooks)
+    const forget: TopologyChange = (before) => forgetEvicted(before, clock.epochMs(), this.#isAlive)
+    // The decision is made again when it is proposed, because another change may come first.
+    if (changes.length > 0) this.#change((before) => changeMembers(before, decide(before).changes))
+    else if (!isRefusal(forget(topology))) this.#change(forget)
+  }
+
+  #count(topology: Topology, elapsedMs: number): void {
+    const placed = placedMembers(topology)
+    const down = placed.filter(({ nodeId }) => !this.#isAlive(nodeId))
+    const ids = new Set(down.map(({ nodeId }) => nodeId))
+    const silences = down.map((member): [string, Silence] => {
+      const known = this.#silences.get(member.nodeId)
+      const siteSize = placed.filter(({ site, state }) => site === member.site && state === 'normal').length
+      if (known === undefined) return [member.nodeId, { downMs: 0, siteSize }]
+      const reason = siteWaitOf(topology, member, (nodeId) => ids.has(nodeId))?.reason
+      const isOutage = reason === 'outage' || reason === 'fewerZones'
+      return [member.nodeId, isOutage ? known : { ...known, downMs: known.downMs + elapsedMs }]
+    })
+    this.#silences = new Map(silences)
+  }
+
+  /** Decides with the evidence at hand. Requests reports if they could lead to an eviction. */
+  #decide(decide: (evidence: Evidence) => Decision): Decision {
+    const { clock, gather } = this.#options
+    const atMs = clock.monotonicMs()
+    const ageMs = atMs - (this.#gathered?.atMs ?? Number.NEGATIVE_INFINITY)
+    const reports = ageMs < 2 * reportsEveryMs ? this.#gathered!.reports : undefined
+    const decision = decide({ silences: this.#silences, reports, nowMs: clock.epochMs() })
+    const needsReports = decision.outlooks.some(
+      ({ dueInMs, wait }) => dueInMs === 0 && [undefined, 'stillReached', 'diskSpace'].includes(wait?.reason),
+    )
+    if (needsReports && ageMs >= reportsEveryMs) {
+      this.#gathered = { atMs, reports }
+      gather((fresh) => {
+        this.#gathered = { atMs, reports: fresh }
+      })
+    }
+    return decision
+  }
+
+  #change(apply: TopologyChange): void {
+    if (this.#isChanging) return
+    this.#isChanging = true
+    this.#options.change(apply, () => {
+      this.#isChanging = false
+    })
+  }
+
+  /** Logs when a member will be evicted, and each new reason to wait. */
+  #log(topology: Topology, outlooks: readonly Outlook[]): void {
+    const { logger } = this.#options
+    const before = this.#logged
+    this.#logged = new Map()
+    for (const { nodeId, dueInMs, wait } of outlooks) {
+      const isOutage = wait?.reason === 'outage' || wait?.reason === 'fewerZones'
+      if (this.#silences.get(nodeId)!.downMs < quietMs && !isOutage) continue
+      const subject = wait?.reason ?? 'due'
+      this.#logged.set(nodeId, subject)
+      if (before.get(nodeId) === subject) continue
+      const fields = {
+        member: memberLabel(topology.members, nodeId),
+        partitions: partitionsLackingCopy(topology, this.#isAlive),
+      }
+      if (wait === undefined) logger.emit('healing.due', { ...fields, dueInMs })
+      else
+        logger.emit('healing.waits', {
+          ...fields,
+          reason: wait.reason,
+          why: withNames(`${wait.why}. ${wait.advice}`, topology),
+        })
+    }
+  }
+}

@@ -1,0 +1,49 @@
+/**
+ * Keeps tombstones for evicted nodes, which may return with writes that no other node has
+ * (../topology/former-members.ts).
+ *
+ * For a member that may still hand over data, the horizon simply stops (stability-rounds.ts). That
+ * would not do here: if a node dies every day, some evicted node may always return, and no
+ * tombstone would ever go. So the rounds go on, and each evicted node only limits the horizon to
+ * what they had reached when it left. Until then it was a member, so it has no unsent write from
+ * before that time. When it is forgotten, the horizon moves up to the limit of the next one.
+ *
+ * All of this is in memory: 8 KiB for each evicted node. After a restart the limits are 0, which
+ * only keeps tombstones longer.
+ */
+import { Limits } from '../../config.ts'
+import type { Topology } from '../topology/topology.ts'
+
+export class HeldHorizons {
+  /** By partition: the horizon that the rounds have reached among the members. */
+  readonly #reached = new Float64Array(Limits.partitions)
+  /** By evicted node: `#reached` when it left. */
+  readonly #limits = new Map<string, Float64Array>()
+
+  get evicted(): Iterable<string> {
+    return this.#limits.keys()
+  }
+
+  /**
+   * Call this before each round. Returns true if an evicted node has returned, or may still hand over
+   * its data as a removed one. Its writes are then older than the times that the rounds have found
+   * without it, so those no longer count.
+   */
+  adopt({ evicted, members, removed }: Pick<Topology, 'evicted' | 'members' | 'removed'>): boolean {
+    const ids = new Set(evicted.map(({ nodeId }) => nodeId))
+    const gone = [...this.#limits.keys()].filter((nodeId) => !ids.has(nodeId))
+    const hasReturned = gone.some((id) => removed.includes(id) || members.some(({ nodeId }) => nodeId === id))
+    for (const nodeId of gone) this.#limits.delete(nodeId)
+    if (hasReturned) for (const times of [this.#reached, ...this.#limits.values()]) times.fill(0)
+    for (const nodeId of ids) if (!this.#limits.has(nodeId)) this.#limits.set(nodeId, this.#reached.slice())
+    return hasReturned
+  }
+
+  /** Records the horizon that a round has found. Returns as much of it as is safe while `mayHaveData` holds for nodes. */
+  limit(partition: number, horizonMs: number, mayHaveData: (nodeId: string) => boolean): number {
+    this.#reached[partition] = Math.max(this.#reached[partition]!, horizonMs)
+    let safeMs = horizonMs
+    for (const [nodeId, limits] of this.#limits) if (mayHaveData(nodeId)) safeMs = Math.min(safeMs, limits[partition]!)
+    return safeMs
+  }
+}
