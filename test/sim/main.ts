@@ -44,6 +44,7 @@ import {
 } from './cluster/cluster-sim.ts'
 import { ambushKinds } from './cluster/faults/ambushes.ts'
 import { slowDiskKinds } from './cluster/faults/slow-disks.ts'
+import { healingPrefix, runUnattended } from './cluster/healing/unattended-run.ts'
 import { lifecyclePrefix, runLifecycle } from './cluster/lifecycle/lifecycle-run.ts'
 import { profileOf } from './cluster/profile.ts'
 import { kindOf, shrink, type Trial } from './cluster/shrink.ts'
@@ -129,8 +130,8 @@ function showScenario(name: string): number {
 }
 
 /** These seeds take no other arguments, and are too short to need shrinking. */
-function showLifecycle(seed: string): number {
-  const result = runLifecycle(seed)
+function showStory(result: ClusterSimResult): number {
+  const { seed } = result
   for (const violation of result.violations) process.stdout.write(`seed ${seed}: ${violation}\n`)
   process.stdout.write(`${JSON.stringify(result)}\n`)
   return result.violations.length === 0 ? 0 : 1
@@ -171,7 +172,8 @@ function commitOf(): string {
 function main(args: Arguments): number {
   if (args.scenario !== undefined) return showScenario(args.scenario)
   const seed = args.seed ?? '1'
-  if (seed.startsWith(lifecyclePrefix)) return showLifecycle(seed)
+  if (seed.startsWith(lifecyclePrefix)) return showStory(runLifecycle(seed))
+  if (seed.startsWith(healingPrefix)) return showStory(runUnattended(seed))
   const profile = profileOf(seed, countOf('ops', args.ops, 1, 1_000_000) ?? 2000)
   const trial = {
     operations: profile.operations,

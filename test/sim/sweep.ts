@@ -2,7 +2,7 @@
  * Runs many seeds of the simulated cluster on all cores:
  *
  *   node test/sim/sweep.ts [--seeds 10000] [--ops 2000] [--first 0] [--threads 2] [--minutes N]
- *                          [--only strong|available|sites|merging|nx|upgrade|watch|crowd|cold|life]
+ *                          [--only strong|available|sites|merging|nx|upgrade|watch|crowd|cold|life|heal]
  *
  * Two seeds in eleven have strong buckets, and are named like `strong-42`. Two have several sites
  * or requests that degrade, and are named like `sites-42`. One has a merging bucket, and is named
@@ -12,7 +12,8 @@
  * `--only watch` adds watchers to runs of all these kinds, which are named like `watch-42`.
  * `--only crowd` has so many clients that nodes combine their writes, in runs named like
  * `crowd-42`. `--only life` lets nodes found, join and leave clusters, in runs named like
- * `life-42`. They ignore `--ops`.
+ * `life-42`. `--only heal` lets machines die and return while nobody operates the cluster, in runs
+ * named like `heal-42`. These two kinds ignore `--ops`.
  *
  * With `--minutes`, no seed starts after that time, and the summary says how many were run. Prints
  * each seed with a violation and the command to run it alone. The last line is JSON, which is also
@@ -29,6 +30,7 @@ import { isMainThread, parentPort, Worker, workerData } from 'node:worker_thread
 import { sourceUnderTest } from '../runner/source-under-test.ts'
 import { type Counts, sumOfCounts } from '../support/counts.ts'
 import { ClusterSim, type ClusterSimResult } from './cluster/cluster-sim.ts'
+import { healingPrefix, runUnattended } from './cluster/healing/unattended-run.ts'
 import { lifecyclePrefix, runLifecycle } from './cluster/lifecycle/lifecycle-run.ts'
 import {
   coldPrefix,
@@ -69,6 +71,7 @@ const prefixes: Readonly<Record<string, string>> = {
   crowd: crowdPrefix,
   cold: coldPrefix,
   life: lifecyclePrefix,
+  heal: healingPrefix,
   available: '',
 }
 
@@ -89,6 +92,7 @@ function seedOf(number: number, { only }: Plan): string {
 
 function runSeed(seed: string, { operations }: Plan): ClusterSimResult {
   if (seed.startsWith(lifecyclePrefix)) return runLifecycle(seed)
+  if (seed.startsWith(healingPrefix)) return runUnattended(seed)
   const sim = new ClusterSim(profileOf(seed, operations))
   const result = sim.run()
   sim.dispose()

@@ -168,13 +168,13 @@ export class LifecycleNode implements SimHost {
   /** Writes a key to a quorum. The key is its own value. */
   put(key: string, bucket = this.#bucket): Reply<unknown> {
     const write = { op: 'put', key: toBytes(key), value: toBytes(key), options: { w: 'quorum' } } as const
-    return this.request((done) => this.#router().mutate(bucket, write, done))
+    return this.request((done) => this.router().mutate(bucket, write, done))
   }
 
   /** Reads whether a key has its value. */
   has(key: string, r: 'one' | 'quorum' | 'all' = 'quorum'): Reply<boolean> {
     return this.request((done) =>
-      this.#router().get(this.#bucket, toBytes(key), { r }, (error, found) =>
+      this.router().get(this.#bucket, toBytes(key), { r }, (error, found) =>
         done(
           error,
           found?.values.some(({ value }) => Buffer.from(value).toString() === key),
@@ -188,7 +188,7 @@ export class LifecycleNode implements SimHost {
   }
 
   /** Returns a router whose requests pass the epoch gate, as those of real clients do. */
-  #router(): Router {
+  router(): Router {
     const { node, lifecycle, runClock: clock } = this.sim
     const parts = { clock, random: this.#cluster.random, localShards: node.localShards }
     return new Router({

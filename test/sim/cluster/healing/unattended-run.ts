@@ -1,0 +1,302 @@
+/**
+ * The seeds `heal-N`, in which nobody operates the cluster. The number chooses one of the stories
+ * below, and the seed everything else. Each story must end with exactly the running nodes as members,
+ * and with every key as its clients were promised (unattended-client.ts).
+ */
+import assert from 'node:assert/strict'
+import { blockedMovesOf } from '../../../../src/cluster/topology/moves.ts'
+import { changeReplicationFactor } from '../../../../src/cluster/topology/transitions.ts'
+import { lowerLimits } from '../../../support/limits.ts'
+import { TraceHash } from '../checkers/trace-hash.ts'
+import type { ClusterSimResult } from '../cluster-sim.ts'
+import type { Flags, LifecycleNode } from '../lifecycle/lifecycle-cluster.ts'
+import { healAfterMs, purgeMs, UnattendedCluster } from './unattended-cluster.ts'
+
+export const healingPrefix = 'heal-'
+
+const faultsMax = 5
+const plain = (count: number, flags: Flags = {}): Flags[] => new Array(count).fill(flags)
+const twoSites = (east: number, west: number): Flags[] => [
+  ...plain(east, { site: 'east' }),
+  ...plain(west, { site: 'west' }),
+]
+
+/** Founds a cluster with short faults, at times with a second site. Returns a node of a site of `size` nodes. */
+function victimAmong(run: UnattendedCluster, size: number): LifecycleNode {
+  const { random } = run
+  const site = random.chance(1, 4) ? random.pick(['east', 'west']) : undefined
+  const nodes = run.begin(site === undefined ? plain(size) : site === 'east' ? twoSites(size, 3) : twoSites(3, size))
+  run.addFaults(faultsMax)
+  return random.pick(nodes.filter(({ wanted }) => wanted.site === site))
+}
+
+/** Lets a node take writes that no other has and stop. The others then delete most keys. */
+function leaveWithOwnWrites(run: UnattendedCluster, node: LifecycleNode): void {
+  run.until('it serves', () => node.state === 'serving')
+  const mend = run.separate([node])
+  run.pass(2500)
+  if (node.state === 'serving') run.client.editAt(node)
+  run.pass(1000)
+  run.stop(node)
+  mend()
+  run.pass(1500)
+  run.client.deleteMostAt(run.servingNode())
+}
+
+function untilRebuilt(run: UnattendedCluster, node: LifecycleNode): void {
+  run.until(`${node.sim.name} has left`, () => run.standingOf(node) !== 'member')
+}
+
+const stories = {
+  // Machines die for good.
+
+  /** Every founder of a site dies, and an empty node takes over in one of the ways that deployments use. */
+  replaced(run) {
+    const { random } = run
+    const { site } = victimAmong(run, random.pick([3, 3, 4])).wanted
+    for (const founder of random.shuffle(run.nodes.filter(({ wanted }) => wanted.site === site))) {
+      const { name } = founder.wanted
+      run.destroy(founder)
+      run.pass(random.pick([0, 3000, 1.5 * healAfterMs]))
+      run.launch({ site, ...random.pick<Flags>([{}, {}, { name }, { address: founder.address }, { replaces: name }]) })
+      run.settle(run.running)
+    }
+  },
+  diesDuringJoin(run) {
+    const victim = victimAmong(run, run.random.pick([3, 4]))
+    const joiner = run.launch({ site: victim.wanted.site })
+    run.until('it joins', () => joiner.isIn(run.topology), 5)
+    run.pass(run.random.pick([0, 300, 1000]))
+    run.destroy(victim)
+  },
+  /** The new node may be one that replaces a dead member. Then a third one takes over from it. */
+  joinerDies(run) {
+    const victim = victimAmong(run, 3)
+    const { site, name } = victim.wanted
+    const replaces = run.random.chance(1, 2) ? name : undefined
+    if (replaces !== undefined) run.destroy(victim)
+    const joiner = run.launch({ site, replaces })
+    const isHalfway = (): boolean => joiner.isIn(run.topology) && run.topology!.wave !== 0
+    run.until('partitions move to it', isHalfway, 5)
+    run.destroy(joiner)
+    run.pass(run.random.pick([0, 3000, 1.5 * healAfterMs]))
+    if (replaces !== undefined) run.launch({ site, ...(run.random.chance(1, 2) && { replaces }) })
+  },
+  /** Partitions that both nodes share lose their majority, until the second returns. New nodes must not wait for that. */
+  secondDeath(run) {
+    const [first, second] = run.random.shuffle(run.begin(plain(5))) as [LifecycleNode, LifecycleNode]
+    run.addFaults(2)
+    run.destroy(first)
+    run.untilEvicted(first)
+    run.stop(second)
+    const joiners = [run.launch(), run.launch()]
+    const hasJoined = ({ nodeId }: LifecycleNode): boolean =>
+      run.topology!.members.some((member) => member.nodeId === nodeId && member.state === 'normal')
+    const isAlive = (nodeId: string): boolean => nodeId !== first.nodeId && nodeId !== second.nodeId
+    const blocked = (): readonly string[] => blockedMovesOf(run.topology!, isAlive)?.nodes ?? []
+    // Once new replicas serve reads, a wave cannot be rolled back. It then needs the second node.
+    const isWaveStuck = (): boolean => run.topology!.wave !== 0 && run.events.nowMs > stuckAtMs && blocked().length > 0
+    const stuckAtMs = run.events.nowMs + 200_000
+    run.until('the new nodes have joined', () => joiners.every(hasJoined) || isWaveStuck())
+    if (run.standingOf(first) === 'member' && blocked().length > 0) assert.ok(blocked().includes(second.nodeId))
+    run.resume(second)
+  },
+
+  // Machines return.
+
+  /** A node returns with degraded writes and edits of deleted keys: during the rebuild, or after it. */
+  returns(run) {
+    const node = victimAmong(run, run.random.pick([4, 4, 5]))
+    leaveWithOwnWrites(run, node)
+    run.untilEvicted(node)
+    run.pass(run.random.pick([0, 200, 600, 1500]))
+    run.resume(node)
+  },
+  returnsLate(run) {
+    const node = victimAmong(run, 4)
+    leaveWithOwnWrites(run, node)
+    untilRebuilt(run, node)
+    run.client.deleteMostAt(run.servingNode())
+    run.pass(purgeMs)
+    run.resume(node, run.random.chance(1, 3) ? { address: 'elsewhere' } : {})
+  },
+  /** The node runs all the time, and serves its own clients. */
+  isCutOff(run) {
+    const node = victimAmong(run, 4)
+    const mend = run.separate([node])
+    untilRebuilt(run, node)
+    run.client.deleteMostAt(run.servingNode(node))
+    run.pass(run.random.pick([0, purgeMs]))
+    mend()
+    run.until('it is back', () => run.standingOf(node) === 'member')
+  },
+  comesAndGoes(run) {
+    const node = victimAmong(run, 4)
+    const beganMs = run.events.nowMs
+    for (let left = 4; left > 0; left--) {
+      run.stop(node)
+      run.pass(run.random.pick([0.3, 1.2, 1.6]) * healAfterMs)
+      run.resume(node)
+      run.pass(run.random.pick([200, 2000, 5000]))
+    }
+    const most = (run.events.nowMs - beganMs) / healAfterMs
+    assert.ok(run.evictions.length <= most, `evicted: ${run.evictions.length} times in ${most} periods`)
+  },
+  /** An empty node has taken its name. It hands over its writes, and stays out. */
+  losesItsName(run) {
+    const node = victimAmong(run, run.random.pick([3, 4]))
+    leaveWithOwnWrites(run, node)
+    const heir = run.launch({ site: node.wanted.site, name: node.wanted.name })
+    run.until('the new node has its name', () => heir.isIn(run.topology))
+    run.pass(run.random.pick([0, purgeMs]))
+    run.resume(node)
+    run.until('it has handed over its data', () => node.state === 'removed' && run.standingOf(node) === 'removed')
+    run.stop(node)
+    node.retire()
+  },
+  /** The node returns after the tombstones are gone, so it must hand over nothing. */
+  isForgotten(run) {
+    using _ = lowerLimits({ rejoinMsMax: 1000 })
+    const node = victimAmong(run, 4)
+    run.client.mayLoseWeakWrites = true
+    leaveWithOwnWrites(run, node)
+    run.until('it is forgotten', () => run.standingOf(node) === 'unknown')
+    run.client.deleteMostAt(run.servingNode())
+    run.pass(purgeMs)
+    run.resume(node)
+    run.until('it waits for an operator', () => node.state === 'forgotten')
+    run.pass(3000)
+    assert.equal(run.standingOf(node), 'unknown', 'returned: a forgotten node has joined by itself')
+    run.destroy(node)
+  },
+
+  // Nothing may be evicted.
+
+  noSpareNode(run) {
+    const node = run.random.pick(run.begin(plain(3)))
+    run.stop(node)
+    run.expectWait('tooFewNodes')
+    run.resume(node)
+  },
+  /** The nodes return one by one, long after `heal-after`. */
+  outage(run) {
+    const lost = run.random.shuffle(run.begin(plain(5))).slice(0, 2)
+    for (const node of lost) run.stop(node)
+    run.expectWait('outage')
+    for (const node of lost) {
+      run.resume(node)
+      run.pass(4000)
+    }
+  },
+  siteOutage(run) {
+    const site = run.random.pick(['east', 'west'])
+    const lost = run.begin(twoSites(4, 4)).filter(({ wanted }) => wanted.site === site)
+    const mend = run.separate(lost)
+    run.expectWait('outage')
+    mend()
+  },
+  /** The zone is too small for its loss to count as an outage. */
+  zoneOutage(run) {
+    const zones = run.random.pick([
+      ['a', 'a', 'b', 'c'],
+      ['a', 'a', 'a', 'b', 'b', 'b', 'c', 'c'],
+    ])
+    const lost = run
+      .begin(run.random.shuffle(zones).map((zone) => ({ zone })))
+      .filter(({ wanted }) => wanted.zone === 'c')
+    const mend = run.separate(lost)
+    run.expectWait('fewerZones')
+    mend()
+  },
+  /** The driver cannot reach a node in one direction or both, or the node gets no message at all. */
+  brokenLink(run) {
+    const nodes = run.begin(plain(4))
+    const driver = nodes.find(({ nodeId }) => nodeId === run.topology!.voters[0])!
+    const node = run.random.pick(nodes.filter((other) => other !== driver))
+    const mend = run.random.pick([
+      () => run.cut([[driver, node]]),
+      () => run.cut([[node, driver]]),
+      () => run.separate([node], [driver]),
+      () => run.cut(nodes.map((other) => [other, node])),
+    ])()
+    run.expectWait('stillReached')
+    mend()
+  },
+  twoReplicas(run) {
+    const node = run.random.pick(run.begin(plain(3), (before) => changeReplicationFactor(before, 2)))
+    run.stop(node)
+    run.expectWait('needsForce')
+    run.resume(node)
+  },
+  /** All nodes are down for long, and then start within seconds. */
+  restartOfAll(run) {
+    const nodes = run.random.shuffle(run.begin(plain(run.random.pick([4, 5]))))
+    for (const node of nodes) run.stop(node)
+    run.pass(3 * healAfterMs)
+    for (const node of nodes) {
+      run.resume(node)
+      run.pass(run.random.pick([0, 1000, 4000]))
+    }
+    run.expectWait()
+  },
+  rollingRestart(run) {
+    for (const node of run.random.shuffle(run.begin(plain(4)))) {
+      node.sim.stop()
+      run.pass(healAfterMs / 2)
+      run.resume(node)
+      run.until('it serves', () => node.state === 'serving')
+    }
+  },
+  /** While one node restarts, the clocks of some or all jump by days, or the driver is paused. */
+  timeJumps(run) {
+    const nodes = run.begin(plain(4))
+    const driver = nodes.find(({ nodeId }) => nodeId === run.topology!.voters[0])!
+    const node = run.random.pick(nodes.filter((other) => other !== driver))
+    run.stop(node)
+    run.pass(3000)
+    const isPause = run.random.chance(1, 3)
+    if (isPause) for (const { sim } of nodes) sim.isUp && sim.pause(3 * healAfterMs)
+    else for (const { sim } of run.random.pick([[driver], nodes])) sim.jumpClock(run.random.pick([2, 40]) * 86_400_000)
+    run.pass((isPause ? 3 * healAfterMs : 0) + 2000)
+    run.resume(node)
+    run.expectWait()
+  },
+} satisfies Record<string, (run: UnattendedCluster) => void>
+
+export type HealingStory = keyof typeof stories
+export const healingStories = Object.keys(stories) as HealingStory[]
+/** The stories from here on must end without any eviction. */
+const firstQuiet = healingStories.indexOf('noSpareNode')
+
+/** Runs a seed such as `heal-42`. */
+export function runUnattended(seed: string): ClusterSimResult {
+  const beganMs = performance.now()
+  const index = (Number(seed.slice(healingPrefix.length)) || 0) % healingStories.length
+  const story = healingStories[index]!
+  using run = new UnattendedCluster(seed)
+  const violations: string[] = []
+  try {
+    stories[story](run)
+    run.end()
+    assert.ok(index < firstQuiet || run.evictions.length === 0, `evicted: ${run.evictions[0]?.sim.name} had to stay`)
+  } catch (error) {
+    const what = error instanceof assert.AssertionError ? error.message : (error as Error).stack
+    violations.push([what, `in the story "${story}"`, ...run.history].join('\n  '))
+  }
+  const hash = new TraceHash()
+  for (const line of run.history) hash.note('h', run.events.nowMs, line, '', run.network.sent)
+  const { writes } = run.client
+  return {
+    seed,
+    nodes: run.nodes.length,
+    ops: writes.length,
+    acked: writes.filter(({ reply }) => reply.result !== undefined).length,
+    faults: { ...run.faults, eviction: run.evictions.length },
+    settledReads: {},
+    coldReads: {},
+    hash: hash.hex,
+    violations,
+    simulatedSeconds: Math.round(run.events.nowMs) / 1000,
+    wallSeconds: Math.round(performance.now() - beganMs) / 1000,
+  }
+}
