@@ -131,3 +131,50 @@ test('StabilityRounds: after a move, the horizon waits until every other member 
   fixture.run(1)
   assert.equal(requests, 3, 'A member that has reported is not asked again')
 })
+
+/** Lets a member that may have data of all partitions leave. Returns the horizon from before. */
+function evict(fixture: Fixture, nodeId: string): number {
+  fixture.others = [nodeId]
+  fixture.handedOver[nodeId] = fixture.changedAt
+  fixture.run(64)
+  const { horizonMs } = fixture.stable.get(0)!
+  fixture.changedAt++
+  fixture.others = []
+  fixture.evicted.push(nodeId)
+  fixture.run(64)
+  return horizonMs
+}
+
+test('StabilityRounds: an evicted node holds the horizon where it was, but not the proofs of strong records', () => {
+  const fixture = new Fixture()
+  const horizonMs = evict(fixture, 'first')
+  fixture.proving.clear()
+  fixture.run(16)
+  assert.ok(horizonMs > 0)
+  assert.deepEqual([fixture.stable.get(0)!.horizonMs, fixture.proving.size], [horizonMs, Limits.partitions])
+  fixture.evicted = []
+  fixture.run(16)
+  assert.ok(fixture.stable.get(0)!.horizonMs > horizonMs)
+})
+
+test('StabilityRounds: with steady deaths, the horizon moves on each time that a node is forgotten', () => {
+  const fixture = new Fixture()
+  let horizonMs = evict(fixture, 'node 0')
+  for (let round = 1; round < 4; round++) {
+    evict(fixture, `node ${round}`)
+    assert.equal(fixture.stable.get(0)!.horizonMs, horizonMs)
+    fixture.evicted.shift()
+    fixture.run(16)
+    assert.ok(fixture.stable.get(0)!.horizonMs > horizonMs)
+    horizonMs = fixture.stable.get(0)!.horizonMs
+  }
+})
+
+test('StabilityRounds: the times found without an evicted node no longer count once it hands over its data', () => {
+  const fixture = new Fixture()
+  evict(fixture, 'first')
+  evict(fixture, 'second')
+  fixture.removed.push(fixture.evicted.shift()!)
+  fixture.run(16)
+  assert.equal(fixture.stable.get(0)!.horizonMs, 0)
+})

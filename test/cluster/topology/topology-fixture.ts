@@ -83,7 +83,7 @@ export function withFactor(topology: Topology, factor: number): Topology {
   return settled(afterTransition(topology, (before) => changeReplicationFactor(before, factor)))
 }
 
-/** Two members, one of them joining, one partition of each kind, and a waiting node. */
+/** Two members, one of them joining, one partition of each kind, a waiting node and two former members. */
 export function goldenTopology(): Topology {
   const joined = afterTransition(created(2), (before) =>
     changeMembers(before, [{ type: 'join', ...memberOf(1, 'b'), acceptor: '000000eff0f1f2f3' }]),
@@ -96,8 +96,10 @@ export function goldenTopology(): Topology {
     { name: 'root', role: 'admin', buckets: undefined, passwordHash: 'q' },
   ] as const
   const tokens = [{ id: '0102030405060708', user: 'app', description: 'd', createdAtMs: 5, hash: 't' }]
+  const eviction = { atMs: 7, siteSize: 3, wasJoining: false }
+  const evicted = [{ ...memberOf(3), weight: 1, site: 'default', zone: '', acceptor: undefined, eviction }]
   return given(
-    putBucket({ ...moving, members, waiting, users, tokens }, 'x', {
+    putBucket({ ...moving, members, waiting, evicted, removed: [idOf(4)], users, tokens }, 'x', {
       w: 1,
       conflict: 'lww',
       durability: 'os',

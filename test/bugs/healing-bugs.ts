@@ -1,0 +1,97 @@
+/** Deliberate bugs in the eviction of members that stay down, and in their return. */
+import type { Bug } from './bug.ts'
+
+const decision = 'src/cluster/healing/decision.ts'
+const healer = 'src/cluster/healing/healer.ts'
+const story = (name: string) => ({
+  file: 'test/sim/cluster/healing/unattended-run.test.ts',
+  name: `Healing: the story ${name} ends well without an operator`,
+})
+const rule = (name: string) => ({ file: 'test/sim/cluster/healing/healing-rules.test.ts', name: `Healing: ${name}` })
+const decides = (name: string) => ({ file: 'test/cluster/healing/decision.test.ts', name: `Eviction: ${name}` })
+
+export const bugs: readonly Bug[] = [
+  {
+    name: 'evicts without a spare node',
+    patch: { file: decision, find: 'up.length < replicationFactor', replace: 'false' },
+    test: story('noSpareNode'),
+  },
+  {
+    name: 'evicts during an outage',
+    patch: { file: decision, find: '4 * lost > size', replace: 'false' },
+    test: story('outage'),
+  },
+  {
+    name: 'evicts one node after another in a cascade',
+    patch: { file: decision, find: 'unreplacedIn(topology, member.site, counted)', replace: '0' },
+    test: decides('stops a cascade at a quarter of the site, until the evicted nodes are replaced'),
+  },
+  {
+    name: 'evicts the last nodes of a zone',
+    patch: { file: decision, find: 'after.size >= Math.min(before.size, replicationFactor)', replace: 'true' },
+    test: story('zoneOutage'),
+  },
+  {
+    name: 'evicts a member that may have the only copy',
+    patch: {
+      file: decision,
+      find: "type: 'leave', nodeId, isDown: true",
+      replace: "type: 'leave', nodeId, isDown: false",
+    },
+    test: story('twoReplicas'),
+  },
+  {
+    name: 'ends the span of strong buckets by an eviction',
+    patch: { file: decision, find: 'after.spans !== topology.spans', replace: 'false' },
+    test: decides('cancels the join of a dead node, unless that ends the span of strong buckets'),
+  },
+  {
+    name: 'gives the votes to members that are down',
+    patch: { file: decision, find: 'hasMajority(after.voters, (voter) => !isDown(voter))', replace: 'true' },
+    test: decides('waits if most of the next voters are down'),
+  },
+  {
+    name: 'evicts although the disks are too small',
+    patch: { file: decision, find: '?? diskWaitOf(topology, wanted, reports)', replace: '' },
+    test: decides('waits while a node lacks the disk space for its part'),
+  },
+  {
+    name: 'takes a broken link for a dead node',
+    patch: { file: decision, find: 'reachedWaitOf(nodeId, healAfterMs, reports)', replace: 'undefined' },
+    test: story('brokenLink'),
+  },
+  {
+    name: 'counts the time of an outage',
+    patch: { file: healer, find: 'isOutage ? known :', replace: '' },
+    test: story('outage'),
+  },
+  {
+    name: 'keeps no tombstones for an evicted node',
+    patch: { file: 'src/cluster/repair/held-horizons.ts', find: 'return safeMs', replace: 'return horizonMs' },
+    test: story('returnsLate'),
+  },
+  {
+    name: 'accepts the data of a forgotten node',
+    patch: { file: 'src/cluster/data-channel.ts', find: "=== 'unknown'", replace: "=== 'never'" },
+    test: story('isForgotten'),
+  },
+  {
+    name: 'lets a node rejoin that an operator has removed',
+    patch: {
+      file: 'src/cluster/topology/transitions.ts',
+      find: 'return withoutEvictions(members, [nodeId])',
+      replace: 'return [...members]',
+    },
+    test: rule('a node that an operator removes during its rebuild stays out'),
+  },
+  {
+    name: 'finishes joins only when all partitions have moved',
+    patch: { file: 'src/cluster/topology/move-driver.ts', find: '!isRefusal(apply(topology))', replace: 'false' },
+    test: story('secondDeath'),
+  },
+  {
+    name: 'waits for a dead member before it leaves',
+    patch: { file: 'src/member/member.ts', find: 'this.healer.isOverdue(target)', replace: 'false' },
+    test: rule('hints for a dead member do not keep a node from leaving'),
+  },
+]

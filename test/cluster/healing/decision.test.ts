@@ -1,0 +1,154 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import {
+  type Decision,
+  decideEvictions,
+  decideReplacement,
+  type Evidence,
+  partitionsLackingCopy,
+} from '../../../src/cluster/healing/decision.ts'
+import type { NodeReport } from '../../../src/cluster/reports.ts'
+import type { Topology } from '../../../src/cluster/topology/topology.ts'
+import { changeHome, changeMembers, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
+import { ClusterLimits } from '../../../src/config.ts'
+import { clusterOf, given, idOf, joinOf, memberOf, settled, withFactor } from '../topology/topology-fixture.ts'
+
+const overdueMs = ClusterLimits.healAfterMsDefault
+
+type Situation = {
+  /** How long each node has been down. */
+  readonly down: Readonly<Record<number, number>>
+  readonly siteSize?: number
+  readonly report?: (nodeId: string) => Partial<NodeReport>
+}
+
+function evidenceOf({ members }: Topology, { down, siteSize = members.length, report }: Situation): Evidence {
+  const silences = new Map(Object.entries(down).map(([node, downMs]) => [idOf(Number(node)), { downMs, siteSize }]))
+  const silent = [...silences.keys()].map((nodeId) => ({ nodeId, heardAgoMs: undefined }))
+  const plain = { figures: { dataBytes: 1e9, diskFreeBytes: 1e10 }, findings: [], healing: { silent } }
+  const up = members.filter(({ nodeId }) => !silences.has(nodeId))
+  const reports = new Map(up.map(({ nodeId }) => [nodeId, { ...plain, ...report?.(nodeId) } as unknown as NodeReport]))
+  return { silences, reports, nowMs: 5 }
+}
+
+const decide = (topology: Topology, situation: Situation): Decision =>
+  decideEvictions(topology, evidenceOf(topology, situation))
+const changed = (topology: Topology, changes: readonly MemberChange[]): Topology =>
+  given(changeMembers(topology, changes))
+const inSite = (site: string, ...nodes: number[]): MemberChange[] => nodes.map((node) => ({ ...joinOf(node), site }))
+
+/** Returns `evicted`, `later` or the reason to wait, for each member that is down. */
+function verdictsOf({ outlooks, changes }: Decision): string[] {
+  return outlooks.map(({ nodeId, wait }) => {
+    const isEvicted = changes.some((change) => ('leaver' in change ? change.leaver : change.nodeId) === nodeId)
+    assert.ok(!isEvicted || wait === undefined)
+    return isEvicted ? 'evicted' : (wait?.reason ?? 'later')
+  })
+}
+const verdicts = (topology: Topology, situation: Situation): string[] => verdictsOf(decide(topology, situation))
+
+test('Eviction: a member is evicted after heal-after, and only with fresh reports of the others', () => {
+  const topology = clusterOf(4)
+  assert.deepEqual(decide(topology, { down: { 3: overdueMs - 1500 } }), {
+    outlooks: [{ nodeId: idOf(3), dueInMs: 1500, wait: undefined }],
+    changes: [],
+  })
+  const evidence = evidenceOf(topology, { down: { 3: overdueMs } })
+  assert.deepEqual(decideEvictions(topology, evidence).changes, [
+    { type: 'leave', nodeId: idOf(3), isDown: true, eviction: { atMs: 5, siteSize: 4, wasJoining: false } },
+  ])
+  assert.deepEqual(decideEvictions(topology, { ...evidence, reports: undefined }).changes, [])
+  assert.deepEqual(verdicts({ ...topology, healAfterMs: 0 }, { down: { 3: overdueMs } }), ['off'])
+})
+
+test('Eviction: members that are overdue together leave in one change, also from two sites', () => {
+  const down = { 5: overdueMs, 6: overdueMs, 7: 10 }
+  assert.deepEqual(verdicts(clusterOf(12), { down }), ['evicted', 'evicted', 'later'])
+  const sites = settled(changed(clusterOf(4), inSite('west', 4, 5, 6, 7)))
+  assert.deepEqual(verdicts(sites, { down: { 3: overdueMs, 7: overdueMs } }), ['evicted', 'evicted'])
+  const down2 = { 3: overdueMs, 6: overdueMs, 7: overdueMs }
+  assert.deepEqual(verdicts(sites, { down: down2 }), ['evicted', 'outage', 'outage'])
+})
+
+test('Eviction: waits until a spare node has finished joining', () => {
+  const situation = { down: { 2: overdueMs }, siteSize: 3 }
+  const joining = changed(clusterOf(3), [joinOf(3)])
+  assert.deepEqual(verdicts(clusterOf(3), situation), ['tooFewNodes'])
+  assert.deepEqual(verdicts(joining, situation), ['tooFewNodes'])
+  assert.deepEqual(verdicts(settled(joining), situation), ['evicted'])
+})
+
+test('Eviction: stops a cascade at a quarter of the site, until the evicted nodes are replaced', () => {
+  let topology = clusterOf(8)
+  for (const node of [7, 6])
+    topology = settled(changed(topology, decide(topology, { down: { [node]: overdueMs } }).changes))
+  assert.equal(topology.evicted.length, 2)
+  assert.deepEqual(verdicts(topology, { down: { 5: overdueMs } }), ['outage'])
+  assert.deepEqual(verdicts(changed(topology, [joinOf(8)]), { down: { 5: overdueMs }, siteSize: 6 }), ['evicted'])
+})
+
+test('Eviction: waits for a zone, unless enough zones are left', () => {
+  assert.deepEqual(verdicts(clusterOf(5, 16, 3), { down: { 2: overdueMs } }), ['fewerZones'])
+  assert.deepEqual(verdicts(clusterOf(5, 16, 3), { down: { 1: overdueMs } }), ['evicted'])
+  assert.deepEqual(verdicts(clusterOf(4, 16, 4), { down: { 2: overdueMs } }), ['evicted'])
+})
+
+test('Eviction: never forces', () => {
+  for (const factor of [1, 2])
+    assert.deepEqual(verdicts(withFactor(clusterOf(4), factor), { down: { 3: overdueMs } }), ['needsForce'])
+})
+
+test('Eviction: cancels the join of a dead node, unless that ends the span of strong buckets', () => {
+  assert.deepEqual(verdicts(changed(clusterOf(2), [joinOf(2)]), { down: { 2: overdueMs } }), ['evicted'])
+  const joining = changed(clusterOf(3), [...inSite('west', 3, 4), ...inSite('north', 5, 6)])
+  assert.deepEqual(verdicts(joining, { down: { 6: overdueMs } }), ['evicted'])
+  assert.deepEqual(verdicts(given(changeHome(joining, 'default', true)), { down: { 6: overdueMs } }), ['endsSpan'])
+})
+
+test('Eviction: waits if most of the next voters are down', () => {
+  // The five oldest members vote. Nodes 2 and 5 have only just gone down.
+  assert.deepEqual(verdicts(clusterOf(16), { down: { 1: overdueMs, 2: 10, 5: 10 } }), ['evicted', 'later', 'later'])
+  const [verdict] = verdicts(clusterOf(16), { down: { 1: overdueMs, 2: 10, 5: 10, 3: 10 } })
+  assert.equal(verdict, 'tooFewVoters')
+})
+
+test('Eviction: waits while another member reaches the node, or has heard from it', () => {
+  const seenBy = (silent: readonly { nodeId: string; heardAgoMs: number }[]): string[] =>
+    verdicts(clusterOf(4), {
+      down: { 3: overdueMs },
+      report: (nodeId) => (nodeId === idOf(1) ? { healing: { silent, outlooks: undefined } } : {}),
+    })
+  assert.deepEqual(seenBy([]), ['stillReached'])
+  assert.deepEqual(seenBy([{ nodeId: idOf(3), heardAgoMs: overdueMs - 1 }]), ['stillReached'])
+  assert.deepEqual(seenBy([{ nodeId: idOf(3), heardAgoMs: overdueMs }]), ['evicted'])
+})
+
+test('Eviction: waits while a node lacks the disk space for its part', () => {
+  const withFree = (diskFreeBytes: number): string[] =>
+    verdicts(clusterOf(4), {
+      down: { 3: overdueMs },
+      report: (nodeId) => (nodeId === idOf(1) ? { figures: { dataBytes: 1e9, diskFreeBytes } } : {}),
+    })
+  assert.deepEqual([withFree(3e8), withFree(4e8)], [['diskSpace'], ['evicted']])
+})
+
+test('Eviction: an empty node replaces an overdue member in a cluster of three, unless a zone would be lost', () => {
+  const topology = clusterOf(3, 16, 3)
+  const by = (zone: string, downMs: number): string[] =>
+    verdictsOf(decideReplacement(topology, evidenceOf(topology, { down: { 2: downMs } }), idOf(2), memberOf(3, zone)))
+  assert.deepEqual([by('zone 2', 10), by('zone 2', overdueMs), by('zone 1', overdueMs)].flat(), [
+    'later',
+    'evicted',
+    'fewerZones',
+  ])
+})
+
+test('partitionsLackingCopy: counts the partitions of a dead member, also after a new node has joined', () => {
+  const isAlive = (nodeId: string): boolean => nodeId !== idOf(2)
+  assert.equal(partitionsLackingCopy(clusterOf(3), isAlive), 16)
+  assert.equal(partitionsLackingCopy(clusterOf(4), isAlive), 12)
+  assert.equal(
+    partitionsLackingCopy(clusterOf(4), () => true),
+    0,
+  )
+})

@@ -1,0 +1,121 @@
+/** What operators can do about evictions, and what the nodes tell them, one case at a time. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { changeHealAfter } from '../../../../src/cluster/topology/transitions.ts'
+import { lowerLimits } from '../../../support/limits.ts'
+import type { Flags, LifecycleNode } from '../lifecycle/lifecycle-cluster.ts'
+import { UnattendedCluster } from './unattended-cluster.ts'
+
+type Four = [LifecycleNode, LifecycleNode, LifecycleNode, LifecycleNode]
+const plain = (count: number): Flags[] => new Array(count).fill({})
+
+function linesOf({ sim }: LifecycleNode, name: string): string[] {
+  return sim.events.flatMap(({ event, message }) => (event === name ? message : []))
+}
+
+test('Healing: the log says when a member will be evicted, why the cluster waits, and when it acts (slow)', () => {
+  using cluster = new UnattendedCluster('log')
+  const nodes = cluster.begin(plain(3))
+  const [driver, victim] = cluster.topology!.voters.map((id) => nodes.find(({ nodeId }) => nodeId === id)!) as Four
+  const { name } = victim.wanted
+  cluster.destroy(victim)
+  cluster.expectWait('tooFewNodes')
+  assert.deepEqual(linesOf(driver, 'healing.waits'), [
+    `64 partitions lack a copy, but ${name} is not evicted, because the cluster would have only 2 nodes for 3 replicas. ` +
+      'Start the nodes that are down, or add new ones',
+  ])
+  cluster.launch()
+  cluster.settle(cluster.running)
+  assert.deepEqual(linesOf(driver, 'healing.due'), [`${name} will be evicted now. 48 partitions lack a copy`])
+  assert.match(
+    linesOf(driver, 'member.evicted').join('\n'),
+    new RegExp(`^${name} is evicted, because it stayed down.*$`),
+  )
+})
+
+test('Healing: nobody is evicted while it is off (slow)', () => {
+  using cluster = new UnattendedCluster('off')
+  const [node] = cluster.begin(plain(4), (before) => changeHealAfter(before, 0)) as Four
+  cluster.stop(node)
+  cluster.expectWait('off')
+})
+
+for (const stage of ['during', 'after'] as const) {
+  test(`Healing: a node that an operator removes ${stage} its rebuild stays out (slow)`, () => {
+    using cluster = new UnattendedCluster(`removed ${stage}`)
+    const [first, , , node] = cluster.begin(plain(4)) as Four
+    cluster.stop(node)
+    if (stage === 'after') cluster.until('it has left', () => cluster.standingOf(node) === 'evicted')
+    else cluster.until('it is leaving', () => cluster.topology!.members.some(({ eviction }) => eviction), 1)
+    assert.ifError(cluster.wait(first.change({ type: 'remove', nodeIds: [node.nodeId], force: false })).error)
+    assert.equal(cluster.standingOf(node), stage === 'after' ? 'removed' : 'member')
+    cluster.resume(node)
+    cluster.until('it has handed over its data', () => node.state === 'removed')
+    cluster.pass(3000)
+    assert.deepEqual([cluster.standingOf(node), cluster.topology!.evicted], ['removed', []])
+  })
+}
+
+test('Healing: a forgotten node hands over its writes only at the command that it advises (slow)', () => {
+  using _ = lowerLimits({ rejoinMsMax: 1000 })
+  using cluster = new UnattendedCluster('forgotten')
+  const [first, , , node] = cluster.begin(plain(4)) as Four
+  cluster.stop(node)
+  cluster.until('it is forgotten', () => cluster.standingOf(node) === 'unknown')
+  const remove = { type: 'remove', nodeIds: [node.nodeId], force: false } as const
+  assert.match(cluster.wait(first.change(remove)).error!.message, /it is not a member/, 'It may be a mistyped id')
+  cluster.resume(node)
+  cluster.until('it waits', () => node.state === 'forgotten')
+  cluster.pass(10_000)
+  assert.ok(node.sim.node.repair.replicaManager.leftOver.length > 0, 'It keeps its data')
+  const choices = new RegExp(`start it with an empty directory.*"sunwise cluster remove ${node.nodeId}"`)
+  assert.match(linesOf(node, 'node.forgotten').join(), choices)
+  assert.match(cluster.wait(node.change({ type: 'join' })).error!.message, choices)
+  assert.ifError(cluster.wait(first.change(remove)).error)
+  cluster.until('it has handed over its data', () => node.state === 'removed')
+  assert.ifError(cluster.wait(node.change({ type: 'join' })).error)
+  cluster.settle(cluster.nodes)
+})
+
+test('Healing: --replaces takes over from a replacement that has died, but not from one that runs (slow)', () => {
+  using cluster = new UnattendedCluster('takes over')
+  const [, , lost] = cluster.begin(plain(3), (before) => changeHealAfter(before, 0)) as Four
+  cluster.destroy(lost)
+  const first = cluster.launch({ replaces: 'db2' })
+  cluster.drops = (_, type) => type === 'moves'
+  cluster.until('it replaces db2', () => first.isIn(cluster.topology), 1)
+  const second = cluster.launch({ replaces: 'db2' })
+  cluster.pass(6000)
+  assert.match(second.sim.lifecycle.waitsFor, /Cannot replace db2: db3 is already replacing it/)
+  cluster.destroy(first)
+  cluster.drops = () => false
+  cluster.end()
+})
+
+test('Healing: --replaces with the name of an evicted node simply joins (slow)', () => {
+  using cluster = new UnattendedCluster('simply joins')
+  const [, , , lost] = cluster.begin(plain(4)) as Four
+  cluster.destroy(lost)
+  cluster.until('it has left', () => cluster.standingOf(lost) === 'evicted')
+  cluster.launch({ replaces: 'db3' })
+  cluster.end()
+})
+
+test('Healing: hints for a dead member do not keep a node from leaving (slow)', () => {
+  using cluster = new UnattendedCluster('hints')
+  const [first, , dead, leaver] = cluster.begin(plain(4)) as Four
+  cluster.stop(dead)
+  cluster.pass(2000)
+  const writes = Array.from({ length: 20 }, (_, index) => leaver.put(`hinted${index}`))
+  assert.ifError(cluster.wait(first.change({ type: 'leave', nodeIds: [leaver.nodeId] })).error)
+  for (const write of writes) assert.ifError(cluster.wait(write).error)
+  // The moves to the dead member need it for a moment. The hints do not reach it in that time.
+  const mend = cluster.cut([[leaver, dead]])
+  cluster.resume(dead)
+  cluster.until('it has left', () => cluster.standingOf(leaver) === 'removed')
+  cluster.stop(dead)
+  mend()
+  assert.ok(leaver.sim.node.repair.hints.count > 0)
+  cluster.until('it has handed over its data', () => leaver.state === 'removed')
+  for (const index of writes.keys()) assert.equal(cluster.wait(first.has(`hinted${index}`)).result, true)
+})
