@@ -43,7 +43,7 @@ export type Evidence = {
   readonly nowMs: number
 }
 
-export type Decision = {
+export type EvictionDecision = {
   /** One for each member that is down and not leaving. */
   readonly outlooks: readonly Outlook[]
   /** The evictions that are due now. They belong in one epoch. */
@@ -58,7 +58,7 @@ const healingOff: EvictionWait = {
   advice: 'To turn it on: sunwise cluster heal-after 10m',
 }
 
-export function decideEvictions(topology: Topology, evidence: Evidence): Decision {
+export function decideEvictions(topology: Topology, evidence: Evidence): EvictionDecision {
   const isDown: IsDown = (nodeId) => evidence.silences.has(nodeId)
   const down = placedMembers(topology).filter(({ nodeId }) => isDown(nodeId))
   const outlooks: Outlook[] = []
@@ -82,7 +82,12 @@ export function decideEvictions(topology: Topology, evidence: Evidence): Decisio
  * Decides whether an empty node replaces the member whose name or address it has. The site keeps its
  * size, so only the zones, losses and other members' evidence matter.
  */
-export function decideReplacement(topology: Topology, evidence: Evidence, leaver: string, joiner: NewMember): Decision {
+export function decideReplacement(
+  topology: Topology,
+  evidence: Evidence,
+  leaver: string,
+  joiner: NewMember,
+): EvictionDecision {
   const member = placedMembers(topology).find(({ nodeId }) => nodeId === leaver)
   if (member === undefined || !evidence.silences.has(leaver)) return { outlooks: [], changes: [] }
   const inSite = placedMembers(topology).filter(({ site }) => site === member.site)

@@ -21,9 +21,9 @@ import { hasMajority } from '../topology/replica-sets.ts'
 import { isRefusal, memberLabel, placedMembers, type Topology } from '../topology/topology.ts'
 import { changeMembers, type NewMember } from '../topology/transitions.ts'
 import {
-  type Decision,
   decideEvictions,
   decideReplacement,
+  type EvictionDecision,
   type Evidence,
   partitionsLackingCopy,
   type Silence,
@@ -83,7 +83,7 @@ export class Healer {
   }
 
   /** Decides whether this node, which is no member yet, replaces a member that is down. Call it until it does. */
-  decideReplacement(topology: Topology, leaver: string, joiner: NewMember): Decision {
+  decideReplacement(topology: Topology, leaver: string, joiner: NewMember): EvictionDecision {
     return this.#decide((evidence) => decideReplacement(topology, evidence, leaver, joiner))
   }
 
@@ -99,7 +99,7 @@ export class Healer {
     this.outlooks = undefined
     if (!reachesVoters || !isDriver(topology, self, this.#isAlive)) return
 
-    const decide = (before: Topology): Decision => this.#decide((evidence) => decideEvictions(before, evidence))
+    const decide = (before: Topology): EvictionDecision => this.#decide((evidence) => decideEvictions(before, evidence))
     const { outlooks, changes } = decide(topology)
     this.outlooks = outlooks
     this.#log(topology, outlooks)
@@ -125,7 +125,7 @@ export class Healer {
   }
 
   /** Decides with the evidence at hand. Requests reports if they could lead to an eviction. */
-  #decide(decide: (evidence: Evidence) => Decision): Decision {
+  #decide(decide: (evidence: Evidence) => EvictionDecision): EvictionDecision {
     const { clock, gather } = this.#options
     const atMs = clock.monotonicMs()
     const ageMs = atMs - (this.#gathered?.atMs ?? Number.NEGATIVE_INFINITY)

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  type Decision,
   decideEvictions,
   decideReplacement,
+  type EvictionDecision,
   type Evidence,
   partitionsLackingCopy,
 } from '../../../src/cluster/healing/decision.ts'
@@ -31,14 +31,14 @@ function evidenceOf({ members }: Topology, { down, siteSize = members.length, re
   return { silences, reports, nowMs: 5 }
 }
 
-const decide = (topology: Topology, situation: Situation): Decision =>
+const decide = (topology: Topology, situation: Situation): EvictionDecision =>
   decideEvictions(topology, evidenceOf(topology, situation))
 const changed = (topology: Topology, changes: readonly MemberChange[]): Topology =>
   given(changeMembers(topology, changes))
 const inSite = (site: string, ...nodes: number[]): MemberChange[] => nodes.map((node) => ({ ...joinOf(node), site }))
 
 /** Returns `evicted`, `later` or the reason to wait, for each member that is down. */
-function verdictsOf({ outlooks, changes }: Decision): string[] {
+function verdictsOf({ outlooks, changes }: EvictionDecision): string[] {
   return outlooks.map(({ nodeId, wait }) => {
     const isEvicted = changes.some((change) => ('leaver' in change ? change.leaver : change.nodeId) === nodeId)
     assert.ok(!isEvicted || wait === undefined)
