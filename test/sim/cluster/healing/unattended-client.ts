@@ -160,6 +160,7 @@ export class UnattendedClient {
   checkAll(members: readonly LifecycleNode[]): void {
     const cluster = this.#cluster
     this.#isStopped = true
+    cluster.until('all writes end', () => this.#keys.every(({ nextMs }) => Number.isFinite(nextMs)))
     cluster.until('all hints are delivered', () => members.every(({ sim }) => sim.node.repair.hints.count === 0))
     const unread = new Set(this.#keys)
     const uncopied = new Set<{ readonly key: Key; readonly node: LifecycleNode }>()
