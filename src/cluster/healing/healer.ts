@@ -6,6 +6,7 @@
  * counts on the monotonic clock, and only while this node runs and reaches a majority of the
  * voters. So a restart, a pause or a wrong clock can only delay an eviction. The time of an outage
  * does not count either. Otherwise the last nodes to return from one would be evicted at once.
+ * Only a node that is no member counts it, because the outage may last until it replaces a member.
  *
  * The object has no thread, clock or socket of its own: `tick` drives it.
  */
@@ -113,12 +114,13 @@ export class Healer {
     const placed = placedMembers(topology)
     const down = placed.filter(({ nodeId }) => !this.#isAlive(nodeId))
     const ids = new Set(down.map(({ nodeId }) => nodeId))
+    const isMember = topology.members.some(({ nodeId }) => nodeId === this.#options.self)
     const silences = down.map((member): [string, Silence] => {
       const known = this.#silences.get(member.nodeId)
       const siteSize = placed.filter(({ site, state }) => site === member.site && state === 'normal').length
       if (known === undefined) return [member.nodeId, { downMs: 0, siteSize }]
       const reason = siteWaitOf(topology, member, (nodeId) => ids.has(nodeId))?.reason
-      const isOutage = reason === 'outage' || reason === 'fewerZones'
+      const isOutage = isMember && (reason === 'outage' || reason === 'fewerZones')
       return [member.nodeId, isOutage ? known : { ...known, downMs: known.downMs + elapsedMs }]
     })
     this.#silences = new Map(silences)

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { changeHealAfter } from '../../../../src/cluster/topology/transitions.ts'
 import { lowerLimits } from '../../../support/limits.ts'
 import type { Flags, LifecycleNode } from '../lifecycle/lifecycle-cluster.ts'
-import { UnattendedCluster } from './unattended-cluster.ts'
+import { healAfterMs, UnattendedCluster } from './unattended-cluster.ts'
 
 type Four = [LifecycleNode, LifecycleNode, LifecycleNode, LifecycleNode]
 const plain = (count: number): Flags[] => new Array(count).fill({})
@@ -90,6 +90,15 @@ test('Healing: --replaces takes over from a replacement that has died, but not f
   cluster.destroy(first)
   cluster.drops = () => false
   cluster.end()
+})
+
+test('Healing: an empty node replaces the last member of a zone, whose name it has (slow)', () => {
+  using cluster = new UnattendedCluster('last of its zone')
+  const [, , , lost] = cluster.begin(['a', 'a', 'b', 'c'].map((zone) => ({ zone }))) as Four
+  cluster.destroy(lost)
+  const heir = cluster.launch({ name: 'db3', zone: 'c' })
+  cluster.pass(2 * healAfterMs)
+  assert.ok(heir.isIn(cluster.topology))
 })
 
 test('Healing: --replaces with the name of an evicted node simply joins (slow)', () => {
