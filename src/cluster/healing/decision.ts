@@ -133,8 +133,9 @@ export function siteWaitOf(topology: Topology, member: TopologyMember, isDown: I
   const advice = 'Start the nodes that are down, or add new ones'
   if (placed.every(({ nodeId }) => isDown(nodeId))) return { reason: 'outage', why: `${where} is unreachable`, advice }
   const isJoining = member.state === 'joining'
-  // Without the node that replaces it, a member would leave for good.
-  if (isJoining && member.replaces === undefined) return undefined
+  // The site may need the new node to make up for a member that leaves.
+  const isAnyLeaving = topology.members.some(({ site, state }) => site === member.site && state === 'leaving')
+  if (isJoining && !isAnyLeaving) return undefined
 
   const counted = placed.filter(({ nodeId, state }) => state === 'normal' || !isDown(nodeId)).length
   const unreplaced = unreplacedIn(topology, member.site, counted)

@@ -105,6 +105,12 @@ test('Eviction: cancels the join of a dead node, unless that ends the span of st
   assert.deepEqual(verdicts(given(changeHome(joining, 'default', true)), { down: { 6: overdueMs } }), ['endsSpan'])
 })
 
+test('Eviction: keeps the join of a dead node while a member leaves that it makes up for', () => {
+  const swap = (nodes: number): Topology => changed(clusterOf(nodes), [joinOf(9), { type: 'leave', nodeId: idOf(0) }])
+  assert.deepEqual(verdicts(swap(3), { down: { 9: overdueMs } }), ['tooFewNodes'])
+  assert.deepEqual(verdicts(swap(4), { down: { 9: overdueMs } }), ['evicted'])
+})
+
 test('Eviction: waits if most of the next voters are down', () => {
   // The five oldest members vote. Nodes 2 and 5 have only just gone down.
   assert.deepEqual(verdicts(clusterOf(16), { down: { 1: overdueMs, 2: 10, 5: 10 } }), ['evicted', 'later', 'later'])
