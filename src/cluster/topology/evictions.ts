@@ -4,10 +4,11 @@ import { standingOf, withRemoved } from './former-members.ts'
 import { hasSite, isReplaced, nextOf, placedMembers, refusal, type Topology, type TopologyRefusal } from './topology.ts'
 import { changeMembers, type NewMember } from './transitions.ts'
 
-/** Whether a member is being evicted, and no other member has taken its place, name or address. */
-export function canStay({ members }: Topology, nodeId: string): boolean {
+/** Whether a member is being evicted, its site stays, and no other member has taken its place, name or address. */
+export function canStay(topology: Topology, nodeId: string): boolean {
+  const { members } = topology
   const member = members.find((each) => each.nodeId === nodeId)
-  if (member?.eviction === undefined || isReplaced(members, member)) return false
+  if (member?.eviction === undefined || isReplaced(members, member) || !hasSite(topology, member.site)) return false
   return !placedMembers({ members }).some(({ address }) => address === member.address)
 }
 

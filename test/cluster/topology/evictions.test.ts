@@ -52,6 +52,15 @@ test('Evictions: what an operator removes stays removed, at any stage', () => {
   }
 })
 
+test('Evictions: a member that returns does not bring back a site that an operator has removed', () => {
+  const west = [3, 4, 5, 6].map((node) => ({ ...joinOf(node), site: 'west' }))
+  const leaving = evict(settled(given(changeMembers(clusterOf(3), west))), 6)
+  const leaves = [3, 4, 5].map((node) => ({ type: 'leave', nodeId: idOf(node) }) as const)
+  const removed = given(changeMembers(leaving, leaves))
+  assert.equal(codeOf(cancelEviction(removed, idOf(6))), 'NO_CHANGE')
+  assert.equal(standingOf(given(rejoin(settled(removed), memberOf(6))), idOf(6)), 'removed')
+})
+
 test('Evictions: a node is forgotten after a day unless it is back, or when the list is full', () => {
   const left = settled(evict(clusterOf(5), 4))
   const endMs = 1000 + ClusterLimits.rejoinMsMax
