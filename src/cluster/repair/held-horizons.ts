@@ -8,7 +8,11 @@
  * what they had reached when it left. Until then it was a member, so it has no unsent write from
  * before that time. When it is forgotten, the horizon moves up to the limit of the next one.
  *
- * All of this is in memory: 8 KiB for each evicted node. After a restart the limits are 0, which
+ * A node that returns brings writes from after its limit, which the other evicted nodes lack. So their
+ * limits drop to what was reached when it left. They drop no further, even if its own limit has, or a
+ * chain of returns would stop the horizon for good.
+ *
+ * All of this is in memory: 16 KiB for each evicted node. After a restart the limits are 0, which
  * only keeps tombstones longer.
  */
 import { Limits } from '../../config.ts'
@@ -17,11 +21,11 @@ import type { Topology } from '../topology/topology.ts'
 export class HeldHorizons {
   /** By partition: the horizon that the rounds have reached among the members. */
   readonly #reached = new Float64Array(Limits.partitions)
-  /** By evicted node: `#reached` when it left. */
-  readonly #limits = new Map<string, Float64Array>()
+  /** By evicted node: `#reached` when it left, and the limits that it sets now. */
+  readonly #nodes = new Map<string, { readonly left: Float64Array; readonly limits: Float64Array }>()
 
   get evicted(): Iterable<string> {
-    return this.#limits.keys()
+    return this.#nodes.keys()
   }
 
   /**
@@ -31,11 +35,17 @@ export class HeldHorizons {
    */
   adopt({ evicted, members, removed }: Pick<Topology, 'evicted' | 'members' | 'removed'>): boolean {
     const ids = new Set(evicted.map(({ nodeId }) => nodeId))
-    const gone = [...this.#limits.keys()].filter((nodeId) => !ids.has(nodeId))
-    const hasReturned = gone.some((id) => removed.includes(id) || members.some(({ nodeId }) => nodeId === id))
-    for (const nodeId of gone) this.#limits.delete(nodeId)
-    if (hasReturned) for (const times of [this.#reached, ...this.#limits.values()]) times.fill(0)
-    for (const nodeId of ids) if (!this.#limits.has(nodeId)) this.#limits.set(nodeId, this.#reached.slice())
+    let hasReturned = false
+    for (const [id, { left }] of this.#nodes) {
+      if (ids.has(id)) continue
+      this.#nodes.delete(id)
+      if (!removed.includes(id) && !members.some(({ nodeId }) => nodeId === id)) continue
+      hasReturned = true
+      for (const times of [this.#reached, ...this.#nodes.values().map(({ limits }) => limits)])
+        times.set(times.map((timeMs, partition) => Math.min(timeMs, left[partition]!)))
+    }
+    for (const id of ids)
+      if (!this.#nodes.has(id)) this.#nodes.set(id, { left: this.#reached.slice(), limits: this.#reached.slice() })
     return hasReturned
   }
 
@@ -43,7 +53,8 @@ export class HeldHorizons {
   limit(partition: number, horizonMs: number, mayHaveData: (nodeId: string) => boolean): number {
     this.#reached[partition] = Math.max(this.#reached[partition]!, horizonMs)
     let safeMs = horizonMs
-    for (const [nodeId, limits] of this.#limits) if (mayHaveData(nodeId)) safeMs = Math.min(safeMs, limits[partition]!)
+    for (const [nodeId, { limits }] of this.#nodes)
+      if (mayHaveData(nodeId)) safeMs = Math.min(safeMs, limits[partition]!)
     return safeMs
   }
 }

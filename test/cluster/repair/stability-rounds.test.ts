@@ -172,9 +172,22 @@ test('StabilityRounds: with steady deaths, the horizon moves on each time that a
 
 test('StabilityRounds: the times found without an evicted node no longer count once it hands over its data', () => {
   const fixture = new Fixture()
-  evict(fixture, 'first')
+  const horizonMs = evict(fixture, 'first')
   evict(fixture, 'second')
   fixture.removed.push(fixture.evicted.shift()!)
   fixture.run(16)
-  assert.equal(fixture.stable.get(0)!.horizonMs, 0)
+  assert.equal(fixture.stable.get(0)!.horizonMs, horizonMs)
+})
+
+test('StabilityRounds: the horizon moves on if evicted nodes keep returning while others are away', () => {
+  const fixture = new Fixture()
+  evict(fixture, 'node 0')
+  let horizonMs = 0
+  for (let round = 1; round < 4; round++) {
+    evict(fixture, `node ${round}`)
+    fixture.removed.push(fixture.evicted.shift()!)
+    fixture.run(16)
+    assert.ok(fixture.stable.get(0)!.horizonMs > horizonMs)
+    horizonMs = fixture.stable.get(0)!.horizonMs
+  }
 })
