@@ -49,7 +49,7 @@ import { type GatheredReports, type NodeDescription, type ReportRequest, Reports
 import { type BarredVoters, barredError, barredVotersOf } from '../cluster/topology/barred-voters.ts'
 import { bucketInForce } from '../cluster/topology/buckets.ts'
 import type { AbortReason, ChangeDone, TopologyChange } from '../cluster/topology/proposals.ts'
-import { replicasOf } from '../cluster/topology/replica-sets.ts'
+import { hasMajority, replicasOf } from '../cluster/topology/replica-sets.ts'
 import { whyNoMajority } from '../cluster/topology/silent-voters.ts'
 import { isRetiredBucket, type Topology } from '../cluster/topology/topology.ts'
 import { TopologyLog } from '../cluster/topology/topology-log.ts'
@@ -242,6 +242,10 @@ export class ClusterMember {
       ...(options.directoryId === undefined ? {} : { directoryId: options.directoryId }),
       send: (address, bytes) => network.sendTo(address, Channel.topologyLog, bytes, 'bulk'),
       addressOf: (other) => membership.addressOf(other),
+      otherAddresses: ({ voters }) =>
+        hasMajority(voters, this.peers.isAlive)
+          ? []
+          : options.seeds.filter((seed) => network.memberAt(seed) === undefined),
       activateVersion: (clusterVersion, done) => options.version.activate(clusterVersion, done),
       changed: (topology, before) => this.#adopt(topology, before),
       forked: (epoch, other) => options.forked?.(epoch, other),

@@ -125,6 +125,8 @@ export type TopologyLogOptions = {
   send(address: string, bytes: Uint8Array): void
   /** Returns the current address of a member, if known. The addresses in the topology may all be out of date. */
   addressOf?(nodeId: string): string | undefined
+  /** Returns further addresses to query for later epochs. The members that this node knows may all be gone. */
+  otherAddresses?(topology: Topology): readonly string[]
   /**
    * Whether the store is known to hold all votes that this node has cast. The node does not vote
    * while this is false. Default: true.
@@ -434,7 +436,8 @@ export class TopologyLog {
     this.#nextSyncMs = this.#nowMs + share * this.#parameters.syncIntervalMs
     const others = this.#topology?.members.filter(({ nodeId }) => nodeId !== this.#options.nodeId) ?? []
     if (others.length > 0) this.#sendHave(this.#addressOf(others[this.#options.random.u32() % others.length]!))
-    else if (this.#topology === undefined) for (const seed of this.#seeds) this.#sendHave(seed)
+    const addresses = this.#topology === undefined ? this.#seeds : this.#options.otherAddresses?.(this.#topology)
+    for (const address of addresses ?? []) this.#sendHave(address)
   }
 
   #sendHave(address: string): void {

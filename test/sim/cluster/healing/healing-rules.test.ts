@@ -110,6 +110,21 @@ test('Healing: --replaces with the name of an evicted node simply joins (slow)',
   cluster.end()
 })
 
+test('Healing: a node rejoins through --join if all members that it knew are gone (slow)', () => {
+  using cluster = new UnattendedCluster('strangers')
+  const [node, ...founders] = cluster.begin(plain(4)) as Four
+  cluster.stop(node)
+  const heirs = founders.map(() => cluster.launch())
+  cluster.until('it has left', () => cluster.standingOf(node) === 'evicted')
+  const nodeIds = founders.map(({ nodeId }) => nodeId)
+  assert.ifError(cluster.wait(founders[0].change({ type: 'leave', nodeIds })).error)
+  cluster.settle(heirs)
+  for (const founder of founders) cluster.destroy(founder)
+  cluster.resume(node)
+  cluster.pass(healAfterMs)
+  assert.equal(cluster.standingOf(node), 'member')
+})
+
 test('Healing: hints for a dead member do not keep a node from leaving (slow)', () => {
   using cluster = new UnattendedCluster('hints')
   const [first, , dead, leaver] = cluster.begin(plain(4)) as Four
