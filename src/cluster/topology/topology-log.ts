@@ -66,7 +66,7 @@ import {
   voteCodec,
 } from './topology-log-store.ts'
 import { TopologyLogVoter } from './topology-log-voter.ts'
-import { nameAcceptor, withAcceptor } from './transitions.ts'
+import { nameAcceptor, withAcceptor, withNormal } from './transitions.ts'
 
 /**
  * Past epochs that a node keeps in memory, to send other nodes only the changes. A node further
@@ -272,12 +272,8 @@ export class TopologyLog {
     // acceptors may all have lost their votes.
     const nobody = topology.members.map((member) => ({ ...member, acceptor: undefined }))
     const { nodeId } = this.#options
-    const members = withAcceptor(nobody, nodeId, this.#acceptor).map((member) =>
-      // Make this node a normal member. Joining and leaving members cannot vote, so there might
-      // otherwise be no voter.
-      member.nodeId === nodeId ? { ...member, state: 'normal' as const, replaces: undefined } : member,
-    )
-    this.#force(members, apply, done)
+    // Joining and leaving members cannot vote, so there might otherwise be no voter.
+    this.#force(withNormal(withAcceptor(nobody, nodeId, this.#acceptor), nodeId), apply, done)
   }
 
   /**

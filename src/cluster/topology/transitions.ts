@@ -370,6 +370,14 @@ export function withAcceptor(members: Members, nodeId: string, acceptor: string)
   return members.map((member) => (member.nodeId === nodeId ? { ...member, acceptor } : member))
 }
 
+/** Returns the members with one of them as a normal member, which no other replaces. */
+export function withNormal(members: Members, nodeId: string): Members {
+  return withoutEvictions(members, [nodeId]).map((member) => {
+    if (member.nodeId === nodeId) return { ...member, state: 'normal', replaces: undefined }
+    return member.replaces === nodeId ? { ...member, replaces: undefined } : member
+  })
+}
+
 /** Completes a change of members: joining members become normal, leaving ones are removed. */
 export function finish(topology: Topology): Topology | TopologyRefusal {
   const { members } = topology

@@ -1,7 +1,8 @@
 /** What operators can do about evictions, and what the nodes tell them, one case at a time. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { changeHealAfter } from '../../../../src/cluster/topology/transitions.ts'
+import { invariantsOf } from '../../../../src/cluster/topology/invariants.ts'
+import { changeHealAfter, changeMembers } from '../../../../src/cluster/topology/transitions.ts'
 import { lowerLimits } from '../../../support/limits.ts'
 import type { Flags, LifecycleNode } from '../lifecycle/lifecycle-cluster.ts'
 import { healAfterMs, UnattendedCluster } from './unattended-cluster.ts'
@@ -123,6 +124,25 @@ test('Healing: a node rejoins through --join if all members that it knew are gon
   cluster.resume(node)
   cluster.pass(healAfterMs)
   assert.equal(cluster.standingOf(node), 'member')
+})
+
+test('Healing: a member that is being evicted can force the removal of all others (slow)', () => {
+  using cluster = new UnattendedCluster('survivor')
+  const [node, ...others] = cluster.begin(plain(4)) as Four
+  const eviction = { atMs: 1, siteSize: 4, wasJoining: false }
+  const heir = { nodeId: '00000000000000ff', address: 'nowhere' }
+  const change = { type: 'replace', leaver: node.nodeId, joiner: heir, eviction } as const
+  node.request(() =>
+    node.sim.node.change(
+      (before) => changeMembers(before, [change]),
+      () => {},
+    ),
+  )
+  cluster.until('it is leaving', () => node.topology!.members.some((member) => member.eviction), 1)
+  for (const other of others) cluster.destroy(other)
+  const nodeIds = others.map(({ nodeId }) => nodeId)
+  assert.ifError(cluster.wait(node.change({ type: 'remove', nodeIds, force: true })).error)
+  assert.deepEqual(invariantsOf(node.topology!), [])
 })
 
 test('Healing: hints for a dead member do not keep a node from leaving (slow)', () => {
