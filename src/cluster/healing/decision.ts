@@ -206,14 +206,22 @@ function reachedWaitOf(nodeId: string, healAfterMs: number, reports: GatheredRep
   return undefined
 }
 
+/** The latest result of `diskWaitOf` for some reports. A plan for hundreds of members takes up to 100 ms. */
+const diskWaits = new WeakMap<GatheredReports, { readonly question: string; readonly wait: EvictionWait | undefined }>()
+
 function diskWaitOf(
   topology: Topology,
   changes: readonly MemberChange[],
   reports: GatheredReports,
 ): EvictionWait | undefined {
+  const question = `${topology.epoch} ${changes.map((change) => 'nodeId' in change && change.nodeId)}`
+  const known = diskWaits.get(reports)
+  if (known?.question === question) return known.wait
   const plan = planOf(topology, changes, (nodeId) => reports.has(nodeId))
   const [risk] = isRefusal(plan) ? [] : diskRisksOf(topology, plan, reports)
-  return risk && { reason: 'diskSpace', why: risk.why, advice: 'Free some space, or add a node' }
+  const wait = risk && ({ reason: 'diskSpace', why: risk.why, advice: 'Free some space, or add a node' } as const)
+  diskWaits.set(reports, { question, wait })
+  return wait
 }
 
 /** Returns the number of partitions that have a replica on a node that is down. */

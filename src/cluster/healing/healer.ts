@@ -139,7 +139,10 @@ export class Healer {
     if (needsReports && ageMs >= reportsEveryMs) {
       this.#gathered = { atMs, reports }
       gather((fresh) => {
-        this.#gathered = { atMs, reports: fresh }
+        // A few reports may be late in a large cluster. If most are, their silence proves nothing.
+        const { members } = this.#options.topology()
+        const isEnough = 2 * fresh.size > members.filter(({ nodeId }) => this.#isAlive(nodeId)).length
+        this.#gathered = { atMs, reports: isEnough ? fresh : undefined }
       })
     }
     return decision

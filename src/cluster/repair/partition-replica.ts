@@ -239,12 +239,13 @@ export class PartitionReplica {
 
   /**
    * Whether tables that cannot be opened or read may be removed. The error may be temporary, so
-   * they stay as long as the resync cannot end anyway, because it needs a node that is down.
+   * they stay as long as the resync cannot end anyway, because it needs a node that is down. That
+   * node may have the only other copy of a write, and only an operator may give it up.
    */
   get mayDiscard(): boolean {
-    return this.others.every(
-      (other) => this.#inputs.isAlive(other) || this.#isBeingRemoved(other) || this.canResyncWithout(other),
-    )
+    const isGivenUp = (node: string): boolean =>
+      this.#isBeingRemoved(node) && !this.#topology.members.some(({ nodeId, eviction }) => nodeId === node && eviction)
+    return this.others.every((other) => this.#inputs.isAlive(other) || isGivenUp(other) || this.canResyncWithout(other))
   }
 
   #isBeingRemoved(node: string): boolean {

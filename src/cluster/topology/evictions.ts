@@ -1,15 +1,14 @@
 /** The transitions that end an eviction. former-members.ts explains what the standings of nodes mean. */
 import { ClusterLimits } from '../../config.ts'
 import { standingOf, withRemoved } from './former-members.ts'
-import { hasSite, isReplaced, nextOf, placedMembers, refusal, type Topology, type TopologyRefusal } from './topology.ts'
+import { hasSite, isReplaced, memberNamed, nextOf, refusal, type Topology, type TopologyRefusal } from './topology.ts'
 import { changeMembers, type NewMember } from './transitions.ts'
 
-/** Whether a member is being evicted, its site stays, and no other member has taken its place, name or address. */
+/** Whether a member is being evicted, its site stays, and no other member has taken its place or name. */
 export function canStay(topology: Topology, nodeId: string): boolean {
   const { members } = topology
   const member = members.find((each) => each.nodeId === nodeId)
-  if (member?.eviction === undefined || isReplaced(members, member) || !hasSite(topology, member.site)) return false
-  return !placedMembers({ members }).some(({ address }) => address === member.address)
+  return member?.eviction !== undefined && !isReplaced(members, member) && hasSite(topology, member.site)
 }
 
 /** Cancels the eviction of a member that has returned during the rebuild. An operator's removal stays. */
@@ -20,7 +19,7 @@ export function cancelEviction(topology: Topology, nodeId: string): Topology | T
 
 /**
  * Lets an evicted node join again, with its former site, zone and weight. If a member has taken its
- * name or address, or its site is gone, it becomes a removed node instead.
+ * name, or its site is gone, it becomes a removed node instead.
  */
 export function rejoin(
   topology: Topology,
@@ -30,9 +29,7 @@ export function rejoin(
   if (listed === undefined) return refusal('NO_CHANGE', `Cannot let ${self.nodeId} join again: it is not evicted`)
   const { eviction: _, ...former } = listed
   const joiner = { ...former, ...self }
-  const isTaken = placedMembers(topology).some(
-    ({ name, address }) => address === joiner.address || (name !== undefined && name === joiner.name),
-  )
+  const isTaken = joiner.name !== undefined && memberNamed(topology.members, joiner.name) !== undefined
   if (isTaken || !hasSite(topology, joiner.site)) return removeFormer(topology, [self.nodeId])
   return changeMembers(topology, [{ type: 'join', ...joiner }])
 }

@@ -111,3 +111,11 @@ test('PartitionReplica: a resync waits for a removed node that may have the last
   fixture.replica.recordSource(7, 'n1', complete)
   assert.equal(fixture.replica.completedResync, undefined)
 })
+
+test('PartitionReplica: unreadable tables outlast an eviction, but not a removal by an operator', () => {
+  const [evicted, removed] = [fixtureIn('complete'), fixtureIn('complete')]
+  evicted.remove('n2', { atMs: 1, siteSize: 4, wasJoining: false })
+  removed.remove('n2')
+  for (const { alive } of [evicted, removed]) alive.delete('n2')
+  assert.deepEqual([evicted.replica.mayDiscard, removed.replica.mayDiscard], [false, true])
+})

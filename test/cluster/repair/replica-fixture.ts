@@ -28,7 +28,7 @@ export class ReplicaFixture {
   }
 
   /** Starts to remove a member from the cluster. */
-  remove(nodeId: string): void {
-    this.#members.push({ nodeId, state: 'leaving' } as Member)
+  remove(nodeId: string, eviction?: Member['eviction']): void {
+    this.#members.push({ nodeId, state: 'leaving', eviction } as Member)
   }
 }

@@ -25,7 +25,7 @@ function evict(topology: Topology, node: number, wasJoining = false): Topology {
 const stateOf = ({ members }: Topology, node: number): string | undefined =>
   members.find(({ nodeId }) => nodeId === idOf(node))?.state
 
-test('Evictions: a node rejoins with its zone and weight, unless its address was taken', () => {
+test('Evictions: a node rejoins with its zone and weight, unless its name was taken', () => {
   const weighted = given(changeMembers(clusterOf(4), [{ type: 'adjust', nodeId: idOf(3), weight: 2, zone: 'z' }]))
   const left = settled(evict(settled(weighted), 3))
   assert.deepEqual(decodeTopology(encodeTopology(left)), left)
@@ -33,7 +33,10 @@ test('Evictions: a node rejoins with its zone and weight, unless its address was
   const back = given(rejoin(left, self))
   const { weight, zone, address, state } = back.members.at(-1)!
   assert.deepEqual([weight, zone, address, state, back.evicted], [2, 'z', 'elsewhere:1', 'joining', []])
-  assert.equal(standingOf(given(rejoin(left, { ...self, address: memberOf(0).address })), idOf(3)), 'removed')
+  const named = given(changeMembers(left, [{ type: 'adjust', nodeId: idOf(0), name: 'db' }]))
+  assert.equal(standingOf(given(rejoin(named, { ...self, name: 'db' })), idOf(3)), 'removed')
+  // A pod may get the former address of a member that is down.
+  assert.equal(standingOf(given(rejoin(left, { ...self, address: memberOf(0).address })), idOf(3)), 'member')
 })
 
 test('Evictions: a cancelled one restores the state of the member', () => {

@@ -41,6 +41,16 @@ test('Healing: nobody is evicted while it is off (slow)', () => {
   cluster.expectWait('off')
 })
 
+test('Healing: nobody is evicted while the reports of the other members do not arrive (slow)', () => {
+  using cluster = new UnattendedCluster('no reports')
+  const [, , , node] = cluster.begin(plain(4)) as Four
+  cluster.drops = (_, type) => type === 'reports'
+  cluster.stop(node)
+  cluster.expectWait()
+  cluster.drops = () => false
+  cluster.untilEvicted(node)
+})
+
 for (const stage of ['during', 'after'] as const) {
   test(`Healing: a node that an operator removes ${stage} its rebuild stays out (slow)`, () => {
     using cluster = new UnattendedCluster(`removed ${stage}`)
