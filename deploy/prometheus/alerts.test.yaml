@@ -154,6 +154,27 @@ tests:
         exp_samples:
           - { labels: '{alertname="SunwiseMemberDown"}', value: 1 }
 
+  - name: A wait for an eviction fires although its reason and its node change, unless healing is off
+    interval: 1m
+    input_series:
+      - series: sunwise_evictions_waiting{job="kv", instance="a", reason="outage"}
+        values: 1x14 0x25
+      - series: sunwise_evictions_waiting{job="kv", instance="b", reason="tooFewNodes"}
+        values: 0x14 1x19 0x5
+      - series: sunwise_evictions_waiting{job="other", instance="c", reason="off"}
+        values: 1x40
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 29m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 31m
+        exp_samples:
+          - { labels: '{alertname="SunwiseHealingWaits"}', value: 1 }
+      - expr: *firing
+        eval_time: 38m
+        exp_samples: []
+
   - name: A site that stays behind fires once, a short cut does not
     interval: 1m
     input_series:

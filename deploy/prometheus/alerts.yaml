@@ -98,7 +98,20 @@ groups:
           summary: A member is down, or cut off from another
           description: >-
             The cluster {{ $labels.job }} may not survive another failure. "sunwise status" names the
-            member. Start it, or replace it.
+            member, and says when it will be evicted.
+
+      # With "heal-after off", an operator has chosen to wait.
+      - alert: SunwiseHealingWaits
+        expr: max by (job) (sum without (reason) (sunwise_evictions_waiting{reason!="off"})) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: The cluster cannot heal by itself
+          description: >-
+            The cluster {{ $labels.job }} does not evict a member that is down, so partitions lack a
+            copy until you act. "sunwise status" says why, and what would help. See "Let the cluster
+            heal" in the documentation.
 
       - alert: SunwiseSiteLags
         expr: max by (job, site) (sunwise_site_lag_seconds) > 60

@@ -36,6 +36,15 @@ export function formatDurationMs(durationMs: number): string {
   return `${durationMs / unitMs[unit]}${unit}`
 }
 
+/** Parses a duration that may be `off`, which is 0. A duration of zero is refused, because it reads as "at once". */
+export function parseDurationOrOff(text: string): number | undefined {
+  return text === 'off' ? 0 : parseDurationMs(text) || undefined
+}
+
+export function formatDurationOrOff(durationMs: number): string {
+  return durationMs === 0 ? 'off' : formatDurationMs(durationMs)
+}
+
 /** Says what was expected instead of an invalid duration. The example adds a unit to a bare number. */
 export function durationExpected(text: string, range = ''): string {
   const isBare = /^\d{1,16}(\.\d{1,20})?$/.test(text)

@@ -63,6 +63,16 @@ const summed: Traits = { isSummed: true }
 const reminder: Traits = { ...summed, isReminder: true }
 const forAdmins: Traits = { isForAdmins: true }
 
+/** The events `healing.due` and `healing.waits` follow, from the node that decides. */
+const evictionNotice = 'If it stays down, the cluster evicts it and rebuilds its replicas, or says why it waits'
+
+function downAdvice({ member, isLeaving, isEvicted }: Member & { isLeaving?: boolean; isEvicted?: boolean }): string {
+  if (isEvicted) return 'It is evicted, and the other members rebuild its replicas'
+  const check = 'Start it, or check the network'
+  if (isLeaving) return `${check}. If it is lost for good: sunwise cluster remove ${member} --force`
+  return `${evictionNotice}. ${check}. To remove it at once and for good: sunwise cluster remove ${member}`
+}
+
 type None = Record<string, never>
 type Reason = { reason: string }
 type Failure = { error: string }
@@ -225,16 +235,15 @@ export const EventTable = {
   ),
   'member.down': error(
     'a member has not responded for seconds',
-    (f: Member & { address: string; unreachableSite?: string; isLeaving?: boolean }) =>
+    (f: Member & { address: string; unreachableSite?: string; isLeaving?: boolean; isEvicted?: boolean }) =>
       f.unreachableSite === undefined
-        ? `${f.member} is down: it does not respond at ${f.address}. Start it, or check the network. ` +
-          `If it is lost for good: sunwise cluster remove ${f.member}${f.isLeaving ? ' --force' : ''}`
+        ? `${f.member} is down: it does not respond at ${f.address}. ${downAdvice(f)}`
         : `${f.member} is down: no node of its site "${f.unreachableSite}" responds. Check the network and the nodes. ` +
           `Only if the site is lost for good: sunwise cluster remove --site ${f.unreachableSite} --force`,
   ),
   'member.stopped': warn(
     'a member announced its stop',
-    (f: Member) => `${f.member} was stopped. It stays a member, and catches up when it starts again`,
+    (f: Member) => `${f.member} was stopped. It catches up when it starts again. ${evictionNotice}`,
   ),
   'member.up': info(
     'a member responds again',

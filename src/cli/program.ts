@@ -443,7 +443,7 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
     .action(() => cluster.error(`error: unknown command 'status'. Use "sunwise status"`))
   addCluster(
     'members',
-    'show the ids, addresses, weights and votes of the members, and the waiting nodes',
+    'show the ids, addresses, weights and votes of the members, and the waiting and evicted nodes',
     ofClusters('clusterMembersCommand'),
   )
   addCluster(
@@ -491,7 +491,7 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
     .option('--without-zone', 'take the node out of its zone')
   addChange(
     'remove [nodes...]',
-    'remove nodes that are down and will not come back, or waiting nodes; a running node leaves',
+    'remove nodes that are down and will not come back, or evicted or waiting nodes; a running node leaves',
     ofChanges('clusterRemoveCommand'),
   )
     .option('--site <name>', 'remove all nodes of this site, after they have handed over their data')
@@ -501,6 +501,11 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
     'let their quorums span all sites, so that they survive the loss of one. Needs three sites',
   )
   addChange('replicas [count]', 'show or set the number of replicas of each key', ofChanges('clusterReplicasCommand'))
+  addSetup(
+    'heal-after [duration]',
+    'show or set how long a member is down before the others rebuild its replicas, such as 10m, or off',
+    ofChanges('clusterHealAfterCommand'),
+  )
   addAdmin(
     'repair',
     'compare all replicas, repair differences, and wait until that is done',

@@ -120,7 +120,7 @@ export type NodeFigures = {
   readonly degradedWrites: number
 }
 
-/** What a node reports about itself. For a node that is down, these are its last known values. */
+/** What a node reports about itself. A node that is down keeps its last known values, but leads nothing. */
 export type NodeFacts = NodeFigures & {
   /**
    * The release that the node runs, with its commit after a "+" if that is known, and the cluster
@@ -131,6 +131,17 @@ export type NodeFacts = NodeFigures & {
   /** Where clients and browsers reach the node. Undefined if it serves no HTTP. */
   readonly url?: string | undefined
 }
+
+export const healingStates = ['due', 'waits', 'rebuilding'] as const
+
+/** What the cluster does about a member that is down. The advice of its problem says the same in words. */
+export type NodeHealing =
+  /** The member is evicted in `dueInMs`, unless it returns. */
+  | { readonly state: 'due'; readonly dueInMs: number }
+  /** Its eviction waits. docs/operations/healing.md lists the reasons. `why` is a clause. */
+  | { readonly state: 'waits'; readonly reason: string; readonly why: string; readonly advice: string }
+  /** It was evicted, and the others rebuild its replicas. `blocked` names the nodes that this waits for. */
+  | { readonly state: 'rebuilding'; readonly blocked?: string | undefined }
 
 /** The facts are missing if the node has not responded since the serving node started. */
 export type NodeStatus = Partial<NodeFacts> & {
@@ -143,6 +154,8 @@ export type NodeStatus = Partial<NodeFacts> & {
   readonly liveness: 'up' | 'down'
   /** Why a node that is up does not serve in full, in a word or two: "disk full". */
   readonly condition?: { readonly text: string; readonly severity: Exclude<Health, 'ok'> } | undefined
+  /** Undefined while the node is up, or the node that decides about evictions has not reported on it. */
+  readonly healing?: NodeHealing | undefined
   /** When the node's `liveness` last changed. */
   readonly sinceMs: number
   /** The address at which other nodes reach the node. */
@@ -196,6 +209,8 @@ export type ClusterStatus = {
   readonly health: Health
   /** A text that says that all is well, or else what fails for clients, why and since when, and what to do. */
   readonly summary: string
+  /** The number of partitions that have a replica on a node that is down. */
+  readonly partitionsLackingCopy: number
   /** The failing operations, then the degraded ones. Of each, the largest share is first. */
   readonly impacts: readonly Impact[]
   /** Worst first. */

@@ -151,6 +151,14 @@ browserTest('Console: shows the plan and the risks before members change (nightl
   assert.ok(await button(page, 'Change replicas').isDisabled())
   await page.keyboard.press('Escape')
 
+  await button(page, 'Heal after: 10m').click()
+  await dialog.getByLabel('Heal after').fill('5s')
+  assert.ok(await button(page, 'Change time').isDisabled())
+  await dialog.getByLabel('Heal after').fill('1h')
+  await button(page, 'Change time').click()
+  await button(page, 'Heal after: 1h').waitFor()
+  await node.json('POST', '/v1/cluster/heal-after', { healAfterMs: 600_000 })
+
   await button(page, 'Adjust db3').click()
   await dialog.getByLabel('Weight').fill('1.01')
   await dialog.getByText('No risks found').waitFor()

@@ -31,6 +31,7 @@ browserTest('Console: a killed node shows within three seconds, and so does its 
     await partitions(page, 'degraded', 'some').waitFor()
     await goTo(page, 'Overview')
     await page.getByRole('region', { name: 'Status' }).getByText(`${victim.name} is down`).waitFor()
+    await page.getByRole('table', { name: 'Nodes' }).getByText('eviction waits').waitFor()
     await page.locator('.event', { hasText: victim.name }).filter({ hasText: 'member.down' }).first().waitFor()
     await goTo(page, 'Ring')
   } finally {

@@ -594,6 +594,8 @@ test('start reports that the node was removed from its cluster', async () => {
   for (const [memberStatus, output, expected] of [
     ['removed', 'text', / node=n1 peer=a:7071 member=removed shards=2 /],
     ['removed', 'json', /"peer":"a:7071","memberStatus":"removed"/],
+    ['evicted', 'text', / peer=a:7071 member=evicted shards=2 /],
+    ['forgotten', 'text', / peer=a:7071 member=forgotten shards=2 /],
     ['member', 'text', / node=n1 peer=a:7071 shards=2 /],
   ] as const) {
     const fake = { calls: [] as string[], release: () => {} } as Fake

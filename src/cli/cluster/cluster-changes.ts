@@ -1,19 +1,20 @@
 /**
- * `cluster init|add|leave|stay|replace|remove|adjust|replicas|home|recover|upgrade`: changes a
- * cluster. Each change is previewed first. If it has risks, it needs a confirmation, typed or
- * given by `--yes`. `--dry-run` only prints the preview.
+ * `cluster init|add|leave|stay|replace|remove|adjust|replicas|home|heal-after|recover|upgrade`:
+ * changes a cluster. A change that moves data is previewed first. If it has risks, it needs a
+ * confirmation, typed or given by `--yes`. `--dry-run` only prints the preview.
  *
  * A node is given by its name, its id, a prefix of its id, or its address.
  */
 
 import { setTimeout as delay } from 'node:timers/promises'
+import { formatDurationMs, formatDurationOrOff, parseDurationOrOff } from '../../base/duration.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { shellWord } from '../../base/suggestion.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import type { ClusterChangeName } from '../../cluster/admin-requests.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits, Limits } from '../../config.ts'
 import { type CommandContext, clientOf, hasSeveralNodes, textOption } from '../command-context.ts'
-import { blockedText, type Row, rowsOf, show } from '../document.ts'
+import { blockedText, healAfterText, type Row, rowsOf, show } from '../document.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
 import { integerFrom } from '../settings.ts'
 import { note, readLine, styled } from '../terminal.ts'
@@ -163,7 +164,7 @@ export async function clusterReplaceCommand(context: CommandContext, node: strin
   await change(context, client, 'replace', body, `${names.nameOf(body.by)} replaces ${names.nameOf(body.nodeId)}`)
 }
 
-/** Removes nodes that are down and will not come back, waiting nodes, or a site. */
+/** Removes nodes that are down and will not come back, evicted or waiting nodes, or a site. */
 export async function clusterRemoveCommand(context: CommandContext, ...nodes: string[]): Promise<void> {
   const site = siteOption(context, nodes)
   if (site === undefined && nodes.length === 0)
@@ -211,6 +212,26 @@ export async function clusterReplicasCommand(context: CommandContext, count: str
     throw new SunwiseError('BAD_CONFIG', message)
   }
   await change(context, client, 'replicas', { replicationFactor }, `the number of replicas is ${replicationFactor}`)
+}
+
+/** Shows or sets how long a member is down before it is evicted. */
+export async function clusterHealAfterCommand(context: CommandContext, duration: string | undefined): Promise<void> {
+  const client = clientOf(context)
+  if (duration === undefined) {
+    const { healAfterMs } = (await client.cluster('cluster')) as Row
+    return await show(context, { healAfterMs }, () => `${formatDurationOrOff(Number(healAfterMs))}\n`)
+  }
+  const healAfterMs = parseDurationOrOff(duration)
+  const { healAfterMsMin: least, healAfterMsMax: most } = ClusterLimits
+  if (healAfterMs === undefined || (healAfterMs !== 0 && (healAfterMs < least || healAfterMs > most))) {
+    const range = `${formatDurationMs(least)} to ${formatDurationMs(most)}`
+    throw new SunwiseError(
+      'BAD_CONFIG',
+      `Cannot set heal-after to "${duration}": give a duration from ${range}, or off`,
+    )
+  }
+  const changed = await client.changeCluster('heal-after', { healAfterMs })
+  await show(context, changed, () => healAfterText(healAfterMs))
 }
 
 /** Shows or moves the home site of strong buckets. */

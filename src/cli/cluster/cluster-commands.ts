@@ -1,8 +1,8 @@
 /** `cluster members|ring|explain`: shows a cluster as tables, or as the server's JSON. */
 import { type CommandContext, clientOf } from '../command-context.ts'
-import { type Row, rowsOf, show } from '../document.ts'
+import { healAfterText, type Row, rowsOf, show } from '../document.ts'
 import { textTable } from '../text-table.ts'
-import { NodeNames } from './node-names.ts'
+import { NodeNames, nonMembersOf } from './node-names.ts'
 
 /** Maximum partition ranges per row of `cluster ring`. */
 const rangesShown = 8
@@ -21,7 +21,7 @@ function membersTable(members: readonly Row[]): string {
     zone || '-',
     weight,
     state,
-    state === 'waiting' ? '-' : isAlive === true ? 'up' : 'down',
+    isAlive === undefined ? '-' : isAlive === true ? 'up' : 'down',
     isVoter === true ? 'yes' : 'no',
     partitions,
   ])
@@ -29,11 +29,22 @@ function membersTable(members: readonly Row[]): string {
   return textTable(['name', 'id', 'address', ...place, 'weight', 'state', 'is', 'votes', 'partitions'], rows)
 }
 
-/** Shows the members and the waiting nodes. */
+function rejoinText({ name, nodeId, rejoinsUntilMs }: Row): string {
+  const until = `${new Date(Number(rejoinsUntilMs)).toISOString().slice(0, 19)}Z`
+  return `${name ?? nodeId} was evicted, and may return until ${until}\n`
+}
+
+/** Shows the members, and the waiting and evicted nodes. */
 export async function clusterMembersCommand(context: CommandContext): Promise<void> {
-  const document = await clientOf(context).cluster('cluster')
-  const waiting = rowsOf(document, 'waiting').map((node) => ({ ...node, state: 'waiting', partitions: 0 }))
-  await show(context, document, () => membersTable([...rowsOf(document, 'members'), ...waiting]))
+  const document = (await clientOf(context).cluster('cluster')) as Row
+  const members = rowsOf(document, 'members').map((node) =>
+    node['evictedAtMs'] === undefined ? node : { ...node, state: 'evicting' },
+  )
+  const others = nonMembersOf(document).map((node) => ({ ...node, partitions: 0 }))
+  await show(context, document, () => {
+    const notes = [healAfterText(Number(document['healAfterMs'])), ...rowsOf(document, 'evicted').map(rejoinText)]
+    return `${membersTable([...members, ...others])}\n${notes.join('')}`
+  })
 }
 
 /**

@@ -1,10 +1,22 @@
 /** Translates between the node ids in the server's documents and the names that people use. */
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
+import { isNodeId } from '../../model/names.ts'
 import { type Row, rowsOf } from '../document.ts'
 
-/** `state` is that of a member, or `waiting` for a node that waits to be added. */
+/** `state` is that of a member, `waiting` for a node that waits to be added, or `evicted`. */
 type Node = { readonly nodeId: string; readonly name?: string; readonly address: string; readonly state: string }
+
+/** Returns the nodes of `/v1/cluster` that are no members, with the name of their list as the state. */
+export function nonMembersOf(cluster: unknown): readonly Row[] {
+  return ['waiting', 'evicted'].flatMap((state) => rowsOf(cluster, state).map((node) => ({ ...node, state })))
+}
+
+/** Of nodes with the same name or address, leaves out the evicted ones, unless there are no others. */
+function withoutSuperseded(nodes: Node[]): Node[] {
+  const current = nodes.filter(({ state }) => state !== 'evicted')
+  return current.length > 0 ? current : nodes
+}
 
 export class NodeNames {
   readonly #nodes: readonly Node[]
@@ -15,8 +27,7 @@ export class NodeNames {
 
   /** `cluster` is the document of `/v1/cluster`. */
   constructor(cluster: Row) {
-    const waiting: readonly Row[] = rowsOf(cluster, 'waiting').map((node) => ({ ...node, state: 'waiting' }))
-    this.#nodes = [...rowsOf(cluster, 'members'), ...waiting].map((node) => node as Node)
+    this.#nodes = [...rowsOf(cluster, 'members'), ...nonMembersOf(cluster)].map((node) => node as Node)
   }
 
   /**
@@ -24,23 +35,27 @@ export class NodeNames {
    * it replaces. The start of the id then tells them apart.
    */
   readonly nameOf = (nodeId: unknown): string => {
-    const name = this.#nodes.find((node) => node.nodeId === nodeId)?.name
-    if (name === undefined) return String(nodeId)
-    const isShared = this.#nodes.some((node) => node.name === name && node.nodeId !== nodeId)
+    const node = this.#nodes.find((each) => each.nodeId === nodeId)
+    if (node?.name === undefined) return String(nodeId)
+    const { name } = node
+    const isShared = withoutSuperseded(this.#nodes.filter((each) => each.name === name)).some((each) => each !== node)
     return isShared ? `${name}(${String(nodeId).slice(0, 6)})` : name
   }
 
   /**
    * Returns the id of the node with this name, address or start of an id. Of several matches, it
-   * takes the only one in the state `preferred`. @throws SunwiseError `CONFLICT`
+   * takes the only one in the state `preferred`. A whole id needs no match, because the cluster
+   * lists a forgotten node nowhere. @throws SunwiseError `CONFLICT`
    */
   idOf(word: string, preferred?: 'waiting' | 'leaving' | 'normal'): string {
     let found = this.#nodes.filter(({ nodeId, name }) => name === word || this.nameOf(nodeId) === word)
     if (found.length === 0) found = this.#nodes.filter(({ address }) => address === word)
+    found = withoutSuperseded(found)
     const fitting = found.filter(({ state }) => state === preferred)
     if (fitting.length > 0) found = fitting
     if (found.length === 0 && word !== '') found = this.#nodes.filter(({ nodeId }) => nodeId.startsWith(word))
     if (found.length === 1) return found[0]!.nodeId
+    if (found.length === 0 && isNodeId(word)) return word
     const quoted = JSON.stringify(word)
     if (found.length === 0)
       throw new SunwiseError('CONFLICT', `There is no node ${quoted}: see "sunwise cluster members"`)

@@ -134,8 +134,9 @@ function degradedText({ name, degradedReads = 0, degradedWrites = 0 }: NodeStatu
   return `degraded on ${name} since its start: ${formatCount(degradedReads)} reads, ${formatCount(degradedWrites)} writes\n`
 }
 
-function stateOf({ state, liveness, condition }: NodeStatus): string {
+function stateOf({ state, liveness, condition, healing }: NodeStatus): string {
   const text = condition?.text ?? liveness
+  if (healing?.state === 'rebuilding') return `evicting, ${text}`
   if (state === 'normal' || state === 'standalone') return text
   return text === 'up' ? state : `${state}, ${text}`
 }

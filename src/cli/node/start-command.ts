@@ -8,6 +8,7 @@ import { existsSync } from 'node:fs'
 import { dirname, join as joinPath } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
 import { stackOf } from '../../base/events.ts'
+import { shellWord } from '../../base/suggestion.ts'
 import type { CertificateFiles } from '../../config.ts'
 import { EventLog } from '../../node/monitoring/event-log.ts'
 import type { RunningServer, ServerOptions } from '../../node/server.ts'
@@ -61,8 +62,8 @@ function readyLine(context: CommandContext, server: RunningServer, directory: st
       pid,
     })
   }
-  // A removed member serves requests but has no data. The operator must know.
-  const member = server.memberStatus === 'removed' ? 'removed' : undefined
+  // The operator must know if the node was removed, evicted or forgotten.
+  const member = server.memberStatus === 'member' ? undefined : server.memberStatus
   const node = { node: nodeId, peer: peerAddress, member, shards, recovered: recoveredRecords }
   const words = Object.entries({ http, redis, data: directory, ...node, pid })
   const pairs = words.filter(([, value]) => value !== undefined).map(([name, value]) => `${name}=${value}`)
@@ -218,8 +219,17 @@ function authorityOf({ tlsCert }: CommandContext['settings']): string | undefine
   return existsSync(beside) ? beside : tlsCert
 }
 
-/** Prints example commands on stderr. They write to `writtenAt` and read from `readAt`. */
-export function printExamples(context: CommandContext, writtenAt: string, readAt: string, redisUrl: string): void {
+/**
+ * Prints example commands on stderr. They write to `writtenAt` and read from `readAt`. `expendable`
+ * is the data directory of a node whose loss the cluster can heal.
+ */
+export function printExamples(
+  context: CommandContext,
+  writtenAt: string,
+  readAt: string,
+  redisUrl: string,
+  expendable?: string,
+): void {
   const { terminal } = context
   if (printsJson(context)) return
   const bold = (text: string): string => styled(terminal, terminal.stderr, 'bold', text)
@@ -234,6 +244,10 @@ export function printExamples(context: CommandContext, writtenAt: string, readAt
   note(terminal, `  ${bold('or')}       ${program} put greeting hello${write} && ${program} get greeting${read}`)
   const trust = authority === undefined ? '' : ` --cacert ${authority}`
   note(terminal, `  ${bold('redis')}    redis-cli -u ${redisUrl}${trust} incr visits`)
+  if (expendable !== undefined) {
+    const destroy = `kill -9 $(cat ${shellWord(`${expendable}.pid`)}) && rm -r ${shellWord(expendable)}`
+    note(terminal, `  ${bold('heal')}     ${program} cluster heal-after 10s${write} && ${destroy}`)
+  }
   note(terminal, `  ${bold('stop')}     Ctrl-C; the data stays in ${context.settings.dataDir}`)
   note(terminal, '')
 }

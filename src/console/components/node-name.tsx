@@ -1,5 +1,5 @@
 import type { NodeStatus } from '../../cluster/status.ts'
-import { capitalized } from '../format.ts'
+import { capitalized, formatDuration } from '../format.ts'
 import { feed } from '../state/status.ts'
 import { Badge, type Tone } from './badge.tsx'
 
@@ -36,4 +36,16 @@ export function NodeState({ node }: { node: Pick<NodeStatus, 'state' | 'liveness
   if (node.condition) return <Badge tone={node.condition.severity}>{capitalized(node.condition.text, [])}</Badge>
   const [tone, text] = node.liveness === 'down' ? (['critical', 'Down'] as const) : states[node.state]
   return <Badge tone={tone}>{text}</Badge>
+}
+
+/** Says what the cluster does about a member that is down. */
+export function HealingNote({ node: { healing } }: { node: Pick<NodeStatus, 'healing'> }) {
+  if (healing === undefined) return null
+  return (
+    <small class="muted figures" title={healing.state === 'waits' ? `Because ${healing.why}` : undefined}>
+      {healing.state === 'due' && `eviction in ${formatDuration(healing.dueInMs)}`}
+      {healing.state === 'waits' && 'eviction waits'}
+      {healing.state === 'rebuilding' && 'being evicted'}
+    </small>
+  )
 }

@@ -8,6 +8,7 @@ import { ackGroups, acksNeeded, readGroups, scopeOfLevel } from '../../cluster/t
 import { siteLookupOf, siteNamesOf, strongScope } from '../../cluster/topology/sites.ts'
 import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
 import type { MemberChange } from '../../cluster/topology/transitions.ts'
+import { ClusterLimits } from '../../config.ts'
 import { compareNames } from '../../model/names.ts'
 import type { ResolvedBucket } from '../../model/requests.ts'
 import { partitionOfSlot, slotOfKey } from '../../model/slots.ts'
@@ -36,10 +37,21 @@ export function clusterDocument(
     ...blockedPart(topology, isAlive),
     partitions: topology.partitions.length,
     replicationFactor: topology.replicationFactor,
+    healAfterMs: topology.healAfterMs,
     voters: topology.voters,
     ...(barred === undefined ? {} : { barred: { voters: barred.voters, why: barred.why } }),
     members: nodesOf(topology, isAlive),
     waiting: topology.waiting.map(({ acceptor: _, ...node }) => node),
+    evicted: topology.evicted.map(({ nodeId, name, address, site, zone, weight, eviction: { atMs } }) => ({
+      nodeId,
+      ...(name === undefined ? {} : { name }),
+      address,
+      site,
+      zone,
+      weight,
+      evictedAtMs: atMs,
+      rejoinsUntilMs: atMs + ClusterLimits.rejoinMsMax,
+    })),
   }
 }
 
@@ -137,7 +149,7 @@ function nodesOf(topology: Topology, isAlive: IsAlive): readonly Record<string, 
   const { members, voters } = topology
   const held = partitionCountsOf(topology)
   const sorted = members.toSorted((a, b) => compareNames(a.name ?? '', b.name ?? ''))
-  return sorted.map(({ nodeId, name, address, site, zone, weight, state, joinedAt, replaces }) => ({
+  return sorted.map(({ nodeId, name, address, site, zone, weight, state, joinedAt, replaces, eviction }) => ({
     nodeId,
     ...(name === undefined ? {} : { name }),
     address,
@@ -150,5 +162,6 @@ function nodesOf(topology: Topology, isAlive: IsAlive): readonly Record<string, 
     partitions: held.get(nodeId) ?? 0,
     joinedAt,
     ...(replaces === undefined ? {} : { replaces }),
+    ...(eviction === undefined ? {} : { evictedAtMs: eviction.atMs }),
   }))
 }

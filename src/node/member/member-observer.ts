@@ -18,6 +18,7 @@ import { type DatedFinding, dated, type Finding, listOf } from '../monitoring/st
 import type { NodeView } from '../monitoring/status/status-document.ts'
 import type { MemberView, NodesView } from '../monitoring/status/status-monitor.ts'
 import { partitionCountsOf } from './cluster-report.ts'
+import { departureOf, healingOf } from './member-healing.ts'
 
 export type MemberObserverOptions = {
   readonly wanted: Pick<MemberSettings, 'name' | 'site' | 'zone'>
@@ -27,7 +28,10 @@ export type MemberObserverOptions = {
   readonly refusals: () => readonly string[]
   /** Returns undefined until the node may show its cluster to clients. */
   readonly member: () => ClusterMember | undefined
-  readonly lifecycle: Pick<MemberLifecycle, 'state' | 'status' | 'waitsFor' | 'refusal' | 'isForked' | 'member'>
+  readonly lifecycle: Pick<
+    MemberLifecycle,
+    'state' | 'status' | 'waitsFor' | 'refusal' | 'isForked' | 'member' | 'standing'
+  >
 }
 
 /**
@@ -119,8 +123,8 @@ export class MemberObserver implements MemberView, MemberLoad {
     const member = this.#options.member()
     const memberStatus = this.#options.lifecycle.status
     const { name } = this
-    if (memberStatus === 'removed')
-      return [{ kind: 'removed', node: name, detail: this.#options.lifecycle.state === 'removed' ? 'handedOver' : '' }]
+    // A node that has just joined again keeps this status until it serves.
+    if (memberStatus === 'removed' && this.#own === undefined) return [this.#departure()]
     if (member === undefined || this.#own === undefined)
       return [
         { kind: 'waiting', node: name, detail: `it is ${this.#options.lifecycle.waitsFor}` },
@@ -136,6 +140,13 @@ export class MemberObserver implements MemberView, MemberLoad {
     // A node that has just started has not heard from the others yet.
     const ofCluster = memberStatus === 'member' ? this.#clusterFindings(member, (nodeId) => member.isAlive(nodeId)) : []
     return [...own.filter((finding) => finding !== false), ...this.#unreadable(), ...this.#refusals(), ...ofCluster]
+  }
+
+  #departure(): Finding {
+    const { lifecycle, nodeId } = this.#options
+    const kind = departureOf(lifecycle)
+    const detail = kind === 'forgotten' ? nodeId : lifecycle.state === 'removed' ? 'handedOver' : ''
+    return { kind, node: this.name, detail }
   }
 
   /** Also works while the node waits for its cluster, because unreadable messages may be the reason. */
@@ -195,11 +206,8 @@ export class MemberObserver implements MemberView, MemberLoad {
     const earlier = atMs - this.#shown.atMs < continuityMs ? [...known, ...this.#shown.findings] : known
     const unreadable = member.peers.unreadable.recent()
     const isUnreadable = (nodeId: string): boolean => unreadable.has(nodeId) && member.isAlive(nodeId)
-    const findings = dated(
-      this.#clusterFindings(member, (nodeId) => reports.has(nodeId) || isUnreadable(nodeId), topology, toReplace),
-      earlier,
-      atMs,
-    )
+    const isUp = (nodeId: string): boolean => reports.has(nodeId) || isUnreadable(nodeId)
+    const findings = dated(this.#clusterFindings(member, isUp, topology, toReplace), earlier, atMs)
     this.#shown = { atMs, findings }
     const held = partitionCountsOf(topology)
     const nodes = members.map((node) => {
@@ -207,7 +215,8 @@ export class MemberObserver implements MemberView, MemberLoad {
       const name = nodeLabel(members, node)
       const [report, lastReport] = [reports.get(nodeId), this.#lastReports.get(nodeId)]
       const facts = { name, nodeId, state, address, site, zone, partitions: held.get(nodeId) ?? 0 }
-      return { ...facts, report, lastReport, isUnreadable: isUnreadable(nodeId) }
+      const healing = isUp(nodeId) ? undefined : healingOf(topology, node, reports, (each) => member.isAlive(each))
+      return { ...facts, healing, report, lastReport, isUnreadable: isUnreadable(nodeId) }
     })
     const moving = partitions.filter(({ old, new: added }) => added !== old)
     return {

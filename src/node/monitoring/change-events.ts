@@ -2,7 +2,7 @@
  * Describes changes of buckets, users and members for the log. The node that received the request
  * logs them, because only it knows the requester.
  */
-import { formatDurationMs } from '../../base/duration.ts'
+import { formatDurationOrOff } from '../../base/duration.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { type EventOf, messageOf } from '../../base/events.ts'
 import type { ClusterChange } from '../../cluster/admin-requests.ts'
@@ -84,8 +84,7 @@ function rightsOf({ role, buckets }: Metadata['users'][number]): string {
 /** Returns a change of the cluster in the words of its command. */
 export function describeChange(change: ClusterChange, topology: Topology): string {
   if (change.type === 'replicas') return `replicas ${change.replicationFactor}`
-  if (change.type === 'healAfter')
-    return `heal-after ${change.healAfterMs === 0 ? 'off' : formatDurationMs(change.healAfterMs)}`
+  if (change.type === 'healAfter') return `heal-after ${formatDurationOrOff(change.healAfterMs)}`
   if (change.type === 'home') return `home ${change.site}${change.spans ? ' --span' : ''}`
   if (change.type !== 'member') return change.type
   const { intent } = change

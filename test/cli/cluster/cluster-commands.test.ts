@@ -57,6 +57,8 @@ const documents: Documents = {
     movesLeft: 0,
     members: [member, other],
     waiting: [joiner],
+    evicted: [],
+    healAfterMs: 600_000,
     replicationFactor: 3,
   },
   'GET /v1/ring': {
@@ -165,6 +167,34 @@ test('cluster accepts members by name, id, id prefix or address, also several at
   assert.match(terminal.errorText, /Did you mean --force\?/)
 })
 
+test('cluster heal-after shows and sets the time, and refuses one that is out of range', async () => {
+  await using stand = serving()
+  assert.equal(await stand.print('cluster', 'heal-after'), '10m\n')
+  assert.equal(await stand.print('cluster', 'heal-after', '-o', 'json'), '{"healAfterMs":600000}\n')
+  assert.match(await stand.print('cluster', 'heal-after', '1.5h'), /evicted after it has been down for 90m/)
+  assert.match(await stand.print('cluster', 'heal-after', 'off'), /^healing is off/)
+  for (const wrong of ['0s', '9s', '31d', '10', 'never']) {
+    const { code, terminal } = await stand.run(['cluster', 'heal-after', wrong])
+    assert.equal(code, 2, wrong)
+    assert.match(terminal.errorText, /give a duration from 10s to 30d, or off/)
+  }
+  assert.deepEqual(stand.bodies, [
+    '/v1/cluster/heal-after {"healAfterMs":5400000}',
+    '/v1/cluster/heal-after {"healAfterMs":0}',
+  ])
+})
+
+test('cluster members shows evictions, and cluster remove takes the name of an evicted node', async () => {
+  const members = [member, { ...other, state: 'leaving', evictedAtMs: 1 }]
+  const evicted = [{ ...joiner, rejoinsUntilMs: Date.parse('2030-05-07T12:00:00Z') }]
+  await using stand = serving({ 'GET /v1/cluster': { members, waiting: [], evicted, healAfterMs: 3_600_000 } })
+  const text = await stand.print('cluster', 'members')
+  assert.match(text, /^db2 .* evicting +down .*\ndb3 .* evicted +- +no +0\n/m)
+  assert.match(text, /has been down for 1h\ndb3 was evicted, and may return until 2030-05-07T12:00:00Z\n$/)
+  await stand.print('cluster', 'remove', 'db3')
+  assert.deepEqual(stand.bodies, [`/v1/cluster/remove {"nodeIds":["${joiner.nodeId}"],"force":false,"mode":"now"}`])
+})
+
 test('cluster add --dry-run prints moves and duration, and changes nothing', async () => {
   await using stand = serving({ preview: plan })
   const text = await stand.print('cluster', 'add', 'db3', '--dry-run')
@@ -207,7 +237,9 @@ test('cluster adds and removes a site, and shows and moves the home', async () =
     { ...member, site: 'east' },
     { ...other, site: 'west' },
   ]
-  await using stand = serving({ 'GET /v1/cluster': { members, waiting: [], home: 'east', spans: true } })
+  await using stand = serving({
+    'GET /v1/cluster': { members, waiting: [], evicted: [], healAfterMs: 0, home: 'east', spans: true },
+  })
   assert.match(await stand.print('cluster', 'members'), /address +site +zone.*\n.* east .*\ndb2 .* west /)
   assert.equal(await stand.print('cluster', 'home'), 'east (spanning all sites)\n')
   await stand.print('cluster', 'add', '--site', 'north')

@@ -43,6 +43,7 @@ const well: ClusterStatus = {
   clusterVersion: 1,
   health: 'ok',
   summary: 'All is well.',
+  partitionsLackingCopy: 0,
   impacts: [],
   buckets: [],
   problems: [],
@@ -176,7 +177,7 @@ test('repair fails and names the node if a node refuses data, or missed the star
   await using missed = new FakeServer({
     'GET /v1/status': well,
     'POST /v1/repair': { epoch: 7, silent: ['bb'] },
-    'GET /v1/cluster': { members: [{ nodeId: 'bb', name: 'db2' }], waiting: [] },
+    'GET /v1/cluster': { members: [{ nodeId: 'bb', name: 'db2' }], waiting: [], evicted: [] },
   })
   for (const [server, cause] of [
     [stalled, 'the disk is full on db1'],
@@ -202,4 +203,11 @@ test('status has a line for each site, and the site of each node, if there are s
     output,
     /^site +nodes up +lag\neast \(home\) +1 of 1 +unknown\nnorth +0 of 3 +12s\n\nname +site .*\ndb1 +east /m,
   )
+})
+
+test('status tells a member that is being evicted from one that leaves', async () => {
+  const leaving: NodeStatus = { ...db2, state: 'leaving' }
+  const nodes: NodeStatus[] = [leaving, { ...leaving, name: 'db3', healing: { state: 'rebuilding' } }]
+  await using stand = new FakeServer({ 'GET /v1/status': { ...well, nodes } })
+  assert.match(await stand.print('status'), /^db2 +leaving, down .*\ndb3 +evicting, down /m)
 })

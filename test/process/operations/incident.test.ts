@@ -56,7 +56,7 @@ test('The logs explain a join that stalls on a full disk, and a node that is kil
   await third.kill()
   const down = await logged(first, 'member.down', /^n3 is down.* sunwise cluster remove n3$/)
   assert.ok(down.atMs > killedMs && down.node === 'n1' && down.level === 'error')
-  await logged(second, 'moves.stalled', /: n3 is down\. Check the process/)
+  await logged(second, 'moves.stalled', /: n3 is down\. .*Check the process/)
   cpSync(paths.data, join(root, 'copy'), { recursive: true, filter: (path) => !lstatSync(path).isSocket() })
   const again = held.use(new ServerProcess(join(root, 'copy'), { flags }))
   await logged(again, 'node.recovered', /did not stop cleanly/)

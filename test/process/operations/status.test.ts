@@ -21,7 +21,10 @@ test('The next status after a node pauses or dies names it, and so does a lost q
 
   process.kill(db2.process.pid, 'SIGSTOP')
   const paused = await status().finally(() => process.kill(db2.process.pid, 'SIGCONT'))
-  assert.match(paused.summary, /^Since \S+ UTC, db2 is down\. All keys have enough replicas /)
+  assert.match(
+    paused.summary,
+    /^Since \S+ UTC, db2 is down\. 1024 of 1024 partitions lack a copy, but all keys have enough /,
+  )
   await until('all is well again', isWell)
 
   await db3.process.kill()

@@ -58,6 +58,7 @@ const emptyStatus = {
   epoch: 0,
   clusterVersion: 1,
   replicationFactor: 3,
+  partitionsLackingCopy: 0,
   health: 'ok',
   impacts: [],
   buckets: [],

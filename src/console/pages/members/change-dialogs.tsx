@@ -1,11 +1,12 @@
 /** One dialog for each command of `sunwise cluster` that changes members. */
 
 import { useState } from 'preact/hooks'
-import { Limits } from '../../../config.ts'
+import { formatDurationMs, formatDurationOrOff, parseDurationOrOff } from '../../../base/duration.ts'
+import { ClusterLimits, Limits } from '../../../config.ts'
 import { Dialog } from '../../components/dialog.tsx'
 import { Field, TextField } from '../../components/field.tsx'
 import type { DialogProps } from '../../components/use-dialog.ts'
-import { type Cluster, type Joiner, labelOf, type MemberJson, nameOf } from './cluster-api.ts'
+import { type Cluster, changeCluster, type Joiner, labelOf, type MemberJson, nameOf } from './cluster-api.ts'
 import { PlanDialog } from './plan-dialog.tsx'
 
 type MemberProps = DialogProps & { member: MemberJson }
@@ -78,7 +79,10 @@ export function RemoveDialog({ member: { nodeId }, isAlive, ...props }: MemberPr
         <p>{name} hands its data over to the other nodes, and then leaves. Keep it running until it has left.</p>
       ) : (
         <>
-          <p>{name} is down. Remove it only if it will not come back. Its data is copied from the other replicas.</p>
+          <p>
+            {name} is down. Remove it only if it will not come back: unlike an eviction, a removal is final. Its data is
+            copied from the other replicas.
+          </p>
           <label class="check">
             <input type="checkbox" checked={force} onChange={() => setForce(!force)} />
             Force: remove it at once, even if it has the only copy of some keys
@@ -139,6 +143,39 @@ export function ReplicasDialog({ cluster, ...props }: DialogProps & { cluster: C
         </select>
       </Field>
     </PlanDialog>
+  )
+}
+
+export function RemoveEvictedDialog({ node, ...props }: DialogProps & { node: Joiner }) {
+  const body = { nodeIds: [node.nodeId] }
+  return (
+    <PlanDialog {...props} title={`Remove ${labelOf(node)}?`} submitLabel="Remove node" name="remove" body={body}>
+      <p>It then no longer joins again by itself.</p>
+    </PlanDialog>
+  )
+}
+
+export function HealAfterDialog({ cluster, onDone, onClose }: DialogProps & { cluster: Cluster }) {
+  const [text, setText] = useState(formatDurationOrOff(cluster.healAfterMs))
+  const { healAfterMsMin: least, healAfterMsMax: most } = ClusterLimits
+  const healAfterMs = parseDurationOrOff(text.trim())
+  return (
+    <Dialog
+      title="Change when the cluster heals"
+      submitLabel="Change time"
+      canSubmit={healAfterMs === 0 || (healAfterMs !== undefined && healAfterMs >= least && healAfterMs <= most)}
+      onSubmit={() => changeCluster('heal-after', { healAfterMs }).then(() => onDone('The time is set.'))}
+      onClose={onClose}
+    >
+      <p>A member that is down for this long is evicted, and the other members rebuild its replicas.</p>
+      <TextField
+        label="Heal after"
+        hint={`A duration from ${formatDurationMs(least)} to ${formatDurationMs(most)}, or off.`}
+        value={text}
+        autocapitalize="off"
+        onText={setText}
+      />
+    </Dialog>
   )
 }
 

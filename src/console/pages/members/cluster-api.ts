@@ -18,6 +18,8 @@ export type MemberJson = Joiner & {
   readonly partitions: number
 }
 
+export type EvictedJson = Joiner & { readonly rejoinsUntilMs: number }
+
 type PreviewedChange =
   | ({ readonly type: 'join' } & Joiner)
   | { readonly type: 'leave' | 'stay' | 'adjust'; readonly nodeId: string }
@@ -25,8 +27,10 @@ type PreviewedChange =
 
 export type Cluster = {
   readonly replicationFactor: number
+  readonly healAfterMs: number
   readonly members: readonly MemberJson[]
   readonly waiting: readonly Joiner[]
+  readonly evicted: readonly EvictedJson[]
   readonly barred?: { readonly why: string }
 }
 

@@ -1,16 +1,17 @@
 import { useEffect } from 'preact/hooks'
+import { formatDurationOrOff } from '../../../base/duration.ts'
 import type { ClusterStatus } from '../../../cluster/status.ts'
 import { getJson, sendJson } from '../../api.ts'
 import { Button } from '../../components/button.tsx'
 import { Meter } from '../../components/meter.tsx'
-import { NodeName, NodeState } from '../../components/node-name.tsx'
+import { HealingNote, NodeName, NodeState } from '../../components/node-name.tsx'
 import { ErrorNotice, Notice } from '../../components/notice.tsx'
 import { Card, Page } from '../../components/page.tsx'
 import { Empty, Loaded, Loading } from '../../components/states.tsx'
 import { type Column, Table } from '../../components/table.tsx'
 import { TaskList } from '../../components/task-list.tsx'
 import { type OpenDialog, useDialog } from '../../components/use-dialog.ts'
-import { formatCount, sentence } from '../../format.ts'
+import { formatCount, formatDateTime, sentence } from '../../format.ts'
 import { useAction, useLoad } from '../../state/requests.ts'
 import { may } from '../../state/session.ts'
 import { useStatus } from '../../state/status.ts'
@@ -19,8 +20,10 @@ import {
   AddSiteDialog,
   AdjustDialog,
   ConfirmDialog,
+  HealAfterDialog,
   JoinDialog,
   RemoveDialog,
+  RemoveEvictedDialog,
   ReplaceDialog,
   ReplicasDialog,
   StayDialog,
@@ -73,6 +76,9 @@ export function MembersPage() {
       <Button onClick={() => open((props) => <ReplicasDialog {...props} cluster={value} />)}>
         Replicas: {value.replicationFactor}
       </Button>
+      <Button onClick={() => open((props) => <HealAfterDialog {...props} cluster={value} />)}>
+        Heal after: {formatDurationOrOff(value.healAfterMs)}
+      </Button>
       <Button icon="refresh" onClick={() => open(confirming('repair'))}>
         Repair
       </Button>
@@ -121,7 +127,14 @@ function Members(props: Props) {
         </>
       ),
     },
-    { title: 'State', cell: (member) => <NodeState node={statusOf(member)!} /> },
+    {
+      title: 'State',
+      cell: (member) => (
+        <>
+          <NodeState node={statusOf(member)!} /> <HealingNote node={statusOf(member)!} />
+        </>
+      ),
+    },
     ...(status.sites.length > 1 ? [{ title: 'Site', cell: ({ site }: MemberJson) => site }] : []),
     { title: 'Zone', cell: ({ zone }) => zone || <span class="muted">none</span> },
     { title: 'Weight', cell: ({ weight }) => weight },
@@ -159,6 +172,7 @@ function Members(props: Props) {
           keyOf={({ nodeId }) => nodeId}
         />
       </Card>
+      {cluster.evicted.length > 0 && <EvictedNodes {...props} />}
       <TaskList tasks={status.tasks} />
     </>
   )
@@ -183,6 +197,31 @@ function MemberActions({ member, cluster, status, open }: Props & { member: Memb
       {!(isLeaving && isAlive) &&
         action('Remove', (props) => <RemoveDialog {...props} member={member} isAlive={isAlive} />)}
     </div>
+  )
+}
+
+function EvictedNodes({ cluster: { evicted }, open }: Props) {
+  return (
+    <Card title="Evicted nodes" description="They stayed down, and the members have rebuilt their replicas.">
+      <ul class="waiting-nodes">
+        {evicted.map((node) => (
+          <li key={node.nodeId} class="row">
+            <span>
+              {labelOf(node)} may return until {formatDateTime(node.rejoinsUntilMs)}
+            </span>
+            {may('admin') && (
+              <Button
+                isSmall
+                label={`Remove the evicted ${labelOf(node)}`}
+                onClick={() => open((props) => <RemoveEvictedDialog {...props} node={node} />)}
+              >
+                Remove
+              </Button>
+            )}
+          </li>
+        ))}
+      </ul>
+    </Card>
   )
 }
 

@@ -1,6 +1,6 @@
 import { buildOf, type ClusterStatus, type NodeStatus } from '../../../cluster/status.ts'
 import { Meter } from '../../components/meter.tsx'
-import { NodeName, NodeState } from '../../components/node-name.tsx'
+import { HealingNote, NodeName, NodeState } from '../../components/node-name.tsx'
 import { Card } from '../../components/page.tsx'
 import { type Column, Table } from '../../components/table.tsx'
 import { formatBytes, formatCount, formatDuration } from '../../format.ts'
@@ -25,6 +25,11 @@ export function NodeTable({ status: { sites, nodes, atMs, clusterVersion } }: { 
       cell: (node) => (
         <>
           <NodeState node={node} /> <small class="muted figures">{formatDuration(atMs - node.sinceMs)}</small>
+          {node.healing && (
+            <div>
+              <HealingNote node={node} />
+            </div>
+          )}
         </>
       ),
     },

@@ -34,6 +34,7 @@ import {
 import { BucketColumn, durationBoundsMs, results } from '../../../server/load/bucket-counters.ts'
 import type { PeerTraffic } from '../../transport/peer-counters.ts'
 import type { BucketSeries } from './bucket-labels.ts'
+import type { HealingFigures } from './healing-figures.ts'
 import { type Histogram, type Metric, rowsOf } from './metric.ts'
 
 export type MetricSources = {
@@ -52,6 +53,7 @@ export type MetricSources = {
   readonly certificateExpiryMs: Readonly<Record<'clients' | 'peers', number | undefined>>
   /** Only in a cluster, and only once the node has a topology. */
   readonly member: ClusterMember | undefined
+  readonly healing: HealingFigures | undefined
   readonly peers: PeerTraffic | undefined
 }
 
@@ -63,6 +65,15 @@ const cluster = rowsOf(({ member }: MetricSources) => [member])
 const site = rowsOf(({ member }: MetricSources) => (member === undefined ? [] : lagsOf(member)), {
   name: 'site',
   of: (lag) => lag.site,
+})
+const healing = rowsOf((sources: MetricSources) => [sources.healing])
+const dueEviction = rowsOf((sources: MetricSources) => sources.healing?.due ?? [], {
+  name: 'member',
+  of: ({ name }) => name,
+})
+const waitReason = rowsOf((sources: MetricSources) => sources.healing?.waits ?? [], {
+  name: 'reason',
+  of: ({ reason }) => reason,
 })
 const peers = rowsOf((sources: MetricSources) => [sources.peers])
 const protocol = rowsOf(({ clients }: MetricSources) => clients, byProtocol)
@@ -365,6 +376,21 @@ export const metricTable = {
       'Times that a member became suspect, or was declared dead',
       (member, { state }) => member.peers.membership.failures[state],
       { state: ['suspect', 'dead'] },
+    ),
+    healing(
+      'sunwise_partitions_lacking_copy',
+      'Partitions with a replica on an unreachable member',
+      ({ lackingCopy }) => lackingCopy,
+    ),
+    dueEviction(
+      'sunwise_eviction_due_seconds',
+      'Time until a member is evicted. Only on the node that decides',
+      ({ dueInMs }) => dueInMs / 1000,
+    ),
+    waitReason(
+      'sunwise_evictions_waiting',
+      'Members whose eviction waits. 0 except on the node that decides',
+      ({ count }) => count,
     ),
     site(
       'sunwise_site_lag_seconds',

@@ -10,6 +10,7 @@ import {
   embeddedProtocol,
 } from '../../../server/client-counters.ts'
 import { protocols } from '../../../server/protocols.ts'
+import { healingFiguresOf } from './healing-figures.ts'
 import { History } from './history.ts'
 import { renderMetrics } from './metric.ts'
 import { allMetrics, type MetricSources, sumOverShards } from './metric-table.ts'
@@ -50,6 +51,7 @@ export class NodeMetrics {
       clients: ClientTotals.ofServed(this.counterMemory),
       certificateExpiryMs: this.certificateExpiryMs(),
       member: member?.topology === undefined ? undefined : member,
+      healing: member?.topology && healingFiguresOf(member),
       peers,
     })
   }

@@ -1,6 +1,7 @@
 /** The words for everything that can be wrong. The status, `/readyz` and the log all use them. */
+import { formatDurationMs } from '../../../base/duration.ts'
 import { removedAdvice } from '../../../base/events.ts'
-import type { Problem } from '../../../cluster/status.ts'
+import type { NodeHealing, Problem } from '../../../cluster/status.ts'
 
 type Wording = {
   readonly severity: Problem['severity']
@@ -10,8 +11,10 @@ type Wording = {
    * What the operator should do. Default: the detail of the finding. A function gets the text that
    * stands for the node in a suggested command.
    */
-  readonly advice?: string | ((node: string, detail: string) => string)
+  readonly advice?: string | ((node: string, detail: string, subject: Subject) => string)
 }
+
+type Subject = { readonly who: string; readonly healing: NodeHealing | undefined }
 
 /** The advice for a member that is down, by the detail of its finding. */
 const replacementAdvice = new Map([
@@ -19,9 +22,39 @@ const replacementAdvice = new Map([
   ['replacementRefused', 'A replacement is waiting'],
 ])
 
+function downAdvice(node: string, detail: string, { who, healing }: Subject): string {
+  const replacement = replacementAdvice.get(detail)
+  if (replacement !== undefined) return replacement
+  const check = 'Check the process and the network'
+  const removal = `Only if a node is lost for good: sunwise cluster remove ${node}`
+  switch (healing?.state) {
+    case 'due':
+      return `The cluster will evict ${who} ${dueText(healing.dueInMs)}, and then rebuild the missing copies. ${check}`
+    case 'waits':
+      return `The eviction of ${who} waits, because ${healing.why}. ${healing.advice}. ${removal}`
+    case 'rebuilding':
+      return `The cluster has evicted ${who}, ${healing.blocked ? `but ${healing.blocked}` : 'and rebuilds the missing copies by itself'}`
+    default:
+      return `${check}. ${removal}${detail === 'leaving' ? ' --force' : ''}`
+  }
+}
+
+/** Rounds the time up, so that the text changes seldom: `status --watch` prints each change. */
+function dueText(dueInMs: number): string {
+  if (dueInMs === 0) return 'now'
+  const stepMs = dueInMs > 7_200_000 ? 3_600_000 : dueInMs > 60_000 ? 60_000 : 10_000
+  return `in about ${formatDurationMs(stepMs * Math.ceil(dueInMs / stepMs))}`
+}
+
 /** Causes come before their effects, because the summary names the first problem. */
 const wordings = {
   waiting: { severity: 'critical', message: ({ who }) => `${who} serves no requests yet` },
+  // The detail is the node's id, because its cluster no longer knows its name.
+  forgotten: {
+    severity: 'critical',
+    message: ({ who }) => `${who} was away for too long, and serves no requests`,
+    advice: (_, nodeId) => removedAdvice.forgotten(nodeId),
+  },
   noUsers: {
     severity: 'critical',
     message: ({ who, are }) => `${who} ${are} refusing all requests, because the cluster has no users`,
@@ -73,14 +106,12 @@ const wordings = {
     message: ({ who, are }) => `the site${are === 'is' ? '' : 's'} ${who} ${are} unreachable`,
     // An unreachable site can be removed only by force. The command first says what is lost.
     advice: (site) =>
-      `Check the network and the nodes. A site catches up by itself when it returns. Only if it is lost for good: sunwise cluster remove --site ${site} --force`,
+      `Check the network and the nodes. A site is never evicted, and catches up by itself when it returns. Only if it is lost for good: sunwise cluster remove --site ${site} --force`,
   },
   down: {
     severity: 'warning',
     message: ({ who, are }) => `${who} ${are} down`,
-    advice: (node, detail) =>
-      replacementAdvice.get(detail) ??
-      `Check the process and the network. Only if a node is lost for good: sunwise cluster remove ${node}${detail === 'leaving' ? ' --force' : ''}`,
+    advice: downAdvice,
   },
   handshakeRefused: {
     severity: 'warning',
@@ -157,6 +188,11 @@ const wordings = {
         ? removedAdvice.handedOver
         : `Send clients to other nodes, but ${removedAdvice.handingOver}`,
   },
+  evicted: {
+    severity: 'warning',
+    message: ({ who }) => `${who} was evicted while it was down`,
+    advice: removedAdvice.evicted,
+  },
   unknown: {
     severity: 'warning',
     message: ({ who, detail }) => `${who} reports the problem "${detail}", which this version does not know`,
@@ -185,6 +221,8 @@ export type Finding = {
   readonly detail?: string
   /** The tag of the keys that cause the problem. It is a part of these keys, so only admins may see it. */
   readonly tag?: string | undefined
+  /** Of a member that is down. */
+  readonly healing?: NodeHealing | undefined
 }
 export type DatedFinding = Finding & { readonly sinceMs: number }
 
@@ -214,13 +252,14 @@ export function worstFirst(findings: readonly DatedFinding[]): DatedFinding[] {
 
 /** Puts a finding into words. `names` are all nodes or sites that have the same problem. */
 export function problemOf(
-  { kind, node, site, detail = '', tag, sinceMs }: DatedFinding,
+  { kind, node, site, detail = '', tag, healing, sinceMs }: DatedFinding,
   names = [node ?? site ?? ''],
 ): Problem {
   const { severity, message, advice = detail }: Wording = wordings[kind]
   const words = { who: listOf(names), are: names.length === 1 ? 'is' : 'are', detail }
   const placeholder = site === undefined ? 'NODE' : 'SITE'
-  const remedy = typeof advice === 'string' ? advice : advice(names.length === 1 ? words.who : placeholder, detail)
+  const operand = names.length === 1 ? words.who : placeholder
+  const remedy = typeof advice === 'string' ? advice : advice(operand, detail, { who: words.who, healing })
   const cause = tag === undefined ? '' : ` (most of its keys have the tag {${tag}})`
   return { kind, severity, node, site, sinceMs, message: message(words) + cause, advice: capitalized(remedy) }
 }

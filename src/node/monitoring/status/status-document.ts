@@ -1,5 +1,6 @@
 /** Builds the document of `/v1/status` from the reports of the nodes. */
 
+import { partitionsLackingCopy } from '../../../cluster/healing/decision.ts'
 import { siteOfTarget } from '../../../cluster/replica/replica-map.ts'
 import type { NodeReport, RepairBacklog } from '../../../cluster/reports.ts'
 import type {
@@ -25,7 +26,10 @@ import {
   worstFirst,
 } from './problems.ts'
 
-export type NodeView = Pick<NodeStatus, 'name' | 'nodeId' | 'state' | 'address' | 'site' | 'zone' | 'partitions'> & {
+export type NodeView = Pick<
+  NodeStatus,
+  'name' | 'nodeId' | 'state' | 'address' | 'site' | 'zone' | 'partitions' | 'healing'
+> & {
   /** Undefined if the node did not respond. */
   readonly report: NodeReport | undefined
   readonly lastReport?: NodeReport | undefined
@@ -112,7 +116,11 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
   const lagging = sites.flatMap(({ name, nodesUp, lagMs = 0 }): DatedFinding[] =>
     nodesUp > 0 && lagMs >= siteLagMsMax ? [{ kind: 'siteLags', site: name, sinceMs: atMs - lagMs }] : [],
   )
-  const causes = [...view.findings, ...reported, ...lagging]
+  const healings = new Map(view.nodes.map(({ name, healing }) => [name, healing]))
+  const observed = view.findings.map((each) =>
+    each.kind === 'down' ? { ...each, healing: healings.get(each.node!) } : each,
+  )
+  const causes = [...observed, ...reported, ...lagging]
   const backlogs = view.nodes.flatMap(({ report }) => report?.backlogs ?? [])
   const groups = [...Map.groupBy(backlogs, ({ kind, target }) => `${kind} ${target}`).values()]
   const tasks = groups.map((parts) => taskOf(parts, view, causes, atMs))
@@ -146,6 +154,7 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
         : findings.length > 0
           ? problemSummary(view, findings, atMs)
           : healthySummary(view, activities),
+    partitionsLackingCopy: lackingIn(view),
     impacts,
     problems,
     tasks,
@@ -153,6 +162,17 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
     nodes: [...view.nodes, ...(view.refused ?? [])].map((node) => nodeStatusOf(node, findings, atMs)),
     buckets: bucketSizesOf(view),
   }
+}
+
+function lackingIn(view: ClusterView): number {
+  const up = new Set(view.nodes.filter(isUp).map(({ nodeId }) => nodeId))
+  return partitionsLackingCopy(view, (nodeId) => up.has(nodeId))
+}
+
+/** Returns a clause that says how many partitions lack a copy, or an empty string if none does. */
+function lackingText(view: ClusterView): string {
+  const count = lackingIn(view)
+  return count === 0 ? '' : `${count} of ${view.partitions.length} partitions ${count === 1 ? 'lacks' : 'lack'} a copy`
 }
 
 function sitesOf({ nodes, home }: ClusterView): SiteStatus[] {
@@ -206,6 +226,7 @@ function nodeStatusOf(view: NodeView, all: readonly DatedFinding[], atMs: number
     // The figures come first. A peer chooses their names, and must not overwrite the fields below.
     ...figures,
     ...node,
+    ...(figures !== undefined && !isUp(view) && { ledPartitions: 0 }),
     liveness: isUp(view) ? 'up' : 'down',
     condition:
       isUnreadable && report === undefined
@@ -296,7 +317,10 @@ function taskWords(kind: Task['kind'], target: string, { nodes }: ClusterView): 
 }
 
 function moversOf(nodes: readonly NodeView[]): string[] {
-  return nodes.flatMap(({ name, state }) => (state === 'joining' || state === 'leaving' ? `${name} is ${state}` : []))
+  return nodes.flatMap(({ name, state, healing }) => {
+    if (healing?.state === 'rebuilding') return `${name} is being evicted`
+    return state === 'joining' || state === 'leaving' ? `${name} is ${state}` : []
+  })
 }
 
 /** Describes the background work and the changes that are under way in a healthy cluster. */
@@ -343,7 +367,10 @@ function impactSummary(
   if (impacts.length > impactsInSummaryMax) failures.push('Further operations are affected too')
   const causes = findings.filter(({ kind }) => impactCauses.includes(kind))
   const noQuorum = causes.find(({ kind }) => kind === 'noQuorum')
-  const problems = [...Map.groupBy(causes, ({ kind }) => kind)].flatMap(([kind, same]) => {
+  const groupOf = (each: DatedFinding): string =>
+    each.kind === 'down' && noQuorum === undefined ? commonAdviceOf(each) : each.kind
+  const problems = [...Map.groupBy(causes, groupOf).values()].flatMap((same) => {
+    const { kind } = same[0]!
     const names = nodesWith(same)
     if (kind !== 'down' || noQuorum === undefined) return kind === 'noQuorum' ? [] : problemOf(same[0]!, names)
     const isLost = same.every(({ detail }) => detail === 'replacementRefused')
@@ -354,7 +381,9 @@ function impactSummary(
   const times = causes.flatMap(({ kind, sinceMs }) => (kind === 'levelTooHigh' ? [] : sinceMs))
   const why = problems.map(({ message }) => message).join(', and ')
   const cause = times.length > 0 ? `Since ${timeOf(Math.max(...times), atMs)}, ${why}` : capitalized(why)
-  const sentences = [...failures, cause, ...problems.map(({ advice }) => advice)].filter((text) => text !== '')
+  const sentences = [...failures, cause, lackingText(view), ...problems.map(({ advice }) => advice)].filter(
+    (text) => text !== '',
+  )
   // The refused node may be the operator's attempt to end the impact.
   const refused = findings.find(({ kind }) => kind === 'joinRefused')
   if (refused !== undefined) sentences.push(`But ${problemOf(refused).message}`, problemOf(refused).advice)
@@ -363,7 +392,8 @@ function impactSummary(
 }
 
 /** Says whether requests fail, names the worst problem with all its nodes, and counts the other problems. */
-function problemSummary({ nodes }: ClusterView, all: readonly DatedFinding[], atMs: number): string {
+function problemSummary(view: ClusterView, all: readonly DatedFinding[], atMs: number): string {
+  const { nodes } = view
   const failures = all.filter(({ kind }) => kind === 'requestsFail')
   const findings = all.filter(({ kind }) => kind !== 'requestsFail')
   const failure = failures[0] && problemOf(failures[0], nodesWith(failures))
@@ -372,14 +402,22 @@ function problemSummary({ nodes }: ClusterView, all: readonly DatedFinding[], at
   const reached = new Set(nodes.flatMap(({ site, report }) => (report === undefined ? [] : site)))
   const where = nodes.every(({ site }) => reached.has(site)) ? '' : ` in ${namedList('site', [...reached].sort())}`
   const impact = failure ? `${capitalized(failure.message)}. ` : ''
-  const reassurance = !failure && isServed ? `All keys have enough replicas for reads and writes${where}. ` : ''
+  const reassurance = !failure && isServed ? `all keys have enough replicas for reads and writes${where}` : ''
+  const copies = [lackingText(view), reassurance].filter((text) => text !== '').join(', but ')
   const worst = findings[0]
   if (worst === undefined) return `${impact}${failure!.advice}.`
-  const same = findings.filter(({ kind, detail = '' }) => kind === worst.kind && detail === (worst.detail ?? ''))
+  const same = findings
+    .filter(({ kind, detail = '' }) => kind === worst.kind && detail === (worst.detail ?? ''))
+    .filter((each) => commonAdviceOf(each) === commonAdviceOf(worst))
   const { message, advice } = problemOf(worst, nodesWith(same))
   // A missing quorum already names the nodes that are down.
   const others = findings.filter((each) => !same.includes(each) && !(worst.kind === 'noQuorum' && each.kind === 'down'))
-  return `${impact}Since ${timeOf(worst.sinceMs, atMs)}, ${message}. ${reassurance}${advice}.${alsoText(others)}`
+  return `${impact}Since ${timeOf(worst.sinceMs, atMs)}, ${message}. ${copies && `${capitalized(copies)}. `}${advice}.${alsoText(others)}`
+}
+
+/** Returns the advice without the name of the node. Two members that are down may have different outlooks. */
+function commonAdviceOf(finding: DatedFinding): string {
+  return problemOf(finding, []).advice
 }
 
 function subjectOf({ node, site }: DatedFinding): string {

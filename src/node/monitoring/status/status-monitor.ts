@@ -97,6 +97,8 @@ const unwarned: readonly ProblemKind[] = [
   'noUsers',
   'shardDown',
   'removed',
+  'evicted',
+  'forgotten',
   'down',
   'handshakeRefused',
   'requestsFail',

@@ -84,6 +84,7 @@ type Fields = {
   readonly site: string
   readonly spans?: boolean
   readonly replicationFactor: number
+  readonly healAfterMs: number
   readonly mode?: ChangeMode
 }
 
@@ -116,6 +117,12 @@ const fieldSchemas: Readonly<Record<keyof Fields, Schema>> = {
     minimum: 1,
     maximum: Limits.replicasMax,
     description: `an integer from 1 to ${Limits.replicasMax}`,
+  },
+  healAfterMs: {
+    type: 'integer',
+    minimum: 0,
+    maximum: ClusterLimits.healAfterMsMax,
+    description: `an integer from ${ClusterLimits.healAfterMsMin} to ${ClusterLimits.healAfterMsMax}, or 0 for off`,
   },
   mode: { enum: changeModes, description: changeModes.join(', ') },
 }
@@ -201,7 +208,8 @@ export const clusterRoutes: readonly Route[] = [
   changeRoute({
     operationId: 'removeFromCluster',
     name: 'remove',
-    summary: 'Removes lost or waiting nodes. With `force` at once, even if they had the only copy of some keys',
+    summary:
+      'Removes lost, evicted or waiting nodes. With `force` at once, even if they had the only copy of some keys',
     required: ['nodeIds'],
     optional: ['force', 'mode'],
     changeOf: ({ nodeIds, force = false, mode }) => memberChange({ type: 'remove', nodeIds, force }, mode),
@@ -237,6 +245,13 @@ export const clusterRoutes: readonly Route[] = [
     required: ['replicationFactor'],
     optional: ['mode'],
     changeOf: ({ replicationFactor, mode = 'now' }) => ({ type: 'replicas', replicationFactor, mode }),
+  }),
+  changeRoute({
+    operationId: 'setHealAfter',
+    name: 'heal-after',
+    summary: 'Sets how long a member is down before it is evicted. 0 turns healing off',
+    required: ['healAfterMs'],
+    changeOf: ({ healAfterMs }) => ({ type: 'healAfter', healAfterMs }),
   }),
   changeRoute({
     operationId: 'recoverCluster',

@@ -1,22 +1,20 @@
 /** The JSON Schemas of the responses about the cluster and its status, for the OpenAPI document. */
 import { waitCauses } from '../../../cluster/load.ts'
-import { healthLevels, impactEffects, impactOperations, taskKinds } from '../../../cluster/status.ts'
+import { healingStates, healthLevels, impactEffects, impactOperations, taskKinds } from '../../../cluster/status.ts'
 import { base64url, integer, listOf, named, type ObjectSchema, object, type Schema, text, whole } from './schemas.ts'
 
+const nodeFields = { nodeId: text, name: text, address: text, site: text, zone: text, weight: { type: 'number' } }
 const node = object({
-  nodeId: text,
-  name: text,
-  address: text,
-  site: text,
-  zone: text,
-  weight: { type: 'number' },
+  ...nodeFields,
   state: { enum: ['joining', 'normal', 'leaving'] },
   isAlive: { type: 'boolean' },
   isVoter: { type: 'boolean' },
   partitions: integer,
   joinedAt: integer,
   replaces: text,
+  evictedAtMs: integer,
 })
+const evictedNode = object({ ...nodeFields, evictedAtMs: integer, rejoinsUntilMs: integer })
 const integerOrNull = { type: ['integer', 'null'] }
 const objects = { type: 'array', items: { type: 'object' } }
 const nodeIds = { type: 'array', items: text }
@@ -40,10 +38,12 @@ const cluster = named(
       blocked,
       partitions: integer,
       replicationFactor: integer,
+      healAfterMs: integer,
       voters: { type: 'array', items: text },
       barred: object({ voters: { type: 'array', items: text }, why: text }, ['voters', 'why']),
       members: { type: 'array', items: node },
       waiting: objects,
+      evicted: listOf(evictedNode),
     },
     ['clusterId', 'epoch', 'nodeId', 'isAtRest', 'voters', 'members'],
   ),
@@ -113,6 +113,7 @@ const statusFields = {
   replicationFactor: integer,
   health: { enum: healthLevels },
   summary: text,
+  partitionsLackingCopy: integer,
   impacts: rows({
     effect: { enum: impactEffects },
     sites: listOf(text),
@@ -145,6 +146,10 @@ const statusFields = {
     {
       problems: listOf(text),
       condition: object({ text, severity: text }),
+      healing: object(
+        { state: { enum: healingStates }, dueInMs: integer, reason: text, why: text, advice: text, blocked: text },
+        ['state'],
+      ),
       version: text,
       clusterVersions: whole({ oldest: integer, newest: integer }),
       url: text,

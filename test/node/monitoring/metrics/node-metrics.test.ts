@@ -10,11 +10,16 @@ import { text as readText } from 'node:stream/consumers'
 import { describe, test } from 'node:test'
 import { parse } from 'yaml'
 import { connect } from '../../../../src/client/connect.ts'
+import type { Outlook } from '../../../../src/cluster/healing/healing-report.ts'
 import type { ClusterStatus } from '../../../../src/cluster/status.ts'
 import { open } from '../../../../src/index.ts'
-import { allMetrics } from '../../../../src/node/monitoring/metrics/metric-table.ts'
+import type { ClusterMember } from '../../../../src/member/member.ts'
+import { healingFiguresOf } from '../../../../src/node/monitoring/metrics/healing-figures.ts'
+import { renderMetrics } from '../../../../src/node/monitoring/metrics/metric.ts'
+import { allMetrics, type MetricSources } from '../../../../src/node/monitoring/metrics/metric-table.ts'
 import { createCertificate, pemOf } from '../../../support/certificates.ts'
 import { programPath } from '../../../support/facilities.ts'
+import { partitionsOn } from '../../../support/node-report.ts'
 import { temporaryDirectory } from '../../../support/temporary-directory.ts'
 import { until } from '../../../support/wait.ts'
 
@@ -51,6 +56,28 @@ test('Metrics: the alerts and the dashboard use only metrics and labels of the t
     for (const [, one, several] of [...inQuery, ...text.matchAll(/\{\{(?: \$labels\.)?(\w+) ?\}\}/g)])
       for (const label of (one ?? several!).split(', ')) assert.ok(labels.includes(label), `No ${label} in ${query}`)
   }
+})
+
+test('Metrics: every node counts the partitions that lack a copy, and the one that decides shows its outlooks', () => {
+  const rows = allMetrics.filter(({ name }) => /evict|lacking/.test(name))
+  const topology = {
+    members: ['a', 'b', 'c'].map((nodeId) => ({ nodeId, name: `db-${nodeId}`, state: 'normal' })),
+    partitions: partitionsOn(['a'], ['a', 'b'], ['b', 'c']),
+  }
+  const nonZeroWith = (outlooks: readonly Outlook[] | undefined): [string, number][] => {
+    const member = { topology, healer: { outlooks }, isAlive: (nodeId: string) => nodeId === 'a' }
+    const healing = healingFiguresOf(member as unknown as ClusterMember)
+    return [...seriesOf(renderMetrics(rows, { healing } as MetricSources))].filter(([, value]) => value > 0)
+  }
+  assert.deepEqual(nonZeroWith(undefined), [['sunwise_partitions_lacking_copy', 2]])
+  const outlooks: Outlook[] = [
+    { nodeId: 'b', dueInMs: 1500, wait: undefined },
+    { nodeId: 'c', dueInMs: 900, wait: { reason: 'diskSpace', why: '', advice: '' } },
+  ]
+  assert.deepEqual(nonZeroWith(outlooks).slice(1), [
+    ['sunwise_eviction_due_seconds{member="db-b"}', 1.5],
+    ['sunwise_evictions_waiting{reason="diskSpace"}', 1],
+  ])
 })
 
 test('Metrics: every alert has a test in which it fires', () => {
@@ -146,7 +173,8 @@ describe('Metrics and promtool (slow)', { skip: promtool === undefined && 'promt
     const families = [...text.matchAll(/^# TYPE (\w+)/gm)].map(([, name]) => name)
     assert.deepEqual(
       families,
-      allMetrics.map(({ name }) => name),
+      // This one has a series for each member that is down. process/cluster/healing.test.ts checks it.
+      allMetrics.map(({ name }) => name).filter((name) => name !== 'sunwise_eviction_due_seconds'),
     )
 
     const series = seriesOf(text)

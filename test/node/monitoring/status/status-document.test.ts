@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { NodeReport, RepairBacklog } from '../../../../src/cluster/reports.ts'
-import type { ClusterStatus } from '../../../../src/cluster/status.ts'
+import type { ClusterStatus, NodeHealing } from '../../../../src/cluster/status.ts'
 import {
   type ClusterView,
   type NodeView,
@@ -69,7 +69,7 @@ test('A node that is down is named with the time and a remedy, and keeps its las
   assert.equal(health, 'warning')
   assert.match(
     summary,
-    /^Since 11:58:30 UTC, db2 is down\. All keys have enough replicas .*\. Check the process .* sunwise cluster remove db2\.$/,
+    /^Since 11:58:30 UTC, db2 is down\. 1 of 1 partitions lacks a copy, but all keys have enough replicas .*\. Check the process .* sunwise cluster remove db2\.$/,
   )
   assert.match(statusOf({ db2: 'down', db3: 'down' }).summary, /db2 and db3 are down.* cluster remove NODE\.$/)
   const { liveness, url, problems, sinceMs: downMs } = nodes[1]!
@@ -168,7 +168,7 @@ test('The summary says what fails, then every cause, then the cures', () => {
   const full = statusOf({ db2: { ...having('diskFull'), ...impaired('full') }, db3: 'down' })
   assert.match(
     full.summary,
-    /^Writes that add data fail for all keys in all buckets\. Since \S+ UTC, the disk is full on db2, and db3 is down\. Free .* Check /,
+    /^Writes that add data fail for all keys in all buckets\. Since \S+ UTC, the disk is full on db2, and db3 is down\. 1 of 1 partitions lacks a copy\. Free .* Check /,
   )
   assert.deepEqual(full.nodes[1]!.condition, { text: 'disk full', severity: 'critical' })
   const resync = statusOf({ db1: impaired('resyncing'), db2: impaired('resyncing'), db3: 'down' })
@@ -275,5 +275,77 @@ test('The summary says nothing about the requests in a site that cannot be reach
   const findings = [{ kind: 'siteDown', site: 'west', sinceMs }] as const
   const { health, impacts, summary } = statusOf({ db3: 'down' }, { findings }, twoSites)
   assert.deepEqual([health, impacts], ['warning', []])
-  assert.match(summary, /^Since .*\. All keys have enough replicas for reads and writes in the site "east"\. /)
+  assert.match(
+    summary,
+    /^Since .* a copy, but all keys have enough replicas for reads and writes in the site "east"\. /,
+  )
+})
+
+/** Returns the status of five nodes, of which these are down. No partition has both db4 and db5. */
+function statusWithDown(down: Readonly<Record<string, NodeHealing>>, up: Partial<NodeReport> = {}): ClusterStatus {
+  const nodes = ['db1', 'db2', 'db3', 'db4', 'db5'].map((name): NodeView => {
+    const healing = down[name]
+    const state = healing?.state === 'rebuilding' ? 'leaving' : 'normal'
+    const report = reportWith({ figures: { ledPartitions: 341 }, ...up })
+    const node = { name, nodeId: name, state, site: 'east', zone: '', partitions: 1, healing } as const
+    return { ...node, report: healing === undefined ? report : undefined, lastReport: report }
+  })
+  const partitions = partitionsOn(...['db3', 'db4', 'db4', 'db5'].map((third) => ['db1', 'db2', third]))
+  const findings = Object.keys(down).map((node) => ({ kind: 'down', node, sinceMs }) as const)
+  return statusOf({}, { nodes, partitions, findings })
+}
+
+const dueIn = (dueInMs: number): NodeHealing => ({ state: 'due', dueInMs })
+
+test('The status counts the partitions that lack a copy, and announces the eviction instead of a removal', () => {
+  const { summary, partitionsLackingCopy, nodes } = statusWithDown({ db4: dueIn(510_000) })
+  assert.equal(
+    summary,
+    'Since 11:58:30 UTC, db4 is down. 2 of 4 partitions lack a copy, but all keys have enough replicas for reads and ' +
+      'writes. The cluster will evict db4 in about 9m, and then rebuild the missing copies. Check the process and the network.',
+  )
+  assert.deepEqual([partitionsLackingCopy, statusWithDown({}).partitionsLackingCopy], [2, 0])
+  assert.deepEqual(nodes[3]!.healing, dueIn(510_000))
+  assert.deepEqual(
+    nodes.map(({ ledPartitions }) => ledPartitions),
+    [341, 341, 341, 0, 341],
+  )
+  const whenOf = (dueInMs: number) => /evict db4 (.*?),/.exec(statusWithDown({ db4: dueIn(dueInMs) }).summary)?.[1]
+  assert.deepEqual([0, 1, 41_000, 9_000_000].map(whenOf), ['now', 'in about 10s', 'in about 50s', 'in about 3h'])
+})
+
+test('Members that are down share a sentence only if they have the same outlook', () => {
+  const same = statusWithDown({ db4: dueIn(9000), db5: dueIn(8000) })
+  assert.match(same.summary, /db4 and db5 are down\. 3 of 4 .* will evict db4 and db5 in about 10s/)
+  const down = { db4: dueIn(9000), db5: dueIn(300_000) }
+  const { summary, problems } = statusWithDown(down)
+  assert.match(summary, /will evict db4 in about 10s.* Also, db5 is down\.$/)
+  assert.match(problems[1]!.advice, /will evict db5 in about 5m/)
+  const failing = statusWithDown(down, { impaired: { offline: [0], full: [], resyncing: [] } })
+  assert.match(failing.summary, / fail .* will evict db4 in about 10s.* will evict db5 in about 5m/)
+})
+
+test('The status says why an eviction waits, and what would help', () => {
+  const db4 = { state: 'waits', reason: 'diskSpace', why: 'the disk of db1 is full', advice: 'Add a node' } as const
+  assert.match(
+    statusWithDown({ db4 }).summary,
+    /The eviction of db4 waits, because the disk of db1 is full\. Add a node\. Only if .*: sunwise cluster remove db4\.$/,
+  )
+})
+
+test('An evicted member needs no command, unless its partitions cannot move', () => {
+  const { summary, tasks } = statusWithDown({ db4: { state: 'rebuilding' } }, working())
+  assert.match(summary, /The cluster has evicted db4, and rebuilds the missing copies by itself\.$/)
+  assert.equal(tasks[0]!.about, 'db4 is being evicted')
+  const blocked = statusWithDown({ db4: { state: 'rebuilding', blocked: 'partitions need db5' } })
+  assert.match(blocked.summary, /The cluster has evicted db4, but partitions need db5\.$/)
+})
+
+test('A node that returns after its eviction needs nothing, and a forgotten one gets both choices', () => {
+  const evicted = statusOf({ db1: having('evicted') })
+  assert.equal(evicted.health, 'warning')
+  assert.match(evicted.summary, /db1 was evicted while it was down\. Keep it running: .* joins again by itself\.$/)
+  const forgotten = statusOf({ db1: having('forgotten', '00000000000000aa') })
+  assert.equal(forgotten.health, 'critical')
+  assert.match(forgotten.summary, /empty directory, and lose .* "sunwise cluster remove 0+aa" .* bring back deleted/)
 })

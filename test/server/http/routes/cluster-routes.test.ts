@@ -73,6 +73,9 @@ test('Cluster changes are validated before the node is queried', async () => {
     ['remove-site', { site: 'a b' }, /site/],
     ['home', { site: 'west', spans: 1 }, /true or false/],
     ['replicas', { replicationFactor: 6 }, /from 1 to 5/],
+    ['heal-after', {}, /needs healAfterMs/],
+    ['heal-after', { healAfterMs: '10m' }, /from 10000 to 2592000000, or 0 for off/],
+    ['heal-after', { healAfterMs: 2 ** 32 }, /or 0 for off/],
   ] as const) {
     const response = await harness.call('POST', `/v1/cluster/${path}`, post(body))
     assert.equal(response.status, 422, JSON.stringify(body))
@@ -90,9 +93,11 @@ test('Cluster changes are validated before the node is queried', async () => {
   for (const [path, body] of changes)
     assert.equal((await harness.call('POST', `/v1/cluster/${path}`, post(body))).status, 200, path)
   assert.equal((await harness.call('POST', '/v1/cluster/replicas', post({ replicationFactor: 5 }))).status, 200)
+  assert.equal((await harness.call('POST', '/v1/cluster/heal-after', post({ healAfterMs: 0 }))).status, 200)
   assert.deepEqual(cluster.requested, [
     ...changes.map(([, , intent, mode]) => ({ type: 'member', intent, mode })),
     { type: 'replicas', replicationFactor: 5, mode: 'now' },
+    { type: 'healAfter', healAfterMs: 0 },
   ])
   cluster.error = new SunwiseError('CONFLICT', 'It is not a member', { extra: { refused: 'MEMBER_UNKNOWN' } })
   const refused = await harness.call('POST', '/v1/cluster/leave', post({ nodeIds: [nodeId] }))

@@ -1,0 +1,74 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { messageOf } from '../../../src/base/events.ts'
+import type { Outlook } from '../../../src/cluster/healing/healing-report.ts'
+import type { NodeHealing } from '../../../src/cluster/status.ts'
+import type { Topology } from '../../../src/cluster/topology/topology.ts'
+import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
+import type { ClusterMember } from '../../../src/member/member.ts'
+import { departureOf, healingOf } from '../../../src/node/member/member-healing.ts'
+import { clusterOf, idOf } from '../../cluster/topology/topology-fixture.ts'
+import { reportWith } from '../../support/node-report.ts'
+
+const named = changeMembers(
+  clusterOf(5),
+  [0, 1, 2, 3, 4].map((index) => ({ type: 'adjust', nodeId: idOf(index), name: `db${index}` })),
+) as Topology
+
+/** Returns the healing of db4. The first node that is up sends the outlooks. */
+function healingWith(
+  topology: Topology,
+  up: readonly number[],
+  outlooks?: readonly Outlook[],
+  alive = up,
+): NodeHealing | undefined {
+  const reportOf = (at: number) => reportWith({ healing: { silent: [], outlooks: at === 0 ? outlooks : undefined } })
+  const reports = new Map(up.map((index, at) => [idOf(index), reportOf(at)]))
+  const member = topology.members.find(({ nodeId }) => nodeId === idOf(4))!
+  return healingOf(topology, member, reports, (nodeId) => alive.map(idOf).includes(nodeId))
+}
+
+test('The outlook of a member is that of the node that decides, with names instead of ids', () => {
+  const due = { nodeId: idOf(4), dueInMs: 7000, wait: undefined }
+  assert.deepEqual(healingWith(named, [1, 2, 3], [due]), { state: 'due', dueInMs: 7000 })
+  const wait = { reason: 'stillReached', why: `${idOf(2)} hears from it`, advice: `Stop ${idOf(4)}` } as const
+  assert.deepEqual(healingWith(named, [1, 2, 3], [{ ...due, wait }]), {
+    state: 'waits',
+    reason: 'stillReached',
+    why: 'db2 hears from it',
+    advice: 'Stop db4',
+  })
+  assert.equal(healingWith(named, [1, 2, 3], []), undefined)
+})
+
+test('Without outlooks, the status blames the voters only if most of them are down', () => {
+  assert.match(JSON.stringify(healingWith(named, [0])), /"waits".*no majority of the voters/)
+  assert.equal(healingWith(named, [1, 2, 3]), undefined)
+})
+
+test('A rebuild that is blocked names the nodes that it needs, but not one that has only missed a report', () => {
+  const eviction = { atMs: 1, siteSize: 5, wasJoining: false }
+  const evicting = changeMembers(named, [{ type: 'leave', nodeId: idOf(4), isDown: true, eviction }]) as Topology
+  assert.deepEqual(healingWith(evicting, [0, 1, 2], [], [0, 1, 2, 3]), { state: 'rebuilding', blocked: undefined })
+  assert.match(JSON.stringify(healingWith(evicting, [0, 1, 2], [])), /cannot move while db3 and db4 are down.* --force/)
+})
+
+test('A former member is evicted, forgotten or removed, by its standing', () => {
+  const member = {} as ClusterMember
+  assert.deepEqual(
+    [
+      departureOf({ member, state: 'handingOver', standing: 'evicted' }),
+      departureOf({ member, state: 'forgotten', standing: 'unknown' }),
+      departureOf({ member, state: 'handingOver', standing: 'removed' }),
+      departureOf({ member, state: 'removed', standing: 'unknown' }),
+    ],
+    ['evicted', 'forgotten', 'removed', 'removed'],
+  )
+})
+
+test('The log mentions the eviction before a removal, and advises none for an evicted member', () => {
+  const down = { member: 'db4', address: 'db4:7071' }
+  assert.match(messageOf('member.down', down), /the cluster evicts it .*: sunwise cluster remove db4$/)
+  assert.doesNotMatch(messageOf('member.down', { ...down, isLeaving: true, isEvicted: true }), /remove|force/)
+  assert.match(messageOf('member.stopped', down), /the cluster evicts it/)
+})
