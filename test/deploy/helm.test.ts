@@ -253,6 +253,17 @@ describe('Helm chart (slow)', needsHelm, () => {
     assert.deepEqual(at(release.one('NetworkPolicy'), 'spec', 'ingress', 1, 'ports', 1), { port: `${port}` })
   })
 
+  test('healAfter reaches a new setup job, restarts no node, and must be a duration or off', () => {
+    const [before, after] = [render(), render('healAfter=off')]
+    assert.deepEqual(
+      [before, after].map((release) => environmentOf(release.podOf('Job'), 'setup')['HEAL_AFTER']),
+      [undefined, 'off'],
+    )
+    assert.deepEqual(after.podOf('StatefulSet'), before.podOf('StatefulSet'))
+    assert.notEqual(word(after.one('Job'), 'metadata', 'name'), word(before.one('Job'), 'metadata', 'name'))
+    for (const wrong of ['9s', '0m', 'never']) assert.throws(() => render(`healAfter=${wrong}`), /healAfter/)
+  })
+
   test('more replicas restart no node, and get a new setup job', () => {
     const [before, after] = [render(), render('replicas=4')]
     assert.deepEqual(after.podOf('StatefulSet'), before.podOf('StatefulSet'))

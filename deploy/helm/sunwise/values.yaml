@@ -1,7 +1,11 @@
 # docs/operations/kubernetes.md creates the secrets and installs the chart.
 
-# Number of nodes. New pods join by themselves. Before you lower it, let the last nodes leave.
+# Number of nodes. New pods join by themselves. To lower it, see docs/operations/kubernetes.md.
 replicas: 3
+
+# How long a node is down before the others rebuild its replicas, such as 1h, or "off" in quotes. The
+# setup job sets it as the admin. Default: the cluster keeps its setting, which is 10m at first.
+healAfter: ""
 
 image:
   # No image is published. Build deploy/Dockerfile, and push it to your registry.

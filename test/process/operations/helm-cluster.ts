@@ -133,7 +133,11 @@ const admin = secret('sunwise-admin', 'admin.txt').trim()
 const asClient = { port: portNamed('https'), ca: readFileSync('certs/ca.pem'), headers: { host: 'sunwise.shop.svc' } }
 const key = '/v1/kv/default/greeting'
 
-type Cluster = { clusterId: string; members: { nodeId: string; name: string; zone: string; state: string }[] }
+type Cluster = {
+  clusterId: string
+  healAfterMs: number
+  members: { nodeId: string; name: string; zone: string; state: string }[]
+}
 const clusterAt = async (ordinal: number): Promise<Cluster> =>
   JSON.parse((await send(ordinal, { ...asClient, auth: admin, path: '/v1/cluster' })).body)
 
@@ -195,6 +199,11 @@ const asPrometheus = {
 }
 for (const ordinal of ordinals) assert.match((await send(ordinal, asPrometheus)).body, /^sunwise_\w+/m)
 assert.equal((await send(0, { ...asPrometheus, path: key })).status, 403)
+
+console.log('The job sets heal-after')
+const healing = new Release(helm('template', 'sunwise', chart, '-n', 'shop', '--set', 'healAfter=2h'))
+assert.match(await outputOf(startContainer(healing.podOf('Job'), 'setup')), /Set heal-after to 2h/)
+await until('the first pod has the time', async () => (await clusterAt(0)).healAfterMs === 7_200_000, waiting)
 
 console.log('The backup job pipes a whole backup into the upload, and its pod fails if either container does')
 /** Returns the exit codes of the containers `backup` and `upload`. */

@@ -1,5 +1,5 @@
 /**
- * The setup job of the chart. It founds the cluster, and adds the user of Prometheus.
+ * The setup job of the chart. It founds the cluster, sets `heal-after`, and adds the user of Prometheus.
  *
  * It may run at any time, and any number of times. It founds a cluster only while EVERY pod says
  * that it has none. A majority would not do: two pods may have lost their volumes while the third,
@@ -10,7 +10,7 @@ import { request } from 'node:https'
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-const { PODS = '', JOIN = '', SERVER_NAME = '', SECRETS = '' } = process.env
+const { PODS = '', JOIN = '', HEAL_AFTER = '', SERVER_NAME = '', SECRETS = '' } = process.env
 const pods = PODS.split(',')
 const secret = (name: string): string =>
   readFileSync(`${SECRETS}/${name}`, 'utf8')
@@ -45,7 +45,7 @@ function log(line: string): void {
 function logFailure(what: string, { pod, status, body }: Response): void {
   log(`Cannot ${what} at ${pod}: ${body}`)
   if (![400, 401, 403, 422].includes(status)) return
-  log('Correct the secrets. Then delete this job, and run "helm upgrade"')
+  log('Correct the secrets or the values. Then delete this job, and run "helm upgrade"')
   process.exit(1)
 }
 
@@ -70,6 +70,20 @@ async function ensureCluster(): Promise<string> {
   }
 }
 
+const unitMs: Readonly<Record<string, number>> = { s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 }
+
+/** The schema of the values has checked the duration. */
+async function setHealAfter(): Promise<void> {
+  const healAfterMs = HEAL_AFTER === 'off' ? 0 : Number.parseInt(HEAL_AFTER, 10) * unitMs[HEAL_AFTER.at(-1)!]!
+  for (; ; await sleep(1000)) {
+    const response = await send(await ensureCluster(), 'POST', '/v1/cluster/heal-after', secret('admin.txt'), {
+      healAfterMs,
+    })
+    if (response.status === 200) return log(`Set heal-after to ${HEAL_AFTER}`)
+    logFailure('set heal-after', response)
+  }
+}
+
 /** Needs the admin only if the user cannot log in yet, so the admin's password may change later. */
 async function ensureMonitor(): Promise<void> {
   const [user, password] = [secret('monitor-user'), secret('monitor-password')]
@@ -89,4 +103,5 @@ async function ensureMonitor(): Promise<void> {
 process.on('SIGTERM', () => process.exit(1))
 
 log(`The cluster serves at ${await ensureCluster()}`)
+if (HEAL_AFTER !== '') await setHealAfter()
 if (existsSync(`${SECRETS}/monitor-user`)) await ensureMonitor()

@@ -27,6 +27,10 @@ spec:
         - name: JOIN
           value: {{ join "," . | quote }}
         {{- end }}
+        {{- with .Values.healAfter }}
+        - name: HEAL_AFTER
+          value: {{ quote . }}
+        {{- end }}
       resources:
         requests: { cpu: 100m, memory: 192Mi }
         limits: { memory: 192Mi }
