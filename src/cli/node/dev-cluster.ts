@@ -7,7 +7,8 @@
  *
  * A node that crashes or is killed is restarted after a few seconds, while the others keep serving.
  * If it keeps failing, or fails before the cluster is ready, all nodes stop with exit code 1.
- * `<data directory>/n1.pid` has the process id of n1, so that users can kill it.
+ * `<data directory>/n1.pid` has the process id of n1, so that users can kill it. If they also
+ * delete its directory, it restarts empty, and replaces its former self after `heal-after`.
  *
  * With `--sites`, the nodes reach each other through a proxy in this process (peer-links.ts). It
  * delays the traffic between sites, and the console can cut it (dev-link.ts).
@@ -462,7 +463,10 @@ export async function devClusterCommand(context: CommandContext, layout: DevLayo
   if (nodes !== undefined) {
     printLine(terminal.stdout, readyLine(context, nodes, layout))
     printSites(context, nodes, layout)
-    printExamples(context, nodes[0]!.http, nodes.at(-1)!.http, nodes[0]!.redis)
+    // With fewer than three nodes in a site, only a forced removal gets rid of a lost one.
+    const canHeal = layout.count >= 3 * new Set(layout.sites ?? ['']).size
+    const expendable = canHeal ? join(settings.dataDir!, nameOf(layout.count - 1)) : undefined
+    printExamples(context, nodes[0]!.http, nodes.at(-1)!.http, nodes[0]!.redis, expendable)
   }
   return (await cluster.ended()) ? 0 : 1
 }

@@ -4,13 +4,14 @@
  */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync, readFileSync, rmSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { devLinkVariable } from '../../../src/cli/node/dev-link.ts'
 import { decodePeerPorts } from '../../../src/cli/node/dev-ports.ts'
 import type { ClusterStatus } from '../../../src/cluster/status.ts'
+import { succeed } from '../../cli/run-command.ts'
 import { RespClient } from '../../support/redis.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until, within } from '../../support/wait.ts'
@@ -117,6 +118,24 @@ const setLink = (http: string, isCut: boolean, headers = {}) =>
 
 const statusAt = async (http: string): Promise<ClusterStatus> =>
   JSON.parse((await requestAt(portOf(http), false, 'GET', '/v1/status')).body.toString())
+
+test('dev --nodes: a node that is killed and loses its directory is replaced, as the README says (nightly)', async (t) => {
+  const own = temporaryDirectory(t)
+  await using dev = await Dev.start(own, '--nodes', '3')
+  const { http } = dev.nodes[0]!
+  await dev.write(0, 'kept', 'before the loss')
+  const lost = (await statusAt(http)).nodes[2]!.nodeId
+  await succeed(`cluster heal-after 10s --endpoint ${http} --timeout 60s`)
+  process.kill(dev.nodes[2]!.pid, 'SIGKILL')
+  rmSync(join(own, 'n3'), { recursive: true, maxRetries: 3 })
+  const hasHealed = async (): Promise<boolean> => {
+    const { health, nodes } = await statusAt(http)
+    return health === 'ok' && nodes.length === 3 && nodes.every(({ nodeId }) => nodeId !== lost)
+  }
+  await until('an empty n3 has taken the place', hasHealed, dev.waiting())
+  await dev.check('kept', 'before the loss')
+  assert.equal((await dev.stop()).code, 0, dev.stderr)
+})
 
 test('dev --sites: any node cuts and heals the slow link, but not for a foreign page (nightly)', async (t) => {
   const own = temporaryDirectory(t)
