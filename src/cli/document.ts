@@ -1,5 +1,4 @@
 /** Reads and prints the JSON documents of a server. */
-import { formatDurationMs } from '../base/duration.ts'
 import { SunwiseError } from '../base/errors.ts'
 import type { HttpClient } from '../client/http-client.ts'
 import type { ClusterStatus } from '../cluster/status.ts'
@@ -27,13 +26,6 @@ export async function readStatus(client: HttpClient): Promise<ClusterStatus> {
 export function blockedText(document: Row): string {
   const { barred, blocked } = document as Readonly<Record<string, Row | undefined>>
   return (barred ? `${barred['why']}\n` : '') + (blocked ? `waiting: ${blocked['why']}\n` : '')
-}
-
-/** Returns a line about the setting `heal-after`. */
-export function healAfterText(healAfterMs: number): string {
-  return healAfterMs === 0
-    ? 'healing is off: a member that is down stays until you remove it\n'
-    : `a member is evicted after it has been down for ${formatDurationMs(healAfterMs)}\n`
 }
 
 /** Prints a document as JSON with `-o json`, else the result of `text`. */

@@ -14,7 +14,7 @@ import type { HttpClient } from '../../client/http-client.ts'
 import type { ClusterChangeName } from '../../cluster/admin-requests.ts'
 import { ClusterLimits, Limits } from '../../config.ts'
 import { type CommandContext, clientOf, hasSeveralNodes, textOption } from '../command-context.ts'
-import { blockedText, healAfterText, type Row, rowsOf, show } from '../document.ts'
+import { blockedText, type Row, rowsOf, show } from '../document.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
 import { integerFrom } from '../settings.ts'
 import { note, readLine, styled } from '../terminal.ts'
@@ -231,7 +231,11 @@ export async function clusterHealAfterCommand(context: CommandContext, duration:
     )
   }
   const changed = await client.changeCluster('heal-after', { healAfterMs })
-  await show(context, changed, () => healAfterText(healAfterMs))
+  await show(context, changed, () =>
+    healAfterMs === 0
+      ? 'healing is off: a member that is down stays until you remove it\n'
+      : `a member is evicted after it has been down for ${formatDurationMs(healAfterMs)}\n`,
+  )
 }
 
 /** Shows or moves the home site of strong buckets. */

@@ -190,7 +190,7 @@ test('cluster members shows evictions, and cluster remove takes the name of an e
   await using stand = serving({ 'GET /v1/cluster': { members, waiting: [], evicted, healAfterMs: 3_600_000 } })
   const text = await stand.print('cluster', 'members')
   assert.match(text, /^db2 .* evicting +down .*\ndb3 .* evicted +- +no +0\n/m)
-  assert.match(text, /has been down for 1h\ndb3 was evicted, and may return until 2030-05-07T12:00:00Z\n$/)
+  assert.match(text, /\nheal-after 1h\ndb3 was evicted, and may return until 2030-05-07T12:00:00Z\n$/)
   await stand.print('cluster', 'remove', 'db3')
   assert.deepEqual(stand.bodies, [`/v1/cluster/remove {"nodeIds":["${joiner.nodeId}"],"force":false,"mode":"now"}`])
 })

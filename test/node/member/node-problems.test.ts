@@ -3,7 +3,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Channel } from '../../../src/cluster/replica/peer-network.ts'
 import type { ClusterStatus } from '../../../src/cluster/status.ts'
+import { succeed } from '../../cli/run-command.ts'
 import { problemOf } from '../../process/server-process.ts'
+import { lowerLimits } from '../../support/limits.ts'
 import { until } from '../../support/wait.ts'
 import { MemberFixture } from './member-fixture.ts'
 
@@ -83,4 +85,32 @@ test('Unreadable reports are named in the status and the log, and their sender i
     return summary.includes(cause) && impacts.length === 0 && nodes.every(({ liveness }) => liveness === 'up')
   })
   assert.ok(fixture.log.some((line) => line.startsWith('a: ') && line.includes(cause)))
+})
+
+test('A forgotten node is critical and not ready, and hands over after the advised command (nightly)', async () => {
+  using _limits = lowerLimits({ rejoinMsMax: 0 })
+  await using fixture = new MemberFixture()
+  await fixture.found(['a', 'b', 'c', 'd'])
+  const run = (line: string) =>
+    succeed(`${line} --timeout 60s --endpoint http://127.0.0.1:${fixture.server('a').address.port}`)
+  for (let key = 0; key < 20; key++) await fixture.request('a', 'PUT', `/v1/kv/default/${key}?w=all`, 'value')
+  await run('cluster heal-after 10s')
+  await fixture.stop('d')
+  await until('the cluster has forgotten it', async () => {
+    const { members, evicted } = await fixture.read<Record<string, unknown[]>>('a', '/v1/cluster')
+    return members!.length === 3 && evicted!.length === 0
+  })
+
+  const node = await fixture.start('d', ['a'])
+  const problemAtNode = async () => (await statusAt(fixture, 'd')).problems[0]
+  await until('it knows', async () => (await problemAtNode())?.kind === 'forgotten')
+  const { health, summary } = await statusAt(fixture, 'd')
+  assert.deepEqual([health, node.memberStatus], ['critical', 'forgotten'])
+  assert.equal((await fixture.request('d', 'GET', '/readyz')).status, 503)
+  const [, command] = /"sunwise (cluster remove \w+)"/.exec(summary)!
+  // The members accept the id only once they reach the node.
+  await until('the command succeeds', async () => (await run(`${command} --yes`).catch(() => undefined)) !== undefined)
+  await until('it has handed over', async () =>
+    /has handed over all data: stop it/.test((await problemAtNode())!.advice),
+  )
 })
