@@ -1,5 +1,6 @@
 /**
- * The setup job of the chart. It founds the cluster, sets `heal-after`, and adds the user of Prometheus.
+ * The setup job of the chart. It founds the cluster, sets `heal-after`, and adds the user of
+ * Prometheus.
  *
  * It may run at any time, and any number of times. It founds a cluster only while EVERY pod says
  * that it has none. A majority would not do: two pods may have lost their volumes while the third,
