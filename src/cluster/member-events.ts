@@ -89,6 +89,7 @@ export class MemberEvents {
         member,
         address,
         ...(entry.state === 'leaving' && { isLeaving: true }),
+        ...(entry.eviction && { isEvicted: true }),
         ...(!this.#reachesSite(site) && { unreachableSite: site }),
       })
     if (state === 'left') logger.emit('member.stopped', { member })

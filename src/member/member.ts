@@ -1,8 +1,9 @@
 /**
  * Composes the protocols of one cluster member: the parts that reach the other nodes (`peers`),
  * agree on the topology (`topologyLog`), run requests (`coordinator`), make replicas equal
- * (`repair`), and evict dead members (`healer`). A standalone node has no `ClusterMember`. member/lifecycle/member-lifecycle.ts
- * creates it, and decides when the node joins, serves and leaves.
+ * (`repair`), and evict dead members (`healer`). A standalone node has no `ClusterMember`.
+ * member/lifecycle/member-lifecycle.ts creates it, and decides when the node joins, serves and
+ * leaves.
  *
  * The class has no thread. Its owner passes request frames to `coordinator`, other requests for
  * data to `router`, and topology changes to `change`. `receive` handles messages of peers,

@@ -79,8 +79,8 @@ export function decideEvictions(topology: Topology, evidence: Evidence): Evictio
 }
 
 /**
- * Decides whether an empty node replaces the member whose name or address it has. The site keeps its
- * size, so only the zones, losses and other members' evidence matter.
+ * Decides whether an empty node replaces the member whose name or address it has. The site keeps
+ * its size, so only the zones, losses and other members' evidence matter.
  */
 export function decideReplacement(
   topology: Topology,

@@ -52,7 +52,8 @@ const quietMs = 5000
 
 export class Healer {
   readonly #options: HealerOptions
-  #silences: ReadonlyMap<string, Silence> = new Map()
+  /** `sinceMs` is the awake time at which the member went down. */
+  #silences: ReadonlyMap<string, Silence & { readonly sinceMs: number }> = new Map()
   #countedMs: number
   /** The latest reports, and when they were requested. They are undefined until the first arrive. */
   #gathered: { readonly atMs: number; readonly reports: GatheredReports | undefined } | undefined
@@ -115,13 +116,13 @@ export class Healer {
     const down = placed.filter(({ nodeId }) => !this.#isAlive(nodeId))
     const ids = new Set(down.map(({ nodeId }) => nodeId))
     const isMember = topology.members.some(({ nodeId }) => nodeId === this.#options.self)
-    const silences = down.map((member): [string, Silence] => {
+    const silences = down.map((member) => {
       const known = this.#silences.get(member.nodeId)
       const siteSize = placed.filter(({ site, state }) => site === member.site && state === 'normal').length
-      if (known === undefined) return [member.nodeId, { downMs: 0, siteSize }]
+      if (known === undefined) return [member.nodeId, { downMs: 0, siteSize, sinceMs: this.#countedMs }] as const
       const reason = siteWaitOf(topology, member, (nodeId) => ids.has(nodeId))?.reason
       const isOutage = isMember && (reason === 'outage' || reason === 'fewerZones')
-      return [member.nodeId, isOutage ? known : { ...known, downMs: known.downMs + elapsedMs }]
+      return [member.nodeId, isOutage ? known : { ...known, downMs: known.downMs + elapsedMs }] as const
     })
     this.#silences = new Map(silences)
   }
@@ -162,8 +163,7 @@ export class Healer {
     const before = this.#logged
     this.#logged = new Map()
     for (const { nodeId, dueInMs, wait } of outlooks) {
-      const isOutage = wait?.reason === 'outage' || wait?.reason === 'fewerZones'
-      if (this.#silences.get(nodeId)!.downMs < quietMs && !isOutage) continue
+      if (this.#countedMs - this.#silences.get(nodeId)!.sinceMs < quietMs) continue
       const subject = wait?.reason ?? 'due'
       this.#logged.set(nodeId, subject)
       if (before.get(nodeId) === subject) continue

@@ -8,9 +8,9 @@
  * what they had reached when it left. Until then it was a member, so it has no unsent write from
  * before that time. When it is forgotten, the horizon moves up to the limit of the next one.
  *
- * A node that returns brings writes from after its limit, which the other evicted nodes lack. So their
- * limits drop to what was reached when it left. They drop no further, even if its own limit has, or a
- * chain of returns would stop the horizon for good.
+ * A node that returns brings writes from after its limit, which the other evicted nodes lack. So
+ * their limits drop to what was reached when it left. They drop no further, even if its own limit
+ * has, or a chain of returns would stop the horizon for good.
  *
  * All of this is in memory: 16 KiB for each evicted node. After a restart the limits are 0, which
  * only keeps tombstones longer.
@@ -29,9 +29,9 @@ export class HeldHorizons {
   }
 
   /**
-   * Call this before each round. Returns true if an evicted node has returned, or may still hand over
-   * its data as a removed one. Its writes are then older than the times that the rounds have found
-   * without it, so those no longer count.
+   * Call this before each round. Returns true if an evicted node has returned, or may still hand
+   * over its data as a removed one. Its writes are then older than the times that the rounds have
+   * found without it, so those no longer count.
    */
   adopt({ evicted, members, removed }: Pick<Topology, 'evicted' | 'members' | 'removed'>): boolean {
     const ids = new Set(evicted.map(({ nodeId }) => nodeId))
@@ -49,7 +49,10 @@ export class HeldHorizons {
     return hasReturned
   }
 
-  /** Records the horizon that a round has found. Returns as much of it as is safe while `mayHaveData` holds for nodes. */
+  /**
+   * Records the horizon that a round has found. Returns as much of it as is safe while
+   * `mayHaveData` holds for nodes.
+   */
   limit(partition: number, horizonMs: number, mayHaveData: (nodeId: string) => boolean): number {
     this.#reached[partition] = Math.max(this.#reached[partition]!, horizonMs)
     let safeMs = horizonMs

@@ -17,8 +17,8 @@
  *      | it was evicted, or an operator adds it        v
  *   removed <---- has no data left ---------------- handingOver <----> forgotten
  *
- * What a former member does depends on its standing (cluster/topology/former-members.ts). An evicted
- * one joins again straight from `handingOver`, and a forgotten one waits for an operator.
+ * What a former member does depends on its standing (cluster/topology/former-members.ts). An
+ * evicted one joins again straight from `handingOver`, and a forgotten one waits for an operator.
  *
  * A member serves while partitions move to it or away from it (cluster/topology/move-driver.ts).
  * Replacing is joining with another proposal (registration.ts). Every state can end in `stopped`.

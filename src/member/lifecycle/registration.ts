@@ -97,8 +97,8 @@ export class Registration {
 
   /**
    * Finds another member with this node's address or name. That is usually this node's former
-   * identity, from before it lost its disk. This node must replace it instead of joining next to it.
-   * Members that are leaving do not count.
+   * identity, from before it lost its disk. This node must replace it instead of joining next to
+   * it. Members that are leaving do not count.
    */
   #conflictOf(member: ClusterMember): TopologyMember | undefined {
     const { address, name } = this.namedSelf
@@ -129,12 +129,12 @@ export class Registration {
         ? [`${other.nodeId}, already has this address`, 'start that member at its new address']
         : [`at ${other.address}, already has the name "${other.name}"`, 'choose another --name']
     const advice = `if its disk is lost, start with --replaces ${other.nodeId} to take its place; if not, ${otherwise}`
+    if (!this.#mayTakeOver(member, other)) return withNames(`Another member, ${problem}; ${advice}`, topology)
     const wait = this.#takeOverWait
     const outlook = wait
-      ? `This node does not take its place by itself, because ${wait.why}`
-      : `This node takes its place by itself once it has been down for ${formatDurationMs(topology.healAfterMs)}`
-    const text = `Another member, ${problem}; ${advice}${this.#mayTakeOver(member, other) ? `. ${outlook}` : ''}`
-    return withNames(text, topology)
+      ? `This node cannot replace it by itself, because ${wait.why}`
+      : `This node replaces it once it has been down for ${formatDurationMs(topology.healAfterMs)}`
+    return withNames(`Another member, ${problem}. ${outlook}. To skip the wait: ${advice}`, topology)
   }
 
   /** Proposes this node as a member, or as a waiting node if it needs approval. */

@@ -285,8 +285,8 @@ function waitingToRemove(topology: Topology, intent: MemberIntent): readonly str
 }
 
 /**
- * Returns the evicted or forgotten nodes to remove. Empty if the intent is about members. An unknown
- * node counts only while it runs, so that a mistyped id is still an error.
+ * Returns the evicted or forgotten nodes to remove. Empty if the intent is about members. An
+ * unknown node counts only while it runs, so that a mistyped id is still an error.
  */
 function formerToRemove(
   topology: Topology,

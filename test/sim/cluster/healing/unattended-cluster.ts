@@ -1,7 +1,7 @@
 /**
- * A simulated cluster that nobody operates after its founding. Machines die, return and are added as
- * by an autoscaling group, while clients write. Every eviction is checked against what has really
- * happened to its node.
+ * A simulated cluster that nobody operates after its founding. Machines die, return and are added
+ * as by an autoscaling group, while clients write. Every eviction is checked against what has
+ * really happened to its node.
  */
 import assert from 'node:assert/strict'
 import type { WaitReason } from '../../../../src/cluster/healing/healing-report.ts'

@@ -1,7 +1,7 @@
 /**
  * The seeds `heal-N`, in which nobody operates the cluster. The number chooses one of the stories
- * below, and the seed everything else. Each story must end with exactly the running nodes as members,
- * and with every key as its clients were promised (unattended-client.ts).
+ * below, and the seed everything else. Each story must end with exactly the running nodes as
+ * members, and with every key as its clients were promised (unattended-client.ts).
  */
 import assert from 'node:assert/strict'
 import { blockedMovesOf } from '../../../../src/cluster/topology/moves.ts'
@@ -82,7 +82,10 @@ const stories = {
     run.pass(run.random.pick([0, 3000, 1.5 * healAfterMs]))
     if (replaces !== undefined) run.launch({ site, ...(run.random.chance(1, 2) && { replaces }) })
   },
-  /** Partitions that both nodes share lose their majority, until the second returns. New nodes must not wait for that. */
+  /**
+   * Partitions that both nodes share lose their majority, until the second returns. New nodes must
+   * not wait for that.
+   */
   secondDeath(run) {
     const [first, second] = run.random.shuffle(run.begin(plain(5))) as [LifecycleNode, LifecycleNode]
     run.addFaults(2)
