@@ -231,9 +231,10 @@ export class UnattendedClient {
       const times = Math.floor(total / base ** at) % base
       if (times > (write.value !== undefined && mayApply(write) ? 1 : 0)) return 'counted twice'
       const later = deletes.filter((each) => key.writes.indexOf(each) > at)
-      // A delete in a merging bucket removes what its replica has.
+      // A delete in a merging bucket removes what its replica has. An evicted one may lack any write.
+      const isOfMember = ({ reply }: Write): boolean => reply.result?.receipt.degraded === false
       const wasEverywhere = write.reply.result !== undefined && (isStrong(key) || write.level === 'all')
-      if (times > 0 && wasEverywhere && later.some((each) => this.#isSafe(each, key))) return 'deleted value is back'
+      if (times > 0 && wasEverywhere && later.some(isOfMember)) return 'deleted value is back'
       const mustCount = write.value !== undefined && this.#isSafe(write, key) && later.length === 0
       if (times === 0 && mustCount && !deletes.some(isUnknown)) return 'lost write'
     }
