@@ -47,6 +47,13 @@ import { UpdateQueue } from './update-queue.ts'
  */
 export const membersKnownMax = 2000
 
+/**
+ * Maximum number of seeds that are queried at a time. A member that restarts has all others as its
+ * seeds, and exchanges whole lists with each that it queries. Without a limit, that would cost the
+ * square of the number of members.
+ */
+export const seedPullsMax = 16
+
 export type MembershipParameters = SuspicionParameters & {
   /** One member is probed per interval. After the timeout, others are asked to ping it. */
   readonly probeIntervalMs: number
@@ -223,8 +230,13 @@ export class Membership {
   /** Queries these addresses for the list of members, and repeats that until one has responded. */
   join(seeds: readonly string[], nowMs: number): void {
     this.#seeds = seeds
-    for (const seed of seeds) this.#pull(seed)
+    this.#pullFromSeeds()
     this.#nextPushPullMs = nowMs + this.#parameters.probeIntervalMs
+  }
+
+  #pullFromSeeds(): void {
+    const seeds = this.#seeds.length <= seedPullsMax ? this.#seeds : this.#shuffled([...this.#seeds])
+    for (const seed of seeds.slice(0, seedPullsMax)) this.#pull(seed)
   }
 
   /** Announces that this node leaves. The others mark it as left at once, without suspecting it. */
@@ -547,7 +559,7 @@ export class Membership {
     const { pushPullIntervalMs, probeIntervalMs } = this.#parameters
     this.#nextPushPullMs = nowMs + (partner === undefined ? probeIntervalMs : pushPullIntervalMs)
     if (partner !== undefined) this.#pull(partner.address)
-    else for (const seed of this.#seeds) this.#pull(seed)
+    else this.#pullFromSeeds()
     // The two sides of a network partition consider each other dead. Without this they would never
     // talk again.
     for (const lost of this.#pickRandom(1, ({ state }) => state === 'dead')) this.#pull(lost.address)
@@ -637,7 +649,7 @@ export class Membership {
     return this.#options.random.u32() % Math.max(1, Math.floor(bound))
   }
 
-  #shuffled(members: Known[]): Known[] {
+  #shuffled<Item>(members: Item[]): Item[] {
     for (let last = members.length - 1; last > 0; last--) {
       const position = this.#below(last + 1)
       ;[members[last], members[position]] = [members[position]!, members[last]!]
