@@ -61,11 +61,12 @@ const healingOff: EvictionWait = {
 export function decideEvictions(topology: Topology, evidence: Evidence): EvictionDecision {
   const isDown: IsDown = (nodeId) => evidence.silences.has(nodeId)
   const down = placedMembers(topology).filter(({ nodeId }) => isDown(nodeId))
+  const siteWait = siteWaitsOf(topology, isDown)
   const outlooks: Outlook[] = []
   let changes: readonly MemberChange[] = []
   // Each site is decided by itself, so that a wait in one does not hold up the others.
   for (const inSite of Map.groupBy(down, ({ site }) => site).values()) {
-    const found = inSite.map((member) => outlookOf(topology, member, evidence, siteWaitOf(topology, member, isDown)))
+    const found = inSite.map((member) => outlookOf(topology, member, evidence, siteWait(member)))
     const isDue = ({ dueInMs, wait }: Outlook): boolean => dueInMs === 0 && wait === undefined
     const due = inSite.filter((_, index) => isDue(found[index]!))
     const wanted = [...changes, ...due.map((member) => evictionOf(member, evidence))]
@@ -121,6 +122,19 @@ function outlookOf(
     lossWaitOf(topology, [change], (each) => silences.has(each)) ??
     (dueInMs === 0 && reports !== undefined ? reachedWaitOf(nodeId, healAfterMs, reports) : undefined)
   return { nodeId, dueInMs, wait }
+}
+
+/**
+ * Returns `siteWaitOf` as a function of the member. Members of the same kind share one result,
+ * because the outage of a zone would otherwise cost the square of the number of members.
+ */
+export function siteWaitsOf(topology: Topology, isDown: IsDown): (member: TopologyMember) => EvictionWait | undefined {
+  const waits = new Map<string, EvictionWait | undefined>()
+  return (member) => {
+    const kind = `${member.site} ${member.state} ${member.replaces}`
+    if (!waits.has(kind)) waits.set(kind, siteWaitOf(topology, member, isDown))
+    return waits.get(kind)
+  }
 }
 
 /** Returns the reason to wait that follows from the members of a site that are down, taken together. */

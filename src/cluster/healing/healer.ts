@@ -28,7 +28,7 @@ import {
   type Evidence,
   partitionsLackingCopy,
   type Silence,
-  siteWaitOf,
+  siteWaitsOf,
 } from './decision.ts'
 import type { HealingReport, Outlook } from './healing-report.ts'
 
@@ -116,11 +116,14 @@ export class Healer {
     const down = placed.filter(({ nodeId }) => !this.#isAlive(nodeId))
     const ids = new Set(down.map(({ nodeId }) => nodeId))
     const isMember = topology.members.some(({ nodeId }) => nodeId === this.#options.self)
+    const siteWait = siteWaitsOf(topology, (nodeId) => ids.has(nodeId))
     const silences = down.map((member) => {
       const known = this.#silences.get(member.nodeId)
-      const siteSize = placed.filter(({ site, state }) => site === member.site && state === 'normal').length
-      if (known === undefined) return [member.nodeId, { downMs: 0, siteSize, sinceMs: this.#countedMs }] as const
-      const reason = siteWaitOf(topology, member, (nodeId) => ids.has(nodeId))?.reason
+      if (known === undefined) {
+        const siteSize = placed.filter(({ site, state }) => site === member.site && state === 'normal').length
+        return [member.nodeId, { downMs: 0, siteSize, sinceMs: this.#countedMs }] as const
+      }
+      const reason = siteWait(member)?.reason
       const isOutage = isMember && (reason === 'outage' || reason === 'fewerZones')
       return [member.nodeId, isOutage ? known : { ...known, downMs: known.downMs + elapsedMs }] as const
     })
