@@ -154,6 +154,8 @@ export class ClusterMember {
   readonly #handlers: ChannelHandlers
   readonly #replicaPlans: ReplicaPlans
   #replicaMap: TopologyReplicaMap | undefined
+  /** The partitions that this node holds, in the table for which `#lacksData` last listed them. */
+  #own: { readonly partitions: Topology['partitions']; readonly numbers: readonly number[] } | undefined
   #isFounding = false
   #buckets: ReadonlyMap<number, ResolvedBucket> = new Map()
   /** False while `sharedReplicaMap` still omits partitions that this node will serve. `tick` then publishes again. */
@@ -427,11 +429,13 @@ export class ClusterMember {
   /** Whether this node lost data that other replicas have not restored yet. */
   #lacksData(): boolean {
     const { partitions = [] } = this.topologyLog.topology ?? {}
-    return partitions.some(
-      (state, partition) =>
-        (this.#resyncList.has(partition) || this.localShards.isResyncing(partition)) &&
-        replicasOf(state, 'stability').includes(this.#options.nodeId),
-    )
+    // Each member that starts causes a call, so the own partitions are listed once for each epoch.
+    if (this.#own?.partitions !== partitions) {
+      const isOwn = (partition: number): boolean =>
+        replicasOf(partitions[partition]!, 'stability').includes(this.#options.nodeId)
+      this.#own = { partitions, numbers: [...partitions.keys()].filter(isOwn) }
+    }
+    return this.#own.numbers.some((each) => this.#resyncList.has(each) || this.localShards.isResyncing(each))
   }
 
   /**

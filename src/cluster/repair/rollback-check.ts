@@ -324,10 +324,11 @@ export class RollbackCheck {
     localShards.countersOf(actor, shardTimeoutMs, (_error, held) => {
       if (held === undefined || isUnsure()) return
       const hinted = hints().hinted.of(actor)
-      const counters = held.flatMap((counter, partition): [number, number][] => {
-        const highest = Math.max(counter, hinted.get(partition) ?? 0)
-        return highest === 0 ? [] : [[partition, highest]]
-      })
+      const counters: [number, number][] = []
+      for (let partition = 0; partition < held.length; partition++) {
+        const highest = Math.max(held[partition]!, hinted.get(partition) ?? 0)
+        if (highest > 0) counters.push([partition, highest])
+      }
       send(to, rollbackCodec.encode({ type: 'response', requestId, counters }))
     })
   }

@@ -59,7 +59,9 @@ export class SiteLags {
     if (!replicaManager.hasScanned) return
     if (this.#startedMs !== undefined) this.#markUnconfirmed(replicaManager.held, this.#options.self, this.#startedMs)
     this.#startedMs = undefined
-    for (const { nodeId } of replicaMap().topology.members) {
+    const { members, home } = replicaMap().topology
+    // With one site, no writes are on their way to another.
+    for (const { nodeId } of members.every(({ site }) => site === home) ? [] : members) {
       if (replicaMap().isAlive(nodeId)) this.#reached.add(nodeId)
       else if (this.#reached.delete(nodeId)) this.#markUnconfirmed(replicaManager.held, nodeId)
     }

@@ -132,9 +132,9 @@ export class EpochSync {
   #onMessage(from: string, message: Decoded<typeof epochSyncCodec>, nowMs: number): void {
     const { members } = this.#options.topology()
     if (!members.some(({ nodeId }) => nodeId === from)) return
-    for (const known of this.#heard.keys()) {
-      if (this.#heard.size > members.length && !members.some(({ nodeId }) => nodeId === known))
-        this.#heard.delete(known)
+    if (this.#heard.size > members.length) {
+      const ids = new Set(members.map(({ nodeId }) => nodeId))
+      for (const known of this.#heard.keys()) if (!ids.has(known)) this.#heard.delete(known)
     }
     this.#heard.set(from, { applied: message.applied, atMs: nowMs })
     this.#options.recordEpoch(message.epoch, from)
@@ -156,10 +156,11 @@ export class EpochSync {
   get #reachesOwnSite(): boolean {
     const { nodeId: self, topology, isAlive } = this.#options
     const { members } = topology()
-    const siteOf = siteLookupOf(topology())
-    const near = members.filter(({ site }) => site === siteOf(self))
+    const ownSite = siteLookupOf(topology())(self)
+    if (members.every(({ site }) => site === ownSite)) return false
+    const near = members.filter(({ site }) => site === ownSite)
     const reached = near.filter(({ nodeId }) => nodeId === self || isAlive(nodeId))
-    return near.length < members.length && 2 * reached.length > near.length
+    return 2 * reached.length > near.length
   }
 
   /** Whether this node and those that pass a test are a majority of the voters. */

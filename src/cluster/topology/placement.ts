@@ -251,8 +251,11 @@ class Placing {
     if (list.includes(nodeId)) return false
     if (without === undefined && list.length >= this.#spread.replicationFactor) return false
     const { zone } = this.#members.get(nodeId)!
-    const inZone = (wanted: string): number =>
-      list.filter((other) => other !== without && this.#members.get(other)!.zone === wanted).length
+    const inZone = (wanted: string): number => {
+      let count = 0
+      for (const other of list) if (other !== without && this.#members.get(other)!.zone === wanted) count++
+      return count
+    }
     const { full, replicationFactor } = this.#spread
     const own = inZone(zone)
     if (own < Math.min(full, this.#zones.get(zone)!)) return true
