@@ -23,6 +23,7 @@ import { execFileSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { parseArgs } from 'node:util'
+import { ClusterLimits } from '../../src/config.ts'
 import { runScenario } from '../scenarios/scenario.ts'
 import {
   ClusterSim,
@@ -47,6 +48,7 @@ import { slowDiskKinds } from './cluster/faults/slow-disks.ts'
 import { healingPrefix, runUnattended } from './cluster/healing/unattended-run.ts'
 import { lifecyclePrefix, runLifecycle } from './cluster/lifecycle/lifecycle-run.ts'
 import { profileOf } from './cluster/profile.ts'
+import { largeMembersMin, largePrefix, runLarge } from './cluster/scale/large-run.ts'
 import { kindOf, shrink, type Trial } from './cluster/shrink.ts'
 import { siteKinds } from './cluster/sim-sites.ts'
 import { featureKinds, otherFeatureKinds } from './cluster/workload.ts'
@@ -71,6 +73,7 @@ const knownFaults: readonly FaultKind[] = [
 ]
 const scenarios = join(import.meta.dirname, '..', 'scenarios')
 const shrinkSecondsDefault = 30
+const nodesMax = ClusterLimits.clusterMembersMax
 
 function fail(message: string): never {
   process.stderr.write(`${message}\n`)
@@ -137,6 +140,14 @@ function showStory(result: ClusterSimResult): number {
   return result.violations.length === 0 ? 0 : 1
 }
 
+/** These seeds take only `--nodes`, and are too slow to shrink. */
+function showLarge(seed: string, { nodes }: Arguments): number {
+  const result = runLarge(seed, countOf('nodes', nodes, largeMembersMin, nodesMax))
+  for (const violation of result.violations) process.stdout.write(`seed ${seed}: ${violation}\n`)
+  process.stdout.write(`${JSON.stringify(result)}\n`)
+  return result.violations.length === 0 ? 0 : 1
+}
+
 function runOf(seed: string, trial: Trial): ClusterSimResult {
   const sim = new ClusterSim({ ...profileOf(seed, trial.operations), ...trial })
   const result = sim.run()
@@ -174,10 +185,11 @@ function main(args: Arguments): number {
   const seed = args.seed ?? '1'
   if (seed.startsWith(lifecyclePrefix)) return showStory(runLifecycle(seed))
   if (seed.startsWith(healingPrefix)) return showStory(runUnattended(seed))
+  if (seed.startsWith(largePrefix)) return showLarge(seed, args)
   const profile = profileOf(seed, countOf('ops', args.ops, 1, 1_000_000) ?? 2000)
   const trial = {
     operations: profile.operations,
-    nodes: countOf('nodes', args.nodes, 1, 50) ?? profile.nodes,
+    nodes: countOf('nodes', args.nodes, 1, nodesMax) ?? profile.nodes,
     faults: namesOf('fault', args.faults, knownFaults) ?? profile.faults,
     features: namesOf('feature', args.features, [...featureKinds, ...otherFeatureKinds]) ?? profile.features ?? [],
   }

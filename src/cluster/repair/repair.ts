@@ -37,6 +37,15 @@ export type RepairSettings = {
   readonly hintBytesMax?: number
 }
 
+/** The pauses of a production node. */
+export const repairPauses = {
+  // Three nodes compare everything in under two minutes.
+  exchangePauseMs: 50,
+  exchangesPerPauseMin: 16,
+  // A busy node covers all partitions in about ten seconds. A tombstone stays for a minute anyway.
+  stabilityPauseMs: { busy: 600, idle: 6400 },
+} as const satisfies RepairSettings
+
 export type RepairOptions = RepairSettings &
   Omit<TransfersOptions, 'replicaMap' | 'isOnResyncList'> &
   Pick<HintStoreOptions, 'replicaPlans' | 'isRetiredBucket' | 'givesUpOn'> &

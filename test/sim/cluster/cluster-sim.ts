@@ -15,6 +15,7 @@ import { canSpan } from '../../../src/cluster/topology/sites.ts'
 import {
   nextOf,
   type PartitionState,
+  planned,
   refusal,
   type Topology,
   votersOf,
@@ -170,6 +171,10 @@ export type ClusterSimOptions = {
   readonly commitMsMax?: number
   /** Number of initial members, starting with the first node. Others may join. Default: all. */
   readonly members?: number
+  /** The first topology is placed as in production. By default, a partition is on consecutive nodes. */
+  readonly isPlaced?: boolean
+  /** Time after which the cluster evicts a member that is down. Default: it never does. */
+  readonly healAfterMs?: number
   readonly durability?: Durability
   /** The number of nodes in each site, which add up to `nodes`. Default: all are in one site. */
   readonly sites?: readonly number[]
@@ -348,6 +353,8 @@ export class ClusterSim {
   readonly #byName = new Map<string, SimNode>()
   readonly #founds: Topology
   #mergesLostUntilMs = 0
+  /** A node, and another one whose state it had not noticed at the last check. */
+  #unnoticed: readonly [SimNode, SimNode] | undefined
 
   constructor(options: ClusterSimOptions) {
     this.options = options
@@ -387,10 +394,11 @@ export class ClusterSim {
     const names = Array.from({ length: options.nodes }, (_, index) => `n${index}`)
     const members = names.slice(0, options.members ?? names.length)
     const others = options.hasOtherBucket !== true ? [] : [{ ...this.bucket, id: otherBucketId, name: 'other' }]
-    this.#founds = topologyOf(members, [this.bucket, ...others], options.spans === true, (name) => ({
+    const preset = topologyOf(members, [this.bucket, ...others], options.spans === true, (name) => ({
       site: this.sites.of(name),
       zone: this.#zoneOf(name),
     }))
+    this.#founds = { ...(options.isPlaced ? placed(preset) : preset), healAfterMs: options.healAfterMs ?? 0 }
     for (const name of names) {
       this.nodes.push(
         new SimNode({
@@ -441,29 +449,18 @@ export class ClusterSim {
 
   /** Runs both phases and all checks. */
   run(): ClusterSimResult {
+    return this.runScript(() => this.#runPhases())
+  }
+
+  /** Runs a script with the checks of the nodes enabled. An error of the script is a violation. */
+  runScript(script: () => void): ClusterSimResult {
     const beganMs = performance.now()
     using _ = lowerLimits({ ...this.options.mergingLimits, ...this.#slowDisks?.limits })
     using _checks = enableExpensiveChecks()
     const oracle = new BoundsOracle((violation) => this.violations.push(violation))
     for (const node of this.nodes) node.oracle = oracle
     try {
-      this.start()
-      this.passUntilNoticed()
-      this.#slowDisks?.begin()
-      if (this.options.faults.includes('offset')) for (const node of this.nodes) this.#setOffset(node)
-      if (this.options.faults.includes('lag')) this.#lagSome()
-      this.#clients.begin(this.options.clients ?? clientsDefault)
-      if (this.options.hasColdKeys) keepKeysCold(this, (at) => this.#clients.readAll(at))
-      this.listers.begin(this.options.listers ?? 0)
-      this.#watchers.begin(this.options.watchers ?? 0)
-      if (this.options.faults.length > 0) this.#planFault()
-      this.#runUntil(() => this.#clients.finished >= this.options.operations, 3_600_000)
-      if (this.options.hasColdKeys) readColdKeys(this, (at) => this.#clients.readAll(at))
-      this.#heal()
-      if (this.strong !== undefined) this.#checkStrong(this.strong)
-      else if (this.merging !== undefined) this.#checkMerging(this.merging)
-      else this.#checkAvailable()
-      this.#slowDisks?.checkFinal()
+      script()
     } catch (error) {
       if (!(error instanceof Error)) throw error
       this.violations.push(error instanceof HistoryViolation ? error.message : (error.stack ?? error.message))
@@ -483,6 +480,26 @@ export class ClusterSim {
     }
   }
 
+  #runPhases(): void {
+    this.start()
+    this.passUntilNoticed()
+    this.#slowDisks?.begin()
+    if (this.options.faults.includes('offset')) for (const node of this.nodes) this.#setOffset(node)
+    if (this.options.faults.includes('lag')) this.#lagSome()
+    this.#clients.begin(this.options.clients ?? clientsDefault)
+    if (this.options.hasColdKeys) keepKeysCold(this, (at) => this.#clients.readAll(at))
+    this.listers.begin(this.options.listers ?? 0)
+    this.#watchers.begin(this.options.watchers ?? 0)
+    if (this.options.faults.length > 0) this.#planFault()
+    this.#runUntil(() => this.#clients.finished >= this.options.operations, 3_600_000)
+    if (this.options.hasColdKeys) readColdKeys(this, (at) => this.#clients.readAll(at))
+    this.#heal()
+    if (this.strong !== undefined) this.#checkStrong(this.strong)
+    else if (this.merging !== undefined) this.#checkMerging(this.merging)
+    else this.#checkAvailable()
+    this.#slowDisks?.checkFinal()
+  }
+
   get #clients(): Workload | StrongWorkload | MergingWorkload {
     return this.strong ?? this.merging ?? this.workload
   }
@@ -492,7 +509,7 @@ export class ClusterSim {
     const early = this.isStrict ? this.#earlyObservations() : []
     this.#compareOften()
     this.#settle()
-    const final = this.#finalObservations()
+    const final = this.finalObservations()
     if ((this.options.listers ?? 0) > 0) this.listers.checkFinal(final)
     this.#watchers.checkFinal()
     this.history.check(final, this.isStrict, this.clocks, [...hinted, ...early])
@@ -692,17 +709,25 @@ export class ClusterSim {
   }
 
   get #isNoticed(): boolean {
-    return this.nodes.every((node) => {
-      if (!node.isUp) return true
-      // A member that lost its disk must first learn the topology.
-      if (node.node.topology === undefined) return !this.memberNames.includes(node.name)
-      return this.nodes.every(
-        (other) =>
-          other === node ||
-          ((node.node.peers.membership.stateOf(other.nodeId) === 'alive') === other.isUp &&
-            node.node.isAlive(other.nodeId) === other.isUp),
-      )
-    })
+    // This runs after each event. The pair that failed last usually fails again, which spares a
+    // large cluster the check of all pairs.
+    if (this.#unnoticed !== undefined && !this.#hasNoticed(...this.#unnoticed)) return false
+    for (const node of this.nodes) {
+      const other = this.nodes.find((each) => !this.#hasNoticed(node, each))
+      this.#unnoticed = other && [node, other]
+      if (other !== undefined) return false
+    }
+    return true
+  }
+
+  #hasNoticed(observer: SimNode, other: SimNode): boolean {
+    if (!observer.isUp) return true
+    const { node, name } = observer
+    // A member that lost its disk must first learn the topology.
+    if (node.topology === undefined) return other !== observer || !this.memberNames.includes(name)
+    if (other === observer) return true
+    const isGossipRight = (node.peers.membership.stateOf(other.nodeId) === 'alive') === other.isUp
+    return isGossipRight && node.isAlive(other.nodeId) === other.isUp
   }
 
   /** Describes the state of the cluster, for messages of failed tests. */
@@ -1589,7 +1614,7 @@ export class ClusterSim {
   }
 
   /** Returns the live values of each key. Fails if its replicas differ. */
-  #finalObservations(): readonly Observation[] {
+  finalObservations(): readonly Observation[] {
     const observations = new Map<string, OwnObservation>()
     for (const own of this.#ownObservations()) {
       const first = observations.get(own.key)
@@ -1685,6 +1710,13 @@ export function acceptorOf(name: string): string {
 
 export function nameOf(nodeId: string): string {
   return `n${Number.parseInt(nodeId, 16) - 1}`
+}
+
+/** Returns the topology with each partition where the placement of a new cluster puts it. */
+function placed(topology: Topology): Topology {
+  const empty = topology.partitions.map((partition) => ({ ...partition, old: [] }))
+  const { partitions } = planned({ ...topology, partitions: empty })
+  return { ...topology, partitions: partitions.map((partition) => ({ ...partition, old: partition.new })) }
 }
 
 /** Returns a stable topology of these nodes. In each site, a partition is on consecutive nodes. */

@@ -17,6 +17,7 @@ import {
   type VersionRange,
   versionRowKey,
 } from '../../../src/cluster/cluster-version.ts'
+import { repairPauses } from '../../../src/cluster/repair/repair.ts'
 import { resyncAllEdit } from '../../../src/cluster/repair/resync-list.ts'
 import { readResyncList } from '../../../src/cluster/repair/resync-list-format.ts'
 import { LocalShards } from '../../../src/cluster/replica/local-shards.ts'
@@ -266,6 +267,8 @@ export class SimNode {
   exchangePauseMs = 100
   /** Default: twice the pause between exchanges. */
   stabilityPauseMs: number | undefined
+  /** Replaces both pauses with those of production, which are much longer on an idle node. */
+  hasProductionPauses = false
   /** The cluster versions that the node's program supports. Changes apply at the next start. */
   build: VersionRange = supportedVersions
 
@@ -432,6 +435,7 @@ export class SimNode {
       mayLackWrites,
       exchangePauseMs: this.exchangePauseMs,
       stabilityPauseMs: { busy: stabilityPauseMs, idle: stabilityPauseMs },
+      ...(this.hasProductionPauses && repairPauses),
       repairBytesPerSecond: this.#options.repairBytesPerSecond,
       hintBytesMax: this.#options.hintBytesMax,
       leadershipWaitMs: this.#options.leadershipWaitMs,

@@ -198,12 +198,17 @@ export class Workload {
 
   /** Deletes keys without a context, by default each at any node. */
   deleteAll(keys: readonly string[], node?: SimNode): void {
+    this.writeAll('delete', keys, node)
+  }
+
+  /** Puts or deletes keys without a context, by default each at any node. */
+  writeAll(kind: 'put' | 'delete', keys: readonly string[], node?: SimNode): void {
     const bucket = this.#sim.topology.buckets[0]!
     const client: Client = { index: -1, keys, key: '', seen: new Map() }
     for (const key of keys) {
       const at = node ?? this.#sim.anyServing()
       if (at === undefined) return
-      const drawn = drawWriteTask(this.#taskContext(client, bucket), key, 'delete')
+      const drawn = drawWriteTask(this.#taskContext(client, bucket), key, kind)
       const attempt = this.#newAttempt(client, bucket, [drawn], at, 0)
       this.#beginAttempt(drawn, attempt, timeoutsMs[0]!)
       this.#send(attempt, timeoutsMs[0]!, (results) => this.#take(attempt, results))
