@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import type { MembershipFigures } from '../../test/cluster/membership/membership-report.ts'
 import type { PlacementFigures, SchemeFigures } from '../../test/cluster/topology/placement-report.ts'
 import type { RepairCost } from '../../test/sim/cluster/repair/repair-cost.ts'
+import type { HealingCost } from '../../test/sim/cluster/scale/healing-cost.ts'
 
 /** The file docs/evidence/scale.json. A placement ratio is absent if no data has to move. */
 export type ScaleEvidence = {
@@ -44,6 +45,38 @@ export function repairTable(evidence: RepairEvidence): string {
       costs.map(({ differing, repairBytes, bytesPerKey, idleBytes }) =>
         [differing, repairBytes, bytesPerKey, idleBytes].map((value) => Math.round(value).toLocaleString('en')),
       ),
+    ),
+  ].join('\n')
+}
+
+/** The file docs/evidence/healing.json, which `node test/sim/cluster/scale/healing-cost.ts` writes. */
+export type HealingEvidence = Pick<ScaleEvidence, 'at' | 'commit' | 'isModified'> & {
+  /** The factor by which the data and the repair rate were divided. */
+  readonly scale: number
+  readonly costs: readonly HealingCost[]
+}
+
+export function readHealing(root: string): HealingEvidence {
+  return JSON.parse(readFileSync(join(root, 'docs', 'evidence', 'healing.json'), 'utf8')) as HealingEvidence
+}
+
+/** Returns a table of the time and the cost of rebuilding a dead member's copies. */
+export function healingTable(evidence: HealingEvidence): string {
+  const { scale, costs } = evidence
+  const mebibytes = (bytes: number): number => bytes / 2 ** 20
+  const data = `${mebibytes(costs[0]!.bytesPerNode * scale).toFixed(0)} MiB`
+  return [
+    `${originOf(evidence)}, in the simulator: ${data} per node and the default repair rate, both divided by ${scale.toLocaleString('en')}. Pairs are idle / healing.`,
+    '',
+    ...tableLines(
+      ['Nodes', 'Eviction to all copies', 'Messages/s per node', 'At the busiest', 'Heap per node, MiB'],
+      costs.map(({ nodes, healMs, idle, healing }) => [
+        String(nodes),
+        secondsText(healMs),
+        `${idle.messagesPerSecond} / ${healing.messagesPerSecond}`,
+        `${idle.messagesPerSecondMax} / ${healing.messagesPerSecondMax}`,
+        [idle, healing].map(({ heapBytes }) => mebibytes(heapBytes).toFixed(1)).join(' / '),
+      ]),
     ),
   ].join('\n')
 }
