@@ -75,7 +75,10 @@ export function healingTable(evidence: HealingEvidence): string {
         secondsText(healMs),
         `${idle.messagesPerSecond} / ${healing.messagesPerSecond}`,
         `${idle.messagesPerSecondMax} / ${healing.messagesPerSecondMax}`,
-        [idle, healing].map(({ heapBytes }) => mebibytes(heapBytes).toFixed(1)).join(' / '),
+        // A dead node has no heap.
+        [idle.heapBytes, (healing.heapBytes * nodes) / (nodes - 1)]
+          .map((bytes) => mebibytes(bytes).toFixed(1))
+          .join(' / '),
       ]),
     ),
   ].join('\n')

@@ -21,12 +21,15 @@ import { lowerLimits } from '../../../support/limits.ts'
 import type { ClusterSim } from '../cluster-sim.ts'
 import { LargeCluster, pollMs } from './large-cluster.ts'
 
-/** What the running nodes cost in one period. */
+/** What the nodes cost in one period. */
 export type NodeCost = {
   /** Messages that a node sends per second: the mean, and those of the node that sends most. */
   readonly messagesPerSecond: number
   readonly messagesPerSecondMax: number
-  /** Mean size of a node's JavaScript heap, which has the state of its protocols but not its data. */
+  /**
+   * The JavaScript heap, divided by the size of the cluster, in which a dead node still counts. It has
+   * the state of the protocols, but not the data.
+   */
   readonly heapBytes: number
 }
 
@@ -53,7 +56,7 @@ const heapSampleMs = 10 * pollMs
 /** A chunk costs a fraction of a second of the repair rate, as in production. */
 const scaledLimits = { transferChunkBytesMax: 4 * 1024, repairStepBytes: 8 * 1024 }
 
-/** Kills one of so many nodes, which must be a multiple of `nodesPerKey`. */
+/** Kills one of `nodes` members, which must be a multiple of `nodesPerKey`. */
 export function measureHealing(nodes: number): HealingCost {
   using _ = lowerLimits(scaledLimits)
   const heapBefore = heapBytes()
