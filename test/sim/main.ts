@@ -132,17 +132,9 @@ function showScenario(name: string): number {
   return isAsWritten ? 0 : 1
 }
 
-/** These seeds take no other arguments, and are too short to need shrinking. */
+/** These runs are not shrunk: they are too short to need it, or too slow. */
 function showStory(result: ClusterSimResult): number {
   const { seed } = result
-  for (const violation of result.violations) process.stdout.write(`seed ${seed}: ${violation}\n`)
-  process.stdout.write(`${JSON.stringify(result)}\n`)
-  return result.violations.length === 0 ? 0 : 1
-}
-
-/** These seeds take only `--nodes`, and are too slow to shrink. */
-function showLarge(seed: string, { nodes }: Arguments): number {
-  const result = runLarge(seed, countOf('nodes', nodes, largeMembersMin, nodesMax))
   for (const violation of result.violations) process.stdout.write(`seed ${seed}: ${violation}\n`)
   process.stdout.write(`${JSON.stringify(result)}\n`)
   return result.violations.length === 0 ? 0 : 1
@@ -185,7 +177,8 @@ function main(args: Arguments): number {
   const seed = args.seed ?? '1'
   if (seed.startsWith(lifecyclePrefix)) return showStory(runLifecycle(seed))
   if (seed.startsWith(healingPrefix)) return showStory(runUnattended(seed))
-  if (seed.startsWith(largePrefix)) return showLarge(seed, args)
+  if (seed.startsWith(largePrefix))
+    return showStory(runLarge(seed, countOf('nodes', args.nodes, largeMembersMin, nodesMax)))
   const profile = profileOf(seed, countOf('ops', args.ops, 1, 1_000_000) ?? 2000)
   const trial = {
     operations: profile.operations,

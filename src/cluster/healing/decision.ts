@@ -131,14 +131,14 @@ function outlookOf(
 export function siteWaitsOf(topology: Topology, isDown: IsDown): (member: TopologyMember) => EvictionWait | undefined {
   const waits = new Map<string, EvictionWait | undefined>()
   return (member) => {
-    const kind = `${member.site} ${member.state} ${member.replaces}`
+    const kind = `${member.site} ${member.state}`
     if (!waits.has(kind)) waits.set(kind, siteWaitOf(topology, member, isDown))
     return waits.get(kind)
   }
 }
 
 /** Returns the reason to wait that follows from the members of a site that are down, taken together. */
-export function siteWaitOf(topology: Topology, member: TopologyMember, isDown: IsDown): EvictionWait | undefined {
+function siteWaitOf(topology: Topology, member: TopologyMember, isDown: IsDown): EvictionWait | undefined {
   const { replicationFactor } = topology
   const placed = placedMembers(topology).filter(({ site }) => site === member.site)
   const normal = placed.filter(({ state }) => state === 'normal')
