@@ -114,8 +114,10 @@ export class MemberEvents {
     }
     if (state === old?.state) return
     if (state === 'leaving') logger.emit(entry.eviction ? 'member.evicted' : 'member.leaving', { member })
-    else if (old?.state === 'leaving') changed('stays in the cluster')
-    else if (state === 'joining') logger.emit('member.joining', { member, address })
+    else if (old?.state === 'leaving') {
+      const change = old.eviction ? 'is back, so its eviction is cancelled' : 'stays in the cluster'
+      logger.emit('member.changed', { member, change })
+    } else if (state === 'joining') logger.emit('member.joining', { member, address })
     else logger.emit('member.joined', { member })
   }
 }

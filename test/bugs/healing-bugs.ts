@@ -72,15 +72,19 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'accepts the data of a forgotten node',
-    patch: { file: 'src/cluster/data-channel.ts', find: "=== 'unknown'", replace: "=== 'never'" },
+    patch: {
+      file: 'src/cluster/data-channel.ts',
+      find: "standingOf(topology, from.nodeId) === 'unknown'",
+      replace: 'false',
+    },
     test: story('isForgotten'),
   },
   {
     name: 'lets a node rejoin that an operator has removed',
     patch: {
       file: 'src/cluster/topology/transitions.ts',
-      find: 'return withoutEvictions(members, [nodeId])',
-      replace: 'return [...members]',
+      find: 'eviction === undefined) return withoutEvictions(members, [nodeId])',
+      replace: 'eviction === undefined) return [...members]',
     },
     test: rule('a node that an operator removes during its rebuild stays out'),
   },

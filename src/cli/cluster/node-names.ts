@@ -50,7 +50,6 @@ export class NodeNames {
   idOf(word: string, preferred?: 'waiting' | 'leaving' | 'normal'): string {
     let found = this.#nodes.filter(({ nodeId, name }) => name === word || this.nameOf(nodeId) === word)
     if (found.length === 0) found = this.#nodes.filter(({ address }) => address === word)
-    found = withoutSuperseded(found)
     const fitting = found.filter(({ state }) => state === preferred)
     if (fitting.length > 0) found = fitting
     if (found.length === 0 && word !== '') found = this.#nodes.filter(({ nodeId }) => nodeId.startsWith(word))

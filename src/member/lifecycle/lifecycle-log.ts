@@ -9,12 +9,14 @@ const reportEveryMs = 10_000
 /** Delay of the first such line. Joining a running cluster is faster, so it logs nothing. */
 const firstReportMs = 5_000
 
+export const waitsForMembers = 'waiting for the other members to respond'
+
 export class LifecycleLog {
   readonly #options: Pick<LifecycleOptions, 'clock' | 'logger'>
   #nextReportMs: number
   #unevenness: string | undefined
   /** What the node last had to wait for, with advice. */
-  waitsFor = 'waiting for the other members to respond'
+  waitsFor = waitsForMembers
   /** The latest epoch for which another node had a different topology. */
   forkedEpoch: number | undefined
 

@@ -61,7 +61,7 @@ import { EpochGate } from './epoch-gate.ts'
 import { FounderVote } from './founder-vote.ts'
 import { foundedAlone, foundedTogether } from './founding.ts'
 import { LatestEpoch } from './latest-epoch.ts'
-import { LifecycleLog } from './lifecycle-log.ts'
+import { LifecycleLog, waitsForMembers } from './lifecycle-log.ts'
 import type { LifecycleOptions, MemberStatus, OwnEntry } from './lifecycle-options.ts'
 import { type JoinRefusal, Registration } from './registration.ts'
 
@@ -311,6 +311,7 @@ export class MemberLifecycle {
     const { oldest, newest } = version.usable
     if (clusterVersion < oldest || clusterVersion > newest) return this.#failOnVersion(clusterVersion)
     this.#become({ name: 'admitted' })
+    this.#log.waitsFor = waitsForMembers
     record.putJoining(cluster, (error) => {
       if (error !== undefined) this.#fail(error)
       else if (this.state === 'admitted') this.open({ isClusterNew })

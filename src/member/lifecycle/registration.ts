@@ -119,7 +119,8 @@ export class Registration {
   refusalIn(member: ClusterMember): JoinRefusal | undefined {
     const other = this.#conflictOf(member)
     const reason = other === undefined ? this.#refusal : this.#describeConflict(member, other)
-    return reason === undefined ? undefined : { reason, replaces: this.#replacedBy(member) }
+    const replaces = other !== undefined && this.#mayTakeOver(member, other) ? other.nodeId : this.#replacedBy(member)
+    return reason === undefined ? undefined : { reason, replaces }
   }
 
   #describeConflict(member: ClusterMember, other: TopologyMember): string {
@@ -132,8 +133,8 @@ export class Registration {
     if (!this.#mayTakeOver(member, other)) return withNames(`Another member, ${problem}; ${advice}`, topology)
     const wait = this.#takeOverWait
     const outlook = wait
-      ? `This node cannot replace it by itself, because ${wait.why}`
-      : `This node replaces it once it has been down for ${formatDurationMs(topology.healAfterMs)}`
+      ? `The new node cannot replace it by itself, because ${wait.why}`
+      : `The new node replaces it by itself, once it has waited for ${formatDurationMs(topology.healAfterMs)}`
     return withNames(`Another member, ${problem}. ${outlook}. To skip the wait: ${advice}`, topology)
   }
 

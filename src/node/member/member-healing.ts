@@ -36,7 +36,8 @@ export function healingOf(
   if (eviction !== undefined) return { state: 'rebuilding', blocked: whyBlocked(topology, nodeId, responds) }
   if (state === 'leaving') return undefined
   const outlooks = outlooksIn(topology, reports)
-  if (outlooks === undefined) return hasMajority(topology.voters, responds) ? undefined : noMajority
+  if (outlooks === undefined)
+    return topology.healAfterMs === 0 || hasMajority(topology.voters, responds) ? undefined : noMajority
   const outlook = outlooks.find((each) => each.nodeId === nodeId)
   if (outlook?.wait === undefined) return outlook && { state: 'due', dueInMs: outlook.dueInMs }
   const { reason, why, advice } = outlook.wait

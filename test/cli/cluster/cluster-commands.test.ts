@@ -184,6 +184,14 @@ test('cluster heal-after shows and sets the time, and refuses one that is out of
   ])
 })
 
+test('cluster remove refuses a name that a member has taken from an evicted node', async () => {
+  const evicted = [{ ...joiner, name: other.name }]
+  await using stand = serving({ 'GET /v1/cluster': { members: [member, other], waiting: [], evicted } })
+  const { terminal } = await stand.run(['cluster', 'remove', 'db2'])
+  assert.match(terminal.errorText, /More than one node matches "db2".*\(normal\).*\(evicted\)/)
+  assert.deepEqual(stand.bodies, [])
+})
+
 test('cluster members shows evictions, and cluster remove takes the name of an evicted node', async () => {
   const members = [member, { ...other, state: 'leaving', evictedAtMs: 1 }]
   const evicted = [{ ...joiner, rejoinsUntilMs: Date.parse('2030-05-07T12:00:00Z') }]

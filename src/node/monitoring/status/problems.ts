@@ -39,11 +39,11 @@ function downAdvice(node: string, detail: string, { who, healing }: Subject): st
   }
 }
 
-/** Rounds the time up, so that the text changes seldom: `status --watch` prints each change. */
+/** Rounds the time down, so that the text changes seldom: `status --watch` prints each change. */
 function dueText(dueInMs: number): string {
-  if (dueInMs === 0) return 'now'
+  if (dueInMs < 10_000) return dueInMs === 0 ? 'now' : 'within 10s'
   const stepMs = dueInMs > 7_200_000 ? 3_600_000 : dueInMs > 60_000 ? 60_000 : 10_000
-  return `in about ${formatDurationMs(stepMs * Math.ceil(dueInMs / stepMs))}`
+  return `in about ${formatDurationMs(stepMs * Math.floor(dueInMs / stepMs))}`
 }
 
 /** Causes come before their effects, because the summary names the first problem. */

@@ -302,7 +302,7 @@ test('The status counts the partitions that lack a copy, and announces the evict
   assert.equal(
     summary,
     'Since 11:58:30 UTC, db4 is down. 2 of 4 partitions lack a copy, but all keys have enough replicas for reads and ' +
-      'writes. The cluster will evict db4 in about 9m, and then rebuild the missing copies. Check the process and the network.',
+      'writes. The cluster will evict db4 in about 8m, and then rebuild the missing copies. Check the process and the network.',
   )
   assert.deepEqual([partitionsLackingCopy, statusWithDown({}).partitionsLackingCopy], [2, 0])
   assert.deepEqual(nodes[3]!.healing, dueIn(510_000))
@@ -311,18 +311,18 @@ test('The status counts the partitions that lack a copy, and announces the evict
     [341, 341, 341, 0, 341],
   )
   const whenOf = (dueInMs: number) => /evict db4 (.*?),/.exec(statusWithDown({ db4: dueIn(dueInMs) }).summary)?.[1]
-  assert.deepEqual([0, 1, 41_000, 9_000_000].map(whenOf), ['now', 'in about 10s', 'in about 50s', 'in about 3h'])
+  assert.deepEqual([0, 1, 41_000, 9_000_000].map(whenOf), ['now', 'within 10s', 'in about 40s', 'in about 2h'])
 })
 
 test('Members that are down share a sentence only if they have the same outlook', () => {
   const same = statusWithDown({ db4: dueIn(9000), db5: dueIn(8000) })
-  assert.match(same.summary, /db4 and db5 are down\. 3 of 4 .* will evict db4 and db5 in about 10s/)
+  assert.match(same.summary, /db4 and db5 are down\. 3 of 4 .* will evict db4 and db5 within 10s/)
   const down = { db4: dueIn(9000), db5: dueIn(300_000) }
   const { summary, problems } = statusWithDown(down)
-  assert.match(summary, /will evict db4 in about 10s.* Also, db5 is down\.$/)
+  assert.match(summary, /will evict db4 within 10s.* Also, db5 is down\.$/)
   assert.match(problems[1]!.advice, /will evict db5 in about 5m/)
   const failing = statusWithDown(down, { impaired: { offline: [0], full: [], resyncing: [] } })
-  assert.match(failing.summary, / fail .* will evict db4 in about 10s.* will evict db5 in about 5m/)
+  assert.match(failing.summary, / fail .* will evict db4 within 10s.* will evict db5 in about 5m/)
 })
 
 test('The status says why an eviction waits, and what would help', () => {
@@ -344,7 +344,10 @@ test('An evicted member needs no command, unless its partitions cannot move', ()
 test('A node that returns after its eviction needs nothing, and a forgotten one gets both choices', () => {
   const evicted = statusOf({ db1: having('evicted') })
   assert.equal(evicted.health, 'warning')
-  assert.match(evicted.summary, /db1 was evicted while it was down\. Keep it running: .* joins again by itself\.$/)
+  assert.match(
+    evicted.summary,
+    /db1 was evicted while it was down\. Keep it running: .* joins again by itself, unless its name was taken\.$/,
+  )
   const forgotten = statusOf({ db1: having('forgotten', '00000000000000aa') })
   assert.equal(forgotten.health, 'critical')
   assert.match(forgotten.summary, /empty directory, and lose .* "sunwise cluster remove 0+aa" .* bring back deleted/)
