@@ -27,8 +27,9 @@ test('NodeNames: an evicted node keeps its name until a member takes it, and a w
   })
   assert.deepEqual([member, superseded, evicted].map(names.nameOf), ['db3', 'db3(bbbbbb)', 'db4'])
   assert.deepEqual(
-    ['db3', 'h:3', 'db3(bbbbbb)', 'db4', forgotten].map((word) => names.idOf(word)),
+    ['db3', 'h:3', 'db3(bbbbbb)', 'db4', forgotten].map((word) => names.idOf(word, 'normal')),
     [member, member, superseded, evicted, forgotten],
   )
+  assert.throws(() => names.idOf('db3'), /More than one node matches/, 'A removal must not guess')
   assert.throws(() => names.idOf('dddd'), /There is no node "dddd"/)
 })
