@@ -398,7 +398,9 @@ export class ClusterSim {
       site: this.sites.of(name),
       zone: this.#zoneOf(name),
     }))
-    this.#founds = { ...(options.isPlaced ? placed(preset) : preset), healAfterMs: options.healAfterMs ?? 0 }
+    // The other nodes forward requests until they are added, as former members do.
+    const removed = names.slice(members.length).map(idOf)
+    this.#founds = { ...(options.isPlaced ? placed(preset) : preset), removed, healAfterMs: options.healAfterMs ?? 0 }
     for (const name of names) {
       this.nodes.push(
         new SimNode({
