@@ -11,6 +11,7 @@
  */
 
 import { type ChildProcess, spawn } from 'node:child_process'
+import { randomInt } from 'node:crypto'
 import { globSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
@@ -550,9 +551,10 @@ const portsTried = 100
 
 async function freePorts(): Promise<readonly number[]> {
   for (let tried = 0; tried < portsTried; tried++) {
-    const first = (await freePort())!
+    // Below the ephemeral ports, or another socket could get one before its node starts.
+    const first = randomInt(20_000, 32_000)
     const ports = documentedPorts.map((_, index) => first + index)
-    const found = await Promise.all(ports.map((port) => (port < 65_536 ? freePort(port) : undefined)))
+    const found = await Promise.all(ports.map((port) => freePort(port)))
     if (found.every((port) => port !== undefined)) return ports
   }
   throw new Error(`There are no ${documentedPorts.length} free ports in a row`)
@@ -573,7 +575,11 @@ async function startCluster(
   const child = spawn(process.execPath, [program, ...words], {
     cwd: directory,
     env: cleanEnvironment(),
-    stdio: ['ignore', 'pipe', 'ignore'],
+    stdio: ['ignore', 'pipe', 'pipe'],
+  })
+  let log = ''
+  child.stderr!.setEncoding('utf8').on('data', (part: string) => {
+    log = (log + part).slice(-2000)
   })
   const line = await new Promise<string>((resolve, reject) => {
     let text = ''
@@ -581,7 +587,7 @@ async function startCluster(
       text += part
       if (started.test(text)) resolve(text.trim())
     })
-    child.on('exit', (code) => reject(new Error(`The cluster ended with ${code} before it was ready`)))
+    child.on('exit', (code) => reject(new Error(`The cluster ended with ${code} before it was ready:\n${log}`)))
   })
   await untilAtRest(`http://${http}`)
   return { child, line }
