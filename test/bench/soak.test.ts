@@ -124,7 +124,7 @@ test('Long runs: a run is reported and drawn from its file, wherever it was inte
       appendFileSync(path, '{"type":"sam')
       assert.equal(readRecording(path).steps.length, stepsOfRuns[name].length - 1)
       writeFileSync(path, `${JSON.stringify(setup)}\n`)
-      assert.throws(() => readRecording(path), /no recording of version/)
+      assert.throws(() => readRecording(path), /is not a recording of version/)
     }
   }))
 
