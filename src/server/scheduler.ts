@@ -6,6 +6,9 @@
  * thread's shard, its timers and its heartbeat. A connection calls `mayWork` before each unit of
  * work, such as one command. A unit is never interrupted, so each needs a limit of its own.
  *
+ * The thread's other work, such as the requests of other nodes, must not starve its clients either.
+ * So a turn is longer if its connections have waited long for it.
+ *
  * Connections wait in queues, which get equal parts of a turn. Each user has two queues: one for
  * its heavy connections and one for the others. All unauthenticated connections count as one user.
  * A user therefore gains no time by opening more connections, and short requests do not wait behind
@@ -30,6 +33,12 @@ const groupMax = 64
  * iteration, so with full turns a burst of new connections would wait long in the backlog.
  */
 const acceptingTurnMs = 0.5
+/**
+ * A turn lasts at least `share` of the time since the turn before it ran out, up to `msMax`. A
+ * request causes about three times as much work outside its turn as inside. With a larger share,
+ * the turns of a busy cluster would therefore lengthen each other.
+ */
+const catchUp = { share: 0.25, msMax: 25 } as const
 /**
  * Number of unauthenticated connections that a turn serves even if its time is over. Logins must be
  * served faster than new connections arrive. Otherwise the waiting ones would fill their budget,
@@ -97,6 +106,8 @@ export class Scheduler {
   #entitled: ScheduledConnection | undefined
   #turnMs: number = ConnectionLimits.turnMs
   #isTurnPending = false
+  /** When the latest turn ended, if it left connections waiting. */
+  #ranOutAtMs: number | undefined
   #servedAtOnceLeft = 0
 
   constructor(clock: { monotonicMs(): number }, logger?: Logger) {
@@ -188,7 +199,8 @@ export class Scheduler {
   readonly #turn = (): void => {
     const round = this.#round
     let nowMs = this.#clock.monotonicMs()
-    const endMs = nowMs + this.#turnMs
+    const catchUpMs = Math.min(catchUp.msMax, catchUp.share * (nowMs - (this.#ranOutAtMs ?? nowMs)))
+    const endMs = nowMs + Math.max(this.#turnMs, catchUpMs)
     this.#turnMs = ConnectionLimits.turnMs
     // A turn with a single connection indicates low load. Only a limited number of calls then skip
     // the queue, so that a later turn notices when the load has risen.
@@ -205,6 +217,7 @@ export class Scheduler {
     // Connections that are served between two turns may use the rest of this one.
     this.#untilMs = endMs
     this.#isTurnPending = false
+    this.#ranOutAtMs = round.length > 0 ? nowMs : undefined
     if (round.length > 0) this.#requestTurn()
   }
 

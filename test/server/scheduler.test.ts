@@ -60,6 +60,20 @@ test('Scheduler serves a lone connection immediately, and groups again under loa
   assert.ok(many.at(-1)!.schedule.isQueued)
 })
 
+test('Scheduler gives waiting connections a fifth of a thread that is busy otherwise, in bounded turns', async () => {
+  const { clock, working } = setUp()
+  const connection = working('ann', 1000, 1)
+  const turnAfter = async (busyMs: number): Promise<number> => {
+    const { left } = connection
+    clock.nowMs += busyMs
+    await nextIteration()
+    return left - connection.left
+  }
+  const turnsMs = [await turnAfter(0), await turnAfter(80), await turnAfter(10), await turnAfter(5000)]
+  connection.left = 0
+  assert.deepEqual(turnsMs, [ConnectionLimits.turnMs, 20, ConnectionLimits.turnMs, 25])
+})
+
 test('Scheduler ends a turn after its time and one step, however many connections have work (slow)', async () => {
   for (const stepMs of [0.125, 3, 40]) {
     const { working, finish } = setUp()

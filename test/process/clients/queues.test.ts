@@ -106,7 +106,27 @@ test('A call succeeds beside thousands at its own level whose partitions lack a 
   for (const ends of await failing) assert.equal(ends['ok'], undefined)
 })
 
-test('Calls succeed after the application has blocked its thread for longer than their default limit (slow)', async () => {
+/** Starts bursts of many kinds of calls, on keys with `name`. Resolves with the kinds that had a failure. */
+async function failuresOfBursts(store: Store, name: string): Promise<string[][]> {
+  const strong = store.bucket('strong')
+  const large = new Uint8Array(700_000)
+  const puts = Array.from({ length: 600 }, (_, index) => ({ op: 'put' as const, key: `b${index}`, value: 'v' }))
+  const checked = (results: readonly { error?: unknown }[]): void =>
+    assert.equal(results.find(({ error }) => error)?.error, undefined)
+  const calls = Object.entries({
+    puts: burst(1001, (index) => store.put(`${name}${index}`, 'v')),
+    gets: burst(101, (index) => strong.get(`${index}`)),
+    large: burst(5, (index) => strong.put(`${name} large ${index}`, large)),
+    increments: burst(50, () => strong.increment(name)),
+    updates: burst(10, () => strong.update<number>(`${name} updated`, (old = 0) => old + 1)),
+    batch: burst(1, () => store.batch(puts).then(checked)),
+    list: burst(1, () => store.listPage({ values: false })),
+    session: burst(1, () => bucketOf(store, 'default', 'sessions').put(name, 'v')),
+  }).map(async ([call, ends]) => [call, Object.keys(await ends).join()])
+  return (await Promise.all(calls)).filter(([, ends]) => ends !== 'ok')
+}
+
+test('Calls succeed after the application has blocked its thread for longer than their default limit (slow)', async (t) => {
   await using held = new AsyncDisposableStack()
   const servers = await startServers(held, 2)
   const stores: Record<string, Store> = {
@@ -114,35 +134,20 @@ test('Calls succeed after the application has blocked its thread for longer than
     library: held.use(await open({ dir: temporaryDirectory(), ...small })),
     member: held.use(await memberOf(servers)),
   }
-  const large = new Uint8Array(700_000)
-  const calls = Object.entries(stores).flatMap(([name, store]) => {
-    const strong = store.bucket('strong')
-    const puts = Array.from({ length: 600 }, (_, index) => ({ op: 'put' as const, key: `b${index}`, value: 'v' }))
-    const checked = (results: readonly { error?: unknown }[]): void =>
-      assert.equal(results.find(({ error }) => error)?.error, undefined)
-    return Object.entries({
-      puts: burst(1001, (index) => store.put(`${name}${index}`, 'v')),
-      gets: burst(101, (index) => strong.get(`${index}`)),
-      large: burst(5, (index) => strong.put(`${name} large ${index}`, large)),
-      increments: burst(50, () => strong.increment(name)),
-      updates: burst(10, () => strong.update<number>(`${name} updated`, (old = 0) => old + 1)),
-      batch: burst(1, () => store.batch(puts).then(checked)),
-      list: burst(1, () => store.listPage({ values: false })),
-      session: burst(1, () => bucketOf(store, 'default', 'sessions').put(name, 'v')),
-    }).map(async ([call, ends]) => [`${name} ${call}`, Object.keys(await ends).join()])
-  })
-  const explicit = Object.values(stores).map((store) =>
-    burst(1, () => store.bucket('strong').update('explicit', () => 'v', { timeoutMs: 1000 })),
-  )
-  block(Limits.timeoutMsDefault + 1000)
-  assert.deepEqual(
-    (await Promise.all(calls)).filter(([, ends]) => ends !== 'ok'),
-    [],
-  )
-  assert.deepEqual(await Promise.all(explicit), Array(3).fill({ 'TIMEOUT none': 1 }))
+  // On two slow cores, three nodes that have not compiled their code yet need more than the default
+  // limit for these bursts, whether or not the application blocks.
+  const warming = held.use(connect({ endpoints: servers.map(({ ready }) => ready.http), ...patient }))
+  assert.deepEqual(await failuresOfBursts(warming, 'warming'), [])
   for (const [name, store] of Object.entries(stores)) {
-    assert.equal((await store.bucket('strong').get(name))?.text(), '50')
-    assert.equal(await store.bucket('strong').get('explicit'), undefined)
+    await t.test(name, async () => {
+      const strong = store.bucket('strong')
+      const failures = failuresOfBursts(store, name)
+      const explicit = burst(1, () => strong.update('explicit', () => 'v', { timeoutMs: 1000 }))
+      block(Limits.timeoutMsDefault + 1000)
+      assert.deepEqual([await failures, await explicit], [[], { 'TIMEOUT none': 1 }])
+      assert.equal((await strong.get(name))?.text(), '50')
+      assert.equal(await strong.get('explicit'), undefined)
+    })
   }
 })
 
