@@ -18,6 +18,7 @@ import { SunwiseError } from './base/errors.ts'
 import { StoreQueues } from './client/api/back-pressure/store-queues.ts'
 import type { StoreState } from './client/api/bucket.ts'
 import { checkPutBucket } from './client/api/option-checks.ts'
+import { Updates } from './client/api/read-modify-write/updates.ts'
 import type {
   Bucket,
   BucketInfo,
@@ -28,7 +29,6 @@ import type {
   Store,
 } from './client/api/store.ts'
 import { type CallTrace, newTrace, recordAttempts, tracePromise } from './client/api/tracing.ts'
-import { Updates } from './client/api/updates.ts'
 import { ConfigDefaults } from './config.ts'
 import type { ResolvedBucket } from './model/requests.ts'
 import type { CheckpointOptions, CheckpointSummary } from './node/data-directory/checkpoint.ts'

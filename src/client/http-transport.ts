@@ -24,6 +24,7 @@ import type {
   WriteKind,
   WriteRequest,
 } from './api/transport.ts'
+import { isReadOnly } from './api/transport.ts'
 import { BatchRun, committedIn, rowOf } from './batch-run.ts'
 import type { CallHeaders, HttpCall } from './call.ts'
 import { eventsIn } from './event-stream.ts'
@@ -149,7 +150,7 @@ export class HttpTransport implements Transport {
   }
 
   async transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed> {
-    const isRead = operations.every(({ op }) => op === 'get' || op === 'check')
+    const isRead = isReadOnly(operations)
     const path = `/v1/transaction/${bucketSegment(this.#name)}?${queryOf('transaction', request)}`
     const key = operations[0] && keyToBytes(operations[0].key)
     const number = isRead ? undefined : new NumberedWrite(this.#sender.writeNumbers, key!)

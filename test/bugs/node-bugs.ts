@@ -2,7 +2,7 @@
 
 import { crc32 } from 'node:zlib'
 import { putU32 } from '../../src/base/bytes.ts'
-import { stateOf } from '../../src/client/api/update-write.ts'
+import { stateOf } from '../../src/client/api/read-modify-write/update-write.ts'
 import { HttpConnection } from '../../src/client/http-connection.ts'
 import { WriteNumbers } from '../../src/model/write-numbers.ts'
 import { loadActor } from '../../src/node/data-directory/data-directory.ts'
@@ -97,6 +97,30 @@ export const bugs: readonly Bug[] = [
     name: 'updates a key without a precondition',
     plant: () => wrapFunction(stateOf, (original, found) => ({ ...original(found), guard: {} })),
     test: clientTest('Client.update() retries after conflicting writes until its deadline'),
+  },
+  {
+    name: 'commits a transaction without checking the keys that it found absent',
+    patch: {
+      file: 'src/client/api/read-modify-write/transaction-key.ts',
+      find: 'this.#guard = this.#state.guard',
+      replace: 'if (found.values.length > 0) $&',
+    },
+    test: {
+      file: 'test/process/clients/transactions.test.ts',
+      name: 'Transfers keep their sum, and count once, while nodes are killed and paused (slow)',
+    },
+  },
+  {
+    name: 'reads a key in a transaction without checking its earlier reads',
+    patch: {
+      file: 'src/client/api/read-modify-write/transaction-attempt.ts',
+      find: '[...gets, ...checked.map(({ check }) => check)]',
+      replace: 'gets',
+    },
+    test: {
+      file: 'test/client/api/store.test.ts',
+      name: 'open(): a transaction function never sees a mixed state, even if it only reads, throws, or catches errors',
+    },
   },
   {
     name: 'ignores the checksum of a frame',

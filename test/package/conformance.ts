@@ -22,6 +22,7 @@ const { closedStoreSuite, storeSuite } = await import('../conformance/store-suit
 const { mergingSuite } = await import('../conformance/merging-suite.ts')
 const { strongSuite } = await import('../conformance/strong-suite.ts')
 const { manyKeysSuite } = await import('../conformance/many-keys-suite.ts')
+const { transactionSuite } = await import('../conformance/transaction-suite.ts')
 const { updateSuite } = await import('../conformance/update-suite.ts')
 
 const openAt = (name: string) =>
@@ -35,6 +36,7 @@ for (const [name, store] of Object.entries(stores)) {
   strongSuite(name, async () => store)
   mergingSuite(name, async () => store)
   updateSuite(name, async () => store)
+  transactionSuite(name, async () => store)
   manyKeysSuite(name, () => store)
 }
 closedStoreSuite('open()', () => openAt('closed'))

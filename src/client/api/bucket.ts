@@ -11,18 +11,17 @@ import { copyOf } from '../../base/bytes.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { checkIdempotencyKey } from '../../model/idempotency-key.ts'
-import { DefaultType } from '../../model/versions/content-types.ts'
-import { safeSuffix } from '../../model/versions/counter.ts'
-import { incrementOperand, writeKinds } from '../../model/write-kinds.ts'
+import { writeKinds } from '../../model/write-kinds.ts'
 import { type InternalBucketOptions, ownQueues } from './back-pressure/own-queues.ts'
-import { QueuedTransport, type UpdateSteps } from './back-pressure/queued-transport.ts'
+import { QueuedTransport } from './back-pressure/queued-transport.ts'
 import type { StoreQueues } from './back-pressure/store-queues.ts'
 import { nowFor } from './back-pressure/time-limit.ts'
 import { type BatchSource, LongBatch } from './batches.ts'
-import { conditionOf, requireSelection } from './conditions.ts'
+import { requireSelection } from './conditions.ts'
 import { quotedKey, textOfBytes } from './key-bytes.ts'
 import { ListPages, TimeLimit } from './list-pages.ts'
 import { andThen, type MaybePromise, mapInOrder } from './maybe-async.ts'
+import { jsonOf, operandOf, operationOf, writeRequestOf } from './operations.ts'
 import {
   checkFunction,
   checkOperation,
@@ -33,7 +32,10 @@ import {
   keysMaxOf,
   optionsOf,
 } from './option-checks.ts'
-import type { UpdatedBucket, UpdateRequest } from './pending-update.ts'
+import type { CallLimits } from './read-modify-write/pending-call.ts'
+import { runTransaction } from './read-modify-write/transactions.ts'
+import { Turn } from './read-modify-write/turns.ts'
+import type { UpdateRequest, Updates } from './read-modify-write/updates.ts'
 import {
   entryOf,
   type FoundValues,
@@ -81,6 +83,7 @@ import type {
   PutResult,
   StoredValue,
   TouchOptions,
+  Transaction,
   TransactionOperation,
   TransactionOptions,
   TransactionResults,
@@ -101,9 +104,7 @@ import {
   StoreOperation,
   type Transport,
   unchanged,
-  type WriteRequest,
 } from './transport.ts'
-import type { Updates } from './updates.ts'
 import { contentTypeOf, encodeValue } from './value-encoding.ts'
 import { ValueSchema } from './value-schema.ts'
 import { changesOf } from './watch.ts'
@@ -298,12 +299,35 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     return results as BatchResults<Content, Kinds>
   }
 
-  async transaction<const Kinds extends OperationKinds>(
+  transaction<Result>(
+    decide: (transaction: Transaction<Content, Input>) => Result,
+    options?: CallOptions,
+  ): Promise<Awaited<Result>>
+  transaction<const Kinds extends OperationKinds>(
     checks: readonly Check[],
     operations: OperationsOf<Kinds, TransactionOperation<Input>>,
-    options: TransactionOptions = noOptions,
-  ): Promise<TransactionResults<Content, Kinds>> {
-    if (this.#needsTrace()) return this.#traced('transaction', [checks, operations, options], operations)
+    options?: TransactionOptions,
+  ): Promise<TransactionResults<Content, Kinds>>
+  async transaction(first: unknown, second?: unknown, options: TransactionOptions = noOptions): Promise<unknown> {
+    if (this.#needsTrace()) return this.#traced('transaction', [first, second, options], second)
+    if (typeof first === 'function') return await this.#transactFunction(first as () => unknown, second as CallOptions)
+    return await this.#transactList(first as Check[], second as TransactionOperation<Input>[], options)
+  }
+
+  #transactFunction(decide: (transaction: Transaction) => unknown, given: CallOptions = noOptions): Promise<unknown> {
+    optionsOf.transactionFunction.check(given)
+    const [options, schema] = [{ ...given }, this.#schema]
+    const turn = new Turn(this.#store.updates.turns, this.name)
+    return this.#transport.inSteps(options, (steps) =>
+      runTransaction({ ...this.#limitsOf(options), decide, options, schema, steps, turn }),
+    )
+  }
+
+  async #transactList(
+    checks: readonly Check[],
+    operations: readonly TransactionOperation<Input>[],
+    options: TransactionOptions,
+  ): Promise<BatchResult[]> {
     optionsOf.transaction.check(options)
     checkTransaction(checks, operations as readonly BatchOperation[])
     const results = await andThen(this.#checkedOperations(operations, options), (checked) =>
@@ -314,7 +338,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     } catch (error) {
       throw results.some((result) => 'written' in result) ? afterWrite('transaction', error) : error
     }
-    return results as TransactionResults<Content, Kinds>
+    return results
   }
 
   clear(options: ClearOptions): Promise<number>
@@ -501,8 +525,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     options: MergeOptions,
   ): Promise<Entry<Content> | undefined> {
     const report = degradedReporterOf(options)
-    const { timeoutMs = this.#transport.timeoutMs } = options
-    const calledAtMs = nowFor(timeoutMs)
+    const limits = this.#limitsOf(options)
     const [own, ownOptions, schema] = [ownKeyOf(key), { ...options }, this.#schema]
     let mayHaveWritten = false
     const next = (values: readonly StoredValue[]): unknown => {
@@ -517,15 +540,15 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     const caller = new AsyncResource('sunwise.update')
     const entry = await this.#transport.update(own, ownOptions, (steps) =>
       this.#store.updates.run({
-        bucket: updatedBucketOf(this.name, steps, report),
+        ...limits,
+        bucketName: this.name,
+        steps,
+        report,
         key: own,
         next: (values) => caller.runInAsyncScope(next as UpdateRequest['next'], undefined, values),
         trace: this.#trace,
         needsStrongBucket,
         options: ownOptions,
-        calledAtMs,
-        timeoutMs,
-        isUrgent: this.#transport.isUrgent,
       }),
     )
     try {
@@ -533,6 +556,10 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     } catch (error) {
       throw mayHaveWritten ? afterWrite('change', error) : error
     }
+  }
+
+  #limitsOf({ timeoutMs = this.#transport.timeoutMs, signal }: CallOptions): CallLimits {
+    return { calledAtMs: nowFor(timeoutMs), timeoutMs, signal, isUrgent: this.#transport.isUrgent }
   }
 
   #runBatch<Result>(
@@ -560,108 +587,6 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     }
     return new LongBatch(source, { timeoutMs, idleMsMax: transport.timeoutMs }, reported).run()
   }
-}
-
-function updatedBucketOf(
-  name: string,
-  steps: UpdateSteps,
-  report: (response: Pick<Page, 'receipt'>) => void,
-): UpdatedBucket {
-  return {
-    name,
-    deferWrite: steps.deferWrite,
-    async find(key, options) {
-      const found = await steps.read((transport) => transport.get(key, options, unchanged))
-      report(found)
-      return found
-    },
-    async write(key, writes, limits) {
-      const operations = writes.map(
-        ({ value, options }) =>
-          new StoreOperation(value === undefined ? 'delete' : 'put', key, value, writeRequestOf(options)),
-      )
-      const results = await steps.write(operations, (transport) => writeAll(transport, operations, limits))
-      for (const written of results) report(written)
-      return results
-    },
-  }
-}
-
-/** Sends one write by itself, and several as a transaction. */
-async function writeAll(
-  transport: Transport,
-  operations: readonly StoreOperation<'put' | 'delete'>[],
-  limits: CallOptions,
-): Promise<Written[]> {
-  if (operations.length === 1) {
-    const { op, key, value, write } = operations[0]!
-    return [await transport.write(op, key, value, { ...write, ...limits }, writtenOf)]
-  }
-  const results = await transport.transaction(operations, limits)
-  return results.map((result) => writtenOf((result as { readonly response: TransportWriteResponse }).response))
-}
-
-/** `contentType` applies if `options` has none. */
-function writeRequestOf(options: PutOptions & { readonly key?: Key }, contentType?: string): WriteRequest {
-  if (options === noOptions && contentType === undefined) return noOptions
-  const { ifMatch, ifNoneMatch } = conditionOf(options)
-  const request: WriteRequest = {
-    timeoutMs: options.timeoutMs,
-    signal: options.signal,
-    w: options.w,
-    durability: options.durability,
-    context: options.context,
-    ifMatch,
-    ifNoneMatch,
-    ttlMs: options.ttlMs,
-    expiresAtMs: options.expiresAtMs,
-    contentType: options.contentType ?? contentType,
-    idempotencyKey: checkIdempotencyKey(options.idempotencyKey),
-  }
-  // Most operations of a batch have no options, and the transports have less to do for `noOptions`.
-  for (const name in request) if (request[name as keyof WriteRequest] !== undefined) return request
-  return noOptions
-}
-
-/** Encodes an operation. With `isDelayed`, copies the bytes that belong to the application. */
-function operationOf(operation: BatchOperation, isDelayed: boolean): StoreOperation {
-  checkOperation(operation)
-  const key = ownKeyOf(operation.key)
-  if (operation.op === 'get') return new StoreOperation('get', key, undefined, noOptions)
-  if (operation.op === 'edit') {
-    const { add, remove, set, increment } = operation
-    return new StoreOperation('edit', key, jsonOf({ add, remove, set, increment }), writeRequestOf(operation))
-  }
-  if (operation.op !== 'put') {
-    const operand = operation.op === 'increment' ? operandOf(operation.by, operation) : undefined
-    return new StoreOperation(operation.op, key, operand, writeRequestOf(operation))
-  }
-  const value = encodeValue(operation.value)
-  const write = writeRequestOf(operation, contentTypeOf(operation.value))
-  return new StoreOperation('put', key, isDelayed ? copyOf(value) : value, write)
-}
-
-/** Returns the operand of an increment whose total is a number. @throws BAD_REQUEST */
-function operandOf(by: number | undefined, { min, max }: IncrementOptions): Uint8Array {
-  checkInteger('amount', by)
-  checkInteger('min', min)
-  checkInteger('max', max)
-  return incrementOperand(`${by ?? 1}${safeSuffix}`, { min, max })
-}
-
-/** Returns the operand of an edit, which the server checks. @throws BAD_REQUEST */
-function jsonOf(changes: object): Uint8Array {
-  if (contentTypeOf(changes) === DefaultType.json) return encodeValue(changes)
-  throw new SunwiseError(
-    'BAD_REQUEST',
-    "The changes of an edit are not an object; expected one such as { add: ['red'] }",
-  )
-}
-
-function checkInteger(name: string, value: number | undefined): void {
-  if (value === undefined || Number.isSafeInteger(value)) return
-  const given = typeof value === 'number' ? value : `of type ${typeof value}`
-  throw new SunwiseError('BAD_REQUEST', `The ${name} of an increment is ${given}; expected a safe integer, such as 1`)
 }
 
 const totalOf = ({ value }: TransportWriteResponse): number => Number(String.fromCharCode(...value!))

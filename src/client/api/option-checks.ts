@@ -19,6 +19,7 @@ import type {
   ClearOptions,
   DeleteOptions,
   EditOptions,
+  ExpiryOptions,
   GetOptions,
   IncrementOptions,
   ListOptions,
@@ -64,6 +65,9 @@ export const optionsOf = {
   increment: writeValidatorOf<IncrementOptions>(namesOf('increment')),
   edit: new OptionValidator<EditOptions>(namesOf('edit'), elsewhere),
   transaction: writeValidatorOf<TransactionOptions>(namesOf('transaction')),
+  transactionFunction: new OptionValidator<CallOptions>({ timeoutMs: true, signal: true }, elsewhere),
+  putInTransaction: new OptionValidator<ValueOptions>({ ttlMs: true, expiresAtMs: true, contentType: true }, elsewhere),
+  incrementInTransaction: new OptionValidator<ExpiryOptions>({ ttlMs: true, expiresAtMs: true }, elsewhere),
   clear: rangeValidatorOf<ClearOptions>(namesOf('clear'), guardsOfClear),
   watch: rangeValidatorOf<WatchOptions>(namesOf('watch')),
   list: rangeValidatorOf<ListOptions>(namesOf('list')),
@@ -169,7 +173,7 @@ export function checkTouchTtl(ttlMs: number): void {
 /** Checks the arguments of a transaction. @throws BAD_REQUEST */
 export function checkTransaction(checks: readonly Check[], operations: readonly BatchOperation[]): void {
   if (!Array.isArray(checks) || !Array.isArray(operations)) {
-    throw new SunwiseError('BAD_REQUEST', 'A transaction takes an array of checks and an array of operations')
+    throw new SunwiseError('BAD_REQUEST', 'A transaction takes a function, or an array of checks and one of operations')
   }
   for (const [index, check] of checks.entries()) {
     checkValidator.check(check)

@@ -290,7 +290,40 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
   ): Promise<BatchResults<Content, Kinds>>
 
   /**
-   * Runs `operations` in order and atomically, if all `checks` hold. All writes apply, or none.
+   * Runs a function that reads and writes keys of one `{tag}`, and returns its result. The writes
+   * apply together, and only if all that it has read is unchanged, including keys that were absent.
+   * Otherwise the function runs again. It needs a strong bucket, and takes at most 256 keys.
+   *
+   * The function sees one consistent state, and its own writes. It can run several times, so it
+   * should have no other effects. If it throws, the call rejects with that error and changes nothing.
+   * The same goes for an error of a method of `transaction`, even if the function catches it.
+   *
+   * Calls of one store that change the same key take turns, so the function must not wait for
+   * another of them. The time limit covers all runs. If other writers come first until it ends, the
+   * call fails with PRECONDITION_FAILED and changes nothing.
+   *
+   * ```ts
+   * await bank.transaction(async (tx) => {
+   *   const balance = (await tx.get('{eur}a'))?.json<number>() ?? 0
+   *   if (balance < 30) throw new Error('Too little money')
+   *   tx.put('{eur}a', balance - 30)
+   *   tx.increment('{eur}b', 30)
+   * })
+   * ```
+   *
+   * @throws NEEDS_STRONG_BUCKET in any other kind of bucket
+   * @throws CROSS_SLOT if two keys have different tags
+   * @throws REQUEST_TOO_LARGE if it uses more than 256 keys, or writes more than 4 MiB
+   * @throws RESPONSE_LIMIT if the values that it reads at once exceed 8 MiB
+   * @throws BAD_REQUEST if the function returns before its reads have ended
+   */
+  transaction<Result>(
+    decide: (transaction: Transaction<Content, Input>) => Result,
+    options?: CallOptions,
+  ): Promise<Awaited<Result>>
+  /**
+   * Runs `operations` in order and atomically, if all `checks` hold. This form is for operations
+   * that are known in advance. It takes one request, which is not repeated if a check fails.
    * Returns one result for each operation. It needs a strong bucket, and all keys must have the
    * same `{tag}`. Checks and operations together are limited to 256.
    *
@@ -298,12 +331,10 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * `etag` if it has a value, and the index of the `check`, or of the `operation` that failed.
    *
    * ```ts
-   * const [a, b] = await bank.transaction([], [{ op: 'get', key: '{eur}a' }, { op: 'get', key: '{eur}b' }])
-   * if (a.entry === undefined || b.entry === undefined) throw new Error('No such account')
-   * await bank.transaction(
-   *   [{ key: '{eur}a', ifUnchanged: a.entry }, { key: '{eur}b', ifUnchanged: b.entry }],
-   *   [{ op: 'put', key: '{eur}a', value: 70 }, { op: 'put', key: '{eur}b', value: 30 }],
-   * )
+   * await bank.transaction([], [
+   *   { op: 'increment', key: '{eur}a', by: -30, min: 0 },
+   *   { op: 'increment', key: '{eur}b', by: 30 },
+   * ], { idempotencyKey: 'rent-2030-01' })
    * ```
    *
    * @throws NEEDS_STRONG_BUCKET in any other kind of bucket
@@ -351,6 +382,36 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * ```
    */
   watch(options?: WatchOptions): AsyncGenerator<WatchEvent<Content>, void, undefined>
+}
+
+/**
+ * What the function of `Bucket.transaction` reads and writes with. Writes return nothing, because
+ * they are sent when the function has returned. After that, every method fails with BAD_REQUEST.
+ * There is no `list`, because the commit could not check that no key was added.
+ */
+export interface Transaction<Content = unknown, Input = InputOf<Content>> {
+  /** Returns the value of a key, or undefined if it has none. Reads that start together share one request. */
+  get(key: Key): Promise<StoredValue<Content> | undefined>
+
+  /** Returns the values of several keys, in their order. */
+  getMany<const Keys extends readonly Key[]>(
+    keys: Keys,
+  ): Promise<{ -readonly [Index in keyof Keys]: StoredValue<Content> | undefined }>
+
+  /**
+   * Stores a value. If the function has read the key, it keeps its expiry, its content type and the
+   * fields that a schema drops, as in `Bucket.update`. Otherwise this works like `Bucket.put`.
+   */
+  put(key: Key, value: Input | StoredValue<Input>, options?: ValueOptions): void
+
+  /** Deletes a key, if it exists. */
+  delete(key: Key): void
+
+  /**
+   * Adds the safe integer `by` (default 1) to a key, like `Bucket.increment`. Transactions that
+   * increment a key without reading it do not conflict over it.
+   */
+  increment(key: Key, by?: number, options?: ExpiryOptions): void
 }
 
 /** A bucket that keeps siblings or the last write, such as `default`. */
@@ -523,6 +584,9 @@ export type ValueOptions = {
   readonly contentType?: string | undefined
 }
 
+/** The expiry that is stored with a value. @interface */
+export type ExpiryOptions = Omit<ValueOptions, 'contentType'>
+
 /**
  * Controls what a write replaces, and when it applies. Leave out the options that you do not need:
  * except for `ifUnchanged`, one that is undefined or null fails with BAD_REQUEST.
@@ -576,7 +640,7 @@ export type TouchOptions = WriteOptions & Omit<Preconditions, 'context'>
  * @interface
  */
 export type IncrementOptions = TouchOptions &
-  Omit<ValueOptions, 'contentType'> & {
+  ExpiryOptions & {
     /** A safe integer. An increment that would lower the total below it fails with OUT_OF_BOUNDS. */
     readonly min?: number
     /** A safe integer. An increment that would raise the total above it fails with OUT_OF_BOUNDS. */
@@ -612,7 +676,7 @@ export type Merge<Content = unknown, Next = NextValue> = (values: Content[]) => 
  *
  * @interface
  */
-export type EditOptions = WriteOptions & Omit<ValueOptions, 'contentType'>
+export type EditOptions = WriteOptions & ExpiryOptions
 
 /** The options of `update`. The time limit covers all its attempts. @interface */
 export type UpdateOptions = CallOptions & ValueOptions
@@ -620,7 +684,7 @@ export type UpdateOptions = CallOptions & ValueOptions
 /** The options of `merge`. `r` applies to its read, and `w` to its write. @interface */
 export type MergeOptions = GetOptions & WriteOptions & ValueOptions
 
-/** The options of `transaction`. @interface */
+/** The options of a `transaction` with checks and operations. @interface */
 export type TransactionOptions = CallOptions & Pick<Preconditions, 'idempotencyKey'>
 
 /** Options for all operations of a batch. @interface */

@@ -12,6 +12,9 @@ import { TextEncoder } from './text-codecs.ts'
 /** Any typed array, DataView, Buffer or ArrayBuffer. */
 export type BytesLike = ArrayBufferView | ArrayBufferLike
 
+/** A key that the application cannot change any more. */
+export type OwnKey = string | Uint8Array
+
 const encoder = new TextEncoder()
 /** Strings up to this length are encoded in JavaScript, because calling TextEncoder costs more. */
 const shortTextMax = 64

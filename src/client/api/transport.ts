@@ -48,6 +48,9 @@ export type OperationResult =
 
 export type OperationOrCheck = StoreOperation<StoreOperation['op'] | 'check'>
 
+export const isReadOnly = (operations: readonly OperationOrCheck[]): boolean =>
+  operations.every(({ op }) => op === 'get' || op === 'check')
+
 /** The results of a transaction: one for each operation, in order. */
 export type Committed = readonly (
   | Exclude<OperationResult, { readonly error: SunwiseError }>

@@ -12,6 +12,7 @@ import { manyKeysSuite } from '../../conformance/many-keys-suite.ts'
 import { mergingSuite } from '../../conformance/merging-suite.ts'
 import { closedStoreSuite, storeSuite } from '../../conformance/store-suite.ts'
 import { strongSuite } from '../../conformance/strong-suite.ts'
+import { transactionSuite } from '../../conformance/transaction-suite.ts'
 import { typedSuite } from '../../conformance/typed-suite.ts'
 import { updateSuite } from '../../conformance/update-suite.ts'
 import { problemOf, ServerProcess } from '../../process/server-process.ts'
@@ -50,6 +51,8 @@ mergingSuite('open()', async () => embedded)
 mergingSuite('connect()', async () => client)
 updateSuite('open()', async () => embedded)
 updateSuite('connect()', async () => client)
+transactionSuite('open()', async () => embedded)
+transactionSuite('connect()', async () => client)
 typedSuite('open()', () => embedded)
 typedSuite('connect()', () => client)
 manyKeysSuite('open()', () => embedded)

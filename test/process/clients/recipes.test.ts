@@ -8,6 +8,7 @@ import { randomUUID } from 'node:crypto'
 import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { type Bucket, connect, type Store, SunwiseError } from '../../../src/client/connect.ts'
@@ -37,7 +38,7 @@ function programOf(name: string, language = 'ts'): string {
 async function load(code: string, endpoint: string, path: string): Promise<Application> {
   const client = JSON.stringify(join(root, 'src', 'client', 'connect.ts'))
   const program = withSources(code.replace(/^(import .* from 'sunwise(\/client)?'|await using store = .*)$/gm, ''), [])
-    .replaceAll(/^(async function|const (keyv|users|emails|usage) )/gm, 'export $1')
+    .replaceAll(/^(async function|const (keyv|users|emails|usage|tickets) )/gm, 'export $1')
     .replace("'./old'", JSON.stringify(`${path}.level`))
   const head = [
     `import { connect, SunwiseError } from ${client}`,
@@ -194,7 +195,64 @@ async function checkEmailTakeover(applications: readonly Application[]): Promise
   }
 }
 
-const checks: Readonly<Record<string, (applications: readonly Application[]) => Promise<void>>> = {
+type Ticket = { id: string; status: string; dueMs: number }
+
+/** Builds the indexes of old tickets while tickets change and a node is killed, and compares them with the records. */
+async function checkIndexes(applications: readonly Application[], cluster: TorturedCluster): Promise<void> {
+  const random = new SeededRandom(1)
+  const statuses = ['open', 'closed']
+  const ticketOf = (id: string): Ticket => ({ id, status: statuses[random.below(2)]!, dueMs: 7 ** random.below(9) })
+  // Each node leads some of the projects.
+  const projects = Array.from({ length: 6 }, (_, index) => `p${index}`)
+  const [survivor] = applications as [Application]
+  const bucket = bucketOf(survivor, 'tickets')
+  for (const project of projects) {
+    const old = Array.from({ length: 20 }, (_, index) => ticketOf(`t${index}`))
+    await bucket.batch(old.map((value) => ({ op: 'put', key: `{${project}}:ticket:${value.id}`, value })))
+  }
+  const victim = cluster.nodes.at(-1)!
+  const killed = Promise.withResolvers<void>()
+  const isDone = killed.promise.then(() => sleep(2000, true))
+  let changes = 0
+  const keepChanging = async (each: Application, lane: number): Promise<void> => {
+    while (!(await Promise.race([isDone, false]))) {
+      const id = `t${random.below(24)}`
+      const change = () => (random.below(5) === 0 ? undefined : ticketOf(id))
+      await each['changeTicket']!(projects[(lane >> 1) % projects.length], id, change)
+      if (++changes === 60) killed.resolve(cluster.kill(victim))
+    }
+  }
+  await Promise.all([
+    atOnce(applications.slice(0, -1), 24, keepChanging),
+    ...projects.map((project) => survivor['buildIndexes']!(project)),
+  ])
+  await cluster.start(victim)
+  await cluster.untilWhole()
+
+  for (const [index, project] of projects.entries()) {
+    const each = applications[index % applications.length]!
+    const listed = (kind: string) =>
+      Array.fromAsync(bucket.list({ prefix: `{${project}}:${kind}:` }), ({ content }) => content)
+    const records = (await listed('ticket')) as Ticket[]
+    // The lookups hide entries that are left over, so their number is compared too.
+    for (const kind of ['status', 'due']) assert.equal((await listed(kind)).length, records.length)
+    for (const status of statuses) {
+      const expected = records.filter((ticket) => ticket.status === status)
+      assert.deepEqual(await each['ticketsWithStatus']!(project, status), expected)
+      assert.equal(await each['countOf']!(project, status), expected.length)
+    }
+    const due = (await each['ticketsDueBefore']!(project, 100_000)) as Ticket[]
+    const expected = records.filter(({ dueMs }) => dueMs < 100_000)
+    assert.deepEqual(
+      due,
+      expected.sort((a, b) => a.dueMs - b.dueMs),
+    )
+  }
+}
+
+type RecipeCheck = (applications: readonly Application[], cluster: TorturedCluster) => Promise<void>
+
+const checks: Readonly<Record<string, RecipeCheck>> = {
   'cache.md': async (applications) => {
     let loads = 0
     const cached = (application: Application) =>
@@ -243,6 +301,7 @@ const checks: Readonly<Record<string, (applications: readonly Application[]) => 
     const read = await atOnce(keyvs.toReversed(), values.length + 1, (each, index) => each['get']!(`keyv${index}`))
     assert.deepEqual(read, [...values, undefined])
   },
+  'indexes.md': checkIndexes,
   'large-set.md': async (applications) => {
     const members = Array.from({ length: 3000 }, () => randomUUID()).sort()
     await rejectsWith(bucketOf(applications[0]!, 'followers').edit('one-key', { add: members }), 'VALUE_TOO_LARGE')
@@ -413,7 +472,7 @@ test('The recipes work with concurrent calls on three nodes (nightly)', async (t
   }
   for (const [name, check] of Object.entries(checks)) {
     await t.test(name, { skip: needsCompatPackages(programOf(name)) && compatSkip }, async () => {
-      await check(await loadAtEachNode(name, programOf(name)))
+      await check(await loadAtEachNode(name, programOf(name)), cluster)
     })
   }
   await t.test('update() keeps the expiry through every node', async () => {

@@ -11,6 +11,7 @@ import type { BatchOptions, CallOptions, GetOptions, Key } from '../store.ts'
 import { ownKeyOf } from '../to-bytes.ts'
 import {
   type Committed,
+  isReadOnly,
   type OperationOrCheck,
   type OperationResult,
   type Page,
@@ -34,15 +35,22 @@ const bytesPerOperation = 4096
 /** A page of a list costs at least as much as this many operations. */
 const pageCost = 4
 
-/** The requests of an update that has had its turn. They use the window of writes. */
-export type UpdateSteps = {
+/** The requests of a call that reads, runs the application's function, and writes. They use the window of writes. */
+export type CallSteps = {
   /**
-   * If the functions of many updates return together, calls `commit` when the window has space for
-   * its write of `bytes`. Otherwise returns undefined, and the caller may write at once.
+   * If the request for `operations` has to wait, as when the functions of many calls return
+   * together, calls `send` in its turn. Otherwise returns undefined, and the caller may send at once.
    */
-  deferWrite<Result>(limits: CallOptions, bytes: number, commit: () => Promise<Result>): Promise<Result> | undefined
-  read<Result>(send: (transport: Transport) => Promise<Result>): Promise<Result>
-  write<Result>(operations: readonly StoreOperation[], send: (transport: Transport) => Promise<Result>): Promise<Result>
+  defer<Result>(
+    limits: CallOptions,
+    operations: readonly OperationOrCheck[],
+    send: () => Promise<Result>,
+  ): Promise<Result> | undefined
+  read<Result>(subject: Subject, send: (transport: Transport) => Promise<Result>): Promise<Result>
+  write<Result>(
+    operations: readonly OperationOrCheck[],
+    send: (transport: Transport) => Promise<Result>,
+  ): Promise<Result>
 }
 
 export class QueuedTransport implements Transport {
@@ -144,33 +152,49 @@ export class QueuedTransport implements Transport {
     return this.#transport.watch(request)
   }
 
-  /**
-   * Runs an update or a merge in its turn among the writes. Only its requests use the window. Its
-   * function does not, because that may wait for other calls of this queue.
-   */
-  update<Result>(
-    key: Key,
-    limits: CallOptions & Levels,
-    run: (steps: UpdateSteps) => Promise<Result>,
-  ): Promise<Result> {
+  /** Runs an update or a merge in its turn among the writes. */
+  update<Result>(key: Key, limits: CallOptions & Levels, run: (steps: CallSteps) => Promise<Result>): Promise<Result> {
     const { writes } = this.#queuesFor(limits)
+    const start = (): Promise<Result> => this.#runSteps(writes, key, limits, run)
+    if (!writes.isBlocked) return start()
+    return writes.wait({ timeoutMs: this.#limitOf(limits), signal: limits.signal }, key, sizeOf(key), start)
+  }
+
+  /** Runs a call whose keys are not known yet. It starts at once, and its first request waits for its turn. */
+  inSteps<Result>(limits: CallOptions, run: (steps: CallSteps) => Promise<Result>): Promise<Result> {
+    return this.#runSteps(this.#queuesFor(limits).writes, undefined, limits, run)
+  }
+
+  /**
+   * Only the requests of such a call use the window. Its function does not, because that may wait
+   * for other calls of this queue. A call with a `key` has had its turn already.
+   */
+  async #runSteps<Result>(
+    writes: CallQueue,
+    key: Key | undefined,
+    limits: CallOptions,
+    run: (steps: CallSteps) => Promise<Result>,
+  ): Promise<Result> {
     const timeoutMs = this.#limitOf(limits)
-    const start = async (): Promise<Result> => {
-      // It may now wait for the other updates of its key.
-      this.#store.reserve(sizeOf(key))
-      try {
-        return await run({
-          deferWrite: (left, bytes, commit) =>
-            writes.isOverfull ? writes.wait(left, undefined, bytes, commit, true) : undefined,
-          read: (send) => writes.trackUntimed(send(this.#transport), key),
-          write: (sent, send) =>
-            writes.track(send(this.#transport), key, costOf(sent.length, sizeOfOperations(sent)), timeoutMs),
-        })
-      } finally {
-        this.#store.release(sizeOf(key))
-      }
+    const bytes = key === undefined ? 0 : sizeOf(key)
+    let hasHadTurn = key !== undefined
+    // It may now wait for other calls that change its keys.
+    this.#store.reserve(bytes)
+    try {
+      return await run({
+        defer: (left, operations, send) => {
+          const hasBegun = hasHadTurn
+          hasHadTurn = true
+          if (!(hasBegun ? writes.isOverfull : writes.isBlocked)) return undefined
+          return writes.wait(left, hasBegun ? undefined : operations, sizeOfOperations(operations), send, hasBegun)
+        },
+        read: (subject, send) => writes.trackUntimed(send(this.#transport), subject),
+        write: (sent, send) =>
+          writes.track(send(this.#transport), sent, costOf(sent.length, sizeOfOperations(sent)), timeoutMs),
+      })
+    } finally {
+      this.#store.release(bytes)
     }
-    return writes.isBlocked ? writes.wait({ timeoutMs, signal: limits.signal }, key, sizeOf(key), start) : start()
   }
 
   #queuesFor(request: CallOptions & Levels): LevelQueues {
@@ -188,7 +212,7 @@ export class QueuedTransport implements Transport {
     failureOf?: (result: Result) => SunwiseError | undefined,
   ): Promise<Result> {
     const { scans, writes } = this.#queuesFor(request)
-    const queue = operations.every(({ op }) => op === 'get' || op === 'check') ? scans : writes
+    const queue = isReadOnly(operations) ? scans : writes
     const bytes = sizeOfOperations(operations)
     const cost = costOf(Math.max(1, operations.length), bytes)
     if (!queue.isBlocked)

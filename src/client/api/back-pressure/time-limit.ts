@@ -46,6 +46,9 @@ class AwakeClock {
 
 export const awakeClock = new AwakeClock()
 
+/** Returns the awake time, which is the clock of all default limits. */
+export const awakeNow = (): number => awakeClock.at(performance.now())
+
 /** Returns the time on the clock of a call with this `timeoutMs`. */
 export function nowFor(timeoutMs: number | undefined, nowMs = performance.now()): number {
   return timeoutMs === undefined ? awakeClock.at(nowMs) : nowMs

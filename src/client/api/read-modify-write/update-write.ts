@@ -1,23 +1,23 @@
-/** Turns the result of the function of an `update` or a `merge` into a write. */
-import { lastExpiryOf } from '../../base/key-state.ts'
-import { type FoundValues, type PlainValue, textOfContext } from './results.ts'
-import type { MergeOptions, PutOptions, StoredValue, Value } from './store.ts'
-import { encodeReplacement, encodeValue } from './value-encoding.ts'
+/** Turns the new value of a key into a write that keeps its expiry, and applies only to what was read. */
+import { lastExpiryOf } from '../../../base/key-state.ts'
+import { type FoundValues, type PlainValue, textOfContext } from '../results.ts'
+import type { ExpiryOptions, MergeOptions, PutOptions, StoredValue, Value } from '../store.ts'
+import { encodeReplacement, encodeValue } from '../value-encoding.ts'
 
 /** A put, or a delete if `value` is undefined. */
 export type Replacement = { readonly value: Uint8Array | undefined; readonly options: PutOptions }
-
-type Expiry = Pick<PutOptions, 'ttlMs' | 'expiresAtMs'>
 
 /** A key as a read has found it, or as it will be after some writes. */
 export type UpdateKeyState = {
   /** The values of the key, the winning sibling first. */
   readonly values: readonly PlainValue[]
   /** The options with which the next write keeps the expiry. */
-  readonly expiry: Expiry
+  readonly expiry: ExpiryOptions
   /** The options that tie the next write to the read. Only the first write needs them. */
   readonly guard: Pick<PutOptions, 'context' | 'ifMatch' | 'ifNoneMatch'>
 }
+
+export const emptyState: UpdateKeyState = { values: [], expiry: {}, guard: {} }
 
 export function stateOf({ receipt, values, etag, context }: FoundValues): UpdateKeyState {
   const expiry = latestExpiryOf(values)
@@ -26,8 +26,8 @@ export function stateOf({ receipt, values, etag, context }: FoundValues): Update
 }
 
 /**
- * Returns the write that replaces the values of a key by `next`, and the state after it. Null
- * deletes the key. `winner` is the first of those values.
+ * Returns the write that replaces the values of a key by `next`, and the state after it. `winner`
+ * is the first of those values.
  *
  * @throws BAD_REQUEST if `next` cannot be stored
  */
@@ -37,20 +37,24 @@ export function replace(
   next: Value,
   options: MergeOptions,
 ): { write: Replacement; state: UpdateKeyState } {
-  const { ttlMs, expiresAtMs, contentType: givenType, r: _r, timeoutMs: _timeout, signal: _signal, ...levels } = options
-  if (next === null) {
-    const write = { value: undefined, options: { ...levels, ...state.guard } }
-    return { write, state: { values: [], expiry: {}, guard: {} } }
-  }
+  const { ttlMs, expiresAtMs, contentType: givenType, w, durability } = options
   const { value: bytes, contentType } =
     givenType === undefined ? encodeReplacement(next, winner) : { value: encodeValue(next), contentType: givenType }
   // The application may reuse its bytes while the functions of later calls run.
   const value = new Uint8Array(bytes)
-  const expiry = (ttlMs ?? expiresAtMs) === undefined ? state.expiry : ({ ttlMs, expiresAtMs } as Expiry)
+  const expiry = (ttlMs ?? expiresAtMs) === undefined ? state.expiry : ({ ttlMs, expiresAtMs } as ExpiryOptions)
   return {
-    write: { value, options: { ...levels, ...expiry, contentType, ...state.guard } },
+    write: { value, options: { w, durability, ...expiry, contentType, ...state.guard } },
     state: { values: [{ value, contentType, expiresAtMs: undefined }], expiry, guard: {} },
   }
+}
+
+/** Like `replace`, for a delete. */
+export function remove(
+  { guard }: UpdateKeyState,
+  { w, durability }: MergeOptions,
+): { write: Replacement; state: UpdateKeyState } {
+  return { write: { value: undefined, options: { w, durability, ...guard } }, state: emptyState }
 }
 
 /**
@@ -58,7 +62,7 @@ export function replace(
  * point in time: a remaining time to live would grow with each change, by the latency and by the
  * difference between the clocks of client and server.
  */
-function latestExpiryOf(values: readonly PlainValue[]): Expiry {
+function latestExpiryOf(values: readonly PlainValue[]): ExpiryOptions {
   if (values.length === 0) return {}
   const expiresAtMs = lastExpiryOf(values)
   return expiresAtMs === undefined ? { ttlMs: Number.POSITIVE_INFINITY } : { expiresAtMs }

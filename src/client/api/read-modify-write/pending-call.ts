@@ -1,0 +1,128 @@
+/**
+ * One call of `update`, `merge` or a transaction that is a function. The call ends at its own time
+ * limit or signal, even while it waits for other calls.
+ */
+
+import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
+import { clearTimeout, setTimeout } from '../../../os/real-time.ts'
+import { addAbortListener, removeAbortListener } from '../abort-listeners.ts'
+import { awakeNow, deadlineOf, limitOf, nowFor, onDeadline, type RequestLimits } from '../back-pressure/time-limit.ts'
+import { quotedKey } from '../key-bytes.ts'
+import { checkTimeout } from '../option-checks.ts'
+import type { Key } from '../store.ts'
+
+export type CallLimits = {
+  /** On the clock of its time limit (back-pressure/time-limit.ts). */
+  readonly calledAtMs: number
+  /** Undefined for the default limit, which does not count the wait in a queue that advances. */
+  readonly timeoutMs: number | undefined
+  /** Whether even the default limit counts that wait. */
+  readonly isUrgent: boolean
+  readonly signal: AbortSignal | undefined
+}
+
+/** The retry loop that serves a call, as the call sees it. */
+export type CallOwner = {
+  /** When the queue in which the call waits has last advanced, in awake time. */
+  readonly advancedAtMs: number
+  remove(call: PendingCall): void
+}
+
+/** @throws BAD_TIMEOUT, ABORTED */
+export function checkLimits({ timeoutMs, signal }: CallLimits): void {
+  if (timeoutMs !== undefined) checkTimeout(timeoutMs)
+  if (signal?.aborted !== true) return
+  throw new SunwiseError('ABORTED', 'The caller aborted the call', { outcome: 'none', cause: signal.reason })
+}
+
+/** The result of `PendingCall.waitFor` if the work has not ended in time. */
+export const unfinished = Symbol('unfinished')
+
+export class PendingCall<Result = unknown> {
+  /** The result for the caller. */
+  readonly result: Promise<Result>
+  isSettled = false
+  /** Whether this call's write has been sent and has no response yet. */
+  isWriting = false
+  /** Number of attempts that failed because a writer outside this store changed a key first. */
+  conflicts = 0
+  readonly #limits: CallLimits
+  readonly #owner: CallOwner
+  readonly #key: Key | undefined
+  readonly #resolvers = Promise.withResolvers<unknown>()
+  readonly #addedAtMs = awakeNow()
+  readonly #stopTimer: () => void
+
+  /** `key` is for error messages. A transaction has none. */
+  constructor(limits: CallLimits, owner: CallOwner, key?: Key) {
+    this.result = this.#resolvers.promise as Promise<Result>
+    this.#limits = limits
+    this.#owner = owner
+    this.#key = key
+    this.#stopTimer = onDeadline(
+      () => this.leftMs,
+      () => this.timeOut(),
+    )
+    if (limits.signal !== undefined) addAbortListener(limits.signal, this.#abort)
+  }
+
+  /** The time until the call times out. */
+  get leftMs(): number {
+    const { calledAtMs, timeoutMs, isUrgent } = this.#limits
+    const advancedAtMs = isUrgent ? 0 : Math.max(this.#addedAtMs, this.#owner.advancedAtMs)
+    return deadlineOf(calledAtMs, timeoutMs, advancedAtMs) - nowFor(timeoutMs)
+  }
+
+  /** Returns the time limit and the signal for a request of this call. */
+  get limits(): RequestLimits {
+    const { timeoutMs, signal } = this.#limits
+    const limit = limitOf(timeoutMs, Math.max(1, Math.floor(this.leftMs)))
+    return signal === undefined ? limit : { ...limit, signal }
+  }
+
+  /** Waits for the application's `work` until the call ends, and at most until `endMs` of awake time. */
+  async waitFor<Value>(work: Promise<Value>, endMs?: number): Promise<Value | typeof unfinished> {
+    const { promise, resolve } = Promise.withResolvers<typeof unfinished>()
+    const stop = (): void => resolve(unfinished)
+    const timer = endMs === undefined ? undefined : setTimeout(stop, Math.max(0, endMs - awakeNow()))
+    this.result.then(stop, stop)
+    try {
+      return await Promise.race([work, promise])
+    } finally {
+      clearTimeout(timer)
+    }
+  }
+
+  /** Has no effect on a call that has settled. The same goes for `reject`. */
+  resolve(result: Result): void {
+    this.#settle()
+    this.#resolvers.resolve(result)
+  }
+
+  reject(error: unknown): void {
+    this.#settle()
+    this.#resolvers.reject(error)
+  }
+
+  timeOut(): void {
+    if (this.isWriting) this.#fail('TIMEOUT', 'its write got no response in time. Read the key before you repeat it')
+    else if (this.conflicts === 0) this.#fail('TIMEOUT', 'the time ran out before its write. Try again')
+    else this.#fail('PRECONDITION_FAILED', 'other writers came first until the time ran out. Try again')
+  }
+
+  readonly #abort = (): void => this.#fail('ABORTED', 'the caller aborted it', this.#limits.signal!.reason)
+
+  #fail(code: ErrorCode, reason: string, cause?: unknown): void {
+    const subject = this.#key === undefined ? 'transaction' : `change of the key ${quotedKey(this.#key)}`
+    const outcome = this.isWriting ? 'unknown' : 'none'
+    this.reject(new SunwiseError(code, `The ${subject} failed: ${reason}`, { outcome, cause }))
+  }
+
+  #settle(): void {
+    this.isSettled = true
+    this.#stopTimer()
+    const { signal } = this.#limits
+    if (signal !== undefined) removeAbortListener(signal, this.#abort)
+    this.#owner.remove(this)
+  }
+}

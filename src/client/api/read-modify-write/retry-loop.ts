@@ -1,0 +1,122 @@
+/**
+ * The retry loop of optimistic concurrency control, for updates and transactions alike. An attempt
+ * reads, runs the application's function, and writes on the condition that nothing it has read has
+ * changed. After a conflict, the loop makes another attempt.
+ *
+ * Calls of this store that compete for a key take turns (turns.ts). A conflict within a turn comes
+ * from a writer that cannot be asked to wait, such as another process, so a random pause follows.
+ *
+ * A call is never attempted again after a write that may have applied.
+ */
+import { backoffDelay } from '../../../base/backoff.ts'
+import { SunwiseError } from '../../../base/errors.ts'
+import { sleep } from '../../../os/real-time.ts'
+import type { CallSteps } from '../back-pressure/queued-transport.ts'
+import { awakeNow } from '../back-pressure/time-limit.ts'
+import type { CallOptions } from '../store.ts'
+import type { OwnKey } from '../to-bytes.ts'
+import type { OperationOrCheck } from '../transport.ts'
+import type { CallOwner, PendingCall } from './pending-call.ts'
+import type { Turn } from './turns.ts'
+
+/** The pause after a conflict is at most a multiple of the attempt's duration, within these bounds. */
+const pauseFactor = { first: 1, max: 32 } as const
+
+/** Whether a request has changed nothing, because a key is no longer as it was read. */
+export const isConflict = (error: unknown): boolean =>
+  error instanceof SunwiseError && error.code === 'PRECONDITION_FAILED' && error.outcome === 'none'
+
+export type Attempts = {
+  /** The keys for which every attempt needs the turn. */
+  readonly keys: readonly OwnKey[]
+  /** Makes one attempt, and returns the calls that had a conflict. @throws the error of the oldest call */
+  attempt(): Promise<readonly PendingCall[]>
+  /** Runs as soon as no call is left. */
+  onEnd?(): void
+}
+
+export class RetryLoop<Call extends PendingCall> implements CallOwner {
+  /** The calls that have not settled, oldest first. */
+  readonly calls = new Set<Call>()
+  readonly turn: Turn
+  #advancedAtMs = 0
+  #isDeferred = false
+
+  constructor(turn: Turn) {
+    this.turn = turn
+  }
+
+  get advancedAtMs(): number {
+    if (this.#isDeferred) return awakeNow()
+    return this.turn.wait === undefined ? this.#advancedAtMs : Math.max(this.#advancedAtMs, this.turn.advancedAtMs)
+  }
+
+  /** Starts the default time limits of the waiting calls again. */
+  recordProgress(): void {
+    this.#advancedAtMs = awakeNow()
+    this.turn.recordProgress()
+  }
+
+  remove(call: PendingCall): void {
+    this.calls.delete(call as Call)
+    if (this.calls.size === 0 && this.turn.wait !== undefined) this.turn.leave()
+  }
+
+  /** Makes attempts until no call is left. Never rejects. */
+  async run(attempts: Attempts): Promise<void> {
+    while (this.calls.size > 0) {
+      if (this.turn.claim(attempts.keys)) await this.#attempt(attempts)
+      else await this.waitForTurn()
+    }
+    this.turn.leave()
+    attempts.onEnd?.()
+  }
+
+  /** Ends at once if the turn has come. A default limit does not count this wait while other turns advance. */
+  async waitForTurn(): Promise<void> {
+    await this.turn.wait
+    this.#advancedAtMs = Math.max(this.#advancedAtMs, this.turn.advancedAtMs)
+  }
+
+  /** Runs `send` when the window of writes allows it. A default limit does not count that wait. */
+  inWindow<Result>(
+    steps: Pick<CallSteps, 'defer'>,
+    limits: CallOptions,
+    operations: readonly OperationOrCheck[],
+    send: () => Promise<Result>,
+  ): Promise<Result> {
+    const deferred = steps.defer(limits, operations, () => {
+      this.#isDeferred = false
+      this.#advancedAtMs = awakeNow()
+      return send()
+    })
+    if (deferred === undefined) return send()
+    this.#isDeferred = true
+    return deferred.finally(() => {
+      this.#isDeferred = false
+    })
+  }
+
+  async #attempt(attempts: Attempts): Promise<void> {
+    const oldest = this.calls.values().next().value!
+    const isInTurn = this.turn.hasKeys
+    const beganMs = awakeNow()
+    try {
+      const losers = await attempts.attempt()
+      if (losers.length === 0) return this.turn.leave()
+      if (!isInTurn || this.turn.wait !== undefined) return
+      for (const call of losers) call.conflicts++
+      await pause(oldest, awakeNow() - beganMs)
+    } catch (error) {
+      oldest.reject(error)
+      this.turn.leave()
+    }
+  }
+}
+
+/** Waits after a conflict. More conflicts mean more writers, so it waits longer, but leaves time to try again. */
+function pause({ conflicts, leftMs }: PendingCall, attemptMs: number): Promise<void> {
+  const spareMs = Math.max(0, leftMs - 2 * attemptMs)
+  const pauseMsMax = Math.min(attemptMs * backoffDelay(pauseFactor, conflicts), spareMs / 4)
+  return sleep(Math.random() * pauseMsMax)
+}

@@ -1,0 +1,107 @@
+/**
+ * Implements a transaction that is a function. Each run of the function is an attempt
+ * (transaction-attempt.ts) of the retry loop (retry-loop.ts).
+ *
+ * The keys are not known in advance, so the first attempt runs without a turn. Suppose that 100
+ * calls change one ticket. All of them read it, and the first to commit takes the ticket's turn.
+ * The others find that turn taken, so they send nothing, and each runs once more when its turn has
+ * come. Keys that a call only reads or only writes need no turn, so calls that share nothing but a
+ * setting or a counter run side by side.
+ */
+import type { CallSteps } from '../back-pressure/queued-transport.ts'
+import type { CallOptions, Transaction } from '../store.ts'
+import type { OwnKey } from '../to-bytes.ts'
+import { type Committed, isReadOnly, type OperationOrCheck } from '../transport.ts'
+import type { ValueSchema } from '../value-schema.ts'
+import { type CallLimits, checkLimits, PendingCall, unfinished } from './pending-call.ts'
+import { RetryLoop } from './retry-loop.ts'
+import { TransactionAttempt } from './transaction-attempt.ts'
+import type { Turn } from './turns.ts'
+
+export type TransactionCall = CallLimits & {
+  readonly decide: (transaction: Transaction) => unknown
+  readonly options: CallOptions
+  readonly schema: ValueSchema | undefined
+  readonly steps: CallSteps
+  readonly turn: Turn
+}
+
+/** Runs one call. See `Bucket.transaction`. @throws BAD_TIMEOUT, ABORTED */
+export function runTransaction(request: TransactionCall): Promise<unknown> {
+  checkLimits(request)
+  return new TransactionRun(request).start()
+}
+
+class TransactionRun {
+  readonly #request: TransactionCall
+  readonly #loop: RetryLoop<PendingCall>
+  readonly #call: PendingCall
+
+  constructor(request: TransactionCall) {
+    this.#request = request
+    this.#loop = new RetryLoop(request.turn)
+    this.#call = new PendingCall(request, this.#loop)
+  }
+
+  start(): Promise<unknown> {
+    this.#loop.calls.add(this.#call)
+    void this.#loop.run({ keys: [], attempt: () => this.#attempt() })
+    return this.#call.result
+  }
+
+  /** Returns the call if it needs another attempt. */
+  async #attempt(): Promise<readonly PendingCall[]> {
+    const { decide, schema, options, turn } = this.#request
+    const call = this.#call
+    const attempt = new TransactionAttempt({ schema, options, send: (operations) => this.#send(operations) })
+    try {
+      const result = await call.waitFor(attempt.run(decide))
+      if (result === unfinished) return []
+      if (attempt.written.length > 0) {
+        if (!turn.hasKeys) await this.#yieldTo(attempt)
+        if (!turn.claim(updatedKeysOf(attempt))) return [call]
+        await attempt.commit()
+      }
+      call.resolve(result)
+      return []
+    } catch (error) {
+      if (attempt.conflict === undefined) throw error
+      if (!call.isSettled) turn.claim([attempt.conflict, ...updatedKeysOf(attempt)])
+      return [call]
+    }
+  }
+
+  /**
+   * Waits for the calls that have a turn on a key which the attempt writes without reading it.
+   * Otherwise a stream of increments could keep a call that reads their counter from ever ending.
+   */
+  async #yieldTo({ written }: TransactionAttempt): Promise<void> {
+    const { turn } = this.#request
+    if (!turn.claim(written.filter(({ isRead }) => !isRead).map(({ key }) => key))) await this.#loop.waitForTurn()
+    turn.leave()
+  }
+
+  async #send(operations: readonly OperationOrCheck[]): Promise<Committed> {
+    const { steps, turn } = this.#request
+    const call = this.#call
+    const committed = await this.#loop.inWindow(steps, call.limits, operations, () => {
+      // The result of a call that has ended is its error.
+      if (call.isSettled) return call.result as Promise<never>
+      const { limits } = call
+      if (isReadOnly(operations))
+        return steps.read(operations, (transport) => transport.transaction(operations, limits))
+      call.isWriting = true
+      return steps
+        .write(operations, async (transport) => transport.transaction(operations, limits))
+        .finally(() => {
+          call.isWriting = false
+        })
+    })
+    turn.recordProgress()
+    return committed
+  }
+}
+
+/** Returns the keys that an attempt has both read and written. */
+const updatedKeysOf = ({ written }: TransactionAttempt): OwnKey[] =>
+  written.filter(({ isRead }) => isRead).map(({ key }) => key)

@@ -1,0 +1,299 @@
+/**
+ * Implements `update` and `merge`. The calls of one store wait in a queue for each key. An attempt
+ * reads the key, calls the application's function, and writes the result. In a strong bucket the
+ * write has a condition, and another attempt follows if that fails (retry-loop.ts). In an available
+ * bucket the write has the context of the read. The receipt of the read tells the kind of the
+ * bucket.
+ *
+ * In a strong bucket, one attempt serves many waiting calls. Each function gets the result of the
+ * one before it, and one transaction writes all results. Otherwise a busy key would serve only one
+ * call per two round trips, and the rest of its queue would time out.
+ */
+
+import { SunwiseError } from '../../../base/errors.ts'
+import type { CallSteps } from '../back-pressure/queued-transport.ts'
+import { awakeNow, limitOf } from '../back-pressure/time-limit.ts'
+import { quotedKey } from '../key-bytes.ts'
+import { isPromise } from '../maybe-async.ts'
+import { writeRequestOf } from '../operations.ts'
+import { entryOf, type FoundValues, type TransportWriteResponse, ValueResult, writtenOf } from '../results.ts'
+import type { CallOptions, Entry, GetOptions, MergeOptions, NextValue, StoredValue, Written } from '../store.ts'
+import type { OwnKey } from '../to-bytes.ts'
+import { type CallTrace, recordAttempts } from '../tracing.ts'
+import { type Page, StoreOperation, type Transport, unchanged } from '../transport.ts'
+import { type CallLimits, type CallOwner, checkLimits, PendingCall, unfinished } from './pending-call.ts'
+import { isConflict, RetryLoop } from './retry-loop.ts'
+import { idOfKey, Turn, TurnQueues } from './turns.ts'
+import { type Replacement, remove, replace, stateOf } from './update-write.ts'
+
+/** Calls of `update` that share one write. The response to that write must fit into `storedResponseBytesMax`. */
+const sharedUpdatesMax = 64
+/** Once the values of a shared `update` write reach this size, further calls wait for the next write. */
+const sharedUpdatesBytesMax = 256 * 1024
+
+export type UpdateRequest = CallLimits & {
+  readonly bucketName: string
+  readonly key: OwnKey
+  /** Calls the application's function with the values of the key. */
+  readonly next: (values: readonly StoredValue[]) => NextValue
+  readonly needsStrongBucket: boolean
+  readonly options: MergeOptions
+  readonly steps: CallSteps
+  /** Gets each response, to report a degraded one. */
+  readonly report: (response: Pick<Page, 'receipt'>) => void
+  readonly trace: CallTrace | undefined
+}
+
+class PendingUpdate extends PendingCall<Entry | undefined> {
+  readonly request: UpdateRequest
+  /** Whether this call's write may be sent in one transaction with the writes of other calls. */
+  mayShareWrite: boolean
+
+  constructor(request: UpdateRequest, owner: CallOwner) {
+    super(request, owner, request.key)
+    const { r, w, durability, expiresAtMs } = request.options
+    this.request = request
+    // A transaction cannot carry these replication options. And an `expiresAtMs` in the past would
+    // remove the value that the next call builds on.
+    this.mayShareWrite = (r ?? w ?? durability ?? expiresAtMs) === undefined
+  }
+}
+
+/** What the function of a call did in one attempt. With neither field, it left the key unchanged. */
+type Decision = {
+  readonly call: PendingUpdate
+  readonly write?: Replacement
+  readonly thrown?: { readonly error: unknown }
+}
+
+/** Runs the updates and merges of one store. */
+export class Updates {
+  /** Its transactions take the same turns. */
+  readonly turns = new TurnQueues()
+  /** By `idOfKey`. Only keys with calls in progress have a queue. */
+  readonly #queues = new Map<string, UpdateQueue>()
+
+  /** Runs one call. See `Bucket.update` and `Bucket.merge`. @throws BAD_TIMEOUT, ABORTED */
+  run(request: UpdateRequest): Promise<Entry | undefined> {
+    checkLimits(request)
+    const { bucketName, key } = request
+    const id = idOfKey(bucketName, key)
+    const known = this.#queues.get(id)
+    const queue = known ?? new UpdateQueue(new Turn(this.turns, bucketName))
+    const call = new PendingUpdate(request, queue.loop)
+    queue.loop.calls.add(call)
+    if (known === undefined) {
+      this.#queues.set(id, queue)
+      void queue.loop.run({ keys: [key], attempt: () => queue.attempt(), onEnd: () => this.#queues.delete(id) })
+    }
+    return call.result
+  }
+}
+
+/** The calls for one key. */
+class UpdateQueue {
+  readonly loop: RetryLoop<PendingUpdate>
+  /** Duration of the last write. */
+  #writeMs = 0
+
+  constructor(turn: Turn) {
+    this.loop = new RetryLoop(turn)
+  }
+
+  /**
+   * Makes one attempt, and returns the calls that had a conflict. All its calls were made before
+   * its read, so none can get an outdated value.
+   * @throws the error of the oldest call
+   */
+  async attempt(): Promise<readonly PendingUpdate[]> {
+    const calls = this.#nextCalls()
+    const first = calls[0]!
+    const beganMs = awakeNow()
+    const shareAttempts = attemptsFromNow(first)
+    const found = await read(first)
+    const readMs = awakeNow() - beganMs
+    const isStrong = found.receipt.linearizable !== undefined
+    // Only a merging bucket has neither an order nor contexts. A put there would drop concurrent changes.
+    if (!isStrong && found.context === undefined) throw mergesByItself(first.request)
+    if (!isStrong && first.request.needsStrongBucket) throw notStrong(first.request)
+    const decisions = await decide(isStrong ? calls : [first], found, readMs)
+    for (const { call } of decisions) shareAttempts(call)
+    const commit = (): Promise<readonly PendingUpdate[]> => this.#commit(this.#inTime(decisions, readMs), found)
+    const writer = decisions.find(({ write }) => write !== undefined)?.call
+    if (writer === undefined) return await commit()
+    // The limit of one call must not end a write that it shares.
+    const limits = decisions.length === 1 && writer.request.timeoutMs !== undefined ? writer.limits : {}
+    return await this.loop.inWindow(writer.request.steps, limits, operationsOf(decisions), commit)
+  }
+
+  /** Returns the oldest call, and the following ones that can share its write. */
+  #nextCalls(): PendingUpdate[] {
+    const calls = [...this.loop.calls.values().take(sharedUpdatesMax)]
+    const end = calls.findIndex((call) => !call.mayShareWrite)
+    return end === -1 ? calls : calls.slice(0, Math.max(1, end))
+  }
+
+  /** Returns the decisions that may still be sent, and times out the calls for which it is too late. */
+  #inTime(decisions: readonly Decision[], readMs: number): readonly Decision[] {
+    // A write that cannot finish in time would turn a known failure into an unknown outcome.
+    const neededMs = 2 * Math.min(readMs, this.#writeMs)
+    for (const { call, write } of decisions) if (write !== undefined && call.leftMs <= neededMs) call.timeOut()
+    // If a call has ended, its write must not be sent. The later decisions build on that write, so
+    // they are dropped too.
+    const ended = decisions.findIndex(({ call, write }) => call.isSettled && write !== undefined)
+    return ended === -1 ? decisions : decisions.slice(0, ended)
+  }
+
+  /** Sends the writes of an attempt, and settles its calls. Returns them instead if another writer came first. */
+  async #commit(decisions: readonly Decision[], found: FoundValues): Promise<readonly PendingUpdate[]> {
+    const writers = decisions.filter(({ write }) => write !== undefined).map(({ call }) => call)
+    const beganMs = awakeNow()
+    try {
+      settle(decisions, found, writers.length === 0 ? [] : await send(writers, operationsOf(decisions)))
+      if (decisions.length > 0) this.loop.recordProgress()
+    } catch (error) {
+      const isUnwritten = error instanceof SunwiseError && error.outcome === 'none'
+      if (isConflict(error)) return decisions.map(({ call }) => call)
+      for (const call of writers) {
+        // The fault of one write, such as its size, must not fail the other calls.
+        if (isUnwritten && writers.length > 1) call.mayShareWrite = false
+        else call.reject(error)
+      }
+    } finally {
+      this.#writeMs = awakeNow() - beganMs
+    }
+    return []
+  }
+}
+
+type WriteOfKey = StoreOperation<'put' | 'delete'>
+
+function operationsOf(decisions: readonly Decision[]): WriteOfKey[] {
+  return decisions.flatMap(({ call, write }) => {
+    if (write === undefined) return []
+    const op = write.value === undefined ? 'delete' : 'put'
+    return new StoreOperation(op, call.request.key, write.value, writeRequestOf(write.options))
+  })
+}
+
+/** Reads the key. Also returns the context of a deleted key. */
+async function read(call: PendingUpdate): Promise<FoundValues> {
+  const { key, options, steps, report } = call.request
+  const find = async (r: GetOptions['r']): Promise<FoundValues> => {
+    const request = { ...call.limits, ...(r !== undefined && { r }) }
+    const found = await steps.read(key, (transport) => transport.get(key, request, unchanged))
+    report(found)
+    return found
+  }
+  const found = await find(options.r)
+  // Repeat a stale read with a quorum. If the function returns undefined, nothing is written, so no
+  // condition would reveal that it saw an old value.
+  return found.receipt.linearizable === false ? await find('quorum') : found
+}
+
+/**
+ * Runs the functions of the calls in order. The first may take until its call ends. The others are
+ * left for a later attempt after `budgetMs`, so that a slow one does not delay the earlier writes.
+ */
+async function decide(calls: readonly PendingUpdate[], found: FoundValues, budgetMs: number): Promise<Decision[]> {
+  const decisions: Decision[] = []
+  const endMs = awakeNow() + budgetMs
+  let state = stateOf(found)
+  let bytes = 0
+  for (const call of calls) {
+    if (call.isSettled) continue
+    const { key, next, options } = call.request
+    const isFirst = decisions.length === 0
+    if (!isFirst && (awakeNow() >= endMs || bytes >= sharedUpdatesBytesMax)) break
+    try {
+      const values = state.values.map((value) => new ValueResult(key, value))
+      const work = next(values)
+      const value = isPromise(work) ? await call.waitFor(work, isFirst ? undefined : endMs) : work
+      if (value === unfinished) break
+      if (value === undefined || (value === null && state.values.length === 0)) {
+        decisions.push({ call })
+        continue
+      }
+      const replaced = value === null ? remove(state, options) : replace(state, values[0], value, options)
+      decisions.push({ call, write: replaced.write })
+      state = replaced.state
+      bytes += replaced.write.value?.length ?? 0
+    } catch (error) {
+      decisions.push({ call, thrown: { error } })
+    }
+  }
+  return decisions
+}
+
+/** Sends the writes of several calls as one request, with the longest of their time limits. */
+async function send(calls: readonly PendingUpdate[], writes: readonly WriteOfKey[]): Promise<readonly Written[]> {
+  const { request, limits } = calls[0]!
+  const longest = calls.reduce((most, call) => (call.leftMs > most.leftMs ? call : most))
+  const shared = limitOf(longest.request.timeoutMs, Math.max(1, Math.floor(longest.leftMs)))
+  const shareAttempts = attemptsFromNow(calls[0]!)
+  for (const call of calls) call.isWriting = true
+  try {
+    const ownOrShared = calls.length === 1 ? limits : shared
+    const results = await request.steps.write(writes, (transport) => writeAll(transport, writes, ownOrShared))
+    for (const written of results) request.report(written)
+    return results
+  } finally {
+    for (const call of calls) {
+      call.isWriting = false
+      shareAttempts(call)
+    }
+  }
+}
+
+/** Sends one write by itself, and several as a transaction. */
+async function writeAll(transport: Transport, writes: readonly WriteOfKey[], limits: CallOptions): Promise<Written[]> {
+  if (writes.length === 1) {
+    const { op, key, value, write } = writes[0]!
+    return [await transport.write(op, key, value, { ...write, ...limits }, writtenOf)]
+  }
+  const results = await transport.transaction(writes, limits)
+  return results.map((result) => writtenOf((result as { readonly response: TransportWriteResponse }).response))
+}
+
+/** Returns a function that adds the further attempts of `sender` to the trace of a call that shares them. */
+function attemptsFromNow(sender: PendingUpdate): (call: PendingUpdate) => void {
+  const { trace } = sender.request
+  const before = trace?.attempts ?? 0
+  return (call) => {
+    if (trace !== undefined && call !== sender) recordAttempts(call.request.trace, trace.node, trace.attempts - before)
+  }
+}
+
+/** Gives each call the entry that the key had after its turn. `results` has one for each write. */
+function settle(decisions: readonly Decision[], found: FoundValues, results: readonly Written[]): void {
+  let current = found
+  let index = 0
+  for (const { call, write, thrown } of decisions) {
+    if (write !== undefined) {
+      const { etag, context, receipt, expiresAtMs, modifiedAtMs } = results[index++]!
+      const { value, options } = write
+      const values =
+        value === undefined ? [] : [{ value, contentType: options.contentType!, expiresAtMs, modifiedAtMs }]
+      current = { values, etag, context, receipt }
+    }
+    if (thrown === undefined) call.resolve(entryOf(current, call.request.key))
+    else call.reject(thrown.error)
+  }
+}
+
+function notStrong({ bucketName, key }: UpdateRequest): SunwiseError {
+  return new SunwiseError(
+    'NEEDS_STRONG_BUCKET',
+    `Cannot update ${quotedKey(key)}: the bucket "${bucketName}" is available, so concurrent updates would not ` +
+      `see each other. Use a strong bucket, such as store.bucket('strong'), or merge(key, (values) => next)`,
+  )
+}
+
+function mergesByItself({ bucketName, key, needsStrongBucket }: UpdateRequest): SunwiseError {
+  const [call, other] = needsStrongBucket ? ['update', 'a strong bucket'] : ['merge', 'a bucket that keeps siblings']
+  return new SunwiseError(
+    'NEEDS_STRONG_BUCKET',
+    `Cannot ${call} ${quotedKey(key)} with a function: the bucket "${bucketName}" merges concurrent writes by ` +
+      `itself. Send the change with increment or edit, or use ${other}`,
+  )
+}
