@@ -167,7 +167,8 @@ const mergingOf = (command: RedisCommand) => ('merging' in command ? command.mer
 
 function kindOf(command: RedisCommand): string {
   if (command.role === 'read') return 'Reads'
-  return mergingOf(command) === undefined ? 'Other writes' : 'Writes that merge'
+  const isMove = 'acrossSlots' in command && command.acrossSlots === 'move'
+  return mergingOf(command) === undefined && !isMove ? 'Other writes' : 'Writes that merge'
 }
 
 /** Describes a command if it differs from Redis. A summary says that in a second sentence. */

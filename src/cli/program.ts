@@ -398,8 +398,8 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
     .option('--server-durability', 'use the durability of the server again (default)')
     .option('--ttl <duration>', 'default time to live of values, or none')
     .option('--value-max <size>', 'maximum size of a value')
-    .option('--non-atomic-multi', 'a Redis MULTI that cannot be atomic, such as one across slots, runs as a batch')
-    .option('--no-non-atomic-multi', 'such a MULTI is refused (default)')
+    .option('--non-atomic-multi', 'allow a Redis MULTI or RENAME that cannot be atomic, such as one across slots')
+    .option('--no-non-atomic-multi', 'refuse such a command (default)')
     .option(
       '--non-exclusive-nx',
       'allow SET NX in a merging bucket. It is not a lock: two clients can both win. Keep locks in a strong bucket',

@@ -449,8 +449,8 @@ export type BucketProperties = {
   /** Maximum size of a value in bytes. The server's limit, by default 1 MiB, also applies. */
   readonly valueBytesMax?: number | undefined
   /**
-   * Lets a Redis `MULTI` that cannot be atomic, such as one across slots, run command by command.
-   * By default it is refused.
+   * Allows a Redis `MULTI` or `RENAME` that cannot be atomic, such as one across slots. `MULTI` then
+   * runs command by command, and `RENAME` copies the key and deletes it. By default both are refused.
    */
   readonly nonAtomicMulti?: boolean | undefined
   /**

@@ -57,9 +57,10 @@ export type DataCommand = Declaration & {
   /**
    * If set, the command accepts keys of several slots, but is not atomic across slots. A `read`
    * gets all its keys. A write runs once for each slot with the arguments of its keys, and replies
-   * with the `sum`, or with `ok`.
+   * with the `sum`, or with `ok`. A `move` copies its first key to its second and then deletes the
+   * first, but only in a bucket with `nonAtomicMulti`.
    */
-  readonly acrossSlots?: 'read' | 'sum' | 'ok'
+  readonly acrossSlots?: 'read' | 'sum' | 'ok' | 'move'
   /** The command only reads, removes data or changes an expiry. */
   readonly neverGrows: boolean
   readonly run: CommandHandler

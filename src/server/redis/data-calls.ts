@@ -9,6 +9,7 @@
  *   value.
  * - In a merging bucket, a write becomes edits, if it needs no total order (merging-keyspace.ts).
  * - A command with keys in several slots is split by slot, if the command allows that.
+ * - A RENAME that cannot be atomic becomes a copy and a delete, if the bucket allows that (rename.ts).
  * - A command that exceeds the light work limit changes nothing, and is retried with the full limit
  *   when its turn comes (heavy-work.ts).
  *
@@ -38,9 +39,11 @@ import { settled } from '../../os/settled.ts'
 import { checkStillAllowed, permissionRefusal } from './calls.ts'
 import type { CommandCall, RedisClient, Watched } from './client.ts'
 import { ensureBucket, findBucket } from './databases.ts'
-import { crossSlot, refusalOf, StoreRefusal } from './errors.ts'
+import { crossSlot, notWritten, refusalOf, StoreRefusal } from './errors.ts'
 import { isIfAbsent, MergingKeyspace, needsOneOrder } from './merging-keyspace.ts'
+import { renameByCopy } from './rename.ts'
 import { commonSlotOf, slotOf } from './slots.ts'
+import { expiryOptionsOf, readOptionsOf, writeOptionsOf } from './store-options.ts'
 
 export type DataCall = CommandCall<DataCommand>
 
@@ -63,9 +66,6 @@ export type DataRun = {
 export type Replied = (replies: readonly Reply[] | Refusal) => void
 
 const noOptions = {}
-/** Reads hashes and sets in the form that commands need, and not as the JSON that HTTP returns. */
-const readOptionsOf = ({ caller, timeoutMs }: RedisClient) => ({ isStoredForm: true, user: caller?.name, timeoutMs })
-const writeOptionsOf = ({ caller, signal, timeoutMs }: RedisClient) => ({ signal, user: caller?.name, timeoutMs })
 /** Supplies the role for an EXEC that has watched keys but no data commands. */
 const watchCommand = { name: 'watch', role: 'read' } as const
 export const nothingWatched: readonly Watched[] = []
@@ -115,12 +115,6 @@ function attempt(client: RedisClient, run: DataRun, isHeavy: boolean, done: Repl
 
 const runOf = (call: DataCall): DataRun => ({ calls: [call], watched: nothingWatched, mayStop: false })
 const isWriteCall = ({ command }: DataCall): boolean => command.role === 'write'
-/**
- * Marks an error of creating the bucket as safe to retry: whether or not the bucket now exists, the
- * command has not run.
- */
-const notWritten = ({ code, message }: SunwiseError): SunwiseError =>
-  new SunwiseError(code, message, { outcome: 'none' })
 const newSeed = (): number => (Math.random() * 0x4000_0000) | 0
 
 function distinctKeysOf(calls: readonly DataCall[]): readonly string[] {
@@ -295,12 +289,10 @@ async function writeAvailable(
   const replies = runCommands(keyspace, run)
   if (replies.length === 0) return replies
   await writeInParts(client, [...keyspace.changes], ([key, content]) => {
-    // The keyspace has already applied the bucket's default time to live. Infinity keeps the router
-    // from applying it to a key that must not expire.
-    const expiry = content?.expiresAtMs ? { expiresAtMs: content.expiresAtMs } : { ttlMs: Number.POSITIVE_INFINITY }
+    // The keyspace has already applied the bucket's default time to live.
     const options = {
       ...writeOptionsOf(client),
-      ...(content && { contentType: content.contentType, ...expiry }),
+      ...(content && { contentType: content.contentType, ...expiryOptionsOf(content.expiresAtMs) }),
     }
     const op = content === undefined ? 'delete' : 'put'
     return settled((done) => router.mutate(bucket, { op, key: toBytes(key), value: content?.value, options }, done))
@@ -358,9 +350,7 @@ async function writeMerging(
   }
   try {
     await writeInParts(client, edits, async ([key, edit]) => {
-      // 0 means never. Infinity keeps the router from applying the bucket's default time to live.
-      const expiry = edit.expiresAtMs === 0 ? { ttlMs: Number.POSITIVE_INFINITY } : { expiresAtMs: edit.expiresAtMs }
-      const options = { ...writeOptionsOf(client), ...expiry }
+      const options = { ...writeOptionsOf(client), ...expiryOptionsOf(edit.expiresAtMs) }
       const write = { op: 'edit', key: toBytes(key), edit, options } as const
       keyspace.correct(
         replies,
@@ -393,6 +383,7 @@ export async function runAnywhere(client: RedisClient, call: DataCall): Promise<
   // `acrossSlots` is set if a command may give up atomicity to span slots. `read` fetches all keys
   // and runs once. A write runs once for each slot, and replies with the `sum` (DEL) or `ok`
   // (MSET).
+  if (command.acrossSlots === 'move') return move(client, call, isInOneSlot)
   if (command.acrossSlots === undefined && !isInOneSlot) return crossSlot
   const { step } = command.keys.range ?? { step: 1 }
   const fitsOneRun = isInOneSlot && keys.length <= Limits.transactionOperationsMax
@@ -409,6 +400,15 @@ export async function runAnywhere(client: RedisClient, call: DataCall): Promise<
     }
   })
   return command.acrossSlots === 'sum' ? sum : ok
+}
+
+/** Runs RENAME, atomically if the bucket can do that. */
+function move(client: RedisClient, call: DataCall, isInOneSlot: boolean): Promise<Reply> {
+  const bucket = findBucket(client)
+  if (bucket?.conflict === 'merge') return renameByCopy(client, call.args)
+  // A copy would lose the siblings of a key.
+  if (bucket?.consistency === 'available') throw needsStrongBucket
+  return isInOneSlot ? runOne(client, call) : renameByCopy(client, call.args)
 }
 
 /**

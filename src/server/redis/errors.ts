@@ -33,6 +33,13 @@ function wordOf({ code, outcome, retryable }: SunwiseError): string {
   return outcome === 'none' ? (words[code] ?? (retryable ? 'TRYAGAIN' : 'ERR')) : 'UNKNOWN'
 }
 
+/**
+ * Marks the error of a step before a command's first write as safe to retry, such as creating the
+ * bucket or reading a key. Whatever the outcome of that step, the command has changed no key.
+ */
+export const notWritten = ({ code, message, cause }: SunwiseError): SunwiseError =>
+  new SunwiseError(code, message, { outcome: 'none', cause })
+
 /** Returns the reply for whatever a command has thrown. Anything unexpected is an INTERNAL error. */
 export function refusalOf(thrown: unknown): Refusal {
   if (thrown instanceof Refusal) return thrown

@@ -42,7 +42,7 @@ function isUnsupported(args: readonly string[]): boolean {
 
 function needsOneSlot(args: readonly string[]): boolean {
   const command = commandOf(args)
-  if (command === undefined || 'acrossSlots' in command) return false
+  if (command === undefined || ('acrossSlots' in command && command.acrossSlots !== 'move')) return false
   const keys = keysOf(command, args)
   return keys.length > 1 && commonSlotOf(keys) === undefined
 }

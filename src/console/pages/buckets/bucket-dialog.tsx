@@ -120,8 +120,8 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
           value={bucket.valueBytesMax || ''}
           onText={(text) => setBucket({ ...chosen, valueBytesMax: Number(text) })}
         />
-        <Field label="Redis MULTI across slots">
-          {choice('nonAtomicMulti', [false, true], ['Refuse', 'Run as a batch'])}
+        <Field label="Redis MULTI and RENAME across slots">
+          {choice('nonAtomicMulti', [false, true], ['Refuse', 'Run step by step'])}
         </Field>
         {isMerging && (
           <Field label="Redis SET NX">

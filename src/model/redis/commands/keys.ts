@@ -27,9 +27,11 @@ function countExisting(keyspace: Keyspace, args: Args): number {
   return count
 }
 
+export const noSuchKey = new Refusal('ERR no such key')
+
 function rename(keyspace: Keyspace, from: string, to: string, mayReplace: boolean): number {
   const current = keyspace.get(from)
-  if (current === undefined) throw new Refusal('ERR no such key')
+  if (current === undefined) throw noSuchKey
   if (from === to || (!mayReplace && keyspace.has(to))) return 0
   keyspace.set(from, undefined)
   keyspace.rewrite(to, current)
@@ -83,7 +85,8 @@ export const keyCommands = commandsOf('generic', [
   {
     ...renaming,
     name: 'rename',
-    summary: 'Renames a key, and replaces any key with the new name.',
+    acrossSlots: 'move',
+    summary: 'Renames a key. Across slots or in a merging bucket, it needs `nonAtomicMulti`.',
     run: (keyspace, args) => {
       rename(keyspace, args[1]!, args[2]!, true)
       return ok

@@ -21,7 +21,7 @@ import type { ReadResponse } from '../../../model/requests.ts'
 import { settled } from '../../../os/settled.ts'
 import type { CommandCall, RedisClient, ServerCommand, Transaction, Watched } from '../client.ts'
 import { inTurn, isDataCall, runInSlot } from '../data-calls.ts'
-import { bucketNameOf, databaseOf, findBucket } from '../databases.ts'
+import { checkAllowsNonAtomic, databaseOf, findBucket } from '../databases.ts'
 import { crossSlot, refusalOf, StoreRefusal } from '../errors.ts'
 import { needsOneOrder } from '../merging-keyspace.ts'
 import { serve } from '../pipelined-command.ts'
@@ -138,11 +138,7 @@ function whyNotAtomic(
 function checkNonAtomic(client: RedisClient, problem: string, watched: readonly Watched[]): void {
   // WATCH shows that the client relies on atomicity, whatever the bucket allows.
   if (watched.length > 0) throw new Refusal(problem)
-  const bucket = findBucket(client)
-  if (bucket?.nonAtomicMulti) return
-  const creating = bucket === undefined ? ' --consistency strong' : ''
-  const command = `sunwise bucket create ${bucketNameOf(client)}${creating} --non-atomic-multi`
-  throw new Refusal(`${problem}. If MULTI is only a batch for you, set nonAtomicMulti on the bucket: ${command}`)
+  checkAllowsNonAtomic(client, `${problem}. If MULTI is only a batch for you`)
 }
 
 async function exec(client: RedisClient): Promise<Reply> {

@@ -31,7 +31,9 @@ import type { Content } from '../../../model/versions/mutation.ts'
 import { countDropped } from '../../../os/free-memory.ts'
 import { FairQueue } from '../../fair-queue.ts'
 import type { Services } from '../../services.ts'
+import { notWritten } from '../errors.ts'
 import { commonSlotOf } from '../slots.ts'
+import { expiryOptionsOf } from '../store-options.ts'
 import { quoted } from './script.ts'
 import { ScriptPool } from './script-pool.ts'
 import type { Job, Missing, ScriptJobResult, TaskResult } from './task.ts'
@@ -240,7 +242,7 @@ export class ScriptRunner {
     if (bucket === undefined) return copy
     const gets = keys.map((key) => ({ op: 'get', key: toBytes(key) }) as const)
     const response = await this.#transact(bucket, gets, options)
-    if (response instanceof SunwiseError) throw notApplied(response)
+    if (response instanceof SunwiseError) throw notWritten(response)
     for (const [index, result] of response.results.entries()) {
       if (result.op !== 'get' || result.response.values.length === 0) continue
       const { value, contentType, expiresAtMs = 0 } = result.response.values[0]!
@@ -355,9 +357,12 @@ function commitOf(key: string, etag: ETag | undefined, changes: TaskResult['chan
   const content = changes.get(key)
   if (content === undefined) return { op: changes.has(key) ? 'delete' : 'check', key: toBytes(key), options: condition }
   const { value, contentType, expiresAtMs } = content
-  // 0 means never. Infinity keeps the router from applying the bucket's default time to live.
-  const expiry = expiresAtMs === 0 ? { ttlMs: Number.POSITIVE_INFINITY } : { expiresAtMs }
-  return { op: 'put', key: toBytes(key), value, options: { ...condition, ...expiry, contentType } }
+  return {
+    op: 'put',
+    key: toBytes(key),
+    value,
+    options: { ...condition, ...expiryOptionsOf(expiresAtMs), contentType },
+  }
 }
 
 /** Handles a failed commit. After a conflict on an ETag, the jobs stay in their queue and run again. */
@@ -380,12 +385,4 @@ function failGroup(group: readonly Waiting[], thrown: unknown): void {
 function fail(waiting: Waiting, thrown: unknown): undefined {
   waiting.hasEnded = true
   waiting.reject(thrown)
-}
-
-/**
- * Marks the error of a group's read as safe to retry. Its outcome may be unknown, but no script has
- * changed anything yet.
- */
-function notApplied({ code, message, cause }: SunwiseError): SunwiseError {
-  return new SunwiseError(code, message, { outcome: 'none', cause })
 }
