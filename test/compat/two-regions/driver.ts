@@ -64,5 +64,6 @@ export const python = new Driver(condaPython, 'driver.py', needs('Django', conda
 export const php = new Driver('php', 'driver.php', needs('phpredis', 'php', '--ri', 'redis'))
 export const ruby = new Driver('ruby', 'driver.rb', needs('rack-attack or ActiveSupport', 'ruby', '-e', gems))
 export const node = new Driver(process.execPath, 'driver-node.ts', () => compatSkip)
+export const spring = new Driver(process.execPath, 'driver-spring.ts', () => false)
 
-export const stopDrivers = () => Promise.all([python, php, ruby, node].map((driver) => driver.stop()))
+export const stopDrivers = () => Promise.all([python, php, ruby, node, spring].map((driver) => driver.stop()))

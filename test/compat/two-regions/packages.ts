@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { type Driver, node, php, python, ruby } from './driver.ts'
+import { type Driver, node, php, python, ruby, spring } from './driver.ts'
 
 export const guide = readFileSync(join(import.meta.dirname, '../../../docs/tutorials/redis-two-regions.md'), 'utf8')
 
@@ -89,6 +89,7 @@ export const packages: Readonly<Record<string, ReturnType<typeof row>>> = {
   'ActiveSupport cache': row(ruby, set, setMany, fetch, counts('count')),
   'ActiveSupport cache: unless_exist': row(ruby, add),
   'rack-attack': row(ruby, counts('throttle'), counts('throttleWithCache')),
+  'Spring Session (replay)': row(spring, sessions),
   'connect-redis': row(node, sessions),
   '@keyv/redis: get, set': row(node, set),
   '@keyv/redis: setMany': row(node, setMany),

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { until } from '../../support/wait.ts'
-import { type Driver, node, php, python, ruby } from './driver.ts'
+import { type Driver, node, php, python, ruby, spring } from './driver.ts'
 import { count, packages, request, table } from './packages.ts'
 import { clientOf, type Site, type Sites, siteNames } from './sites.ts'
 
@@ -66,6 +66,22 @@ function emptiedSession(sites: Sites): Steps {
       await php.call('session', sites.url('west'), 'visit', cookie, 'not strict')
     },
     after: async () => assert.equal((await request(php, sites.url('east'), 'visit', cookie)).user, ''),
+  }
+}
+
+/** Every request of Spring Session writes one field, and only that field survives a concurrent logout. */
+function partialSession(sites: Sites): Steps {
+  let cookie = ''
+  return {
+    async before() {
+      cookie = (await request(spring, sites.url('west'), 'login')).cookie
+    },
+    async during() {
+      await request(spring, sites.url('east'), 'logout', cookie)
+      assert.equal((await request(spring, sites.url('west'), 'visit', cookie)).user, 'ada')
+    },
+    after: () =>
+      inBothSites((site) => assert.rejects(request(spring, sites.url(site), 'visit', cookie), /lacks creationTime/)),
   }
 }
 
@@ -147,6 +163,8 @@ export function mergingScenarios(sites: Sites): Scenario[] {
     scenario('rack-attack: counts add up and expire', ruby, counters(sites, ruby, 'throttle')),
     scenario('rack-attack with a cache: two first requests count as one', ruby, counterFromOne(sites)),
     scenario('phpredis without strict mode: a visit undoes a login', php, emptiedSession(sites)),
+    scenario('Spring Session: users stay logged in', spring, logins(sites, spring)),
+    scenario('Spring Session: a visit leaves a part of a session after a logout', spring, partialSession(sites)),
     ...sessionLibraries.flatMap(([name, driver]) => [
       scenario(`${name}: users stay logged in`, driver, logins(sites, driver)),
       scenario(`${name}: a save undoes a logout`, driver, logout(sites, driver, 1, 'save', 'ada')),

@@ -9,8 +9,8 @@ import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { TestProcess } from '../../support/test-process.ts'
 import { unusedPort } from '../../support/unused-port.ts'
 import { until } from '../../support/wait.ts'
-import { python, ruby, stopDrivers } from './driver.ts'
-import { count, guide } from './packages.ts'
+import { python, ruby, spring, stopDrivers } from './driver.ts'
+import { count, guide, packages } from './packages.ts'
 import { mergingScenarios, type Phase, type Scenario, strongScenarios, totalsAfter } from './scenarios.ts'
 import { clientOf, commandOf, Sites, siteNames } from './sites.ts'
 
@@ -147,15 +147,23 @@ async function runImport(t: TestContext, sites: Sites): Promise<void> {
   assert.ok(Number(await west.call('TTL', 'imported')) > 0)
 }
 
-test('Django keeps its users during a network partition (slow)', async (t) => {
-  if (python.skip) return t.skip(python.skip)
+/** The leaders of a strong bucket are in the east, so each step of a RENAME goes to another node. */
+async function renameFromWest(sites: Sites): Promise<void> {
+  await sites.shell('npm run -s sunwise -- bucket create db2 --consistency strong --non-atomic-multi')
+  using client = await clientOf(sites.url('west', 2))
+  await until('the west can use db2', async () => /no such key/.test(JSON.stringify(await client.call('RENAME', 1, 2))))
+  for (const check of packages['Spring Session (replay)']!.checks) await check(sites.url('west', 2))
+}
+
+test('Django and Spring Session keep their users during a network partition (slow)', async (t) => {
   t.after(stopDrivers)
   await using held = new AsyncDisposableStack()
   const sites = await Sites.start(held, temporaryDirectory(t), 1)
+  await t.test('Spring Session works in a strong bucket', () => renameFromWest(sites))
   await runPartition(
     t,
     sites,
-    mergingScenarios(sites).filter(({ driver }) => driver === python),
+    mergingScenarios(sites).filter(({ driver }) => driver === python || driver === spring),
   )
   await assertAllExpire(sites)
 })
