@@ -103,7 +103,7 @@ export const bugs: readonly Bug[] = [
     patch: {
       file: 'src/client/api/read-modify-write/transaction-key.ts',
       find: 'this.#guard = this.#state.guard',
-      replace: 'if (found.values.length > 0) $&',
+      replace: 'if (found.values[0] !== undefined) $&',
     },
     test: {
       file: 'test/process/clients/transactions.test.ts',

@@ -32,9 +32,9 @@ import {
   keysMaxOf,
   optionsOf,
 } from './option-checks.ts'
-import type { CallLimits } from './read-modify-write/pending-call.ts'
+import type { CallLimits } from './read-modify-write/retried-call.ts'
 import { runTransaction } from './read-modify-write/transactions.ts'
-import { Turn } from './read-modify-write/turns.ts'
+import { KeyTurn } from './read-modify-write/turns.ts'
 import type { UpdateRequest, Updates } from './read-modify-write/updates.ts'
 import {
   entryOf,
@@ -317,7 +317,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
   #transactFunction(decide: (transaction: Transaction) => unknown, given: CallOptions = noOptions): Promise<unknown> {
     optionsOf.transactionFunction.check(given)
     const [options, schema] = [{ ...given }, this.#schema]
-    const turn = new Turn(this.#store.updates.turns, this.name)
+    const turn = new KeyTurn(this.#store.updates.turns, this.name)
     return this.#transport.inSteps(options, (steps) =>
       runTransaction({ ...this.#limitsOf(options), decide, options, schema, steps, turn }),
     )

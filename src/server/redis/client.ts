@@ -77,7 +77,7 @@ export type RedisClient = ScheduledConnection & {
    */
   subscriptions: number
   /** Undefined unless the client has sent MULTI or WATCH. */
-  transaction: Transaction | undefined
+  transaction: QueuedTransaction | undefined
   /** Checks a secret, and then uses it for all further commands. Rejects with a SunwiseError. */
   logIn(secret: Secret): Promise<void>
   logOut(): void
@@ -99,7 +99,7 @@ export type RedisClient = ScheduledConnection & {
   readonly resets: Set<() => void>
 }
 
-export type Transaction = {
+export type QueuedTransaction = {
   /** The commands since MULTI. Undefined before it. */
   queued: CommandCall[] | undefined
   /** A command was refused, so EXEC must fail. */

@@ -179,6 +179,9 @@ export async function presentResults(): Promise<void> {
   typeOf(result.written).is<PutResult | undefined>()
   if (result.error === undefined) typeOf(result.written).is<PutResult>()
   const puts = ['a'].map((key) => ({ op: 'put' as const, key, value: ada }))
+  typeOf(await users.transaction(async (tx) => (await tx.get('a'))?.content)).is<User | undefined>()
+  // @ts-expect-error: the value is not a user.
+  await users.transaction((tx) => tx.put('a', 'Ada'))
   for (const { written } of await users.transaction([], puts)) typeOf(written).is<PutResult>()
   // @ts-expect-error: an operation has no such field
   await users.batch([{ op: 'put', key: 'a', value: ada, ttl: 5 }])

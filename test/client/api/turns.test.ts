@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { Turn, TurnQueues } from '../../../src/client/api/read-modify-write/turns.ts'
+import { KeyTurn, TurnQueues } from '../../../src/client/api/read-modify-write/turns.ts'
 
 test('Turns give each key to one call at a time, never deadlock, and leave nothing behind', () => {
   for (let seed = 1; seed <= 50; seed++) {
     const random = new SeededRandom(seed)
     const queues = new TurnQueues()
-    const calls = Array.from({ length: 6 }, () => ({ turn: new Turn(queues, 'b'), keys: new Set<string>() }))
+    const calls = Array.from({ length: 6 }, () => ({ turn: new KeyTurn(queues, 'b'), keys: new Set<string>() }))
     for (let step = 0; step < 200; step++) {
       const { turn, keys } = calls[random.below(calls.length)]!
       if (random.below(3) === 0) {

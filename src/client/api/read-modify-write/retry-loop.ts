@@ -16,8 +16,8 @@ import { awakeNow } from '../back-pressure/time-limit.ts'
 import type { CallOptions } from '../store.ts'
 import type { OwnKey } from '../to-bytes.ts'
 import type { OperationOrCheck } from '../transport.ts'
-import type { CallOwner, PendingCall } from './pending-call.ts'
-import type { Turn } from './turns.ts'
+import type { CallOwner, RetriedCall } from './retried-call.ts'
+import type { KeyTurn } from './turns.ts'
 
 /** The pause after a conflict is at most a multiple of the attempt's duration, within these bounds. */
 const pauseFactor = { first: 1, max: 32 } as const
@@ -30,19 +30,19 @@ export type Attempts = {
   /** The keys for which every attempt needs the turn. */
   readonly keys: readonly OwnKey[]
   /** Makes one attempt, and returns the calls that had a conflict. @throws the error of the oldest call */
-  attempt(): Promise<readonly PendingCall[]>
+  attempt(): Promise<readonly RetriedCall[]>
   /** Runs as soon as no call is left. */
   onEnd?(): void
 }
 
-export class RetryLoop<Call extends PendingCall> implements CallOwner {
+export class RetryLoop<Call extends RetriedCall> implements CallOwner {
   /** The calls that have not settled, oldest first. */
   readonly calls = new Set<Call>()
-  readonly turn: Turn
+  readonly turn: KeyTurn
   #advancedAtMs = 0
   #isDeferred = false
 
-  constructor(turn: Turn) {
+  constructor(turn: KeyTurn) {
     this.turn = turn
   }
 
@@ -57,7 +57,7 @@ export class RetryLoop<Call extends PendingCall> implements CallOwner {
     this.turn.recordProgress()
   }
 
-  remove(call: PendingCall): void {
+  remove(call: RetriedCall): void {
     this.calls.delete(call as Call)
     if (this.calls.size === 0 && this.turn.wait !== undefined) this.turn.leave()
   }
@@ -115,7 +115,7 @@ export class RetryLoop<Call extends PendingCall> implements CallOwner {
 }
 
 /** Waits after a conflict. More conflicts mean more writers, so it waits longer, but leaves time to try again. */
-function pause({ conflicts, leftMs }: PendingCall, attemptMs: number): Promise<void> {
+function pause({ conflicts, leftMs }: RetriedCall, attemptMs: number): Promise<void> {
   const spareMs = Math.max(0, leftMs - 2 * attemptMs)
   const pauseMsMax = Math.min(attemptMs * backoffDelay(pauseFactor, conflicts), spareMs / 4)
   return sleep(Math.random() * pauseMsMax)

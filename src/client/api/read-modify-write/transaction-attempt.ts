@@ -51,9 +51,14 @@ export class TransactionAttempt {
     this.#context = context
   }
 
-  /** The keys that the commit changes. */
-  get written(): TransactionKey[] {
-    return [...this.#keys.values()].filter(({ isWritten }) => isWritten)
+  /** The keys that were read and written. */
+  get updated(): TransactionKey[] {
+    return [...this.#keys.values()].filter(({ isRead, isWritten }) => isRead && isWritten)
+  }
+
+  /** The keys that were written without a read. */
+  get blindlyWritten(): TransactionKey[] {
+    return [...this.#keys.values()].filter(({ isRead, isWritten }) => !isRead && isWritten)
   }
 
   /** Runs the application's function. @throws its error, or the first error of a method that it called */
@@ -80,7 +85,13 @@ export class TransactionAttempt {
   /** Applies all writes, if every key that was read is unchanged. */
   async commit(): Promise<void> {
     const checked = [...this.#keys.values()].filter(({ isRead, isWritten }) => isRead && !isWritten)
-    await this.#send([...this.written.map(({ write }) => write), ...checked.map(({ check }) => check)])
+    // The first key stores the response for a retry. An updated key has few of those, because of the turns.
+    const writes = [...this.updated, ...this.blindlyWritten].map(({ write }) => write)
+    try {
+      await this.#send([...writes, ...checked.map(({ check }) => check)])
+    } catch (error) {
+      if (!isLostSuccess(error)) throw error
+    }
   }
 
   // The methods of `Transaction`.
@@ -230,6 +241,13 @@ export class TransactionAttempt {
     }
   }
 }
+
+/**
+ * Whether a commit was sent twice, and its first response was too large to store. That of a failure
+ * always fits (model/versions/strong/responses.ts), so the commit has applied.
+ */
+const isLostSuccess = (error: unknown): boolean =>
+  error instanceof SunwiseError && error.code === 'RESPONSE_LIMIT' && error.outcome === 'unknown'
 
 const misuse = (problem: string): SunwiseError =>
   new SunwiseError('BAD_REQUEST', `Cannot use the transaction: ${problem}`)

@@ -13,17 +13,18 @@ import type { CallOptions, Transaction } from '../store.ts'
 import type { OwnKey } from '../to-bytes.ts'
 import { type Committed, isReadOnly, type OperationOrCheck } from '../transport.ts'
 import type { ValueSchema } from '../value-schema.ts'
-import { type CallLimits, checkLimits, PendingCall, unfinished } from './pending-call.ts'
+import { type CallLimits, checkLimits, RetriedCall, unfinished } from './retried-call.ts'
 import { RetryLoop } from './retry-loop.ts'
 import { TransactionAttempt } from './transaction-attempt.ts'
-import type { Turn } from './turns.ts'
+import type { TransactionKey } from './transaction-key.ts'
+import type { KeyTurn } from './turns.ts'
 
 export type TransactionCall = CallLimits & {
   readonly decide: (transaction: Transaction) => unknown
   readonly options: CallOptions
   readonly schema: ValueSchema | undefined
   readonly steps: CallSteps
-  readonly turn: Turn
+  readonly turn: KeyTurn
 }
 
 /** Runs one call. See `Bucket.transaction`. @throws BAD_TIMEOUT, ABORTED */
@@ -34,13 +35,13 @@ export function runTransaction(request: TransactionCall): Promise<unknown> {
 
 class TransactionRun {
   readonly #request: TransactionCall
-  readonly #loop: RetryLoop<PendingCall>
-  readonly #call: PendingCall
+  readonly #loop: RetryLoop<RetriedCall>
+  readonly #call: RetriedCall
 
   constructor(request: TransactionCall) {
     this.#request = request
     this.#loop = new RetryLoop(request.turn)
-    this.#call = new PendingCall(request, this.#loop)
+    this.#call = new RetriedCall(request, this.#loop)
   }
 
   start(): Promise<unknown> {
@@ -50,34 +51,35 @@ class TransactionRun {
   }
 
   /** Returns the call if it needs another attempt. */
-  async #attempt(): Promise<readonly PendingCall[]> {
+  async #attempt(): Promise<readonly RetriedCall[]> {
     const { decide, schema, options, turn } = this.#request
     const call = this.#call
     const attempt = new TransactionAttempt({ schema, options, send: (operations) => this.#send(operations) })
     try {
       const result = await call.waitFor(attempt.run(decide))
       if (result === unfinished) return []
-      if (attempt.written.length > 0) {
-        if (!turn.hasKeys) await this.#yieldTo(attempt)
-        if (!turn.claim(updatedKeysOf(attempt))) return [call]
+      const [updated, blind] = [keysOf(attempt.updated), keysOf(attempt.blindlyWritten)]
+      if (updated.length + blind.length > 0) {
+        if (!turn.hasKeys) await this.#yieldTo(blind)
+        if (!turn.claim(updated)) return [call]
         await attempt.commit()
       }
       call.resolve(result)
       return []
     } catch (error) {
       if (attempt.conflict === undefined) throw error
-      if (!call.isSettled) turn.claim([attempt.conflict, ...updatedKeysOf(attempt)])
+      if (!call.isSettled) turn.claim([attempt.conflict, ...keysOf(attempt.updated)])
       return [call]
     }
   }
 
   /**
-   * Waits for the calls that have a turn on a key which the attempt writes without reading it.
+   * Waits for the calls that have a turn on one of the keys, which this one writes without a read.
    * Otherwise a stream of increments could keep a call that reads their counter from ever ending.
    */
-  async #yieldTo({ written }: TransactionAttempt): Promise<void> {
+  async #yieldTo(keys: readonly OwnKey[]): Promise<void> {
     const { turn } = this.#request
-    if (!turn.claim(written.filter(({ isRead }) => !isRead).map(({ key }) => key))) await this.#loop.waitForTurn()
+    if (!turn.claim(keys)) await this.#loop.waitForTurn()
     turn.leave()
   }
 
@@ -102,6 +104,4 @@ class TransactionRun {
   }
 }
 
-/** Returns the keys that an attempt has both read and written. */
-const updatedKeysOf = ({ written }: TransactionAttempt): OwnKey[] =>
-  written.filter(({ isRead }) => isRead).map(({ key }) => key)
+const keysOf = (used: readonly TransactionKey[]): OwnKey[] => used.map(({ key }) => key)

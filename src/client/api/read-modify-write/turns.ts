@@ -20,7 +20,7 @@ export const idOfKey = (bucketName: string, key: OwnKey): string =>
 /** What all turns of one store share. */
 export class TurnQueues {
   /** By `idOfKey`, oldest turn first. No queue is empty. */
-  readonly byKey = new Map<string, Set<Turn>>()
+  readonly byKey = new Map<string, Set<KeyTurn>>()
   /**
    * When the store last served a call that had a turn, in awake time, by partition. A time for each
    * key would not do, because the first call of a key may itself wait for another key of its tag.
@@ -29,7 +29,7 @@ export class TurnQueues {
 }
 
 /** The places of one retry loop in the queues of keys. */
-export class Turn {
+export class KeyTurn {
   readonly #queues: TurnQueues
   readonly #bucketName: string
   readonly #ids = new Set<string>()
@@ -71,7 +71,7 @@ export class Turn {
     }
     for (const id of added) {
       this.#ids.add(id)
-      byKey.set(id, (byKey.get(id) ?? new Set<Turn>()).add(this))
+      byKey.set(id, (byKey.get(id) ?? new Set<KeyTurn>()).add(this))
     }
     return this.#wait === undefined
   }
@@ -89,7 +89,7 @@ export class Turn {
     this.#endWait()
   }
 
-  #firstOf(id: string): Turn | undefined {
+  #firstOf(id: string): KeyTurn | undefined {
     return this.#queues.byKey.get(id)!.values().next().value
   }
 

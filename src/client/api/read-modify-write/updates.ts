@@ -21,9 +21,9 @@ import type { CallOptions, Entry, GetOptions, MergeOptions, NextValue, StoredVal
 import type { OwnKey } from '../to-bytes.ts'
 import { type CallTrace, recordAttempts } from '../tracing.ts'
 import { type Page, StoreOperation, type Transport, unchanged } from '../transport.ts'
-import { type CallLimits, type CallOwner, checkLimits, PendingCall, unfinished } from './pending-call.ts'
+import { type CallLimits, type CallOwner, checkLimits, RetriedCall, unfinished } from './retried-call.ts'
 import { isConflict, RetryLoop } from './retry-loop.ts'
-import { idOfKey, Turn, TurnQueues } from './turns.ts'
+import { idOfKey, KeyTurn, TurnQueues } from './turns.ts'
 import { type Replacement, remove, replace, stateOf } from './update-write.ts'
 
 /** Calls of `update` that share one write. The response to that write must fit into `storedResponseBytesMax`. */
@@ -44,7 +44,7 @@ export type UpdateRequest = CallLimits & {
   readonly trace: CallTrace | undefined
 }
 
-class PendingUpdate extends PendingCall<Entry | undefined> {
+class UpdateCall extends RetriedCall<Entry | undefined> {
   readonly request: UpdateRequest
   /** Whether this call's write may be sent in one transaction with the writes of other calls. */
   mayShareWrite: boolean
@@ -61,7 +61,7 @@ class PendingUpdate extends PendingCall<Entry | undefined> {
 
 /** What the function of a call did in one attempt. With neither field, it left the key unchanged. */
 type Decision = {
-  readonly call: PendingUpdate
+  readonly call: UpdateCall
   readonly write?: Replacement
   readonly thrown?: { readonly error: unknown }
 }
@@ -79,8 +79,8 @@ export class Updates {
     const { bucketName, key } = request
     const id = idOfKey(bucketName, key)
     const known = this.#queues.get(id)
-    const queue = known ?? new UpdateQueue(new Turn(this.turns, bucketName))
-    const call = new PendingUpdate(request, queue.loop)
+    const queue = known ?? new UpdateQueue(new KeyTurn(this.turns, bucketName))
+    const call = new UpdateCall(request, queue.loop)
     queue.loop.calls.add(call)
     if (known === undefined) {
       this.#queues.set(id, queue)
@@ -92,11 +92,11 @@ export class Updates {
 
 /** The calls for one key. */
 class UpdateQueue {
-  readonly loop: RetryLoop<PendingUpdate>
+  readonly loop: RetryLoop<UpdateCall>
   /** Duration of the last write. */
   #writeMs = 0
 
-  constructor(turn: Turn) {
+  constructor(turn: KeyTurn) {
     this.loop = new RetryLoop(turn)
   }
 
@@ -105,7 +105,7 @@ class UpdateQueue {
    * its read, so none can get an outdated value.
    * @throws the error of the oldest call
    */
-  async attempt(): Promise<readonly PendingUpdate[]> {
+  async attempt(): Promise<readonly UpdateCall[]> {
     const calls = this.#nextCalls()
     const first = calls[0]!
     const beganMs = awakeNow()
@@ -118,7 +118,7 @@ class UpdateQueue {
     if (!isStrong && first.request.needsStrongBucket) throw notStrong(first.request)
     const decisions = await decide(isStrong ? calls : [first], found, readMs)
     for (const { call } of decisions) shareAttempts(call)
-    const commit = (): Promise<readonly PendingUpdate[]> => this.#commit(this.#inTime(decisions, readMs), found)
+    const commit = (): Promise<readonly UpdateCall[]> => this.#commit(this.#inTime(decisions, readMs), found)
     const writer = decisions.find(({ write }) => write !== undefined)?.call
     if (writer === undefined) return await commit()
     // The limit of one call must not end a write that it shares.
@@ -127,7 +127,7 @@ class UpdateQueue {
   }
 
   /** Returns the oldest call, and the following ones that can share its write. */
-  #nextCalls(): PendingUpdate[] {
+  #nextCalls(): UpdateCall[] {
     const calls = [...this.loop.calls.values().take(sharedUpdatesMax)]
     const end = calls.findIndex((call) => !call.mayShareWrite)
     return end === -1 ? calls : calls.slice(0, Math.max(1, end))
@@ -145,7 +145,7 @@ class UpdateQueue {
   }
 
   /** Sends the writes of an attempt, and settles its calls. Returns them instead if another writer came first. */
-  async #commit(decisions: readonly Decision[], found: FoundValues): Promise<readonly PendingUpdate[]> {
+  async #commit(decisions: readonly Decision[], found: FoundValues): Promise<readonly UpdateCall[]> {
     const writers = decisions.filter(({ write }) => write !== undefined).map(({ call }) => call)
     const beganMs = awakeNow()
     try {
@@ -177,7 +177,7 @@ function operationsOf(decisions: readonly Decision[]): WriteOfKey[] {
 }
 
 /** Reads the key. Also returns the context of a deleted key. */
-async function read(call: PendingUpdate): Promise<FoundValues> {
+async function read(call: UpdateCall): Promise<FoundValues> {
   const { key, options, steps, report } = call.request
   const find = async (r: GetOptions['r']): Promise<FoundValues> => {
     const request = { ...call.limits, ...(r !== undefined && { r }) }
@@ -195,7 +195,7 @@ async function read(call: PendingUpdate): Promise<FoundValues> {
  * Runs the functions of the calls in order. The first may take until its call ends. The others are
  * left for a later attempt after `budgetMs`, so that a slow one does not delay the earlier writes.
  */
-async function decide(calls: readonly PendingUpdate[], found: FoundValues, budgetMs: number): Promise<Decision[]> {
+async function decide(calls: readonly UpdateCall[], found: FoundValues, budgetMs: number): Promise<Decision[]> {
   const decisions: Decision[] = []
   const endMs = awakeNow() + budgetMs
   let state = stateOf(found)
@@ -226,7 +226,7 @@ async function decide(calls: readonly PendingUpdate[], found: FoundValues, budge
 }
 
 /** Sends the writes of several calls as one request, with the longest of their time limits. */
-async function send(calls: readonly PendingUpdate[], writes: readonly WriteOfKey[]): Promise<readonly Written[]> {
+async function send(calls: readonly UpdateCall[], writes: readonly WriteOfKey[]): Promise<readonly Written[]> {
   const { request, limits } = calls[0]!
   const longest = calls.reduce((most, call) => (call.leftMs > most.leftMs ? call : most))
   const shared = limitOf(longest.request.timeoutMs, Math.max(1, Math.floor(longest.leftMs)))
@@ -256,7 +256,7 @@ async function writeAll(transport: Transport, writes: readonly WriteOfKey[], lim
 }
 
 /** Returns a function that adds the further attempts of `sender` to the trace of a call that shares them. */
-function attemptsFromNow(sender: PendingUpdate): (call: PendingUpdate) => void {
+function attemptsFromNow(sender: UpdateCall): (call: UpdateCall) => void {
   const { trace } = sender.request
   const before = trace?.attempts ?? 0
   return (call) => {

@@ -19,7 +19,7 @@ import { replyTooLarge } from '../../../model/redis/keyspace.ts'
 import { nullArray, ok, Refusal, type Reply, replyBytes, status } from '../../../model/redis/reply.ts'
 import type { ReadResponse } from '../../../model/requests.ts'
 import { settled } from '../../../os/settled.ts'
-import type { CommandCall, RedisClient, ServerCommand, Transaction, Watched } from '../client.ts'
+import type { CommandCall, QueuedTransaction, RedisClient, ServerCommand, Watched } from '../client.ts'
 import { inTurn, isDataCall, runInSlot } from '../data-calls.ts'
 import { checkAllowsNonAtomic, databaseOf, findBucket } from '../databases.ts'
 import { crossSlot, refusalOf, StoreRefusal } from '../errors.ts'
@@ -38,7 +38,7 @@ const tooLate = refusalOf(
   }),
 )
 
-export function transactionOf(client: RedisClient): Transaction {
+export function transactionOf(client: RedisClient): QueuedTransaction {
   if (client.transaction === undefined) {
     const reset = (): void => endTransaction(client)
     client.transaction = { queued: undefined, isSpoiled: false, watched: [], bytes: 0, reset }
@@ -60,7 +60,11 @@ export function endTransaction(client: RedisClient): void {
  * Keeps the memory for which the connection has waited before it took the command. Returns a
  * refusal if the transaction would be too large.
  */
-function reserve({ user = '', bodyMemory }: RedisClient, transaction: Transaction, bytes: number): Refusal | undefined {
+function reserve(
+  { user = '', bodyMemory }: RedisClient,
+  transaction: QueuedTransaction,
+  bytes: number,
+): Refusal | undefined {
   if (transaction.bytes + bytes > RedisLimits.requestBytesMax) {
     return new Refusal(`ERR a transaction may have at most ${RedisLimits.requestBytesMax} bytes; split it`)
   }

@@ -25,7 +25,7 @@ export type CallLimits = {
 export type CallOwner = {
   /** When the queue in which the call waits has last advanced, in awake time. */
   readonly advancedAtMs: number
-  remove(call: PendingCall): void
+  remove(call: RetriedCall): void
 }
 
 /** @throws BAD_TIMEOUT, ABORTED */
@@ -35,10 +35,10 @@ export function checkLimits({ timeoutMs, signal }: CallLimits): void {
   throw new SunwiseError('ABORTED', 'The caller aborted the call', { outcome: 'none', cause: signal.reason })
 }
 
-/** The result of `PendingCall.waitFor` if the work has not ended in time. */
+/** The result of `RetriedCall.waitFor` if the work has not ended in time. */
 export const unfinished = Symbol('unfinished')
 
-export class PendingCall<Result = unknown> {
+export class RetriedCall<Result = unknown> {
   /** The result for the caller. */
   readonly result: Promise<Result>
   isSettled = false

@@ -1,0 +1,15 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SunwiseError } from '../../../src/base/errors.ts'
+import { TransactionAttempt } from '../../../src/client/api/read-modify-write/transaction-attempt.ts'
+
+test('A commit has succeeded if its repeat finds that the first response was too large to store', async () => {
+  const commitWith = async (error: SunwiseError): Promise<void> => {
+    const attempt = new TransactionAttempt({ schema: undefined, options: {}, send: () => Promise.reject(error) })
+    await attempt.run((tx) => tx.put('a', 1))
+    await attempt.commit()
+  }
+  await commitWith(new SunwiseError('RESPONSE_LIMIT', 'An earlier attempt has run', { outcome: 'unknown' }))
+  await assert.rejects(commitWith(new SunwiseError('RESPONSE_LIMIT', 'Too large')), { outcome: 'none' })
+  await assert.rejects(commitWith(new SunwiseError('TIMEOUT', 'No response')), { outcome: 'unknown' })
+})
