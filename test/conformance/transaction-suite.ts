@@ -226,6 +226,43 @@ export function transactionSuite(name: string, open: () => Promise<Store>): void
     assert.ok(runs <= 2 * 90, `${runs} runs`)
   })
 
+  transactionTest('repeats once at most, although each change reads another index entry', async (strong) => {
+    let runs = 0
+    const change = async (tx: Transaction): Promise<void> => {
+      runs++
+      const version = await numberAt(tx, '{moving}record')
+      await tx.get(`{moving}index:${version % 3}`)
+      tx.delete(`{moving}index:${version % 3}`)
+      tx.put(`{moving}index:${(version + 1) % 3}`, '')
+      tx.put('{moving}record', version + 1)
+    }
+    await times(5, async () => {
+      for (let round = 0; round < 6; round++) await strong.transaction(change)
+    })
+    assert.deepEqual(await contentsOf(strong, '{moving}record'), [30])
+    assert.ok(runs <= 2 * 30, `${runs} runs`)
+  })
+
+  transactionTest('runs again beside the others if a key has changed that they all only read', async (strong) => {
+    const [allHaveRead, allRepeat] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+    const changed = allHaveRead.promise.then(() => strong.put('{shared}setting', 1))
+    let [reads, repeats] = [0, 0]
+    await times(5, (index) =>
+      strong.transaction(async (tx) => {
+        if ((await numberAt(tx, '{shared}setting')) === 0) {
+          if (++reads === 5) allHaveRead.resolve()
+          await changed
+        } else if (++repeats > 1) {
+          // The first repeat shows that the setting is not written. All others must then overlap.
+          if (repeats === 5) allRepeat.resolve()
+          await allRepeat.promise
+        }
+        tx.put(`{shared}${index}`, 1)
+      }),
+    )
+    assert.deepEqual([reads, repeats], [5, 5])
+  })
+
   transactionTest('does not wait for one that has the turn of another record of the tag', async (strong) => {
     const change = async (tx: Transaction, key: string): Promise<void> => {
       await tx.get('{apart}setting')

@@ -24,6 +24,7 @@ import { andThen, type MaybePromise, mapInOrder } from './maybe-async.ts'
 import { jsonOf, operandOf, operationOf, writeRequestOf } from './operations.ts'
 import {
   checkFunction,
+  checkFunctionOptions,
   checkOperation,
   checkTimeout,
   checkTouchTtl,
@@ -315,7 +316,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
   }
 
   #transactFunction(decide: (transaction: Transaction) => unknown, given: CallOptions = noOptions): Promise<unknown> {
-    optionsOf.transactionFunction.check(given)
+    checkFunctionOptions(given)
     const [options, schema] = [{ ...given }, this.#schema]
     const turn = new KeyTurn(this.#store.updates.turns, this.name)
     return this.#transport.inSteps(options, (steps) =>

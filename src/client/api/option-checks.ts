@@ -170,6 +170,15 @@ export function checkTouchTtl(ttlMs: number): void {
   throw new SunwiseError('BAD_TTL', message)
 }
 
+/** Checks the options of a transaction that is a function. @throws BAD_REQUEST */
+export function checkFunctionOptions(options: CallOptions): void {
+  if (Object(options).idempotencyKey !== undefined) {
+    const advice = 'Let the function read and put a key that marks its work as done'
+    throw new SunwiseError('BAD_REQUEST', `Only transaction(checks, operations) takes an idempotencyKey. ${advice}`)
+  }
+  optionsOf.transactionFunction.check(options)
+}
+
 /** Checks the arguments of a transaction. @throws BAD_REQUEST */
 export function checkTransaction(checks: readonly Check[], operations: readonly BatchOperation[]): void {
   if (!Array.isArray(checks) || !Array.isArray(operations)) {

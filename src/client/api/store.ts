@@ -390,7 +390,11 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
  * There is no `list`, because the commit could not check that no key was added.
  */
 export interface Transaction<Content = unknown, Input = InputOf<Content>> {
-  /** Returns the value of a key, or undefined if it has none. Reads that start together share one request. */
+  /**
+   * Returns the value of a key, or undefined if it has none. Reads that start together share one
+   * request. It rejects if an earlier read is outdated, and the function then runs again. So wait
+   * for concurrent work with `Promise.all`, which leaves no rejection unhandled.
+   */
   get(key: Key): Promise<StoredValue<Content> | undefined>
 
   /** Returns the values of several keys, in their order. */
@@ -401,6 +405,7 @@ export interface Transaction<Content = unknown, Input = InputOf<Content>> {
   /**
    * Stores a value. If the function has read the key, it keeps its expiry, its content type and the
    * fields that a schema drops, as in `Bucket.update`. Otherwise this works like `Bucket.put`.
+   * Do not change `value` while a read of the key or an asynchronous schema is in progress.
    */
   put(key: Key, value: Input | StoredValue<Input>, options?: ValueOptions): void
 

@@ -1,26 +1,37 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { KeyTurn, TurnQueues } from '../../../src/client/api/read-modify-write/turns.ts'
+import { idOfKey, KeyTurn, TurnQueues } from '../../../src/client/api/read-modify-write/turns.ts'
 
 test('Turns give each key to one call at a time, never deadlock, and leave nothing behind', () => {
-  for (let seed = 1; seed <= 50; seed++) {
+  for (let seed = 1; seed <= 100; seed++) {
     const random = new SeededRandom(seed)
     const queues = new TurnQueues()
-    const calls = Array.from({ length: 6 }, () => ({ turn: new KeyTurn(queues, 'b'), keys: new Set<string>() }))
+    const newCall = () => ({ turn: new KeyTurn(queues, 'b'), keys: new Set<string>() })
+    const calls = Array.from({ length: 6 }, newCall)
+    const anyKey = (): string => `{t}${random.below(5)}`
     for (let step = 0; step < 200; step++) {
-      const { turn, keys } = calls[random.below(calls.length)]!
-      if (random.below(3) === 0) {
+      const index = random.below(calls.length)
+      const { turn, keys } = calls[index]!
+      const action = random.below(5)
+      if (action === 0) {
         turn.leave()
-        keys.clear()
-      } else if (turn.wait === undefined) {
-        const claimed = [`{t}${random.below(5)}`, `{t}${random.below(5)}`]
+        calls[index] = newCall()
+      } else if (turn.wait !== undefined) continue
+      else if (action === 1) turn.yieldTo([anyKey()])
+      else {
+        const claimed = action === 2 ? [] : [anyKey(), anyKey()]
         for (const key of claimed) keys.add(key)
         assert.equal(turn.claim(claimed), turn.wait === undefined)
+        if (action < 4) turn.claimOnGuess(anyKey())
       }
-      const held = calls.flatMap((call) => (call.turn.wait === undefined ? [...call.keys] : []))
-      assert.equal(new Set(held).size, held.length, `seed ${seed}: two calls have one key`)
-      assert.ok(held.length > 0 || calls.every((call) => call.keys.size === 0), `seed ${seed}: all calls wait`)
+      const running = calls.filter((call) => call.turn.wait === undefined)
+      for (const call of running) {
+        for (const key of call.keys)
+          assert.equal(queues.byKey.get(idOfKey('b', key))?.holder, call.turn, `seed ${seed}`)
+      }
+      const isAnyHolding = running.some((call) => call.turn.hasKeys)
+      assert.ok(isAnyHolding || running.length === calls.length, `seed ${seed}: calls wait for no holder`)
     }
     for (const { turn } of calls) turn.leave()
     assert.equal(queues.byKey.size, 0)

@@ -41,7 +41,7 @@ async function load(code: string, endpoint: string, path: string): Promise<Appli
     .replaceAll(/^(async function|const (keyv|users|emails|usage|tickets) )/gm, 'export $1')
     .replace("'./old'", JSON.stringify(`${path}.level`))
   const head = [
-    `import { connect, SunwiseError } from ${client}`,
+    `import { connect, SunwiseError, type Transaction } from ${client}`,
     'const console = { log() {} }',
     `export const store = connect({ endpoints: ['${endpoint}'], timeoutMs: ${patient.timeoutMs} })`,
   ]
@@ -217,8 +217,8 @@ async function checkIndexes(applications: readonly Application[], cluster: Tortu
   const keepChanging = async (each: Application, lane: number): Promise<void> => {
     while (!(await Promise.race([isDone, false]))) {
       const id = `t${random.below(24)}`
-      const change = () => (random.below(5) === 0 ? undefined : ticketOf(id))
-      await each['changeTicket']!(projects[(lane >> 1) % projects.length], id, change)
+      const [project, ticket] = [projects[(lane >> 1) % projects.length], random.below(5) === 0 ? null : ticketOf(id)]
+      await bucketOf(each, 'tickets').transaction((tx) => each['saveTicket']!(tx, project, id, ticket))
       if (++changes === 60) killed.resolve(cluster.kill(victim))
     }
   }

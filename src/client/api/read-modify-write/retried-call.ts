@@ -35,6 +35,8 @@ export function checkLimits({ timeoutMs, signal }: CallLimits): void {
   throw new SunwiseError('ABORTED', 'The caller aborted the call', { outcome: 'none', cause: signal.reason })
 }
 
+const advice = 'Try again, and check that its function does not change its keys with other calls'
+
 /** The result of `RetriedCall.waitFor` if the work has not ended in time. */
 export const unfinished = Symbol('unfinished')
 
@@ -42,10 +44,10 @@ export class RetriedCall<Result = unknown> {
   /** The result for the caller. */
   readonly result: Promise<Result>
   isSettled = false
-  /** Whether this call's write has been sent and has no response yet. */
-  isWriting = false
   /** Number of attempts that failed because a writer outside this store changed a key first. */
   conflicts = 0
+  /** Whether the call has sent a write that may apply, or has applied. */
+  #mayHaveWritten = false
   readonly #limits: CallLimits
   readonly #owner: CallOwner
   readonly #key: Key | undefined
@@ -93,6 +95,22 @@ export class RetriedCall<Result = unknown> {
     }
   }
 
+  /** Waits for `delayMs`, or until the call ends. */
+  async sleep(delayMs: number): Promise<void> {
+    await this.waitFor(new Promise(() => {}), awakeNow() + delayMs)
+  }
+
+  /** Sends a write of this call. Unless that is refused, the outcome of a later timeout or abort is unknown. */
+  async writing<Response>(send: () => Promise<Response>): Promise<Response> {
+    this.#mayHaveWritten = true
+    try {
+      return await send()
+    } catch (error) {
+      if (error instanceof SunwiseError && error.outcome === 'none') this.#mayHaveWritten = false
+      throw error
+    }
+  }
+
   /** Has no effect on a call that has settled. The same goes for `reject`. */
   resolve(result: Result): void {
     this.#settle()
@@ -105,16 +123,17 @@ export class RetriedCall<Result = unknown> {
   }
 
   timeOut(): void {
-    if (this.isWriting) this.#fail('TIMEOUT', 'its write got no response in time. Read the key before you repeat it')
-    else if (this.conflicts === 0) this.#fail('TIMEOUT', 'the time ran out before its write. Try again')
-    else this.#fail('PRECONDITION_FAILED', 'other writers came first until the time ran out. Try again')
+    if (this.#mayHaveWritten)
+      this.#fail('TIMEOUT', 'its write got no response in time. Read the key before you repeat it')
+    else if (this.conflicts === 0) this.#fail('TIMEOUT', `the time ran out before its write. ${advice}`)
+    else this.#fail('PRECONDITION_FAILED', `other writers came first until the time ran out. ${advice}`)
   }
 
   readonly #abort = (): void => this.#fail('ABORTED', 'the caller aborted it', this.#limits.signal!.reason)
 
   #fail(code: ErrorCode, reason: string, cause?: unknown): void {
     const subject = this.#key === undefined ? 'transaction' : `change of the key ${quotedKey(this.#key)}`
-    const outcome = this.isWriting ? 'unknown' : 'none'
+    const outcome = this.#mayHaveWritten ? 'unknown' : 'none'
     this.reject(new SunwiseError(code, `The ${subject} failed: ${reason}`, { outcome, cause }))
   }
 

@@ -10,7 +10,6 @@
  */
 import { backoffDelay } from '../../../base/backoff.ts'
 import { SunwiseError } from '../../../base/errors.ts'
-import { sleep } from '../../../os/real-time.ts'
 import type { CallSteps } from '../back-pressure/queued-transport.ts'
 import { awakeNow } from '../back-pressure/time-limit.ts'
 import type { CallOptions } from '../store.ts'
@@ -115,8 +114,9 @@ export class RetryLoop<Call extends RetriedCall> implements CallOwner {
 }
 
 /** Waits after a conflict. More conflicts mean more writers, so it waits longer, but leaves time to try again. */
-function pause({ conflicts, leftMs }: RetriedCall, attemptMs: number): Promise<void> {
+function pause(call: RetriedCall, attemptMs: number): Promise<void> {
+  const { conflicts, leftMs } = call
   const spareMs = Math.max(0, leftMs - 2 * attemptMs)
   const pauseMsMax = Math.min(attemptMs * backoffDelay(pauseFactor, conflicts), spareMs / 4)
-  return sleep(Math.random() * pauseMsMax)
+  return call.sleep(Math.random() * pauseMsMax)
 }

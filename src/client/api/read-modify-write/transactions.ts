@@ -37,6 +37,8 @@ class TransactionRun {
   readonly #request: TransactionCall
   readonly #loop: RetryLoop<RetriedCall>
   readonly #call: RetriedCall
+  /** Whether the store has refused an earlier attempt. */
+  #hasLost = false
 
   constructor(request: TransactionCall) {
     this.#request = request
@@ -60,7 +62,9 @@ class TransactionRun {
       if (result === unfinished) return []
       const [updated, blind] = [keysOf(attempt.updated), keysOf(attempt.blindlyWritten)]
       if (updated.length + blind.length > 0) {
-        if (!turn.hasKeys) await this.#yieldTo(blind)
+        // Otherwise a stream of increments could keep a call that reads their counter from ever ending.
+        turn.yieldTo(blind)
+        await this.#loop.waitForTurn()
         if (!turn.claim(updated)) return [call]
         await attempt.commit()
       }
@@ -68,19 +72,20 @@ class TransactionRun {
       return []
     } catch (error) {
       if (attempt.conflict === undefined) throw error
-      if (!call.isSettled) turn.claim([attempt.conflict, ...keysOf(attempt.updated)])
+      if (!call.isSettled) this.#claimAfter(attempt.conflict, keysOf(attempt.updated))
       return [call]
     }
   }
 
-  /**
-   * Waits for the calls that have a turn on one of the keys, which this one writes without a read.
-   * Otherwise a stream of increments could keep a call that reads their counter from ever ending.
-   */
-  async #yieldTo(keys: readonly OwnKey[]): Promise<void> {
+  /** Claims the keys for the next attempt. Only a call that keeps losing insists on a key that it may only read. */
+  #claimAfter(conflict: OwnKey, updated: readonly OwnKey[]): void {
     const { turn } = this.#request
-    if (!turn.claim(keys)) await this.#loop.waitForTurn()
-    turn.leave()
+    if (this.#hasLost) turn.claim([conflict, ...updated])
+    else {
+      turn.claim(updated)
+      turn.claimOnGuess(conflict)
+    }
+    this.#hasLost = true
   }
 
   async #send(operations: readonly OperationOrCheck[]): Promise<Committed> {
@@ -92,12 +97,7 @@ class TransactionRun {
       const { limits } = call
       if (isReadOnly(operations))
         return steps.read(operations, (transport) => transport.transaction(operations, limits))
-      call.isWriting = true
-      return steps
-        .write(operations, async (transport) => transport.transaction(operations, limits))
-        .finally(() => {
-          call.isWriting = false
-        })
+      return call.writing(() => steps.write(operations, (transport) => transport.transaction(operations, limits)))
     })
     turn.recordProgress()
     return committed

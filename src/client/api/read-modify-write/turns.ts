@@ -1,10 +1,10 @@
 /**
  * Lets the calls of one store take turns on the keys that they compete for.
  *
- * Each key that a call has claimed has a queue, and a call has its turn when it is first in the
- * queues of all its keys. A call that needs a further key which is taken leaves its places, and
- * joins all queues at their ends. So any two calls have the same order in every queue, and there is
- * no deadlock.
+ * A key has at most one holder, and a queue. A call gets all its keys at once, when they are free
+ * and it is first in their queues. A holder that needs the key of another holder releases its own,
+ * and joins all queues at their ends. So any two calls have the same order in every queue, and
+ * there is no deadlock.
  *
  * Turns only save repeats. The conditions of a write keep it correct, also against other processes.
  */
@@ -17,10 +17,12 @@ import type { OwnKey } from '../to-bytes.ts'
 export const idOfKey = (bucketName: string, key: OwnKey): string =>
   `${bucketName}/${Buffer.from(key).toString('latin1')}`
 
+type KeyQueue = { holder: KeyTurn | undefined; readonly waiting: Set<KeyTurn> }
+
 /** What all turns of one store share. */
 export class TurnQueues {
-  /** By `idOfKey`, oldest turn first. No queue is empty. */
-  readonly byKey = new Map<string, Set<KeyTurn>>()
+  /** By `idOfKey`. Only keys that a turn has claimed are here. */
+  readonly byKey = new Map<string, KeyQueue>()
   /**
    * When the store last served a call that had a turn, in awake time, by partition. A time for each
    * key would not do, because the first call of a key may itself wait for another key of its tag.
@@ -28,13 +30,17 @@ export class TurnQueues {
   readonly advancedAtMs = new Float64Array(Limits.partitions)
 }
 
-/** The places of one retry loop in the queues of keys. */
+/** The keys that one retry loop holds or waits for. They all have the same tag. */
 export class KeyTurn {
   readonly #queues: TurnQueues
   readonly #bucketName: string
   readonly #ids = new Set<string>()
+  /** The key of `claimOnGuess`, until `claim` confirms it. */
+  #guessedId: string | undefined
   #partition = 0
   #wait: PromiseWithResolvers<void> | undefined
+  /** The turns that wait in `yieldTo` for this one. */
+  readonly #yielding: KeyTurn[] = []
 
   constructor(queues: TurnQueues, bucketName: string) {
     this.#queues = queues
@@ -45,7 +51,7 @@ export class KeyTurn {
     return this.#ids.size > 0
   }
 
-  /** Defined while an earlier turn has one of the keys. Resolves when this turn has come, or has left. */
+  /** Defined while the turn waits for another one. Resolves when it may continue, or has left. */
   get wait(): Promise<void> | undefined {
     return this.#wait?.promise
   }
@@ -59,38 +65,105 @@ export class KeyTurn {
     if (this.hasKeys) this.#queues.advancedAtMs[this.#partition] = awakeNow()
   }
 
-  /** Adds keys of one tag to the turn. Returns whether it has all its keys now. Otherwise it must `wait`. */
+  /** Adds keys to the turn. Returns whether it holds all its keys now. Otherwise it must `wait`. */
   claim(keys: readonly OwnKey[]): boolean {
     const { byKey } = this.#queues
-    const added = keys.map((key) => idOfKey(this.#bucketName, key)).filter((id) => !this.#ids.has(id))
-    if (added.length > 0) this.#partition = partitionOfKey(Buffer.from(keys[0]!))
-    if (added.some((id) => byKey.has(id))) {
+    const ids = this.#idsOf(keys)
+    if (ids.includes(this.#guessedId!)) this.#guessedId = undefined
+    const added = ids.filter((id) => !this.#ids.has(id))
+    // A holder passes the calls that only wait for a key, because they often wait for the holder too.
+    const isHolder = this.hasKeys && this.#wait === undefined
+    const isTaken = (id: string): boolean => (isHolder ? byKey.get(id)?.holder !== undefined : byKey.has(id))
+    if (added.length > 0 && (this.#wait !== undefined || added.some(isTaken))) {
       added.push(...this.#ids)
-      this.leave()
-      this.#wait = Promise.withResolvers()
+      for (const id of this.#ids) this.#release(id)
+      this.#wakeYielding()
+      this.#wait ??= Promise.withResolvers()
     }
     for (const id of added) {
+      const queue = byKey.get(id) ?? { holder: undefined, waiting: new Set() }
+      byKey.set(id, queue)
       this.#ids.add(id)
-      byKey.set(id, (byKey.get(id) ?? new Set<KeyTurn>()).add(this))
+      if (this.#wait === undefined) queue.holder = this
+      else queue.waiting.add(this)
     }
+    if (this.#wait !== undefined && added.length > 0) this.#takeIfFirst()
     return this.#wait === undefined
+  }
+
+  /**
+   * Claims a key that the call has read and might write. Suppose that a setting changes, and 50
+   * calls that have read it must run again. If the first of them leaves without having claimed the
+   * key for a write, the others stop waiting for it.
+   */
+  claimOnGuess(key: OwnKey): void {
+    const id = idOfKey(this.#bucketName, key)
+    if (this.#ids.has(id)) return
+    this.claim([key])
+    this.#guessedId = id
+  }
+
+  /**
+   * Makes a turn `wait` for the present holder of one of `keys`, without claiming them. It does not
+   * wait for a holder that yields itself, because that could close a cycle.
+   */
+  yieldTo(keys: readonly OwnKey[]): void {
+    const holders = this.#idsOf(keys).map((id) => this.#queues.byKey.get(id)?.holder)
+    const holder = holders.find((other) => other !== undefined && other !== this && other.#wait === undefined)
+    if (holder === undefined) return
+    holder.#yielding.push(this)
+    this.#wait = Promise.withResolvers()
   }
 
   /** Releases all keys, or ends the wait for them. */
   leave(): void {
-    const { byKey } = this.#queues
-    for (const id of this.#ids) {
-      byKey.get(id)!.delete(this)
-      const next = this.#firstOf(id)
-      if (next === undefined) byKey.delete(id)
-      else if (next.#ids.values().every((other) => this.#firstOf(other) === next)) next.#endWait()
-    }
-    this.#ids.clear()
+    if (this.#guessedId !== undefined && this.#wait === undefined) this.#dismissGuesses(this.#guessedId)
+    this.#guessedId = undefined
+    for (const id of this.#ids) this.#release(id)
+    this.#wakeYielding()
     this.#endWait()
   }
 
-  #firstOf(id: string): KeyTurn | undefined {
-    return this.#queues.byKey.get(id)!.values().next().value
+  #idsOf(keys: readonly OwnKey[]): string[] {
+    if (keys.length > 0) this.#partition = partitionOfKey(Buffer.from(keys[0]!))
+    return keys.map((key) => idOfKey(this.#bucketName, key))
+  }
+
+  /** Removes a key from the turns that wait for it, unless one of them is known to write it. */
+  #dismissGuesses(id: string): void {
+    const { waiting } = this.#queues.byKey.get(id)!
+    if (!waiting.values().every((other) => other.#guessedId === id)) return
+    for (const other of waiting) {
+      other.#guessedId = undefined
+      other.#release(id)
+      other.#takeIfFirst()
+    }
+  }
+
+  #release(id: string): void {
+    const queue = this.#queues.byKey.get(id)!
+    this.#ids.delete(id)
+    queue.waiting.delete(this)
+    if (queue.holder === this) queue.holder = undefined
+    if (queue.holder !== undefined) return
+    const [next] = queue.waiting
+    if (next === undefined) this.#queues.byKey.delete(id)
+    else next.#takeIfFirst()
+  }
+
+  /** Ends the wait of this turn if all its keys are free, and it is first in their queues. */
+  #takeIfFirst(): void {
+    const queues = [...this.#ids].map((id) => this.#queues.byKey.get(id)!)
+    if (!queues.every(({ holder, waiting: [first] }) => holder === undefined && first === this)) return
+    for (const queue of queues) {
+      queue.waiting.delete(this)
+      queue.holder = this
+    }
+    this.#endWait()
+  }
+
+  #wakeYielding(): void {
+    for (const other of this.#yielding.splice(0)) other.#endWait()
   }
 
   #endWait(): void {

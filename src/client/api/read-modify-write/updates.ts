@@ -231,18 +231,16 @@ async function send(calls: readonly UpdateCall[], writes: readonly WriteOfKey[])
   const longest = calls.reduce((most, call) => (call.leftMs > most.leftMs ? call : most))
   const shared = limitOf(longest.request.timeoutMs, Math.max(1, Math.floor(longest.leftMs)))
   const shareAttempts = attemptsFromNow(calls[0]!)
-  for (const call of calls) call.isWriting = true
+  const ownOrShared = calls.length === 1 ? limits : shared
+  const sent = request.steps.write(writes, (transport) => writeAll(transport, writes, ownOrShared))
   try {
-    const ownOrShared = calls.length === 1 ? limits : shared
-    const results = await request.steps.write(writes, (transport) => writeAll(transport, writes, ownOrShared))
-    for (const written of results) request.report(written)
-    return results
+    await Promise.all(calls.map((call) => call.writing(() => sent)))
   } finally {
-    for (const call of calls) {
-      call.isWriting = false
-      shareAttempts(call)
-    }
+    for (const call of calls) shareAttempts(call)
   }
+  const results = await sent
+  for (const written of results) request.report(written)
+  return results
 }
 
 /** Sends one write by itself, and several as a transaction. */
