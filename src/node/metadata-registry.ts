@@ -32,53 +32,55 @@ import { logChanges, metadataEvents } from './monitoring/change-events.ts'
 /** `unconfirmed`: names of the members that may not apply the change yet. */
 export type Decision = { readonly refusal: TopologyRefusal | undefined; readonly unconfirmed: readonly string[] }
 
+export type MetadataRegistryOptions = {
+  readonly record: NodeRecord
+  readonly valueBytesMax: number
+  /** Decides a change, and resolves when the registry has adopted it (node-role.ts). */
+  readonly decide: (change: MetadataChange) => Promise<Decision>
+  /** Sends the metadata to all threads, and resolves when all of them use it. */
+  readonly changed: (metadata: ThreadMetadata) => Promise<void>
+  readonly logger: Logger
+}
+
 export class MetadataRegistry {
-  readonly #record: NodeRecord
-  readonly #valueBytesMax: number
-  readonly #changed: (metadata: ThreadMetadata) => Promise<void>
-  readonly #logger: Logger
-  /** The metadata, with the properties of buckets that were requested. */
-  stored: Metadata
-  /** Incremented at each change of users or tokens. */
-  usersVersion = 0
+  readonly #options: MetadataRegistryOptions
+  #stored: Metadata
+  #usersVersion = 0
   /** Resolves when all changes so far have been stored, or have failed. */
   #queue: Promise<unknown> = Promise.resolve()
 
-  /** Decides a change, and resolves when the registry has adopted it. A cluster member replaces this function. */
-  decide: (change: MetadataChange) => Promise<Decision> = async (change) => ({
-    refusal: await this.#apply(change),
-    unconfirmed: [],
-  })
+  constructor(options: MetadataRegistryOptions) {
+    this.#options = options
+    this.#stored = options.record.metadata()
+  }
 
-  /** `changed` sends the metadata to all threads, and resolves when all of them use it. */
-  constructor(
-    record: NodeRecord,
-    valueBytesMax: number,
-    changed: (metadata: ThreadMetadata) => Promise<void>,
-    logger: Logger,
-  ) {
-    this.#record = record
-    this.#logger = logger
-    this.#valueBytesMax = valueBytesMax
-    this.#changed = changed
-    this.stored = record.metadata()
+  /** The metadata, with the properties of buckets that were requested. */
+  get stored(): Metadata {
+    return this.#stored
+  }
+
+  /** Incremented at each change of users or tokens. */
+  get usersVersion(): number {
+    return this.#usersVersion
   }
 
   /** The metadata as threads use it. Each bucket has the value size limit currently in force. */
   get inForce(): ThreadMetadata {
-    const { buckets, nextBucketId, users, tokens } = this.stored
+    const { buckets, nextBucketId, users, tokens } = this.#stored
     return {
-      buckets: buckets.map((bucket) => bucketInForce(bucket, this.#valueBytesMax, this.stored.replicationFactor)),
+      buckets: buckets.map((bucket) =>
+        bucketInForce(bucket, this.#options.valueBytesMax, this.#stored.replicationFactor),
+      ),
       bucketsBelow: nextBucketId,
       users,
       tokens,
-      usersVersion: this.usersVersion,
+      usersVersion: this.#usersVersion,
     }
   }
 
   /** Once true, this stays true. */
   get hasUsers(): boolean {
-    return this.stored.users.length > 0
+    return this.#stored.users.length > 0
   }
 
   async ensureBuiltInBuckets(): Promise<void> {
@@ -95,12 +97,12 @@ export class MetadataRegistry {
   ): Promise<{ bucket: ResolvedBucket; created: boolean }> {
     // Check only a newly requested limit. A stored limit that is now too large is capped instead.
     const { valueBytesMax } = properties
-    if ((valueBytesMax ?? 0) > this.#valueBytesMax) {
-      const problem = `valueBytesMax=${valueBytesMax}: it must be 1 to ${this.#valueBytesMax}`
+    if ((valueBytesMax ?? 0) > this.#options.valueBytesMax) {
+      const problem = `valueBytesMax=${valueBytesMax}: it must be 1 to ${this.#options.valueBytesMax}`
       throw new SunwiseError('BAD_BUCKET', `Invalid bucket ${problem}`)
     }
     const isNamed = (bucket: { readonly name: string }): boolean => bucket.name === name
-    let [created, buckets] = [false, this.stored.buckets]
+    let [created, buckets] = [false, this.#stored.buckets]
     await this.#change(requester, (before) => {
       const after = withBucket(before, name, properties)
       created = !before.buckets.some(isNamed)
@@ -108,7 +110,7 @@ export class MetadataRegistry {
       return after
     })
     return {
-      bucket: bucketInForce(buckets.find(isNamed)!, this.#valueBytesMax, this.stored.replicationFactor),
+      bucket: bucketInForce(buckets.find(isNamed)!, this.#options.valueBytesMax, this.#stored.replicationFactor),
       created,
     }
   }
@@ -129,12 +131,12 @@ export class MetadataRegistry {
 
   /** Stores an admin on this node alone, before it serves or reaches a cluster. */
   async putFirstAdmin(name: string, passwordHash: string): Promise<void> {
-    const present = this.stored
+    const present = this.#stored
     const refused = await this.#apply((before) =>
       usersAfter(before, { type: 'putUser', name, role: 'admin', passwordHash }),
     )
     if (refused !== undefined) throw errorOfRefusal(refused)
-    logChanges(this.#logger, metadataEvents(present, this.stored, undefined))
+    logChanges(this.#options.logger, metadataEvents(present, this.#stored, undefined))
   }
 
   /** Gives the users of this node to a cluster that has none. */
@@ -142,6 +144,11 @@ export class MetadataRegistry {
     await this.#change(undefined, (before) =>
       before.users.length > 0 ? refusal('NO_CHANGE', 'The cluster already has users') : this.#usersOf(before),
     )
+  }
+
+  /** Decides a change as a single node does: by storing it, without asking another node. */
+  async decideAlone(change: MetadataChange): Promise<Decision> {
+    return { refusal: await this.#apply(change), unconfirmed: [] }
   }
 
   /** Replaces the metadata by what the cluster agreed on. */
@@ -157,37 +164,39 @@ export class MetadataRegistry {
 
   /** A node keeps its own users while its cluster has none, because it must never become open. */
   #usersOf(agreed: UserSet): UserSet {
-    const { users, tokens } = agreed.users.length > 0 ? agreed : this.stored
+    const { users, tokens } = agreed.users.length > 0 ? agreed : this.#stored
     return { users, tokens }
   }
 
   async #change(requester: Requester | undefined, change: MetadataChange): Promise<Decision['unconfirmed']> {
     // A cluster may apply the change to several states. The last one counts.
     let events: readonly EventOf[] = []
-    const { refusal: refused, unconfirmed } = await this.decide((before) => {
-      const changed = this.check(before, requester) ?? change(before)
-      events = isRefusal(changed) ? [] : metadataEvents(before, { ...before, ...changed }, requester)
-      return changed
-    }).catch((error: SunwiseError) => {
-      logChanges(this.#logger, events, error)
-      throw error
-    })
-    if (refused === undefined) logChanges(this.#logger, events)
+    const { refusal: refused, unconfirmed } = await this.#options
+      .decide((before) => {
+        const changed = this.check(before, requester) ?? change(before)
+        events = isRefusal(changed) ? [] : metadataEvents(before, { ...before, ...changed }, requester)
+        return changed
+      })
+      .catch((error: SunwiseError) => {
+        logChanges(this.#options.logger, events, error)
+        throw error
+      })
+    if (refused === undefined) logChanges(this.#options.logger, events)
     if (refused !== undefined && refused.refused !== 'NO_CHANGE') throw errorOfRefusal(refused)
     return unconfirmed
   }
 
   #apply(change: (before: Metadata) => Partial<Metadata> | TopologyRefusal): Promise<TopologyRefusal | undefined> {
     const result = this.#queue.then(async () => {
-      const before = this.stored
+      const before = this.#stored
       const changed = change(before)
       if (isRefusal(changed)) return changed
       const after = { ...before, ...changed }
       const hasOtherUsers = !isSameUsers(before, after)
-      await this.#record.replaceMetadata(before, after)
-      this.stored = after
-      if (hasOtherUsers) this.usersVersion++
-      await this.#changed(this.inForce)
+      await this.#options.record.replaceMetadata(before, after)
+      this.#stored = after
+      if (hasOtherUsers) this.#usersVersion++
+      await this.#options.changed(this.inForce)
       return undefined
     })
     this.#queue = result.catch(() => undefined)

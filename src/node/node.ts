@@ -1,13 +1,15 @@
 /**
  * The node thread. It owns the catalog, the data directory and the shard workers
- * (shard-supervisor.ts). It runs jobs and catalog commits for the workers, and stops the node after
- * a fatal error. This file serves no data.
+ * (shard-supervisor.ts). It runs jobs (shard-jobs.ts) and catalog commits (table-commits.ts) for
+ * the workers, and stops the node after a fatal error. This file serves no data.
+ *
+ * A node is a single node or a member of a cluster. Where the two act differently, the node calls
+ * its `#role` (node-role.ts).
  *
  * Start: lock the directory and prepare it (prepare-directory.ts). Then reserve all shared memory,
  * start the workers, and wait until each has recovered.
  */
 
-import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Worker } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
@@ -24,21 +26,16 @@ import { segmentsOnDisk } from '../engine/storage/log/log-recovery.ts'
 import { ControlWord, createShardMemory, planShard, type ShardMemory } from '../engine/storage/shard-memory.ts'
 import { reserveBytesOf } from '../engine/storage/space/disk-reserve.ts'
 import { flushBytesOf } from '../engine/storage/space/flusher.ts'
-import { ViewWord } from '../engine/storage/tables/reads/table-view.ts'
-import { commitTables, loadTables, missingTables, recordedDamage } from '../engine/storage/tables/table-catalog.ts'
-import type { CatalogEdit } from '../env.ts'
+import { loadTables } from '../engine/storage/tables/table-catalog.ts'
+import type { Done } from '../env.ts'
 import type { Requester } from '../model/requests.ts'
 import { shardOfPartition } from '../model/slots.ts'
 import type { ActorId } from '../model/versions/version-set.ts'
 import { HostCatalog } from '../os/catalog.ts'
-import { catalogFileName } from '../os/catalog-file.ts'
 import { HostClock } from '../os/clock.ts'
 import { HostDisk } from '../os/disk/disk.ts'
 import { DiskMonitor } from '../os/disk/disk-monitor.ts'
 import { checkPinned, type PinnedDirectory } from '../os/disk/pinned-directory.ts'
-import { settled } from '../os/settled.ts'
-import { CompactionThrottle } from '../threads/compaction-throttle.ts'
-import { JobPool } from '../threads/job-pool.ts'
 import { compactionThreads, shardBudgetOf, youngHeapMiB } from '../threads/memory-plan.ts'
 import type {
   AdminRequest,
@@ -59,13 +56,11 @@ import {
 import { createBroadcastMemory, droppedBroadcastsOf } from '../threads/thread-broadcasts.ts'
 import { workerFailure } from '../threads/thread-errors.ts'
 import { applicationThread, type Link, threadOfShard } from '../threads/thread-links.ts'
-import { type ControlSocket, openControlSocket } from './data-directory/control-socket.ts'
-import { makeDirectory, missingLogParts, randomWords, refuseLostCatalog } from './data-directory/data-directory.ts'
+import { makeDirectory, randomWords, refuseLostCatalog } from './data-directory/data-directory.ts'
 import { acquireDirectoryLock, type DirectoryLock } from './data-directory/directory-lock.ts'
-import { listedLogFiles, missingLog } from './data-directory/log-files.ts'
-import { type Identity, isCopiedRow, type LogRow, type NodeRecord } from './data-directory/node-record.ts'
-import { PinLease } from './data-directory/pin-lease.ts'
-import { logDirectoryOf, partitionsOf, tablesDirectory } from './data-directory/reshard.ts'
+import { listedLogFiles } from './data-directory/log-files.ts'
+import type { Identity, LogRow, NodeRecord } from './data-directory/node-record.ts'
+import { logDirectoryOf, partitionsOf } from './data-directory/reshard.ts'
 import { RunActor } from './data-directory/run-actor.ts'
 import { SharedStatus } from './member/shared-status.ts'
 import { MetadataRegistry } from './metadata-registry.ts'
@@ -73,10 +68,14 @@ import { requesterName } from './monitoring/change-events.ts'
 import type { EventLog } from './monitoring/event-log.ts'
 import { LoadMonitor } from './monitoring/load/load-monitor.ts'
 import { NodeMetrics } from './monitoring/metrics/node-metrics.ts'
-import { StatusMonitor } from './monitoring/status/status-monitor.ts'
+import { type ServerView, StatusMonitor } from './monitoring/status/status-monitor.ts'
+import { checkLogFiles, NodeControl, type NodeFiles } from './node-control.ts'
+import { type NodeRole, singleNodeRole, startingMemberRole } from './node-role.ts'
 import { type PreparedDirectory, prepareDirectory } from './prepare-directory.ts'
 import { type Serving, servingOf } from './serving.ts'
+import { ShardJobs } from './shard-jobs.ts'
 import { ShardThreads } from './shard-starter.ts'
+import { TableCommits } from './table-commits.ts'
 
 export type NodeOptions = {
   readonly config: Config
@@ -102,20 +101,28 @@ export type NodeOptions = {
 
 type Attachment = { readonly init: ThreadInit; readonly transfer: readonly BellPort[] }
 
+type AttachedServer = ServerView & {
+  /** Returns when the certificate for clients expires. Undefined without TLS. */
+  readonly certificateExpiryMs: () => number | undefined
+}
+
 const superviseMs = 500
 
 export class Node {
   readonly #options: NodeOptions
   readonly #lock: DirectoryLock
-  readonly #disk: HostDisk
+  /** A member gets its final role from `attachMember`. A single node keeps its first role. */
+  #role: NodeRole
+  /** Set by `attachServer`. Undefined if the node has no listeners. */
+  #server: AttachedServer | undefined
+  readonly #files: NodeFiles
   /** The member keeps its own rows here too. Only this thread writes the catalog. */
   readonly catalog: HostCatalog
   readonly record: NodeRecord
   readonly directory: PinnedDirectory
   readonly logger: EventLog
   readonly shards: number
-  /** Changes once, if the node joins a cluster (member/lifecycle-record.ts). */
-  identity: Identity
+  #identity: Identity
   readonly #actor: RunActor
   readonly #logRow: LogRow
   readonly #budgetBytes: number
@@ -124,21 +131,21 @@ export class Node {
   readonly status: StatusMonitor
   readonly load: LoadMonitor
   readonly time: TimeAgreement
-  readonly #jobs: JobPool
-  readonly #compactionThrottle = new CompactionThrottle()
+  readonly #jobs: ShardJobs
+  readonly #tableCommits: TableCommits
+  readonly #control: NodeControl
   readonly #broadcastMemory = createBroadcastMemory()
   readonly #diskMonitor: DiskMonitor
-  #slowReads = 0
   /** Seed of the hash tables in memory. */
   readonly hashSeed = randomWords()
   readonly #threads: ShardThreads
-  readonly workers = new ShardWorkers({
+  readonly workers: Readonly<ShardWorkers> = new ShardWorkers({
     createMemory: (shard) => this.#createMemory(shard),
     startThread: (shard, links) => this.#startThread(shard, links),
     handlersOf: (shard) => ({
       admin: (request) => this.admin(request),
-      runJob: ({ kind, input }) => this.#runJob(kind, input),
-      commitTables: ({ edits, unnamed }) => this.#commitTables(shard, edits, unnamed),
+      runJob: ({ kind, input }) => this.#jobs.run(kind, input),
+      commitTables: ({ edits, unnamed }) => this.#tableCommits.commit(shard, edits, unnamed),
     }),
     receive: (message) => this.#receive(message),
     beforeRestart: (cause) => this.#beforeRestart(cause),
@@ -149,10 +156,6 @@ export class Node {
   readonly #storeId = new SharedArrayBuffer(64)
   /** Shared memory of a cluster member, the same for all workers. */
   readonly #memberMemory: Omit<MemberInit, 'nodeId'> | undefined
-  /** Resolves when all commits of table rows so far have ended. */
-  #tablesCommitted: Promise<void> = Promise.resolve()
-  #control: ControlSocket | undefined
-  #pinLease: PinLease | undefined
   #isFatal = false
   /** Whether acknowledged writes may have been lost since the last run. This run then has a new actor. */
   readonly mayLackWrites: boolean
@@ -162,75 +165,66 @@ export class Node {
 
   private constructor(options: NodeOptions, lock: DirectoryLock, prepared: PreparedDirectory, threads: ShardThreads) {
     const { catalog, record, identity, actor, previousActor, logRow } = prepared
+    const isMember = options.isMember === true
     this.isNew = prepared.isNew
     this.#options = options
     this.#lock = lock
     this.directory = lock.directory
     this.logger = options.logger
     this.shards = logRow.shards
-    this.#disk = new HostDisk(lock.directory)
+    this.#files = { directory: lock.directory, disk: new HostDisk(lock.directory), catalog, logRow }
     this.catalog = catalog
     this.record = record
-    this.identity = identity
+    this.#identity = identity
     const isActorKept = previousActor?.low === actor.low && previousActor.high === actor.high
     this.mayLackWrites = previousActor !== undefined && !isActorKept
-    // Even files without a topology may be a snapshot from before this node's cluster was founded.
-    // Other members may then have later writes of this actor.
-    const mayBeStale = options.isMember === true && isActorKept
+    // A member's files may have been restored from a snapshot, and other members may then have
+    // later writes of this actor. That holds even for files without a topology, because the
+    // snapshot may be older than the cluster.
+    const mayBeStale = isMember && isActorKept
     this.#actor = new RunActor(record, actor, mayBeStale, (message) => this.workers.broadcast(message))
     this.#logRow = logRow
     this.#budgetBytes = shardBudgetOf(options.config, options)
     this.#threads = threads
     this.time = new TimeAgreement(new StoreClock(new HostClock()), catalog, options.logger)
-    if (options.isMember !== true) {
-      this.time.tick(true)
-      this.publishStoreId()
-    }
-    this.#jobs = new JobPool(lock.directory)
-    this.#diskMonitor = this.#newDiskMonitor()
-    this.metadata = new MetadataRegistry(
-      record,
-      options.config.valueBytesMax,
-      (metadata) => this.workers.setMetadata(metadata),
-      options.logger,
-    )
-    this.metrics = new NodeMetrics(options.config, () => ({
-      controls: this.memories.map(({ control }) => control),
-      disk: this.#diskMonitor.reserve,
-      isDiskStalled: this.isDiskStalled,
-      memoryBytesMax: (options.isMember ? memberResidentBytesMax : residentBytesMax)(options.config.memoryBytes),
-      crashes: this.workers.crashes,
-      impacts: () => this.status.impacts(),
-      buckets: () => this.load.bucketSeries(),
-      droppedBroadcasts: droppedBroadcastsOf(this.#broadcastMemory),
-    }))
-    this.status = new StatusMonitor({
-      nodeId: identity.nodeId,
+    this.#role = isMember ? startingMemberRole : this.#newSingleNodeRole()
+    this.#role.tickClock()
+    // A member publishes the id later, because it may still join another cluster.
+    if (!isMember) this.publishStoreId()
+    this.#jobs = new ShardJobs(lock.directory, (error) => this.#diskMonitor.jobEnded(error))
+    this.#tableCommits = new TableCommits({
+      catalog,
+      shards: this.shards,
+      onDiskFull: () => this.#diskMonitor.onDiskFull(),
+      onFatal: (cause) => this.#fatal(cause),
+    })
+    this.#control = new NodeControl({
+      files: this.#files,
+      workers: this.workers,
       version: record.version,
-      memories: () => this.memories,
-      buckets: () => this.metadata.inForce.buckets,
-      metrics: this.metrics,
-      isDiskStalled: () => this.isDiskStalled,
-      time: this.time,
+      isMember,
+      identity: () => this.identity,
+      problem: () => this.problems[0],
+      serveApi: async () => await this.#role.serveApi(this.serving ?? this.#servingInitOf(servingOf(options.config))),
+    })
+    this.#diskMonitor = this.#newDiskMonitor()
+    this.metadata = new MetadataRegistry({
+      record,
+      valueBytesMax: options.config.valueBytesMax,
+      decide: (change) => this.#role.decideMetadata(change),
+      changed: (metadata) => this.workers.setMetadata(metadata),
       logger: options.logger,
     })
+    this.metrics = this.#newMetrics()
+    this.status = this.#newStatusMonitor()
     record.version.onActivated(() => {
       for (const memory of this.memories) this.#showVersion(memory)
       options.logger.emit('node.upgraded', { clusterVersion: record.version.active })
     })
-    this.load = new LoadMonitor({
-      nodeId: identity.nodeId,
-      name: () => this.status.name,
-      clock: wallClockOf(this.time.clock),
-      counterMemory: this.metrics.counterMemory,
-      diskTimeline: () => this.#diskMonitor.currentTimeline(this.time.clock.monotonicMs()),
-      threadTimes: () => this.workers.threadTimes(),
-      buckets: () => this.metadata.stored.buckets,
-      logger: options.logger,
-    })
+    this.load = this.#newLoadMonitor()
     const status = SharedStatus.create()
     const replicas = new SharedArrayBuffer(SharedReplicaMap.bytes)
-    this.#memberMemory = options.isMember === true ? { status, replicas } : undefined
+    this.#memberMemory = isMember ? { status, replicas } : undefined
   }
 
   /**
@@ -259,11 +253,11 @@ export class Node {
       await node.#startWorkers()
       if (prepared.wasInterrupted) options.logger.emit('node.recovered', { records: node.recoveredRecords })
       await node.record.clearEnds()
-      node.#control = await node.#openControl()
+      await node.#control.open()
       return node
     } catch (error) {
       if (node !== undefined) {
-        await node.#control?.close()
+        await node.#control.close()
         await node.#terminateAll()
       }
       await threads.close()
@@ -278,7 +272,7 @@ export class Node {
   /** Stops cleanly: syncs all acknowledged writes, then records the clean stop in the catalog. */
   async close(): Promise<void> {
     this.workers.beginStop()
-    await this.#control?.close()
+    await this.#control.close()
     // Supervision continues. Otherwise a worker that hangs now would block the stop forever.
     const ends = await this.workers.close()
     await this.#terminateAll()
@@ -288,6 +282,11 @@ export class Node {
     await this.catalog.close()
     await this.#lock.release()
     if (this.workers.stopFailure !== undefined) throw this.workers.stopFailure
+  }
+
+  /** Changes at most once, in `recordJoining`. */
+  get identity(): Identity {
+    return this.#identity
   }
 
   get recoveredRecords(): number {
@@ -311,15 +310,23 @@ export class Node {
   /** Settings for the threads that listen. */
   get serving(): ServingInit | undefined {
     const { serving } = this.#options
-    return (
-      serving && { ...serving, nodeId: this.identity.nodeId, warnings: this.status.warnings, storeId: this.#storeId }
-    )
+    return serving && this.#servingInitOf(serving)
+  }
+
+  #servingInitOf(serving: Serving): ServingInit {
+    return { ...serving, nodeId: this.identity.nodeId, warnings: this.status.warnings, storeId: this.#storeId }
   }
 
   /** Reasons to send requests to another node. Empty when all shards serve. */
   get problems(): string[] {
     const down = this.workers.all.filter((shard) => !shard.isUp).map((shard) => `shard ${shard.shard} is recovering`)
     return this.workers.isStopping ? [...down, 'the node is stopping'] : down
+  }
+
+  /** Adds the server that runs this node (server.ts) to the status and the metrics. */
+  attachServer(server: AttachedServer): void {
+    assert(this.#server === undefined, 'A node must have at most one server')
+    this.#server = server
   }
 
   /** Connects the front end and returns what its thread needs. `mailbox` gets all later messages. */
@@ -345,7 +352,7 @@ export class Node {
     if (request.op === 'load') return this.load.gather(request.requester)
     if (request.op === 'slowLog') return this.load.slowLog(request.requester)
     if (request.op === 'resetSlowLog') return this.load.resetSlowLog()
-    if (request.op === 'setDevLink') return this.status.devLink!(request.isCut)
+    if (request.op === 'setDevLink') return this.#server!.devLink!(request.isCut)
     const { requester } = request
     if (request.op === 'status') return this.status.gather(request.sinceMs, requester)
     if (request.op === 'upgrade') return this.#upgrade(requester)
@@ -358,7 +365,7 @@ export class Node {
   }
 
   async #upgrade(requester: Requester | undefined): Promise<Upgrade> {
-    const upgrade = await this.raiseVersion(requester)
+    const upgrade = await this.#role.raiseVersion(requester)
     if (upgrade.clusterVersion > upgrade.previous)
       this.logger.emit('cluster.changed', { change: 'upgrade', by: requesterName(requester) })
     return upgrade
@@ -366,18 +373,23 @@ export class Node {
 
   // For the cluster member (member-runner.ts).
 
+  /** Gives a starting member its final role. */
+  attachMember(role: NodeRole): void {
+    assert(this.#role === startingMemberRole, 'The node must be a member that is still starting')
+    this.#role = role
+  }
+
+  /** Stores the identity with which a cluster has admitted this node, and then uses it. */
+  recordJoining(identity: Identity, done: Done): void {
+    this.record.putJoining(identity).then(() => {
+      this.#identity = identity
+      done(undefined)
+    }, done)
+  }
+
   /** Tells the threads that serve clients the id of the store. Call this once, when it can no longer change. */
   publishStoreId(): void {
     new SharedText(this.#storeId, 0).write(this.identity.clusterId)
-  }
-
-  /** Activates the newest cluster version of this build. The cluster member replaces this, to ask all nodes. */
-  raiseVersion: (requester: Requester | undefined) => Promise<Upgrade> = async () => {
-    if (this.#memberMemory !== undefined) throw new SunwiseError('NOT_READY', 'The node is starting; try again')
-    const { version } = this.record
-    const previous = version.active
-    await settled((done) => version.activate(version.supported.newest, done))
-    return { previous, clusterVersion: version.active }
   }
 
   /**
@@ -401,14 +413,8 @@ export class Node {
 
   /** Keeps the actor. Call this once it is certain that no other member has seen a higher counter for it. */
   trustActor(): void {
-    this.#actor.mayBeStale = false
+    this.#actor.trust()
     for (const { control } of this.memories) Atomics.store(new Int32Array(control), ControlWord.needsNewActor, 0)
-  }
-
-  /** Serves HTTP in the data directory. The cluster member replaces this, to serve on this thread. */
-  serveApi = async (serving: ServingInit): Promise<void> => {
-    if (this.#memberMemory !== undefined) throw new SunwiseError('NOT_READY', 'The node is starting; try again')
-    await this.workers.serveApi(serving)
   }
 
   /** Where the member publishes its state for the workers (shared-status.ts). */
@@ -421,80 +427,12 @@ export class Node {
     return new SharedReplicaMap(this.#memberMemory!.replicas)
   }
 
-  // The control socket, and the checks of files that it offers.
+  // The parts that the constructor creates.
 
-  /** Returns the files that were deleted under the running node. */
-  #missingFiles(): string[] {
-    const catalogPath = `catalog/${catalogFileName}`
-    return [
-      ...(existsSync(join(this.directory.path, catalogPath)) ? [] : [catalogPath]),
-      ...missingLogParts(this.catalog, this.#disk, this.#logRow),
-      ...missingTables(this.catalog, this.#disk, tablesDirectory).map((name) => `${tablesDirectory}/${name}`),
-    ]
-  }
-
-  /** @throws LOG_CORRUPT if a part of the log was deleted under the running node */
-  #checkLogFiles(): void {
-    const missing = missingLogParts(this.catalog, this.#disk, this.#logRow)
-    if (missing.length > 0) throw missingLog(this.directory.path, missing)
-  }
-
-  #openControl(): Promise<ControlSocket> {
-    const lease = new PinLease({
-      problem: () => this.problems[0],
-      crashes: () => this.workers.crashes,
-      pinShards: async () => {
-        this.#checkLogFiles()
-        return await this.workers.pin()
-      },
-      // Shards that are down pin nothing, and neither do their restarted workers.
-      releaseShards: (what) => this.workers.sendToWorkers({ type: 'release', what }),
-      describe: () => ({
-        identity: this.identity,
-        log: this.#logRow,
-        isMember: this.#memberMemory !== undefined,
-        rows: this.catalog.scan('').filter(([key]) => isCopiedRow(key)),
-      }),
-    })
-    this.#pinLease = lease
-    return openControlSocket(this.directory, {
-      version: this.record.version,
-      pin: () => lease.pin(),
-      damage: () => [...this.#missingFiles().map((path) => `${path}: it is missing`), ...recordedDamage(this.catalog)],
-      serveApi: async () => {
-        const { nodeId } = this.identity
-        await this.serveApi(
-          this.serving ?? {
-            ...servingOf(this.#options.config),
-            nodeId,
-            warnings: this.status.warnings,
-            storeId: this.#storeId,
-          },
-        )
-      },
-    })
-  }
-
-  // What the shard workers get from this thread.
-
-  async #startWorkers(): Promise<void> {
-    await this.workers.start(this.shards)
-    this.status.tick()
-    this.#supervisor = setInterval(() => this.#supervise(), superviseMs)
-  }
-
-  #createMemory(shard: number): ShardMemory {
-    const { generation, segmentBytes } = this.#logRow
-    const onDisk = segmentsOnDisk(this.#disk, logDirectoryOf(generation, shard), segmentBytes)
-    const memory = createShardMemory(planShard(this.#budgetBytes, segmentBytes, onDisk))
-    this.#diskMonitor.show(memory)
-    this.#showVersion(memory)
-    if (this.#actor.mayBeStale) new Int32Array(memory.control)[ControlWord.needsNewActor] = 1
-    return memory
-  }
-
-  #showVersion({ control }: ShardMemory): void {
-    Atomics.store(new Int32Array(control), ControlWord.clusterVersion, this.record.version.active)
+  #newSingleNodeRole(): NodeRole {
+    const { record, time, workers } = this
+    const decideAlone: NodeRole['decideMetadata'] = (change) => this.metadata.decideAlone(change)
+    return singleNodeRole({ version: record.version, time, workers, decideAlone })
   }
 
   #newDiskMonitor(): DiskMonitor {
@@ -507,11 +445,81 @@ export class Node {
       catalogTimer: this.catalog.timer,
       probe: () => this.workers.sendToWorkers({ type: 'probeDisk' }),
       becameFull: () => {
-        this.#pinLease?.diskIsFull()
+        this.#control.diskIsFull()
         // The disk may be full from the start, before there is a status.
         if (this.#supervisor !== undefined) this.status.tick()
       },
     })
+  }
+
+  #newMetrics(): NodeMetrics {
+    const { config, isMember } = this.#options
+    return new NodeMetrics({
+      config,
+      node: () => ({
+        controls: this.memories.map(({ control }) => control),
+        disk: this.#diskMonitor.reserve,
+        isDiskStalled: this.isDiskStalled,
+        memoryBytesMax: (isMember ? memberResidentBytesMax : residentBytesMax)(config.memoryBytes),
+        crashes: this.workers.crashes,
+        impacts: () => this.status.impacts(),
+        buckets: () => this.load.bucketSeries(),
+        droppedBroadcasts: droppedBroadcastsOf(this.#broadcastMemory),
+      }),
+      member: () => this.#role.metricSources(),
+      clientCertificateExpiryMs: () => this.#server?.certificateExpiryMs(),
+    })
+  }
+
+  #newStatusMonitor(): StatusMonitor {
+    return new StatusMonitor({
+      nodeId: this.identity.nodeId,
+      member: () => this.#role.observer,
+      server: () => this.#server,
+      version: this.record.version,
+      memories: () => this.memories,
+      buckets: () => this.metadata.inForce.buckets,
+      metrics: this.metrics,
+      isDiskStalled: () => this.isDiskStalled,
+      time: this.time,
+      logger: this.logger,
+    })
+  }
+
+  #newLoadMonitor(): LoadMonitor {
+    return new LoadMonitor({
+      nodeId: this.identity.nodeId,
+      name: () => this.status.name,
+      member: () => this.#role.observer,
+      clock: wallClockOf(this.time.clock),
+      counterMemory: this.metrics.counterMemory,
+      diskTimeline: () => this.#diskMonitor.currentTimeline(this.time.clock.monotonicMs()),
+      threadTimes: () => this.workers.threadTimes(),
+      buckets: () => this.metadata.stored.buckets,
+      logger: this.logger,
+    })
+  }
+
+  // Starting the shard workers, and handling their messages.
+
+  async #startWorkers(): Promise<void> {
+    await this.workers.start(this.shards)
+    this.status.tick()
+    this.#supervisor = setInterval(() => this.#supervise(), superviseMs)
+  }
+
+  #createMemory(shard: number): ShardMemory {
+    const { generation, segmentBytes } = this.#logRow
+    const onDisk = segmentsOnDisk(this.#files.disk, logDirectoryOf(generation, shard), segmentBytes)
+    const memory = createShardMemory(planShard(this.#budgetBytes, segmentBytes, onDisk))
+    this.#diskMonitor.show(memory)
+    this.#showVersion(memory)
+    if (this.#actor.mayBeStale) new Int32Array(memory.control)[ControlWord.needsNewActor] = 1
+    return memory
+  }
+
+  #showVersion({ control }: ShardMemory): void {
+    Atomics.store(new Int32Array(control), ControlWord.clusterVersion, this.record.version.active)
   }
 
   #init(thread: number, links: readonly Link[]): ThreadInit {
@@ -571,37 +579,6 @@ export class Node {
     else if (message.type === 'actorIsStale') void this.#actor.replace(message).catch(fatal)
   }
 
-  #runJob(kind: string, input: unknown): Promise<unknown> {
-    return settled((done) =>
-      this.#jobs.run(kind, input, (error, output) => {
-        this.#diskMonitor.jobEnded(error)
-        done(error, output)
-      }),
-    )
-  }
-
-  /**
-   * Commits rows of a shard's tables. Commits run one after the other, because each is checked
-   * against the result of the one before.
-   */
-  #commitTables(shard: number, edits: readonly CatalogEdit[], unnamed: readonly string[]): Promise<readonly string[]> {
-    const response = Promise.withResolvers<readonly string[]>()
-    const commit = (): Promise<void> =>
-      new Promise((resolve) => {
-        commitTables(this.catalog, this.shards, shard, edits, unnamed, (error, orphans) => {
-          resolve()
-          // Whether the rows were written is unknown until the catalog is reopened. A shard cannot
-          // safely assume either outcome.
-          if (error?.code === 'DISK_FAILED') return this.#fatal(error)
-          if (error?.code === 'DISK_FULL') this.#diskMonitor.onDiskFull()
-          if (error === undefined) response.resolve(orphans)
-          else response.reject(error)
-        })
-      })
-    this.#tablesCommitted = this.#tablesCommitted.then(commit).catch((error: unknown) => this.#fatal(error))
-    return response.promise
-  }
-
   // Supervision.
 
   #supervise(): void {
@@ -609,8 +586,8 @@ export class Node {
     const moved = checkPinned(this.directory)
     if (moved !== undefined) return this.#fatal(moved)
     const nowMs = performance.now()
-    if (this.#memberMemory === undefined) this.time.tick(true)
-    this.#throttleJobs()
+    this.#role.tickClock()
+    this.#jobs.adjustRate(this.workers.all)
     this.#diskMonitor.tick()
     this.metrics.tick(nowMs)
     this.load.tick()
@@ -618,30 +595,12 @@ export class Node {
     this.workers.checkHangs(nowMs)
   }
 
-  /** Sets the rate of background jobs according to how much they delay requests. */
-  #throttleJobs(): void {
-    let debt = 0
-    let lateMs = 0
-    let slowReads = 0
-    for (const { memory, isUp } of this.workers.all) {
-      if (!isUp) continue
-      const control = new Int32Array(memory.control)
-      debt = Math.max(debt, Atomics.load(control, ControlWord.debtPermille) / 1000)
-      lateMs = Math.max(lateMs, Atomics.load(control, ControlWord.lateUs) / 1000)
-      slowReads += Atomics.load(new Int32Array(memory.tables.control), ViewWord.slowReads)
-    }
-    // A restarted shard counts from 0 again.
-    const since = Math.max(0, slowReads - this.#slowReads)
-    this.#slowReads = slowReads
-    this.#jobs.setRate(this.#compactionThrottle.next({ debt, slowReads: since, lateMs }))
-  }
-
   async #beforeRestart(cause: Error): Promise<void> {
     // After a failed fsync it is unknown which pages are on disk. Writes of this actor may be lost.
     if (cause instanceof SunwiseError && cause.code === 'DISK_FAILED') await this.#actor.change()
     // Let the commits of the crashed worker end before its successor reads the catalog.
-    await this.#tablesCommitted
-    this.#checkLogFiles()
+    await this.#tableCommits.ended
+    checkLogFiles(this.#files)
   }
 
   #fatal(cause: unknown): void {
@@ -658,6 +617,6 @@ export class Node {
   async #terminateAll(): Promise<void> {
     clearInterval(this.#supervisor)
     await Promise.all([this.workers.terminate(), this.#jobs.close(), this.#diskMonitor.close()])
-    await this.#tablesCommitted
+    await this.#tableCommits.ended
   }
 }

@@ -5,13 +5,13 @@ import { setImmediate as nextIteration } from 'node:timers/promises'
 import { ClusterLimits, hintBucketId } from '../../src/config.ts'
 import { isRetired } from '../../src/engine/storage/known-buckets.ts'
 import { NodeRecord } from '../../src/node/data-directory/node-record.ts'
-import { MetadataRegistry } from '../../src/node/metadata-registry.ts'
+import type { MetadataRegistry } from '../../src/node/metadata-registry.ts'
 import type { ThreadMetadata } from '../../src/threads/messages.ts'
 import { idOf } from '../cluster/topology/topology-fixture.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { range } from '../support/concurrency.ts'
 import { hasCode } from '../support/errors.ts'
-import { testLog } from '../support/event-log.ts'
+import { registryWith } from './registry-fixture.ts'
 
 const MiB = 1024 * 1024
 
@@ -19,7 +19,7 @@ test('MetadataRegistry responds to a change only after all threads have applied 
   const reported: { readonly names: readonly string[]; readonly take: () => void }[] = []
   const changed = ({ buckets }: ThreadMetadata): Promise<void> =>
     new Promise((resolve) => reported.push({ names: buckets.map(({ name }) => name), take: resolve }))
-  const registry = new MetadataRegistry(new NodeRecord(new SimCatalog()), MiB, changed, testLog())
+  const registry = registryWith({ changed })
   const responses: string[] = []
   void registry.putBucket('carts', {}).then(() => responses.push('put'))
   void registry.deleteBucket('carts').then(() => responses.push('delete'))
@@ -38,7 +38,7 @@ test('MetadataRegistry responds to a change only after all threads have applied 
 test('MetadataRegistry limits values to the smaller of the bucket and server limits', async () => {
   const catalog = new SimCatalog()
   const started = (valueBytesMax: number): MetadataRegistry =>
-    new MetadataRegistry(new NodeRecord(catalog), valueBytesMax, () => Promise.resolve(), testLog())
+    registryWith({ record: new NodeRecord(catalog), valueBytesMax })
   const limitsOf = (registry: MetadataRegistry): Record<string, number> =>
     Object.fromEntries(registry.inForce.buckets.map(({ name, valueBytesMax }) => [name, valueBytesMax]))
   const first = started(MiB)
@@ -62,7 +62,7 @@ test('MetadataRegistry never assigns or retires the reserved bucket id of hints'
   const value = new TextEncoder().encode(JSON.stringify({ next: hintBucketId - 1 }))
   catalog.commit([{ op: 'put', key: 'bucketId', value }], () => {})
   await nextIteration()
-  const registry = new MetadataRegistry(new NodeRecord(catalog), MiB, () => Promise.resolve(), testLog())
+  const registry = registryWith({ record: new NodeRecord(catalog) })
   const { bucket } = await registry.putBucket('last', {})
   assert.equal(bucket.id, hintBucketId - 1)
   await assert.rejects(registry.putBucket('more', {}), { code: 'TOO_MANY_BUCKETS' })
@@ -73,7 +73,7 @@ test('MetadataRegistry never assigns or retires the reserved bucket id of hints'
 })
 
 test('MetadataRegistry keeps the limits on tokens, users and buckets under concurrent changes (nightly)', async () => {
-  const registry = new MetadataRegistry(new NodeRecord(new SimCatalog()), MiB, async () => {}, testLog())
+  const registry = registryWith()
   await registry.putFirstAdmin('root', 'hash')
   const exceed = (limit: number, change: (index: number) => Promise<unknown>) =>
     Promise.allSettled(range(limit + 10).map(change))

@@ -12,20 +12,33 @@ export class RunActor {
   readonly #record: NodeRecord
   readonly #broadcast: (message: ToThread) => void
   readonly row: ActorRow
-  /** Whether the catalog durably records that unsynced writes may exist. */
-  isUnsyncedRecorded: boolean
+  #isUnsyncedRecorded: boolean
   #recording: Promise<void> | undefined
-  /** Whether the files may have been rolled back, so that other nodes have later writes by this actor. */
-  mayBeStale: boolean
+  #mayBeStale: boolean
   /** The change in progress. */
   #change: Promise<void> | undefined
 
   constructor(record: NodeRecord, row: ActorRow, mayBeStale: boolean, broadcast: (message: ToThread) => void) {
-    this.mayBeStale = mayBeStale
+    this.#mayBeStale = mayBeStale
     this.#record = record
     this.#broadcast = broadcast
     this.row = row
-    this.isUnsyncedRecorded = record.isUnsynced
+    this.#isUnsyncedRecorded = record.isUnsynced
+  }
+
+  /** Whether the catalog durably records that unsynced writes may exist. */
+  get isUnsyncedRecorded(): boolean {
+    return this.#isUnsyncedRecorded
+  }
+
+  /** Whether the files may have been rolled back, so that other nodes have later writes by this actor. */
+  get mayBeStale(): boolean {
+    return this.#mayBeStale
+  }
+
+  /** Keeps the actor, because no other node has later writes by it. */
+  trust(): void {
+    this.#mayBeStale = false
   }
 
   /**
@@ -38,9 +51,9 @@ export class RunActor {
   }
 
   async #storeUnsynced(): Promise<void> {
-    if (this.isUnsyncedRecorded) return
+    if (this.#isUnsyncedRecorded) return
     await this.#record.recordUnsynced(Date.now())
-    this.isUnsyncedRecorded = true
+    this.#isUnsyncedRecorded = true
     this.#broadcast({ type: 'unsyncedRecorded' })
   }
 
@@ -61,7 +74,7 @@ export class RunActor {
     const row = { ...this.row, ...randomWords() }
     await this.#record.putActor(row)
     Object.assign(this.row, row)
-    this.mayBeStale = false
+    this.#mayBeStale = false
     this.#broadcast({ type: 'actor', low: row.low, high: row.high })
   }
 }

@@ -16,10 +16,7 @@ export function lifecycleRecordOf(node: Node): LifecycleRecord {
     isJoining: () => record.isJoining,
     putJoining: ({ clusterId, clusterKey }, done) => {
       const identity = { ...node.identity, clusterId, clusterKey: Buffer.from(clusterKey).toString('base64') }
-      record.putJoining(identity).then(() => {
-        node.identity = identity
-        done(undefined)
-      }, done)
+      node.recordJoining(identity, done)
     },
     wasMember: () => record.wasMember,
     putMember: (done) => void record.putMember().then(() => done(undefined), done),

@@ -58,8 +58,7 @@ export function loggedEvent<Name extends EventName>(
 export class EventLog implements Logger {
   readonly #write: (event: LoggedEvent) => void
   readonly #givenName: string | undefined
-  /** The name of this node in the log. */
-  node: string | undefined
+  #node: string | undefined
   readonly #recent: LoggedEvent[] = []
   readonly #periods = new Map<EventName, Period>()
 
@@ -67,16 +66,21 @@ export class EventLog implements Logger {
   constructor(write: (event: LoggedEvent) => void, name?: string) {
     this.#write = write
     this.#givenName = name
-    this.node = name
+    this.#node = name
+  }
+
+  /** The name of this node in the log. */
+  get node(): string | undefined {
+    return this.#node
   }
 
   /** Sets the name of this node in the log, unless the operator gave it a name for this run. */
   identify(label: string): void {
-    this.node = this.#givenName ?? label
+    this.#node = this.#givenName ?? label
   }
 
   emit<Name extends EventName>(name: Name, fields: FieldsOf<Name>): void {
-    const logged = loggedEvent(this.node, name, fields)
+    const logged = loggedEvent(this.#node, name, fields)
     if (EventTable[name].isSummed !== true) return this.#record(logged)
     const period = this.#periods.get(name) ?? this.#beginPeriod(name, new Map())
     const { byMessage, others } = period

@@ -1,17 +1,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SunwiseError } from '../../../src/base/errors.ts'
+import { type Outcome, SunwiseError } from '../../../src/base/errors.ts'
 import { isForAdmins } from '../../../src/base/events.ts'
 import { anonymous } from '../../../src/cluster/topology/requester.ts'
-import { NodeRecord } from '../../../src/node/data-directory/node-record.ts'
-import { MetadataRegistry } from '../../../src/node/metadata-registry.ts'
+import type { MetadataRegistryOptions } from '../../../src/node/metadata-registry.ts'
 import { EventLog, type LoggedEvent } from '../../../src/node/monitoring/event-log.ts'
-import { SimCatalog } from '../../sim/sim-catalog.ts'
+import { registryWith } from '../registry-fixture.ts'
 
-function registryOf() {
+function registryOf(options: Partial<MetadataRegistryOptions> = {}) {
   const events: LoggedEvent[] = []
   const logger = new EventLog((event) => events.push(event))
-  const registry = new MetadataRegistry(new NodeRecord(new SimCatalog()), 2 ** 20, async () => {}, logger)
+  const registry = registryWith({ ...options, logger })
   return { registry, events, lines: () => events.map(({ event, message }) => `${event}: ${message}`) }
 }
 
@@ -49,14 +48,14 @@ test('The log has each change of buckets and users with its requester, and no se
 })
 
 test('The log has a failed change only if it may still take effect', async () => {
-  const { registry, lines } = registryOf()
-  for (const outcome of ['none', 'unknown'] as const) {
-    registry.decide = async (change) => {
+  let outcome: Outcome
+  const { registry, lines } = registryOf({
+    decide: async (change) => {
       change(registry.stored)
       throw new SunwiseError('TIMEOUT', 'Too few voters responded', { outcome })
-    }
-    await assert.rejects(registry.putBucket(outcome, {}))
-  }
+    },
+  })
+  for (outcome of ['none', 'unknown'] as const) await assert.rejects(registry.putBucket(outcome, {}))
   assert.equal(lines().length, 1)
   assert.match(lines()[0]!, /^change.uncertain: .*Created the bucket "unknown".*Too few voters responded$/)
 })

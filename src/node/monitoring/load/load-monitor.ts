@@ -33,6 +33,8 @@ export type MemberLoad = {
 export type LoadMonitorOptions = {
   readonly nodeId: string
   readonly name: () => string
+  /** Returns undefined unless the node runs as a cluster member. */
+  readonly member: () => MemberLoad | undefined
   readonly clock: Clock
   readonly counterMemory: CounterMemory
   /** Returns the timeline, including the calls that block a thread right now. */
@@ -45,8 +47,6 @@ export type LoadMonitorOptions = {
 type SlowEntry = SlowRecord & WaitTimes & { readonly id: number }
 
 export class LoadMonitor {
-  /** Set on a cluster member. */
-  member: MemberLoad | undefined
   readonly #options: LoadMonitorOptions
   readonly #recorders: LoadRecorders
   readonly #recent: RecentLoad
@@ -109,7 +109,7 @@ export class LoadMonitor {
       bucketIds: requester.buckets && [...view.buckets.keys()],
       user: view.caller.may('admin') ? undefined : requester.name,
     }
-    const members = (await this.member?.gatherLoad(scope)) ?? []
+    const members = (await this.#options.member()?.gatherLoad(scope)) ?? []
     const self = this.#self
     const isMember = members.some(({ nodeId }) => nodeId === self.nodeId)
     const nodes = isMember ? members : [...members, { ...self, report: this.report(scope) }]
@@ -141,7 +141,7 @@ export class LoadMonitor {
     const shown = buckets().filter(({ name }) => requester.buckets?.includes(name) ?? true)
     return {
       atMs: Math.floor(clock.epochMs()),
-      nodes: this.member?.members ?? [],
+      nodes: this.#options.member()?.members ?? [],
       buckets: new Map(shown.map(({ id, name }) => [id, name])),
       caller: new Caller(requester),
     }
@@ -166,7 +166,7 @@ export class LoadMonitor {
     this.#recent.add(samples, slowCount - this.#slowCount, clock.monotonicMs())
     this.#slowCount = slowCount
     for (const record of records) {
-      const waits = waitTimesOf(record, nodeId, diskTimeline(), this.member?.replicaWaits, this.#threads)
+      const waits = waitTimesOf(record, nodeId, diskTimeline(), this.#options.member()?.replicaWaits, this.#threads)
       const entry = { ...record, ...waits, id: this.#nextId++ }
       if (this.#slowLog.push(entry) > LoadLimits.slowRequestsKeptMax) this.#slowLog.shift()
       if (entry.durationMs >= (this.#unlogged?.durationMs ?? 0)) this.#unlogged = entry
@@ -191,7 +191,7 @@ export class LoadMonitor {
       cpuMs: waitsMs.cpu,
       pauseMs: waitsMs.pause,
       otherMs: waitsMs.other,
-      replica: this.member?.members.find(({ nodeId }) => nodeId === entry.replica)?.name ?? entry.replica,
+      replica: this.#options.member()?.members.find(({ nodeId }) => nodeId === entry.replica)?.name ?? entry.replica,
       count: Math.max(1, this.#slowCount - this.#loggedCount),
     })
     this.#unlogged = undefined

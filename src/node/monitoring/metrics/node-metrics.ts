@@ -23,26 +23,33 @@ type NodeSources = Pick<
   readonly buckets: () => MetricSources['buckets']
 }
 
+export type MemberMetricSources = Pick<MetricSources, 'member' | 'peers'>
+
+export type NodeMetricsOptions = {
+  readonly config: Pick<Config, 'shards' | 'slowRequestMs'>
+  readonly node: () => NodeSources
+  readonly member: () => MemberMetricSources
+  /** Returns undefined unless the node serves clients with TLS. */
+  readonly clientCertificateExpiryMs: () => number | undefined
+}
+
 export class NodeMetrics {
   /** The threads that serve clients count in this memory (client-counters.ts). */
   readonly counterMemory: CounterMemory
-  /** A cluster member replaces this function. */
-  member: () => Pick<MetricSources, 'member' | 'peers'> = () => ({ member: undefined, peers: undefined })
-  /** A server with TLS replaces this function. */
-  clientCertificateExpiryMs: () => number | undefined = () => undefined
-  readonly #node: () => NodeSources
+  readonly #options: NodeMetricsOptions
   readonly #history = new History(performance.now())
 
-  constructor({ shards, slowRequestMs }: Pick<Config, 'shards' | 'slowRequestMs'>, node: () => NodeSources) {
+  constructor(options: NodeMetricsOptions) {
+    const { shards, slowRequestMs } = options.config
     // Each shard thread may listen. The last block is for the socket in the data directory.
     this.counterMemory = createCounterMemory([...Object.keys(protocols), embeddedProtocol], shards + 1, slowRequestMs)
-    this.#node = node
+    this.#options = options
   }
 
   /** Returns all metrics as Prometheus text. */
   render(): string {
-    const { member, peers } = this.member()
-    const node = this.#node()
+    const { member, peers } = this.#options.member()
+    const node = this.#options.node()
     return renderMetrics(allMetrics, {
       ...node,
       impacts: node.impacts(),
@@ -58,11 +65,14 @@ export class NodeMetrics {
 
   /** Returns when the certificates in use expire. */
   certificateExpiryMs(): MetricSources['certificateExpiryMs'] {
-    return { clients: this.clientCertificateExpiryMs(), peers: this.member().peers?.certificateExpiryMs }
+    return {
+      clients: this.#options.clientCertificateExpiryMs(),
+      peers: this.#options.member().peers?.certificateExpiryMs,
+    }
   }
 
   figures(): Omit<NodeFigures, 'startedMs' | 'dataBytes' | 'ledPartitions'> {
-    const { controls, disk, memoryBytesMax } = this.#node()
+    const { controls, disk, memoryBytesMax } = this.#options.node()
     return {
       keys: sumOverShards('sunwise_shard_keys', controls),
       diskBytes: sumOverShards('sunwise_shard_disk_bytes', controls),

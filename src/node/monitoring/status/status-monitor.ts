@@ -48,8 +48,23 @@ import { type ClusterView, type NodeView, statusDocument } from './status-docume
 /** Cuts or heals the link of `dev --sites`, unless `isCut` is undefined. Resolves to its state. */
 export type DevLinkControl = (isCut?: boolean) => Promise<DevLink>
 
+/** What a server (node/server.ts) adds to the status. */
+export type ServerView = {
+  readonly http: { readonly scheme: string; readonly host: string; readonly port: number }
+  /** Undefined unless the node serves the Redis protocol. */
+  readonly redis: RedisAddress | undefined
+  /** Undefined except on the nodes of `dev --sites`. */
+  readonly devLink: DevLinkControl | undefined
+  /** Returns whether the server refuses all clients, because it needs users and its cluster has none. */
+  readonly lacksUsers: () => boolean
+}
+
 export type StatusMonitorOptions = {
   readonly nodeId: string
+  /** Returns undefined unless the node runs as a cluster member. */
+  readonly member: () => MemberView | undefined
+  /** Returns undefined unless the node has listeners for clients. */
+  readonly server: () => ServerView | undefined
   readonly version: Pick<ClusterVersion, 'active' | 'describe'>
   readonly memories: () => readonly ShardMemory[]
   readonly isDiskStalled: () => boolean
@@ -127,16 +142,6 @@ export class StatusMonitor {
   readonly #sharedWarnings = new SharedText(this.warnings, 0)
   readonly #stalls: StallEvents
   #findings: readonly DatedFinding[] = []
-  /** Set on a cluster member. */
-  member: MemberView | undefined
-  /** A server that needs users replaces this function. */
-  lacksUsers = (): boolean => false
-  /** Set if the node serves HTTP. */
-  http: { readonly scheme: string; readonly host: string; readonly port: number } | undefined
-  /** Set if the node serves the Redis protocol. */
-  redis: RedisAddress | undefined
-  /** Set on the nodes of `dev --sites`. */
-  devLink: DevLinkControl | undefined
 
   constructor(options: StatusMonitorOptions) {
     this.#options = options
@@ -144,11 +149,15 @@ export class StatusMonitor {
   }
 
   get name(): string {
-    return this.member?.name ?? this.#options.logger.node ?? this.#hostName
+    return this.#member?.name ?? this.#options.logger.node ?? this.#hostName
+  }
+
+  get #member(): MemberView | undefined {
+    return this.#options.member()
   }
 
   get #nowMs(): number {
-    return (this.member?.clock ?? this.#hostClock).epochMs()
+    return (this.#member?.clock ?? this.#hostClock).epochMs()
   }
 
   /** The problems that this node knows of, worst first. */
@@ -159,8 +168,8 @@ export class StatusMonitor {
   /** Must be called regularly. */
   tick(): void {
     this.#detect()
-    this.member?.tick()
-    void this.#stalls.tick(this.member?.backlogs ?? [], this.#nowMs)
+    this.#member?.tick()
+    void this.#stalls.tick(this.#member?.backlogs ?? [], this.#nowMs)
   }
 
   /** Describes this node. With `sinceMs`, adds its samples and events after that time. */
@@ -172,11 +181,11 @@ export class StatusMonitor {
     const figures: NodeFigures = {
       ...this.#options.metrics.figures(),
       dataBytes: sizeAt(ControlWord.liveKiB) + sizeAt(ControlWord.tableKiB),
-      ledPartitions: this.member?.ledPartitions ?? Limits.partitions,
+      ledPartitions: this.#member?.ledPartitions ?? Limits.partitions,
       startedMs: 1000 * Math.floor((this.#nowMs - this.#hostClock.monotonicMs() + this.#startedMs) / 1000),
     }
     const own = this.#findings.filter(({ node }) => node === this.name)
-    const refusedJoin = this.member?.refusedJoin
+    const refusedJoin = this.#member?.refusedJoin
     return {
       version: build,
       clusterVersions: this.#options.version.describe(),
@@ -185,7 +194,7 @@ export class StatusMonitor {
       figures,
       impaired: this.#impaired(),
       usage: [...sumUsage(this.#options.memories().flatMap(({ usage }) => readUsage(usage))).values()],
-      isStarting: this.member?.isStarting ?? false,
+      isStarting: this.#member?.isStarting ?? false,
       ...(refusedJoin && { refusedJoin }),
       findings: own.map(({ kind, detail = '', tag, sinceMs }) => ({ kind, detail, tag, sinceMs })),
       ...(sinceMs === undefined ? { samples: undefined, events: undefined } : this.#historySince(sinceMs)),
@@ -195,9 +204,10 @@ export class StatusMonitor {
   /** Returns the status of the whole cluster, after about a second at the latest. */
   async gather(sinceMs?: number, requester?: Requester): Promise<ClusterStatus> {
     const alone = (): NodesView => this.#alone(sinceMs)
-    const view = (await this.member?.gather(sinceMs, this.#findings, alone)) ?? alone()
+    const view = (await this.#member?.gather(sinceMs, this.#findings, alone)) ?? alone()
     const buckets = this.#options.buckets().filter(({ name }) => requester?.buckets?.includes(name) ?? true)
-    const devLink = this.devLink && { devLink: await this.devLink() }
+    const control = this.#options.server()?.devLink
+    const devLink = control && { devLink: await control() }
     const isAdmin = requester === undefined || (requester.role === 'admin' && requester.buckets === undefined)
     const nodes = isAdmin ? view.nodes : view.nodes.map(withoutSecrets)
     const refused = (view.refused ?? []).map((node) => (isAdmin ? node : withoutSecrets(node)))
@@ -207,7 +217,7 @@ export class StatusMonitor {
   /** Returns the impacts on the clients of this site, as far as this node knows without asking. */
   impacts(): Impact[] {
     const alone = this.#alone(undefined)
-    const { partitions, nodes } = this.member?.lastKnown(alone.nodes[0]!.report!) ?? alone
+    const { partitions, nodes } = this.#member?.lastKnown(alone.nodes[0]!.report!) ?? alone
     const all = impactsOf({ partitions, nodes, buckets: this.#options.buckets() })
     return all.filter(({ sites }) => sites.includes(alone.nodes[0]!.site))
   }
@@ -216,10 +226,10 @@ export class StatusMonitor {
   #alone(sinceMs: number | undefined): NodesView {
     const { nodeId } = this.#options
     const report = { ...this.describe(sinceMs), epoch: 0, backlogs: [], lags: [] }
-    const state = this.member === undefined ? 'standalone' : 'waiting'
+    const state = this.#member === undefined ? 'standalone' : 'waiting'
     const held: PartitionState = { stage: 'stable', old: [nodeId], new: [nodeId], since: 0, minEpoch: 0 }
-    const partitions = new Array<PartitionState>(this.member === undefined ? Limits.partitions : 0).fill(held)
-    const site = this.member?.site ?? defaultSiteName
+    const partitions = new Array<PartitionState>(this.#member === undefined ? Limits.partitions : 0).fill(held)
+    const site = this.#member?.site ?? defaultSiteName
     const self = { name: this.name, nodeId, state, site, zone: '', partitions: partitions.length, report } as const
     return {
       node: this.name,
@@ -244,7 +254,7 @@ export class StatusMonitor {
     return {
       offline: partitionsWhere((control) => Atomics.load(control, ControlWord.state) !== ShardState.up),
       full: partitionsWhere(isFull),
-      resyncing: this.member?.resyncing ?? [],
+      resyncing: this.#member?.resyncing ?? [],
     }
   }
 
@@ -283,7 +293,7 @@ export class StatusMonitor {
     const failure = this.#options.metrics.recentFailure()
     const { recentJumpMs } = this.#options.time
     const own: readonly (Finding | false)[] = [
-      this.lacksUsers() && { kind: 'noUsers' },
+      this.#options.server()?.lacksUsers() === true && { kind: 'noUsers' },
       controls.some((control) => Atomics.load(control, ControlWord.state) !== ShardState.up) && { kind: 'shardDown' },
       (shows(ControlWord.diskFull, 1) || shows(ControlWord.writeRefusal, WriteRefusal.disk)) && { kind: 'diskFull' },
       shows(ControlWord.writeRefusal, WriteRefusal.memory) && { kind: 'memoryFull' },
@@ -303,7 +313,7 @@ export class StatusMonitor {
     ]
     const found = own.flatMap((finding) => (finding === false ? [] : { ...finding, node: this.name }))
     const before = this.#findings
-    this.#findings = worstFirst(dated([...found, ...(this.member?.findings() ?? [])], before, this.#nowMs))
+    this.#findings = worstFirst(dated([...found, ...(this.#member?.findings() ?? [])], before, this.#nowMs))
     if (before.length + this.#findings.length > 0) this.#publish(before.map(withoutTag), this.#findings.map(withoutTag))
   }
 
@@ -321,21 +331,23 @@ export class StatusMonitor {
     if (warnings !== this.#sharedWarnings.read()) this.#sharedWarnings.write(warnings)
   }
 
-  /** Where clients reach the listener of `redis`. */
+  /** Where clients reach the listener for the Redis protocol. */
   get redisAddress(): RedisAddress | undefined {
-    return this.redis && { host: this.#reachableHost(this.redis.host), port: this.redis.port }
+    const redis = this.#options.server()?.redis
+    return redis && { host: this.#reachableHost(redis.host), port: redis.port }
   }
 
   #url(): string | undefined {
-    if (this.http === undefined) return undefined
-    const { scheme, host, port } = this.http
+    const server = this.#options.server()
+    if (server === undefined) return undefined
+    const { scheme, host, port } = server.http
     return `${scheme}://${formatAddress({ host: this.#reachableHost(host), port })}`
   }
 
   /** A listener on all interfaces is reached where other nodes reach this one. */
   #reachableHost(host: string): string {
     if (host !== '0.0.0.0' && host !== '::') return host
-    return parsePeerAddress(this.member?.address ?? '')?.host ?? this.#hostName
+    return parsePeerAddress(this.#member?.address ?? '')?.host ?? this.#hostName
   }
 }
 

@@ -9,7 +9,7 @@ import { anonymous } from '../../../../src/cluster/topology/requester.ts'
 import { ClusterLimits, LoadLimits } from '../../../../src/config.ts'
 import type { Requester } from '../../../../src/model/requests.ts'
 import { EventLog, type LoggedEvent } from '../../../../src/node/monitoring/event-log.ts'
-import { LoadMonitor } from '../../../../src/node/monitoring/load/load-monitor.ts'
+import { LoadMonitor, type MemberLoad } from '../../../../src/node/monitoring/load/load-monitor.ts'
 import { HostClock } from '../../../../src/os/clock.ts'
 import { DiskTimeline } from '../../../../src/os/disk/disk-timeline.ts'
 import { ClientCounters, createCounterMemory, Operation } from '../../../../src/server/client-counters.ts'
@@ -27,7 +27,9 @@ class Fixture {
   #nowMs = Math.ceil(new HostClock().monotonicMs())
   readonly #memory = createCounterMemory(['http', 'redis'], 2)
   readonly threads = [new ClientCounters(this.#memory, 'http', 0), new ClientCounters(this.#memory, 'redis', 1)]
+  member: MemberLoad | undefined
   readonly monitor = new LoadMonitor({
+    member: () => this.member,
     nodeId: '00000000000000aa',
     name: () => 'db1',
     clock: { monotonicMs: () => this.#nowMs as MonotonicMs, epochMs: () => this.#nowMs as EpochMs },
@@ -211,7 +213,7 @@ test('Load: the report of a later release may have more rows, longer keys, and o
   assert.ok(message?.type === 'response')
   const members = [{ nodeId: '00000000000000bb', name: 'db2', site: 'east', report: message.report.load }]
   fixture.monitor.resetSlowLog()
-  fixture.monitor.member = { replicaWaits: undefined, members, gatherLoad: async () => members }
+  fixture.member = { replicaWaits: undefined, members, gatherLoad: async () => members }
   const [shown] = (await fixture.monitor.gather(anonymous)).slowRequests
   assert.deepEqual(
     [shown!.operation, shown!.key, shown!.waitsMs, shown!.waitedFor],
@@ -266,7 +268,7 @@ test('Load: the line about a slow request names all its waits, the longest first
       nowMs - agoMs,
     )
   const members = [{ nodeId: 'bb', name: 'db2', site: 'east' }]
-  fixture.monitor.member = { replicaWaits, members, gatherLoad: async () => members }
+  fixture.member = { replicaWaits, members, gatherLoad: async () => members }
   fixture.request({ keys: ['a', 'b'] }, { durationMs: 1020 })
   fixture.pass(500)
   assert.match(fixture.events[0]!.message, /waited 7.. ms for a new leader, 2.. ms for db2, .. ms for something else\./)

@@ -11,12 +11,19 @@ import {
 } from '../../../../src/engine/storage/shard-memory.ts'
 import type { Requester } from '../../../../src/model/requests.ts'
 import { EventLog } from '../../../../src/node/monitoring/event-log.ts'
-import { StatusMonitor } from '../../../../src/node/monitoring/status/status-monitor.ts'
+import { type ServerView, StatusMonitor } from '../../../../src/node/monitoring/status/status-monitor.ts'
 import { builtInLevels } from '../../../support/node-report.ts'
 
 const dayMs = 86_400_000
 
-function monitored() {
+const httpsServer: ServerView = {
+  http: { scheme: 'https', host: '::1', port: 7070 },
+  redis: undefined,
+  devLink: undefined,
+  lacksUsers: () => false,
+}
+
+function monitored(server?: ServerView) {
   const control = new Int32Array(new SharedArrayBuffer(4 * controlWords))
   control[ControlWord.state] = ShardState.up
   const oversized = new SharedArrayBuffer(256)
@@ -25,6 +32,8 @@ function monitored() {
   const monitor = new StatusMonitor({
     version: { active: 1, describe: () => ({ oldest: 1, newest: 1, active: 1, prepared: 1 }) },
     nodeId: '00000000000000aa',
+    member: () => undefined,
+    server: () => server,
     memories: () => [{ control: control.buffer, usage: new SharedArrayBuffer(8), oversized } as ShardMemory],
     buckets: () => builtInLevels,
     metrics: {
@@ -49,8 +58,7 @@ function monitored() {
 }
 
 test('A node outside a cluster has a status, with history only on request', async () => {
-  const { monitor } = monitored()
-  monitor.http = { scheme: 'https', host: '::1', port: 7070 }
+  const { monitor } = monitored(httpsServer)
   const { health, summary, nodes } = await monitor.gather()
   assert.deepEqual([health, summary], ['ok', 'All is well: the node is up.'])
   const { name, state, url, keys, samples, events } = nodes[0]!
@@ -128,8 +136,7 @@ test('A shard that does not serve is critical', async () => {
 })
 
 test('A node that refuses all clients for lack of users is critical', async () => {
-  const { monitor } = monitored()
-  monitor.lacksUsers = () => true
+  const { monitor } = monitored({ ...httpsServer, lacksUsers: () => true })
   const { health, summary } = await monitor.gather()
   assert.equal(health, 'critical')
   assert.match(summary, /db1 is refusing all requests.*sunwise user add/)
