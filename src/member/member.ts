@@ -10,22 +10,20 @@
  * `receiveResponse` handles responses of shards, and `tick` runs timers.
  */
 
-import type { HashSeed } from '../base/hashing/key-hash.ts'
 import { Coordinator } from '../buckets/coordinator.ts'
 import { KeyInspector } from '../buckets/key-inspector.ts'
 import { Router } from '../buckets/router.ts'
 import { ChosenRecords } from '../buckets/strong/chosen-records.ts'
-import type { LeadershipOptions } from '../buckets/strong/leadership.ts'
 import { PromisedTerms } from '../buckets/strong/promised-terms.ts'
 import { leaderOf } from '../buckets/strong/term.ts'
 import { BulkLoads } from '../cluster/bulk/bulk-loads.ts'
 import { type Confirm, ConfirmCall } from '../cluster/bulk/confirm.ts'
-import { ClusterPeers, type PeerSettings } from '../cluster/cluster-peers.ts'
+import { ClusterPeers } from '../cluster/cluster-peers.ts'
 import { QuorumList } from '../cluster/coordinator/quorum-list.ts'
 import { DataChannel } from '../cluster/data-channel.ts'
 import { Healer } from '../cluster/healing/healer.ts'
 import { nodesIn } from '../cluster/masks.ts'
-import { Repair, type RepairSettings } from '../cluster/repair/repair.ts'
+import { Repair } from '../cluster/repair/repair.ts'
 import { RepairBudget } from '../cluster/repair/repair-budget.ts'
 import { ResyncList } from '../cluster/repair/resync-list.ts'
 import { Congestion } from '../cluster/replica/congestion.ts'
@@ -38,93 +36,27 @@ import {
   type Peer,
   type Respond,
 } from '../cluster/replica/peer-network.ts'
-import type { Defer } from '../cluster/replica/peer-packets.ts'
 import { PeerRequestServer } from '../cluster/replica/peer-request-server.ts'
 import type { HintSink } from '../cluster/replica/replica.ts'
 import { ReplicaPlans } from '../cluster/replica/replica-plan.ts'
 import { ReplicaServer } from '../cluster/replica/replica-server.ts'
 import { Replicas } from '../cluster/replica/replicas.ts'
-import type { SharedReplicaMap } from '../cluster/replica/shared-replica-map.ts'
 import { TopologyReplicaMap } from '../cluster/replica/topology-replica-map.ts'
-import { type GatheredReports, type NodeDescription, type ReportRequest, Reports } from '../cluster/reports.ts'
-import { type BarredVoters, barredError, barredVotersOf } from '../cluster/topology/barred-voters.ts'
+import { type GatheredReports, type ReportRequest, Reports } from '../cluster/reports.ts'
+import type { BarredVoters } from '../cluster/topology/barred-voters.ts'
 import { bucketInForce } from '../cluster/topology/buckets.ts'
 import type { AbortReason, ChangeDone, TopologyChange } from '../cluster/topology/proposals.ts'
 import { hasMajority, replicasOf } from '../cluster/topology/replica-sets.ts'
-import { whyNoMajority } from '../cluster/topology/silent-voters.ts'
 import { isRetiredBucket, type Topology } from '../cluster/topology/topology.ts'
 import { TopologyLog } from '../cluster/topology/topology-log.ts'
 import { CatalogTopologyLogStore } from '../cluster/topology/topology-log-store.ts'
 import { MemberNotifications } from '../cluster/watch/member-notifications.ts'
-import { type Durability, Limits, RepairLimits } from '../config.ts'
+import { Limits, RepairLimits } from '../config.ts'
 import { FrameKind, frameKindAt } from '../engine/frames/frame.ts'
-import type { Allocate } from '../engine/storage/record.ts'
-import type { KeyReader } from '../engine/storage/shard-reader.ts'
-import type { Catalog, Clock, Crc32, Random, Shards } from '../env.ts'
 import type { ResolvedBucket } from '../model/requests.ts'
-import type { ActorId } from '../model/versions/version-set.ts'
+import { ChangeGuard } from './change-guard.ts'
+import type { ClusterMemberOptions } from './member-options.ts'
 
-export interface ClusterMemberOptions extends LeadershipOptions, PeerSettings, RepairSettings {
-  readonly nodeId: string
-  readonly clock: Clock
-  readonly random: Random
-  readonly catalog: Catalog
-  readonly shards: Shards
-  readonly readerOf: (shard: number) => KeyReader
-  readonly hashSeed: HashSeed
-  readonly crc32: Crc32
-  readonly clusterKey: Uint8Array
-  readonly durability: Durability
-  /** Limit for values, in bytes. Buckets may only lower it. Default: `Limits.valueBytesDefault`. */
-  readonly valueBytesMax?: number
-  /** The cluster to create if the catalog has none. Undefined: the node joins its seeds' cluster. */
-  readonly founds: Topology | undefined
-  /**
-   * Whether the cluster is new and this node has never held any of its data, so that it cannot have
-   * lost any. Default: false.
-   */
-  readonly isClusterNew?: boolean
-  /** Identifies the data directory. If it has changed, the catalog is a copy, which may be old. */
-  readonly directoryId?: string
-  /** Added to the log positions of the shards, if the log was rewritten. Default: 0. */
-  readonly positionOffset?: number
-  /** The actor under which this process assigns dots, until the actor is replaced. */
-  readonly actor: ActorId
-  /** Called if no other member knows a later write of `actor`, so that the actor can be kept. */
-  readonly trustActor: () => void
-  /** Whether acknowledged writes may be lost, because they were not durable at the last stop. */
-  readonly mayLackWrites?: boolean
-  /** Addresses where other members may be. */
-  readonly seeds: readonly string[]
-  /** Limit for hints, exchanges and moves together. Default: `RepairLimits.repairBytesPerSecondDefault`. */
-  readonly repairBytesPerSecond?: number
-  /** Describes this node to operators, with its history after `sinceMs`, and its load if that is requested. */
-  readonly describe: (sinceMs: number | undefined, load: ReportRequest['load']) => NodeDescription
-  /** Shows all threads of this node which requests need no other node. */
-  readonly sharedReplicaMap: SharedReplicaMap
-  /** Lets the requests and responses of one turn of the event loop share a packet. */
-  readonly defer: Defer
-  /** Allocates memory for values and contexts of responses. Default: a new array for each. */
-  readonly allocate?: Allocate
-  /** Returns whether this node was away, and has yet to learn what changed meanwhile. */
-  readonly isCatchingUp?: () => boolean
-  /** Handles the channels that belong to the caller. */
-  readonly handlers?: ChannelHandlers
-  /** Called when this node has switched to another epoch. */
-  readonly adopted?: (topology: Topology) => void
-  /** Called when the node stops being idle. */
-  readonly woke?: () => void
-  /** Called each time another node shows a different topology for the same epoch. */
-  readonly forked?: (epoch: number, nodeId: string) => void
-}
-
-/**
- * Barred voters (cluster/topology/barred-voters.ts) regain their votes within this time if all
- * members are up. So a change waits this long for them before it fails.
- */
-const barredWaitMs = 10_000
-/** Time that a client's change waits for voters that seem down, because they may have just returned. */
-const majorityWaitMs = 1_000
 /** Ticks without work after which a node is idle. */
 const quietTicksMin = 40
 
@@ -146,6 +78,7 @@ export class ClusterMember {
   /** Collects the reports of all members. */
   readonly reports: Reports
   readonly #options: ClusterMemberOptions
+  readonly #changeGuard: ChangeGuard
   readonly #lists: QuorumList
   readonly #bulkLoads: BulkLoads
   readonly #chosenRecords: ChosenRecords
@@ -154,14 +87,12 @@ export class ClusterMember {
   readonly #handlers: ChannelHandlers
   readonly #replicaPlans: ReplicaPlans
   #replicaMap: TopologyReplicaMap | undefined
-  /** The partitions that this node holds, in the table for which `#lacksData` last listed them. */
-  #own: { readonly partitions: Topology['partitions']; readonly numbers: readonly number[] } | undefined
+  /** A cache for `#lacksData`: the `numbers` of the partitions that this node holds in the table `partitions`. */
+  #ownPartitions: { readonly partitions: Topology['partitions']; readonly numbers: readonly number[] } | undefined
   #isFounding = false
   #buckets: ReadonlyMap<number, ResolvedBucket> = new Map()
   /** False while `sharedReplicaMap` still omits partitions that this node will serve. `tick` then publishes again. */
   #isAllPublished = true
-  /** Since when barred voters block changes. Undefined: they do not. */
-  #barredSinceMs: number | undefined
   #quietTicks = 0
 
   /**
@@ -170,7 +101,7 @@ export class ClusterMember {
    * @throws CATALOG_CORRUPT, DISK_FAILED
    */
   constructor(options: ClusterMemberOptions) {
-    const { nodeId: self, clock, random, catalog, crc32, clusterKey } = options
+    const { nodeId: self, clock, catalog, crc32, clusterKey } = options
     this.#options = options
     options.sharedReplicaMap.clusterKey = clusterKey
     const nowMs = clock.monotonicMs()
@@ -222,36 +153,17 @@ export class ClusterMember {
       lacksData: () => this.#lacksData(),
       concluded: (verdict) => {
         if (verdict === 'current') options.trustActor()
-        this.#begin()
+        this.#releaseTopology()
       },
       rolledBack: (stored) => this.#rolledBack(stored),
     })
-    const { network, membership, reachability, rollback, calls, packets } = this.peers
-    const store = new CatalogTopologyLogStore(catalog)
-    this.topologyLog = new TopologyLog({
-      nodeId: self,
-      random,
-      nowMs,
-      store: {
-        save: (rows, done) => {
-          if (rows.vote === undefined) return store.save(rows, done)
-          // Announce a new generation (rollback-check.ts) before the vote. The other members can
-          // then detect a rollback that makes this node forget the vote.
-          rollback.advance((error) => (error === undefined ? store.save(rows, done) : done(error)))
-        },
-      },
-      remembersVotes: (voters) => rollback.remembersVotes(voters),
-      stored: store.read(),
-      ...(options.directoryId === undefined ? {} : { directoryId: options.directoryId }),
-      send: (address, bytes) => network.sendTo(address, Channel.topologyLog, bytes, 'bulk'),
-      addressOf: (other) => membership.addressOf(other),
-      otherAddresses: ({ voters }) =>
-        hasMajority(voters, this.peers.isAlive)
-          ? []
-          : options.seeds.filter((seed) => network.memberAt(seed) === undefined),
-      activateVersion: (clusterVersion, done) => options.version.activate(clusterVersion, done),
-      changed: (topology, before) => this.#adopt(topology, before),
-      forked: (epoch, other) => options.forked?.(epoch, other),
+    const { network, membership, reachability, calls, packets } = this.peers
+    this.topologyLog = this.#newTopologyLog(nowMs)
+    this.#changeGuard = new ChangeGuard({
+      clock,
+      topologyLog: this.topologyLog,
+      topology: () => this.topology!,
+      isAlive: (nodeId) => this.isAlive(nodeId),
     })
 
     // Calls to replicas, and their repair.
@@ -287,7 +199,7 @@ export class ClusterMember {
       chosenRecords: this.#chosenRecords,
       links: { oldestMsOf: (site) => this.coordinator.siteLinks.oldestMsOf(site) },
     })
-    const { hints, replicaManager, transfers, backlogs, siteLags } = this.repair
+    const { hints, replicaManager, transfers } = this.repair
     this.healer = new Healer({
       ...options,
       self,
@@ -374,22 +286,61 @@ export class ClusterMember {
       replicaMap: () => this.#replicaMap,
       wake: () => this.wake(),
     })
-    this.reports = new Reports({
-      self,
+    this.reports = this.#newReports()
+    this.#handlers = this.#channelHandlers()
+    this.#findTopology()
+    const others = [...network.members.values()].filter((address) => address !== options.address)
+    membership.join([...new Set([...others, ...options.seeds])], nowMs)
+  }
+
+  #newTopologyLog(nowMs: number): TopologyLog {
+    const options = this.#options
+    const { nodeId: self, random, catalog } = options
+    const { network, membership, rollback } = this.peers
+    const store = new CatalogTopologyLogStore(catalog)
+    return new TopologyLog({
+      nodeId: self,
+      random,
+      nowMs,
+      store: {
+        save: (rows, done) => {
+          if (rows.vote === undefined) return store.save(rows, done)
+          // Announce a new generation (rollback-check.ts) before the vote. The other members can
+          // then detect a rollback that makes this node forget the vote.
+          rollback.advance((error) => (error === undefined ? store.save(rows, done) : done(error)))
+        },
+      },
+      remembersVotes: (voters) => rollback.remembersVotes(voters),
+      stored: store.read(),
+      ...(options.directoryId === undefined ? {} : { directoryId: options.directoryId }),
+      send: (address, bytes) => network.sendTo(address, Channel.topologyLog, bytes, 'bulk'),
+      addressOf: (other) => membership.addressOf(other),
+      otherAddresses: ({ voters }) =>
+        hasMajority(voters, this.peers.isAlive)
+          ? []
+          : options.seeds.filter((seed) => network.memberAt(seed) === undefined),
+      activateVersion: (clusterVersion, done) => options.version.activate(clusterVersion, done),
+      changed: (topology, before) => this.#adopt(topology, before),
+      forked: (epoch, other) => options.forked?.(epoch, other),
+    })
+  }
+
+  #newReports(): Reports {
+    const options = this.#options
+    const { network, calls } = this.peers
+    const { backlogs, siteLags } = this.repair
+    return new Reports({
+      self: options.nodeId,
       calls,
       version: options.version,
       report: ({ startsRepair, sinceMs, load }) => {
         if (startsRepair === true) backlogs.repairAll()
         const description = options.describe(sinceMs, load)
         const progress = { backlogs: backlogs.list(), lags: siteLags.list(), healing: this.healer.report }
-        return { ...description, ...progress, epoch: replicaMap().epoch }
+        return { ...description, ...progress, epoch: this.#replicaMap!.epoch }
       },
       send: (to, bytes) => network.send(to, Channel.reports, bytes),
     })
-    this.#handlers = this.#channelHandlers()
-    this.#findTopology()
-    const others = [...network.members.values()].filter((address) => address !== options.address)
-    membership.join([...new Set([...others, ...options.seeds])], nowMs)
   }
 
   #channelHandlers(): ChannelHandlers {
@@ -400,7 +351,7 @@ export class ClusterMember {
       ...this.peers.handlers,
       [Channel.data]: (from, message) => this.#data.receive(from, message),
       [Channel.topologyLog]: (from, message) =>
-        this.#isChecking || this.topologyLog.receive(from.address, afterChannel(message), clock.monotonicMs()),
+        this.#isTopologyOnHold || this.topologyLog.receive(from.address, afterChannel(message), clock.monotonicMs()),
       [Channel.moves]: (from, message) => this.repair.moves.receive(from.nodeId, afterChannel(message)),
       [Channel.reports]: (from, message) =>
         this.#replicaMap === undefined || this.reports.receive(network.remember(from), afterChannel(message)),
@@ -409,7 +360,11 @@ export class ClusterMember {
     }
   }
 
-  /** Begins to check the stored topology, to store the first one, or to fetch one. Each ends in `#adopt`. */
+  /**
+   * Starts to obtain a topology, which ends in `#adopt`. A node that has stored one first checks
+   * that its files were not rolled back. Any other node founds its cluster, or fetches the
+   * topology from its seeds.
+   */
   #findTopology(): void {
     const options = this.#options
     if ((this.topologyLog.topology ?? options.founds) === undefined) options.time.reset()
@@ -422,20 +377,20 @@ export class ClusterMember {
   }
 
   /** Whether the stored topology is on hold until the rollback check has a verdict. */
-  get #isChecking(): boolean {
+  get #isTopologyOnHold(): boolean {
     return this.#replicaMap === undefined && this.topologyLog.topology !== undefined
   }
 
   /** Whether this node lost data that other replicas have not restored yet. */
   #lacksData(): boolean {
     const { partitions = [] } = this.topologyLog.topology ?? {}
-    // Each member that starts causes a call, so the own partitions are listed once for each epoch.
-    if (this.#own?.partitions !== partitions) {
+    // This runs whenever another member starts, so the list is cached until the table changes.
+    if (this.#ownPartitions?.partitions !== partitions) {
       const isOwn = (partition: number): boolean =>
         replicasOf(partitions[partition]!, 'stability').includes(this.#options.nodeId)
-      this.#own = { partitions, numbers: [...partitions.keys()].filter(isOwn) }
+      this.#ownPartitions = { partitions, numbers: [...partitions.keys()].filter(isOwn) }
     }
-    return this.#own.numbers.some((each) => this.#resyncList.has(each) || this.localShards.isResyncing(each))
+    return this.#ownPartitions.numbers.some((each) => this.#resyncList.has(each) || this.localShards.isResyncing(each))
   }
 
   /**
@@ -449,16 +404,16 @@ export class ClusterMember {
     // rollback, and the node would serve its old data as complete.
     this.#resyncList.addAll(() => {
       stored()
-      this.#begin()
+      this.#releaseTopology()
     })
     if (this.#replicaMap === undefined) return
-    this.#invalidate()
+    this.#invalidateReportedData()
     this.#retrack()
   }
 
   /** Starts to use the stored topology, if it was on hold for the rollback check. */
-  #begin(): void {
-    if (this.#isChecking) this.#adopt(this.topologyLog.topology!, undefined)
+  #releaseTopology(): void {
+    if (this.#isTopologyOnHold) this.#adopt(this.topologyLog.topology!, undefined)
   }
 
   /** The topology in use. Undefined until this node learns of one. Until then it serves no requests. */
@@ -491,11 +446,7 @@ export class ClusterMember {
   /** Changes the topology. Calls `done` once. */
   change(apply: TopologyChange, done: ChangeDone, abortReason?: AbortReason): void {
     this.wake()
-    const barred = this.barredVoters
-    const nowMs = this.#options.clock.monotonicMs()
-    const mayWait = barred?.down.length === 0 && nowMs < (this.#barredSinceMs ?? nowMs) + barredWaitMs
-    if (barred === undefined || mayWait) this.topologyLog.change(apply, done, abortReason)
-    else done({ type: 'failed', error: barredError(barred) })
+    this.#changeGuard.propose(apply, done, abortReason)
   }
 
   /**
@@ -503,17 +454,12 @@ export class ClusterMember {
    * names them, because the client would time out long before the change does.
    */
   requestChange(apply: TopologyChange, done: ChangeDone): void {
-    const { clock } = this.#options
-    const untilMs = clock.monotonicMs() + majorityWaitMs
-    this.change(apply, done, () =>
-      clock.monotonicMs() < untilMs ? undefined : whyNoMajority(this.topology!, (nodeId) => this.isAlive(nodeId)),
-    )
+    this.change(apply, done, this.#changeGuard.abortWithoutMajority())
   }
 
   /** The barred voters, if they keep the cluster from changing. */
   get barredVoters(): BarredVoters | undefined {
-    const { topology, barred } = this.topologyLog
-    return topology && barredVotersOf(topology, barred, (nodeId) => this.isAlive(nodeId))
+    return this.#changeGuard.barredVoters
   }
 
   /** Starts to save what the node needs at its next start. Call this last before a clean stop. */
@@ -567,15 +513,16 @@ export class ClusterMember {
    * than it has reported to other replicas. So all exchanges restart.
    */
   shardDown(shard: number): void {
-    this.#invalidate()
+    this.#invalidateReportedData()
     this.localShards.shardDown(shard)
   }
 
   /**
-   * Withdraws what this node has reported about its data, because some of that data may be lost.
-   * Other nodes notice it by the new boot id.
+   * Invalidates what this node has told other replicas about its data, because some of that data
+   * may be lost. It takes a new boot id, so that the other nodes discard their results of earlier
+   * exchanges with it.
    */
-  #invalidate(): void {
+  #invalidateReportedData(): void {
     this.wake()
     this.peers.bootId = this.#options.random.u32()
     this.repair.exchanges.cut()
@@ -622,14 +569,14 @@ export class ClusterMember {
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
     this.peers.tick(nowMs)
-    if (this.#isChecking) {
+    if (this.#isTopologyOnHold) {
       this.localShards.tick()
       this.peers.calls.tick()
       this.repair.hints.load()
       return
     }
     this.topologyLog.tick(nowMs)
-    this.#barredSinceMs = this.barredVoters && (this.#barredSinceMs ?? nowMs)
+    this.#changeGuard.tick(nowMs)
     if (this.#replicaMap === undefined) {
       const { founds } = this.#options
       if (founds !== undefined && !this.#isFounding) this.#found(founds)

@@ -7,7 +7,8 @@ import type { ClusterIdentity } from '../../cluster/membership/admission.ts'
 import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
 import type { Creation, NewMember } from '../../cluster/topology/transitions.ts'
 import type { Catalog, Clock, Done, Logger, Network, Random } from '../../env.ts'
-import type { ClusterMember, ClusterMemberOptions } from '../member.ts'
+import type { ClusterMember } from '../member.ts'
+import type { ClusterMemberOptions } from '../member-options.ts'
 import type { EpochGateOptions } from './epoch-gate.ts'
 
 /** The operator's settings for this node as a member. */
