@@ -231,9 +231,14 @@ const ticker = new Ticker(() => {
   if (!isIdle || closing !== undefined) loop.schedule()
   quietTicks = shard.counts.writes === lastWrites && shard.store.isAtRest ? quietTicks + 1 : 0
   lastWrites = shard.counts.writes
-  dueMs = !isIdle ? tickMs : quietTicks < quietTicksMin || runtime.watchers.count > 0 ? idleMs : asleepTickMs
+  dueMs = isIdle ? idleIntervalMs() : tickMs
   return dueMs
 })
+
+/** Returns the time until the next tick of an idle shard. It sleeps only if it has no watchers. */
+function idleIntervalMs(): number {
+  return quietTicks < quietTicksMin || runtime.watchers.count > 0 ? idleMs : asleepTickMs
+}
 
 function wake(): void {
   lastTickMs = performance.now()

@@ -63,5 +63,6 @@ export function departureOf(lifecycle: Pick<MemberLifecycle, 'state' | 'standing
   // A node that has stopped has no topology.
   if (lifecycle.member === undefined || lifecycle.state === 'removed') return 'removed'
   const { standing } = lifecycle
-  return standing === 'evicted' ? standing : standing === 'unknown' ? 'forgotten' : 'removed'
+  if (standing === 'unknown') return 'forgotten'
+  return standing === 'evicted' ? 'evicted' : 'removed'
 }

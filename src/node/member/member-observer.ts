@@ -145,8 +145,8 @@ export class MemberObserver implements MemberView, MemberLoad {
   #departure(): Finding {
     const { lifecycle, nodeId } = this.#options
     const kind = departureOf(lifecycle)
-    const detail = kind === 'forgotten' ? nodeId : lifecycle.state === 'removed' ? 'handedOver' : ''
-    return { kind, node: this.name, detail }
+    if (kind === 'forgotten') return { kind, node: this.name, detail: nodeId }
+    return { kind, node: this.name, detail: lifecycle.state === 'removed' ? 'handedOver' : '' }
   }
 
   /** Also works while the node waits for its cluster, because unreadable messages may be the reason. */
@@ -315,20 +315,22 @@ export function downFindings(
   toReplace: readonly string[] = [],
 ): Finding[] {
   const sites = Map.groupBy(members, ({ site }) => site)
-  const leavingOf = ({ state }: TopologyMember): string => (state === 'leaving' ? state : '')
   return [...sites].flatMap(([site, inSite]): Finding[] => {
     const down = inSite.filter(({ nodeId }) => !isUp(nodeId))
     if (sites.size > 1 && down.length === inSite.length) return [{ kind: 'siteDown', site }]
     return down.map((node) => ({
       kind: 'down',
       node: nodeLabel(members, node),
-      detail: isReplaced(members, node)
-        ? 'replaced'
-        : toReplace.includes(node.nodeId)
-          ? 'replacementRefused'
-          : leavingOf(node),
+      detail: downDetailOf(members, node, toReplace),
     }))
   })
+}
+
+/** Returns what is being done about a member that is down. The advice in the status depends on it. */
+function downDetailOf(members: Topology['members'], node: TopologyMember, toReplace: readonly string[]): string {
+  if (isReplaced(members, node)) return 'replaced'
+  if (toReplace.includes(node.nodeId)) return 'replacementRefused'
+  return node.state === 'leaving' ? 'leaving' : ''
 }
 
 /**

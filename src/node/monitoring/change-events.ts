@@ -30,30 +30,36 @@ export function logChanges(logger: Logger, events: readonly EventOf[], failure?:
 /** Returns an event for each difference between two states. */
 export function metadataEvents(before: Metadata, after: Metadata, requester: Requester | undefined): EventOf[] {
   const by = requesterName(requester)
+  return [
+    ...differences(before.buckets, after.buckets, ({ id }) => id).flatMap((pair) => bucketEvents(pair, by)),
+    ...differences(before.users, after.users, ({ name }) => name).flatMap((pair) => userEvents(pair, by)),
+    ...differences(before.tokens, after.tokens, ({ id }) => id).flatMap((pair) => tokenEvents(pair, by)),
+  ]
+}
+
+/** An entry before and after a change. It lacks `old` if it was created, and `present` if it was deleted. */
+type Difference<Entry> = readonly [old: Entry | undefined, present: Entry | undefined]
+
+function bucketEvents([old, bucket]: Difference<TopologyBucket>, by: string): EventOf[] {
+  if (bucket === undefined) return [['bucket.deleted', { bucket: old!.name, by }]]
+  const fields = { bucket: bucket.name, settings: settingsOf(bucket, old), by }
+  if (fields.settings === '') return []
+  return [[old === undefined ? 'bucket.created' : 'bucket.changed', fields]]
+}
+
+function userEvents([old, user]: Difference<Metadata['users'][number]>, by: string): EventOf[] {
+  if (user === undefined) return [['user.deleted', { user: old!.name, by }]]
+  const fields = { user: user.name, rights: rightsOf(user), by }
+  if (old === undefined) return [['user.created', fields]]
   const events: EventOf[] = []
-  for (const [old, bucket] of differences(before.buckets, after.buckets, ({ id }) => id)) {
-    if (bucket === undefined) events.push(['bucket.deleted', { bucket: old!.name, by }])
-    else {
-      const fields = { bucket: bucket.name, settings: settingsOf(bucket, old), by }
-      if (fields.settings !== '') events.push([old === undefined ? 'bucket.created' : 'bucket.changed', fields])
-    }
-  }
-  for (const [old, user] of differences(before.users, after.users, ({ name }) => name)) {
-    if (user === undefined) {
-      events.push(['user.deleted', { user: old!.name, by }])
-      continue
-    }
-    const fields = { user: user.name, rights: rightsOf(user), by }
-    if (old === undefined) events.push(['user.created', fields])
-    else if (rightsOf(old) !== fields.rights) events.push(['user.changed', fields])
-    if (old !== undefined && old.passwordHash !== user.passwordHash)
-      events.push(['user.passwordChanged', { user: user.name, by }])
-  }
-  for (const [old, token] of differences(before.tokens, after.tokens, ({ id }) => id)) {
-    if (old === undefined) events.push(['token.created', { user: token!.user, tokenId: token!.id, by }])
-    if (token === undefined) events.push(['token.revoked', { user: old!.user, tokenId: old!.id, by }])
-  }
+  if (rightsOf(old) !== fields.rights) events.push(['user.changed', fields])
+  if (old.passwordHash !== user.passwordHash) events.push(['user.passwordChanged', { user: user.name, by }])
   return events
+}
+
+function tokenEvents([old, token]: Difference<Metadata['tokens'][number]>, by: string): EventOf[] {
+  if (old === undefined) return [['token.created', { user: token!.user, tokenId: token!.id, by }]]
+  return token === undefined ? [['token.revoked', { user: old.user, tokenId: old.id, by }]] : []
 }
 
 /** Returns the entries that are not the same object in both lists, as pairs of old and new. */
@@ -61,7 +67,7 @@ function differences<Entry>(
   before: readonly Entry[],
   after: readonly Entry[],
   idOf: (entry: Entry) => unknown,
-): (readonly [Entry | undefined, Entry | undefined])[] {
+): Difference<Entry>[] {
   if (before === after) return []
   const [old, present] = [before, after].map((entries) => new Map(entries.map((entry) => [idOf(entry), entry])))
   return [...new Set([...old!.keys(), ...present!.keys()])]

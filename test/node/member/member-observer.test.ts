@@ -29,6 +29,20 @@ test('Neither a finding nor a command about a lost member names the node that ha
   assert.equal(withNames(`${idOf(1)} ${idOf(5)}`, topology), `${idOf(1)} db1`)
 })
 
+test('The finding of a member that is down says what is being done about it', () => {
+  const cluster = clusterOf(3)
+  const replacing = changeMembers(cluster, [{ type: 'replace', leaver: idOf(1), isDown: true, joiner: memberOf(5) }])
+  const leaving = { ...cluster, members: cluster.members.map((member) => ({ ...member, state: 'leaving' as const })) }
+  const cases: [Topology, string[], string][] = [
+    [cluster, [], ''],
+    [leaving, [], 'leaving'],
+    [leaving, [idOf(1)], 'replacementRefused'],
+    [replacing as Topology, [idOf(1)], 'replaced'],
+  ]
+  for (const [topology, toReplace, detail] of cases)
+    assert.equal(downFindings(topology, (nodeId) => nodeId !== idOf(1), toReplace)[0]!.detail, detail)
+})
+
 test('A site whose nodes are all down is one finding', () => {
   const topology = clusterIn('east', 'west', 'west')
   const findingsWith = (...up: number[]) => downFindings(topology, (nodeId) => up.map(idOf).includes(nodeId))

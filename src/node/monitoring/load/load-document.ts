@@ -87,8 +87,9 @@ export function slowRequestOf(request: ReportedSlowRequest, node: LoadNode, view
   // slow for most of this wait, that is the cause.
   const explains = (periods: LoadReport['slowDisk'] = []): boolean =>
     2 * overlapMs(periods, -agoMs - durationMs + waitsMs.queue, -agoMs) > waitsMs.replica
-  const replicaLacksCpu = lacksCpu(other) || explains(other?.report?.starved)
-  const part = replicaLacksCpu ? 'a core on' : explains(other?.report?.slowDisk) ? 'the disk of' : 'the replica'
+  let part = 'the replica'
+  if (lacksCpu(other) || explains(other?.report?.starved)) part = 'a core on'
+  else if (explains(other?.report?.slowDisk)) part = 'the disk of'
   const waitedFor = {
     queue: `a queue on ${node.name}`,
     disk: `the disk of ${node.name}`,
@@ -148,7 +149,7 @@ function nodeLoadOf({ name, site, report }: LoadNode): NodeLoad {
 function summaryOf(nodes: readonly NodeLoad[], slowRequests: readonly SlowRequest[]): string {
   const count = slowCountOf(nodes)
   const waits = mainWaitsOf(count === 0 ? [] : slowRequests).map((each) => `${each.count} waited for ${each.waitedFor}`)
-  const slow = count === 0 ? 'No request was' : count === 1 ? '1 request was' : `${count} requests were`
+  const slow = ['No request was', '1 request was'][count] ?? `${count} requests were`
   const wait = waits.length > 0 ? ` Of ${slowRequests.length} in the log, ${listOf(waits)}.` : ''
   return `${slow} slow in the last minute.${wait}`
 }

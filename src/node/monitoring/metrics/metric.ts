@@ -37,7 +37,7 @@ export function rowsOf<Sources, Instance>(
   ): Metric<Sources> => ({
     name,
     help,
-    type: name.endsWith('_total') ? 'counter' : name.endsWith('_duration_seconds') ? 'histogram' : 'gauge',
+    type: typeOfMetric(name),
     labelNames: [...(instanceLabel === undefined ? [] : [instanceLabel.name]), ...Object.keys(labels)],
     series: (sources) =>
       instancesOf(sources).flatMap((instance, index) => {
@@ -49,6 +49,11 @@ export function rowsOf<Sources, Instance>(
         })
       }),
   })
+}
+
+function typeOfMetric(name: string): Metric<unknown>['type'] {
+  if (name.endsWith('_total')) return 'counter'
+  return name.endsWith('_duration_seconds') ? 'histogram' : 'gauge'
 }
 
 function combinationsOf(labels: Labels): Series['labels'][] {

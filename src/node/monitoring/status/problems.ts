@@ -42,7 +42,9 @@ function downAdvice(node: string, detail: string, { who, healing }: Subject): st
 /** Rounds the time down, so that the text changes seldom: `status --watch` prints each change. */
 function dueText(dueInMs: number): string {
   if (dueInMs < 10_000) return dueInMs === 0 ? 'now' : 'within 10s'
-  const stepMs = dueInMs > 7_200_000 ? 3_600_000 : dueInMs > 60_000 ? 60_000 : 10_000
+  let stepMs = 10_000
+  if (dueInMs > 7_200_000) stepMs = 3_600_000
+  else if (dueInMs > 60_000) stepMs = 60_000
   return `in about ${formatDurationMs(stepMs * Math.floor(dueInMs / stepMs))}`
 }
 

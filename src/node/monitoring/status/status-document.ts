@@ -141,6 +141,10 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
     .flatMap((same) => same.sort((a, b) => compareNames(subjectOf(a), subjectOf(b))))
     .map((finding) => problemOf(finding))
   const activities = activitiesOf(view, tasks)
+  const summary = (): string => {
+    if (impacts.length > 0) return impactSummary(view, impacts, findings, atMs)
+    return findings.length > 0 ? problemSummary(view, findings, atMs) : healthySummary(view, activities)
+  }
   return {
     atMs,
     node: view.node,
@@ -148,12 +152,7 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
     clusterVersion: view.clusterVersion,
     replicationFactor: view.replicationFactor,
     health: fails ? 'critical' : (problems[0]?.severity ?? (activities.length > 0 ? 'busy' : 'ok')),
-    summary:
-      impacts.length > 0
-        ? impactSummary(view, impacts, findings, atMs)
-        : findings.length > 0
-          ? problemSummary(view, findings, atMs)
-          : healthySummary(view, activities),
+    summary: summary(),
     partitionsLackingCopy: lackingIn(view),
     impacts,
     problems,
@@ -287,6 +286,7 @@ function taskOf(
   const etas = parts.flatMap(({ etaMs }) => etaMs ?? [])
   const hasEta = !isStalled && causes.length === 0 && etas.length >= (kind === 'moves' ? 1 : parts.length)
   const [node] = namesOf((nodeId) => nodeId === target)
+  const stallCauses = causes.length > 0 ? causes : [unexplained]
   return {
     kind,
     node,
@@ -296,7 +296,7 @@ function taskOf(
     total: amountOf('total'),
     sinceMs: Math.min(...parts.map(({ sinceMs }) => sinceMs)),
     etaMs: hasEta ? Math.max(...etas) : undefined,
-    waitsOn: !isStalled ? [] : causes.length > 0 ? causes : [unexplained],
+    waitsOn: isStalled ? stallCauses : [],
   }
 }
 
