@@ -93,10 +93,10 @@ export function open(first: OpenOptions | string, others?: OpenOptions): Promise
 async function openStore(options: OpenOptions): Promise<LocalStore> {
   optionsOfOpen.check(options)
   const directory = directoryOf(options)
-  if (directory !== undefined) return await openIn(directory, options, false)
+  if (directory !== undefined) return await openIn(directory, options, { isTemporary: false })
   const temporary = createTemporaryDirectory()
   try {
-    return await openIn(temporary, options, true)
+    return await openIn(temporary, options, { isTemporary: true })
   } catch (error) {
     removeTemporaryDirectory(temporary)
     throw error
@@ -106,7 +106,11 @@ async function openStore(options: OpenOptions): Promise<LocalStore> {
 /** A test suite may have many temporary stores open at once. */
 const temporaryDefaults = { ...ConfigDefaults, shards: 1, memoryBytes: 128 * 2 ** 20 }
 
-async function openIn(directory: string, options: OpenOptions, isTemporary: boolean): Promise<LocalStore> {
+async function openIn(
+  directory: string,
+  options: OpenOptions,
+  { isTemporary }: { readonly isTemporary: boolean },
+): Promise<LocalStore> {
   const defaults = isTemporary ? temporaryDefaults : ConfigDefaults
   const config = configOf({
     directory,

@@ -244,7 +244,7 @@ export class Node {
     let node: Node | undefined
     try {
       const disk = new HostDisk(lock.directory)
-      if (!disk.listNow('').includes('catalog')) refuseLostCatalog(disk, config.directory, true)
+      if (!disk.listNow('').includes('catalog')) refuseLostCatalog(disk, config.directory, 'missing')
       catalog = await HostCatalog.open(join(config.directory, 'catalog'))
       const prepared = await prepareDirectory(options, catalog, disk)
       node = new Node(options, lock, prepared, threads)

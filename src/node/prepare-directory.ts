@@ -51,7 +51,7 @@ export async function prepareDirectory(
 ): Promise<PreparedDirectory> {
   const { config, salvage, logger, isMember = false } = options
   const record = NodeRecord.open(catalog, config.directory)
-  if (record.log === undefined) refuseLostCatalog(disk, config.directory, false)
+  if (record.log === undefined) refuseLostCatalog(disk, config.directory, 'new')
   if (!isMember) refuseMember(record, config.directory)
   else if (salvage) refuseSalvage(record, config.directory)
   const isNew = record.identity === undefined

@@ -213,23 +213,23 @@ class TreeWalk {
       const key = this.#bytes.subarray(keyEnd, keyEnd + this.#bytes.readUInt16LE(node + 6))
       if (levels > 1) {
         // LMDB ignores the first key of a branch.
-        if (at > body) this.#checkOrder(page, key, true)
+        if (at > body) this.#checkOrder(page, key, 'branch')
         this.#checkPage(this.#bytes.readUInt32LE(node) + this.#bytes.readUInt16LE(node + 4) * 2 ** 32, levels - 1)
       } else {
-        this.#checkOrder(page, key, false)
+        this.#checkOrder(page, key, 'leaf')
         this.#checkLeaf(page, node, end)
       }
     }
   }
 
   /** Keys ascend along the leaves. A branch's key lies between the leaves before it and those below it. */
-  #checkOrder(page: number, key: Buffer, isBranch: boolean): void {
+  #checkOrder(page: number, key: Buffer, kind: 'branch' | 'leaf'): void {
     if (!this.#hasOrderedBytes) return
     const order = this.#lastKey === undefined ? 1 : Buffer.compare(key, this.#lastKey)
     if (order < 0 || (order === 0 && !this.#isBound))
       throw damaged(this.#path, `page ${page} has its keys out of order`)
     this.#lastKey = key
-    this.#isBound = isBranch
+    this.#isBound = kind === 'branch'
   }
 
   #checkLeaf(page: number, node: number, end: number): void {

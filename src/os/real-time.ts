@@ -46,7 +46,7 @@ class FallbackTimer implements Timer {
   #wait: unknown
   #isReferenced = true
 
-  constructor(callback: () => void, delayMs: number, repeats: boolean) {
+  constructor(callback: () => void, delayMs: number, { repeats }: { readonly repeats: boolean }) {
     this.#callback = callback
     this.#delayMs = Math.max(1, delayMs)
     this.#repeats = repeats
@@ -101,10 +101,14 @@ type StartTimer = (callback: () => void, delayMs: number) => Timer
 // Fakes also replace the exports of `node:timers`, but their functions have other names.
 
 export const setTimeout: StartTimer =
-  nodeTimeout.name === 'setTimeout' ? nodeTimeout : (callback, delayMs) => new FallbackTimer(callback, delayMs, false)
+  nodeTimeout.name === 'setTimeout'
+    ? nodeTimeout
+    : (callback, delayMs) => new FallbackTimer(callback, delayMs, { repeats: false })
 
 export const setInterval: StartTimer =
-  nodeInterval.name === 'setInterval' ? nodeInterval : (callback, delayMs) => new FallbackTimer(callback, delayMs, true)
+  nodeInterval.name === 'setInterval'
+    ? nodeInterval
+    : (callback, delayMs) => new FallbackTimer(callback, delayMs, { repeats: true })
 
 export const setImmediate: (callback: () => void) => void =
   nodeImmediate.name === 'setImmediate' ? nodeImmediate : (callback) => void scheduler.yield().then(callback)

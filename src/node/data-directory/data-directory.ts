@@ -86,7 +86,7 @@ export function newClusterId(): string {
 }
 
 /** Identifies the files of a data directory. A copy of the directory gives a different result. */
-export function directoryIdOf(directory: string): Omit<ActorRow, 'low' | 'high'> {
+function directoryIdOf(directory: string): Omit<ActorRow, 'low' | 'high'> {
   const { dev, ino } = statSync(directory)
   // A copy restored into the same directory brings new files, but they may reuse the old inode
   // numbers.
@@ -173,17 +173,17 @@ export function missingLogParts(catalog: HostCatalog, disk: HostDisk, { generati
  * Refuses a directory with logs or tables whose catalog is missing or new. A start would take the
  * tables for leftovers and remove them.
  */
-export function refuseLostCatalog(disk: HostDisk, directory: string, isCatalogMissing: boolean): void {
+export function refuseLostCatalog(disk: HostDisk, directory: string, catalog: 'missing' | 'new'): void {
   const generations = disk.listNow('log').filter((name) => /^\d+$/.test(name))
   // A first start creates the catalog, then the empty log directories, then the log row.
   const isUsed = (path: string): boolean =>
     disk.listNow(path).some((shard) => disk.listNow(`${path}/${shard}`).length > 0)
   const found =
-    generations.map((name) => `log/${name}`).find((path) => isCatalogMissing || isUsed(path)) ??
+    generations.map((name) => `log/${name}`).find((path) => catalog === 'missing' || isUsed(path)) ??
     (disk.listNow(tablesDirectory).some((name) => name.endsWith('.sst')) ? tablesDirectory : undefined)
   if (found === undefined) return
   const message =
-    `The catalog of "${directory}" is ${isCatalogMissing ? 'missing' : 'new'}, but "${found}" is from an earlier run; ` +
+    `The catalog of "${directory}" is ${catalog}, but "${found}" is from an earlier run; ` +
     'copy the catalog back, restore a backup, or use an empty directory'
   throw new SunwiseError('CATALOG_CORRUPT', message)
 }

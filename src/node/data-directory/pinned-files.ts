@@ -94,7 +94,7 @@ async function openRunning(dataDirectory: string, holder: string): Promise<Direc
 async function openOffline(dataDirectory: string): Promise<DirectoryPin> {
   const disk = new HostDisk(dataDirectory)
   if (!disk.listNow('').includes('catalog')) {
-    refuseLostCatalog(disk, dataDirectory, true)
+    refuseLostCatalog(disk, dataDirectory, 'missing')
     throw noData(dataDirectory, 'there is no catalog in it')
   }
   await using cleanup = new AsyncDisposableStack()

@@ -21,7 +21,7 @@ export function logDirectoryOf(generation: number, shard: number): string {
 }
 
 /** Returns where salvage moves a damaged generation, relative to the data directory. */
-export function quarantineOf(generation: number): string {
+function quarantineOf(generation: number): string {
   return `quarantine-${generation}`
 }
 

@@ -44,7 +44,7 @@ async function begin(data: EmbeddedData): Promise<Running> {
   const cluster = data.cluster && (await clusterOptionsOf(data.cluster))
   if (http !== undefined) {
     const { startListeningNode } = await import('../server.ts')
-    const server = await startListeningNode({ ...config, ...http, cluster, logger, onFatal }, true)
+    const server = await startListeningNode({ ...config, ...http, cluster, logger, onFatal }, { isEmbedded: true })
     const close = (): Promise<void> => server.drain(drainMs).finally(() => server.close())
     const url = `${http.tls === undefined ? 'http' : 'https'}://${formatAddress(server.address)}`
     return { node: server.node, member: server.member, url, close }

@@ -11,6 +11,8 @@ import { Operation } from '../../server/client-counters.ts'
 import type { EmbeddedStore } from './embedded-store.ts'
 import type { LocalTransport } from './local-transport.ts'
 
+/** Passed as the duration of a synchronous read, which is counted but not timed. */
+const notTimed = -1
 const encoder = new TextEncoder()
 /** Scratch buffer for the keys of synchronous reads. */
 const keyScratch = new Uint8Array(3 * Limits.keyBytesMax)
@@ -79,7 +81,7 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
 
   #count(bucket: ResolvedBucket, key: Uint8Array, keyBytes: number, valueBytes: number): void {
     const { counters, recordedCall } = this.#embedded
-    counters.request(Operation.get, 200, -1, valueBytes, recordedCall.ofKey(bucket, key, keyBytes, true))
+    counters.request(Operation.get, 200, notTimed, valueBytes, recordedCall.ofRead(bucket, key, keyBytes))
   }
 
   /**

@@ -29,7 +29,10 @@ export type LocalReadsOptions = {
 /** Values up to this size share a slab, so that returning one allocates only a view. */
 const slabValueBytesMax = 4096
 const slabBytes = 64 * 1024
-/** Rounds of eight tries before the thread pauses between them. The writer may be waiting for a CPU. */
+/**
+ * A read repeats while a writer changes its key. After this many rounds, the thread pauses before
+ * each further one, because the writer may be waiting for a CPU.
+ */
 const spinningRoundsMax = 100
 /** Number of pauses before the read fails. */
 const pausesMax = 2_000
@@ -160,6 +163,7 @@ export class LocalReads {
     return result >= 0 ? bytes.subarray(0, result) : undefined
   }
 
+  /** Reads a key that is not a plain value, such as one with siblings, by decoding its record. */
   #getSpecial(bucketId: number, key: Uint8Array, keyBytes: number): Uint8Array | undefined {
     const reader = this.#reader!
     for (let round = 0; ; round++) {

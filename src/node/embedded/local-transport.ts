@@ -73,17 +73,11 @@ export class LocalTransport implements Transport {
       const done: Callback<FoundValues> = (error, found) => {
         hasEnded = true
         const valueBytes = found?.values[0]?.value.length ?? 0
-        counters.call(
-          Counted.get,
-          error,
-          startedAtMs,
-          valueBytes,
-          recordedCall.ofKey(bucket, bytes, bytes.length, true),
-        )
+        counters.call(Counted.get, error, startedAtMs, valueBytes, recordedCall.ofRead(bucket, bytes, bytes.length))
         return error === undefined ? resolve(resultOf(found!, key)) : reject(libraryErrorOf(error))
       }
       this.embedded.parts.router.get(bucket, bytes, options, this.#limited(request, 'none', done))
-      // The key is recorded when the call ends. By then, the application's buffer may hold anything.
+      // If `done` runs later, it needs a copy of the key, because the application may reuse its buffer.
       if (!hasEnded && typeof key !== 'string') bytes = keyToOwnBytes(key)
     })
   }
@@ -211,7 +205,7 @@ export class LocalTransport implements Transport {
     const { counters, recordedCall } = this.embedded
     const startedAtMs = counters.beginCall()
     const done: Callback<Response> = (error, response) => {
-      if ('key' in operations) recordedCall.ofKey(bucket, operations.key, operations.key.length, false)
+      if ('key' in operations) recordedCall.ofWrite(bucket, operations.key)
       else recordedCall.ofOperations(bucket, operations)
       const bytes = 'key' in operations ? addValueBytes(0, operations) : operations.reduce(addValueBytes, 0)
       counters.call(operation, error, startedAtMs, bytes, recordedCall)
@@ -221,9 +215,12 @@ export class LocalTransport implements Transport {
   }
 
   /**
-   * Also calls `done` when the signal aborts, or an explicit time limit ends. The router enforces
-   * that limit too, and says more about its cause. But its clock leaves out the time in which the
-   * application has blocked this thread. So `timeoutSignal` tells it to start no further write.
+   * Wraps `done` so that it is also called when the signal aborts, or an explicit `timeoutMs` ends.
+   *
+   * For example, an application calls `put` with `timeoutMs: 100` and then blocks its thread for a
+   * second. The router normally reports timeouts, with a more precise cause, but its clock does not
+   * count that second. So a timer here fails the call with `outcome`, and sets `timeoutSignal` so
+   * that the router starts no further write for it.
    *
    * @throws ABORTED
    */

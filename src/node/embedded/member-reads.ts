@@ -27,7 +27,7 @@ export class MemberReads {
   get(bucketId: number, key: Uint8Array, keyBytes: number): Uint8Array | undefined {
     const partition = partitionOfSlot(slotOfKey(key, 0, keyBytes))
     for (;;) {
-      const mapWord = this.#routeWordOf(partition)
+      const mapWord = this.#mapWordOf(partition)
       const value = this.#options.reads.get(bucketId, key, keyBytes)
       if (this.#options.sharedReplicaMap.at(partition) === mapWord) return value
     }
@@ -37,18 +37,19 @@ export class MemberReads {
   getInto(bucketId: number, key: Uint8Array, keyBytes: number, into: Uint8Array): number {
     const partition = partitionOfSlot(slotOfKey(key, 0, keyBytes))
     for (;;) {
-      const mapWord = this.#routeWordOf(partition)
+      const mapWord = this.#mapWordOf(partition)
       const result = this.#options.reads.getInto(bucketId, key, keyBytes, into)
       if (this.#options.sharedReplicaMap.at(partition) === mapWord) return result
     }
   }
 
   /**
-   * Returns the replica map word for a partition that this node may respond from. If the word
-   * differs after the read, the data may have been dropped meanwhile, and the caller repeats the
-   * read.
+   * Returns the partition's word in the shared replica map. The caller compares it again after the
+   * read, and repeats the read if it has changed, because the node may have dropped the partition
+   * meanwhile.
+   * @throws NOT_RESIDENT unless this node may respond from its own replica
    */
-  #routeWordOf(partition: number): number {
+  #mapWordOf(partition: number): number {
     const { sharedReplicaMap, readerOf, shards } = this.#options
     const mapWord = sharedReplicaMap.at(partition)
     const isHere = replicasInWord(mapWord) > 0

@@ -19,13 +19,23 @@ export class RecordedCall implements RecordedRequest {
   #isRead = false
   #operations: Operations | undefined = undefined
 
-  /** Describes a call for the first `keyBytes` of `key`. */
-  ofKey(bucket: RecordedRequest['bucket'], key: Uint8Array, keyBytes: number, isRead: boolean): this {
+  /** Describes a read of the key in the first `keyBytes` of `key`. */
+  ofRead(bucket: RecordedRequest['bucket'], key: Uint8Array, keyBytes: number): this {
+    this.#isRead = true
+    return this.#ofKey(bucket, key, keyBytes)
+  }
+
+  /** Describes a write of one key. */
+  ofWrite(bucket: RecordedRequest['bucket'], key: Uint8Array): this {
+    this.#isRead = false
+    return this.#ofKey(bucket, key, key.length)
+  }
+
+  #ofKey(bucket: RecordedRequest['bucket'], key: Uint8Array, keyBytes: number): this {
     this.bucket = bucket
     this.keyCount = 1
     this.#key = key
     this.#keyBytes = keyBytes
-    this.#isRead = isRead
     this.#operations = this.list = undefined
     return this
   }

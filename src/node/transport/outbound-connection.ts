@@ -221,7 +221,7 @@ export class OutboundConnection {
     this.#waiters.push(done)
     this.#backoffUntilMs = 0
     const isOnItsWay = this.#state === 'dialing' || this.#state === 'greeting'
-    if (!isOnItsWay && (this.#state !== 'down' || !this.#begin())) this.#notifyWaiters(false)
+    if (!isOnItsWay && (this.#state !== 'down' || !this.#begin())) this.#notifyWaiters({ isDuplicate: false })
   }
 
   /** Calls back when no message is queued or being written. */
@@ -324,7 +324,7 @@ export class OutboundConnection {
     this.#progressMs = nowMs
     this.#pingDueMs = nowMs
     this.#context.counters.connects++
-    this.#notifyWaiters(false)
+    this.#notifyWaiters({ isDuplicate: false })
     this.#flushSoon()
     return undefined
   }
@@ -407,7 +407,7 @@ export class OutboundConnection {
     // A node dials itself if the topology still lists a former member at its address.
     const isSelf = problem === 'sameNode' && counters.selfGreetings !== this.#selfGreetings
     if (!isSelf) this.#context.warn(this.address, problem, more)
-    if (problem === 'sameNode') this.#notifyWaiters(!isSelf)
+    if (problem === 'sameNode') this.#notifyWaiters({ isDuplicate: !isSelf })
     this.close()
     if (problem === 'cluster') this.#context.foundOtherCluster(this.address)
   }
@@ -457,7 +457,7 @@ export class OutboundConnection {
     const back = wasUp ? [] : this.#queue.giveBack()
     counters.messagesDropped += back.length + this.#queue.clear()
     this.#notifyDrained()
-    this.#notifyWaiters(false)
+    this.#notifyWaiters({ isDuplicate: false })
     for (const message of back) returned(this.address, message)
     const isGone = wasUp || this.#isPeerStateUnknown
     this.#isPeerStateUnknown = false
@@ -479,7 +479,7 @@ export class OutboundConnection {
     this.#decoder.end()
   }
 
-  #notifyWaiters(isDuplicate: boolean): void {
+  #notifyWaiters({ isDuplicate }: { readonly isDuplicate: boolean }): void {
     for (const done of this.#waiters.splice(0)) done(isDuplicate)
   }
 

@@ -73,10 +73,10 @@ export class SendQueue {
     // messages.
     for (; message.length - at > pieceBytesMax; at += pieceBytesMax) {
       this.#close()
-      this.#append(message, at, at + pieceBytesMax, true)
+      this.#append(message, at, at + pieceBytesMax)
       this.#close()
     }
-    this.#append(message, at, message.length, false)
+    this.#append(message, at, message.length)
     this.#openMessages++
     return true
   }
@@ -148,7 +148,8 @@ export class SendQueue {
     this.#budget.release(bytes)
   }
 
-  #append(message: Uint8Array, start: number, end: number, continues: boolean): void {
+  #append(message: Uint8Array, start: number, end: number): void {
+    const continues = end < message.length
     const bytes = entryHeaderBytes + end - start
     if (this.#end + bytes > this.#limits.frameBytesMax) this.#close()
     const open = this.#bufferFor(bytes)

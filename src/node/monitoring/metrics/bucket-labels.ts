@@ -11,7 +11,7 @@ import { LoadLimits } from '../../../config.ts'
 import { BucketColumn, bucketRowLength, results } from '../../../server/load/bucket-counters.ts'
 
 /** No bucket can have this name. */
-export const otherBuckets = '(other)'
+const otherBuckets = '(other)'
 
 /** `values` is a row of server/load/bucket-counters.ts. */
 export type BucketSeries = { readonly label: string; readonly values: Float64Array }
