@@ -23,7 +23,9 @@ export type ChangeGuardOptions = {
  * members are up. So a change waits this long for them before it fails.
  */
 const barredWaitMs = 10_000
-/** Time that a client's change waits for voters that seem down, because they may have just returned. */
+/**
+ * Time that a client's change waits for voters that seem down, because they may have just returned.
+ */
 const majorityWaitMs = 1_000
 
 export class ChangeGuard {
@@ -52,7 +54,9 @@ export class ChangeGuard {
     else done({ type: 'failed', error: barredError(barred) })
   }
 
-  /** Returns a check that aborts a change if most voters are down, from `majorityWaitMs` after now. */
+  /**
+   * Returns a check that aborts a change if most voters are down, from `majorityWaitMs` after now.
+   */
   abortWithoutMajority(): AbortReason {
     const { clock, topology, isAlive } = this.#options
     const untilMs = clock.monotonicMs() + majorityWaitMs

@@ -28,7 +28,9 @@ export interface ClusterMemberOptions extends LeadershipOptions, PeerSettings, R
   readonly durability: Durability
   /** Limit for values, in bytes. Buckets may only lower it. Default: `Limits.valueBytesDefault`. */
   readonly valueBytesMax?: number
-  /** The cluster to create if the catalog has none. Undefined: the node joins its seeds' cluster. */
+  /**
+   * The cluster to create if the catalog has none. Undefined: the node joins its seeds' cluster.
+   */
   readonly founds: Topology | undefined
   /**
    * Whether the cluster is new and this node has never held any of its data, so that it cannot have
@@ -47,9 +49,15 @@ export interface ClusterMemberOptions extends LeadershipOptions, PeerSettings, R
   readonly mayLackWrites?: boolean
   /** Addresses where other members may be. */
   readonly seeds: readonly string[]
-  /** Limit for hints, exchanges and moves together. Default: `RepairLimits.repairBytesPerSecondDefault`. */
+  /**
+   * Limit for hints, exchanges and moves together. Default:
+   * `RepairLimits.repairBytesPerSecondDefault`.
+   */
   readonly repairBytesPerSecond?: number
-  /** Describes this node to operators, with its history after `sinceMs`, and its load if that is requested. */
+  /**
+   * Describes this node to operators, with its history after `sinceMs`, and its load if that is
+   * requested.
+   */
   readonly describe: (sinceMs: number | undefined, load: ReportRequest['load']) => NodeDescription
   /** Shows all threads of this node which requests need no other node. */
   readonly sharedReplicaMap: SharedReplicaMap

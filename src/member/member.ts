@@ -87,7 +87,10 @@ export class ClusterMember {
   readonly #handlers: ChannelHandlers
   readonly #replicaPlans: ReplicaPlans
   #replicaMap: TopologyReplicaMap | undefined
-  /** A cache for `#lacksData`: the `numbers` of the partitions that this node holds in the table `partitions`. */
+  /**
+   * A cache for `#lacksData`: the `numbers` of the partitions that this node holds in the table
+   * `partitions`.
+   */
   #ownPartitions: { readonly partitions: Topology['partitions']; readonly numbers: readonly number[] } | undefined
   #isFounding = false
   #buckets: ReadonlyMap<number, ResolvedBucket> = new Map()

@@ -23,13 +23,17 @@ export type NodeRole = {
   /** Adds the cluster to the status and the load. If undefined, both describe only this node. */
   readonly observer: (MemberView & MemberLoad) | undefined
   metricSources(): MemberMetricSources
-  /** Decides a change of buckets or users. Resolves when all threads of this node use the result. */
+  /**
+   * Decides a change of buckets or users. Resolves when all threads of this node use the result.
+   */
   decideMetadata(change: MetadataChange): Promise<Decision>
   /** Activates the newest cluster version that all nodes support. */
   raiseVersion(requester: Requester | undefined): Promise<Upgrade>
   /** Starts to serve HTTP on the socket in the data directory, for commands with `--data-dir`. */
   serveApi(serving: ServingInit): Promise<void>
-  /** Maintains the clock of the store. The node calls this at its start, and then twice a second. */
+  /**
+   * Maintains the clock of the store. The node calls this at its start, and then twice a second.
+   */
   tickClock(): void
 }
 

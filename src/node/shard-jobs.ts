@@ -1,4 +1,7 @@
-/** Runs the flushes and compactions of all shards on the job threads, at a rate that spares requests. */
+/**
+ * Runs the flushes and compactions of all shards on the job threads, at a rate that spares
+ * requests.
+ */
 import { ControlWord } from '../engine/storage/shard-memory.ts'
 import { ViewWord } from '../engine/storage/tables/reads/table-view.ts'
 import type { DiskMonitor } from '../os/disk/disk-monitor.ts'

@@ -6,7 +6,7 @@ import { type Config, StorageLimits, ThreadLimits, versionSetBytesMax } from '..
 type Memory = Pick<Config, 'memoryBytes' | 'shards'>
 
 /** What a node runs beside its shards (node/node.ts: NodeOptions). */
-export type NodeRole = { readonly frontEnd: boolean; readonly isMember?: boolean }
+export type NodeLayout = { readonly frontEnd: boolean; readonly isMember?: boolean }
 
 /** Memory for a member's node thread: a share of what is left above `shardBytesMin` for each shard. */
 const nodeThread = { bytesMax: 48 * 2 ** 20, share: 3 / 8, shardBytesMin: 64 * 2 ** 20 }
@@ -26,7 +26,7 @@ export function youngHeapMiB({ memoryBytes, shards }: Memory, listens: boolean):
 }
 
 /** Returns a shard's share of the memory that ring buffers, jobs and the node thread leave free. */
-export function shardBudgetOf({ memoryBytes, shards }: Memory, { frontEnd, isMember }: NodeRole): number {
+export function shardBudgetOf({ memoryBytes, shards }: Memory, { frontEnd, isMember }: NodeLayout): number {
   const threads = shards + (frontEnd ? 1 : 0)
   const rings = threads * threads * ThreadLimits.ringBytes
   const jobs = Math.min(jobThreads() * StorageLimits.jobMemoryBytes, memoryBytes * StorageLimits.jobMemoryShare)

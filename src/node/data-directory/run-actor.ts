@@ -31,7 +31,10 @@ export class RunActor {
     return this.#isUnsyncedRecorded
   }
 
-  /** Whether the files may have been rolled back, so that other nodes have later writes by this actor. */
+  /**
+   * Whether the files may have been rolled back, so that other nodes have later writes by this
+   * actor.
+   */
   get mayBeStale(): boolean {
     return this.#mayBeStale
   }

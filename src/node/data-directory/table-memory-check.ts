@@ -4,7 +4,7 @@ import type { Config } from '../../config.ts'
 import { indexBytesByRange } from '../../engine/storage/tables/table-catalog.ts'
 import { indexBytesMax, indexBytesReserved, memoryMiBFor } from '../../engine/storage/tables/table-memory.ts'
 import type { Catalog } from '../../env.ts'
-import { type NodeRole, shardBudgetOf } from '../../threads/memory-plan.ts'
+import { type NodeLayout, shardBudgetOf } from '../../threads/memory-plan.ts'
 import { partitionsOf } from './reshard.ts'
 
 /**
@@ -17,7 +17,7 @@ export function checkTableMemory(
   catalog: Catalog,
   shardsBefore: number,
   config: Pick<Config, 'memoryBytes' | 'shards'>,
-  role: NodeRole,
+  role: NodeLayout,
 ): string | undefined {
   const { memoryBytes, shards } = config
   const ranges = Array.from({ length: shards }, (_, shard) => partitionsOf(shard, shards))

@@ -77,7 +77,8 @@ export class LocalTransport implements Transport {
         return error === undefined ? resolve(resultOf(found!, key)) : reject(libraryErrorOf(error))
       }
       this.embedded.parts.router.get(bucket, bytes, options, this.#limited(request, 'none', done))
-      // If `done` runs later, it needs a copy of the key, because the application may reuse its buffer.
+      // If `done` runs later, it needs a copy of the key, because the application may reuse its
+      // buffer.
       if (!hasEnded && typeof key !== 'string') bytes = keyToOwnBytes(key)
     })
   }

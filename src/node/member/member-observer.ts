@@ -326,7 +326,9 @@ export function downFindings(
   })
 }
 
-/** Returns what is being done about a member that is down. The advice in the status depends on it. */
+/**
+ * Returns what is being done about a member that is down. The advice in the status depends on it.
+ */
 function downDetailOf(members: Topology['members'], node: TopologyMember, toReplace: readonly string[]): string {
   if (isReplaced(members, node)) return 'replaced'
   if (toReplace.includes(node.nodeId)) return 'replacementRefused'

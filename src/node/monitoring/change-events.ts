@@ -37,7 +37,10 @@ export function metadataEvents(before: Metadata, after: Metadata, requester: Req
   ]
 }
 
-/** An entry before and after a change. It lacks `old` if it was created, and `present` if it was deleted. */
+/**
+ * An entry before and after a change. It lacks `old` if it was created, and `present` if it was
+ * deleted.
+ */
 type Difference<Entry> = readonly [old: Entry | undefined, present: Entry | undefined]
 
 function bucketEvents([old, bucket]: Difference<TopologyBucket>, by: string): EventOf[] {

@@ -55,7 +55,10 @@ export type ServerView = {
   readonly redis: RedisAddress | undefined
   /** Undefined except on the nodes of `dev --sites`. */
   readonly devLink: DevLinkControl | undefined
-  /** Returns whether the server refuses all clients, because it needs users and its cluster has none. */
+  /**
+   * Returns whether the server refuses all clients, because it needs users and its cluster has
+   * none.
+   */
   readonly lacksUsers: () => boolean
 }
 
