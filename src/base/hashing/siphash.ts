@@ -94,7 +94,8 @@ export class SipHash {
   finish(): void {
     this.#mix(2, this.#tailLow, this.#tailHigh | (this.#lengthByte << 24))
     this.#state[4]! ^= 0xff
-    this.#mix(4, 0, 0)
+    const noMessage = 0
+    this.#mix(4, noMessage, noMessage)
     const state = this.#state
     this.low = (state[0]! ^ state[2]! ^ state[4]! ^ state[6]!) >>> 0
     this.high = (state[1]! ^ state[3]! ^ state[5]! ^ state[7]!) >>> 0

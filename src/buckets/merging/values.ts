@@ -27,6 +27,7 @@ import {
   fieldIncrement,
   fieldPut,
   fieldRemoval,
+  jsonFieldPut,
   noEdit,
 } from '../../model/versions/merging/edit.ts'
 import { isExpired } from '../../model/versions/merging/expiry.ts'
@@ -63,12 +64,14 @@ export function mergedVersions(set: Siblings, nowMs: number, asStrings = false):
   const type = isExpired(state, nowMs) ? undefined : view.type
   if (type === undefined) return []
   const fields = view.fieldsOf(type)
+  if (type !== 'string') {
+    const contentType = type === 'hash' ? hashContentType : setContentType
+    return merged(jsonOf(type, fields, asStrings), contentType, state.expiry.atMs, state.stampUs)
+  }
   // The type `string` is any plain value or counter. Its state has one field, with an empty name.
-  const [, first] = fields[0]!
-  const stringType = typeof first === 'bigint' ? DefaultType.json : first.contentType || DefaultType.bytes
-  const value = type === 'string' ? valueToBytes(first) : jsonOf(type, fields, asStrings)
-  const contentType = type === 'string' ? stringType : type === 'hash' ? hashContentType : setContentType
-  return merged(value, contentType, state.expiry.atMs, state.stampUs)
+  const [, value] = fields[0]!
+  const contentType = typeof value === 'bigint' ? DefaultType.json : value.contentType || DefaultType.bytes
+  return merged(valueToBytes(value), contentType, state.expiry.atMs, state.stampUs)
 }
 
 type MergedVersion = Pick<Version, 'value' | 'contentType' | 'expiresAtMs' | 'stamp' | 'tombstone'>
@@ -151,7 +154,7 @@ function fieldPutsOf(json: Uint8Array): Map<string, FieldEdit> | undefined {
   if (members === undefined) return undefined
   const fields = new Map<string, FieldEdit>()
   for (const [name, value] of members) {
-    if (value[0] !== quoteByte) fields.set(name, fieldPut(value, true))
+    if (value[0] !== quoteByte) fields.set(name, jsonFieldPut(value))
     else {
       const text = decodeString(textOf(value.subarray(1, -1)), work)
       if (text === undefined) return undefined
@@ -248,5 +251,8 @@ function parseEdit(json: Uint8Array): Edit | SunwiseError {
     return badEdit('An edit cannot have both "add", which is for a set, and "set" or "increment", which are for a map')
   // An edit that only removes fits a set and a map alike, so it has no type. Totals are returned as
   // JSON numbers, so they must be safe integers.
-  return { ...noEdit, type: isOfHash ? 'hash' : used.has('add') ? 'set' : undefined, fields, needsSafeTotals: true }
+  let type: Edit['type']
+  if (isOfHash) type = 'hash'
+  else if (used.has('add')) type = 'set'
+  return { ...noEdit, type, fields, needsSafeTotals: true }
 }

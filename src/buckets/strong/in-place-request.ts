@@ -9,7 +9,7 @@ import { Frame } from '../../engine/frames/frame.ts'
 import type { RequestFrame } from '../../engine/frames/request-frame.ts'
 import { type RecordCursor, Span } from '../../engine/storage/record-cursor.ts'
 import { contentTypeCodeOf, DefaultType } from '../../model/versions/content-types.ts'
-import { smallCounterAt, writeSmallCounter } from '../../model/versions/counter.ts'
+import { smallAmountAt, smallCounterAt, writeSmallCounter } from '../../model/versions/counter.ts'
 import { MutationKinds } from '../../model/versions/mutation.ts'
 import { mutationCodeAt } from '../../model/versions/mutation-codec.ts'
 import { type NextChange, writeNextMetadata } from '../../model/versions/strong/key-metadata.ts'
@@ -94,9 +94,9 @@ export class InPlaceRequest {
 
   #increment(record: RecordCursor, existed: boolean, u8: Uint8Array, i32: Int32Array, at: number): boolean {
     const { value, expiresAtMs } = record
-    const before = existed ? smallCounterAt(value.u8, value.start, value.start + value.length, false) : 0
+    const before = existed ? smallCounterAt(value.u8, value.start, value.start + value.length) : 0
     record.setContentOfMutation(u8, i32, at)
-    const total = before + smallCounterAt(u8, value.start, value.start + value.length, true)
+    const total = before + smallAmountAt(u8, value.start, value.start + value.length)
     // NaN: the value or the amount is not an integer of at most 15 digits, whose sum is exact. A
     // content type that is stored as text, and not as a code, needs the general path too.
     if (Number.isNaN(total) || record.type.length > 0) return false

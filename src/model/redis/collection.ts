@@ -83,6 +83,11 @@ export class Collection {
     return this.#planFrom(this.size, edit)
   }
 
+  /** Returns the JSON of a member or a field, with its comma. `name` is JSON already. */
+  #entryOf(name: string, value: string): string {
+    return this.type === 'set' ? `${name},` : `${name}:${encodeString(value, this.#work)},`
+  }
+
   #planFrom(sizeBefore: number, edit: CollectionEdit): ReturnType<Collection['plan']> {
     const work = this.#work
     const planned: [field: string, change: Change, existed: boolean][] = []
@@ -100,8 +105,7 @@ export class Collection {
       const oldBytes = earlier?.entry.length ?? end - start
       const existed = oldBytes > 0
       const isAppended = !existed || earlier?.isAppended === true
-      const entry =
-        value === undefined ? '' : this.type === 'set' ? `${name},` : `${name}:${encodeString(value, work)},`
+      const entry = value === undefined ? '' : this.#entryOf(name, value)
       size += Number(value !== undefined) - Number(existed)
       bytes += entry.length - oldBytes
       planned.push([field, { name, rank, start, end, entry, isAppended, value }, existed])

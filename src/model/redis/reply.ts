@@ -58,8 +58,9 @@ export function replyBytes(reply: Reply): number {
   if (reply === null || typeof reply !== 'object') return headBytes
   if ('text' in reply) return headBytes + reply.text.length
   if ('bytes' in reply) return reply.bytes.length
+  if ('type' in reply && !('items' in reply)) return headBytes
   let bytes = headBytes
-  for (const item of 'items' in reply ? reply.items : 'type' in reply ? [] : reply) bytes += replyBytes(item)
+  for (const item of 'items' in reply ? reply.items : reply) bytes += replyBytes(item)
   return bytes
 }
 

@@ -37,11 +37,18 @@ export function isUtf8(bytes: Uint8Array): boolean {
 export function utf8LengthAt(bytes: Uint8Array, at: number): number {
   const first = bytes[at]!
   if (first < 0x80) return 1
-  const length = first < 0xe0 ? 2 : first < 0xf0 ? 3 : 4
+  const length = multiByteLength(first)
   if (first < 0xc2 || first > 0xf4 || at + length > bytes.length) return 0
   const second = bytes[at + 1]!
-  if (second < (first === 0xe0 ? 0xa0 : first === 0xf0 ? 0x90 : 0x80)) return 0
-  if (second > (first === 0xed ? 0x9f : first === 0xf4 ? 0x8f : 0xbf)) return 0
-  for (let next = 2; next < length; next++) if ((bytes[at + next]! & 0xc0) !== 0x80) return 0
+  // These would be a longer form of a smaller character, a surrogate, or above U+10FFFF.
+  if ((first === 0xe0 && second < 0xa0) || (first === 0xf0 && second < 0x90)) return 0
+  if ((first === 0xed && second > 0x9f) || (first === 0xf4 && second > 0x8f)) return 0
+  for (let next = 1; next < length; next++) if ((bytes[at + next]! & 0xc0) !== 0x80) return 0
   return length
+}
+
+/** Returns the size of a character that is not ASCII, by its first byte. */
+function multiByteLength(first: number): number {
+  if (first < 0xe0) return 2
+  return first < 0xf0 ? 3 : 4
 }

@@ -80,8 +80,8 @@ export function incremented(value: Uint8Array | undefined, operand: Uint8Array):
   const before = counterOf(value)
   if (before === undefined) return 'NOT_AN_INTEGER'
   const total = before + amount
-  const boundText = amount < 0n ? min : amount > 0n ? max : undefined
-  if (boundText !== undefined) {
+  const boundText = amount < 0n ? min : max
+  if (amount !== 0n && boundText !== undefined) {
     const bound = parseCounter(boundText)
     if (bound === undefined) return 'BAD_REQUEST'
     if (amount < 0n ? total < bound : total > bound) return 'OUT_OF_BOUNDS'
@@ -93,18 +93,25 @@ export function incremented(value: Uint8Array | undefined, operand: Uint8Array):
 /** A counter with at most this many digits is small. The sum of two is exact as a number. */
 const smallDigitsMax = 15
 
-/** Returns the small counter in `u8[start, end)`, or NaN. An amount may end with `safeSuffix`. */
-export function smallCounterAt(u8: Uint8Array, start: number, end: number, isAmount: boolean): number {
+/** Returns the small counter in `u8[start, end)`, or NaN. */
+export function smallCounterAt(u8: Uint8Array, start: number, end: number): number {
   const first = u8[start] === 0x2d ? start + 1 : start
   let at = first
   let number = 0
   for (; at < end && at - first < smallDigitsMax && u8[at]! >= 0x30 && u8[at]! <= 0x39; at++)
     number = 10 * number + u8[at]! - 0x30
-  if (at === first || (u8[first] === 0x30 && at - start > 1)) return Number.NaN
-  if (isAmount && end - at === safeSuffix.length) {
-    for (let index = 0; u8[at] === safeSuffix.charCodeAt(index); index++) at++
-  }
-  return at !== end ? Number.NaN : first > start ? -number : number
+  const hasLeadingZero = u8[first] === 0x30 && at - start > 1
+  if (at === first || at !== end || hasLeadingZero) return Number.NaN
+  return first > start ? -number : number
+}
+
+/** Like `smallCounterAt`, for the amount of an increment, which may end with `safeSuffix`. */
+export function smallAmountAt(u8: Uint8Array, start: number, end: number): number {
+  const suffixAt = end - safeSuffix.length
+  let hasSuffix = suffixAt > start
+  for (let index = 0; hasSuffix && index < safeSuffix.length; index++)
+    hasSuffix = u8[suffixAt + index] === safeSuffix.charCodeAt(index)
+  return smallCounterAt(u8, start, hasSuffix ? suffixAt : end)
 }
 
 /** Writes a safe integer as a counter at the start of `into`, and returns its size. */

@@ -48,8 +48,9 @@ export function readDigest(set: VersionSet, actors: ActorTable, isInTerm: boolea
   // A replica need not store a set without versions, so a repair could not make such vectors equal.
   if (isInTerm || set.versions.length === 0) return sum
   // The halves of the actor are swapped, so that an entry differs from a dot.
+  const isTombstone = false
   for (const { actor, counter } of set.vector)
-    addDotDigest(sum, actors.highOf(actor), actors.lowOf(actor), counter, false)
+    addDotDigest(sum, actors.highOf(actor), actors.lowOf(actor), counter, isTombstone)
   keepFromZero(sum)
   return sum
 }

@@ -1,7 +1,7 @@
 /**
- * The dots of a partition that have reached one replica, over all
- * keys. Each actor has a base, up to which every dot has arrived, and a bitmap of dots above it
- * (the bitmapped version vector of Goncalves et al., 2017).
+ * The dots of a partition that have reached one replica, over all keys. Each actor has a base, up
+ * to which every dot has arrived, and a bitmap of dots above it (the bitmapped version vector of
+ * Goncalves et al., 2017).
  *
  *     actor a:  base 7, dots 9 10 13            1 2 3 4 5 6 7 . 9 10 . . 13
  *
@@ -97,7 +97,7 @@ class ActorDots {
     if (counter >= this.top) {
       this.base = counter
       this.top = counter
-      this.#letGo()
+      this.#releaseLargeBitmap()
       this.#bits.fill(0)
       return
     }
@@ -147,10 +147,10 @@ class ActorDots {
   /** Moves the base over the dots that directly follow it. */
   #normalise(): void {
     while (this.base < this.top && this.#bit(this.base + 1)) this.#clear(++this.base)
-    if (this.base === this.top) this.#letGo()
+    if (this.base === this.top) this.#releaseLargeBitmap()
   }
 
-  #letGo(): void {
+  #releaseLargeBitmap(): void {
     if (this.#bits.length > keptWordsMax) this.#bits = noBits
   }
 
@@ -230,7 +230,7 @@ export class DotSet {
    */
   add(actor: ActorIndex, counter: number): boolean {
     assert(Number.isInteger(counter) && counter > 0 && counter <= counterMax, 'A counter must be 1 to 2^48 - 1')
-    const entry = this.#findOrAdd(actor, counter <= dotsAheadMax)
+    const entry = counter <= dotsAheadMax ? this.#findOrAdd(actor) : this.#find(actor)
     if (entry === undefined || counter - entry.base > dotsAheadMax) return false
     entry.add(counter)
     return true
@@ -239,13 +239,13 @@ export class DotSet {
   /** Records every dot of `actor` up to `counter`, after an exchange that delivered all of them. */
   raiseBase(actor: ActorIndex, counter: number): void {
     assert(Number.isInteger(counter) && counter > 0 && counter <= counterMax, 'A counter must be 1 to 2^48 - 1')
-    this.#findOrAdd(actor, true)!.raiseBase(counter)
+    this.#findOrAdd(actor).raiseBase(counter)
   }
 
   /** Adds all dots of `other`, after an exchange that delivered their versions or what replaced them. */
   join(other: DotSet): void {
     for (const theirs of other.#entries) {
-      const ours = this.#findOrAdd(theirs.actor, true)!
+      const ours = this.#findOrAdd(theirs.actor)
       ours.raiseBase(theirs.base)
       for (let counter = theirs.base + 1; counter <= theirs.top; counter++) if (theirs.has(counter)) ours.add(counter)
     }
@@ -283,32 +283,19 @@ export class DotSet {
     if (reader.failed) return 'length'
     if (version !== dotSetFormatVersion) return 'version'
     if (reserved !== 0) return 'form'
-    const parts: { low: number; high: number; base: number; words: Uint32Array }[] = []
+    const entries: EncodedEntry[] = []
     for (let index = 0; index < entryCount; index++) {
-      const low = reader.u32()
-      const high = reader.u32()
-      const baseLow = reader.u32()
-      const base = reader.u16() * 0x1_0000_0000 + baseLow
-      const wordCount = reader.u16()
-      if (reader.failed || wordCount * 4 > reader.remaining) return 'length'
-      const last = parts.at(-1)
-      if (last !== undefined && (high < last.high || (high === last.high && low <= last.low))) return 'order'
-      if (wordCount * 32 > dotsAheadMax || (base === 0 && wordCount === 0)) return 'form'
-      const words = wordCount === 0 ? noBits : new Uint32Array(wordCount)
-      for (let word = 0; word < wordCount; word++) words[word] = reader.u32()
-      if (wordCount > 0) {
-        const top = base + wordCount * 32 - Math.clz32(words[wordCount - 1]!)
-        if (words[wordCount - 1] === 0 || (words[0]! & 1) !== 0 || top > counterMax) return 'form'
-      }
-      parts.push({ low, high, base, words })
+      const entry = readEntry(reader, entries.at(-1))
+      if (typeof entry === 'string') return entry
+      entries.push(entry)
     }
     if (reader.remaining !== 0) return 'length'
     // Assign indices to actors only now: invalid bytes must leave no trace in the actor table.
     const dotSet = new DotSet()
-    for (const { low, high, base, words } of parts) {
+    for (const { low, high, base, words } of entries) {
       const actor = actorIndex(low, high)
       if (actor < 0) return 'actor'
-      dotSet.#findOrAdd(actor, true)!.load(base, words)
+      dotSet.#findOrAdd(actor).load(base, words)
     }
     return dotSet
   }
@@ -318,12 +305,11 @@ export class DotSet {
     return undefined
   }
 
-  #findOrAdd(actor: ActorIndex, mayAdd: boolean): ActorDots | undefined {
+  #findOrAdd(actor: ActorIndex): ActorDots {
     let at = 0
     while (at < this.#entries.length && this.#entries[at]!.actor < actor) at++
     const found = this.#entries[at]
     if (found !== undefined && found.actor === actor) return found
-    if (!mayAdd) return undefined
     assert(Number.isInteger(actor) && actor >= 0 && actor <= 0xffff, 'An actor index must be a u16')
     assert(this.#entries.length < entriesMax, 'A dot set must have at most 65535 entries')
     const entry = new ActorDots(actor)
@@ -331,4 +317,32 @@ export class DotSet {
     else this.#entries.splice(at, 0, entry)
     return entry
   }
+}
+
+type EncodedEntry = ActorId & { readonly base: number; readonly words: Uint32Array }
+
+/** Reads the entry that follows `previous` in an encoded dot set. */
+function readEntry(reader: ByteReader, previous: ActorId | undefined): EncodedEntry | DotSetFault {
+  const low = reader.u32()
+  const high = reader.u32()
+  const baseLow = reader.u32()
+  const base = reader.u16() * 0x1_0000_0000 + baseLow
+  const wordCount = reader.u16()
+  if (reader.failed || wordCount * 4 > reader.remaining) return 'length'
+  if (previous !== undefined && (high - previous.high || low - previous.low) <= 0) return 'order'
+  if (wordCount * 32 > dotsAheadMax) return 'form'
+  const words = wordCount === 0 ? noBits : new Uint32Array(wordCount)
+  for (let word = 0; word < wordCount; word++) words[word] = reader.u32()
+  return isNormalForm(base, words) ? { low, high, base, words } : 'form'
+}
+
+/**
+ * Whether an actor's base and encoded bitmap are in normal form: the actor has a dot, the bitmap
+ * neither begins with a dot nor ends with an empty word, and no dot is above `counterMax`.
+ */
+export function isNormalForm(base: number, words: Uint32Array): boolean {
+  if (words.length === 0) return base > 0
+  const lastWord = words[words.length - 1]!
+  const top = base + words.length * 32 - Math.clz32(lastWord)
+  return (words[0]! & 1) === 0 && lastWord !== 0 && top <= counterMax
 }

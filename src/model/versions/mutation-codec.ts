@@ -154,6 +154,10 @@ function typeCodeOf(contentType: string): number {
   return contentType === '' ? 0 : contentTypeCodeOf(contentType)
 }
 
+function typeOfCode(typeCode: number): string | undefined {
+  return typeCode === 0 ? '' : ContentTypes[typeCode]
+}
+
 function flagsOf({ stamp, isBlind, needsDedupId, context, condition }: Mutation): number {
   return (
     (stamp === undefined ? 0 : Flag.stamp) |
@@ -163,7 +167,8 @@ function flagsOf({ stamp, isBlind, needsDedupId, context, condition }: Mutation)
     (context?.lastBlindStamp === undefined ? 0 : Flag.lastBlindStamp) |
     (context?.dot === undefined ? 0 : Flag.dot) |
     (condition?.ifNoneMatch === true ? Flag.ifNoneMatch : 0) |
-    (condition?.ifMatch === undefined ? 0 : condition.ifMatch === '*' ? Flag.ifMatchAny : Flag.ifMatch)
+    (condition?.ifMatch === '*' ? Flag.ifMatchAny : 0) |
+    (typeof condition?.ifMatch === 'object' ? Flag.ifMatch : 0)
   )
 }
 
@@ -199,7 +204,7 @@ export function decodeMutation(bytes: Uint8Array, start = 0, end: number = bytes
   const expiresAtMs = reader.u64()
   const spelled = reader.text(contentTypes, typeBytesMax)
   if (!skipsPadding(reader, spelled?.length ?? 0)) return undefined
-  const contentType = typeCode === contentTypeSpelledOut ? spelled : typeCode === 0 ? '' : ContentTypes[typeCode]
+  const contentType = typeCode === contentTypeSpelledOut ? spelled : typeOfCode(typeCode)
   const operand = reader.view(operandBytes)
   if (!skipsPadding(reader, operandBytes)) return undefined
   const stamp = flags & Flag.stamp ? readStamp(reader) : undefined

@@ -156,7 +156,7 @@ export function versionOf(
   content: Content | undefined,
   dot: VectorEntry,
   stamp: Stamp | undefined,
-  isBlind: boolean,
+  isBlind = false,
 ): Version {
   const { expiresAtMs, contentType, value } = content ?? deleted
   const tombstone = content === undefined
@@ -164,10 +164,12 @@ export function versionOf(
 }
 
 /**
- * Returns the set after a mutation, whose version gets the unused `dot`. The dot stays unused if
- * the set has this write already, if a blind write loses to a later stamp, or if a first pass would
- * have siblings. Returns `set` itself if nothing changes, and OVERLOADED if the actor table is
- * full. A value gets `timeStamp` if the mutation has no stamp.
+ * Returns the set after a mutation, whose version gets the unused `dot`. Returns `set` itself if
+ * nothing changes, and OVERLOADED if the actor table is full. A value gets `timeStamp` if the
+ * mutation has no stamp.
+ *
+ * The dot stays unused if the set has this write already, if a blind write loses to a later stamp,
+ * or if a first pass would have siblings.
  */
 export function apply(
   set: VersionSet,
@@ -187,6 +189,7 @@ export function apply(
     const added = add(set, version)
     return added !== set && added.versions.length === 1 ? withId(added, mutation) : set
   }
+  // A write to a sole replica without a context counts as having seen the whole set.
   const seen = context === undefined ? set : seenIn(context, actors)
   return seen === undefined ? 'OVERLOADED' : withId(add(replace(set, seen), version), mutation)
 }

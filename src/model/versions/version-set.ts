@@ -320,16 +320,16 @@ function joinDedupIds(a: readonly DedupId[], b: readonly DedupId[]): readonly De
 export type ReturnedSet = Seen & Pick<VersionSet, 'versions'>
 
 /**
- * Returns the part of the resulting set that the response to a write reveals. If there are no other
- * values, that is the whole set. Otherwise the other values are left out, because the writer may
- * not have seen them. A write with the context of this response must not replace them, and a write
- * with its ETag must fail.
+ * Returns the part of the resulting set that the response to a write reveals. Say a client puts y,
+ * and the key then has the siblings x and y. The client has not seen x, so the response leaves it
+ * out: a write with its context must not replace x, and a write with its ETag must fail. If the key
+ * has no other value, the response reveals the whole set.
  *
- * `written` is a version of the write. Undefined: it has been replaced already.
+ * `written` is a version of the write, or undefined if that has been replaced already.
  *
  * If the key has other replicas, pass what the write has `replaced`. The result then covers no more
- * than that and the write. Otherwise it would cover what the other values have replaced, and a
- * replica that still lacks such a value would lose the older one, too.
+ * than that and the write. Otherwise it would cover a version w that x has replaced. The client's
+ * next write would then remove w from a replica that still lacks x, so that it has neither.
  */
 export function returnedToWriter(set: VersionSet, written: Version | undefined, replaced: Seen = set): ReturnedSet {
   if (set.versions.length === 1 && written !== undefined) return set
@@ -376,48 +376,77 @@ export function join(a: VersionSet, b: VersionSet): VersionSet {
  */
 export function joinWithDotSet(a: VersionSet, b: VersionSet, dotSet?: DotCover, theirDotSet?: DotCover): VersionSet {
   if (a === b) return a
-  const unseen: Version[] = []
-  const replaced: Version[] = []
-  let inA = 0
-  let inB = 0
-  while (inA < a.versions.length || inB < b.versions.length) {
-    const first = a.versions[inA]
-    const second = b.versions[inB]
-    const order = first === undefined ? 1 : second === undefined ? -1 : compareDots(first, second)
-    if (order === 0) {
-      // Both are the same write. If one side has turned it into a tombstone by expiry, that is
-      // final.
-      unseen.push(second!.tombstone && !first!.tombstone ? second! : first!)
-      inA++
-      inB++
-    } else if (order < 0) {
-      const { actor, counter } = first!
-      if (covers(b.vector, actor, counter) || theirDotSet?.covers(actor, counter)) replaced.push(first!)
-      else unseen.push(first!)
-      inA++
-    } else {
-      const { actor, counter } = second!
-      if (covers(a.vector, actor, counter) || dotSet?.covers(actor, counter)) replaced.push(second!)
-      else unseen.push(second!)
-      inB++
-    }
-  }
-  const versions = unseen.filter(
-    (version) =>
-      !hasReplaced(a, version) && !hasReplaced(b, version) && !replaced.some((other) => areDuplicates(version, other)),
-  )
+  const versions = survivingVersions(a, b, dotSet, theirDotSet)
   const vector = joinVectors(a.vector, b.vector)
   const lastBlindStamp = laterStamp(a.lastBlindStamp, b.lastBlindStamp)
   const dedupIds = joinDedupIds(a.dedupIds, b.dedupIds)
-  const hasSameVersions = versions.length === a.versions.length && versions.every((each, at) => each === a.versions[at])
   const isUnchanged =
-    hasSameVersions && vector === a.vector && lastBlindStamp === a.lastBlindStamp && dedupIds === a.dedupIds
+    areSame(versions, a.versions) &&
+    vector === a.vector &&
+    lastBlindStamp === a.lastBlindStamp &&
+    dedupIds === a.dedupIds
   if (isUnchanged) return a
   assertInvariants(versions, vector, lastBlindStamp)
   const { metadata } = lastBlindStamp === a.lastBlindStamp ? a : b
   return metadata === undefined
     ? markIfAltered({ versions, vector, lastBlindStamp, dedupIds }, a, b)
     : { versions, vector, lastBlindStamp, dedupIds, metadata }
+}
+
+/**
+ * Returns the versions that remain when two replicas merge, sorted by dot. Say A holds (a,3), and
+ * B does not. If B has seen (a,3), a later write has replaced it there, and it is dropped together
+ * with its duplicates. If not, it is new to B, and stays. A version that both hold stays too.
+ */
+export function survivingVersions(a: VersionSet, b: VersionSet, dotSetOfA?: DotCover, dotSetOfB?: DotCover): Version[] {
+  const kept: Version[] = []
+  const replaced: Version[] = []
+  let inA = 0
+  let inB = 0
+  while (inA < a.versions.length || inB < b.versions.length) {
+    const ofA = a.versions[inA]
+    const ofB = b.versions[inB]
+    const order = compareNextDots(ofA, ofB)
+    if (order === 0) {
+      kept.push(preferTombstone(ofA!, ofB!))
+      inA++
+      inB++
+    } else if (order < 0) {
+      const list = hasSeenDot(b, dotSetOfB, ofA!) ? replaced : kept
+      list.push(ofA!)
+      inA++
+    } else {
+      const list = hasSeenDot(a, dotSetOfA, ofB!) ? replaced : kept
+      list.push(ofB!)
+      inB++
+    }
+  }
+  return kept.filter(
+    (version) =>
+      !hasReplaced(a, version) && !hasReplaced(b, version) && !replaced.some((other) => areDuplicates(version, other)),
+  )
+}
+
+/** Like `compareDots`, for the next versions of two sets. A set that has none left comes last. */
+function compareNextDots(a: Version | undefined, b: Version | undefined): number {
+  if (a === undefined) return 1
+  return b === undefined ? -1 : compareDots(a, b)
+}
+
+/** Picks one of two versions with the same dot. If expiry has made one a tombstone, that is final. */
+function preferTombstone(a: Version, b: Version): Version {
+  return b.tombstone && !a.tombstone ? b : a
+}
+
+/** Whether a replica has seen a write, according to the key's vector or its partition's dot set. */
+function hasSeenDot(set: VersionSet, dotSet: DotCover | undefined, { actor, counter }: Version): boolean {
+  return covers(set.vector, actor, counter) || dotSet?.covers(actor, counter) === true
+}
+
+function areSame(a: readonly Version[], b: readonly Version[]): boolean {
+  if (a.length !== b.length) return false
+  for (let at = 0; at < a.length; at++) if (a[at] !== b[at]) return false
+  return true
 }
 
 /** Asserts the invariants on which later merges and the encoded forms of a set rely. */

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { DotSet, dotsAheadMax } from '../../../src/model/versions/dot-set.ts'
+import { DotSet, dotsAheadMax, isNormalForm } from '../../../src/model/versions/dot-set.ts'
 import { type ActorTable, counterMax } from '../../../src/model/versions/version-set.ts'
 import { fromHex, toHex } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
@@ -251,4 +251,17 @@ test('DotSet.decode() refuses every truncation, and never throws on damaged or r
     { numRuns: 2000 * scale },
   )
   assert.ok(dotSets > 0, 'the fuzz reaches the end of the decoder')
+})
+
+test('isNormalForm() accepts only the one encoding of the dots of an actor', () => {
+  for (const [name, base, words, expected] of [
+    ['only a base', 7, [], true],
+    ['no dot', 0, [], false],
+    ['a gap', 0, [0b10], true],
+    ['a dot directly above the base', 7, [0b11], false],
+    ['an empty last word', 7, [0b10, 0], false],
+    ['the greatest counter', counterMax - 2, [0b10], true],
+    ['a greater counter', counterMax - 1, [0b10], false],
+  ] as const)
+    assert.equal(isNormalForm(base, Uint32Array.from(words)), expected, name)
 })

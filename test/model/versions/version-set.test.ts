@@ -16,6 +16,7 @@ import {
   joinVectors,
   joinWithDotSet,
   liveVersions,
+  survivingVersions,
   type Vector,
   type Version,
   type VersionSet,
@@ -294,4 +295,21 @@ test('Two duplicates of a write stay one value, however far apart the clocks of 
   const confirmed = addDedupId(early, { timeUs: 3 * dayUs, id: 7 })
   assert.equal(liveVersions(join(early, late), 0).length, 1)
   assert.equal(liveVersions(join(join(late, early), confirmed), 0).length, 1)
+})
+
+test('survivingVersions() drops a version only if the other replica has seen it and lacks it', () => {
+  const value = versionOf(0, 3)
+  const tombstone = { ...value, tombstone: true }
+  const other = versionOf(1, 1)
+  const holder = setOf([value], vectorOf([0, 3]))
+  for (const [name, set, dotSet, expected] of [
+    ['both hold it', holder, undefined, [value]],
+    ['it has expired there', setOf([tombstone], vectorOf([0, 3])), undefined, [tombstone]],
+    ['it is new there', setOf([other], vectorOf([0, 2], [1, 1])), { covers: () => false }, [value, other]],
+    ['it was replaced', setOf([other], vectorOf([0, 3], [1, 1])), undefined, [other]],
+    ['it was purged', emptyVersionSet, { covers: () => true }, []],
+  ] as const) {
+    assert.deepEqual(survivingVersions(holder, set, undefined, dotSet), expected, name)
+    assert.deepEqual(survivingVersions(set, holder, dotSet, undefined), expected, name)
+  }
 })

@@ -29,10 +29,10 @@ function countExisting(keyspace: Keyspace, args: Args): number {
 
 export const noSuchKey = new Refusal('ERR no such key')
 
-function rename(keyspace: Keyspace, from: string, to: string, mayReplace: boolean): number {
+function rename(keyspace: Keyspace, from: string, to: string, ifTaken: 'replace' | 'keep'): number {
   const current = keyspace.get(from)
   if (current === undefined) throw noSuchKey
-  if (from === to || (!mayReplace && keyspace.has(to))) return 0
+  if (from === to || (ifTaken === 'keep' && keyspace.has(to))) return 0
   keyspace.set(from, undefined)
   keyspace.rewrite(to, current)
   return 1
@@ -88,7 +88,7 @@ export const keyCommands = commandsOf('generic', [
     acrossSlots: 'move',
     summary: 'Renames a key. Across slots or in a merging bucket, it needs `nonAtomicMulti`.',
     run: (keyspace, args) => {
-      rename(keyspace, args[1]!, args[2]!, true)
+      rename(keyspace, args[1]!, args[2]!, 'replace')
       return ok
     },
   },
@@ -96,7 +96,7 @@ export const keyCommands = commandsOf('generic', [
     ...renaming,
     name: 'renamenx',
     summary: 'Renames a key if the new name is free.',
-    run: (keyspace, args) => rename(keyspace, args[1]!, args[2]!, false),
+    run: (keyspace, args) => rename(keyspace, args[1]!, args[2]!, 'keep'),
   },
   {
     name: 'copy',

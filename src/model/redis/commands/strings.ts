@@ -25,19 +25,25 @@ type Options = {
   time: string
 }
 
-/** Parses the options of SET or GETEX. An option may be repeated, but not contradicted. */
-function optionsOf(args: Args, command: 'set' | 'getex'): Options {
+/** Returns `option`, unless it contradicts an earlier one of its group. `NX NX` is valid, but `NX XX` is not. */
+function uncontradicted<Option extends string>(earlier: string | undefined, option: Option): Option {
+  if (earlier !== undefined && earlier !== option) throw syntaxError
+  return option
+}
+
+/** Parses the options of SET or GETEX. */
+function parseOptions(args: Args, command: 'set' | 'getex'): Options {
   const options: Options = { condition: undefined, returnsOld: false, expiry: undefined, time: '' }
   const isSet = command === 'set'
+  const withoutTime = isSet ? 'keepttl' : 'persist'
   for (let at = isSet ? 3 : 2; at < args.length; at++) {
     const option = args[at]!.toLowerCase()
     if (isSet && option === 'get') options.returnsOld = true
-    else if (isSet && (option === 'nx' || option === 'xx') && (options.condition ?? option) === option) {
-      options.condition = option
-    } else if ((options.expiry ?? option) !== option) throw syntaxError
-    else if (isSet ? option === 'keepttl' : option === 'persist') options.expiry = isSet ? 'keepttl' : 'persist'
+    else if (isSet && (option === 'nx' || option === 'xx'))
+      options.condition = uncontradicted(options.condition, option)
+    else if (option === withoutTime) options.expiry = uncontradicted(options.expiry, withoutTime)
     else if (isTimeForm(option) && at + 1 < args.length) {
-      options.expiry = option
+      options.expiry = uncontradicted(options.expiry, option)
       options.time = args[++at]!
     } else throw syntaxError
   }
@@ -53,7 +59,7 @@ function expiryOf(keyspace: Keyspace, args: Args, { expiry, time }: Options): nu
 function set(keyspace: Keyspace, args: Args): Reply {
   const key = args[1]!
   if (args.length === 3) return put(keyspace, key, args[2]!)
-  const options = optionsOf(args, 'set')
+  const options = parseOptions(args, 'set')
   const { condition, returnsOld, expiry } = options
   const expiresAtMs = expiry === 'keepttl' ? keyspace.headOf(key)?.expiresAtMs : expiryOf(keyspace, args, options)
   const old = returnsOld ? (keyspace.getString(key)?.value ?? null) : null
@@ -63,7 +69,7 @@ function set(keyspace: Keyspace, args: Args): Reply {
 }
 
 function getAndExpire(keyspace: Keyspace, args: Args): Reply {
-  const options = optionsOf(args, 'getex')
+  const options = parseOptions(args, 'getex')
   const current = keyspace.getString(args[1]!)
   if (current === undefined) return null
   const expiresAtMs = expiryOf(keyspace, args, options)

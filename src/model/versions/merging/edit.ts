@@ -97,7 +97,8 @@ export const noEdit: Edit = {
 export const noIdentity: EditIdentity = { writer: 0, sequence: 0, openFrom: 0 }
 
 export const fieldRemoval: FieldEdit = { removes: true, value: undefined, isJson: false, amount: undefined }
-export const fieldPut = (value: Uint8Array, isJson = false): FieldEdit => ({ ...fieldRemoval, value, isJson })
+export const fieldPut = (value: Uint8Array): FieldEdit => ({ ...fieldRemoval, value })
+export const jsonFieldPut = (value: Uint8Array): FieldEdit => ({ ...fieldRemoval, value, isJson: true })
 export const fieldIncrement = (amount: bigint): FieldEdit => ({
   removes: false,
   value: undefined,

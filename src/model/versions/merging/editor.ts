@@ -3,7 +3,6 @@
  * refused changes nothing.
  */
 import { assert, expensiveChecks } from '../../../base/assert.ts'
-import { BucketLimits } from '../../../config.ts'
 import { counterOf } from '../counter.ts'
 import {
   addsFields,
@@ -19,6 +18,7 @@ import {
 import { expireAll, isExpired, lastExpiryOf, removeExpiredBefore } from './expiry.ts'
 import { assertState } from './invariants.ts'
 import { forgetWritesBefore } from './recent-writes.ts'
+import { growsTooLarge, hasWrongType, overflows, sizeOfField } from './refusals.ts'
 import {
   addTallies,
   type EditDot,
@@ -55,16 +55,6 @@ export type EditorOptions = {
   /** The bucket's limit. Those of merging buckets apply too. */
   readonly valueBytesMax: number
 }
-
-/** Totals stay below this, so that the sum of all sites still fits into 64 bits. */
-const totalMax = 2n ** 59n
-const safeMax = BigInt(Number.MAX_SAFE_INTEGER)
-/** What a field counts besides its name and its value. A counter has no other size. */
-const fieldBytes = 16
-
-const sizeOf = (key: string, value: Pick<FieldEdit, 'value'> | bigint | undefined): number =>
-  value === undefined ? 0 : fieldBytes + key.length - 1 + (typeof value === 'bigint' ? 0 : value.value!.length)
-const magnitudeOf = (total: bigint): bigint => (total < 0n ? -total : total)
 
 export class StateEditor {
   readonly #state: MergingState
@@ -116,7 +106,7 @@ export class StateEditor {
     this.#view = hasRemoved ? new StateView(state) : view
     this.#type = type
     this.#bytes = 0
-    for (const key of state.fields.keys()) this.#bytes += sizeOf(key, this.#view.valueOf(key))
+    for (const key of state.fields.keys()) this.#bytes += sizeOfField(key, this.#view.valueOf(key))
   }
 
   /** Returns one outcome for each write. */
@@ -136,8 +126,8 @@ export class StateEditor {
       const isPartial = known.duplicates[0]!.edits < writes.length
       return writes.map(({ edit }) => ({ ...this.#resultOf(edit, this.#typeFor(edit), this.hasValue), isPartial }))
     }
-    // The limit is for clients. At a higher limit, a coordinator stops numbering its bundles by
-    // itself.
+    // This limit applies only to writes that a client has numbered. A coordinator checks a higher
+    // limit by itself, and then stops numbering its bundles.
     if (writes[0]!.writer !== 0 && !this.#recentWrites.hasSpaceFor(identity)) return ['TOO_MANY_WRITERS']
 
     const dot = { actor: this.#options.dot.actor, counter: ++this.#counter }
@@ -204,28 +194,24 @@ export class StateEditor {
 
   #refusalOf(edit: Edit, type: MergingType): EditRefusal | undefined {
     const { clears, fields } = edit
-    // A duplicate of the winner does not get here. A loser must not become a recent write: the join
-    // would take its lack of an item for the removal of a duplicate that has won elsewhere.
+    // Say two clients send SET NX. A duplicate of the winner's write does not get here, because the
+    // key remembers it. The loser is refused, and the key must not remember that write: a duplicate
+    // of it may have won on another replica, and the join would then take the missing item here
+    // for a removal.
     if (edit.ifAbsent && this.hasValue) return 'PRECONDITION_FAILED'
-    if (!clears && fields.size > 0 && this.hasValue && (type !== this.#type || (type === 'string' && !edit.type)))
-      return 'WRONG_TYPE'
+    if (hasWrongType(edit, this.#type)) return 'WRONG_TYPE'
     let bytes = clears ? 0 : this.#bytes
     for (const [name, field] of fields) {
       const key = fieldKeyOf(type, name)
       const before = clears ? undefined : this.#view.valueOf(key)
       const { removes, value, amount } = field
-      bytes += sizeOf(key, amount ?? (value && field)) - sizeOf(key, before)
+      bytes += sizeOfField(key, amount ?? (value && field)) - sizeOfField(key, before)
       if (amount === undefined) continue
       const base = removes ? counterOf(value) : totalOf(before)
       if (base === undefined) return 'NOT_AN_INTEGER'
-      const magnitude = magnitudeOf(base + amount)
-      const isReturning = magnitude <= magnitudeOf(base) && base * (base + amount) > 0n
-      if (edit.needsSafeTotals ? magnitude > safeMax : magnitude > totalMax && !isReturning) return 'INTEGER_OVERFLOW'
+      if (overflows(base, amount, edit.needsSafeTotals)) return 'INTEGER_OVERFLOW'
     }
-    // A value that has grown beyond the limit by merges may shrink, and a backup may restore it.
-    const bytesMax = clears ? BucketLimits.mergingPutBytesMax + fieldBytes : BucketLimits.mergingValueBytesMax
-    const isTooLarge = bytes > Math.min(bytesMax, this.#options.valueBytesMax + fieldBytes)
-    return isTooLarge && bytes > this.#bytes ? 'VALUE_TOO_LARGE' : undefined
+    return growsTooLarge(edit, this.#bytes, bytes, this.#options.valueBytesMax) ? 'VALUE_TOO_LARGE' : undefined
   }
 
   #setExpiry(edit: Edit, dot: EditDot): void {
@@ -247,39 +233,54 @@ export class StateEditor {
   }
 
   #editFields({ edit, isRepeat }: EditWrite, type: MergingType, dot: EditDot, amounts: Map<string, Tally>): void {
-    const state = this.#state
     const { clears, fields, contentType } = edit
-    const stampUs = this.#stampUs
     let hasRemovedIncrements = false
-    if (clears) {
-      for (const key of state.fields.keys())
-        if (typeOfField(key) !== type || !fields.has(key.slice(1))) this.#removeField(key, stampUs)
-    }
-    for (const [name, { removes, value, isJson, amount }] of fields) {
+    if (clears) this.#removeOtherFields(type, fields)
+    for (const [name, field] of fields) {
       const key = fieldKeyOf(type, name)
-      this.#bytes -= sizeOf(key, this.#view.valueOf(key))
-      if (removes || clears) {
-        hasRemovedIncrements ||= (state.fields.get(key)?.subtotals.length ?? 0) > 0
+      this.#bytes -= sizeOfField(key, this.#view.valueOf(key))
+      if (field.removes || clears) {
+        hasRemovedIncrements ||= (this.#state.fields.get(key)?.subtotals.length ?? 0) > 0
         // A repeated put only hides the earlier items. If two repeats each removed the first
         // attempt of the other, then both writes would count as removed.
-        this.#removeField(key, isRepeat && value !== undefined ? 0 : stampUs)
+        const keepsItems = isRepeat && field.value !== undefined
+        this.#removeField(key, keepsItems ? 0 : this.#stampUs)
       }
-      let { items, subtotals } = state.fields.get(key) ?? emptyField
-      if (value !== undefined)
-        items = [
-          ...items,
-          { actor: dot.actor, counter: dot.counter, stampUs, value, isJson, contentType, expiredAtMs: 0 },
-        ]
-      if (amount !== undefined) {
-        const tally = { count: 1, sum: amount }
-        subtotals = incremented(subtotals, dot, tally)
-        amounts.set(key, addTallies(amounts.get(key) ?? noIncrements, tally))
-      }
-      setField(state, key, { items, subtotals })
-      this.#bytes += sizeOf(key, this.#view.valueOf(key))
+      this.#addToField(key, field, contentType, dot, amounts)
+      this.#bytes += sizeOfField(key, this.#view.valueOf(key))
     }
     if (clears || hasRemovedIncrements) this.#measure()
     else this.#type = this.#bytes === 0 ? undefined : type
+  }
+
+  /** Removes all fields, of any type, except those that the edit names. */
+  #removeOtherFields(type: MergingType, named: Edit['fields']): void {
+    for (const key of this.#state.fields.keys())
+      if (typeOfField(key) !== type || !named.has(key.slice(1))) this.#removeField(key, this.#stampUs)
+  }
+
+  /** Adds the value of an edit to a field as an item, and its increment to this actor's subtotal. */
+  #addToField(
+    key: string,
+    { value, isJson, amount }: FieldEdit,
+    contentType: string,
+    dot: EditDot,
+    amounts: Map<string, Tally>,
+  ): void {
+    const state = this.#state
+    const stampUs = this.#stampUs
+    let { items, subtotals } = state.fields.get(key) ?? emptyField
+    if (value !== undefined)
+      items = [
+        ...items,
+        { actor: dot.actor, counter: dot.counter, stampUs, value, isJson, contentType, expiredAtMs: 0 },
+      ]
+    if (amount !== undefined) {
+      const tally = { count: 1, sum: amount }
+      subtotals = incremented(subtotals, dot, tally)
+      amounts.set(key, addTallies(amounts.get(key) ?? noIncrements, tally))
+    }
+    setField(state, key, { items, subtotals })
   }
 
   #removeField(key: string, itemsBeforeUs: number): void {

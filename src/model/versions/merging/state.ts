@@ -130,7 +130,8 @@ export const addTallies = (a: Tally, b: Tally): Tally => ({
 })
 
 export function compareEditDots(a: EditDot, b: EditDot): number {
-  return a.actor === b.actor ? a.counter - b.counter : a.actor < b.actor ? -1 : 1
+  if (a.actor === b.actor) return a.counter - b.counter
+  return a.actor < b.actor ? -1 : 1
 }
 
 export const hasSeen = ({ vector }: MergingState, { actor, counter }: EditDot): boolean =>

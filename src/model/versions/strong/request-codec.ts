@@ -355,31 +355,33 @@ function isKey(key: Uint8Array): boolean {
 }
 
 export function encodeResponse(response: StepResponse): Uint8Array {
-  if ('code' in response) {
-    const { code, isFinal, operation, etag, closedMs } = response
-    writer.u8(code.length)
-    writer.rawText(code)
-    writer.u8((isFinal ? 1 : 0) | (etag === undefined ? 0 : 2))
-    writer.u16(operation)
-    writer.u64(closedMs)
-    if (etag !== undefined) writeBallot(writer, etag)
-    return finish()
-  }
-  writer.u8(0)
-  for (const { existed, etag, modifiedAtMs, expiresAtMs, returned } of response) {
-    const isLive = modifiedAtMs !== undefined
-    const times = (isLive ? ResultBit.live : 0) | (expiresAtMs > 0 ? ResultBit.expiry : 0)
-    writer.u8(
-      (existed ? ResultBit.existed : 0) | (etag ? ResultBit.etag : 0) | times | (returned ? ResultBit.value : 0),
-    )
-    if (etag !== undefined) writeBallot(writer, etag)
-    if (isLive) writer.u64(modifiedAtMs)
-    if (expiresAtMs > 0) writer.u64(expiresAtMs)
-    if (returned === undefined) continue
-    writer.text(returned.contentType)
-    writer.bytes(returned.value)
+  if ('code' in response) writeFailure(response)
+  else {
+    writer.u8(0)
+    for (const result of response) writeResult(result)
   }
   return finish()
+}
+
+function writeFailure({ code, isFinal, operation, etag, closedMs }: Failure): void {
+  writer.u8(code.length)
+  writer.rawText(code)
+  writer.u8((isFinal ? 1 : 0) | (etag === undefined ? 0 : 2))
+  writer.u16(operation)
+  writer.u64(closedMs)
+  if (etag !== undefined) writeBallot(writer, etag)
+}
+
+function writeResult({ existed, etag, modifiedAtMs, expiresAtMs, returned }: StrongOperationResult): void {
+  const isLive = modifiedAtMs !== undefined
+  const times = (isLive ? ResultBit.live : 0) | (expiresAtMs > 0 ? ResultBit.expiry : 0)
+  writer.u8((existed ? ResultBit.existed : 0) | (etag ? ResultBit.etag : 0) | times | (returned ? ResultBit.value : 0))
+  if (etag !== undefined) writeBallot(writer, etag)
+  if (isLive) writer.u64(modifiedAtMs)
+  if (expiresAtMs > 0) writer.u64(expiresAtMs)
+  if (returned === undefined) return
+  writer.text(returned.contentType)
+  writer.bytes(returned.value)
 }
 
 /** Returns the response to a combined write whose parts have these responses. */

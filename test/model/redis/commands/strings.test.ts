@@ -67,3 +67,25 @@ test('MSET and MSETNX write all of their keys or none', () => {
 test('GETRANGE compares its indices with all 64 bits', () => {
   new Database().check(['set k abc', 'OK'], ['getrange k -9223372036854775807 -9223372036854775808', ''])
 })
+
+test('An option of SET or GETEX may be repeated, but not contradicted', () => {
+  const refused = [
+    'set k v xx nx',
+    'set k v ex 1 px 1',
+    'set k v keepttl ex 1',
+    'set k v persist',
+    'set k v ex',
+    'getex k persist ex 1',
+    'getex k keepttl',
+    'getex k nx',
+    'getex k get',
+  ]
+  new Database().check(
+    ['set k v nx NX ex 1 ex 2', 'OK'],
+    ['set k v keepttl xx keepttl', 'OK'],
+    ['pttl k', 2000],
+    ['getex k persist persist', 'v'],
+    ['pttl k', -1],
+    ...refused.map((line) => [line, '-ERR syntax error'] as const),
+  )
+})

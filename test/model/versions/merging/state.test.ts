@@ -10,6 +10,7 @@ import {
   fieldIncrement,
   fieldPut,
   fieldRemoval,
+  jsonFieldPut,
   noEdit,
   noIdentity,
 } from '../../../../src/model/versions/merging/edit.ts'
@@ -676,7 +677,7 @@ const write: EditWrite = {
     ...noEdit,
     type: 'hash',
     fields: new Map([
-      ['f', fieldPut(Uint8Array.of(0x37), true)],
+      ['f', jsonFieldPut(Uint8Array.of(0x37))],
       ['n', fieldIncrement(-(2n ** 58n))],
       ['r', fieldRemoval],
     ]),
