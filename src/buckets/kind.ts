@@ -37,7 +37,8 @@ export type ByKind<Part> = { readonly available: Part; readonly merging: Part; r
 
 /** Returns the part for the kind of a bucket. */
 export function forKind<Part>({ consistency, conflict }: ResolvedBucket, parts: ByKind<Part>): Part {
-  return consistency === 'strong' ? parts.strong : conflict === 'merge' ? parts.merging : parts.available
+  if (consistency === 'strong') return parts.strong
+  return conflict === 'merge' ? parts.merging : parts.available
 }
 
 /**

@@ -211,7 +211,8 @@ class PageWrite {
         if (at > 0) putSibling(at - 1, context)
         else done(siblings > values.length ? hasFurtherValues() : undefined)
       })
-    put(0, undefined, (first) => (values.length === 1 ? done(undefined) : putSibling(values.length - 1, first.context)))
+    const noContext = undefined
+    put(0, noContext, (first) => (values.length === 1 ? done(undefined) : putSibling(values.length - 1, first.context)))
   }
 
   #fail({ index }: CheckedRow, error: SunwiseError): void {

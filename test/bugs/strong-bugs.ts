@@ -1,8 +1,8 @@
 /** Deliberate bugs in strong buckets. */
 
-import { StepKind } from '../../src/buckets/strong/apply.ts'
 import { Prepares } from '../../src/buckets/strong/prepare.ts'
 import { PromisedTerms } from '../../src/buckets/strong/promised-terms.ts'
+import { StepKind } from '../../src/buckets/strong/step-frame.ts'
 import { hasLeader, nextTerm, positionOf } from '../../src/buckets/strong/term.ts'
 import { Terms } from '../../src/buckets/strong/terms.ts'
 import { Replications } from '../../src/cluster/coordinator/replications.ts'

@@ -15,7 +15,7 @@ import { wrap, wrapFunction } from './inject.ts'
 export const bugs: readonly Bug[] = [
   {
     name: 'compares stamps by their time alone',
-    patch: { file: 'src/buckets/available/apply.ts', find: '|| id - stamp.id', replace: '' },
+    patch: { file: 'src/buckets/available/write-rules.ts', find: '|| id - stamp.id', replace: '' },
     plant: () => wrapFunction(compareStamps, (original, a, b) => (a && b ? a.timeUs - b.timeUs : original(a, b))),
     test: mutationTest('apply() stores a first pass only if it is later than the last blind stamp and has no siblings'),
   },

@@ -20,7 +20,8 @@ export function availableCoordinator(parts: CoordinatorParts): BucketCoordinator
   return {
     serviceOf(frame) {
       if (frame.isPlainRead) return reads
-      return frame.kind === FrameKind.write ? writes : frame.kind === FrameKind.load ? parts.bulkLoads : undefined
+      if (frame.kind === FrameKind.write) return writes
+      return frame.kind === FrameKind.load ? parts.bulkLoads : undefined
     },
     scopeOf: scopeOfLevelCode,
   }

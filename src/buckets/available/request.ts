@@ -35,7 +35,8 @@ import { SummaryResponse } from './summary-response.ts'
 export const availableFormat: RecordFormat = {
   use: ReceiptUse.read,
   hasContext: true,
-  valuesOf: (responses, record, form, { conflict }) => responses.versionsOf(record, form, true, conflict === 'lww'),
+  valuesOf: (responses, record, form, { conflict }) =>
+    responses.versionsOf(record, form, 'dropExpired', conflict === 'lww'),
   etagOf: digestETagOf,
 }
 
@@ -82,10 +83,10 @@ class KeyWrite extends ClientRequest<WriteResponse> {
     const { id } = this.bucket
     // Even if the caller needs no response, a receipt must be read to count degraded writes. The
     // receipt lists the replicas that have acknowledged, and a single node sends none.
-    if (result.receiptBytes === 0 && !this.#needsResponse) return this.deliver(undefined, undefined)
+    if (result.receiptBytes === 0 && !this.#needsResponse) return this.deliverNothing()
     const confirmation = responses.confirmationOf(result, sharedReplicaMap.at(this.#partition))
     if (confirmation.isDegraded) onDegraded?.('write')
-    if (!this.#needsResponse) return this.deliver(undefined, undefined)
+    if (!this.#needsResponse) return this.deliverNothing()
     const response = new SummaryResponse(
       responses,
       id,

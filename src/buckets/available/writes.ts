@@ -3,12 +3,16 @@
  * replica is asked for the dot first, then the nearest. model/versions/version-set.ts recognizes
  * duplicates.
  *
- * **A blind write** has no context, and replaces older blind writes by its stamp. But clocks can be
- * wrong, and a stamp does not replace versions that were written with a context. So this **first
- * pass** is enough only if W replicas hold the new version alone, and have seen nothing beyond the
- * record that was sent. Otherwise a second pass writes the value again, with a stamp above theirs
- * and with their vectors as its context. Any two quorums share a replica, so acknowledged writes
- * keep their order whatever the clocks say.
+ * **A blind write** has no context, and must replace all that was acknowledged before it. Its
+ * **first pass** replaces only blind versions with earlier stamps (write-rules.ts). That is not
+ * always enough. Say node A's clock is a second ahead, and a client puts x through A and then y
+ * through B. Then y has the earlier stamp, and loses. Or x was written with a context, so that no
+ * stamp replaces it.
+ *
+ * So the first pass completes the write only if W replicas hold the new version alone, and have
+ * seen nothing beyond the record that was sent. Otherwise a **second pass** writes the value again,
+ * with a stamp above theirs and with their vectors as its context, and y replaces x. Any two
+ * quorums share a replica, so acknowledged writes keep their order whatever the clocks say.
  *
  * **A late write** keeps its stamp, so it loses to the writes that followed it. That is why a write
  * takes a new stamp only while its client still waits. A replica refuses stamps before its **closed
@@ -59,6 +63,9 @@ import {
 } from '../../model/versions/version-set.ts'
 
 type Stamped = Mutation & { readonly stamp: Stamp }
+
+/** No replica has reported a closed timestamp. */
+const noClosedMs = 0
 
 class NearestFirst implements AssignerPolicy {
   /**
@@ -125,8 +132,9 @@ class Write implements WriteOwner {
       this.#hadValue = hasValue(set, clock.epochMs())
       const isFound = mutation.isBlind ? isComplete(set, mutation.stamp.id) : hasApplied(set, mutation)
       // A blind retry skips the first pass, because the read has already shown what it must
-      // replace. The 0 says that no replica has reported a closed timestamp.
-      if (!isFound) return mutation.isBlind ? this.#stampAgain(set, 0) : this.write.assignDot(clock.monotonicMs())
+      // replace.
+      if (!isFound && mutation.isBlind) return this.#stampAgain(set, noClosedMs)
+      if (!isFound) return this.write.assignDot(clock.monotonicMs())
       this.write.markApplied()
       // The earlier attempt was applied, so any value that the key has now was written after it. A
       // repeated delete must not report that it has deleted that value.
@@ -162,7 +170,7 @@ class Write implements WriteOwner {
     this.#incomplete = undefined
     const isLive = record.isLive(record.expiresAtMs === 0 ? 0 : clock.epochMs())
     summarizeRecord(this.#summary, frame, record, isLive)
-    this.write.replicate(result.bodyIn(span), replica, result.flags, record.stamp.timeUs)
+    this.write.replicateFirstPass(result.bodyIn(span), replica, result.flags, record.stamp.timeUs)
   }
 
   #onDecodedDot(result: ResponseFrame, replica: string): void {
@@ -193,9 +201,9 @@ class Write implements WriteOwner {
     if (set !== assigned) return this.#replicateSet(set)
     this.#summarize(set)
     this.#incomplete = isFirstPass && !isComplete(set, stamp.id) ? set : undefined
-    // With a stamp as the last argument, each replica reports a conflict if it has seen writes that
-    // the record lacks. Only a first pass needs that check.
-    this.write.replicate(result.bodyIn(this.#writes.span), replica, result.flags, isFirstPass ? stamp.timeUs : 0)
+    const record = result.bodyIn(this.#writes.span)
+    if (isFirstPass) this.write.replicateFirstPass(record, replica, result.flags, stamp.timeUs)
+    else this.write.replicateToOthers(record, replica, result.flags)
   }
 
   /**
@@ -256,8 +264,7 @@ class Write implements WriteOwner {
     span.set(record, wordViewOf(record), 0, record.length)
     this.#summarize(set)
     this.#incomplete = undefined
-    // No replica counts as an ack in advance, and none is asked to report a conflict.
-    this.write.replicate(span, undefined, 0, 0)
+    this.write.replicateToAll(span)
   }
 
   #summarize(set: VersionSet): void {
@@ -283,7 +290,7 @@ class Write implements WriteOwner {
       if (!result.has(ResponseFlag.same)) this.#hadValue = result.has(ResponseFlag.hadValue)
       return seen instanceof SunwiseError ? this.write.fail(seen) : this.#stampAgain(seen, result.closedMs)
     }
-    if (this.#incomplete !== undefined) return this.#stampAgain(this.#incomplete, 0)
+    if (this.#incomplete !== undefined) return this.#stampAgain(this.#incomplete, noClosedMs)
     const { u8, bodyStart } = this.write.frame
     const isDelete = mutationCodeAt(u8, bodyStart) === MutationKinds.delete.code
     this.#summary.flags = isDelete && this.#hadValue === true ? ResponseFlag.hadValue : 0

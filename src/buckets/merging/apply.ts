@@ -109,7 +109,7 @@ export class MergingApplier implements Applier {
     // not be replicated yet.
     if (outcomes.every((outcome) => typeof outcome === 'string') && !outcomes.includes('PRECONDITION_FAILED')) {
       result.createWith(0, encodeOutcomes(outcomes, noDigest, noBytes))
-      return writer.respond(0, false, false)
+      return writer.respondWithoutDurability()
     }
     // A deleted key is stored as an expired state, which records what was removed. A tombstone
     // would not, so the join with a concurrent sibling could bring the whole old value back.
@@ -118,7 +118,7 @@ export class MergingApplier implements Applier {
       contentType: mergingContentType,
       value: encodeState(state, editor.hasValue),
     }
-    const next = add({ ...set, versions: [] }, versionOf(content, dot, { timeUs: state.stampUs, id: noId }, false))
+    const next = add({ ...set, versions: [] }, versionOf(content, dot, { timeUs: state.stampUs, id: noId }))
     const bytes = sizeOfRecord(next, frame.keyBytes)
     // Each replica may use only its share of a record (`bytesMax`). Otherwise the concurrent
     // siblings of all replicas might not fit into one record. A state without a value is exempt, so
@@ -134,6 +134,6 @@ export class MergingApplier implements Applier {
     store.useCounter(partition, dot.counter)
     const record = frame.has(RequestFlag.replicated) ? encodeSet(next, actors) : noBytes
     result.createWith(0, encodeOutcomes(outcomes, digest(next, actors), record))
-    return writer.respond(0, sync, true)
+    return writer.respondStaged(0, sync)
   }
 }

@@ -18,7 +18,10 @@ export function mergingCoordinator(parts: CoordinatorParts): BucketCoordinator {
   const readsBeforeEdits = parts.poolOf(() => new QuorumRead(parts, { isRequest: false }))
   const edits = new Edits(parts, readsBeforeEdits, new Replications(parts))
   return {
-    serviceOf: (frame) => (frame.isPlainRead ? reads : frame.kind === FrameKind.edit ? edits : undefined),
+    serviceOf(frame) {
+      if (frame.isPlainRead) return reads
+      return frame.kind === FrameKind.edit ? edits : undefined
+    },
     scopeOf: scopeOfLevelCode,
     tick: (nowMs) => edits.tick(nowMs),
   }

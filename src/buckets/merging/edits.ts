@@ -175,7 +175,7 @@ class EditBundle implements WriteOwner {
     this.write.markApplied()
     const record = new Span()
     record.set(u8, i32, recordStart, recordBytes)
-    this.write.replicate(record, replica, result.flags, 0)
+    this.write.replicateToOthers(record, replica, result.flags)
   }
 
   onReplicated(replicated: ResponseFrame | undefined): void {

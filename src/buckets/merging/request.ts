@@ -54,7 +54,7 @@ const recordTooLarge =
 const unevenHedge =
   'Two replicas got the write, and may disagree on it because one has refused other writes of the key. Read the key'
 
-/** Names the limit that the editor has applied (model/versions/merging/editor.ts). */
+/** Names the limit that the editor has applied (model/versions/merging/refusals.ts). */
 function tooLarge(isPut: boolean, { name, valueBytesMax }: ResolvedBucket): { message: string; limit: number } {
   const ofMerging = isPut ? BucketLimits.mergingPutBytesMax : BucketLimits.mergingValueBytesMax
   const limit = Math.min(ofMerging, valueBytesMax)
@@ -117,19 +117,24 @@ class KeyEdit extends ClientRequest<WriteResponse> {
     // acknowledged writes. The acks of the write do not show that.
     const receipt = result.has(ResponseFlag.degraded) ? { ...ofWrite, degraded: true } : ofWrite
     if (receipt.degraded) onDegraded?.('write')
-    const counters = this.#counters
     this.deliver(undefined, {
       etag: digestText(digest),
       context: undefined,
       siblings,
       existed,
       modifiedAtMs: exists ? responses.wallMs(outcome.modifiedAtMs) : undefined,
-      value: totals.length === 0 ? undefined : counters ? totalsJsonOf(counters, totals) : encodeCounter(totals[0]!),
+      value: this.#valueOf(totals),
       expiresAtMs: responses.wallMs(outcome.expiresAtMs),
       receipt,
       totals,
       isHedged,
     })
+  }
+
+  /** Returns what an increment responds with: a JSON object of totals for a hash, or else the one total. */
+  #valueOf(totals: readonly bigint[]): Uint8Array | undefined {
+    if (totals.length === 0) return undefined
+    return this.#counters === undefined ? encodeCounter(totals[0]!) : totalsJsonOf(this.#counters, totals)
   }
 
   /** `refusal` is undefined if the response is malformed. */

@@ -145,7 +145,13 @@ export abstract class ClientRequest<Response> implements Handler {
   protected handOver(next: (done: Callback<Response>) => void): void {
     const done = this.#done!
     this.#done = () => next(done)
-    this.deliver(undefined, undefined)
+    this.deliverNothing()
+  }
+
+  /** Ends the request with neither an error nor a response, because its caller needs none. */
+  protected deliverNothing(): void {
+    const noResponse = undefined
+    this.deliver(undefined, noResponse)
   }
 
   /** Releases the buffers and references of the subclass. */

@@ -36,6 +36,29 @@ const span = new Span()
  */
 export type ReadOrder = 'before' | 'after' | undefined
 
+const anyOrder: ReadOrder = undefined
+
+/** `reserved`: the read has already waited for the memory of its record. */
+type RecordMemory = 'reserved' | 'unreserved'
+
+/**
+ * Who reads a key, if this thread could not respond at once:
+ *
+ *   local    this thread, after it has loaded a table block. It may go on as `peeked` or `remote`
+ *   ordered  the shard, in order with this thread's writes
+ *   peeked   the coordinator, which gets the digest of this node's record in `KeyReads.record`
+ *   remote   the coordinator, or the shard of a single node
+ */
+type ReadWay = 'local' | 'ordered' | 'peeked' | 'remote'
+
+/** Decides how a read continues. `peeked` is the outcome of this thread's own attempt. */
+export function chooseWay(peeked: Peeked, order: ReadOrder): ReadWay {
+  // If this thread read the key later, an ordered read might see a later write.
+  if (order !== anyOrder) return 'ordered'
+  if (peeked === 'found') return 'peeked'
+  return peeked === 'needsBlock' ? 'local' : 'remote'
+}
+
 export class KeyRead extends ClientRequest<ReadResponse> {
   protected readonly reads: KeyReads
   protected options!: ReadOptions
@@ -60,23 +83,14 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     this.reads = reads
   }
 
-  /**
-   * Starts the read. `way` says who reads the key:
-   *
-   *   local    this thread, after it has loaded a block of a table. It may go on as `peeked` or `remote`
-   *   ordered  the shard, in order with this thread's writes
-   *   peeked   the coordinator, which gets the digest of this node's record in `reads.record`
-   *   remote   the coordinator, or the shard of a single node
-   *
-   * `hasMemory` says that the read has already waited for the memory of its record.
-   */
+  /** Starts the read. */
   read(
     bucket: ResolvedBucket,
     key: Uint8Array,
     options: ReadOptions,
     mapWord: number,
-    way: 'local' | 'ordered' | 'peeked' | 'remote',
-    hasMemory: boolean,
+    way: ReadWay,
+    memory: RecordMemory,
     done: Callback<ReadResponse>,
   ): void {
     const { reads } = this
@@ -84,13 +98,13 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     const frame = this.frame.create(FrameKind.read, bucket.id, key, reads.bodyBytes)
     frame.level = levelCodeOf(level)
     frame.flags = reads.flagsOf(mapWord, level) | (way === 'ordered' ? RequestFlag.afterWrites : 0)
-    frame.setDigest(0, 0)
+    frame.clearDigest()
     // The coordinator counts this node's record only if the epoch is still the same.
     frame.digestEpoch = epochInWord(mapWord)
     this.options = options
     this.mapWord = mapWord
     this.#isEnough = reads.isEnough(mapWord, level)
-    this.#hasMemory = hasMemory
+    this.#hasMemory = memory === 'reserved'
     this.#isLoading = way === 'local'
     this.#coordinatedMs = -1
     if (way === 'peeked') this.#keepOwnRecord(this.parts.localShards.reads.bounds)
@@ -118,7 +132,8 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     const { readMemory, member } = this.parts
     if (this.#hasMemory || member === undefined) return
     const bytes = this.#own.capacity || readMemory.allowance
-    // A lone read needs no limit, and so never asks twice.
+    // If no other large read is in progress, this one gets no size limit. It then never has to be
+    // repeated because a replica's record is larger than expected.
     const isAlone = bytes > smallRecordBytesMax && readMemory.isUnused
     if (!isAlone) this.frame.allowance = Math.max(bytes, smallRecordBytesMax)
     if (bytes <= smallRecordBytesMax) return
@@ -145,7 +160,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
             release()
           }
         }
-        reads.get(bucket, key, options, respond, undefined, true)
+        reads.get(bucket, key, options, respond, anyOrder, 'reserved')
       }
       readMemory.wait(owner, bytes, deadlineMs, start, () => done(waitedTooLong('memory'), undefined))
     })
@@ -265,7 +280,7 @@ export class KeyReads {
     options: ReadOptions,
     done: Callback<ReadResponse>,
     order: ReadOrder,
-    hasMemory = false,
+    memory: RecordMemory = 'unreserved',
   ): void {
     const { sharedReplicaMap, localShards, responses, member } = this.parts
     const { record, format } = this
@@ -291,9 +306,6 @@ export class KeyReads {
       const response = responses.ofRecord(bucket, key, 0, key.length, partition, record, confirmation, format, options)
       return response instanceof Error ? done(response, undefined) : done(undefined, response)
     }
-    const unordered = peeked === 'found' ? 'peeked' : peeked === 'needsBlock' ? 'local' : 'remote'
-    // An ordered read that could not end at once goes to the shard. If this thread read the key
-    // later, it might see a later write.
-    this.#reads.take().read(bucket, key, options, mapWord, order === undefined ? unordered : 'ordered', hasMemory, done)
+    this.#reads.take().read(bucket, key, options, mapWord, chooseWay(peeked, order), memory, done)
   }
 }

@@ -12,7 +12,7 @@ import { wallMsOf } from '../../cluster/time/store-clock.ts'
 import type { KeyRecord } from '../../engine/frames/key-record.ts'
 import { ResponseFlag, type ResponseFrame } from '../../engine/frames/response-frame.ts'
 import type { Allocate } from '../../engine/storage/record.ts'
-import { Span } from '../../engine/storage/record-cursor.ts'
+import { type RecordCursor, Span } from '../../engine/storage/record-cursor.ts'
 import type { Clock } from '../../env.ts'
 import type {
   ETag,
@@ -54,6 +54,15 @@ export function digestETagOf({ set, cursor, actors }: KeyRecord): ETag | undefin
   if (set !== undefined) return set.vector.length === 0 ? undefined : digestText(digest(set, actors))
   cursor.digest(sum, false)
   return digestText(sum)
+}
+
+/**
+ * Returns when the value of a record was written, in store time, or 0 if that is unknown. A record
+ * of a strong bucket has the time in its metadata, because its stamp is a ballot.
+ */
+function writtenAtMs({ metadata, hasStamp, stamp }: RecordCursor): number {
+  if (metadata.length > 0) return metadataModifiedAtMs(metadata.u8, metadata.start)
+  return hasStamp ? Math.floor(stamp.timeUs / 1000) : 0
 }
 
 export const noValues: readonly ResponseValue[] = Object.freeze([])
@@ -155,30 +164,29 @@ export class ResponseBuilder {
 
   /**
    * Returns the versions of a record as its values. `isLastOnly`: of siblings, only the winner. A
-   * linearizable read turns `checksExpiry` off, because it has checked already. A second check
-   * could find the value expired a moment later, which only the leader may decide.
+   * linearizable read passes `keepExpired`, because it has checked the expiry already. A second
+   * check could find the value expired a moment later, which only the leader may decide.
    */
-  versionsOf(record: KeyRecord, form: ValueForm, checksExpiry: boolean, isLastOnly = false): readonly ResponseValue[] {
+  versionsOf(
+    record: KeyRecord,
+    form: ValueForm,
+    expiry: 'dropExpired' | 'keepExpired',
+    isLastOnly = false,
+  ): readonly ResponseValue[] {
+    const checksExpiry = expiry === 'dropExpired'
     return record.set === undefined
       ? this.#valuesInPlace(record, checksExpiry, form)
       : this.#decodedValues(record, checksExpiry, isLastOnly, form)
   }
 
   #valuesInPlace({ cursor }: KeyRecord, checksExpiry: boolean, form: ValueForm): readonly ResponseValue[] {
-    const { expiresAtMs, contentType, metadata, value: stored } = cursor
+    const { expiresAtMs, contentType, value: stored } = cursor
     if (!cursor.isLive(checksExpiry && expiresAtMs !== 0 ? this.#options.clock.epochMs() : 0)) return noValues
     // Only small values are lent (`ReadOptions.borrows`). The caller may keep a larger one.
     const isBorrowed = form.borrows === true && stored.length <= scratchBytesMax
     const bytes = isBorrowed ? this.#viewOf(stored) : this.allocate(stored.length)
     if (!isBorrowed) copyBytes(stored.u8, stored.start, bytes, 0, stored.length)
-    // When the value was written. A record of a strong bucket has that in its metadata, and others
-    // in their stamp. A single node stores most values without a stamp, and 0 means unknown.
-    const storeMs =
-      metadata.length > 0
-        ? metadataModifiedAtMs(metadata.u8, metadata.start)
-        : cursor.hasStamp
-          ? Math.floor(cursor.stamp.timeUs / 1000)
-          : 0
+    const storeMs = writtenAtMs(cursor)
     if (!isBorrowed) return [this.responseValueOf(bytes, contentType, expiresAtMs, storeMs, form)]
     const value = this.#values[0]!
     value.value = form.isStoredForm === true ? bytes : withoutIndex(contentType, bytes)

@@ -1,18 +1,11 @@
 /**
- * Applies the requests of strong buckets in a shard. It loads the keys, runs the requests
- * (model/versions/strong/step.ts), and stages all their records at once. So the records are in one
- * group of the log, and a crash keeps all of them or none. in-place-request.ts is a fast path for
- * the most frequent requests.
+ * Applies the requests of strong buckets in a shard. It decodes a step (step-frame.ts), loads its
+ * keys, runs its requests (model/versions/strong/step.ts), and stages all their records at once.
+ * in-place-request.ts is a fast path for the most frequent requests.
  *
- * That makes a transaction atomic on a single node. In a cluster, repair copies records one by one,
- * so a transaction writes only its intent at first (leader-proposal.ts).
- *
- * An `apply` frame is a step with one request. The body of a `step` frame is a sequence of frames:
- *
- *     apply       a request. They run in their order
- *     replicate   a record of another replica, which may be newer than this one's
- *     read        a key whose record may lack a majority, so that it must be written again
- *     prepare     the digest of a record that all replicas have, so that it need not be written again
+ * The records of a step are in one group of the log, so a crash keeps all of them or none. That
+ * makes a transaction atomic on a single node. In a cluster, repair copies records one by one, so a
+ * transaction writes only its intent at first (leader-proposal.ts).
  *
  * On a single node, frames have no term, and the response frame has the response to the request.
  * With a term, its body has a response frame for each request that was run, and then a `replicate`
@@ -24,14 +17,14 @@ import { KeyHash } from '../../base/hashing/key-hash.ts'
 import { storeTimeOffsetMsOf } from '../../cluster/time/store-clock.ts'
 import { Limits } from '../../config.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
-import { FrameReader, FrameWriter } from '../../engine/frames/packet.ts'
+import { FrameWriter } from '../../engine/frames/packet.ts'
 import { RequestFlag, RequestFrame } from '../../engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
 import type { Applier } from '../../engine/shard/key-writer.ts'
 import { type BlockReason, type KeyWriter, malformed, noActorIndex, notInPlace } from '../../engine/shard/key-writer.ts'
 import { needsMoreSpace } from '../../engine/shard/record-growth.ts'
 import { intentKeyOf, isReservedKey } from '../../engine/shard/reserved-keys.ts'
-import { type FoundRecord, KeptRecords } from '../../engine/storage/found-record.ts'
+import { KeptRecords } from '../../engine/storage/found-record.ts'
 import { addressAfter, offsetInSlab } from '../../engine/storage/memory/arena.ts'
 import { decodeSet, encodeSet } from '../../engine/storage/portable-record.ts'
 import { asViews, encodeRecord, sizeOfRecord } from '../../engine/storage/record.ts'
@@ -42,18 +35,11 @@ import { runCommandSequence } from '../../model/redis/command-sequence.ts'
 import { partitionOfKey, slotOfKey } from '../../model/slots.ts'
 import { type Ballot, sequenceOfStamp, stampOfBallot, termOfStamp } from '../../model/versions/ballot.ts'
 import { ContentTypes } from '../../model/versions/content-types.ts'
-import { type Digest, digest, isSameDigest } from '../../model/versions/digest.ts'
+import { digest, isSameDigest } from '../../model/versions/digest.ts'
 import { type Content, versionOf } from '../../model/versions/mutation.ts'
 import { laterStamp, type Stamp } from '../../model/versions/stamp.ts'
 import { decodeKeyMetadata, emptyKeyMetadata, encodeKeyMetadata } from '../../model/versions/strong/key-metadata.ts'
-import {
-  decodeIntent,
-  decodeRequest,
-  encodeIntent,
-  type KeyState,
-  keysOfRequest,
-  type StepRequest,
-} from '../../model/versions/strong/request-codec.ts'
+import { decodeIntent, encodeIntent, type KeyState, keysOfRequest } from '../../model/versions/strong/request-codec.ts'
 import { contentOf, runStep, type StepInput, type StepOutput } from '../../model/versions/strong/step.ts'
 import {
   covers,
@@ -64,35 +50,9 @@ import {
   type VersionSet,
 } from '../../model/versions/version-set.ts'
 import { InPlaceRequest } from './in-place-request.ts'
+import { judgeTerm, needsNewMemory, valueBytesOf } from './record-rules.ts'
+import { type DecodedStep, decodeStep, type LoadedKey, StepKind } from './step-frame.ts'
 import { UndoLogs } from './undo-logs.ts'
-
-export const StepKind = {
-  /** Runs requests. */
-  run: 0,
-  /** Writes the partition's intent in this term, or a tombstone if there is none. */
-  claimIntent: 1,
-  /** Writes the keys of the intent. */
-  installIntent: 2,
-  deleteIntent: 3,
-} as const
-
-/** A key of a step, with its record before the step. */
-type Loaded = { readonly key: Uint8Array; readonly hash: number; readonly old: FoundRecord; set: VersionSet }
-
-/** A decoded step. */
-type Step = {
-  readonly kind: number
-  /** 0 on a single node. */
-  readonly term: number
-  readonly partition: number
-  readonly bucketId: number
-  readonly requests: StepRequest[]
-  readonly known: { readonly key: Uint8Array; readonly record: Uint8Array }[]
-  readonly unconfirmed: Set<string>
-  /** The digests of the records that all replicas have, by key. */
-  readonly unanimous: Map<string, Digest>
-  readonly keys: Map<string, Loaded>
-}
 
 /** Leaves space for the record of an intent, and for the actors that its keys gain until they are written. */
 const spareBytes = 4096
@@ -101,6 +61,10 @@ const spareBytes = 4096
  * Redis command may compute for long on few bytes.
  */
 const workBytesPerMs = 128 * 1024
+/** A strong record is always synced before it is published, whatever durability its client wants. */
+const alwaysSync = true
+/** The stamp of a strong record is its ballot. Like a blind version, it replaces those with earlier stamps. */
+const asBlind = true
 
 export class StrongApplier implements Applier {
   readonly kinds = [FrameKind.apply, FrameKind.step]
@@ -165,10 +129,9 @@ export class StrongApplier implements Applier {
     // Every record that a step writes has key metadata: the ETag and the reply cache.
     if (exists && record.metadata.length === 0) return notInPlace
     const oldTerm = exists ? record.term : 0
-    if (term > 0 && oldTerm > term) return laterLeader(oldTerm)
-    // Another replica may have a later record of a key that was not written in this term. So the
-    // leader must first prepare the key, which means reading it from a majority.
-    if (term > oldTerm && !frame.has(RequestFlag.prepared)) return this.#askToPrepare()
+    const verdict = judgeTerm(term, oldTerm, frame.has(RequestFlag.prepared))
+    if (verdict === 'deposed') return laterLeader(oldTerm)
+    if (verdict === 'needsPrepare') return this.#askToPrepare()
     const counter = store.nextCounter(partition)
     // A version whose dot the key already covers would count as replaced, so take a new actor.
     if (record.covers(store.actor, counter)) return 'needsActor'
@@ -177,7 +140,7 @@ export class StrongApplier implements Applier {
     const ballotTerm = term > 0 ? term : oldTerm
     const epochMs = Math.floor(writer.time.epochMs())
     const sequence = this.#nextSequence(exists && oldTerm === ballotTerm ? record.sequence : 0, epochMs)
-    const oldLength = exists && !record.isTombstone ? record.value.length : -1
+    const oldValueBytes = valueBytesOf(record)
     const { horizonMs } = store.times.current
     // See `#run` for both times.
     const nowMs = Math.max(epochMs, horizonMs)
@@ -189,23 +152,38 @@ export class StrongApplier implements Applier {
     const bytes = record.bytes(frame.keyBytes)
     if (!record.isValid || bytes > store.recordBytesMax) return notInPlace
     this.#useSequence(sequence + 1)
-    // A full store must still accept writes that do not enlarge the value, although the key
-    // metadata may grow. But a value whose old record is in a table frees no memory, so it may not
-    // use the space that is reserved for deletes.
-    const grows = !record.isTombstone && record.value.length > oldLength
-    const isNew = !exists || (store.found.isInTable && !record.isTombstone)
-    if (!writer.stage(record, bytes, grows ? bytes - writer.oldMemoryBytes : 0, !grows && !isNew, true))
-      return 'needsSpace'
+    if (!this.#stageInPlace(bytes, oldValueBytes)) return 'needsSpace'
     store.useCounter(partition, counter)
+    return this.#respondInPlace()
+  }
+
+  /** Stages the record in the cursor, or returns false if there is no space. */
+  #stageInPlace(bytes: number, oldValueBytes: number): boolean {
+    const writer = this.#writer
+    const { record, store } = writer
+    // A full store must still accept writes that do not enlarge the value, although the key
+    // metadata may grow.
+    const grows = valueBytesOf(record) > oldValueBytes
+    const frees = !grows && !needsNewMemory(store.found, !record.isTombstone)
+    return writer.stage(record, bytes, grows ? bytes - writer.oldMemoryBytes : 0, frees, alwaysSync)
+  }
+
+  /** Sends the response of the fast path. A leader also gets the new record, to replicate it. */
+  #respondInPlace(): undefined {
+    const writer = this.#writer
+    const { frame, record } = writer
     const { response } = this.#inPlace
-    const result = (term > 0 ? this.#response : writer.result).create(ResponseFlag.response, response.length)
-    result.fillBody(response)
-    if (term === 0) return writer.respond(0, true, true)
-    result.copyTo(this.#frames.append(result.bytes))
-    const next = this.#record.derive(frame, FrameKind.replicate, 0, record.portableBytes)
-    record.storePortable(next.u8, next.i32, next.bodyStart)
-    next.copyTo(this.#frames.append(next.bytes))
-    return this.#respondWithFrames(0, true)
+    if (frame.term === 0) writer.result.create(ResponseFlag.response, response.length).fillBody(response)
+    else {
+      const result = this.#response.create(ResponseFlag.response, response.length)
+      result.fillBody(response)
+      result.copyTo(this.#frames.append(result.bytes))
+      const next = this.#record.derive(frame, FrameKind.replicate, 0, record.portableBytes)
+      record.storePortable(next.u8, next.i32, next.bodyStart)
+      next.copyTo(this.#frames.append(next.bytes))
+      this.#moveFramesToResult(0)
+    }
+    return writer.respondStaged(0, alwaysSync)
   }
 
   #askToPrepare(): undefined {
@@ -214,16 +192,15 @@ export class StrongApplier implements Applier {
     return undefined
   }
 
-  #respondWithFrames(flags: number, hasStaged: boolean): undefined {
-    const { parts, thread, frame, result } = this.#writer
+  /** Makes `#frames` the body of the response to a step with a term. */
+  #moveFramesToResult(flags: number): void {
+    const { result } = this.#writer
     const { u8, i32, length } = this.#frames
     this.#span.set(u8, i32, 0, length)
     result.create(flags | ResponseFlag.durable, length).fillBody(this.#span)
     this.#frames.clear()
     this.#response.release()
     this.#record.release()
-    parts.results.whenPublished(thread, frame.id, result, hasStaged)
-    return undefined
   }
 
   /** Returns a sequence above all that this shard has used, and above `latest` of the same term. */
@@ -242,7 +219,7 @@ export class StrongApplier implements Applier {
 
   #applyDecoded(): BlockReason {
     const { frame, time } = this.#writer
-    const step = stepOf(frame)
+    const step = decodeStep(frame)
     if (step === undefined) return malformed('request')
     const intentKey = intentKeyOf(step.partition)
     const keys = step.kind === StepKind.run ? step.requests.flatMap(keysOfRequest) : [intentKey]
@@ -252,7 +229,7 @@ export class StrongApplier implements Applier {
     if (blockReason !== undefined) return blockReason
     // Another replica may have a later record of a key that was not written in this term. The
     // leader must then read a majority first.
-    const isStale = ({ set }: Loaded): boolean => termOfStamp(set.lastBlindStamp) < step.term
+    const isStale = ({ set }: LoadedKey): boolean => termOfStamp(set.lastBlindStamp) < step.term
     if (!frame.has(RequestFlag.prepared) && step.keys.values().some(isStale)) return this.#askToPrepare()
     const installed = decodeIntent(
       (step.kind === StepKind.installIntent && contentOf(intentSetOf(step))?.value) || new Uint8Array(0),
@@ -280,7 +257,7 @@ export class StrongApplier implements Applier {
     return this.#write(step, output, stampOfBallot(term, sequence))
   }
 
-  #load(step: Step, keys: readonly Uint8Array[]): BlockReason {
+  #load(step: DecodedStep, keys: readonly Uint8Array[]): BlockReason {
     const store = this.#store
     const { partition, bucketId } = step
     for (const key of keys) {
@@ -302,7 +279,7 @@ export class StrongApplier implements Applier {
   }
 
   /** Merges the records that the leader has read from other replicas. */
-  #mergeKnown(step: Step): BlockReason {
+  #mergeKnown(step: DecodedStep): BlockReason {
     const store = this.#store
     const dotSet = store.dotSetOf(step.partition)
     for (const { key, record } of step.known) {
@@ -315,7 +292,7 @@ export class StrongApplier implements Applier {
     return undefined
   }
 
-  #run(step: Step, nextETag: () => Ballot, bytesMax: number): StepOutput {
+  #run(step: DecodedStep, nextETag: () => Ballot, bytesMax: number): StepOutput {
     const { clock, time } = this.#writer
     const { horizonMs } = this.#store.times.current
     const input = {
@@ -361,7 +338,7 @@ export class StrongApplier implements Applier {
   }
 
   /** Stages the records of a step, all with `stamp`, and responds when they are on stable storage. */
-  #write(step: Step, output: StepOutput, stamp: Stamp): BlockReason {
+  #write(step: DecodedStep, output: StepOutput, stamp: Stamp): BlockReason {
     const store = this.#store
     const { partition, bucketId } = step
     const { responses, writes, isAtomic } = output
@@ -377,7 +354,7 @@ export class StrongApplier implements Applier {
     const sets = writes.map(({ content, metadata }, index): VersionSet => {
       const dot = { actor: store.actor, counter: counter + index }
       return {
-        versions: [versionOf(content, dot, stamp, true)],
+        versions: [versionOf(content, dot, stamp, asBlind)],
         vector: joinVectors(loaded[index]!.set.vector, [dot]),
         lastBlindStamp: stamp,
         dedupIds: noDedupIds,
@@ -396,12 +373,10 @@ export class StrongApplier implements Applier {
     const grows =
       step.kind === StepKind.run && writes.some(({ key, content }, at) => needsMoreSpace(key, loaded[at]!.set, content))
     const growthBytes = bytes - loaded.reduce((sum, { old }) => sum + (old.isInTable ? 0 : old.bytes), 0)
-    // A new key, or a value whose old record is in a table, frees no memory. So it may not use the
-    // space that is reserved for deletes. An intent is exempt from the second rule, because a
-    // transaction that only deletes keys needs one too.
-    const isNew = loaded.some(
-      ({ key, old }, at) =>
-        old.bytes === 0 || (old.isInTable && writes[at]!.content !== undefined && !isReservedKey(key)),
+    // The value of an intent does not count, because a transaction that only deletes keys needs an
+    // intent too.
+    const isNew = loaded.some(({ key, old }, at) =>
+      needsNewMemory(old, writes[at]!.content !== undefined && !isReservedKey(key)),
     )
     let address = store.allocate(bytes, grows ? growthBytes : 0, grows || isNew ? 'grow' : 'delete')
     if (address === 0) return 'needsSpace'
@@ -412,20 +387,23 @@ export class StrongApplier implements Applier {
       const slot = slotOfKey(key, 0, key.length)
       const size = encodeRecord(u8, i32, at, slot, bucketId, key, 0, key.length, sets[index]!)
       store.useCounter(partition, counter + index)
-      store.stage(address, hash, true, old)
+      store.stage(address, hash, alwaysSync, old)
       address = addressAfter(address, size)
     }
     return this.#respond(step, output, sets)
   }
 
   /** Responds to a step. `sets` are the records that it has staged, in the order of `writes`. */
-  #respond({ term, bucketId }: Step, { responses, writes }: StepOutput, sets: readonly VersionSet[]): undefined {
+  #respond(step: DecodedStep, output: StepOutput, sets: readonly VersionSet[]): undefined {
     const { parts, thread, frame, result } = this.#writer
-    if (term === 0) {
-      result.createWith(ResponseFlag.response | ResponseFlag.durable, responses[0]!)
-      parts.results.whenPublished(thread, frame.id, result, sets.length > 0)
-      return undefined
-    }
+    if (step.term === 0) result.createWith(ResponseFlag.response | ResponseFlag.durable, output.responses[0]!)
+    else this.#createLeaderResult(step, output, sets)
+    parts.results.whenPublished(thread, frame.id, result, sets.length > 0)
+    return undefined
+  }
+
+  #createLeaderResult({ bucketId }: DecodedStep, { responses, writes }: StepOutput, sets: readonly VersionSet[]): void {
+    const { frame } = this.#writer
     for (const response of responses) {
       this.#response.createWith(ResponseFlag.response, response).copyTo(this.#frames.append(this.#response.bytes))
     }
@@ -438,56 +416,24 @@ export class StrongApplier implements Applier {
     }
     // Of the reserved keys, only the intent has a value. The flag makes the leader write its keys.
     const hasIntent = writes.length === 1 && isReservedKey(writes[0]!.key) && writes[0]!.content !== undefined
-    return this.#respondWithFrames(hasIntent ? ResponseFlag.hasIntent : 0, sets.length > 0)
+    this.#moveFramesToResult(hasIntent ? ResponseFlag.hasIntent : 0)
   }
 }
 
-/** Decodes an `apply` or `step` request. Returns undefined if a request is malformed. */
-function stepOf(frame: RequestFrame): Step | undefined {
-  const { term, partition, bucketId, start, bodyStart, bodyEnd } = frame
-  const isStep = frame.kind === FrameKind.step
-  const kind = isStep ? frame.stepKind : StepKind.run
-  const step: Step = {
-    kind,
-    term,
-    partition,
-    bucketId,
-    requests: [],
-    known: [],
-    unconfirmed: new Set(),
-    unanimous: new Map(),
-    keys: new Map(),
-  }
-  const parts = isStep ? reader.open(frame, bodyStart, bodyEnd) : reader.open(frame, start, start + frame.bytes)
-  for (let part = parts.next(); part instanceof RequestFrame; part = parts.next()) {
-    if (part.kind === FrameKind.read) step.unconfirmed.add(keyText(part.key))
-    else if (part.kind === FrameKind.prepare) {
-      step.unanimous.set(keyText(part.key), { low: part.digestLow >>> 0, high: part.digestHigh >>> 0 })
-    } else if (part.kind === FrameKind.replicate) step.known.push({ key: part.key, record: part.body })
-    else {
-      const request = decodeRequest(part.key, part.body)
-      if (request === undefined) return undefined
-      step.requests.push(request)
-    }
-  }
-  return step
-}
-
-const reader = new FrameReader()
 const laterLeader = (term: number): SunwiseError =>
   new SunwiseError('NOT_LEADER', 'A later leader has written to the partition', { extra: { term } })
 
-function ofIntent(step: Step, installed: readonly KeyState[]): StepOutput {
+function ofIntent(step: DecodedStep, installed: readonly KeyState[]): StepOutput {
   if (step.kind === StepKind.installIntent) return { responses: [], writes: installed, isAtomic: true }
   const intent = step.kind === StepKind.claimIntent ? contentOf(intentSetOf(step)) : undefined
   return { responses: [], writes: [intentState(step, intent)], isAtomic: false }
 }
 
-function intentSetOf({ keys, partition }: Step): VersionSet {
+function intentSetOf({ keys, partition }: DecodedStep): VersionSet {
   return keys.get(keyText(intentKeyOf(partition)))!.set
 }
 
-function intentState({ partition }: Step, content: Content | undefined): KeyState {
+function intentState({ partition }: DecodedStep, content: Content | undefined): KeyState {
   return { key: intentKeyOf(partition), content, metadata: emptyKeyMetadata }
 }
 

@@ -31,7 +31,8 @@ export function strongCoordinator(parts: CoordinatorParts & StrongOptions): Stro
       if (frame.kind === FrameKind.apply) return leaderRequests
       // The router sets `inTerm` on a linearizable read. A read without it at a level other than 1
       // was made for another kind of bucket, and would skip the checks of a strong read.
-      return frame.has(RequestFlag.inTerm) ? reads : frame.isPlainRead && frame.level === 1 ? staleReads : undefined
+      if (frame.has(RequestFlag.inTerm)) return reads
+      return frame.isPlainRead && frame.level === 1 ? staleReads : undefined
     },
     // Level 1 uses a replica of this site. All others need the replicas that may lead.
     scopeOf: (level) => (level === 1 ? 'site' : 'strong'),

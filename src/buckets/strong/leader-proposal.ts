@@ -36,7 +36,7 @@
  * tombstone, which defeats any intent that only a minority has.
  */
 import { assert } from '../../base/assert.ts'
-import { keyText } from '../../base/bytes.ts'
+import { keyText, noBytes } from '../../base/bytes.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import type { Replications } from '../../cluster/coordinator/replications.ts'
 import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
@@ -53,9 +53,9 @@ import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.
 import { intentKeyOf } from '../../engine/shard/reserved-keys.ts'
 import { emptyRecord } from '../../engine/storage/portable-record.ts'
 import { Span } from '../../engine/storage/record-cursor.ts'
-import { StepKind } from './apply.ts'
 import type { Prepares } from './prepare.ts'
 import { notLeader } from './promised-terms.ts'
+import { StepKind } from './step-frame.ts'
 import type { Term, Terms } from './terms.ts'
 
 /** A request that this node serves as the leader. It gets its response or its failure through `onResult`. */
@@ -125,8 +125,10 @@ const phasesAfter: Readonly<Record<Phase, readonly Phase[]>> = {
   accepting: ['stepping'],
 }
 
+const noFlags = 0
+const noBody = 0
 const noRequests: readonly LedRequest[] = []
-const done = new ResponseFrame().create(0, 0)
+const done = new ResponseFrame().createWith(0, noBytes)
 const span = new Span()
 const nameOf = (bucketId: number, key: Uint8Array): string => `${bucketId} ${keyText(key)}`
 
@@ -189,7 +191,7 @@ export class LeaderProposal extends Operation {
     this.#phase = 'new'
     this.#mayHaveWritten = false
     this.#diskSinceMs = this.#parts.pauses.awakeMs
-    if (first !== undefined) this.#step(StepKind.run, false)
+    if (first !== undefined) this.#step(StepKind.run, 'unprepared')
     else this.#promise()
   }
 
@@ -223,7 +225,7 @@ export class LeaderProposal extends Operation {
   protected receive(response: ResponseFrame | SunwiseError, index: number): void {
     switch (this.#phase) {
       case 'promising':
-        return this.#succeeded(response) ? this.#step(StepKind.claimIntent, false) : undefined
+        return this.#succeeded(response) ? this.#step(StepKind.claimIntent, 'unprepared') : undefined
       case 'stepping':
         return this.#onStepped(response)
       case 'preparing':
@@ -262,7 +264,8 @@ export class LeaderProposal extends Operation {
     return [...new Map(keys.map((key) => [keyText(key), key])).values()]
   }
 
-  #step(kind: number, isPrepared: boolean): void {
+  /** Sends a step to the shard. Its keys are `prepared` if they need not be read from a majority first. */
+  #step(kind: number, keys: 'prepared' | 'unprepared'): void {
     const { queue, term } = this
     const { replicaPlans, localShards } = this.#parts
     assert(kind === StepKind.claimIntent || queue.openIn === term, 'A term must begin by claiming the intent')
@@ -274,7 +277,8 @@ export class LeaderProposal extends Operation {
     const frame = single ?? this.#stepRequest()
     // Skip the prepare if this node is the only replica. The keys of an intent need none either,
     // because nothing else is written to them until the intent is deleted.
-    if (isPrepared || this.#followsIntent || countOf(replicaPlans.of(queue.partition, 'strong').writers) === 1)
+    const isPrepared = keys === 'prepared' || this.#followsIntent
+    if (isPrepared || countOf(replicaPlans.of(queue.partition, 'strong').writers) === 1)
       frame.flags |= RequestFlag.prepared
     frame.bytesMax = this.bytesMax
     this.#enter('stepping')
@@ -412,8 +416,13 @@ export class LeaderProposal extends Operation {
     const groups = this.#groups
     const frame =
       this.#keys === undefined
-        ? this.frame.derive(this.#single!, FrameKind.prepare, 0, 0)
-        : this.frame.create(FrameKind.prepare, this.queue.bucketId, this.#keys[Math.floor(index / groups.length)]!, 0)
+        ? this.frame.derive(this.#single!, FrameKind.prepare, noFlags, noBody)
+        : this.frame.create(
+            FrameKind.prepare,
+            this.queue.bucketId,
+            this.#keys[Math.floor(index / groups.length)]!,
+            noBody,
+          )
     return this.#inTerm(frame)
   }
 
@@ -430,7 +439,7 @@ export class LeaderProposal extends Operation {
       known.copyTo(this.#known.append(known.bytes))
       this.hold(known.bytes)
     }
-    if (this.#endsRound(index)) this.#step(this.#kind, true)
+    if (this.#endsRound(index)) this.#step(this.#kind, 'prepared')
   }
 
   #onAccepted(result: ResponseFrame | SunwiseError, index: number): void {
@@ -456,9 +465,9 @@ export class LeaderProposal extends Operation {
     this.#parts.leaveWindow(this)
     if (term.unconfirmed.size > 0) for (const name of this.#namesOfRecords()) this.#parts.terms.confirm(term, name)
     if (kind === StepKind.claimIntent) queue.openIn = term
-    if (this.#stepped.has(ResponseFlag.hasIntent)) return this.#step(StepKind.installIntent, true)
+    if (this.#stepped.has(ResponseFlag.hasIntent)) return this.#step(StepKind.installIntent, 'prepared')
     if (this.requests.length > 0) this.#respond()
-    if (kind === StepKind.installIntent) return this.#step(StepKind.deleteIntent, true)
+    if (kind === StepKind.installIntent) return this.#step(StepKind.deleteIntent, 'prepared')
     this.end()
     this.#parts.ended(this, undefined)
   }

@@ -223,7 +223,7 @@ export class Leader implements Service {
     const term = this.#terms.current(queue.partition)
     const isFree = queue.waiting.length === 0 && !queue.isExclusive && term !== undefined && queue.openIn === term
     // Fast path. A request may skip the queue only if it overtakes no waiting request.
-    if (isFree && !this.#byHash.has(hash)) return this.#start(queue, term, request.alone, false)
+    if (isFree && !this.#byHash.has(hash)) return this.#start(queue, term, request.alone, 'oneKey')
     queue.waiting.push(request)
     this.#proposeNext(queue)
   }
@@ -269,7 +269,7 @@ export class Leader implements Service {
     // A term begins with a proposal without requests, which completes or defeats any transaction
     // that an earlier leader has left half done.
     if (queue.openIn !== term) {
-      this.#start(queue, term, [], true)
+      this.#start(queue, term, [], 'wholePartition')
       return true
     }
     const nowMs = clock.monotonicMs()
@@ -277,12 +277,13 @@ export class Leader implements Service {
     // A request past its deadline must not run, because its client may have written the key again.
     const late = taken.filter(({ frame }) => frame.deadlineMs(nowMs) <= nowMs)
     const inTime = taken.filter((request) => !late.includes(request))
-    if (inTime.length > 0) this.#start(queue, term, inTime, isExclusive)
+    if (inTime.length > 0) this.#start(queue, term, inTime, isExclusive ? 'wholePartition' : 'oneKey')
     if (late.length > 0) refuse(late, tooLate())
     return true
   }
 
-  #start(queue: WaitingQueue, term: Term, requests: readonly Request[], isExclusive: boolean): void {
+  #start(queue: WaitingQueue, term: Term, requests: readonly Request[], takes: 'oneKey' | 'wholePartition'): void {
+    const isExclusive = takes === 'wholePartition'
     const proposal = this.#proposals.take()
     proposal.queue = queue
     proposal.term = term

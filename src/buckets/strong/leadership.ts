@@ -9,7 +9,9 @@
  * deposed again soon, the next wait is twice as long, so that an unstable node does not keep taking
  * partitions.
  */
+
 import { ExponentialBackoff } from '../../base/backoff.ts'
+import { noBytes } from '../../base/bytes.ts'
 import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
 import { bitOf, firstPosition } from '../../cluster/masks.ts'
 import type { LocalShards } from '../../cluster/replica/local-shards.ts'
@@ -195,13 +197,13 @@ export class Leadership {
     promisedTerms.learn(partition, known)
     // A leader stores each record first, so a full one would fail writes that the others can take.
     const isFit = localShards.readerOf(partition).isFull !== true && this.#reachesAll(partition)
-    const problem = isFit ? this.#terms.take(partition, known, silent, true) : wrongEpoch()
+    const problem = isFit ? this.#terms.take(partition, known, silent, 'transfer') : wrongEpoch()
     if (problem !== undefined) return handler.onResult(problem, token)
     const { number } = this.#terms.current(partition)!
     // Store the term before responding. Otherwise the old leader would store a term that this node
     // could forget in a restart.
     promisedTerms.promise(partition, number, (error) => {
-      const result = new ResponseFrame().create(0, 0)
+      const result = new ResponseFrame().createWith(0, noBytes)
       result.term = number
       handler.onResult(error ?? result, token)
     })

@@ -51,7 +51,7 @@ import { checkCommandSequence, checkMajority, checkReserved, checkStrongWrite, c
 import { strongCombiner } from './combiner.ts'
 import { writerOf } from './idempotency.ts'
 import { staleFormat, strongPage, strongReadResponse, strongWriteResponse } from './responses.ts'
-import { resultsIn } from './results.ts'
+import { resultsIn, type SentRequest } from './results.ts'
 import { LinearizableGets, StrongGet } from './strong-get.ts'
 import { WholeTransactionScan } from './whole-transaction-scan.ts'
 
@@ -64,11 +64,13 @@ const onlyFirst: readonly number[] = [0]
 const singleOperation = { key: noBytes as Uint8Array, mutation: bareMutation('put') as Writable<Mutation> }
 const single: Writable<StepRequest> = { writer: undefined, operations: [singleOperation] }
 
-class StrongRequest extends ClientRequest<unknown> {
+class StrongRequest extends ClientRequest<unknown> implements SentRequest {
   /** Undefined: the caller needs no response. */
   build: Build<unknown> | undefined = undefined
   /** Whether the request is a single write, whose errors must not name an operation. */
   isSingle = false
+  isRepeat = false
+  conditions: (Condition | undefined)[] | undefined = undefined
   /**
    * The Redis commands only read, remove data or change an expiry. The request then lacks the flag
    * `mayGrow`, so that it is not refused together with writes when replicas are full.
@@ -80,9 +82,6 @@ class StrongRequest extends ClientRequest<unknown> {
   #withValue = none
   /** For each operation that puts a value with an expiry: that time on the monotonic clock. */
   #expiries = none
-  /** The conditions of the operations, to explain a failure. Undefined if none has one. */
-  #conditions: (Condition | undefined)[] | undefined = undefined
-  #isRepeat = false
   #hasWriter = false
 
   send(bucket: ResolvedBucket, request: StepRequest, options: TransactRequestOptions, done: Callback<never>): void {
@@ -92,12 +91,12 @@ class StrongRequest extends ClientRequest<unknown> {
     writeRequest(frame.u8, frame.bodyStart, request)
     let expiries: number[] | undefined
     this.#withValue = none
-    this.#conditions = undefined
+    this.conditions = undefined
     for (let index = 0; index < operations.length; index++) {
       const { kind, expiresAtMs, condition } = operations[index]!.mutation
       if (condition !== undefined) {
-        this.#conditions ??= []
-        this.#conditions[index] = condition
+        this.conditions ??= []
+        this.conditions[index] = condition
       }
       const { isRead, returnsValue, mayGrow } = MutationKinds[kind]
       if (isRead === true) continue
@@ -111,7 +110,7 @@ class StrongRequest extends ClientRequest<unknown> {
     this.#partition = frame.partition
     this.#hasWriter = request.writer !== undefined
     this.#count = operations.length
-    this.#isRepeat = options.identity?.isRepeat === true
+    this.isRepeat = options.identity?.isRepeat === true
     this.run(bucket, options, done as Callback<unknown>)
   }
 
@@ -142,8 +141,8 @@ class StrongRequest extends ClientRequest<unknown> {
     const setsExpiry = this.#expiries !== none
     // A success need not be decoded if the caller ignores it.
     if (this.build === undefined && !setsExpiry && isSuccessAt(result.u8, result.bodyStart))
-      return this.deliver(undefined, undefined)
-    const results = resultsIn(result, this.#isRepeat, this.isSingle, this.#conditions)
+      return this.deliverNothing()
+    const results = resultsIn(result, this)
     if (results instanceof SunwiseError) this.deliver(results, undefined)
     else if (!this.#fits(results)) this.deliver(reusedId(), undefined)
     else if (setsExpiry && this.#expiredEarly(results)) this.deliver(timeJumped(), undefined)

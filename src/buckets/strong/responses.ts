@@ -23,7 +23,7 @@ function etagOf({ set, cursor }: KeyRecord, hasValue: boolean): ETag | undefined
 export const staleFormat: RecordFormat = {
   use: ReceiptUse.stale,
   hasContext: false,
-  valuesOf: (responses, record, form) => responses.versionsOf(record, form, true),
+  valuesOf: (responses, record, form) => responses.versionsOf(record, form, 'dropExpired'),
   etagOf,
 }
 
@@ -35,7 +35,7 @@ export const staleFormat: RecordFormat = {
 export const linearizableFormat: RecordFormat = {
   use: ReceiptUse.linearizable,
   hasContext: false,
-  valuesOf: (responses, record, form) => responses.versionsOf(record, form, false),
+  valuesOf: (responses, record, form) => responses.versionsOf(record, form, 'keepExpired'),
   etagOf,
 }
 

@@ -29,17 +29,23 @@ function conditionText(condition: Condition | undefined, hasValue: boolean): str
 
 const single = [new ResultCursor()] as const
 
-/**
- * Returns the results of the operations. They are views of `result`, and valid until the next call.
- * `isRepeat`: the client has sent the request before. `isSingle`: an error must not have the index
- * of the failed operation, which in a client's batch would be mistaken for an index in that batch.
- * `conditions` are those of the operations.
- */
+/** What the error for a failure depends on. */
+export type SentRequest = {
+  /** The client has sent the request before. */
+  readonly isRepeat: boolean
+  /**
+   * The error must not have the index of the failed operation, which in a client's batch would be
+   * mistaken for an index in that batch.
+   */
+  readonly isSingle: boolean
+  /** The conditions of the operations. Undefined if none has one. */
+  readonly conditions: readonly (Condition | undefined)[] | undefined
+}
+
+/** Returns the results of the operations. They are views of `result`, and valid until the next call. */
 export function resultsIn(
   result: ResponseFrame,
-  isRepeat: boolean,
-  isSingle: boolean,
-  conditions?: readonly (Condition | undefined)[],
+  request: SentRequest,
 ): readonly StrongOperationResult[] | SunwiseError {
   const { u8, bodyStart, bodyEnd } = result
   // Fast path without allocation: a success with exactly one result.
@@ -48,6 +54,7 @@ export function resultsIn(
   if (response === undefined)
     return new SunwiseError('INTERNAL', 'Cannot read the response of the leader', { outcome: 'unknown' })
   if (!('code' in response)) return response
+  const { isRepeat, isSingle, conditions } = request
   const { code, isFinal, operation, etag, closedMs } = response
   // A final failure, such as a failed condition, is the result of running the request. The key
   // caches it for retries, so no other attempt can apply.

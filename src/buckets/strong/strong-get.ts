@@ -16,9 +16,10 @@ import { requestBytes, writeRequest } from '../../model/versions/strong/request-
 import type { RouterParts } from '../router/client-request.ts'
 import { KeyRead, KeyReads } from '../router/key-reads.ts'
 import { linearizableFormat, strongReadResponse } from './responses.ts'
-import { resultsIn } from './results.ts'
+import { resultsIn, type SentRequest } from './results.ts'
 
 const request = { writer: undefined, operations: [{ key: noBytes, mutation: bareMutation('get') }] }
+const sentGet: SentRequest = { isRepeat: false, isSingle: true, conditions: undefined }
 
 /** Changes a `read` request that owns its buffer into an `apply` request. */
 export function toStrongGet(frame: RequestFrame): RequestFrame {
@@ -51,7 +52,7 @@ export class StrongGet extends KeyRead {
     // record.
     if (!(result instanceof ResponseFrame && result.has(ResponseFlag.response))) return super.onResult(result)
     const { responses } = this.parts
-    const results = resultsIn(result, false, true)
+    const results = resultsIn(result, sentGet)
     if (results instanceof SunwiseError) return this.deliver(results, undefined)
     if (results.length !== 1)
       return this.deliver(new SunwiseError('INTERNAL', 'The leader has responded to another request'), undefined)

@@ -59,10 +59,15 @@ export class Terms {
   /**
    * Makes this node the leader if it should be. Otherwise returns why it is not. `known` is the
    * highest term that the sender knows, and `silent` has the replicas that do not respond to the
-   * sender. `isTransfer`: the sender is the leader and hands over voluntarily, so `silent` has the
-   * sender.
+   * sender. In a `transfer`, the sender is the leader and hands over voluntarily, so `silent` has
+   * the sender.
    */
-  take(partition: number, known: number, silent: number, isTransfer = false): SunwiseError | undefined {
+  take(
+    partition: number,
+    known: number,
+    silent: number,
+    reason: 'request' | 'transfer' = 'request',
+  ): SunwiseError | undefined {
     const { replicaPlans, replicaMap, promisedTerms, localShards } = this.#parts
     promisedTerms.learn(partition, known)
     // A replica that lost data has also lost its promises, so it could take the same term twice.
@@ -95,7 +100,7 @@ export class Terms {
     }
     // A deposed replica must wait before it gets leadership back (leadership.ts). One that has
     // handed over voluntarily has not failed.
-    if (bitOf(leader) !== self && !isTransfer) this.onDisplaced(nodes[leader]!)
+    if (bitOf(leader) !== self && reason !== 'transfer') this.onDisplaced(nodes[leader]!)
     return undefined
   }
 

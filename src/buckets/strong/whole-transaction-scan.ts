@@ -98,7 +98,9 @@ export class WholeTransactionScan {
     this.#parts.list(this.#bucket, options, (error, page) => {
       if (page === undefined) return done(error, undefined)
       const { keys, cursor, skippedKeys = 0, receipt } = page
-      const reached = keys[0] ? partitionOfKey(keys[0].key) : cursor ? positionIn(cursor).partition : endPartition
+      let reached = endPartition
+      if (keys[0]) reached = partitionOfKey(keys[0].key)
+      else if (cursor) reached = positionIn(cursor).partition
       // A sole replica only counts its tombstones.
       done(undefined, { usedFrom: skippedKeys > 0 ? partition : reached, isDegraded: receipt?.degraded === true })
     })
@@ -126,7 +128,7 @@ export class WholeTransactionScan {
       }
       if (this.#logs.length > 0) this.#scan()
       else if (this.#partitions[0] === this.#request.cursor.partitions[0]) this.#fail(used[0])
-      else this.#done(undefined, { rows: noBytes, next: this.#cursorAt(0, undefined), listed: 0, isDegraded: false })
+      else this.#done(undefined, { rows: noBytes, next: this.#cursorAt(0), listed: 0, isDegraded: false })
     })
   }
 
@@ -136,7 +138,8 @@ export class WholeTransactionScan {
     // A page that continues within a partition must keep its log. A new one would lack the
     // transactions since the previous page.
     if (after !== undefined && partition === partitions[0]) return done(undefined, { partition, token })
-    this.#probe(partition, partition + 1, false, (error, probed) => {
+    const localFallback = false
+    this.#probe(partition, partition + 1, localFallback, (error, probed) => {
       if (probed === undefined) return done(error, undefined)
       if (probed.usedFrom > partition) return done(undefined, 'unused')
       const open = { kind: UndoKind.open, token: new Uint8Array(Uint32Array.of(random.u32(), random.u32()).buffer) }
@@ -205,28 +208,28 @@ export class WholeTransactionScan {
     const merged = new ByteWriter(rows.length)
     const row = new EntryReader(rows)
     let hasRow = row.next()
-    const copyRows = (partition: number, last: Uint8Array | undefined, skipsLast: boolean): void => {
+    const copyRows = (partition: number, last: Uint8Array | undefined, ofLast: 'copy' | 'skip'): void => {
       for (; hasRow && partitionOfKey(row.key) === partition; hasRow = row.next()) {
         const order = last === undefined ? -1 : compareKeys(row.key, last)
         if (order > 0) return
-        if (order < 0 || !skipsLast) merged.raw(rows, row.start, row.end - row.start)
+        if (order < 0 || ofLast === 'copy') merged.raw(rows, row.start, row.end - row.start)
       }
     }
     for (const [at, states] of replaced.entries()) {
       const partition = this.#partitions[at]!
       for (const { key, content } of states) {
-        copyRows(partition, key, true)
+        copyRows(partition, key, 'skip')
         if (content === undefined || isReservedKey(key)) continue
         const { value, contentType, expiresAtMs } = content
         if (expiresAtMs === 0 || expiresAtMs > clock.epochMs())
           writeRow(merged, key, [responses.responseValueOf(value, contentType, expiresAtMs, undefined, {})])
       }
-      copyRows(partition, at === replaced.length - 1 ? upTo : undefined, false)
+      copyRows(partition, at === replaced.length - 1 ? upTo : undefined, 'copy')
     }
     return merged.written
   }
 
-  #cursorAt(index: number, after: Uint8Array | undefined): ScanCursor {
+  #cursorAt(index: number, after?: Uint8Array): ScanCursor {
     const { cursor } = this.#request
     const partitions = this.#partitions.slice(index)
     const token = after && this.#logs[index]!.token

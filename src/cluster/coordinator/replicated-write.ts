@@ -84,6 +84,11 @@ type Found = (result: ResponseFrame | SunwiseError) => void
  */
 const ownHedgeMs = 1000
 
+/** Arguments of `Replications.replicate`. With `unchecked` as the stamp, no replica reports a conflict. */
+const noHolder = undefined
+const noFlags = 0
+const unchecked = 0
+
 const mayRetry: RetryRule = (failure, level) =>
   (failure.code === 'OVERLOADED' && failure.outcome === 'none') || passesSoon(failure, level)
 
@@ -358,8 +363,25 @@ export class ReplicatedWrite<Owner extends WriteOwner> extends QuorumCall {
 
   // The other replicas.
 
-  /** Starts step 3. See `Replications.replicate`. */
-  replicate(record: Span, holder: string | undefined, holderFlags: number, stampUs: number): void {
+  /** Starts step 3 for a record that `holder` has already. It has responded with `holderFlags`. */
+  replicateToOthers(record: Span, holder: string, holderFlags: number): void {
+    this.#replicate(record, holder, holderFlags, unchecked)
+  }
+
+  /**
+   * Like `replicateToOthers`, for the first pass of a blind write with a stamp of `stampUs`. Each
+   * replica reports a conflict if it has seen writes that the record lacks.
+   */
+  replicateFirstPass(record: Span, holder: string, holderFlags: number, stampUs: number): void {
+    this.#replicate(record, holder, holderFlags, stampUs)
+  }
+
+  /** Starts step 3 for a record that no replica has yet, so that none counts as an ack in advance. */
+  replicateToAll(record: Span): void {
+    this.#replicate(record, noHolder, noFlags, unchecked)
+  }
+
+  #replicate(record: Span, holder: string | undefined, holderFlags: number, stampUs: number): void {
     this.#enter('replicating')
     this.#services.replications.replicate(this.frame, record, holder, holderFlags, stampUs, this, this.tokenFor(0))
   }

@@ -268,7 +268,7 @@ export class RequestFrame extends Frame {
     this.i32[(this.start >>> 2) + 14] = (mask & 0xffff) | (this.i32[(this.start >>> 2) + 14]! & ~0xffff)
   }
 
-  /** Step: what it does (buckets/strong/apply.ts: StepKind). */
+  /** Step: what it does (buckets/strong/step-frame.ts: StepKind). */
   get stepKind(): number {
     return this.u8[this.start + 58]!
   }
@@ -395,6 +395,11 @@ export class RequestFrame extends Frame {
   fillBody(span: Span): this {
     span.copyTo(this.i32, this.bodyStart >>> 2)
     return this
+  }
+
+  clearDigest(): void {
+    const word = this.bodyStart >>> 2
+    this.i32[word] = this.i32[word + 1] = 0
   }
 
   setDigest(low: number, high: number): void {

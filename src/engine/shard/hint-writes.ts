@@ -25,7 +25,7 @@ export function keepHint(writer: KeyWriter): BlockReason {
   // if the log has failed.
   if (value !== existing || !writer.mayStayAsItIs) return stageHint(writer, value)
   writer.result.create(0, 0)
-  return writer.respond(0, writer.isOldDurable, false)
+  return writer.respondUnchanged(0)
 }
 
 /** Removes a hint. If the hint reappears after a crash, it is delivered again, which is harmless. */
@@ -42,7 +42,7 @@ export function dropHint(writer: KeyWriter): BlockReason {
   // restart. So attempt the write, which fails, instead of confirming the removal.
   if (!isGone || store.failure !== undefined) return stageHint(writer, undefined)
   writer.result.create(0, 0)
-  return writer.respond(0, false, false)
+  return writer.respondWithoutDurability()
 }
 
 /** Writes a hint's record, or a tombstone if `value` is undefined. */
@@ -64,5 +64,5 @@ function stageHint(writer: KeyWriter, value: Uint8Array | undefined): BlockReaso
   const sync = value !== undefined && writer.mustSync()
   if (!writer.stage(set, bytes, growth, value === undefined || growth <= 0, sync)) return 'needsSpace'
   writer.result.create(0, 0)
-  return writer.respond(0, sync, true)
+  return writer.respondStaged(0, sync)
 }

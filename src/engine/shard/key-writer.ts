@@ -179,14 +179,30 @@ export class KeyWriter {
     return this.oldMemoryBytes === 0 || this.store.isDurableOncePublished
   }
 
-  /**
-   * Sends `result` once the key's record is published. A record from a table is published already,
-   * so that response need not wait for the writes of other keys.
-   */
-  respond(flags: number, isDurable: boolean, hasStaged: boolean): undefined {
+  /** Sends `result` once the record that the request has staged is published. `sync` is as in `stage`. */
+  respondStaged(flags: number, sync: boolean): undefined {
     const { result, frame, thread } = this
-    result.flags |= flags | (isDurable ? ResponseFlag.durable : 0)
-    if (!hasStaged && this.store.found.isInTable) this.parts.results.send(thread, frame.id, result)
+    result.flags |= flags | (sync ? ResponseFlag.durable : 0)
+    const hasStaged = true
+    this.parts.results.whenPublished(thread, frame.id, result, hasStaged)
+    return undefined
+  }
+
+  /** Sends `result` for a request that has staged nothing. It tells whether the found record is durable. */
+  respondUnchanged(flags: number): undefined {
+    this.result.flags |= flags | (this.isOldDurable ? ResponseFlag.durable : 0)
+    return this.respondWithoutDurability()
+  }
+
+  /**
+   * Sends `result` as it is, for a request that has staged nothing, such as a refused write. The
+   * response may reveal the found record, so it waits until that is published. A record from a
+   * table is published already, so that response need not wait for the writes of other keys.
+   */
+  respondWithoutDurability(): undefined {
+    const { result, frame, thread } = this
+    const hasStaged = false
+    if (this.store.found.isInTable) this.parts.results.send(thread, frame.id, result)
     else this.parts.results.whenPublished(thread, frame.id, result, hasStaged)
     return undefined
   }

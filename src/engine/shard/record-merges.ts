@@ -121,7 +121,8 @@ export class RecordMerges {
     const isEmpty = store.found.bytes === 0 && next.versions.length === 0 && next.dedupIds.length === 0
     if ((next === local || isEmpty) && writer.mayStayAsItIs) {
       const stored = knowsMore ? encodeSet(withoutContent(local), store.actors) : undefined
-      return this.#respondToMerge(stored, flags, writer.isOldDurable, false)
+      this.#createResult(stored)
+      return writer.respondUnchanged(flags | writer.resyncingFlag)
     }
     const bytes = sizeOfRecord(next, frame.keyBytes)
     if (bytes > store.recordBytesMax) {
@@ -165,21 +166,16 @@ export class RecordMerges {
     // majority. If a crash then undid the record here, a later read could return an older value.
     const sync = hasBallot || writer.mustSync()
     if (!writer.stage(next, bytes, isNeeded ? 0 : bytes - oldMemoryBytes, frees, sync)) return 'needsSpace'
-    return this.#respondToMerge(causalContext, flags, sync, true)
+    this.#createResult(causalContext)
+    return writer.respondStaged(flags | writer.resyncingFlag, sync)
   }
 
-  #respondToMerge(
-    causalContext: Uint8Array | undefined,
-    flags: number,
-    isDurable: boolean,
-    hasStaged: boolean,
-  ): undefined {
+  #createResult(causalContext: Uint8Array | undefined): void {
     const writer = this.#writer
     // Report the horizon instead of the closed timestamp, which also depends on this node's clock.
     // The coordinator repeats a write with a stamp after the reported time, so one replica with a
     // fast clock would otherwise push all stamps into the future.
     writer.result.createWith(0, causalContext ?? noBytes).closedMs = writer.store.times.current.horizonMs
-    return writer.respond(flags | writer.resyncingFlag, isDurable, hasStaged)
   }
 }
 

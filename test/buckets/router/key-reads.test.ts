@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { chooseWay } from '../../../src/buckets/router/key-reads.ts'
 import { Router } from '../../../src/buckets/router.ts'
 import { allLevel, quorumLevel } from '../../../src/cluster/quorum.ts'
 import { LocalShards, type LocalShardsOptions } from '../../../src/cluster/replica/local-shards.ts'
@@ -231,4 +232,15 @@ test('SharedReplicaMap publishes epochs up to the largest that fits, and nothing
   assert.deepEqual([epochInWord(sharedReplicaMap.at(0)), replicasInWord(sharedReplicaMap.at(0))], [last, 3])
   sharedReplicaMap.publish(topologyOf(last + 1, [self]), self, () => true)
   assert.equal(sharedReplicaMap.at(0), 0)
+})
+
+test('chooseWay() sends an ordered read to the shard, and any other to where its record is', () => {
+  for (const [peeked, way] of [
+    ['found', 'peeked'],
+    ['needsBlock', 'local'],
+    ['needsShard', 'remote'],
+  ] as const) {
+    const ways = ([undefined, 'before', 'after'] as const).map((order) => chooseWay(peeked, order))
+    assert.deepEqual(ways, [way, 'ordered', 'ordered'], peeked)
+  }
 })

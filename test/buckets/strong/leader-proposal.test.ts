@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { keyText } from '../../../src/base/bytes.ts'
-import { StepKind } from '../../../src/buckets/strong/apply.ts'
+import { StepKind } from '../../../src/buckets/strong/step-frame.ts'
 import { positionOf } from '../../../src/buckets/strong/term.ts'
 import { nextOf, type PartitionState } from '../../../src/cluster/topology/topology.ts'
 import { FrameKind } from '../../../src/engine/frames/frame.ts'

@@ -42,7 +42,7 @@ export function overflows(base: bigint, amount: bigint, needsSafeTotals: boolean
 
 /**
  * Whether an edit makes a key too large, if it takes it from `oldBytes` to `bytes`. Merges may have
- * taken a key beyond the limit, so an edit that does not enlarge it is always allowed. A put has its
+ * taken a key beyond the limit, so an edit that does not enlarge it is allowed. A put has its
  * own limit, so that a backup can restore such a key. `valueBytesMax` is the bucket's limit.
  */
 export function growsTooLarge({ clears }: Edit, oldBytes: number, bytes: number, valueBytesMax: number): boolean {
