@@ -19,7 +19,7 @@ import { summarizeRecord, summarizeSet } from '../../engine/frames/write-summary
 import type { Applier } from '../../engine/shard/key-writer.ts'
 import { type BlockReason, type KeyWriter, malformed, noActorIndex } from '../../engine/shard/key-writer.ts'
 import { encodeSet } from '../../engine/storage/portable-record.ts'
-import { asViews, sizeOfRecord } from '../../engine/storage/record.ts'
+import { sizeOfRecord } from '../../engine/storage/record.ts'
 import type { RecordCursor } from '../../engine/storage/record-cursor.ts'
 import type { ContextEntry } from '../../model/versions/context.ts'
 import { digest, digestText } from '../../model/versions/digest.ts'
@@ -188,7 +188,7 @@ export class AvailableApplier implements Applier {
     if (mutation === undefined || needsStrongBucket(mutation)) return malformed('write')
     const isDelete = mutation.kind === 'delete'
     const isStored = store.found.bytes > 0
-    const stored = store.setOf(store.found, asViews)
+    const stored = store.setOf(store.found, 'views')
     const set = writer.withoutOldIds(stored)
     if (isReplicated && lacksSpaceForId(set, mutation))
       return new SunwiseError('TOO_MANY_WRITERS', messageOf('TOO_MANY_WRITERS'))

@@ -17,7 +17,7 @@ import {
   noActorIndex,
 } from '../../engine/shard/key-writer.ts'
 import { decodeSet, encodeSet } from '../../engine/storage/portable-record.ts'
-import { asViews, sizeOfRecord } from '../../engine/storage/record.ts'
+import { sizeOfRecord } from '../../engine/storage/record.ts'
 import { mergingContentType } from '../../model/versions/content-types.ts'
 import { digest } from '../../model/versions/digest.ts'
 import { addsFields, removesValues } from '../../model/versions/merging/edit.ts'
@@ -57,7 +57,7 @@ export class MergingApplier implements Applier {
     const edits = mutation && decodeEdits(mutation.operand)
     if (edits === undefined) return malformed('edit')
     const { record } = edits
-    const stored = store.setOf(store.found, asViews)
+    const stored = store.setOf(store.found, 'views')
     const isKnown = record.length === 0 || isSameBytes(record, encodeSet(stored, store.actors))
     const read = isKnown ? stored : decodeSet(record, 0, record.length, this.#indexOf)
     if (typeof read === 'string') return read === 'actor' ? noActorIndex() : malformed('record')

@@ -27,7 +27,7 @@ import { intentKeyOf, isReservedKey } from '../../engine/shard/reserved-keys.ts'
 import { KeptRecords } from '../../engine/storage/found-record.ts'
 import { addressAfter, offsetInSlab } from '../../engine/storage/memory/arena.ts'
 import { decodeSet, encodeSet } from '../../engine/storage/portable-record.ts'
-import { asViews, encodeRecord, sizeOfRecord } from '../../engine/storage/record.ts'
+import { encodeRecord, sizeOfRecord } from '../../engine/storage/record.ts'
 import { Span } from '../../engine/storage/record-cursor.ts'
 import type { ShardStore } from '../../engine/storage/store.ts'
 import { Seek } from '../../engine/storage/tables/reads/table-finder.ts'
@@ -273,7 +273,7 @@ export class StrongApplier implements Applier {
         return new SunwiseError('REQUEST_TOO_LARGE', 'The values of the keys do not fit into memory; name fewer keys')
       }
       const old = this.#kept.keep(store.found)
-      step.keys.set(text, { key, hash, old, set: store.setOf(old, asViews) })
+      step.keys.set(text, { key, hash, old, set: store.setOf(old, 'views') })
     }
     return undefined
   }

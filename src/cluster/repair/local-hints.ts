@@ -15,7 +15,7 @@ import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.
 import { decodeHintKey, encodeHintKey, type HintKey } from '../../engine/shard/hint-record.ts'
 import { decodePage, encodeList, type ShardPage } from '../../engine/shard/list-codec.ts'
 import { EntryReader } from '../../engine/storage/page-entries.ts'
-import { asViews, decodeRecord } from '../../engine/storage/record.ts'
+import { decodeRecord } from '../../engine/storage/record.ts'
 import type { Clock } from '../../env.ts'
 import type { Callback } from '../../model/requests.ts'
 import { slotOfKey } from '../../model/slots.ts'
@@ -143,7 +143,7 @@ function hintPageOf(firstPartition: number, { entries, covered, end }: ShardPage
     // `decodeRecord` reads 32-bit words, but an entry of a page may be unaligned. The copy is
     // aligned.
     const u8 = pooledCopyOf(reader.set)
-    const { stamp, value } = decodeRecord(u8, wordViewOf(u8), 0, asViews).versions[0]!
+    const { stamp, value } = decodeRecord(u8, wordViewOf(u8), 0, 'views').versions[0]!
     // Key and stamp should never be missing: all keys here come from `encodeHintKey`, and the shard
     // stamps every hint that it stores. A hint without a stamp would count as too old.
     if (key !== undefined) hints.push({ ...key, storedAtMs: (stamp?.timeUs ?? 0) / 1000, set: value })

@@ -17,7 +17,7 @@ import {
   type VersionSet,
 } from '../../model/versions/version-set.ts'
 import { decodeSet, emptyRecord, encodeSet } from '../storage/portable-record.ts'
-import { type Allocate, asViews, decodeRecord } from '../storage/record.ts'
+import { type DecodedValues, decodeRecord } from '../storage/record.ts'
 import { RecordCursor, Span } from '../storage/record-cursor.ts'
 import type { ResponseFrame } from './response-frame.ts'
 
@@ -55,7 +55,7 @@ export class KeyRecord {
 
   /**
    * Loads a record in a shard's format. `bytes` is its size, or 0 for an absent key. The record
-   * refers to the given memory, unless it had to be decoded and `allocate` makes copies.
+   * refers to the given memory, unless it had to be decoded and `values` asks for copies.
    */
   load(
     u8: Uint8Array,
@@ -63,11 +63,11 @@ export class KeyRecord {
     at: number,
     bytes: number,
     actors: ActorTable,
-    allocate: Allocate = asViews,
+    values: DecodedValues = 'views',
   ): this {
     this.actors = actors
     if (bytes === 0) this.set = emptyVersionSet
-    else this.set = this.cursor.load(u8, i32, at, actors) ? undefined : decodeRecord(u8, i32, at, allocate)
+    else this.set = this.cursor.load(u8, i32, at, actors) ? undefined : decodeRecord(u8, i32, at, values)
     return this
   }
 

@@ -24,17 +24,7 @@ import { RequestFrame } from '../frames/request-frame.ts'
 import { ResponseFrame, responseFrameBytes } from '../frames/response-frame.ts'
 import { writeEntry } from '../storage/page-entries.ts'
 import { encodeSet } from '../storage/portable-record.ts'
-import {
-  asViews,
-  decodeRecord,
-  flagsAt,
-  keyBytesAt,
-  keyEndPadded,
-  keyStartAt,
-  RecordFlag,
-  sizeAt,
-  withoutValues,
-} from '../storage/record.ts'
+import { decodeRecord, flagsAt, keyBytesAt, keyEndPadded, keyStartAt, RecordFlag, sizeAt } from '../storage/record.ts'
 import { RecordCursor } from '../storage/record-cursor.ts'
 import type { ShardStore } from '../storage/store.ts'
 import { RangeProbe } from '../storage/tables/format/range-filter.ts'
@@ -423,7 +413,7 @@ export class Lists {
         cursor.storePortable(portable, portableWords, 0)
         writeEntry(entries, u8, keyStart, keyBytes, portable, cursor.portableBytes)
       } else {
-        const set = decodeRecord(u8, i32, at, withValues ? asViews : withoutValues)
+        const set = decodeRecord(u8, i32, at, withValues ? 'views' : 'none')
         writeEntry(entries, u8, keyStart, keyBytes, encodeSet(set, actors))
       }
     }

@@ -29,7 +29,6 @@ import {
   type VersionSet,
 } from '../../model/versions/version-set.ts'
 import {
-  asViews,
   decodeRecord,
   encodeRecord,
   firstVersionAt,
@@ -96,7 +95,7 @@ export function decodeSet(
   const recordBytes = u32At(u8, 0)
   if (!hasLength(u8, recordBytes)) return 'length'
   const i32 = wordsOf(u8)
-  const set = decodeRecord(u8, i32, 0, asViews)
+  const set = decodeRecord(u8, i32, 0, 'views')
   const fault = faultOf(set) ?? (isEncodingOf(set, i32, recordBytes) ? undefined : 'form')
   if (fault !== undefined) return fault
   for (let at = recordBytes + actorIdBytes; at < u8.length; at += actorIdBytes) {

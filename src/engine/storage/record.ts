@@ -170,7 +170,7 @@ export function isLiveRecord(u8: Uint8Array, i32: Int32Array, at: number, nowMs:
   if (flags & RecordFlag.tombstone) return false
   if ((flags & RecordFlag.expiry) === 0) return true
   if (flags & RecordFlag.simple) return simpleExpiry(u8, i32, at) > nowMs
-  return hasValue(decodeRecord(u8, i32, at, withoutValues), nowMs)
+  return hasValue(decodeRecord(u8, i32, at, 'none'), nowMs)
 }
 
 /** Returns when the last value of the record at `at` expires. 0: never. */
@@ -178,7 +178,7 @@ export function expiryAt(u8: Uint8Array, i32: Int32Array, at: number): number {
   const flags = flagsAt(u8, at)
   if ((flags & RecordFlag.expiry) === 0) return 0
   if (flags & RecordFlag.simple) return simpleExpiry(u8, i32, at)
-  const values = decodeRecord(u8, i32, at, asViews).versions.filter(({ tombstone }) => !tombstone)
+  const values = decodeRecord(u8, i32, at, 'views').versions.filter(({ tombstone }) => !tombstone)
   const expiries = values.map(({ expiresAtMs }) => expiresAtMs)
   return expiries.includes(0) ? 0 : Math.max(0, ...expiries)
 }
@@ -439,30 +439,33 @@ function putPadded(u8: Uint8Array, i32: Int32Array, word: number, bytes: Uint8Ar
   return next
 }
 
-/** Returns memory for decoded bytes. Its old content does not matter. */
+/** Returns an array of exactly `bytes`. Its old content does not matter. */
 export type Allocate = (bytes: number) => Uint8Array
 
 const allocateAlone: Allocate = (bytes) => new Uint8Array(bytes)
 
-/** Makes `decodeRecord` leave out the values. */
-export const withoutValues: Allocate = () => noBytes
-
-/** Makes `decodeRecord` return views of the record instead of copies. They are valid as long as its memory. */
-export const asViews: Allocate = () => noBytes
+/**
+ * Says how `decodeRecord` returns the values of a record.
+ *
+ * - `'none'`: all values are empty. Key metadata is still copied.
+ * - `'views'`: they are views of the record, and valid as long as its memory.
+ * - A function: they are copies, in the memory that it returns. A new array for each value would
+ *   cost five times as much as a view of a pool.
+ */
+export type DecodedValues = 'none' | 'views' | Allocate
 
 /**
  * Decodes the version set of the record at `at`. The record must be intact: checksummed, or a
- * validated copy. Values are copied into memory from `allocate`. An array per value would cost five
- * times as much as a view of a pool.
+ * validated copy.
  */
 export function decodeRecord(
   u8: Uint8Array,
   i32: Int32Array,
   at: number,
-  allocate: Allocate = allocateAlone,
+  values: DecodedValues = allocateAlone,
 ): VersionSet {
   const flags = u8[at + 12]!
-  if (flags & RecordFlag.simple) return decodeSimple(u8, i32, at, allocate)
+  if (flags & RecordFlag.simple) return decodeSimple(u8, i32, at, values)
   const versionCount = u8[at + 14]! | (u8[at + 15]! << 8)
   const vectorCount = u8[at + 16]! | (u8[at + 17]! << 8)
   let word = (at + keyEndPadded(u8, at)) >>> 2
@@ -503,7 +506,7 @@ export function decodeRecord(
       stamp,
       isBlind,
       contentType,
-      value: copyOf(u8, word << 2, valueBytes, allocate),
+      value: decodeBytes(u8, word << 2, valueBytes, values),
     })
     word += pad4(valueBytes) >>> 2
   }
@@ -512,7 +515,7 @@ export function decodeRecord(
     const set = { versions, vector, lastBlindStamp, dedupIds }
     return isAlteredRecord(u8, at) ? { ...set, isAltered: true } : set
   }
-  const metadata = copyOf(u8, word << 2, metadataBytes, allocate === withoutValues ? pooledBytes : allocate)
+  const metadata = decodeBytes(u8, word << 2, metadataBytes, values === 'none' ? pooledBytes : values)
   return { versions, vector, lastBlindStamp, dedupIds, metadata }
 }
 
@@ -613,15 +616,14 @@ export function simpleContentType(u8: Uint8Array, at: number): string {
   return asciiOf(u8, start, start + typeBytes)
 }
 
-function copyOf(u8: Uint8Array, start: number, bytes: number, allocate: Allocate): Uint8Array {
-  if (allocate === asViews) return u8.subarray(start, start + bytes)
-  const into = allocate(bytes)
-  // `withoutValues` returns an empty array: nothing is copied then.
-  if (into.length === bytes) copyBytes(u8, start, into, 0, bytes)
-  return into
+function decodeBytes(u8: Uint8Array, start: number, bytes: number, values: DecodedValues): Uint8Array {
+  if (typeof values === 'string') return values === 'views' ? u8.subarray(start, start + bytes) : noBytes
+  const copy = values(bytes)
+  copyBytes(u8, start, copy, 0, bytes)
+  return copy
 }
 
-function decodeSimple(u8: Uint8Array, i32: Int32Array, at: number, allocate: Allocate): VersionSet {
+function decodeSimple(u8: Uint8Array, i32: Int32Array, at: number, values: DecodedValues): VersionSet {
   const flags = u8[at + 12]!
   const actor = simpleActor(u8, at)
   const counter = simpleCounter(u8, i32, at)
@@ -629,7 +631,7 @@ function decodeSimple(u8: Uint8Array, i32: Int32Array, at: number, allocate: All
   const isBlind = (flags & RecordFlag.blind) !== 0
   const valueStart = simpleValueStart(u8, at)
   const valueBytes = at + sizeAt(i32, at) - valuePadding(flags) - valueStart
-  const value = copyOf(u8, valueStart, valueBytes, allocate)
+  const value = decodeBytes(u8, valueStart, valueBytes, values)
   const version: Version = {
     actor,
     counter,

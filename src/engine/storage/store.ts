@@ -46,7 +46,7 @@ import { StagedRecords } from './memory/staged-records.ts'
 import { Ingests } from './partitions/ingests.ts'
 import { PartitionPasses } from './partitions/partition-passes.ts'
 import { ShardPartitions } from './partitions/shard-partitions.ts'
-import { type Allocate, bucketIdAt, decodeRecord, keyBytesAt, recordHeaderBytes, slotAt } from './record.ts'
+import { bucketIdAt, type DecodedValues, decodeRecord, keyBytesAt, recordHeaderBytes, slotAt } from './record.ts'
 import { ControlWord } from './shard-memory.ts'
 import { Flusher } from './space/flusher.ts'
 import { type AllocationKind, MemoryBudget, type MemoryBudgetOptions } from './space/memory-budget.ts'
@@ -441,12 +441,12 @@ export class ShardStore {
   }
 
   /**
-   * Decodes the version set that a lookup found, or returns the empty set. The values are in
-   * short-lived memory (`pooledBytes`).
+   * Decodes the version set that a lookup found, or returns the empty set. By default, the values
+   * are copied into short-lived memory (`pooledBytes`).
    */
-  setOf({ u8, i32, at, bytes }: FoundRecord, allocate: Allocate = pooledBytes): VersionSet {
+  setOf({ u8, i32, at, bytes }: FoundRecord, values: DecodedValues = pooledBytes): VersionSet {
     this.workBytes += bytes
-    return bytes === 0 ? emptyVersionSet : decodeRecord(u8, i32, at, allocate)
+    return bytes === 0 ? emptyVersionSet : decodeRecord(u8, i32, at, values)
   }
 
   isHint(address: number): boolean {

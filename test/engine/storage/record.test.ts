@@ -461,3 +461,20 @@ test('Record: a decoded value is a copy', () => {
   bytes.fill(0)
   assert.deepEqual(set.versions[0]!.value, ascii('abcd'))
 })
+
+test('decodeRecord() returns values as copies, as views or not at all', () => {
+  const set = simpleSet({ value: ascii('old') })
+  const cases = [
+    [undefined, 'old'],
+    ['views', 'new'],
+    ['none', ''],
+  ] as const
+  for (const [values, expected] of cases) {
+    const i32 = new Int32Array(16)
+    const u8 = new Uint8Array(i32.buffer)
+    encodeRecord(u8, i32, 0, 0, 1, ascii('key'), 0, 3, set)
+    const { versions } = decodeRecord(u8, i32, 0, values)
+    u8.set(ascii('new'), simpleValueStart(u8, 0))
+    assert.deepEqual(versions[0]!.value, ascii(expected))
+  }
+})

@@ -21,7 +21,7 @@ import { hintBucketId, Limits } from '../../../config.ts'
 import { DotSet } from '../../../model/versions/dot-set.ts'
 import type { Stable } from '../../../model/versions/stability.ts'
 import type { ActorTable } from '../../../model/versions/version-set.ts'
-import { bucketIdAt, decodeRecord, flagsAt, RecordFlag, simpleActor, simpleCounter, withoutValues } from '../record.ts'
+import { bucketIdAt, decodeRecord, flagsAt, RecordFlag, simpleActor, simpleCounter } from '../record.ts'
 import { RecordVersions } from '../record-versions.ts'
 import { type CounterEntry, type TrackedDotSet, trackedDotSetHeadBytes } from './log-control.ts'
 
@@ -199,7 +199,7 @@ export class PartitionDotSets {
       this.#replayDot(partition, actor, counter)
       return
     }
-    const set = decodeRecord(u8, i32, at, withoutValues)
+    const set = decodeRecord(u8, i32, at, 'none')
     for (const entry of set.vector) this.recordCounter(partition, entry.actor, entry.counter)
     for (const { actor, counter } of set.versions) this.#replayDot(partition, actor, counter)
   }

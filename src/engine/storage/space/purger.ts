@@ -22,7 +22,6 @@ import type { StagedRecords } from '../memory/staged-records.ts'
 import type { ShardPartitions } from '../partitions/shard-partitions.ts'
 import { isPurgeable, isPurgeableAlone } from '../purgeable.ts'
 import {
-  asViews,
   bucketIdAt,
   decodeRecord,
   encodeRecord,
@@ -218,7 +217,7 @@ export class Purger {
     const u8 = arena.u8[address >>> wordsPerSlabBits]!
     const i32 = arena.i32[address >>> wordsPerSlabBits]!
     const at = (address & slabWordMask) << 2
-    const before = decodeRecord(u8, i32, at, asViews)
+    const before = decodeRecord(u8, i32, at, 'views')
     const set = expire(before, epochMs, Limits.expiryGraceMs)
     if (set === before || store.staged.isNearlyFull) return
     const keyBytes = keyBytesAt(u8, at)

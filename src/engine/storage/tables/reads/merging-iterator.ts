@@ -27,7 +27,6 @@ import {
   sizeOfRecord,
   slotAt,
   translateActors,
-  withoutValues,
 } from '../../record.ts'
 import { compareRecordKey } from '../format/sstable.ts'
 
@@ -201,7 +200,7 @@ export class MergingIterator {
       else if ((flagsAt(u8, at) & RecordFlag.tombstone) === 0) {
         // The record may still hide an older version, but its values can go.
         this.counts.expired++
-        this.#show(expire(decodeRecord(u8, i32, at, withoutValues), Number.POSITIVE_INFINITY, 0))
+        this.#show(expire(decodeRecord(u8, i32, at, 'none'), Number.POSITIVE_INFINITY, 0))
       }
       return !dropsTombstones
     }
