@@ -10,7 +10,7 @@
  */
 import { Limits } from '../../config.ts'
 import type { ShardStore } from '../storage/store.ts'
-import { type KeyPage, type KeySearch, keyOf } from './key-lister.ts'
+import { type KeyPage, type KeySearch, keyOf } from './key-page.ts'
 import { compareKeys, greaterKey, isInRange, lesserKey, positionBefore, successorOf } from './key-range.ts'
 import { listOrderIdleMs } from './sorted-keys-cache.ts'
 

@@ -3,8 +3,8 @@
  *
  * The hash table in memory is not sorted. If the partition has a key order (sorted-keys-cache.ts),
  * a page seeks its first key there. Otherwise a pass over the table keeps only the first keys.
- * Records from tables are merged in. A record is **dead** if it is deleted or expired. A record in
- * memory, even a dead one, hides the older records of its key in tables.
+ * key-page.ts then merges the records from tables into those from memory. A record is **dead** if
+ * it is deleted or expired.
  *
  * A page ends early after too many dead records, or if it would need another read from a slow disk.
  * All of this happens within one iteration, so a page is a snapshot.
@@ -13,22 +13,10 @@
  * keys. It is **truncated** if only a part of it fitted into its memory budget.
  */
 
-import { compareBytes, copyAligned, wordViewOf } from '../../base/bytes.ts'
 import { PoolingAllocator } from '../../base/memory/buffer-allocator.ts'
 import { type Arena, offsetInSlab } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
 import { compareRecords, compareTo, type SortedKeys } from '../storage/memory/sorted-keys.ts'
-import {
-  bucketIdAt,
-  hasMetadataAt,
-  isLiveRecord,
-  keyEndAt,
-  keyEndPadded,
-  keyStartAt,
-  recordHeadBytesMax,
-  sizeAt,
-} from '../storage/record.ts'
-import { compareRecordKey } from '../storage/tables/format/sstable.ts'
 import {
   type MergeInput,
   MergingIterator,
@@ -36,61 +24,25 @@ import {
 } from '../storage/tables/reads/merging-iterator.ts'
 import type { PageReads } from '../storage/tables/reads/page-reads.ts'
 import type { Tables } from '../storage/tables/tables.ts'
-import { type BucketRange, compareKeys, isInRange, startOf } from './key-range.ts'
-import { endOfIdempotencyRecords, isIdempotencyRecordKey } from './reserved-keys.ts'
-import { isRevivableRecord } from './revivable-record.ts'
+import {
+  isListed,
+  isWithin,
+  type KeyPage,
+  type KeySearch,
+  keyOf,
+  type ListedRecord,
+  mergePage,
+  RecordCopies,
+  type ResidentRecords,
+  signOf,
+} from './key-page.ts'
+import { type BucketRange, compareKeys, startOf } from './key-range.ts'
 import { passEntriesMax } from './sorted-keys-cache.ts'
-
-/** Selects the keys of a page. */
-export type KeySearch = BucketRange & {
-  /** Versions that expire at or before this are not live. */
-  readonly nowMs: number
-  /** Includes deleted and expired records. Another replica may still have their old values. */
-  readonly withDead: boolean
-  /** Whether the page will be merged with those of other replicas. */
-  readonly isMerged: boolean
-  /** Maximum number of keys. */
-  readonly limit: number
-  /** Maximum number of records from memory and tables to check, dead ones included. */
-  readonly visitsMax: number
-  /** Stops copying records from tables once they have this size. The last one may exceed it. */
-  readonly bytesMax: number
-}
-
-/** The result of a search. */
-export type KeyPage = {
-  /** Live records, or all with `withDead`, in the order of the search. */
-  readonly records: readonly ListedRecord[]
-  /** Number of records checked. */
-  readonly visits: number
-  /** Number of dead records that were left out. */
-  readonly skipped: number
-  /**
-   * Set if the search stopped before it reached the end of the range or the limit. The page is
-   * complete up to this key.
-   */
-  readonly stoppedAt: Uint8Array | undefined
-}
-
-/** A record of a page. Valid until the end of the iteration, or until `releasePages`. */
-export type ListedRecord = { readonly u8: Uint8Array; readonly i32: Int32Array; readonly at: number }
-
-/** The first records of a range that are in memory. */
-type Resident = {
-  readonly records: readonly ListedRecord[]
-  readonly visits: number
-  /** Number of dead records that `records` lacks. */
-  readonly skipped: number
-  /** The records are complete up to this key, or to the end of the range if undefined. */
-  readonly through: Uint8Array | undefined
-}
 
 /** Maximum records from memory per page, which keeps the sorting short. */
 const residentMax = 1024
 /** The same, with the dead records. Without this bound, a long run of them would block the shard. */
 const residentVisitsMax = 2 * residentMax
-/** Size of the blocks into which records of tables are copied. One holds a chunk of a transfer. */
-const copiesBytes = 256 * 1024
 /** Memory for reading tables that is kept between pages. */
 const buffersBytesKept = 256 * 1024
 
@@ -147,7 +99,7 @@ export class KeyLister {
   }
 
   /** Searches with a pass over the whole partition. */
-  #inPartition(partition: number, range: KeySearch, found: ResidentCollector): Resident {
+  #inPartition(partition: number, range: KeySearch, found: ResidentCollector): ResidentRecords {
     const arena = this.#arena
     const sign = signOf(range)
     const compare = (a: number, b: number): number => sign * compareRecords(arena, a, b)
@@ -169,7 +121,7 @@ export class KeyLister {
     )
   }
 
-  #inOrder(order: SortedKeys, { bucketId, low, high }: KeySearch, found: ResidentCollector): Resident {
+  #inOrder(order: SortedKeys, { bucketId, low, high }: KeySearch, found: ResidentCollector): ResidentRecords {
     const { lookups } = order
     for (let leaf = order.leafOf(bucketId, low, 0, low.length); leaf < order.leaves; leaf++) {
       for (const address of order.recordsOf(leaf, bucketId, low, high)) found.add(address)
@@ -188,7 +140,7 @@ export class KeyLister {
    * Searches a key order backwards. A partial result ends with the greatest key of a leaf, because
    * a leaf does not store its least key.
    */
-  #inReverseOrder(order: SortedKeys, range: KeySearch, found: ResidentCollector): Resident {
+  #inReverseOrder(order: SortedKeys, range: KeySearch, found: ResidentCollector): ResidentRecords {
     const { bucketId, low } = range
     const high = startOf(range)
     const first = order.leafOf(bucketId, high, 0, high.length)
@@ -261,7 +213,7 @@ class ResidentCollector {
     return this.#addresses.at(-1)!
   }
 
-  toResident(visits: number, through: Uint8Array | undefined): Resident {
+  toResident(visits: number, through: Uint8Array | undefined): ResidentRecords {
     const records = this.#addresses.map((address) => listedRecordAt(this.#arena, address))
     return { records, visits, skipped: this.#skipped, through }
   }
@@ -269,14 +221,6 @@ class ResidentCollector {
 
 function listedRecordAt(arena: Arena, address: number): ListedRecord {
   return { u8: arena.u8Of(address), i32: arena.i32Of(address), at: offsetInSlab(address) }
-}
-
-/** Whether a page includes a record of its range, instead of skipping it. */
-function isListed(u8: Uint8Array, i32: Int32Array, at: number, { withDead, isMerged, nowMs }: KeySearch): boolean {
-  if (withDead) return true
-  if (!isLiveRecord(u8, i32, at, nowMs)) return isMerged && isRevivableRecord(u8, i32, at)
-  // A merged page ends at an idempotency record, to jump past all of them (`mergePage`).
-  return isMerged || !isIdempotencyRecord(u8, at)
 }
 
 /** Whether one seek in a key order proves that memory has no record of an ascending range. */
@@ -293,134 +237,4 @@ const never = (): boolean => false
 /** Returns the options of a merge that drops nothing. */
 function mergeOptions(inputs: readonly MergeInput[], isReverse: boolean): MergingIteratorOptions {
   return { inputs, isReverse, nowMs: 0, graceMs: 0, dropsTombstones: false, isRetiredBucket: never }
-}
-
-/** Returns the factor for key comparisons: 1 for an ascending search, -1 for a descending one. */
-const signOf = ({ isReverse }: BucketRange): number => (isReverse ? -1 : 1)
-
-/** Whether the record's bucket and key are in the range. */
-function isWithin(u8: Uint8Array, i32: Int32Array, at: number, range: BucketRange): boolean {
-  if (bucketIdAt(i32, at) !== range.bucketId) return false
-  const keyStart = keyStartAt(at)
-  return isInRange(range, u8, keyStart, keyEndAt(u8, at))
-}
-
-/**
- * Merges records from memory and tables. For a key in both, the record in memory wins. Returns
- * undefined if `reads` ended before the first record.
- */
-function mergePage(
-  partition: number,
-  resident: Resident,
-  tables: MergingIterator | undefined,
-  range: KeySearch,
-  reads: PageReads | undefined,
-  copies: RecordCopies,
-): KeyPage | undefined {
-  const records: ListedRecord[] = []
-  const { through } = resident
-  let { visits, skipped } = resident
-  let taken = 0
-  let next = 0
-  let copiedBytes = 0
-  /** The last record consumed, dead or alive. */
-  let last: Pick<ListedRecord, 'u8' | 'at'> | undefined
-  const sign = signOf(range)
-  let hasTable = tables !== undefined && nextWithin(tables, range)
-  while (records.length < range.limit) {
-    // A table needs a block that was not fetched. Continuing could skip the keys in that block, so
-    // the page ends at the last record consumed.
-    if (reads?.isCut === true)
-      return last === undefined ? undefined : { records, visits, skipped, stoppedAt: keyOf(last) }
-    const own = resident.records[next]
-    let order = own === undefined ? 1 : -1
-    if (hasTable) {
-      const { u8, at } = tables!
-      const keyStart = keyStartAt(at)
-      const keyEnd = keyEndAt(u8, at)
-      if (own !== undefined)
-        order = sign * compareRecordKey(own.u8, own.i32, own.at, range.bucketId, u8, keyStart, keyEnd - keyStart)
-      // `resident` is complete only up to `through`. Beyond it, memory may have keys that the page
-      // would skip, or newer records than those in the tables.
-      else if (through !== undefined && sign * compareBytes(u8, keyStart, keyEnd, through, 0, through.length) > 0) break
-    } else if (own === undefined) break
-    const first = order <= 0 ? own! : tables!
-    // Skip all idempotency records at once. These internal records keep the responses to writes
-    // with an idempotency key. A partition may have many of them, which would fill the pages of a
-    // list that merges replicas.
-    if (range.isMerged && !range.isReverse && isIdempotencyRecord(first.u8, first.at)) {
-      return { records, visits, skipped, stoppedAt: endOfIdempotencyRecords(partition) }
-    }
-    if (isListed(first.u8, first.i32, first.at, range)) {
-      if (order > 0) copiedBytes += sizeAt(tables!.i32, tables!.at)
-      last = order <= 0 ? own! : copies.copyOf(tables!)
-      records.push(last as ListedRecord)
-    } else {
-      last = order <= 0 ? own! : headOf(tables!)
-      skipped++
-    }
-    visits++
-    const isCut = ++taken >= range.visitsMax || copiedBytes >= range.bytesMax
-    if (isCut && records.length < range.limit) return { records, visits, skipped, stoppedAt: keyOf(last) }
-    if (order <= 0) next++
-    if (order >= 0) hasTable = nextWithin(tables!, range)
-  }
-  return { records, visits, skipped, stoppedAt: records.length < range.limit ? through : undefined }
-}
-
-/**
- * Whether this is an idempotency record of a strong bucket (reserved-keys.ts). The key alone does
- * not tell, because a client may use such a key in an available bucket, and a list must not skip
- * it. Only the records of strong buckets have key metadata.
- */
-function isIdempotencyRecord(u8: Uint8Array, at: number): boolean {
-  const keyStart = keyStartAt(at)
-  return isIdempotencyRecordKey(u8, keyStart, keyEndAt(u8, at)) && hasMetadataAt(u8, at)
-}
-
-/** Returns a copy of the record's key. */
-export function keyOf({ u8, at }: Pick<ListedRecord, 'u8' | 'at'>): Uint8Array {
-  return u8.slice(keyStartAt(at), keyEndAt(u8, at))
-}
-
-/** Advances to the next record in the range. Returns false if there is none. */
-function nextWithin(tables: MergingIterator, range: KeySearch): boolean {
-  return tables.next() && isWithin(tables.u8, tables.i32, tables.at, range)
-}
-
-const headWords = wordViewOf(new Uint8Array(recordHeadBytesMax))
-const head = { u8: new Uint8Array(headWords.buffer), at: 0 }
-
-/**
- * Returns a copy of the record's header and key, which is valid until the next call. The page may
- * end at a dead record, whose key must then outlive the iterator's buffer.
- */
-function headOf({ u8, i32, at }: MergingIterator): Pick<ListedRecord, 'u8' | 'at'> {
-  copyAligned(i32, at, headWords, 0, keyEndPadded(u8, at))
-  return head
-}
-
-/** Copies records into shared blocks. A block lives as long as a page that uses it. */
-class RecordCopies {
-  #u8 = new Uint8Array(0)
-  #i32 = new Int32Array(0)
-  #end = 0
-
-  /** Reuses the current block, unless it was made for one large record. */
-  rewind(): void {
-    if (this.#u8.length === copiesBytes) this.#end = 0
-  }
-
-  copyOf({ i32, at }: MergingIterator): ListedRecord {
-    const bytes = sizeAt(i32, at)
-    if (this.#end + bytes > this.#u8.length) {
-      this.#u8 = new Uint8Array(Math.max(copiesBytes, bytes))
-      this.#i32 = new Int32Array(this.#u8.buffer)
-      this.#end = 0
-    }
-    const copy = { u8: this.#u8, i32: this.#i32, at: this.#end }
-    copyAligned(i32, at, this.#i32, this.#end, bytes)
-    this.#end += bytes
-    return copy
-  }
 }

@@ -1,4 +1,4 @@
-/** Recognizes the few dead records that a replica must not skip in a list (key-lister.ts). */
+/** Recognizes the few dead records that a replica must not skip in a list (key-page.ts). */
 
 import { contentTypeCodeOf, mergingContentType } from '../../model/versions/content-types.ts'
 import { isRevivable } from '../../model/versions/merging/state-codec.ts'

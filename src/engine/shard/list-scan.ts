@@ -1,0 +1,282 @@
+/**
+ * Does one iteration's work on a list (lists.ts). It visits the partitions in order, until the
+ * response is full or the iteration has checked enough records. Each partition takes four steps:
+ *
+ * 1. Skip it if filters rule it out: prefix-filter.ts for memory, and
+ *    engine/storage/tables/format/range-filter.ts for tables. Most partitions have no key with a
+ *    prefix such as `user:42:`.
+ * 2. Find its **key order**, which is a sorted index of its keys in memory. Without one, the list
+ *    makes a **pass** over all of them.
+ * 3. Read a page of its keys (key-lister.ts).
+ * 4. Take the records that fit into the response (list-selection.ts).
+ *
+ * A key is **dead** if it is deleted or expired. Most requests let the shard skip dead keys, and the
+ * response has only their number. Later lists jump over long runs of them (dead-ranges.ts).
+ */
+
+import { SunwiseError } from '../../base/errors.ts'
+import type { SortedKeys } from '../storage/memory/sorted-keys.ts'
+import type { ShardStore } from '../storage/store.ts'
+import { RangeProbe } from '../storage/tables/format/range-filter.ts'
+import type { FetchedPage } from '../storage/tables/reads/page-reads.ts'
+import type { DeadRanges } from './dead-ranges.ts'
+import { hasNoKeys, type KeyLister } from './key-lister.ts'
+import { type KeyPage, type KeySearch, keyOf } from './key-page.ts'
+import { rangeOf } from './key-range.ts'
+import type { ReplicaListRequest } from './list-codec.ts'
+import { ListSelection } from './list-selection.ts'
+import type { PrefixFilter } from './prefix-filter.ts'
+import type { SortedKeysCache } from './sorted-keys-cache.ts'
+
+/** Maximum records checked per iteration. Remaining lists wait for the next iteration. */
+export const visitsMax = 6000
+/** Maximum records checked per partition if tables are read too, which is slower. */
+const partitionVisitsMax = 2000
+/** Cost of searching an empty partition, in records. */
+const visitsPerPartition = 20
+/** Cost of skipping a partition that filters rule out, in records. */
+const visitsPerSkip = 2
+
+/** The parts of a shard that all of its lists share. */
+export type ScanSources = {
+  readonly store: ShardStore
+  readonly lister: KeyLister
+  readonly orders: SortedKeysCache
+  readonly deadRanges: DeadRanges
+}
+
+/** A decoded `list` request. It has only the partitions that are still to be listed. */
+export type ScanCommand = Omit<ReplicaListRequest, 'sole'> & {
+  /**
+   * Returns all keys of a partition if they fit in the response, even if that exceeds `limit`. A
+   * client that streams a list then sees each small partition as of one moment.
+   */
+  readonly wholePartitions: boolean
+  /** The response will be merged with those of other replicas. False if the request has `sole`. */
+  readonly isMerged: boolean
+  /** Blocks fetched for the first partitions, by partition. */
+  readonly fetched: ReadonlyMap<number, FetchedPage> | undefined
+  /** Number of dead keys skipped so far. The scan adds to it. */
+  skipped: number
+}
+
+/** Where a response, or an iteration's part of it, ends. */
+export type ListStop = {
+  /** Index in `partitions` where the list continues. */
+  readonly index: number
+  /** The list continues after this key. Undefined: at the start of the partition. */
+  readonly end: Uint8Array | undefined
+  /** The response must be sent now, not continued in a later iteration. */
+  readonly isFinal: boolean
+}
+
+/**
+ * How a scan has ended. In all cases but a `ListStop`, it has taken no record.
+ *
+ * - `needsOrder`: the first partition is too large for a pass, so its key order must be built.
+ * - `needsBlocks`: blocks of tables must be fetched from a slow disk.
+ * - An error: the first partition cannot be read.
+ */
+type ScanResult = ListStop | 'needsOrder' | 'needsBlocks' | SunwiseError
+
+/** A search whose limits are set anew for each partition. */
+type ReusedSearch = KeySearch & { limit: number; visitsMax: number; bytesMax: number }
+
+export class ListScan {
+  readonly selection: ListSelection
+  /** The work so far, in records checked. */
+  visits = 0
+  readonly #sources: ScanSources
+  readonly #wanted: ScanCommand
+  readonly #monotonicMs: number
+  /**
+   * The search for all partitions that are listed from their start. Most of them may need only a
+   * seek, so an allocation for each would be a large part of the cost.
+   */
+  readonly #wholeRange: ReusedSearch
+  readonly #probe: RangeProbe
+  readonly #filter: PrefixFilter | undefined
+
+  /** The records of the previous scan become invalid. */
+  constructor(sources: ScanSources, wanted: ScanCommand, monotonicMs: number) {
+    this.#sources = sources
+    this.#wanted = wanted
+    this.#monotonicMs = monotonicMs
+    this.selection = new ListSelection(wanted)
+    sources.lister.releasePages()
+    this.#wholeRange = newSearch(wanted, undefined)
+    this.#probe = new RangeProbe(wanted.bucketId, this.#wholeRange)
+    // The filter has only prefixes that end with a delimiter, such as `user:`. A list of one
+    // partition has nothing to skip, so writes need not update a filter for it.
+    const usesFilter = this.#probe.isDelimited && wanted.partitions.length > 1
+    this.#filter = usesFilter ? sources.orders.prefixFilter(monotonicMs) : undefined
+  }
+
+  run(): ScanResult {
+    const { partitions } = this.#wanted
+    let index = 0
+    for (; index < partitions.length && !this.selection.isFull && this.visits < visitsMax; index++) {
+      if (this.#isRuledOut(partitions[index]!)) continue
+      const result = this.#listPartition(index)
+      if (result !== undefined) return result
+    }
+    return { index, end: undefined, isFinal: index === partitions.length || this.selection.isFull }
+  }
+
+  /** Whether the filters prove that neither memory nor tables have a key of the list in a partition. */
+  #isRuledOut(partition: number): boolean {
+    if (this.#mayBeInMemory(partition) || this.#mayBeInTables(partition)) return false
+    this.visits += visitsPerSkip
+    return true
+  }
+
+  #mayBeInMemory(partition: number): boolean {
+    const { store, orders } = this.#sources
+    const filter = this.#filter
+    if (store.index.entriesOf(partition) === 0) return false
+    if (filter === undefined) return true
+    // Adding a large partition to the filter would block the shard for too long. The filter never
+    // rules out a partition that it does not include.
+    if (!orders.isNeeded(partition)) this.visits += filter.include(partition)
+    return filter.mayHaveKeys(partition, this.#probe)
+  }
+
+  #mayBeInTables(partition: number): boolean {
+    return this.#sources.store.tables.reads.mayHaveKeys(partition, this.#probe)
+  }
+
+  /** Lists the partition at `index`. Returns undefined if the scan may continue with the next one. */
+  #listPartition(index: number): ScanResult | undefined {
+    const wanted = this.#wanted
+    const partition = wanted.partitions[index]!
+    const isFirst = index === 0
+    const after = isFirst ? wanted.after : undefined
+    // A partition that an earlier response has begun is split already.
+    const staysWhole = wanted.wholePartitions && after === undefined
+    const search = this.#searchAfter(after, staysWhole)
+
+    const order = this.#findOrder(partition, search, after)
+    // The list starts over once the order is built, which would discard the results of earlier
+    // partitions. So it waits only if this partition is its first.
+    if (order === 'needsOrder') return isFirst ? order : stopBefore(index)
+    if (!isFirst && order !== undefined && this.#seekFindsNothing(partition, search, order)) return undefined
+
+    // A jump over dead keys would split the partition.
+    const jump = staysWhole ? undefined : this.#sources.deadRanges.jump(partition, search, this.#monotonicMs)
+    const page = jump ?? this.#readPage(partition, search, order, isFirst)
+    // The response has the keys before a partition that fails. The next request starts at that
+    // partition, and gets the error.
+    if (page instanceof SunwiseError) return isFirst ? page : stopBefore(index)
+    if (page === 'needsBlocks') return this.#mayFetch ? page : stopBefore(index)
+    this.visits += page.visits + visitsPerPartition
+    wanted.skipped += page.skipped
+    this.#sources.deadRanges.remember(partition, search, page, this.#monotonicMs)
+
+    return this.#take(index, page, staysWhole)
+  }
+
+  /** Returns the search for a partition, limited to what the response and the iteration have left. */
+  #searchAfter(after: Uint8Array | undefined, staysWhole: boolean): KeySearch {
+    const { bytesMax } = this.#wanted
+    const search = after === undefined ? this.#wholeRange : newSearch(this.#wanted, after)
+    // Request one extra key, to find out whether the partition has more.
+    search.limit = this.selection.capacity(staysWhole) + 1
+    search.bytesMax = staysWhole ? bytesMax : Math.max(1, bytesMax - this.selection.bytes)
+    search.visitsMax = Math.max(1, Math.min(partitionVisitsMax, visitsMax - this.visits))
+    return search
+  }
+
+  /** Returns the key order of a partition, or undefined if the list makes a pass instead. */
+  #findOrder(
+    partition: number,
+    search: KeySearch,
+    after: Uint8Array | undefined,
+  ): SortedKeys | 'needsOrder' | undefined {
+    const { store, orders } = this.#sources
+    const cached = orders.find(partition, search, this.#monotonicMs)
+    if (cached !== undefined) return cached
+    if (orders.isNeeded(partition)) return 'needsOrder'
+    const entries = store.index.entriesOf(partition)
+    if (!isWorthAnOrder(this.#wanted, after, entries)) return undefined
+    const order = orders.makeNow(partition, this.#monotonicMs)
+    if (order !== undefined) this.visits += entries
+    return order
+  }
+
+  /**
+   * Whether one seek in the key order and the filters of the tables show that a partition has no
+   * key of the list. That is common with a rare prefix, and reading a page costs several seeks.
+   */
+  #seekFindsNothing(partition: number, search: KeySearch, order: SortedKeys): boolean {
+    const { lookups } = order
+    if (!hasNoKeys(order, search) || this.#mayBeInTables(partition)) return false
+    this.visits += order.lookups - lookups + visitsPerPartition
+    return true
+  }
+
+  #readPage(
+    partition: number,
+    search: KeySearch,
+    order: SortedKeys | undefined,
+    isFirst: boolean,
+  ): KeyPage | 'needsBlocks' | SunwiseError {
+    const { store, lister } = this.#sources
+    const { fetched } = this.#wanted
+    try {
+      const page = lister.firstKeys(partition, search, order, store.tables.reads.pageReads(fetched?.get(partition)))
+      if (page !== undefined) return page
+      if (!isFirst || fetched === undefined) return 'needsBlocks'
+      // The fetched blocks did not help, because the tables have changed since. Read from the disk
+      // directly, so that the list makes progress even if that keeps happening.
+      return lister.firstKeys(partition, search, order) ?? 'needsBlocks'
+    } catch (error) {
+      if (error instanceof SunwiseError) return error
+      throw error
+    }
+  }
+
+  /** A list starts over after it has fetched blocks. So it fetches only if it has no keys yet, and only once. */
+  get #mayFetch(): boolean {
+    return this.selection.isEmpty && this.#wanted.fetched === undefined
+  }
+
+  /** Takes what fits of a page. Returns where the scan stops, or undefined if the partition is finished. */
+  #take(index: number, page: KeyPage, staysWhole: boolean): ListStop | undefined {
+    const { selection } = this
+    // A partition that does not fit starts the next response, which has the most space.
+    if (staysWhole && index > 0 && !selection.fitsWhole(page)) return stopBefore(index)
+    const taken = selection.take(page, staysWhole)
+    if (taken < page.records.length) {
+      // Continue after the last key taken from this partition, or at its start if none fit.
+      return { index, end: taken > 0 ? keyOf(page.records[taken - 1]!) : undefined, isFinal: true }
+    }
+    return page.stoppedAt === undefined ? undefined : { index, end: page.stoppedAt, isFinal: selection.isFull }
+  }
+}
+
+/**
+ * Whether a list builds the key order of a small partition, which has `entries` keys in memory.
+ *
+ * A list with a prefix does, because a pass would visit many keys that it does not return. A list
+ * without a prefix returns most keys that a pass visits. It builds an order only when it continues
+ * in a partition of many pages, because each of those pages would repeat the pass.
+ */
+export function isWorthAnOrder(
+  { prefix, limit }: Pick<ReplicaListRequest, 'prefix' | 'limit'>,
+  after: Uint8Array | undefined,
+  entries: number,
+): boolean {
+  return prefix.length > 0 || (after !== undefined && entries > 4 * limit)
+}
+
+function newSearch(wanted: ScanCommand, after: Uint8Array | undefined): ReusedSearch {
+  const { prefix, bounds, bucketId, liveAtMs, isMerged, limit, bytesMax } = wanted
+  const withDead = liveAtMs === undefined
+  const search = { bucketId, nowMs: liveAtMs ?? 0, withDead, isMerged, limit, visitsMax, bytesMax }
+  return Object.assign(rangeOf({ prefix, after, bounds }), search)
+}
+
+/** Leaves the whole partition at `index` to a later iteration or response. */
+function stopBefore(index: number): ListStop {
+  return { index, end: undefined, isFinal: false }
+}
