@@ -12,7 +12,7 @@
  * ASCII.
  */
 
-import { copyBytes, copyWords, keyText, pad4, putTwoWords, twoWordsAt } from '../../base/bytes.ts'
+import { copyBytes, copyWords, keyText, noBytes, pad4, putTwoWords, twoWordsAt } from '../../base/bytes.ts'
 import { type ErrorCode, ErrorTable, messageOf, type Outcome, SunwiseError } from '../../base/errors.ts'
 import { tryParseJson } from '../../base/json.ts'
 import type { FrameTarget } from '../../env.ts'
@@ -62,6 +62,8 @@ export const ResponseFlag = {
   /** After the list of a transfer: transfers slow down the clients of the node (congestion.ts). */
   congested: 1 << 14,
 } as const
+
+export const noResponseFlags = 0
 
 const outcomes: readonly unknown[] = ['none', 'partial', 'unknown']
 /** A larger failure is not parsed, because it may come from a faulty peer. */
@@ -153,6 +155,11 @@ export class ResponseFrame extends Frame {
   /** Like `init`, in a buffer that the frame owns. */
   create(flags: number, bodyBytes: number): this {
     return this.allocate(responseHeaderBytes + pad4(bodyBytes)).init(flags, bodyBytes)
+  }
+
+  /** Like `create`, without flags and without a body. */
+  createEmpty(): this {
+    return this.create(noResponseFlags, noBytes.length)
   }
 
   /** Like `create`, with a copy of `body`. */

@@ -11,19 +11,22 @@
 import { noBytes, pad4 } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { DotSet } from '../../model/versions/dot-set.ts'
-import { isEmptyState } from '../../model/versions/merging/state-codec.ts'
-import { compareStamps } from '../../model/versions/stamp.ts'
 import { isInTransactionAt } from '../../model/versions/strong/key-metadata.ts'
-import { contentOf } from '../../model/versions/strong/step.ts'
 import type { VersionSet } from '../../model/versions/version-set.ts'
 import { agreesWith, counterOf, hasValue, isDeleted, joinWithDotSet } from '../../model/versions/version-set.ts'
 import { RequestFlag } from '../frames/request-frame.ts'
-import { ResponseFlag } from '../frames/response-frame.ts'
+import { noResponseFlags, ResponseFlag } from '../frames/response-frame.ts'
 import { decodeSet, encodeSet, portableEnd } from '../storage/portable-record.ts'
 import { sizeOfRecord } from '../storage/record.ts'
 import { RecordCursor } from '../storage/record-cursor.ts'
 import { type BlockReason, type KeyWriter, malformed, noActorIndex, notInPlace } from './key-writer.ts'
-import { needsMoreSpace } from './record-growth.ts'
+import {
+  growsValue,
+  isDeletedMergingValue,
+  isNeededStrongRecord,
+  mayReplaceInPlace,
+  mayUseDeleteReserve,
+} from './merge-rules.ts'
 import { isReservedKey } from './reserved-keys.ts'
 
 export class RecordMerges {
@@ -59,33 +62,24 @@ export class RecordMerges {
     const writer = this.#writer
     const { store, frame, record: old } = writer
     const next = this.#incoming
-    const exists = old.count > 0
     if (!next.loadPortable(frame.u8, frame.i32, frame.bodyStart, frame.bodyBytes)) return notInPlace
-    // Stamps order only blind writes. If just one of the two is blind, the full join must decide
-    // what remains.
-    if (exists && next.isBlind !== old.isBlind) return notInPlace
-    if (exists && next.isBlind && compareStamps(next.stamp, old.stamp) <= 0) return notInPlace
-    // A delete in a merging bucket is stored as a version that has expired. Only `#mergeDecoded`
-    // recognizes it as a delete, which a full disk must accept.
-    if (!next.isBlind && (next.expiresAtMs !== 0 || next.metadata.length > 0 || old.metadata.length > 0))
-      return notInPlace
+    if (!mayReplaceInPlace(next, old)) return notInPlace
     if (!next.resolve(store.actors) || !next.descends(old)) return notInPlace
     const actor = next.actors[next.writer]!
     // This replica has seen the write before, and may have deleted it and purged the tombstone
     // since. Storing it again would bring the value back.
     if (old.covers(actor, next.counter) || dotSet.covers(actor, next.counter)) return notInPlace
-    // The record knows a write of this node's actor that is missing here. `#mergeDecoded` refuses
-    // it.
+    // The sender has seen a write of this node's actor that is missing here. `#mergeDecoded`
+    // refuses such a record.
     if (next.covers(store.actor, store.nextCounter(frame.partition))) return notInPlace
-    const { metadata, value } = next
+    const { metadata } = next
     const hasBallot = metadata.length > 0
     const bytes = next.bytes(frame.keyBytes)
     // `#mergeDecoded` reports a record that is too large. It also handles the internal keys of a
     // strong bucket, because it must decode an intent to see whether a full disk has to accept it.
     if (bytes > store.recordBytesMax || (hasBallot && isReservedKey(frame.u8, frame.keyStart))) return notInPlace
-    const grows = !next.isTombstone && (!exists || old.isTombstone || value.length > old.value.length)
-    const isNeeded = hasBallot && (!grows || isInTransactionAt(metadata.u8, metadata.start))
-    return this.#storeMerged(next, bytes, next.isTombstone, isNeeded, hasBallot, undefined, 0)
+    const isNeeded = hasBallot && (!growsValue(next, old) || isInTransactionAt(metadata.u8, metadata.start))
+    return this.#storeMerged(next, bytes, next.isTombstone, isNeeded, hasBallot, noBytes, noResponseFlags)
   }
 
   #mergeDecoded(dotSet: DotSet): BlockReason {
@@ -107,45 +101,46 @@ export class RecordMerges {
     const local = store.setOf(store.found)
     const sent = writer.withoutOldIds(incoming)
     const merged = joinWithDotSet(local, sent, dotSet, theirs)
-    for (const version of sent.versions)
-      if (!merged.versions.includes(version))
-        store.partitions.dotSets.onDefeated(partition, version.actor, version.counter)
+    this.#recordDefeated(sent, merged)
     const next = merged === local ? local : writer.withoutOldIds(merged)
     // With `checked`, the coordinator asks whether this replica has versions that its write has not
     // seen. It gets them without their values, and can repeat the write so that it replaces them.
     const knowsMore = frame.has(RequestFlag.checked) && !agreesWith(next, sent)
-    const causalContext = knowsMore ? encodeSet(withoutContent(next), store.actors) : undefined
-    const flags = knowsMore && hasValue(local, writer.time.epochMs()) ? ResponseFlag.hadValue : 0
+    const conflict = knowsMore ? this.#encodeWithoutValues(next) : noBytes
+    const flags = knowsMore && hasValue(local, writer.time.epochMs()) ? ResponseFlag.hadValue : noResponseFlags
     // A set with dedup ids is stored even if it has no versions. Otherwise a repeated delete would
     // remove newer values.
     const isEmpty = store.found.bytes === 0 && next.versions.length === 0 && next.dedupIds.length === 0
-    if ((next === local || isEmpty) && writer.mayStayAsItIs) {
-      const stored = knowsMore ? encodeSet(withoutContent(local), store.actors) : undefined
-      this.#createResult(stored)
-      return writer.respondUnchanged(flags | writer.resyncingFlag)
-    }
+    if ((next === local || isEmpty) && writer.mayStayAsItIs)
+      return this.#respondUnchanged(knowsMore ? this.#encodeWithoutValues(local) : noBytes, flags)
     const bytes = sizeOfRecord(next, frame.keyBytes)
     if (bytes > store.recordBytesMax) {
       const message = `Cannot merge versions of ${bytes} bytes: a segment holds at most ${store.recordBytesMax}`
       return new SunwiseError('VERSION_SET_TOO_LARGE', message)
     }
-    const { metadata } = next
-    // A delete in a merging bucket leaves an empty state instead of a tombstone. `#storeMerged`
-    // explains `isNeeded`. A strong record with a dot set (`theirs`) is never needed: it comes from
-    // an exchange, for which no read or delete waits.
-    const isEmptied = next.versions.length > 0 && next.versions.every(isEmptyState)
-    const isNeeded =
-      metadata === undefined
-        ? isEmptied && store.found.bytes > 0
-        : theirs === undefined && (isInTransactionAt(metadata, 0) || !needsMoreSpace(frame.key, local, contentOf(next)))
-    const isDelete = isEmptied || isDeleted(next)
-    return this.#storeMerged(next, bytes, isDelete, isNeeded, metadata !== undefined, causalContext, flags)
+    const hasBallot = next.metadata !== undefined
+    const isEmptied = isDeletedMergingValue(next)
+    // A strong record with a dot set (`theirs`) comes from an exchange, for which no request waits.
+    const isNeeded = hasBallot
+      ? theirs === undefined && isNeededStrongRecord(frame.key, local, next)
+      : isEmptied && store.found.bytes > 0
+    return this.#storeMerged(next, bytes, isEmptied || isDeleted(next), isNeeded, hasBallot, conflict, flags)
+  }
+
+  /** Reports the versions that were sent but lost the merge, whose dots no stored record will have. */
+  #recordDefeated(sent: VersionSet, merged: VersionSet): void {
+    const { store, frame } = this.#writer
+    for (const version of sent.versions)
+      if (!merged.versions.includes(version))
+        store.partitions.dotSets.onDefeated(frame.partition, version.actor, version.counter)
   }
 
   /**
-   * `isNeeded`: even a full disk must accept a strong record that belongs to a transaction, or
-   * whose value does not grow. Reads and deletes cannot finish until such records are replicated.
-   * It must also accept the delete of a merging value, which can be larger than that value.
+   * Stages the merged record, and responds with `conflict` and `flags`.
+   *
+   * `isNeeded`: even a full disk must accept the record. That holds for some strong records (see
+   * `isNeededStrongRecord`), and for the delete of a merging value, which can be larger than that
+   * value.
    */
   #storeMerged(
     next: RecordCursor | VersionSet,
@@ -153,32 +148,37 @@ export class RecordMerges {
     isDelete: boolean,
     isNeeded: boolean,
     hasBallot: boolean,
-    causalContext: Uint8Array | undefined,
+    conflict: Uint8Array,
     flags: number,
   ): BlockReason {
     const writer = this.#writer
-    const { oldMemoryBytes } = writer
-    // `frees` lets the record use the memory that is reserved for deletes. That is for a record
-    // that replaces one in memory without adding data. Replacing a record in a table frees no
-    // memory, so only a delete qualifies there.
-    const frees = bytes <= oldMemoryBytes || (writer.store.found.isInTable ? isDelete : isNeeded && oldMemoryBytes > 0)
+    const growth = isNeeded ? 0 : bytes - writer.oldMemoryBytes
+    const frees = mayUseDeleteReserve(writer.store.found, bytes, isDelete, isNeeded)
     // Always sync a strong record. A read counts every replica that returns the record towards its
     // majority. If a crash then undid the record here, a later read could return an older value.
     const sync = hasBallot || writer.mustSync()
-    if (!writer.stage(next, bytes, isNeeded ? 0 : bytes - oldMemoryBytes, frees, sync)) return 'needsSpace'
-    this.#createResult(causalContext)
+    if (!writer.stage(next, bytes, growth, frees, sync)) return 'needsSpace'
+    this.#createResponse(conflict)
     return writer.respondStaged(flags | writer.resyncingFlag, sync)
   }
 
-  #createResult(causalContext: Uint8Array | undefined): void {
+  #respondUnchanged(conflict: Uint8Array, flags: number): undefined {
     const writer = this.#writer
+    this.#createResponse(conflict)
+    return writer.respondUnchanged(flags | writer.resyncingFlag)
+  }
+
+  /** `conflict` has the versions of this replica, or is empty if the coordinator need not learn them. */
+  #createResponse(conflict: Uint8Array): void {
+    const { result, store } = this.#writer
     // Report the horizon instead of the closed timestamp, which also depends on this node's clock.
     // The coordinator repeats a write with a stamp after the reported time, so one replica with a
     // fast clock would otherwise push all stamps into the future.
-    writer.result.createWith(0, causalContext ?? noBytes).closedMs = writer.store.times.current.horizonMs
+    result.createWith(noResponseFlags, conflict).closedMs = store.times.current.horizonMs
   }
-}
 
-function withoutContent(set: VersionSet): VersionSet {
-  return { ...set, versions: set.versions.map((version) => ({ ...version, value: noBytes })) }
+  #encodeWithoutValues(set: VersionSet): Uint8Array {
+    const versions = set.versions.map((version) => ({ ...version, value: noBytes }))
+    return encodeSet({ ...set, versions }, this.#writer.store.actors)
+  }
 }
