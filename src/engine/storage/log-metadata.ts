@@ -3,7 +3,7 @@
  * partitions, dropped partitions, and the times of logged-times.ts. The head of each segment
  * repeats all of it, so that older segments can be retired. Recovery restores it from there.
  */
-import { ByteWriter } from '../../base/bytes.ts'
+import { type ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { DotSet } from '../../model/versions/dot-set.ts'
@@ -12,6 +12,7 @@ import {
   ControlKind,
   controlKind,
   counterEntriesMax,
+  type DotSetsKind,
   decodeActors,
   decodeCounters,
   decodeDropped,
@@ -25,6 +26,7 @@ import {
   encodeTimes,
   encodeTrackedDotSets,
   payloadReader,
+  type SegmentHead,
   trackedDotSetsBytesMax,
 } from './log/log-control.ts'
 import { type LoggedTimes, noTimes } from './log/logged-times.ts'
@@ -79,52 +81,86 @@ export function replayControl(
   i32: Int32Array,
   at: number,
 ): SunwiseError | undefined {
-  const { actors, times } = store
-  const { directory } = store.options
-  const { dotSets, dropped } = store.partitions
+  const { options } = store
   const kind = controlKind(u8, at)
   const payload = payloadReader(u8, i32, at)
-  if (kind === ControlKind.actors) {
-    const table = decodeActors(payload)
-    if (table === undefined || !actors.replay(table.first, table.ids)) return damaged(directory, 'actors')
-  } else if (kind === ControlKind.counters) {
-    const entries = decodeCounters(payload)
-    if (entries === undefined) return damaged(directory, 'counters')
-    for (const entry of entries) dotSets.recordCounter(entry.partition, entry.actor, entry.counter)
-  } else if (kind === ControlKind.trackedDotSets || kind === ControlKind.replacedDotSets) {
-    const indexOf = (low: number, high: number): number => actors.indexOf(low, high)
-    const tracked = decodeTrackedDotSets(payload)
-    if (tracked === undefined) return damaged(directory, 'tracked dot sets')
-    for (const { partition, dotSet: bytes } of tracked) {
-      const dotSet = DotSet.decode(bytes, 0, bytes.length, indexOf)
-      if (typeof dotSet === 'string') return damaged(directory, 'tracked dot sets')
-      if (kind === ControlKind.replacedDotSets) dotSets.replaceDotSet(partition, dotSet)
-      else dotSets.take(partition, dotSet)
-      dropped.takeBack(partition)
-    }
-  } else if (kind === ControlKind.dropped) {
-    const partitions = decodeDropped(payload)
-    if (partitions === undefined) return damaged(directory, 'dropped partitions')
-    for (const partition of partitions) {
-      if (dotSets.dotSetOf(partition) !== undefined) dotSets.untrack(partition)
-      dropped.replay(partition)
-    }
-  } else if (kind === ControlKind.times) {
-    const logged = decodeTimes(payload)
-    if (logged === undefined) return damaged(directory, 'times')
-    times.replay(logged)
-  } else if (kind === ControlKind.segmentHead) {
-    const { shard, shards } = store.options
-    const head = decodeSegmentHead(payload)
-    if (head?.shard === shard && head.shards === shards) return undefined
-    const found = head === undefined ? 'an unreadable head' : `the log of shard ${head.shard} of ${head.shards}`
-    const message = `Cannot recover the commit log in "${directory}": it holds ${found}, not that of shard ${shard} of ${shards}; put the directories back in their places, or restore a backup`
-    return new SunwiseError('LOG_CORRUPT', message)
+  switch (kind) {
+    case ControlKind.segmentHead:
+      return checkLogOwner(decodeSegmentHead(payload), options)
+    case ControlKind.actors:
+      return replayActors(store, payload)
+    case ControlKind.counters:
+      return replayCounters(store, payload)
+    case ControlKind.trackedDotSets:
+    case ControlKind.replacedDotSets:
+      return replayDotSets(store, payload, kind)
+    case ControlKind.dropped:
+      return replayDropped(store, payload)
+    case ControlKind.times:
+      return replayTimes(store, payload)
+    default:
+      return undefined
+  }
+}
+
+/** Returns an error unless a segment was written by this shard, with the same number of shards. */
+export function checkLogOwner(
+  head: Pick<SegmentHead, 'shard' | 'shards'> | undefined,
+  { directory, shard, shards }: LoggedStore['options'],
+): SunwiseError | undefined {
+  if (head?.shard === shard && head.shards === shards) return undefined
+  const found = head === undefined ? 'an unreadable head' : `the log of shard ${head.shard} of ${head.shards}`
+  const message = `Cannot recover the commit log in "${directory}": it holds ${found}, not that of shard ${shard} of ${shards}; put the directories back in their places, or restore a backup`
+  return new SunwiseError('LOG_CORRUPT', message)
+}
+
+function replayActors(store: LoggedStore, payload: ByteReader): SunwiseError | undefined {
+  const table = decodeActors(payload)
+  return table !== undefined && store.actors.replay(table.first, table.ids) ? undefined : damaged(store, 'actors')
+}
+
+function replayCounters(store: LoggedStore, payload: ByteReader): SunwiseError | undefined {
+  const entries = decodeCounters(payload)
+  if (entries === undefined) return damaged(store, 'counters')
+  for (const { partition, actor, counter } of entries) store.partitions.dotSets.recordCounter(partition, actor, counter)
+  return undefined
+}
+
+/** A dot set also ends an earlier drop of its partition, because the node was assigned it again. */
+function replayDotSets(store: LoggedStore, payload: ByteReader, kind: DotSetsKind): SunwiseError | undefined {
+  const { dotSets, dropped } = store.partitions
+  const indexOf = (low: number, high: number): number => store.actors.indexOf(low, high)
+  const tracked = decodeTrackedDotSets(payload)
+  if (tracked === undefined) return damaged(store, 'tracked dot sets')
+  for (const { partition, dotSet: bytes } of tracked) {
+    const dotSet = DotSet.decode(bytes, 0, bytes.length, indexOf)
+    if (typeof dotSet === 'string') return damaged(store, 'tracked dot sets')
+    if (kind === ControlKind.replacedDotSets) dotSets.replaceDotSet(partition, dotSet)
+    else dotSets.take(partition, dotSet)
+    dropped.takeBack(partition)
   }
   return undefined
 }
 
-function damaged(directory: string, what: string): SunwiseError {
-  const message = `Cannot recover the commit log in "${directory}": its ${what} record is inconsistent; restore a backup`
+function replayDropped(store: LoggedStore, payload: ByteReader): SunwiseError | undefined {
+  const { dotSets, dropped } = store.partitions
+  const partitions = decodeDropped(payload)
+  if (partitions === undefined) return damaged(store, 'dropped partitions')
+  for (const partition of partitions) {
+    if (dotSets.dotSetOf(partition) !== undefined) dotSets.untrack(partition)
+    dropped.replay(partition)
+  }
+  return undefined
+}
+
+function replayTimes(store: LoggedStore, payload: ByteReader): SunwiseError | undefined {
+  const times = decodeTimes(payload)
+  if (times === undefined) return damaged(store, 'times')
+  store.times.replay(times)
+  return undefined
+}
+
+function damaged({ options }: LoggedStore, what: string): SunwiseError {
+  const message = `Cannot recover the commit log in "${options.directory}": its ${what} record is inconsistent; restore a backup`
   return new SunwiseError('LOG_CORRUPT', message)
 }

@@ -43,6 +43,9 @@ export const ControlKind = {
   dropped: 7,
 } as const
 
+/** Whether the dot sets of a record are joined with the earlier ones in the log, or replace them. */
+export type DotSetsKind = typeof ControlKind.trackedDotSets | typeof ControlKind.replacedDotSets
+
 export type SegmentHead = {
   readonly formatVersion: number
   readonly segmentBytes: number
@@ -132,11 +135,11 @@ export function encodeCounters(entries: readonly CounterEntry[]): Uint8Array {
   return controlRecord(ControlKind.counters, writer.toBytes())
 }
 
-/**
- * `dotSets` must be in the order of their partitions. `areReplacements`: they replace the earlier
- * dot sets in the log.
- */
-export function encodeTrackedDotSets(dotSets: readonly TrackedDotSet[], areReplacements = false): Uint8Array {
+/** `dotSets` must be in the order of their partitions. */
+export function encodeTrackedDotSets(
+  dotSets: readonly TrackedDotSet[],
+  kind: DotSetsKind = ControlKind.trackedDotSets,
+): Uint8Array {
   const runs: { readonly first: number; partitions: number; readonly dotSet: Uint8Array }[] = []
   for (const { partition, dotSet } of dotSets) {
     const last = runs.at(-1)
@@ -151,7 +154,7 @@ export function encodeTrackedDotSets(dotSets: readonly TrackedDotSet[], areRepla
     writer.u16(partitions)
     writer.bytes(dotSet)
   }
-  return controlRecord(areReplacements ? ControlKind.replacedDotSets : ControlKind.trackedDotSets, writer.toBytes())
+  return controlRecord(kind, writer.toBytes())
 }
 
 export function encodeTimes({ horizonMs, etagsUntilMs }: Times): Uint8Array {

@@ -109,6 +109,17 @@ export function recoverLog(options: RecoveryOptions, done: Recovered): void {
   recovery.persist((error) => done(error, error === undefined ? log : undefined))
 }
 
+/** Whether any part of a segment was on stable storage, if the log was synced up to `synced`. */
+export function wasSynced(sequence: number, synced: LogPosition): boolean {
+  return isBefore({ sequence, bytes: 0 }, synced)
+}
+
+/** Returns the offset from which a segment may not be on stable storage, if the log was synced up to `synced`. */
+export function firstUnsyncedByte(segment: Pick<SegmentFile, 'sequence' | 'logBytes'>, synced: LogPosition): number {
+  if (segment.sequence < synced.sequence) return segment.logBytes
+  return segment.sequence === synced.sequence ? synced.bytes : 0
+}
+
 /** One recovery. `run` loads the files, orders them and replays them. Only `persist` writes. */
 class Recovery {
   readonly #options: RecoveryOptions
@@ -203,33 +214,37 @@ class Recovery {
       ({ head, markerSequence, sequenceSeen }) =>
         head === undefined && markerSequence < 0 && sequenceSeen > newestSequence,
     )
-    for (const loaded of newer) {
-      if (this.#isReused(loaded)) continue
-      if (isBefore({ sequence: loaded.sequenceSeen, bytes: 0 }, this.#synced)) {
-        if (this.#options.salvage) return this.#salvageChain()
-        throw this.#corrupt(loaded.path, 0)
-      }
-    }
+    const damaged = newer.find((loaded) => !this.#isReused(loaded) && wasSynced(loaded.sequenceSeen, this.#synced))
+    if (damaged !== undefined) return this.#salvageOrFail(damaged.path)
     for (const loaded of newer) this.#drop(loaded)
-    const chain: SegmentFile[] = []
-    for (;;) {
-      const newest = headed.at(-1)
-      if (newest === undefined) break
-      const missing = this.#link(newest, headed, chain)
-      if (missing === 0) break
+    return this.#chainOfHeads(headed)
+  }
+
+  /** Follows the links from the newest of the segments that have a head. `headed` is in log order. */
+  #chainOfHeads(headed: SegmentFile[]): SegmentFile[] {
+    while (headed.length > 0) {
+      const chain: SegmentFile[] = []
+      const missing = this.#link(headed.at(-1)!, headed, chain)
+      if (missing === 0) {
+        for (const loaded of headed.filter((each) => !chain.includes(each))) this.#drop(loaded)
+        return chain
+      }
+      // A header in a later segment may prove that the missing one was synced.
       for (const loaded of chain) loaded.scan(0)
       const headless = this.#files.find(({ head, sequenceSeen }) => head === undefined && sequenceSeen === missing)
-      if (isBefore({ sequence: missing, bytes: 0 }, this.#synced)) {
-        if (this.#options.salvage) return this.#salvageChain()
-        throw this.#corrupt(headless?.path ?? `${this.#options.directory} (segment ${missing})`, 0)
-      }
-      // Never synced: the log ended before the missing segment. Later segments are dropped too.
+      if (wasSynced(missing, this.#synced))
+        return this.#salvageOrFail(headless?.path ?? `${this.#options.directory} (segment ${missing})`)
+      // The log ended before the missing segment, so the later segments are dropped too.
       if (headless !== undefined) this.#drop(headless)
       while (headed.length > 0 && headed.at(-1)!.sequence > missing) this.#drop(headed.pop()!)
-      chain.length = 0
     }
-    for (const loaded of headed) if (!chain.includes(loaded)) this.#drop(loaded)
-    return chain
+    return []
+  }
+
+  /** Handles a synced segment that is missing or has lost its head. @throws LOG_CORRUPT without `salvage` */
+  #salvageOrFail(path: string): SegmentFile[] {
+    if (!this.#options.salvage) throw this.#corrupt(path, 0)
+    return this.#salvageChain()
   }
 
   /**
@@ -486,9 +501,8 @@ class Recovery {
     if (this.#dropped.includes(loaded)) {
       marker(Math.max(loaded.sequence, loaded.sequenceSeen))
     } else if (this.#kept.includes(loaded)) {
-      const { sequence, bytes } = this.#synced
       to = loaded.logBytes
-      from = loaded.sequence > sequence ? 0 : loaded.sequence === sequence ? bytes : to
+      from = firstUnsyncedByte(loaded, this.#synced)
     } else if (loaded.isTorn && loaded.markerSequence >= 0) {
       // A sequence beyond the highest is damage. The groups after the marker have the right one.
       marker(loaded.markerSequence <= this.#sequenceMax ? loaded.markerSequence : loaded.sequenceSeen)

@@ -167,39 +167,51 @@ class LogResharder {
   }
 
   #takeControl(u8: Uint8Array, i32: Int32Array, at: number, actorMap: number[]): void {
-    const kind = controlKind(u8, at)
     const payload = payloadReader(u8, i32, at)
-    if (kind === ControlKind.actors) {
-      const table = decodeActors(payload)
-      for (const [offset, id] of (table?.ids ?? []).entries()) actorMap[table!.first + offset] = this.#actorIndex(id)
-    } else if (kind === ControlKind.counters) {
-      for (const { partition, actor, counter } of decodeCounters(payload) ?? []) {
-        raiseCounter(this.#counters, partition, this.#mapped(actorMap, actor), counter)
+    switch (controlKind(u8, at)) {
+      case ControlKind.actors: {
+        const table = decodeActors(payload)
+        for (const [offset, id] of (table?.ids ?? []).entries()) actorMap[table!.first + offset] = this.#actorIndex(id)
+        break
       }
-    } else if (kind === ControlKind.trackedDotSets) {
-      for (const tracked of decodeTrackedDotSets(payload) ?? []) {
-        this.#track(tracked.partition, tracked.dotSet)
-        // The partition is no longer dropped, so its later records are valid.
-        if (this.#dropped.delete(tracked.partition))
-          this.#writerOf(tracked.partition).append(encodeTrackedDotSets([tracked]))
-      }
-    } else if (kind === ControlKind.times) {
-      this.#times = joinTimes(this.#times, decodeTimes(payload) ?? noTimes)
-    } else if (kind === ControlKind.replacedDotSets) {
-      for (const tracked of decodeTrackedDotSets(payload) ?? []) {
-        this.#tracked.delete(tracked.partition)
-        this.#track(tracked.partition, tracked.dotSet)
-        // Heads written earlier contain the old dot set, which no longer counts.
-        this.#writerOf(tracked.partition).append(encodeTrackedDotSets([tracked], true))
-      }
-    } else if (kind === ControlKind.dropped) {
-      for (const partition of decodeDropped(payload) ?? []) {
-        if (this.#dropped.has(partition)) continue
-        this.#dropped.add(partition)
-        this.#tracked.delete(partition)
-        this.#writerOf(partition).append(encodeDropped([partition]))
-      }
+      case ControlKind.counters:
+        for (const { partition, actor, counter } of decodeCounters(payload) ?? [])
+          raiseCounter(this.#counters, partition, this.#mapped(actorMap, actor), counter)
+        break
+      case ControlKind.trackedDotSets:
+        for (const tracked of decodeTrackedDotSets(payload) ?? []) this.#joinDotSet(tracked)
+        break
+      case ControlKind.replacedDotSets:
+        for (const tracked of decodeTrackedDotSets(payload) ?? []) this.#replaceDotSet(tracked)
+        break
+      case ControlKind.dropped:
+        for (const partition of decodeDropped(payload) ?? []) this.#drop(partition)
+        break
+      case ControlKind.times:
+        this.#times = joinTimes(this.#times, decodeTimes(payload) ?? noTimes)
     }
+  }
+
+  #joinDotSet(tracked: TrackedDotSet): void {
+    const { partition, dotSet } = tracked
+    this.#track(partition, dotSet)
+    // The partition is no longer dropped, so its later records are valid.
+    if (this.#dropped.delete(partition)) this.#writerOf(partition).append(encodeTrackedDotSets([tracked]))
+  }
+
+  #replaceDotSet(tracked: TrackedDotSet): void {
+    const { partition, dotSet } = tracked
+    this.#tracked.delete(partition)
+    this.#track(partition, dotSet)
+    // Heads written earlier contain the old dot set, which no longer counts.
+    this.#writerOf(partition).append(encodeTrackedDotSets([tracked], ControlKind.replacedDotSets))
+  }
+
+  #drop(partition: number): void {
+    if (this.#dropped.has(partition)) return
+    this.#dropped.add(partition)
+    this.#tracked.delete(partition)
+    this.#writerOf(partition).append(encodeDropped([partition]))
   }
 
   #takeRecord(u8: Uint8Array, i32: Int32Array, at: number, actorMap: number[]): void {

@@ -13,7 +13,7 @@ import type { DotSet } from '../../../model/versions/dot-set.ts'
 import { nothingStable, type Stable } from '../../../model/versions/stability.ts'
 import type { CommitLog } from '../log/commit-log.ts'
 import type { LogActors } from '../log/log-actors.ts'
-import { encodeDropped, encodeTrackedDotSets } from '../log/log-control.ts'
+import { ControlKind, type DotSetsKind, encodeDropped, encodeTrackedDotSets } from '../log/log-control.ts'
 import { PartitionDotSets, type ReplicatedPartitions } from '../log/partition-dot-sets.ts'
 import type { ShardMemory } from '../shard-memory.ts'
 import { PartitionFlags } from '../tables/reads/partition-flags.ts'
@@ -290,7 +290,7 @@ export class ShardPartitions {
    */
   joinDotSet(partition: number, dotSet: DotSet): boolean {
     const present = this.dotSets.dotSetOf(partition)
-    if (present === undefined || !this.#logDotSet(partition, dotSet, false)) return false
+    if (present === undefined || !this.#logDotSet(partition, dotSet, ControlKind.trackedDotSets)) return false
     present.join(dotSet)
     this.sharedDots.onDotSet(partition)
     return true
@@ -303,9 +303,9 @@ export class ShardPartitions {
   }
 
   /** Appends the dot set of a partition to the log. Returns false if there is no space. */
-  #logDotSet(partition: number, dotSet: DotSet, isReplacement: boolean): boolean {
+  #logDotSet(partition: number, dotSet: DotSet, kind: DotSetsKind): boolean {
     return this.#store.logControl(() =>
-      encodeTrackedDotSets([{ partition, dotSet: dotSet.encode(this.#store.actors) }], isReplacement),
+      encodeTrackedDotSets([{ partition, dotSet: dotSet.encode(this.#store.actors) }], kind),
     )
   }
 
@@ -322,7 +322,8 @@ export class ShardPartitions {
     if (this.#resyncGenerations.has(partition) || this.dotSets.isReset(partition)) return false
     const replacedAt = this.#replacedDotSets.get(partition)
     if (replacedAt === undefined) {
-      if (this.#logDotSet(partition, dotSet, true)) this.#replacedDotSets.set(partition, this.#store.log.position)
+      if (this.#logDotSet(partition, dotSet, ControlKind.replacedDotSets))
+        this.#replacedDotSets.set(partition, this.#store.log.position)
       return false
     }
     return this.#store.log.isSynced(replacedAt)

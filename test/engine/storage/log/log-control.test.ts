@@ -99,7 +99,7 @@ test('LogControl: logged times have exactly these bytes, and decode', () => {
 
 test('LogControl: replacedDotSets records have their own kind and the format of trackedDotSets', () => {
   const dotSet = Uint8Array.of(1, 2, 3)
-  const bytes = encodeTrackedDotSets([{ partition: 5, dotSet }], true)
+  const bytes = encodeTrackedDotSets([{ partition: 5, dotSet }], ControlKind.replacedDotSets)
   assert.equal(
     toHex(bytes),
     hex('28000000 0000 0600 00000000 40 000000 00000000 00000000', '01000000 0500 0100 03000000 010203 00'),

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { SunwiseError } from '../../../../src/base/errors.ts'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { retirementMarker, sealGroup, secondMarkerOffset } from '../../../../src/engine/storage/log/log-group.ts'
+import { firstUnsyncedByte, wasSynced } from '../../../../src/engine/storage/log/log-recovery.ts'
 import { Arena, createArenaMemory } from '../../../../src/engine/storage/memory/arena.ts'
 import { SimDisk, type SimDiskImage } from '../../../sim/sim-disk.ts'
 import { textOf, toBytes } from '../../../support/bytes.ts'
@@ -636,3 +637,16 @@ for (const { who, secret, code } of [
     assert.equal(readLog(disk).error?.code, code)
   })
 }
+
+test('Log recovery: the synced position tells which part of a segment was on stable storage', () => {
+  const cases = [
+    { synced: { sequence: 4, bytes: 900 }, isAnySynced: false, unsyncedFrom: 0 },
+    { synced: { sequence: 5, bytes: 0 }, isAnySynced: false, unsyncedFrom: 0 },
+    { synced: { sequence: 5, bytes: 900 }, isAnySynced: true, unsyncedFrom: 900 },
+    { synced: { sequence: 6, bytes: 0 }, isAnySynced: true, unsyncedFrom: 2000 },
+  ]
+  for (const { synced, isAnySynced, unsyncedFrom } of cases) {
+    assert.equal(wasSynced(5, synced), isAnySynced)
+    assert.equal(firstUnsyncedByte({ sequence: 5, logBytes: 2000 }, synced), unsyncedFrom)
+  }
+})
