@@ -23,6 +23,7 @@ import {
   RecordFlag,
   recordHeaderBytes,
   typeCodeAtWord,
+  valuePadding,
 } from '../record.ts'
 import { ControlWord, isFull, type ShardMemory, ShardState } from '../shard-memory.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from './arena.ts'
@@ -45,6 +46,15 @@ export const ReadResult = {
 } as const
 
 const triesMax = 8
+
+/** The `weakOrder` of a reader that does not know its processor. It is correct on all, but slower on x86. */
+export const assumeWeakOrder = true
+
+/** Whether a record has one live version without expiry or whole stamp, whose value a client gets as it is stored. */
+export function isPlainValue(flags: number, typeCode: number): boolean {
+  const form = flags & (RecordFlag.simple | RecordFlag.tombstone | RecordFlag.expiry | RecordFlag.stamp)
+  return form === RecordFlag.simple && !hasStoredForm(typeCode)
+}
 
 /** One thread's view of one shard. It is replaced when the shard's memory is. */
 export class MemtableReader {
@@ -168,32 +178,7 @@ export class MemtableReader {
     for (let tries = 0; tries < triesMax; tries++) {
       const slab = this.#probe(partition, hash, bucketId, key, keyStart, keyBytes)
       if (slab >= 0) {
-        const source = this.#arena.i32[slab]!
-        const word = this.#recordWord
-        const flags = flagsAtWord(source, word)
-        let result: number = ReadResult.special
-        if (
-          (flags & (RecordFlag.simple | RecordFlag.tombstone | RecordFlag.expiry | RecordFlag.stamp)) ===
-            RecordFlag.simple &&
-          !hasStoredForm(typeCodeAtWord(source, word))
-        ) {
-          const from = plainValueWord(source, word, keyBytes)
-          const words = word + (this.#recordBytes >>> 2) - from
-          const bytes = (words << 2) - ((flags & RecordFlag.paddingMask) >>> 4)
-          if (words < 0) {
-            result = ReadResult.contended
-          } else if (bytes > u8.length - at) {
-            this.neededBytes = bytes
-            result = ReadResult.tooSmall
-          } else {
-            if (i32 !== undefined && (at & 3) === 0 && (words << 2) + at <= u8.length) {
-              copyWords(source, from, i32, at >>> 2, words)
-            } else {
-              copyBytes(this.#arena.u8[slab]!, from << 2, u8, at, bytes)
-            }
-            result = bytes
-          }
-        }
+        const result = this.#copyPlainValue(slab, keyBytes, u8, i32, at)
         if (this.#isUnchanged(partition)) return result
       } else if (slab === ReadResult.unavailable) {
         return slab
@@ -203,6 +188,29 @@ export class MemtableReader {
       this.retries++
     }
     return ReadResult.contended
+  }
+
+  /**
+   * Copies the value of the record that the probe has found, and returns its length or a
+   * ReadResult. The shard may overwrite the record meanwhile, so call `#isUnchanged` afterwards.
+   */
+  #copyPlainValue(slab: number, keyBytes: number, u8: Uint8Array, i32: Int32Array | undefined, at: number): number {
+    const source = this.#arena.i32[slab]!
+    const word = this.#recordWord
+    const flags = flagsAtWord(source, word)
+    if (!isPlainValue(flags, typeCodeAtWord(source, word))) return ReadResult.special
+    const from = plainValueWord(source, word, keyBytes)
+    const words = word + (this.#recordBytes >>> 2) - from
+    if (words < 0) return ReadResult.contended
+    const bytes = (words << 2) - valuePadding(flags)
+    if (bytes > u8.length - at) {
+      this.neededBytes = bytes
+      return ReadResult.tooSmall
+    }
+    if (i32 !== undefined && (at & 3) === 0 && (words << 2) + at <= u8.length)
+      copyWords(source, from, i32, at >>> 2, words)
+    else copyBytes(this.#arena.u8[slab]!, from << 2, u8, at, bytes)
+    return bytes
   }
 
   /** Whether memory has a tombstone as the newest record of a key. False if the record keeps changing. */

@@ -19,7 +19,7 @@ import type { ActorId } from '../../../model/versions/version-set.ts'
 import { counterOf, type VersionSet } from '../../../model/versions/version-set.ts'
 import { assignDots } from '../bulk-entries.ts'
 import { abandon } from '../files.ts'
-import { MemtableReader, ReadResult } from '../memory/memtable-reader.ts'
+import { assumeWeakOrder, MemtableReader, ReadResult } from '../memory/memtable-reader.ts'
 import { EntryReader } from '../page-entries.ts'
 import { decodeSet } from '../portable-record.ts'
 import { encodeRecord, sizeOfRecord } from '../record.ts'
@@ -167,7 +167,7 @@ class IngestJob {
     this.#world = world
     this.#slotIn = slotIn
     this.#hash = new KeyHash(input.hashSeed)
-    this.#memtable = new MemtableReader(memory, true)
+    this.#memtable = new MemtableReader(memory, assumeWeakOrder)
     this.#finder = new TableFinder({ disk: world.disk, memory: memory.tables, crc32, codec, reader: flushReader })
     for (const { low, high } of piece?.actors ?? []) this.#indexOf(low, high)
     this.#actor = input.actors.map(({ low, high }) => this.#indexOf(low, high))[input.actor]!
@@ -193,8 +193,7 @@ class IngestJob {
   }
 
   add(chunk: Chunk): void {
-    const { bytes, seen, recordBytesMax } = this.#input
-    const actor = this.#actor
+    const { bytes, seen } = this.#input
     const { partition, bucketId } = chunk
     const { dotSet: encoded, nextCounter, needsLog } = seen.get(partition)!
     const dotSet = DotSet.decode(encoded, 0, encoded.length, this.#indexOf) as DotSet
@@ -204,34 +203,46 @@ class IngestJob {
     const reader = new EntryReader(bytes, chunk.start, chunk.end)
     while (reader.next()) {
       const { keyStart, keyEnd } = reader
-      const keyBytes = keyEnd - keyStart
       const slot = this.#slotIn(partition, bytes, keyStart, keyEnd)
       if (slot < 0 || compareBytes(bytes, keyStart, keyEnd, bytes, this.#lastStart, this.#lastEnd) <= 0) {
         throw damaged(chunk, 'a key is out of place')
       }
       this.#lastStart = keyStart
       this.#lastEnd = keyEnd
-      let isNew = !needsLog && !this.#mayHold(chunk, keyStart, keyEnd)
-      if (isNew && this.#loadInPlace(keyEnd, reader.end)) {
-        const cursor = this.#cursor
-        isNew =
-          !dotSet.covers(cursor.actors[cursor.writer]!, cursor.counter) &&
-          !cursor.covers(actor, nextCounter) &&
-          this.#reserve(cursor.bytes(keyBytes)) <= recordBytesMax
-        if (isNew) cursor.store(this.#u8, this.#i32, 0, slot, bucketId, bytes, keyStart, keyBytes)
-      } else if (isNew) {
-        const set = decodeSet(bytes, keyEnd, reader.end, this.#indexOf)
-        if (typeof set === 'string') throw damaged(chunk, `versions are malformed (${set})`)
-        isNew =
-          isUnseen(set, dotSet) &&
-          counterOf(set.vector, actor) < nextCounter &&
-          this.#reserve(sizeOfRecord(set, keyBytes)) <= recordBytesMax
-        if (isNew) encodeRecord(this.#u8, this.#i32, 0, slot, bucketId, bytes, keyStart, keyBytes, set)
-      }
+      const isNew =
+        !needsLog &&
+        !this.#mayHold(chunk, keyStart, keyEnd) &&
+        this.#encodeIfUnseen(chunk, reader, slot, dotSet, nextCounter)
       if (isNew) this.#writer.add(partition, this.#u8, this.#i32, 0)
       else this.#unmerged.push(reader.start)
     }
     if (reader.failed) throw damaged(chunk, 'a length is wrong')
+  }
+
+  /**
+   * Encodes the current entry as a record in `#u8`. Returns false if the shard must merge the entry
+   * instead: the partition has seen one of its versions, it is too large, or it knows a write of
+   * this run's actor that is missing here.
+   */
+  #encodeIfUnseen(chunk: Chunk, entry: EntryReader, slot: number, dotSet: DotSet, nextCounter: number): boolean {
+    const { bytes, recordBytesMax } = this.#input
+    const { keyStart, keyEnd, end } = entry
+    const keyBytes = keyEnd - keyStart
+    if (this.#loadInPlace(keyEnd, end)) {
+      const cursor = this.#cursor
+      if (dotSet.covers(cursor.actors[cursor.writer]!, cursor.counter)) return false
+      if (cursor.covers(this.#actor, nextCounter)) return false
+      if (this.#reserve(cursor.bytes(keyBytes)) > recordBytesMax) return false
+      cursor.store(this.#u8, this.#i32, 0, slot, chunk.bucketId, bytes, keyStart, keyBytes)
+      return true
+    }
+    const set = decodeSet(bytes, keyEnd, end, this.#indexOf)
+    if (typeof set === 'string') throw damaged(chunk, `versions are malformed (${set})`)
+    if (!isUnseen(set, dotSet)) return false
+    if (counterOf(set.vector, this.#actor) >= nextCounter) return false
+    if (this.#reserve(sizeOfRecord(set, keyBytes)) > recordBytesMax) return false
+    encodeRecord(this.#u8, this.#i32, 0, slot, chunk.bucketId, bytes, keyStart, keyBytes, set)
+    return true
   }
 
   /** Loads a portable record into the cursor. False: it is large, malformed, or not a single-version record. */
@@ -278,8 +289,11 @@ class IngestJob {
   }
 }
 
-/** A version that the partition has seen and no longer stores was deleted. */
-function isUnseen({ versions }: VersionSet, dotSet: DotSet): boolean {
+/**
+ * Whether a set has versions, and the partition has seen none of them. If it has seen one but does
+ * not store the key, then that version was deleted, and the table must not bring it back.
+ */
+export function isUnseen({ versions }: VersionSet, dotSet: DotSet): boolean {
   for (const { actor, counter } of versions) if (dotSet.covers(actor, counter)) return false
   return versions.length > 0
 }

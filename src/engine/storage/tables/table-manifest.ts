@@ -182,26 +182,34 @@ export class TableManifest {
   #orderProblem(edit: TableEdit, rest: readonly TableRow[], added: readonly TableRow[]): string | undefined {
     const isFlush = edit.remove.length === 0
     if (isFlush && edit.add.every(({ stats }) => stats.isGrowing)) return undefined
-    if (!isFlush) {
-      const first = Math.min(...edit.remove.map((part) => part.firstPartition))
-      const end = Math.max(...edit.remove.map((part) => part.endPartition))
-      const stray = added.find((row) => !isWithin(row, { firstPartition: first, endPartition: end }))
-      if (stray !== undefined) return `table "${stray.tableId}" covers partitions from which no table was removed`
-    }
+    const stray = isFlush ? undefined : rowBeyond(edit.remove, added)
+    if (stray !== undefined) return `table "${stray.tableId}" covers partitions from which no table was removed`
     const overlapsAdded = (row: TableRow): boolean =>
       added.some((other) => row.firstPartition < other.endPartition && other.firstPartition < row.endPartition)
     const staying = TableManifest.#make(this, rest.filter(overlapsAdded))
     if (typeof staying === 'string') return staying
-    for (const { sequence, firstPartition, endPartition, tableId } of added) {
-      for (let partition = firstPartition; partition < endPartition; partition++) {
-        const oldest = isFlush ? sequence : this.#oldestRemoved(edit.remove, partition, sequence)
-        if (oldest === undefined) return `table "${tableId}" is older than the tables it replaces`
-        for (const row of staying.rowsOf(partition)) {
-          if (isFlush ? row.sequence >= sequence : row.sequence >= oldest && row.sequence <= sequence) {
-            return `table "${tableId}" would be out of sequence with table "${row.tableId}" in partition ${partition}`
-          }
-        }
-      }
+    for (const row of added) {
+      const problem = this.#sequenceProblem(row, edit.remove, staying)
+      if (problem !== undefined) return problem
+    }
+    return undefined
+  }
+
+  /**
+   * Checks the place of an added row in each of its stacks. Say a compaction replaces the rows with
+   * the sequences 7 and 9 by one with 9. A row with 8 must not stay, because the old values of 7
+   * would then hide its newer ones. After a flush, no row at all may be as new as the added one.
+   */
+  #sequenceProblem(added: TableRow, remove: readonly RowPart[], staying: TableManifest): string | undefined {
+    const { sequence, firstPartition, endPartition, tableId } = added
+    const isFlush = remove.length === 0
+    const newest = isFlush ? Number.POSITIVE_INFINITY : sequence
+    for (let partition = firstPartition; partition < endPartition; partition++) {
+      const oldest = isFlush ? sequence : this.#oldestRemoved(remove, partition, sequence)
+      if (oldest === undefined) return `table "${tableId}" is older than the tables it replaces`
+      const between = staying.rowsOf(partition).find((row) => row.sequence >= oldest && row.sequence <= newest)
+      if (between !== undefined)
+        return `table "${tableId}" would be out of sequence with table "${between.tableId}" in partition ${partition}`
     }
     return undefined
   }
@@ -241,6 +249,13 @@ export class TableManifest {
     }
     return new TableManifest(range, sorted, stacks)
   }
+}
+
+/** Returns an added row that begins before the first removed part, or ends after the last one. */
+export function rowBeyond(remove: readonly RowPart[], added: readonly TableRow[]): TableRow | undefined {
+  const firstPartition = Math.min(...remove.map((part) => part.firstPartition))
+  const endPartition = Math.max(...remove.map((part) => part.endPartition))
+  return added.find((row) => !isWithin(row, { firstPartition, endPartition }))
 }
 
 /** Returns what is wrong with a single row, or undefined. */

@@ -322,13 +322,13 @@ export class Tables {
   }
 
   /** Opens a table at the start, or marks it as unreadable. Retries once after a disk error, which may be transient. */
-  #openOrMarkUnreadable(idText: string, mayRetry = true): void {
+  #openOrMarkUnreadable(idText: string, { mayRetry = true } = {}): void {
     try {
       this.#open.set(idText, this.#openTable(this.#stats.get(idText)!))
     } catch (error) {
       if (!(error instanceof SunwiseError) || (error.code !== 'TABLE_CORRUPT' && error.code !== 'DISK_FAILED'))
         throw error
-      if (error.code === 'DISK_FAILED' && mayRetry) return this.#openOrMarkUnreadable(idText, false)
+      if (error.code === 'DISK_FAILED' && mayRetry) return this.#openOrMarkUnreadable(idText, { mayRetry: false })
       const tableId = tableIdOf(idText)!
       this.#open.set(idText, this.view.openUnreadable(tableId, this.files.pathOf(idText)))
       this.health.unreadable(idText, error.message)
@@ -588,9 +588,7 @@ export class Tables {
 
   /** Replaces the inputs of a compaction with the tables that its job has written. */
   #commitCompaction(compaction: Compaction, input: CompactionInput, { tables }: CompactionOutput): void {
-    const { partitions } = this.#store
-    const isDrop = compaction.reason === 'drop'
-    const isSalvage = compaction.reason === 'salvage'
+    const removesDamage = compaction.reason === 'drop' || compaction.reason === 'salvage'
     this.#exclusively((release) => {
       const { inputs, outputSequence: sequence, outputLevel: level, isLast } = compaction
       const sizes = tables.map(({ fileBytes }) => fileBytes)
@@ -603,23 +601,30 @@ export class Tables {
         const stats = { ...table, ...estimates, tableId, retainedTombstones: isLast ? tombstones : 0 }
         return { row: { tableId, sequence, level, firstPartition, endPartition }, stats }
       })
-      const narrowed = isDrop || isSalvage ? this.rewrites.leftBehind(compaction) : []
+      const narrowed = removesDamage ? this.rewrites.leftBehind(compaction) : []
       const edits = narrowed.map(({ tableId, left }) => damageEdit(this.#shard, tableId, left))
       this.#commitEdit({ remove: inputs, add }, edits, (failure) => {
         if (failure === undefined) for (const { tableId, left } of narrowed) this.health.narrow(tableId, left)
         release()
         if (failure !== undefined) return this.#compactionFailed(compaction, failure)
-        if (isDrop || isSalvage) this.damageVersion++
-        if (isSalvage) {
-          this.salvaging = []
-          partitions.onSalvaged(input.skipsDamageIn ?? [])
-        }
-        if (isDrop) for (const partition of partitionsOf(compaction)) partitions.dropped.cut(partition)
-        this.compactions++
-        if (input.deletions !== undefined && compaction.isLast) this.deletions.forget(compaction)
-        this.schedule.ended(compaction)
+        if (removesDamage) this.damageVersion++
+        this.#compactionCommitted(compaction, input)
       })
     })
+  }
+
+  /** Tells the parts that wait for a compaction that its tables have replaced its inputs. */
+  #compactionCommitted(compaction: Compaction, input: CompactionInput): void {
+    const { partitions } = this.#store
+    if (compaction.reason === 'salvage') {
+      this.salvaging = []
+      partitions.onSalvaged(input.skipsDamageIn ?? [])
+    }
+    if (compaction.reason === 'drop')
+      for (const partition of partitionsOf(compaction)) partitions.dropped.cut(partition)
+    this.compactions++
+    if (input.deletions !== undefined && compaction.isLast) this.deletions.forget(compaction)
+    this.schedule.ended(compaction)
   }
 
   #compactionFailed(compaction: Compaction, error: SunwiseError): void {

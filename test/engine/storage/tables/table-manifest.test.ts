@@ -5,6 +5,7 @@ import { clip } from '../../../../src/engine/storage/tables/partition-range.ts'
 import {
   decodeRow,
   encodeRow,
+  rowBeyond,
   rowEdits,
   rowKey,
   rowKeyPrefix,
@@ -377,4 +378,14 @@ test('TableManifest: decoding never throws, and accepted bytes re-encode to them
     ),
     { numRuns: 1000 * scale },
   )
+})
+
+test('rowBeyond() finds an added row outside the span of the removed ones', () => {
+  const remove = [rowOf(1, 1, 2, 3), rowOf(2, 2, 5, 6)]
+  const cases = [
+    [rowOf(3, 2, 2, 6), false],
+    [rowOf(3, 2, 1, 6), true],
+    [rowOf(3, 2, 2, 7), true],
+  ] as const
+  for (const [row, isBeyond] of cases) assert.equal(rowBeyond(remove, [row]), isBeyond ? row : undefined)
 })

@@ -75,8 +75,8 @@ export function checkTableFile(input: TableCheckInput, world: JobWorld, tools: S
 }
 
 /** Checks a table. The result lists the damage. @throws DISK_FAILED, and the errors of `throttle` */
-export function checkTable({ file, tableId, readMeta, crc32, codec, throttle, memory }: TableCheckOptions): TableCheck {
-  const findings: { detail: string; firstPartition: number; endPartition: number }[] = []
+export function checkTable(options: TableCheckOptions): TableCheck {
+  const { file, tableId, readMeta, crc32, throttle, memory } = options
   let meta: Int32Array
   try {
     meta = readMeta?.() ?? readTableMeta(file, tableId, crc32, memory)
@@ -85,80 +85,129 @@ export function checkTable({ file, tableId, readMeta, crc32, codec, throttle, me
     return { records: 0, findings: [{ detail: corruptionOf(error), ...whole }] }
   }
   throttle(tableHeadBytes + meta[MetaWord.bytes]! + tableFootBytes)
-  const hash = new KeyHash(filterSeed)
-  const firstPartition = meta[MetaWord.firstPartition]!
-  const endPartition = firstPartition + meta[MetaWord.partitions]!
-  const leafIndex = hasLeafIndex(meta) ? new LeafIndexCheck(file, meta, crc32) : undefined
-  let records = 0
-  let tombstones = 0
-  let lastPartition = -1
-  let lastBucket = -1
-  const lastKey = new Uint8Array(StorageLimits.storedKeyBytesMax)
-  let lastKeyBytes = 0
-  let from = firstPartition
-  /** Reports damage in a partition. The check continues with the next one. */
-  const recordProblem = (detail: string, partition: number): void => {
-    findings.push({ detail, firstPartition: partition, endPartition: partition + 1 })
-    from = partition + 1
+  return new TableChecker(options, meta).run()
+}
+
+type RecordCounts = { records: number; tombstones: number }
+
+/** Returns a text for each count in which a table differs from its meta. */
+export function countProblems(meta: Int32Array, found: RecordCounts): string[] {
+  return (['records', 'tombstones'] as const).flatMap((what) => {
+    const said = meta[MetaWord[what]]! >>> 0
+    return found[what] === said ? [] : `it has ${found[what]} ${what}, and its index says ${said}`
+  })
+}
+
+/** One check of a table whose meta is intact. */
+class TableChecker {
+  readonly #options: TableCheckOptions
+  readonly #meta: Int32Array
+  readonly #range: PartitionRange
+  readonly #leafIndex: LeafIndexCheck | undefined
+  readonly #hash = new KeyHash(filterSeed)
+  readonly #findings: TableCheck['findings'][number][] = []
+  readonly #counts: RecordCounts = { records: 0, tombstones: 0 }
+  /** The first partition that is not checked yet. */
+  #nextPartition: number
+  // The key of the previous record.
+  #lastPartition = -1
+  #lastBucket = -1
+  readonly #lastKey = new Uint8Array(StorageLimits.storedKeyBytesMax)
+  #lastKeyBytes = 0
+
+  constructor(options: TableCheckOptions, meta: Int32Array) {
+    const firstPartition = meta[MetaWord.firstPartition]!
+    this.#options = options
+    this.#meta = meta
+    this.#range = { firstPartition, endPartition: firstPartition + meta[MetaWord.partitions]! }
+    this.#leafIndex = hasLeafIndex(meta) ? new LeafIndexCheck(options.file, meta, options.crc32) : undefined
+    this.#nextPartition = firstPartition
   }
-  while (from < endPartition && findings.length < findingsMax) {
-    const range = { firstPartition: from, endPartition }
-    const iterator = new TableIterator({ file, meta, crc32, codec, ...range, portionBytes, throttle, memory })
+
+  run(): TableCheck {
+    const findings = this.#findings
+    const { endPartition } = this.#range
+    while (this.#nextPartition < endPartition && findings.length < findingsMax) this.#checkRecords()
+    this.#checkLeafIndex()
+    // The rest of a damaged partition was skipped. A read error there would stop every salvage.
+    if (findings.length > 0) readThrough(this.#options.file, this.#options.throttle)
+    // The check stopped early, so the rest of the table counts as damaged.
+    if (this.#nextPartition < endPartition) {
+      const detail = 'the check stopped early because of too much damage'
+      findings.push({ detail, firstPartition: this.#nextPartition, endPartition })
+    }
+    if (findings.length === 0)
+      for (const detail of countProblems(this.#meta, this.#counts)) findings.push({ detail, ...this.#range })
+    return { records: this.#counts.records, findings }
+  }
+
+  /** Reads the remaining records, up to the first problem. The next call continues after its partition. */
+  #checkRecords(): void {
+    const { file, crc32, codec, throttle, memory } = this.#options
+    const range = { firstPartition: this.#nextPartition, endPartition: this.#range.endPartition }
+    const iterator = new TableIterator({
+      file,
+      meta: this.#meta,
+      crc32,
+      codec,
+      ...range,
+      portionBytes,
+      throttle,
+      memory,
+    })
     try {
-      from = endPartition
       while (iterator.next()) {
-        const { u8, i32, at, partition } = iterator
-        const bucketId = bucketIdAt(i32, at)
-        const start = keyStartAt(at)
-        const end = start + keyBytesAt(u8, at)
-        const order =
-          partition - lastPartition || bucketId - lastBucket || compareBytes(u8, start, end, lastKey, 0, lastKeyBytes)
-        if (order <= 0) {
-          recordProblem(`keys of partition ${partition} are out of order`, partition)
-          break
-        }
-        hash.update(bucketId, u8, start, end)
-        if (!metaMayContain(meta, 0, hash.low, hash.high)) {
-          recordProblem(`the filter is missing a key of partition ${partition}`, partition)
-          break
-        }
-        lastPartition = partition
-        lastBucket = bucketId
-        lastKeyBytes = end - start
-        copyBytes(u8, start, lastKey, 0, lastKeyBytes)
-        leafIndex?.addRecord(partition, u8, i32, at)
-        records++
-        if (flagsAt(u8, at) & RecordFlag.tombstone) tombstones++
+        const problem = this.#checkRecord(iterator)
+        if (problem !== undefined) return this.#skipDamaged(iterator.partition, problem)
       }
+      this.#nextPartition = range.endPartition
     } catch (error) {
-      recordProblem(corruptionOf(error), iterator.nextPartition)
+      this.#skipDamaged(iterator.nextPartition, corruptionOf(error))
     } finally {
       iterator.close()
     }
   }
-  const damaged = new Set(findings.map((finding) => finding.firstPartition))
-  for (let partition = firstPartition; partition < from; partition++) {
-    const detail = damaged.has(partition) ? undefined : leafIndex?.problemOf(partition, throttle)
-    if (detail === undefined) continue
-    findings.push({ detail, firstPartition: partition, endPartition: partition + 1 })
-    if (findings.length >= findingsMax) from = partition + 1
+
+  /** Returns what is wrong with the current record of an iterator. Counts the record if it is intact. */
+  #checkRecord({ u8, i32, at, partition }: TableIterator): string | undefined {
+    const bucketId = bucketIdAt(i32, at)
+    const start = keyStartAt(at)
+    const end = start + keyBytesAt(u8, at)
+    const order =
+      partition - this.#lastPartition ||
+      bucketId - this.#lastBucket ||
+      compareBytes(u8, start, end, this.#lastKey, 0, this.#lastKeyBytes)
+    if (order <= 0) return `keys of partition ${partition} are out of order`
+    const hash = this.#hash
+    hash.update(bucketId, u8, start, end)
+    if (!metaMayContain(this.#meta, 0, hash.low, hash.high))
+      return `the filter is missing a key of partition ${partition}`
+    this.#lastPartition = partition
+    this.#lastBucket = bucketId
+    this.#lastKeyBytes = end - start
+    copyBytes(u8, start, this.#lastKey, 0, end - start)
+    this.#leafIndex?.addRecord(partition, u8, i32, at)
+    this.#counts.records++
+    if (flagsAt(u8, at) & RecordFlag.tombstone) this.#counts.tombstones++
+    return undefined
   }
-  // The rest of a damaged partition was skipped. A read error there would stop every salvage.
-  if (findings.length > 0) readThrough(file, throttle)
-  // The check stopped early, so the rest of the table counts as damaged.
-  if (from < endPartition)
-    findings.push({ detail: 'the check stopped early because of too much damage', firstPartition: from, endPartition })
-  if (findings.length === 0) {
-    const wrong = [
-      ['records', records, meta[MetaWord.records]! >>> 0],
-      ['tombstones', tombstones, meta[MetaWord.tombstones]! >>> 0],
-    ] as const
-    for (const [what, found, said] of wrong) {
-      if (found === said) continue
-      findings.push({ detail: `it has ${found} ${what}, and its index says ${said}`, firstPartition, endPartition })
+
+  #skipDamaged(partition: number, detail: string): void {
+    this.#findings.push({ detail, firstPartition: partition, endPartition: partition + 1 })
+    this.#nextPartition = partition + 1
+  }
+
+  /** Compares the leaf index with the records, in the partitions whose records are intact. */
+  #checkLeafIndex(): void {
+    const findings = this.#findings
+    const damaged = new Set(findings.map((finding) => finding.firstPartition))
+    for (let partition = this.#range.firstPartition; partition < this.#nextPartition; partition++) {
+      const detail = damaged.has(partition) ? undefined : this.#leafIndex?.problemOf(partition, this.#options.throttle)
+      if (detail === undefined) continue
+      findings.push({ detail, firstPartition: partition, endPartition: partition + 1 })
+      if (findings.length >= findingsMax) this.#nextPartition = partition + 1
     }
   }
-  return { records, findings }
 }
 
 /** Reads every byte of a file. @throws DISK_FAILED, and the errors of `throttle` */

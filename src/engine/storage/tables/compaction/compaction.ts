@@ -14,7 +14,7 @@ import type { ActorId } from '../../../../model/versions/version-set.ts'
 import { abandon } from '../../files.ts'
 import { isRetired, type KnownBuckets } from '../../known-buckets.ts'
 import type { ReplicatedPartitions } from '../../log/partition-dot-sets.ts'
-import { MemtableReader } from '../../memory/memtable-reader.ts'
+import { assumeWeakOrder, MemtableReader } from '../../memory/memtable-reader.ts'
 import { bucketIdAt, keyBytesAt, keyStartAt } from '../../record.ts'
 import type { ShardMemory } from '../../shard-memory.ts'
 import type { StorageTools } from '../flush.ts'
@@ -200,7 +200,7 @@ function deletedIn({
   hashSeed,
 }: NonNullable<CompactionInput['deletions']>): MergingIteratorOptions['isDeletedSince'] {
   const hash = new KeyHash(hashSeed)
-  const reader = new MemtableReader(memory, true)
+  const reader = new MemtableReader(memory, assumeWeakOrder)
   return (partition, u8, i32, at) => {
     const keyStart = keyStartAt(at)
     const keyBytes = keyBytesAt(u8, at)

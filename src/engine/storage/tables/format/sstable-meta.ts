@@ -164,8 +164,27 @@ export function readTableIndex(
  * Looks for offsets and counts that lead outside the meta or the file, in case the checksum is
  * right but the content is not. Returns the name of the bad part, or undefined.
  */
-function contradiction(i32: Int32Array, base: number, metaOffset: number): string | undefined {
-  const word = (name: keyof typeof MetaWord): number => i32[base + MetaWord[name]]! >>> 0
+export function contradiction(i32: Int32Array, base: number, metaOffset: number): string | undefined {
+  const word: HeaderReader = (name) => i32[base + MetaWord[name]]! >>> 0
+  const misplaced = misplacedSection(word)
+  if (misplaced !== undefined) return misplaced
+  const partitions = word('partitions')
+  if (partitions === 0 || word('firstPartition') + partitions > Limits.slots || word('blocks') === 0)
+    return 'partitions'
+  if (word('filterLines') === 0 || word('filterProbes') === 0 || word('filterProbes') > 32) return 'filter'
+  const blocksEnd = word('blocksEndLow') + word('blocksEndHigh') * 0x1_0000_0000
+  if (metaOffset > tableBytesMax || !isLeafDirectoryValid(i32.subarray(base), blocksEnd, metaOffset)) return 'end'
+  if (!areTableDotsValid(i32, base)) return 'dots'
+  if (word('keySample') + 4 > word('heapBytes')) return 'sample'
+  if (word('leastKeyBytes') + word('greatestKeyBytes') > word('heapBytes')) return 'key range'
+  return directoryContradiction(i32, base, word) ?? indexContradiction(i32, base, word, blocksEnd)
+}
+
+/** Reads a word of the header of a meta. */
+type HeaderReader = (name: keyof typeof MetaWord) => number
+
+/** Returns the first section that does not start where the previous one ends, or that ends beyond the meta. */
+function misplacedSection(word: HeaderReader): string | undefined {
   const partitions = word('partitions')
   const blocks = word('blocks')
   const parts = [
@@ -181,13 +200,13 @@ function contradiction(i32: Int32Array, base: number, metaOffset: number): strin
   for (const [name, start, words] of parts) {
     if (word(name) !== start || (start + words) * 4 > word('bytes')) return name
   }
-  if (partitions === 0 || word('firstPartition') + partitions > Limits.slots || blocks === 0) return 'partitions'
-  if (word('filterLines') === 0 || word('filterProbes') === 0 || word('filterProbes') > 32) return 'filter'
-  const blocksEnd = word('blocksEndLow') + word('blocksEndHigh') * 0x1_0000_0000
-  if (metaOffset > tableBytesMax || !isLeafDirectoryValid(i32.subarray(base), blocksEnd, metaOffset)) return 'end'
-  if (!areTableDotsValid(i32, base)) return 'dots'
-  if (word('keySample') + 4 > word('heapBytes')) return 'sample'
-  if (word('leastKeyBytes') + word('greatestKeyBytes') > word('heapBytes')) return 'key range'
+  return undefined
+}
+
+/** The partitions must divide all blocks among them in order, and their prefixes must be in the heap. */
+function directoryContradiction(i32: Int32Array, base: number, word: HeaderReader): string | undefined {
+  const partitions = word('partitions')
+  const blocks = word('blocks')
   const directory = base + word('directory')
   if (i32[directory] !== 0 || i32[directory + partitions * directoryEntryWords] !== blocks) return 'directory'
   for (let entry = 0; entry < partitions; entry++) {
@@ -195,6 +214,12 @@ function contradiction(i32: Int32Array, base: number, metaOffset: number): strin
     if (i32[at]! > i32[at + directoryEntryWords]!) return 'directory'
     if ((i32[at + 1]! >>> 0) + (i32[at + 2]! >>> 0) > word('heapBytes')) return 'prefix'
   }
+  return undefined
+}
+
+/** The blocks must fill the file from its head to `blocksEnd`, and their separators must be in the heap. */
+function indexContradiction(i32: Int32Array, base: number, word: HeaderReader, blocksEnd: number): string | undefined {
+  const blocks = word('blocks')
   const index = base + word('index')
   if (i32[index]! !== tableHeadBytes / 4 || (i32[index + blocks * indexEntryWords]! >>> 0) * 4 !== blocksEnd)
     return 'index'

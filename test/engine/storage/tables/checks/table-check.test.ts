@@ -1,6 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { checkTable, type TableCheck } from '../../../../../src/engine/storage/tables/checks/table-check.ts'
+import {
+  checkTable,
+  countProblems,
+  type TableCheck,
+} from '../../../../../src/engine/storage/tables/checks/table-check.ts'
 import { MetaWord } from '../../../../../src/engine/storage/tables/format/sstable.ts'
 import {
   blockOffset,
@@ -144,4 +148,16 @@ test('checkTable() meets a read error behind a damaged block of the same partiti
   table.disk.flipBit(table.path, 100, 0)
   table.disk.breakSector(table.path, 450_000)
   assert.throws(() => check(table), { code: 'DISK_FAILED' })
+})
+
+test('countProblems() names each count in which a table differs from its meta', () => {
+  const meta = new Int32Array(64)
+  meta[MetaWord.records] = 9
+  meta[MetaWord.tombstones] = 2
+  const cases = [
+    [{ records: 9, tombstones: 2 }, []],
+    [{ records: 8, tombstones: 2 }, ['it has 8 records, and its index says 9']],
+    [{ records: 9, tombstones: 3 }, ['it has 3 tombstones, and its index says 2']],
+  ] as const
+  for (const [found, problems] of cases) assert.deepEqual(countProblems(meta, found), problems)
 })
