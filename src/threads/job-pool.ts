@@ -59,12 +59,17 @@ export class JobPool implements Jobs {
     const running = result.then(
       ({ error, output }) => done(error && errorOf(error), output),
       (cause: unknown) => {
-        const code = this.#isClosed ? 'CLOSED' : isShortage(cause) ? 'OVERLOADED' : 'INTERNAL'
+        const code = this.#codeOfLostJob(cause)
         done(new SunwiseError(code, `Job "${kind}" got no response: ${String(cause)}`, { cause }), undefined)
       },
     )
     this.#running.add(running)
     void running.finally(() => this.#running.delete(running))
+  }
+
+  #codeOfLostJob(cause: unknown): SunwiseError['code'] {
+    if (this.#isClosed) return 'CLOSED'
+    return isShortage(cause) ? 'OVERLOADED' : 'INTERNAL'
   }
 
   /** Sets the rate of each thread that runs throttled jobs. */

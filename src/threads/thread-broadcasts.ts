@@ -122,7 +122,7 @@ export class ThreadBroadcasts implements Broadcasts {
     const { links } = this.#options
     this.#handle(envelopeReader(u8, start, start + bytes), (response) => {
       const frameBytes = pad4(envelopeBytes(response.parts))
-      const target = this.#admits(links.queueBytesOf(caller), true)
+      const target = this.#admits(links.queueBytesOf(caller), awaitedQueueBytesMax)
         ? links.beginResponse(caller, frameBytes)
         : undefined
       if (target === undefined) return
@@ -173,7 +173,8 @@ export class ThreadBroadcasts implements Broadcasts {
 
   #toThread(thread: number, type: number, parts: Parts, gathering: Gathering | undefined): void {
     const { links } = this.#options
-    const hasSpace = this.#admits(links.queueBytesOf(thread), gathering !== undefined)
+    const queueBytesMax = gathering === undefined ? ThreadLimits.broadcastQueueBytesMax : awaitedQueueBytesMax
+    const hasSpace = this.#admits(links.queueBytesOf(thread), queueBytesMax)
     const target = hasSpace ? links.beginTo(thread, pad4(envelopeBytes(parts))) : undefined
     if (target === undefined) return
     writeEnvelope(target.u8, target.start, FrameKind.broadcast, { type, id: gathering?.id ?? 0, parts })
@@ -195,11 +196,13 @@ export class ThreadBroadcasts implements Broadcasts {
 
   #toMember(address: string, message: Uint8Array): boolean {
     const peers = this.#options.peers!
-    return this.#admits(peers.queueBytesOf(address), false) && peers.send(address, message)
+    return (
+      this.#admits(peers.queueBytesOf(address), ThreadLimits.broadcastQueueBytesMax) && peers.send(address, message)
+    )
   }
 
-  #admits(queueBytes: number, isAwaitedByThread: boolean): boolean {
-    const hasSpace = queueBytes <= (isAwaitedByThread ? awaitedQueueBytesMax : ThreadLimits.broadcastQueueBytesMax)
+  #admits(queueBytes: number, queueBytesMax: number): boolean {
+    const hasSpace = queueBytes <= queueBytesMax
     if (!hasSpace) this.#countDrop()
     return hasSpace
   }

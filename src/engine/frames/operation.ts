@@ -116,9 +116,14 @@ export abstract class Operation implements Handler {
 
   /** Counts the operation as a pending request in the budget until it ends, or stops counting it. */
   protected count(isCounted = true): void {
-    if (isCounted && !this.#isCounted) this.pool.budget?.enter(0)
-    if (!isCounted && this.#isCounted) this.pool.budget?.leave(0)
-    this.#isCounted = isCounted
+    if (!isCounted) return this.#stopCounting()
+    if (!this.#isCounted) this.pool.budget?.enter(0)
+    this.#isCounted = true
+  }
+
+  #stopCounting(): void {
+    if (this.#isCounted) this.pool.budget?.leave(0)
+    this.#isCounted = false
   }
 
   /** Passes the response to the handler. The operation keeps running. */
@@ -146,7 +151,7 @@ export abstract class Operation implements Handler {
   protected end(): void {
     if (this.hasEnded) return
     this.nextAttempt()
-    this.count(false)
+    this.#stopCounting()
     this.pool.budget?.release(this.#heldBytes)
     this.#heldBytes = 0
     this.pool.remove(this)

@@ -55,7 +55,7 @@ export function summarizeRecord(
   record: RecordCursor,
   isLive: boolean,
 ): ResponseFrame {
-  record.digest(sum, false)
+  record.digest(sum)
   const word = write(result, frame, record.seen, record, isLive ? 1 : 0, sum)
   const modifiedAtMs = record.isTombstone || !record.hasStamp ? 0 : Math.floor(record.stamp.timeUs / 1000)
   putTwoWords(result.i32, putTwoWords(result.i32, word, isLive ? record.expiresAtMs : 0), modifiedAtMs)

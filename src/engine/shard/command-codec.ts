@@ -6,6 +6,14 @@ import { FrameKind } from '../frames/frame.ts'
 import { EntryReader } from '../storage/page-entries.ts'
 import { compareCommandBytes, trackCommandBytes } from './command.ts'
 
+/** What a replica has of the partitions of a track command. */
+const TrackFlag = { hasData: 0, isEmpty: 1, needsResync: 2 } as const
+
+function trackFlagOf(areEmpty: boolean, needResync: boolean): number {
+  if (needResync) return TrackFlag.needsResync
+  return areEmpty ? TrackFlag.isEmpty : TrackFlag.hasData
+}
+
 /** Returns the size of a track or drop command. */
 export function partitionsCommandSize(partitions: number): number {
   return trackCommandBytes + pad4(2 * partitions)
@@ -24,7 +32,7 @@ export function encodePartitionsCommand(
   needResync: boolean,
 ): void {
   const word = start >>> 2
-  i32[word] = kind | ((needResync ? 2 : areEmpty ? 1 : 0) << 8)
+  i32[word] = kind | (trackFlagOf(areEmpty, needResync) << 8)
   i32[word + 1] = requestId
   i32[word + 2] = partitions.length
   for (const [index, partition] of partitions.entries()) {
@@ -43,7 +51,8 @@ export function readPartitions(u8: Uint8Array, i32: Int32Array, start: number): 
 
 /** Decodes the flag of a track command. Partitions that need a resync count as empty too. */
 export function readTrackFlag(u8: Uint8Array, start: number): { areEmpty: boolean; needResync: boolean } {
-  return { areEmpty: u8[start + 1] !== 0, needResync: u8[start + 1] === 2 }
+  const flag = u8[start + 1]
+  return { areEmpty: flag !== TrackFlag.hasData, needResync: flag === TrackFlag.needsResync }
 }
 
 /** Returns the size of a compare command. */

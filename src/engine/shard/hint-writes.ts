@@ -24,7 +24,7 @@ export function keepHint(writer: KeyWriter): BlockReason {
   // A hint that adds nothing is still written if the old record is not as durable as requested, or
   // if the log has failed.
   if (value !== existing || !writer.mayStayAsItIs) return stageHint(writer, value)
-  writer.result.create(0, 0)
+  writer.result.createEmpty()
   return writer.respondUnchanged(0)
 }
 
@@ -41,7 +41,7 @@ export function dropHint(writer: KeyWriter): BlockReason {
   // After a log failure, the log may hold a later hint that is not visible now but appears after a
   // restart. So attempt the write, which fails, instead of confirming the removal.
   if (!isGone || store.failure !== undefined) return stageHint(writer, undefined)
-  writer.result.create(0, 0)
+  writer.result.createEmpty()
   return writer.respondWithoutDurability()
 }
 
@@ -51,7 +51,9 @@ function stageHint(writer: KeyWriter, value: Uint8Array | undefined): BlockReaso
   // No write has the counter 0, so a hint uses no dot.
   const dot = { actor: store.actor, counter: 0 }
   const content = value && { expiresAtMs: 0, contentType: ContentTypes[0]!, value }
-  const version = versionOf(content, dot, value && { timeUs: 1000 * Math.floor(writer.time.epochMs()), id: 0 }, false)
+  const stamp = value && { timeUs: 1000 * Math.floor(writer.time.epochMs()), id: 0 }
+  const isBlind = false
+  const version = versionOf(content, dot, stamp, isBlind)
   const set = { versions: [version], vector: [dot], lastBlindStamp: undefined, dedupIds: noDedupIds }
   const bytes = sizeOfRecord(set, frame.keyBytes)
   if (bytes > store.recordBytesMax) {
@@ -63,6 +65,6 @@ function stageHint(writer: KeyWriter, value: Uint8Array | undefined): BlockReaso
   // deletes, as may a hint that does not grow.
   const sync = value !== undefined && writer.mustSync()
   if (!writer.stage(set, bytes, growth, value === undefined || growth <= 0, sync)) return 'needsSpace'
-  writer.result.create(0, 0)
+  writer.result.createEmpty()
   return writer.respondStaged(0, sync)
 }

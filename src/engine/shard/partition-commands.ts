@@ -34,8 +34,9 @@ export class PartitionCommands {
     const partitions = readPartitions(u8, i32, start)
     const requestId = frameIdAt(i32, start) >>> 0
     // Tracking gives the partitions dot sets, because they have other replicas from now on.
-    if (!this.#store.partitions.track(partitions, areEmpty, needResync)) this.#respond(thread, requestId, false)
-    else this.#tracking.push({ thread, requestId, partitions })
+    if (this.#store.partitions.track(partitions, areEmpty, needResync))
+      this.#tracking.push({ thread, requestId, partitions })
+    else this.#refuseForNow(thread, requestId)
   }
 
   /**
@@ -55,12 +56,16 @@ export class PartitionCommands {
     this.#respond(thread, frameIdAt(i32, start) >>> 0, isDone)
   }
 
-  /**
-   * Without `isDone`, the store could not finish yet, for example because the log has no space or a
-   * drop is not synced. The sender must then repeat the command.
-   */
   #respond(thread: number, requestId: number, isDone: boolean): void {
-    if (isDone) return this.#responses.whenPublished(thread, requestId, new ResponseFrame().create(0, 0), false)
+    if (isDone) this.#responses.whenPublished(thread, requestId, new ResponseFrame().createEmpty())
+    else this.#refuseForNow(thread, requestId)
+  }
+
+  /**
+   * Refuses a command that the store could not finish yet, for example because the log has no space
+   * or a drop is not synced. The sender must then repeat the command.
+   */
+  #refuseForNow(thread: number, requestId: number): void {
     const refusal =
       this.#store.failure ?? new SunwiseError('OVERLOADED', 'The commit log has not caught up yet; try again')
     this.#refuse(thread, requestId, refusal)

@@ -126,7 +126,8 @@ export class PartitionCompare {
           decodeRanges(reader.view(reader.remaining))!,
           this.#epochMs,
         )
-        ingests.commit(id, false, (error) => done(error, load.isFirst ? encodeRanges(load.ranges) : noBytes), load)
+        const isMove = false
+        ingests.commit(id, isMove, (error) => done(error, load.isFirst ? encodeRanges(load.ranges) : noBytes), load)
         return undefined
       }
       case CompareVerb.unmerged:
@@ -231,8 +232,8 @@ export class PartitionCompare {
     const action = resyncActionIn(payload)
     if (action === ResyncAction.end) this.#store.partitions.endResync(partition)
     if (action === ResyncAction.salvage) this.#store.partitions.salvage(partition)
-    // With `true`, tables that could not be opened are removed too, not only damaged blocks.
-    if (action === ResyncAction.discard) this.#store.partitions.salvage(partition, true)
+    // This also removes the tables that could not be opened, and not only damaged blocks.
+    if (action === ResyncAction.discard) this.#store.partitions.salvage(partition, { mayDiscard: true })
     return Uint8Array.of(this.#store.partitions.isComplete(partition) ? 1 : 0)
   }
 

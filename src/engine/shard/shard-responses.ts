@@ -102,7 +102,7 @@ export class ShardResponses {
    * Like `send`, once everything staged so far is published. `hasStaged`: the request has staged a
    * record itself, so its write may have been applied if the log fails.
    */
-  whenPublished(thread: number, id: number, response: ResponseFrame, hasStaged: boolean): void {
+  whenPublished(thread: number, id: number, response: ResponseFrame, hasStaged = false): void {
     if (this.isEmpty && this.#store.isPublished) return this.send(thread, id, response)
     response.id = id
     const { i32, start } = this.#waiting.append(waitingBytesOf(response))

@@ -363,7 +363,7 @@ export class Shard {
       .toResult(writer.result, isDurable ? ResponseFlag.durable : 0)
     // A staged record may still be lost in a crash, so the client sees it only once it is
     // published.
-    if (address !== 0 && !isIndexed) this.#results.whenPublished(thread, frame.id, result, false)
+    if (address !== 0 && !isIndexed) this.#results.whenPublished(thread, frame.id, result)
     else this.#results.send(thread, frame.id, result)
     return undefined
   }
@@ -382,8 +382,9 @@ export class Shard {
     }
     // A write to a dropped partition means that the node has been assigned it again. If the node is
     // its only replica, no track command will come to give the partition a dot set. So the shard
-    // tracks it itself, as empty (`true`). That fails while old data is left.
-    if (!partitions.dropped.has(partition) || partitions.track([partition], true)) return undefined
+    // tracks it itself. That fails while old data is left.
+    const areEmpty = true
+    if (!partitions.dropped.has(partition) || partitions.track([partition], areEmpty)) return undefined
     return new SunwiseError('NOT_READY', `Partition ${partition} has moved, and its old data is still being removed`)
   }
 

@@ -13,7 +13,7 @@ import { dotsAheadMax } from '../../model/versions/dot-set.ts'
 import { noId, type Stamp } from '../../model/versions/stamp.ts'
 import { counterMax, type Version } from '../../model/versions/version-set.ts'
 import { EntryReader } from './page-entries.ts'
-import { actorIdBytes, portableRecordVersion, setLastActorId } from './portable-record.ts'
+import { actorIdBytes, portableBucketId, portableRecordVersion, setLastActorId } from './portable-record.ts'
 import {
   encodeHead,
   encodeSimpleFields,
@@ -46,8 +46,23 @@ export function writeBulkEntry(
   const flags =
     stampFlagOf(stamp) | (stamp.id === noId ? 0 : RecordFlag.blind) | (expiresAtMs > 0 ? RecordFlag.expiry : 0)
   const bytes = simpleRecordBytes(flags, 0, type.length, value.length)
-  encodeHead(head, headWords, 0, bytes, portableRecordVersion, 0, noBytes, 0, 0)
-  const words = encodeSimpleFields(head, headWords, 0, flags, code, 0, 0, expiresAtMs, stamp, type.length, value.length)
+  encodeHead(head, headWords, 0, bytes, portableRecordVersion, portableBucketId, noBytes, 0, noBytes.length)
+  // The actor is the first of the record's list. `assignDots` sets its id and the counter later.
+  const actor = 0
+  const counter = 0
+  const words = encodeSimpleFields(
+    head,
+    headWords,
+    0,
+    flags,
+    code,
+    actor,
+    counter,
+    expiresAtMs,
+    stamp,
+    type.length,
+    value.length,
+  )
   into.u16(key.length)
   into.u32(bytes + actorIdBytes)
   into.raw(key)

@@ -21,7 +21,7 @@ export class FoundRecord {
   }
 
   /** Points to the record at `address`, or to none for 0. */
-  inArena(arena: Arena, address: number, isIndexed: boolean): void {
+  inArena(arena: Arena, address: number, isIndexed = false): void {
     this.bytes = 0
     const slab = address >>> wordsPerSlabBits
     if (address !== 0) this.inBuffer(arena.u8[slab]!, arena.i32[slab]!, (address & slabWordMask) << 2)

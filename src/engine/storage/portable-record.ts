@@ -41,6 +41,7 @@ import {
 } from './record.ts'
 
 export const portableRecordVersion = 6
+export const portableBucketId = 0
 export const actorIdBytes = 8
 
 /** Why bytes are not a portable record. `actor`: the actor table has no space for one of its actors. */
@@ -56,7 +57,8 @@ export function encodeSet(set: VersionSet, actors: ActorTable): Uint8Array {
   const portable = renameActors(set, (actor) => order.indexOf(actor))
   const u8 = pooledBytes(sizeOfRecord(portable, 0) + actorIdBytes * order.length)
   const i32 = wordsOf(u8)
-  let word = encodeRecord(u8, i32, 0, portableRecordVersion, 0, noBytes, 0, 0, portable) >>> 2
+  let word =
+    encodeRecord(u8, i32, 0, portableRecordVersion, portableBucketId, noBytes, 0, noBytes.length, portable) >>> 2
   for (const actor of order) {
     i32[word++] = actors.lowOf(actor)
     i32[word++] = actors.highOf(actor)
@@ -124,7 +126,7 @@ function hasLength(u8: Uint8Array, recordBytes: number): boolean {
 function isEncodingOf(set: VersionSet, record: Int32Array, recordBytes: number): boolean {
   if (sizeOfRecord(set, 0) !== recordBytes) return false
   const encoded = takeBuffer(recordBytes)
-  encodeRecord(encoded.u8, encoded.i32, 0, portableRecordVersion, 0, noBytes, 0, 0, set)
+  encodeRecord(encoded.u8, encoded.i32, 0, portableRecordVersion, portableBucketId, noBytes, 0, noBytes.length, set)
   const words = recordBytes >>> 2
   let word = 0
   while (word < words && encoded.i32[word] === record[word]) word++

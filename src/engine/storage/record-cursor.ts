@@ -16,7 +16,7 @@ import { addDotDigest, keepFromZero, type MutableDigest } from '../../model/vers
 import { MutationAt } from '../../model/versions/mutation-codec.ts'
 import { noId, type Stamp, stampBytes } from '../../model/versions/stamp.ts'
 import { type ActorTable, metadataHeadBytes, type Seen, type Vector } from '../../model/versions/version-set.ts'
-import { actorCountOf, actorIdBytes, isU53, portableRecordVersion } from './portable-record.ts'
+import { actorCountOf, actorIdBytes, isU53, portableBucketId, portableRecordVersion } from './portable-record.ts'
 import {
   encodeHead,
   encodeSimpleFields,
@@ -306,14 +306,15 @@ export class RecordCursor implements ActorTable {
   }
 
   /** Computes `digest` of model/versions/digest.ts, or with `withVector` its `readDigest` outside of a term. */
-  digest(into: MutableDigest, withVector: boolean): void {
+  digest(into: MutableDigest, withVector = false): void {
     const { lows, highs } = this
     into.low = into.high = 0
     addDotDigest(into, lows[this.writer]!, highs[this.writer]!, this.counter, this.isTombstone)
     keepFromZero(into)
     if (!withVector) return
+    const isTombstone = false
     for (let entry = 0; entry < this.count; entry++) {
-      addDotDigest(into, highs[entry]!, lows[entry]!, this.counters[entry]!, false)
+      addDotDigest(into, highs[entry]!, lows[entry]!, this.counters[entry]!, isTombstone)
     }
     keepFromZero(into)
   }
@@ -322,8 +323,14 @@ export class RecordCursor implements ActorTable {
     return this.count === 1 && this.counters[0] === this.counter && this.metadata.length === 0
   }
 
+  /** Only a simple record of a write that is not blind may have a short stamp. */
+  get #stampFlag(): number {
+    if (!this.hasStamp) return 0
+    return this.#isSimple && !this.isBlind ? stampFlagOf(this.stamp) : RecordFlag.stamp
+  }
+
   get #flags(): number {
-    const stamp = !this.hasStamp ? 0 : this.#isSimple && !this.isBlind ? stampFlagOf(this.stamp) : RecordFlag.stamp
+    const stamp = this.#stampFlag
     const expiry = this.expiresAtMs > 0 ? RecordFlag.expiry : 0
     return stamp | expiry | (this.isTombstone ? RecordFlag.tombstone : 0) | (this.isBlind ? RecordFlag.blind : 0)
   }
@@ -366,7 +373,7 @@ export class RecordCursor implements ActorTable {
       i32[ids + 2 * position] = this.lows[entry]!
       i32[ids + 2 * position + 1] = this.highs[entry]!
     }
-    this.#encode(u8, i32, at, portableRecordVersion, 0, noBytes, 0, 0, indices)
+    this.#encode(u8, i32, at, portableRecordVersion, portableBucketId, noBytes, 0, noBytes.length, indices)
   }
 
   /** Whether one entry of the vector has a lower actor id than another. */

@@ -109,7 +109,9 @@ export function stampFlagOf({ timeUs, id }: Stamp): number {
 }
 
 function optionalBytesOf(flags: number): number {
-  return (flags & RecordFlag.expiry ? 8 : 0) + (flags & RecordFlag.stamp ? stampBytes : flags & shortStampFlag ? 4 : 0)
+  const expiryBytes = flags & RecordFlag.expiry ? 8 : 0
+  if (flags & RecordFlag.stamp) return expiryBytes + stampBytes
+  return flags & shortStampFlag ? expiryBytes + 4 : expiryBytes
 }
 
 function asciiOf(bytes: Uint8Array, start: number, end: number): string {

@@ -48,11 +48,8 @@ export type KeyReader = Pick<
 
 /** Maps the result of a table search that found no record to a ReadResult. */
 function resultOf(found: number): number {
-  return found === Seek.absent
-    ? ReadResult.absent
-    : found === Seek.changing
-      ? ReadResult.contended
-      : ReadResult.notResident
+  if (found === Seek.absent) return ReadResult.absent
+  return found === Seek.changing ? ReadResult.contended : ReadResult.notResident
 }
 
 export class ShardReader extends MemtableReader implements KeyReader {

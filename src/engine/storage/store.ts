@@ -561,14 +561,14 @@ export class ShardStore {
    * replicas, `find` is not enough: hash trees must learn which table record is replaced.
    */
   stage(address: number, hash: number, sync: boolean, old: FoundRecord = this.found): number {
-    const ordinal = this.staged.add(address, hash, false, old, this.index)
+    const ordinal = this.staged.add(address, hash, old, this.index)
     if (sync) this.#syncThrough = this.staged.end
     return ordinal
   }
 
   /** Stages an exact copy of the record that `find` has just found. */
   stageCopy(address: number, hash: number): void {
-    this.staged.add(address, hash, true, this.found, this.index)
+    this.staged.addCopy(address, hash, this.found, this.index)
   }
 
   // Commit the open group to the log, and sync it if needed.

@@ -83,7 +83,9 @@ export class UsageEstimator {
       if ((flagsAt(u8, at) & RecordFlag.expiry) === 0 || !isClientValue(u8, at)) return
       const bucketId = bucketIdAt(i32, at)
       if (!tallies.has(bucketId)) tallies.set(bucketId, newTally(bucketId))
-      count(tallies.get(bucketId)!, sizeAt(i32, at), expiryAt(u8, i32, at), true, nowMs)
+      // The index has only the newest record of each key.
+      const isNewest = true
+      count(tallies.get(bucketId)!, sizeAt(i32, at), expiryAt(u8, i32, at), isNewest, nowMs)
     }
     for (let partitions = 0; partitions < Limits.partitions && this.#work < samplesMax; ) {
       this.#position = index.visitChunk(this.#partition, this.#position, visit)

@@ -448,7 +448,10 @@ function sortEntries(arena: Arena, entries: Entry[]): void {
     const { bucketId, u8, start, end } = arena.keyAt(entry.address)
     entry.head = headOf(shared, bucketId, u8, start, end)
   }
-  entries.sort((a, b) => (a.head === b.head ? compareRecords(arena, a.address, b.address) : a.head < b.head ? -1 : 1))
+  entries.sort((a, b) => {
+    if (a.head === b.head) return compareRecords(arena, a.address, b.address)
+    return a.head < b.head ? -1 : 1
+  })
 }
 
 /** Returns the length of the common prefix of two keys in bytes, including four for the bucket. */

@@ -75,14 +75,14 @@ export class StagedRecords {
   }
 
   /** Adds a record that replaces `old`, and returns its ordinal. `position` is a guess where the index has `old`. */
-  add(address: number, hash: number, isCopy: boolean, old: FoundRecord, position: IndexPosition): number {
+  add(address: number, hash: number, old: FoundRecord, position: IndexPosition): number {
     assert(this.end - this.published < slotsMax, 'The staged table must have space')
     const ordinal = this.end++
     const at = ordinal % slotsMax
     const bucket = hash & (buckets - 1)
     this.#address[at] = address
     this.#hash[at] = hash
-    this.#isCopy[at] = isCopy ? 1 : 0
+    this.#isCopy[at] = 0
     this.#old[at] = old.isIndexed ? old.address : 0
     this.#hiddenWords[at] = old.isInTable ? this.#hide(old) : 0
     this.#slab[at] = position.foundSlab
@@ -90,6 +90,11 @@ export class StagedRecords {
     this.#next[at] = this.#heads[bucket]!
     this.#heads[bucket] = ordinal
     return ordinal
+  }
+
+  /** Like `add`, for an exact copy of `old`. */
+  addCopy(address: number, hash: number, old: FoundRecord, position: IndexPosition): void {
+    this.#isCopy[this.add(address, hash, old, position) % slotsMax] = 1
   }
 
   /** Appends a table record to the queue, and returns its words there. */
@@ -115,7 +120,7 @@ export class StagedRecords {
    */
   replacedBy(ordinal: number): FoundRecord {
     const replaced = this.#replaced
-    if (this.#hiddenWords[ordinal % slotsMax] === 0) replaced.inArena(this.#arena, this.oldOf(ordinal), false)
+    if (this.#hiddenWords[ordinal % slotsMax] === 0) replaced.inArena(this.#arena, this.oldOf(ordinal))
     else replaced.inBuffer(this.#hiddenBytes, this.#hidden, this.#hiddenStart << 2)
     return replaced
   }

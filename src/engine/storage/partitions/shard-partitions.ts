@@ -261,7 +261,7 @@ export class ShardPartitions {
    * resync. Call this again until the damage is gone. A table that cannot be opened or read needs
    * `mayDiscard`.
    */
-  salvage(partition: number, mayDiscard = false): void {
+  salvage(partition: number, { mayDiscard = false } = {}): void {
     if (!this.#damaged.has(partition)) return
     this.ensureResync(partition)
     if (!mayDiscard && this.#store.tables.hasUnreadable(partition)) return

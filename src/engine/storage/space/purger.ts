@@ -229,7 +229,9 @@ export class Purger {
     const to = target >>> wordsPerSlabBits
     const toByte = (target & slabWordMask) << 2
     encodeRecord(arena.u8[to]!, arena.i32[to]!, toByte, slotAt(u8, at), bucketId, u8, keyStart, keyBytes, set)
-    store.stage(target, hash, false)
+    // If a crash undoes this record, the versions expire again.
+    const sync = false
+    store.stage(target, hash, sync)
     this.expired++
   }
 }

@@ -153,7 +153,7 @@ export class TableFinder {
     loaded: readonly LoadedBlock[] = noBlocks,
   ): number {
     this.#loaded = loaded
-    return this.#lookup(partition, bucketId, key, keyStart, keyBytes, false)
+    return this.#lookup(partition, bucketId, key, keyStart, keyBytes, 'readBlocks')
   }
 
   /**
@@ -182,7 +182,7 @@ export class TableFinder {
 
   /** Tests only the filters and reads no file. False: no table has the key. */
   mayHold(partition: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): boolean {
-    return this.#lookup(partition, bucketId, key, keyStart, keyBytes, true) === Seek.found
+    return this.#lookup(partition, bucketId, key, keyStart, keyBytes, 'probeFilters') === Seek.found
   }
 
   /**
@@ -230,8 +230,9 @@ export class TableFinder {
     key: Uint8Array,
     keyStart: number,
     keyBytes: number,
-    isProbe: boolean,
+    method: 'readBlocks' | 'probeFilters',
   ): number {
+    const isProbe = method === 'probeFilters'
     const runs = this.#pinRuns(partition)
     try {
       if (runs === 0) return Seek.absent
