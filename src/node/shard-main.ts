@@ -229,7 +229,7 @@ const ticker = new Ticker(() => {
   // Frames that a tick sends schedule an iteration themselves. A stop needs an iteration that
   // finds the shard idle.
   if (!isIdle || closing !== undefined) loop.schedule()
-  quietTicks = shard.counts.writes === lastWrites && shard.store.isAtRest ? quietTicks + 1 : 0
+  quietTicks = shard.counts.writes === lastWrites && shard.store.maintenance.isAtRest ? quietTicks + 1 : 0
   lastWrites = shard.counts.writes
   dueMs = isIdle ? idleIntervalMs() : tickMs
   return dueMs

@@ -9,7 +9,7 @@ export function publishStatistics(control: Int32Array, store: ShardStore): void 
   control[ControlWord.logKiB] = Math.floor(store.log.bytesWritten / 1024)
   control[ControlWord.transientAdded] = store.live.transientAdded
   control[ControlWord.indexPermille] = Math.ceil(store.budget.indexShare * 1000)
-  control[ControlWord.diskFullErrors] = store.spaceErrors
+  control[ControlWord.diskFullErrors] = store.maintenance.spaceErrors
   control[ControlWord.writeRefusal] = WriteRefusal[store.budget.writeRefusal ?? 'none']
   control[ControlWord.debtPermille] = Math.round(store.tables.debt * 1000)
 }

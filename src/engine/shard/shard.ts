@@ -23,11 +23,12 @@ import { Backlog } from './backlog.ts'
 import { dropHint, keepHint } from './hint-writes.ts'
 import { type Applier, type BlockReason, KeyWriter } from './key-writer.ts'
 import { Lists } from './lists.ts'
+import { LockedRequests } from './locked-requests.ts'
 import { PartitionCommands } from './partition-commands.ts'
 import { RecordMerges } from './record-merges.ts'
 import { type Responses, type ShardClock, ShardResponses, sendNotification } from './shard-responses.ts'
 import { publishStatistics } from './shard-statistics.ts'
-import { LockedRequests, WaitingCommands } from './waiting-commands.ts'
+import { WaitingCommands } from './waiting-commands.ts'
 
 export type ShardOptions = ShardStoreOptions & {
   readonly appliersOf: (writer: KeyWriter, counts: Shard['counts'], events: ShardEvents) => readonly Applier[]
@@ -173,7 +174,8 @@ export class Shard {
 
   /** Whether the shard waits for the disk or a job. Further iterations do not help until that ends. */
   get waitsForOthers(): boolean {
-    const { log, budget, waitsForJob } = this.store
+    const { log, budget, maintenance } = this.store
+    const { waitsForJob } = maintenance
     const waitsForLogFile = log.isPreparing && !budget.mayContinue
     return this.#isDelayed || this.#tooManyDiskReads || waitsForJob || waitsForLogFile
   }
@@ -306,7 +308,7 @@ export class Shard {
     // Run the backlog only here, right after the ring buffers were read. If `tick` ran it too, the
     // backlog would take all space that becomes free, and starve new commands.
     this.#backlog.runTurn()
-    this.store.freeMemoryIfDue()
+    this.store.maintenance.freeMemoryIfDue()
     this.#commit()
   }
 

@@ -7,25 +7,13 @@
  * A command on a **cold** key needs a table block that is slow to read. Only later commands on keys
  * with the same hash wait behind it. This keeps commands on one key in order. A key is also cold
  * while a load writes it into a table (engine/storage/partitions/bulk-ingest.ts).
- *
- * On a single node, a strong request also waits while a script has locked its **slot**, the group
- * of keys that hash to the same number.
  */
 import { pad4 } from '../../base/bytes.ts'
-import { slotLockAt } from '../../model/versions/strong/request-codec.ts'
-import { SlotLocks, slotLockKeyOf } from '../../model/versions/strong/slot-locks.ts'
 import { frameKindAt, isKeyKind } from '../frames/frame.ts'
-import { keyHashAt, RequestFrame } from '../frames/request-frame.ts'
+import { keyHashAt } from '../frames/request-frame.ts'
 import type { ShardStore } from '../storage/store.ts'
 import { type LoadedBlock, noBlocks } from '../storage/tables/reads/loaded-blocks.ts'
-import type { ShardClock } from './shard-responses.ts'
 
-/**
- * Requests beyond this size wait for slot locks only while their senders bound them: a server by
- * its budget for bodies, the library by its window. A sender forgets a request at its deadline. So
- * once one of them is late, further ones get OVERLOADED.
- */
-export const shardLockWaitBytesMax = 4 * 1024 * 1024
 /**
  * Maximum number and total size of the commands that wait for slow reads of tables. At the limit,
  * the shard stops reading its ring buffers.
@@ -211,56 +199,5 @@ export class WaitingCommands {
       this.#store.tables.finder.release(cold.loaded)
     }
     this.#continuation.resumed()
-  }
-}
-
-/** The `apply` requests that wait for a slot lock (model/versions/strong/slot-locks.ts). */
-export class LockedRequests {
-  readonly #clock: ShardClock
-  readonly #slotLocks = new SlotLocks<WaitingCommand>()
-  readonly #frame = new RequestFrame()
-  #bytes = 0
-  /** The earliest deadline of the requests beyond `shardLockWaitBytesMax`. */
-  #excessDeadlineMs = Infinity
-
-  constructor(clock: ShardClock) {
-    this.#clock = clock
-  }
-
-  get isEmpty(): boolean {
-    return this.#bytes === 0
-  }
-
-  /**
-   * Decides whether a request may run now. `waits`: a copy of the request was queued. `full`: too
-   * many requests wait, and the caller must refuse this one.
-   */
-  admit(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): 'runs' | 'waits' | 'full' {
-    const frame = this.#frame.moveTo(u8, i32, start)
-    // A request with a term comes from a leader, which has already checked its own slot locks.
-    if (frame.hasTerm) return 'runs'
-    const slotLock = slotLockAt(u8, frame.bodyStart)
-    if (slotLock === undefined && this.#slotLocks.isEmpty) return 'runs'
-    const key = slotLockKeyOf(frame.bucketId, frame.slot)
-    const nowMs = this.#clock.monotonicMs()
-    if (this.#slotLocks.admits(key, slotLock, nowMs)) return 'runs'
-    const deadlineMs = frame.deadlineMs(nowMs)
-    if (this.#bytes < shardLockWaitBytesMax) this.#excessDeadlineMs = Infinity
-    else if (this.#excessDeadlineMs <= nowMs) return 'full'
-    else this.#excessDeadlineMs = Math.min(this.#excessDeadlineMs, deadlineMs)
-    this.#slotLocks.wait(key, slotLock, deadlineMs, copyOfFrame(thread, u8, start, bytes))
-    this.#bytes += pad4(bytes)
-    return 'waits'
-  }
-
-  /** Removes and returns a request that may run now. */
-  next(): WaitingCommand | undefined {
-    const command = this.isEmpty ? undefined : this.#slotLocks.next(this.#clock.monotonicMs())
-    if (command !== undefined) this.#bytes -= command.u8.length
-    return command
-  }
-
-  tick(): void {
-    this.#slotLocks.expire(this.#clock.monotonicMs())
   }
 }

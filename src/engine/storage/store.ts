@@ -15,15 +15,12 @@
  * Readers see a record only once it is published. In `sync` mode they therefore never see a write
  * that a crash could undo.
  *
- * Two parts free memory in the background: the recycler copies live records out of the oldest
- * segment, and the flusher moves the oldest segments into a table. While neither can, the
- * store refuses to grow. It still serves reads, and it accepts deletes from a reserve.
- *
- * After recovery, the sections of the class follow the steps of a write.
+ * After the start, the sections of the class follow the steps of a write. log-replay.ts fills the
+ * memtable at the start, and store-maintenance.ts does the work in the background.
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { type HashSeed, KeyHash } from '../../base/hashing/key-hash.ts'
+import type { HashSeed } from '../../base/hashing/key-hash.ts'
 import { pooledBytes } from '../../base/memory/byte-pool.ts'
 import { hintBucketId, StorageLimits } from '../../config.ts'
 import type { Crc32, Disk, Done } from '../../env.ts'
@@ -34,11 +31,12 @@ import { FilePin } from './file-pin.ts'
 import { FoundRecord } from './found-record.ts'
 import { CommitLog } from './log/commit-log.ts'
 import { LogActors } from './log/log-actors.ts'
-import { encodeActors, encodeTimes, isControl, sizeOfLargestRecord } from './log/log-control.ts'
+import { encodeActors, encodeTimes, sizeOfLargestRecord } from './log/log-control.ts'
 import { isBefore, type LogPosition, type LogSeal, type LogSecret } from './log/log-group.ts'
-import { type Recovered, type RecoveredLog, recoverLog } from './log/log-recovery.ts'
+import type { Recovered, RecoveredLog } from './log/log-recovery.ts'
 import { LoggedTimes } from './log/logged-times.ts'
-import { replayControl, segmentHead } from './log-metadata.ts'
+import { segmentHead } from './log-metadata.ts'
+import { replayLog } from './log-replay.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from './memory/arena.ts'
 import { HashIndex } from './memory/hash-index.ts'
 import { LiveRecords } from './memory/live-records.ts'
@@ -52,6 +50,7 @@ import { Flusher } from './space/flusher.ts'
 import { type AllocationKind, MemoryBudget, type MemoryBudgetOptions } from './space/memory-budget.ts'
 import { Purger } from './space/purger.ts'
 import { Recycler } from './space/recycler.ts'
+import { StoreMaintenance } from './store-maintenance.ts'
 import type { LoadedBlock } from './tables/reads/loaded-blocks.ts'
 import { Seek } from './tables/reads/table-finder.ts'
 import { Tables, type TablesOptions } from './tables/tables.ts'
@@ -86,16 +85,12 @@ export type StoreEvents = {
   readonly failed: (from: number, error: SunwiseError) => void
 }
 
-/** The flusher or the recycler runs whenever this share of a segment has been written. */
-const freeingIntervalShare = 1 / 128
-
 export class ShardStore {
   readonly options: ShardStoreOptions
   readonly #events: StoreEvents
   readonly #control: Int32Array
   /** The control block, for its words that hold floats. */
   readonly #positions: Float64Array
-  readonly #hash: KeyHash
 
   // The data in memory.
   readonly arena: Arena
@@ -119,11 +114,10 @@ export class ShardStore {
   #syncThrough = 0
   /** Records with ordinals below this one are on stable storage. */
   #synced = 0
-  #lastIntervalSyncMs = 0
 
   readonly tables: Tables
   /** The flusher exists only once the store has recovered. */
-  #flusher!: Flusher
+  flusher!: Flusher
 
   /** Scans of whole partitions. */
   readonly passes: PartitionPasses
@@ -135,6 +129,7 @@ export class ShardStore {
   readonly recycler: Recycler
   readonly budget: MemoryBudget
   readonly purger: Purger
+  readonly maintenance: StoreMaintenance
   readonly pin: FilePin
   /** The keys and prefixes that are watched. */
   readonly topics = new TopicTable()
@@ -145,11 +140,6 @@ export class ShardStore {
   readonly found = new FoundRecord()
   /** Callbacks for the next `tick`. */
   readonly #onTick: (() => void)[] = []
-  /** The last value of `ControlWord.diskVersion` that was handled. */
-  #diskVersion = 0
-  #wasFull = false
-  /** The times of the last `tick`, and the log's position when memory was last freed. */
-  readonly #lastFreed = { monotonicMs: 0, removalMs: 0, position: Number.POSITIVE_INFINITY }
   /** Why the last `allocate` returned 0. */
   refusal: SunwiseError | undefined
   /** Bytes of records that were read or written. The shard resets it for each command (engine/shard/backlog.ts). */
@@ -161,7 +151,6 @@ export class ShardStore {
     this.#events = events
     this.#control = new Int32Array(memory.control)
     this.#positions = new Float64Array(memory.control)
-    this.#hash = new KeyHash(options.hashSeed)
     this.arena = new Arena(memory.arena)
     this.index = new HashIndex(memory.index, this.arena)
     this.live = new LiveRecords(this.arena)
@@ -175,6 +164,7 @@ export class ShardStore {
     this.recycler = new Recycler(this)
     this.budget = new MemoryBudget(this)
     this.purger = new Purger(this)
+    this.maintenance = new StoreMaintenance(this)
     this.pin = new FilePin(this)
     this.tables = new Tables(options.tables, this)
   }
@@ -226,7 +216,10 @@ export class ShardStore {
     return this.staged.published === this.staged.end
   }
 
-  /** Whether everything visible will be on stable storage once all staged records are published. */
+  /**
+   * Whether all records will be on stable storage once the staged ones are published. That holds if
+   * the last staged record waits for a sync, or if nothing is staged and the whole log is synced.
+   */
   get isDurableOncePublished(): boolean {
     if (this.staged.published < this.staged.end && this.#syncThrough >= this.staged.end) return true
     return this.isPublished && !this.log.hasUnsynced
@@ -245,81 +238,39 @@ export class ShardStore {
     return !this.staged.isNearlyFull && log.openBytes < StorageLimits.openGroupBytesMax && this.budget.mayContinue
   }
 
-  // The state of background work.
-
-  /** Whether no background work is in progress that advances by a fixed amount per `tick`. */
-  get isAtRest(): boolean {
-    const { purger, partitions, tables, recycler, budget } = this
-    const isScanning =
-      purger.isActive ||
-      partitions.trees.checker.isChecking ||
-      partitions.dropped.isActive ||
-      tables.deletions.isCounting
-    const isFreeing = recycler.isBusy || !this.#flusher.isIdle || budget.isDiskFull
-    return !isScanning && !isFreeing
-  }
-
-  /** Whether memory can only be freed by a job or catalog commit in progress. Until it ends, a `tick` does not help. */
-  get waitsForJob(): boolean {
-    return this.hasRecovered && (this.#flusher.isWaiting || (this.ingests.isWriting && this.#flusher.isDue))
-  }
+  // The state of flushes, which other parts must not interfere with.
 
   /** Whether a flush or an ingest is running, whose table may have records that were dropped since. */
   get isFlushing(): boolean {
-    return this.hasRecovered && (this.#flusher.isFlushing || this.ingests.isWriting)
+    return this.hasRecovered && (this.flusher.isFlushing || this.ingests.isWriting)
   }
 
   /** Whether the index still has records that the last flush has moved into a table. */
   get hasFlushedRecords(): boolean {
-    return this.#flusher.isSweeping
+    return this.flusher.isSweeping
   }
 
   /** Whether a flush is in progress or about to begin. */
   get wantsFlush(): boolean {
-    return this.#flusher.isFlushing || (this.#flusher.isIdle && this.#flusher.isDue)
-  }
-
-  /** Number of times that the log or the tables ran out of disk space. */
-  get spaceErrors(): number {
-    return this.log.spaceErrors + this.tables.schedule.spaceShortages + this.#flusher.spaceShortages
+    return this.flusher.isFlushing || (this.flusher.isIdle && this.flusher.isDue)
   }
 
   // Start: read the log.
 
   /** Reads the log and builds the index. Calls `done` when the store is ready. */
   recover(progress: (records: number) => void, done: Recovered): void {
-    const { disk, directory, syncedEnd } = this.options
-    let records = 0
-    let damage: SunwiseError | undefined
-    recoverLog(
-      {
-        disk,
-        directory,
-        arena: this.arena,
-        seal: this.seal,
-        // Salvage makes a new log before the shard starts (log-resharder.ts).
-        salvage: false,
-        syncedEnd,
-        readOnly: false,
-        alive: () => progress(records),
-        visit: (address, u8, i32, at, sequence) => {
-          damage ??= this.#replay(address, u8, i32, at, sequence)
-          if ((++records & 0xffff) === 0) progress(records)
-        },
-      },
-      (error, log) => {
-        if (error !== undefined || damage !== undefined) return done(error ?? damage, undefined)
-        try {
-          this.tables.open()
-        } catch (cause) {
-          return done(cause as SunwiseError, undefined)
-        }
-        this.#startWriting(log!)
-        progress(records)
-        this.log.prepare()
-        done(undefined, log)
-      },
-    )
+    replayLog(this, progress, (error, log) => {
+      if (error !== undefined) return done(error, undefined)
+      try {
+        this.tables.open()
+      } catch (cause) {
+        return done(cause as SunwiseError, undefined)
+      }
+      this.#startWriting(log!)
+      progress(log!.records)
+      this.log.prepare()
+      done(undefined, log)
+    })
   }
 
   /** Continues the recovered log, and starts the parts that need it. */
@@ -342,37 +293,17 @@ export class ShardStore {
     })
     this.#positions[ControlWord.recoveredPosition / 2] = this.#log.syncedPosition
     this.#positions[ControlWord.syncedPosition / 2] = this.#log.syncedPosition
-    this.#flusher = new Flusher(this, this.tables)
-    this.budget.begin({ log: this.#log, tables: this.tables, flusher: this.#flusher })
+    this.flusher = new Flusher(this, this.tables)
+    this.budget.begin({ log: this.#log, tables: this.tables, flusher: this.flusher })
     this.partitions.recordDamage()
     for (const partition of this.options.resyncList ?? []) this.partitions.ensureResync(partition)
-  }
-
-  /** Applies one record of the log to memory. Returns an error if it is an invalid control record. */
-  #replay(address: number, u8: Uint8Array, i32: Int32Array, at: number, sequence: number): SunwiseError | undefined {
-    if (isControl(u8, at)) return replayControl(this, u8, i32, at)
-    const partition = this.options.partitionOfSlot(slotAt(u8, at))
-    this.partitions.dotSets.onReplayed(partition, u8, i32, at)
-    // A table has this record or a newer one. In memory it would hide records that were written to
-    // tables later.
-    if (sequence <= this.tables.flushedThrough) return undefined
-    // All versions of a key are in one bucket, so skipping the record reveals nothing older.
-    const bucketId = bucketIdAt(i32, at)
-    if (this.options.isRetiredBucket(bucketId)) return undefined
-    // The recycler copied this record before the partition was dropped, and the copy reached stable
-    // storage.
-    if (this.partitions.dropped.has(partition) && bucketId !== hintBucketId) return undefined
-    const keyStart = at + recordHeaderBytes
-    this.#hash.update(bucketId, u8, keyStart, keyStart + keyBytesAt(u8, at))
-    this.#indexRecord(partition, this.#hash.low, address, u8, i32, at)
-    return undefined
   }
 
   /** Finds or adds this run's actor, and restores its counters. */
   #adoptActor(): void {
     this.actor = this.actors.adopt(this.options.actor)
-    // A new actor is written in the head of the segment that this run opens before its first
-    // record.
+    // This run opens a new segment before it writes a record, and the head of that segment defines
+    // all actors. So a new actor needs no control record of its own.
     this.actors.definePermanently()
     this.partitions.dotSets.adopt(this.actor)
   }
@@ -475,10 +406,11 @@ export class ShardStore {
   /**
    * Allocates space for a record of `bytes` in the open group and returns its address. Returns 0
    * and sets `refusal` if there is no space. `growthBytes` is the increase in live data. A full
-   * disk refuses the purpose `grow` if that is above 0.
+   * disk refuses a record with the purpose `grow` if `growthBytes` is above 0.
    *
-   * The purpose `delete` may use the reserve. It is for tombstones, and for records that replace
-   * one in memory without adding data. A value that replaces a record in a table is always `grow`.
+   * The purpose `delete` may use a reserve of memory, so that a full store still accepts deletes.
+   * It is for tombstones, and for records that replace one in memory without adding data. A value
+   * that replaces a record in a table always has the purpose `grow`.
    */
   allocate(bytes: number, growthBytes: number, purpose: AllocationKind): number {
     const log = this.log
@@ -557,8 +489,9 @@ export class ShardStore {
 
   /**
    * Stages the record encoded at `address`, and returns its ordinal. With `sync` it is synced
-   * before it is published. `old` is the result of the key's lookup. If the partition has other
-   * replicas, `find` is not enough: hash trees must learn which table record is replaced.
+   * before it is published. `old` is the record that it replaces. If the partition has other
+   * replicas, `old` must come from `lookup` and not from `find`, because the hash tree must subtract
+   * the old record even if that is in a table.
    */
   stage(address: number, hash: number, sync: boolean, old: FoundRecord = this.found): number {
     const ordinal = this.staged.add(address, hash, old, this.index)
@@ -579,7 +512,7 @@ export class ShardStore {
    */
   commit(): void {
     const log = this.log
-    this.#flusher.sweep()
+    this.flusher.sweep()
     log.prepare()
     if (this.staged.published === this.staged.end && log.openBytes === 0) return
     if (this.#written !== this.staged.end || log.openBytes > 0) {
@@ -685,8 +618,8 @@ export class ShardStore {
     if (log.hasSuccessor) return true
     log.begin()
     if (log.hasUnsynced && !log.syncing) this.sync()
-    // False even if the sync has already finished: its callback may have continued the caller's
-    // work. The caller queries again.
+    // The sync may have finished already, and its callback may have done the work that the caller
+    // was about to do. So return false in any case, and let the caller ask again.
     return false
   }
 
@@ -715,7 +648,7 @@ export class ShardStore {
     if (old !== 0 && this.index.replaceAt(staged.slabOf(ordinal), staged.wordOf(ordinal), old, address)) {
       this.live.remove(old)
       this.live.add(address)
-    } else replaced = this.#indexRecord(partition, hash, address, u8, i32, byte)
+    } else replaced = this.indexRecord(partition, hash, address, u8, i32, byte)
     const isCopy = staged.isCopy(ordinal)
     if (this.partitions.dotSets.isAnyTracked && !(isCopy && replaced !== 0)) {
       if (!isCopy) this.partitions.dotSets.onPublished(partition, u8, i32, byte)
@@ -731,14 +664,7 @@ export class ShardStore {
   }
 
   /** Points the index at a record and updates the live-data counts. Returns the key's previous address, or 0. */
-  #indexRecord(
-    partition: number,
-    hash: number,
-    address: number,
-    u8: Uint8Array,
-    i32: Int32Array,
-    byte: number,
-  ): number {
+  indexRecord(partition: number, hash: number, address: number, u8: Uint8Array, i32: Int32Array, byte: number): number {
     const keyStart = byte + recordHeaderBytes
     const old = this.index.find(partition, hash, bucketIdAt(i32, byte), u8, keyStart, keyBytesAt(u8, byte))
     if (old !== 0) {
@@ -795,79 +721,16 @@ export class ShardStore {
     this.recycler.forget(from)
   }
 
-  // Work in the background.
+  // Work in the background, and stop.
 
   /**
-   * Does background work in small slices: interval syncs, expiry, recycling, retries after a full
-   * disk. Call `commit` afterwards. Versions that expired before `removalMs` are removed
-   * permanently.
+   * Does a small slice of background work. Call `commit` afterwards. Versions that expired before
+   * `removalMs` are removed permanently.
    */
   tick(monotonicMs: number, epochMs: number, removalMs: number = epochMs): void {
     const log = this.log
     for (const waiting of this.#onTick.splice(0)) waiting()
-    if (log.failure !== undefined) return
-    this.#handleDiskChange()
-    if (monotonicMs - this.#lastIntervalSyncMs >= this.options.syncIntervalMs) {
-      this.#lastIntervalSyncMs = monotonicMs
-      log.retrySpace()
-      if (log.unsyncedSegments > 0 && !log.syncing) this.sync()
-    }
-    log.prepare()
-    // Log the times now, because a compaction may purge by the new horizon before the next write
-    // logs it.
-    if (!this.times.areLogged && this.logControl(() => encodeTimes(this.times.current))) this.times.onLogged()
-    this.purger.tick(monotonicMs, removalMs)
-    this.partitions.trees.tick(monotonicMs)
-    this.partitions.dropped.tick()
-    this.partitions.sharedDots.tick()
-    this.ingests.tick(monotonicMs)
-    this.tables.tick(monotonicMs, epochMs, removalMs, {
-      freeBytes: this.budget.diskBytes,
-      isLowOnSpace: Atomics.load(this.#control, ControlWord.diskLow) === 1,
-      isFull: this.budget.isDiskFull,
-    })
-    this.budget.growCaches(monotonicMs, this.partitions.trees)
-    this.#reportIfFull()
-    this.#lastFreed.monotonicMs = monotonicMs
-    this.#lastFreed.removalMs = removalMs
-    this.#freeMemory()
-  }
-
-  /** Frees memory as fast as clients fill it, however rare the calls of `tick` are. Call `commit` afterwards. */
-  freeMemoryIfDue(): void {
-    const isDue = this.log.position - this.#lastFreed.position >= freeingIntervalShare * this.arena.segmentBytes
-    if (isDue && this.log.failure === undefined) this.#freeMemory()
-  }
-
-  #freeMemory(): void {
-    const last = this.#lastFreed
-    const writtenBytes = this.log.position - last.position
-    last.position = this.log.position
-    // Recycling and flushing exclude each other. A recycling pass that has begun ends first.
-    if (!this.recycler.isBusy) {
-      this.#flusher.tick(last.monotonicMs)
-      if (!this.#flusher.isIdle || this.#flusher.isDue) return
-    }
-    this.recycler.tick(last.removalMs, writtenBytes, last.monotonicMs)
-    // The recycler's own copies do not count as writes.
-    last.position = this.log.position
-  }
-
-  /** Retries everything that failed with DISK_FULL as soon as the disk may have space again. */
-  #handleDiskChange(): void {
-    const version = Atomics.load(this.#control, ControlWord.diskVersion)
-    if (version === this.#diskVersion) return
-    this.#diskVersion = version
-    this.log.retrySpace()
-    this.#flusher.retrySpace()
-    this.tables.schedule.retrySpace()
-  }
-
-  /** Reports once that tables leave no space to grow. */
-  #reportIfFull(): void {
-    const isFull = this.budget.isFullOfTables
-    if (isFull && !this.#wasFull) this.options.tables.report(this.budget.fullOfTables())
-    this.#wasFull = isFull
+    if (log.failure === undefined) this.maintenance.tick(monotonicMs, epochMs, removalMs)
   }
 
   /** Removes the records of deleted buckets from the index, a few chunks per tick. */

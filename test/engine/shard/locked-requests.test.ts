@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { BucketLimits } from '../../../src/config.ts'
-import { shardLockWaitBytesMax } from '../../../src/engine/shard/waiting-commands.ts'
+import { shardLockWaitBytesMax } from '../../../src/engine/shard/locked-requests.ts'
 import type { TransactionResponse, TransactOperation } from '../../../src/model/requests.ts'
 import type { SlotLock } from '../../../src/model/versions/strong/slot-locks.ts'
 import { SimClock } from '../../sim/sim-clock.ts'

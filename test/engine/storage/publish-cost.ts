@@ -95,7 +95,7 @@ for (let round = 0; round < 200; round++) {
   measure('publish', () => store.commit())
   measure('read', () => batch.forEach(read))
   store.tick(20 * round, nowMs)
-  store.freeMemoryIfDue()
+  store.maintenance.freeMemoryIfDue()
   store.commit()
 }
 const medianOf = (all: number[]): number => all.slice(-51).sort((a, b) => a - b)[25]!

@@ -14,7 +14,7 @@
  *                oldest first
  *
  * A crash before the commit changes nothing. After the commit, recovery skips the segments
- * (store.ts), and this machine starts with `retiring`. After an error it pauses and retries.
+ * (log-replay.ts), and this machine starts with `retiring`. After an error it pauses and retries.
  */
 import { ExponentialBackoff } from '../../../base/backoff.ts'
 import type { SunwiseError } from '../../../base/errors.ts'

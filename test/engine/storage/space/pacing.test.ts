@@ -59,7 +59,7 @@ test('Recycler: a quiet shard gives back the log files of expired keys, and reco
   assert.ok(logFiles() > 16 && store.tables.flushes === 0)
   pass(240_000)
   assert.ok(logFiles() <= 5, `${logFiles()} files are left`)
-  assert.ok(store.isAtRest)
+  assert.ok(store.maintenance.isAtRest)
   disk.crash(random)
   assert.equal(new ShardFixture(fixture.options).open().get(key).values.length, 1)
 })
@@ -70,7 +70,7 @@ test('Purger: deleted and expired keys leave memory although it is not short', (
   fixture.put(toBytes('expired'), value, { ttlMs: 1000 })
   fixture.delete(toBytes('deleted'))
   pass(Limits.expiryGraceMs + 60_000)
-  assert.deepEqual([store.index.entries, store.recycler.segments, store.isAtRest], [1, 0, true])
+  assert.deepEqual([store.index.entries, store.recycler.segments, store.maintenance.isAtRest], [1, 0, true])
 })
 
 test('Purger: keeps a tombstone while a flush or a table may have the value (slow)', () => {

@@ -99,7 +99,7 @@ test('Cluster: a shard that ends during a flush recovers the records from its lo
     })
   write(0)
   for (let ends = 0; ends < 20; ends++) {
-    assert.ok(sim.passUntil(() => node!.shard.store.waitsForJob, 10_000))
+    assert.ok(sim.passUntil(() => node!.shard.store.maintenance.waitsForJob, 10_000))
     node!.restartShard(false)
     sim.pass(1500)
   }
