@@ -73,7 +73,10 @@ export type ResidentRecords = {
 /** Size of the blocks into which records of tables are copied. One holds a chunk of a transfer. */
 const copiesBytes = 256 * 1024
 
-/** Merges records from memory and tables. Returns undefined if `reads` ended before the first record. */
+/**
+ * Merges records from memory and tables. Returns undefined if `reads` ended before the first
+ * record.
+ */
 export function mergePage(
   partition: number,
   resident: ResidentRecords,
@@ -139,7 +142,7 @@ function jumpsOverIdempotencyRecords(next: ListedRecord, { isMerged, isReverse }
   return isMerged && !isReverse && isIdempotencyRecord(next.u8, next.at)
 }
 
-/** A page while records are added to it. It skips those that are not listed, and counts its work. */
+/** A page under construction. It skips the records that are not listed, and counts its work. */
 class PageBuilder implements KeyPage {
   readonly records: ListedRecord[] = []
   visits: number
@@ -245,7 +248,9 @@ export function keyOf({ u8, at }: Pick<ListedRecord, 'u8' | 'at'>): Uint8Array {
   return u8.slice(keyStartAt(at), keyEndAt(u8, at))
 }
 
-/** Advances `tables` and returns it, or returns undefined if it has no more records in the range. */
+/**
+ * Advances `tables` and returns it, or returns undefined if it has no more records in the range.
+ */
 function nextWithin(tables: MergingIterator, range: KeySearch): MergingIterator | undefined {
   return tables.next() && isWithin(tables.u8, tables.i32, tables.at, range) ? tables : undefined
 }

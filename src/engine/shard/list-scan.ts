@@ -10,8 +10,8 @@
  * 3. Read a page of its keys (key-lister.ts).
  * 4. Take the records that fit into the response (list-selection.ts).
  *
- * A key is **dead** if it is deleted or expired. Most requests let the shard skip dead keys, and the
- * response has only their number. Later lists jump over long runs of them (dead-ranges.ts).
+ * A key is **dead** if it is deleted or expired. Most requests let the shard skip dead keys, and
+ * the response has only their number. Later lists jump over long runs of them (dead-ranges.ts).
  */
 
 import { SunwiseError } from '../../base/errors.ts'
@@ -123,7 +123,9 @@ export class ListScan {
     return { index, end: undefined, isFinal: index === partitions.length || this.selection.isFull }
   }
 
-  /** Whether the filters prove that neither memory nor tables have a key of the list in a partition. */
+  /**
+   * Whether the filters prove that neither memory nor tables have a key of the list in a partition.
+   */
   #isRuledOut(partition: number): boolean {
     if (this.#mayBeInMemory(partition) || this.#mayBeInTables(partition)) return false
     this.visits += visitsPerSkip
@@ -145,7 +147,9 @@ export class ListScan {
     return this.#sources.store.tables.reads.mayHaveKeys(partition, this.#probe)
   }
 
-  /** Lists the partition at `index`. Returns undefined if the scan may continue with the next one. */
+  /**
+   * Lists the partition at `index`. Returns undefined if the scan may continue with the next one.
+   */
   #listPartition(index: number): ScanResult | undefined {
     const wanted = this.#wanted
     const partition = wanted.partitions[index]!
@@ -175,7 +179,9 @@ export class ListScan {
     return this.#take(index, page, staysWhole)
   }
 
-  /** Returns the search for a partition, limited to what the response and the iteration have left. */
+  /**
+   * Returns the search for a partition, limited to what the response and the iteration have left.
+   */
   #searchAfter(after: Uint8Array | undefined, staysWhole: boolean): KeySearch {
     const { bytesMax } = this.#wanted
     const search = after === undefined ? this.#wholeRange : newSearch(this.#wanted, after)
@@ -235,12 +241,18 @@ export class ListScan {
     }
   }
 
-  /** A list starts over after it has fetched blocks. So it fetches only if it has no keys yet, and only once. */
+  /**
+   * A list starts over after it has fetched blocks. So it fetches only if it has no keys yet, and
+   * only once.
+   */
   get #mayFetch(): boolean {
     return this.selection.isEmpty && this.#wanted.fetched === undefined
   }
 
-  /** Takes what fits of a page. Returns where the scan stops, or undefined if the partition is finished. */
+  /**
+   * Takes what fits of a page. Returns where the scan stops, or undefined if the partition is
+   * finished.
+   */
   #take(index: number, page: KeyPage, staysWhole: boolean): ListStop | undefined {
     const { selection } = this
     // A partition that does not fit starts the next response, which has the most space.

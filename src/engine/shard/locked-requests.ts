@@ -11,9 +11,9 @@ import { copyOfFrame, type WaitingCommand } from './waiting-commands.ts'
 
 /**
  * Up to this total size, requests may always wait for slot locks. More may wait as long as their
- * senders limit them: a server by its budget for bodies, and the library by its window. But a sender
- * stops counting a request at its deadline. So once one of these further requests is late, new ones
- * get OVERLOADED.
+ * senders limit them: a server by its budget for bodies, and the library by its window. But a
+ * sender stops counting a request at its deadline. So once one of these further requests is late,
+ * new ones get OVERLOADED.
  */
 export const shardLockWaitBytesMax = 4 * 1024 * 1024
 

@@ -32,7 +32,10 @@ export function growsValue(next: RecordCursor, old: RecordCursor): boolean {
   return old.count === 0 || old.isTombstone || next.value.length > old.value.length
 }
 
-/** Whether a key of a merging bucket is deleted. Such a delete leaves an empty state instead of a tombstone. */
+/**
+ * Whether a key of a merging bucket is deleted. Such a delete leaves an empty state instead of a
+ * tombstone.
+ */
 export function isDeletedMergingValue({ versions }: VersionSet): boolean {
   return versions.length > 0 && versions.every(isEmptyState)
 }
@@ -47,9 +50,9 @@ export function isNeededStrongRecord(key: Uint8Array, local: VersionSet, next: V
 }
 
 /**
- * Whether a record of `bytes` may use the memory that is reserved for deletes. It may if it replaces
- * a record in memory, and either is no larger or `isNeeded`. Replacing a record in a table frees no
- * memory, so only a delete qualifies there.
+ * Whether a record of `bytes` may use the memory that is reserved for deletes. It may if it
+ * replaces a record in memory, and either is no larger or `isNeeded`. Replacing a record in a table
+ * frees no memory, so only a delete qualifies there.
  */
 export function mayUseDeleteReserve(
   old: Pick<FoundRecord, 'bytes' | 'isInTable'>,

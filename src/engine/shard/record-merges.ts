@@ -127,7 +127,7 @@ export class RecordMerges {
     return this.#storeMerged(next, bytes, isEmptied || isDeleted(next), isNeeded, hasBallot, conflict, flags)
   }
 
-  /** Reports the versions that were sent but lost the merge, whose dots no stored record will have. */
+  /** Reports the versions that were sent, but that the merge does not store. */
   #recordDefeated(sent: VersionSet, merged: VersionSet): void {
     const { store, frame } = this.#writer
     for (const version of sent.versions)
@@ -168,7 +168,10 @@ export class RecordMerges {
     return writer.respondUnchanged(flags | writer.resyncingFlag)
   }
 
-  /** `conflict` has the versions of this replica, or is empty if the coordinator need not learn them. */
+  /**
+   * `conflict` has the versions of this replica, or is empty if the coordinator need not learn
+   * them.
+   */
   #createResponse(conflict: Uint8Array): void {
     const { result, store } = this.#writer
     // Report the horizon instead of the closed timestamp, which also depends on this node's clock.

@@ -1,6 +1,6 @@
 /**
- * Fills the memtable of a store from its commit log, at the start. log/log-recovery.ts loads the log
- * into the arena and visits its records. This file decides which of them the index points to.
+ * Fills the memtable of a store from its commit log, at the start. log/log-recovery.ts loads the
+ * log into the arena and visits its records. This file decides which of them the index points to.
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/hashing/key-hash.ts'
@@ -26,7 +26,10 @@ export type ReplayedStore = LoggedStore & {
   indexRecord(partition: number, hash: number, address: number, u8: Uint8Array, i32: Int32Array, at: number): number
 }
 
-/** Reads the log and builds the index. Calls `progress` now and then, with the number of records so far. */
+/**
+ * Reads the log and builds the index. Calls `progress` now and then, with the number of records so
+ * far.
+ */
 export function replayLog(store: ReplayedStore, progress: (records: number) => void, done: Recovered): void {
   const { arena, seal, options } = store
   const { disk, directory, syncedEnd } = options

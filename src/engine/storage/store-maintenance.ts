@@ -70,7 +70,10 @@ export class StoreMaintenance {
     return !isScanning && !isFreeing
   }
 
-  /** Whether memory can only be freed by a job or catalog commit in progress. Until it ends, a `tick` does not help. */
+  /**
+   * Whether memory can only be freed by a job or catalog commit in progress. Until it ends, a
+   * `tick` does not help.
+   */
   get waitsForJob(): boolean {
     const { hasRecovered, flusher, ingests } = this.#store
     return hasRecovered && (flusher.isWaiting || (ingests.isWriting && flusher.isDue))
@@ -109,7 +112,10 @@ export class StoreMaintenance {
     this.#freeMemory()
   }
 
-  /** Frees memory as fast as clients fill it, however rare ticks are. Call `ShardStore.commit` afterwards. */
+  /**
+   * Frees memory as fast as clients fill it, however rare ticks are. Call `ShardStore.commit`
+   * afterwards.
+   */
   freeMemoryIfDue(): void {
     const { log, arena } = this.#store
     const isDue = log.position - this.#lastFreed.position >= freeingIntervalShare * arena.segmentBytes

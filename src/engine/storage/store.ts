@@ -490,8 +490,8 @@ export class ShardStore {
   /**
    * Stages the record encoded at `address`, and returns its ordinal. With `sync` it is synced
    * before it is published. `old` is the record that it replaces. If the partition has other
-   * replicas, `old` must come from `lookup` and not from `find`, because the hash tree must subtract
-   * the old record even if that is in a table.
+   * replicas, `old` must come from `lookup` and not from `find`, because the hash tree must
+   * subtract the old record even if that is in a table.
    */
   stage(address: number, hash: number, sync: boolean, old: FoundRecord = this.found): number {
     const ordinal = this.staged.add(address, hash, old, this.index)

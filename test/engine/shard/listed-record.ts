@@ -4,7 +4,10 @@ import { encodeRecord, sizeOfRecord } from '../../../src/engine/storage/record.t
 import { setOf, versionOf } from '../../model/versions/sets.ts'
 import { toBytes } from '../../support/bytes.ts'
 
-/** Returns a record of bucket 1. With a key of up to four bytes it has 28 bytes, and 32 with its value. */
+/**
+ * Returns a record of bucket 1. With a key of up to four bytes it has 28 bytes, and 32 with its
+ * value.
+ */
 export function listedRecord(key: string): ListedRecord {
   const set = setOf([versionOf(0, 1)], [{ actor: 0, counter: 1 }])
   const u8 = new Uint8Array(sizeOfRecord(set, key.length))

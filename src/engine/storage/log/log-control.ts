@@ -43,7 +43,9 @@ export const ControlKind = {
   dropped: 7,
 } as const
 
-/** Whether the dot sets of a record are joined with the earlier ones in the log, or replace them. */
+/**
+ * Whether the dot sets of a record are joined with the earlier ones in the log, or replace them.
+ */
 export type DotSetsKind = typeof ControlKind.trackedDotSets | typeof ControlKind.replacedDotSets
 
 export type SegmentHead = {

@@ -114,7 +114,10 @@ export function wasSynced(sequence: number, synced: LogPosition): boolean {
   return isBefore({ sequence, bytes: 0 }, synced)
 }
 
-/** Returns the offset from which a segment may not be on stable storage, if the log was synced up to `synced`. */
+/**
+ * Returns the offset from which a segment may not be on stable storage, if the log was synced up to
+ * `synced`.
+ */
 export function firstUnsyncedByte(segment: Pick<SegmentFile, 'sequence' | 'logBytes'>, synced: LogPosition): number {
   if (segment.sequence < synced.sequence) return segment.logBytes
   return segment.sequence === synced.sequence ? synced.bytes : 0
@@ -220,7 +223,9 @@ class Recovery {
     return this.#chainOfHeads(headed)
   }
 
-  /** Follows the links from the newest of the segments that have a head. `headed` is in log order. */
+  /**
+   * Follows the links from the newest of the segments that have a head. `headed` is in log order.
+   */
   #chainOfHeads(headed: SegmentFile[]): SegmentFile[] {
     while (headed.length > 0) {
       const chain: SegmentFile[] = []
@@ -241,7 +246,10 @@ class Recovery {
     return []
   }
 
-  /** Handles a synced segment that is missing or has lost its head. @throws LOG_CORRUPT without `salvage` */
+  /**
+   * Handles a synced segment that is missing or has lost its head. @throws LOG_CORRUPT without
+   * `salvage`
+   */
   #salvageOrFail(path: string): SegmentFile[] {
     if (!this.#options.salvage) throw this.#corrupt(path, 0)
     return this.#salvageChain()

@@ -47,10 +47,13 @@ export const ReadResult = {
 
 const triesMax = 8
 
-/** The `weakOrder` of a reader that does not know its processor. It is correct on all, but slower on x86. */
+/** The value of `weakOrder` that is correct on every processor, but slower on x86. */
 export const assumeWeakOrder = true
 
-/** Whether a record has one live version without expiry or whole stamp, whose value a client gets as it is stored. */
+/**
+ * Whether a record has one live version without expiry or whole stamp, whose value a client gets as
+ * it is stored.
+ */
 export function isPlainValue(flags: number, typeCode: number): boolean {
   const form = flags & (RecordFlag.simple | RecordFlag.tombstone | RecordFlag.expiry | RecordFlag.stamp)
   return form === RecordFlag.simple && !hasStoredForm(typeCode)

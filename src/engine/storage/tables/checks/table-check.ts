@@ -141,7 +141,10 @@ class TableChecker {
     return { records: this.#counts.records, findings }
   }
 
-  /** Reads the remaining records, up to the first problem. The next call continues after its partition. */
+  /**
+   * Reads the remaining records, up to the first problem. The next call continues after its
+   * partition.
+   */
   #checkRecords(): void {
     const { file, crc32, codec, throttle, memory } = this.#options
     const range = { firstPartition: this.#nextPartition, endPartition: this.#range.endPartition }
@@ -168,7 +171,10 @@ class TableChecker {
     }
   }
 
-  /** Returns what is wrong with the current record of an iterator. Counts the record if it is intact. */
+  /**
+   * Returns what is wrong with the current record of an iterator. Counts the record if it is
+   * intact.
+   */
   #checkRecord({ u8, i32, at, partition }: TableIterator): string | undefined {
     const bucketId = bucketIdAt(i32, at)
     const start = keyStartAt(at)

@@ -183,7 +183,10 @@ export function contradiction(i32: Int32Array, base: number, metaOffset: number)
 /** Reads a word of the header of a meta. */
 type HeaderReader = (name: keyof typeof MetaWord) => number
 
-/** Returns the first section that does not start where the previous one ends, or that ends beyond the meta. */
+/**
+ * Returns the first section that does not start where the previous one ends, or that ends beyond
+ * the meta.
+ */
 function misplacedSection(word: HeaderReader): string | undefined {
   const partitions = word('partitions')
   const blocks = word('blocks')
@@ -203,7 +206,10 @@ function misplacedSection(word: HeaderReader): string | undefined {
   return undefined
 }
 
-/** The partitions must divide all blocks among them in order, and their prefixes must be in the heap. */
+/**
+ * The partitions must divide all blocks among them in order, and their prefixes must be in the
+ * heap.
+ */
 function directoryContradiction(i32: Int32Array, base: number, word: HeaderReader): string | undefined {
   const partitions = word('partitions')
   const blocks = word('blocks')
@@ -217,7 +223,10 @@ function directoryContradiction(i32: Int32Array, base: number, word: HeaderReade
   return undefined
 }
 
-/** The blocks must fill the file from its head to `blocksEnd`, and their separators must be in the heap. */
+/**
+ * The blocks must fill the file from its head to `blocksEnd`, and their separators must be in the
+ * heap.
+ */
 function indexContradiction(i32: Int32Array, base: number, word: HeaderReader, blocksEnd: number): string | undefined {
   const blocks = word('blocks')
   const index = base + word('index')
