@@ -52,7 +52,7 @@ export type RecordFormat = {
 /** Returns the ETag that is the digest of a record's versions. */
 export function digestETagOf({ set, cursor, actors }: KeyRecord): ETag | undefined {
   if (set !== undefined) return set.vector.length === 0 ? undefined : digestText(digest(set, actors))
-  cursor.digest(sum, false)
+  cursor.digest(sum)
   return digestText(sum)
 }
 
