@@ -196,7 +196,7 @@ export function committedIn(
     throw new SunwiseError('INTERNAL', 'The server returned an unreadable transaction')
   }
   return operations.map(({ op }, index) => {
-    const result = op === 'check' ? { op } : resultOf(op, rows[index], false)
+    const result = op === 'check' ? { op } : resultOf(op, rows[index])
     if (!('error' in result)) return result
     // The server had no capacity for a value that was read.
     const { code, message } = result.error
@@ -207,7 +207,7 @@ export function committedIn(
   })
 }
 
-function resultOf(op: StoreOperation['op'], row: unknown, isUnsure: boolean): OperationResult {
+function resultOf(op: StoreOperation['op'], row: unknown, isUnsure = false): OperationResult {
   const result = isObject(row) ? row : {}
   const status = typeof result['status'] === 'number' ? result['status'] : 500
   const problem = result['problem']

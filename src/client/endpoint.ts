@@ -54,9 +54,9 @@ class Pool {
   readonly isPipelined: boolean
   readonly isForGets: boolean
 
-  constructor(isPipelined: boolean, isForGets: boolean) {
-    this.isPipelined = isPipelined
-    this.isForGets = isForGets
+  constructor(requests: 'gets' | 'others', connections: 'pipelined' | 'exclusive') {
+    this.isPipelined = connections === 'pipelined'
+    this.isForGets = requests === 'gets'
   }
 }
 
@@ -94,10 +94,10 @@ export class Endpoint {
   readonly #connectionsOfKindMax: number
   readonly #connectionsOfGroupMax: number
   #connections: HttpConnection[] = []
-  readonly #gets = new Pool(true, true)
-  readonly #repeatedGets = new Pool(false, true)
-  readonly #writes = new Pool(true, false)
-  readonly #others = new Pool(false, false)
+  readonly #gets = new Pool('gets', 'pipelined')
+  readonly #repeatedGets = new Pool('gets', 'exclusive')
+  readonly #writes = new Pool('others', 'pipelined')
+  readonly #others = new Pool('others', 'exclusive')
   readonly #pools = [this.#gets, this.#repeatedGets, this.#writes, this.#others]
   /** The pool that is served first. This index rotates, so that no pool starves. */
   #firstPool = 0
@@ -171,15 +171,21 @@ export class Endpoint {
     return attemptMs < this.#credentialsChangedMs
   }
 
-  /**
-   * Sends a request at the end of this event loop iteration, or when a connection is free. A
-   * repeated get has a connection to itself, so that it cannot be blocked again.
-   */
-  send(attempt: Attempt, isRepeat: boolean): void {
-    if (attempt.call.isProbe) return this.#sendProbe(attempt)
-    const { isPipelined, isRead, body } = attempt.call
-    let pool = isRepeat ? this.#repeatedGets : isRead ? this.#gets : this.#writes
-    if (isPipelined !== true || (body !== undefined && body.length > pipelinedBodyBytesMax)) pool = this.#others
+  /** Sends a request at the end of this event loop iteration, or when a connection is free. */
+  send(attempt: Attempt): void {
+    const { isProbe, isPipelined, isRead, body } = attempt.call
+    if (isProbe) this.#sendProbe(attempt)
+    else if (isPipelined !== true || (body !== undefined && body.length > pipelinedBodyBytesMax))
+      this.#enqueue(attempt, this.#others)
+    else this.#enqueue(attempt, isRead ? this.#gets : this.#writes)
+  }
+
+  /** Repeats a get that waited behind a late request. It gets its own connection, where nothing can block it. */
+  resendBlockedGet(attempt: Attempt): void {
+    this.#enqueue(attempt, this.#repeatedGets)
+  }
+
+  #enqueue(attempt: Attempt, pool: Pool): void {
     attempt.queue = pool.queue
     pool.queue.push(attempt)
     this.#schedule()
@@ -313,30 +319,48 @@ export class Endpoint {
 
   /** Returns a busy connection of the pool for a request of `group`, or undefined if it should have another. */
   #sharedConnection(pool: Pool, group: string | undefined, depth: number, nowMs: number): HttpConnection | undefined {
-    let busy = 0
-    let ofKind = 0
-    let ofGroup = 0
     let others = 0
     let ownLate: HttpConnection | undefined
     let ofOther: HttpConnection | undefined
     for (const connection of this.#connections) {
-      if (connection.size === 0) continue
+      if (!this.#mayShare(connection, pool, depth)) continue
       const isOwn = connection.group === group
-      busy++
-      const isOfKind = (connection.pool as Pool).isForGets === pool.isForGets
-      if (isOfKind) ofKind++
-      // Gets that are served promptly are no reason to send a write behind a late one.
-      if (isOwn && (isOfKind || isLate(connection, nowMs))) ofGroup++
-      if (connection.pool !== pool || isFull(connection, depth)) continue
-      if (connection.hasAbandonedWrite || this.#isSuspect(connection)) continue
       if (isLate(connection, nowMs)) {
         if (isOwn) ownLate = connection
       } else if (isOwn) return connection
       else if (others++ === 0) ofOther = connection
     }
-    if (ownLate !== undefined && ofGroup >= this.#connectionsOfGroupMax) return ownLate
-    const isExhausted = busy >= this.#connectionsMax || ofKind >= this.#connectionsOfKindMax
-    return isExhausted || others >= separateGroupsMax ? ofOther : undefined
+    if (ownLate !== undefined && this.#isGroupAtLimit(pool, group, nowMs)) return ownLate
+    return others >= separateGroupsMax || this.#isExhausted(pool) ? ofOther : undefined
+  }
+
+  /** Whether a connection is busy with requests of `pool`, and can take another one. */
+  #mayShare(connection: HttpConnection, pool: Pool, depth: number): boolean {
+    if (connection.size === 0 || connection.pool !== pool || isFull(connection, depth)) return false
+    return !connection.hasAbandonedWrite && !this.#isSuspect(connection)
+  }
+
+  /** Whether a group has as many busy connections as it may have. */
+  #isGroupAtLimit(pool: Pool, group: string | undefined, nowMs: number): boolean {
+    let ofGroup = 0
+    for (const connection of this.#connections) {
+      if (connection.size === 0 || connection.group !== group) continue
+      // Gets that are served promptly are no reason to send a write behind a late one.
+      if (isOfKind(connection, pool) || isLate(connection, nowMs)) ofGroup++
+    }
+    return ofGroup >= this.#connectionsOfGroupMax
+  }
+
+  /** Whether all connections that `pool` may use are busy. */
+  #isExhausted(pool: Pool): boolean {
+    let busy = 0
+    let ofKind = 0
+    for (const connection of this.#connections) {
+      if (connection.size === 0) continue
+      busy++
+      if (isOfKind(connection, pool)) ofKind++
+    }
+    return busy >= this.#connectionsMax || ofKind >= this.#connectionsOfKindMax
   }
 
   /** Returns an idle or a new connection, or undefined if the pool may not have another one. */
@@ -356,7 +380,7 @@ export class Endpoint {
         continue
       }
       if (connection.pool === pool) ofPool++
-      if ((connection.pool as Pool).isForGets === pool.isForGets) ofKind++
+      if (isOfKind(connection, pool)) ofKind++
     }
     if (open < this.#connections.length) this.#connections = this.#connections.filter(({ isClosed }) => !isClosed)
     if (ofKind >= this.#connectionsOfKindMax) return undefined
@@ -373,6 +397,11 @@ export class Endpoint {
 
 function secureContextOf(ca: string | undefined): Target['secureContext'] {
   return process.getBuiltinModule('node:tls').createSecureContext({ ca })
+}
+
+/** Whether a connection and a pool are both for gets, or both for other requests. */
+function isOfKind(connection: HttpConnection, pool: Pool): boolean {
+  return (connection.pool as Pool).isForGets === pool.isForGets
 }
 
 function isFull(connection: HttpConnection, depth: number): boolean {

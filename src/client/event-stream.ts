@@ -65,7 +65,8 @@ function eventOf(block: string, hasValues: boolean): StreamEvent {
   const data = tryParseJson(json)
   if (!isObject(data)) throw unreadable()
   const isDegraded = data['degraded'] === true
-  if (name === 'problem') throw errorOfProblem(data, Number(data['status']), true)
+  const isRead = true
+  if (name === 'problem') throw errorOfProblem(data, Number(data['status']), isRead)
   if (name === 'reset' || name === 'ready') return { type: name, isDegraded }
   const key = bytesIn(data, 'key')
   if (key === undefined || (name !== 'put' && name !== 'delete')) throw unreadable()

@@ -45,6 +45,11 @@ function timeIn(json: Json, name: 'expiresAtMs' | 'modifiedAtMs'): number | unde
   return typeof timeMs === 'number' ? timeMs : undefined
 }
 
+function existedIn(json: Json): boolean | undefined {
+  if (typeof json['existed'] === 'boolean') return json['existed']
+  return json['status'] === 404 ? false : undefined
+}
+
 function valueIn(json: Json): PlainValue | undefined {
   const value = bytesIn(json, 'value')
   if (value === undefined) return undefined
@@ -68,7 +73,7 @@ export function entryIn(json: Json, siblingsDefault?: number): FoundValues & Tra
   const values = valuesIn(json['values']) ?? valuesIn(json['siblings']) ?? (single === undefined ? [] : [single])
   return {
     receipt: receiptIn(json['receipt']) ?? unknownReceipt,
-    existed: typeof json['existed'] === 'boolean' ? json['existed'] : json['status'] === 404 ? false : undefined,
+    existed: existedIn(json),
     expiresAtMs: timeIn(json, 'expiresAtMs') ?? values[0]?.expiresAtMs,
     modifiedAtMs: timeIn(json, 'modifiedAtMs'),
     values,

@@ -103,15 +103,12 @@ export class HttpTransport implements Transport {
     resultOf: (response: KeyResponse) => Result,
   ): Promise<Result> {
     const bytes = keyToOwnBytes(key)
-    const { contentType } = request
     const { method, needsValue } = writeKinds[op]
     // The body is sent later, and perhaps several times. By then the application may have reused its buffer.
     const body = op === 'increment' ? undefined : value && pooledCopyOf(value)
-    const bodyHeaders =
-      op === 'edit' ? jsonHeaders : contentType === undefined ? bytesHeaders : { 'content-type': contentType }
     const query = queryOf(op, request)
     const path = this.#pathOf(key, op === 'increment' ? query + queryOfIncrement(value!) : query)
-    const headers = headersOf(request, body === undefined ? noHeaders : bodyHeaders)
+    const headers = headersOf(request, body === undefined ? noHeaders : bodyHeadersOf(op, request))
     const response = this.#call({
       method,
       path,
@@ -242,6 +239,11 @@ export class HttpTransport implements Transport {
     if (this.#sender.balancer.ringEpoch !== undefined) this.#sender.balancer.recordEpoch(epochOf(response))
     return response
   }
+}
+
+function bodyHeadersOf(op: WriteKind, { contentType }: WriteRequest): CallHeaders {
+  if (op === 'edit') return jsonHeaders
+  return contentType === undefined ? bytesHeaders : { 'content-type': contentType }
 }
 
 function queryOfIncrement(operand: Uint8Array): string {

@@ -89,8 +89,9 @@ export function writtenIn(response: HttpResponse, op: WriteKind): KeyResponse {
 
 /** @throws SunwiseError if something else than the value was not found */
 function absentIn(response: HttpResponse): KeyResponse {
+  const isRead = true
   // An absent key is common, and an error with its stack costs more than the rest of the call.
-  const error = response.body.includes('"code":"NOT_FOUND"') ? undefined : errorOfResponse(response, true)
+  const error = response.body.includes('"code":"NOT_FOUND"') ? undefined : errorOfResponse(response, isRead)
   if (error !== undefined && error.code !== 'NOT_FOUND') throw error
   return new KeyResponse(response, 0)
 }

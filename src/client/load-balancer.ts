@@ -186,8 +186,8 @@ export class LoadBalancer {
   /** Orders servers by their health, and then by their tier. Lower is better, and Infinity is never chosen. */
   #rankOf(endpoint: Endpoint, call: HttpCall, nowMs: number): number {
     if (endpoint.isForeign) return Number.POSITIVE_INFINITY
-    const health = endpoint.liveness.isSilent(nowMs) ? 8 : endpoint.circuit.isOpen ? 4 : 0
-    return health + this.#tierOf(endpoint, call, nowMs)
+    if (endpoint.liveness.isSilent(nowMs)) return 8 + this.#tierOf(endpoint, call, nowMs)
+    return (endpoint.circuit.isOpen ? 4 : 0) + this.#tierOf(endpoint, call, nowMs)
   }
 
   /** Returns 0 in the client's site and 1 in another. Without a quorum, the tiers are 2 and 3. */

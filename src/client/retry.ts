@@ -6,7 +6,7 @@
  * other refusal, the retry waits for a random time.
  */
 import { backoffDelay } from '../base/backoff.ts'
-import type { SunwiseError } from '../base/errors.ts'
+import { SunwiseError } from '../base/errors.ts'
 import { numberIn } from './http-response.ts'
 import type { Request } from './request.ts'
 import type { HttpResponse } from './response-parser.ts'
@@ -32,6 +32,13 @@ type History = Readonly<Pick<Request, 'call' | 'attempts' | 'attemptsMax' | 'isU
 /** Whether another server may be able to respond now. */
 export const isAway = ({ code }: SunwiseError): boolean =>
   code === 'NOT_READY' || code === 'SHARD_UNAVAILABLE' || code === 'QUORUM_NOT_MET' || code === 'TIMEOUT'
+
+/**
+ * Whether the server has refused the credentials, or this client the server's certificate. Nothing
+ * was applied then.
+ */
+export const failsAuthentication = (result: HttpResponse | SunwiseError, isSent: boolean): boolean =>
+  result instanceof SunwiseError ? result.code === 'BAD_CONFIG' && !isSent : result.status === 401
 
 /** Returns the pause before the retry, or undefined if the request fails. `random` is from 0 to 1. */
 export function retryPauseMs(request: History, failure: AttemptFailure, random: number): number | undefined {

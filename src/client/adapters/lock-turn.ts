@@ -19,6 +19,16 @@ import { ifConditionHolds } from './key-space.ts'
 type Reservation = { readonly waiter: string; readonly rank?: string | undefined }
 
 const reservationMsMax = 2_000
+const pauseMsMin = 10
+export const pauseMsMax = 250
+
+/**
+ * Returns the upper bound of a waiter's random pause between two polls. A free lock stays unused
+ * until the first waiter polls, so that waiter polls often at first, and then less and less often.
+ */
+export function pollPauseMs(isFirst: boolean, firstForMs: number, leaseMs: number): number {
+  return isFirst ? Math.min(pauseMsMin + firstForMs / 8, leaseMs / 3, pauseMsMax) : pauseMsMax
+}
 
 /** The reservation of a lock, as one waiter sees it. */
 export class Turn {

@@ -21,7 +21,7 @@ import { Limits } from '../../config.ts'
 import { clearTimeout, performance, setTimeout, sleep, type Timer } from '../../os/real-time.ts'
 import type { Bucket, CallOptions, Store } from '../api/store.ts'
 import { type AdapterOptions, bucketOf, ifConditionHolds, keySpaceOf } from './key-space.ts'
-import { Turn } from './lock-turn.ts'
+import { pauseMsMax, pollPauseMs, Turn } from './lock-turn.ts'
 
 /** The options of `acquireLock` and `tryLock`. @interface */
 export type LockOptions = Omit<AdapterOptions, 'timeoutMs'> & {
@@ -38,83 +38,121 @@ const ttlMsMin = 100
 const ttlMsMax = 86_400_000
 /** The share of a lease that the holder relies on. The rest is a margin for clocks that differ. */
 const trustedShare = 0.9
-const pauseMsMin = 10
-const pauseMsMax = 250
 /** A request gets this long even if the time to acquire the lock is over. */
 const requestMsMin = 250
 const releaseAttemptsMax = 3
 
 /** Waits for a lock. Rejects with TIMEOUT if another holder keeps it, or with the store's error. */
 export async function acquireLock(store: Store, name: string, options: LockOptions = {}): Promise<Lock> {
-  return (await acquire(store, name, options, true))!
+  return (await new Waiter(store, name, options).acquire({ waits: true }))!
 }
 
 /** Takes a lock if it is free. Returns undefined if it has another holder, or a waiter is next. */
-export function tryLock(store: Store, name: string, options: LockOptions = {}): Promise<Lock | undefined> {
-  return acquire(store, name, options, false)
+export async function tryLock(store: Store, name: string, options: LockOptions = {}): Promise<Lock | undefined> {
+  return new Waiter(store, name, options).acquire({ waits: false })
 }
 
-async function acquire(store: Store, name: string, options: LockOptions, waits: boolean): Promise<Lock | undefined> {
-  const { timeoutMs = 30_000, ...others } = options
-  const keys = keySpaceOf(store, others, defaults, { ttlMs: true, signal: true })
+/** @throws SunwiseError `BAD_KEY`, `BAD_TTL`, `BAD_TIMEOUT` */
+function checkArguments(name: string, ttlMs: number, timeoutMs: number): void {
   if (name === undefined || isEmpty(name))
     throw new SunwiseError('BAD_KEY', 'The name of the lock is empty; name what the lock protects')
-  const { ttlMs = 10_000, signal } = options
   if (!(ttlMs >= ttlMsMin && ttlMs <= ttlMsMax)) {
     throw new SunwiseError('BAD_TTL', `The lease of a lock is ${ttlMs} ms; expected ${ttlMsMin} to ${ttlMsMax}`)
   }
   if (!(typeof timeoutMs === 'number' && timeoutMs > 0)) {
     throw new SunwiseError('BAD_TIMEOUT', `The timeout is ${timeoutMs}; expected a positive number`)
   }
-  // The polls of many waiters must not delay a renewal.
-  const lease = new Lease(bucketOf(store, keys.bucket.name, 'lock holders'), keys.storedKey(name), ttlMs)
-  const turn = new Turn(keys.bucket, keys.companion('next').storedKey(name), ttlMs)
-  const deadlineMs = performance.now() + timeoutMs
-  const limits = (): CallOptions => ({
-    timeoutMs: Math.min(lease.call.timeoutMs, Math.max(requestMsMin, deadlineMs - performance.now())),
-    ...(signal && { signal }),
-  })
-  /** When this waiter began, or was last behind another one. */
-  let sinceMs = performance.now()
-  try {
+}
+
+/** One call of `acquireLock` or `tryLock`. It polls the lock until it gets it, or its time is over. */
+class Waiter {
+  readonly #name: string
+  /** The bucket, with the queues of the waiters. */
+  readonly #bucket: Bucket
+  readonly #lease: Lease
+  readonly #turn: Turn
+  readonly #timeoutMs: number
+  readonly #deadlineMs: number
+  readonly #signal: AbortSignal | undefined
+
+  constructor(store: Store, name: string, options: LockOptions) {
+    const { timeoutMs = 30_000, ...others } = options
+    const keys = keySpaceOf(store, others, defaults, { ttlMs: true, signal: true })
+    const { ttlMs = 10_000, signal } = options
+    checkArguments(name, ttlMs, timeoutMs)
+    this.#name = name
+    this.#bucket = keys.bucket
+    // The holder has its own queues, because the polls of many waiters must not delay a renewal.
+    this.#lease = new Lease(bucketOf(store, keys.bucket.name, 'lock holders'), keys.storedKey(name), ttlMs)
+    this.#turn = new Turn(keys.bucket, keys.companion('next').storedKey(name), ttlMs)
+    this.#timeoutMs = timeoutMs
+    this.#deadlineMs = performance.now() + timeoutMs
+    this.#signal = signal
+  }
+
+  /** Without `waits`, returns undefined if the lock is not free. It then retries only after failures. */
+  async acquire({ waits }: { readonly waits: boolean }): Promise<Lock | undefined> {
+    try {
+      return await this.#pollUntilDeadline(waits)
+    } catch (error) {
+      await this.#abandon()
+      throw error
+    }
+  }
+
+  async #pollUntilDeadline(waits: boolean): Promise<Lock | undefined> {
+    /** When this waiter began, or was last behind another one. */
+    let firstSinceMs = performance.now()
     for (;;) {
-      if (signal?.aborted) {
-        const details = { outcome: 'none', cause: signal.reason } as const
-        throw new SunwiseError('ABORTED', `The caller stopped waiting for the lock "${name}"`, details)
-      }
+      this.#checkSignal()
       let failure: unknown
       let isFirst = false
       try {
-        const token = await lease.take(keys.bucket, limits, async () => {
-          isFirst = await turn.isFirst(limits())
+        const token = await this.#lease.take(this.#bucket, this.#limits, async () => {
+          isFirst = await this.#turn.isFirst(this.#limits())
           return isFirst
         })
-        if (token === undefined && !waits) return undefined
-        if (token !== undefined) await turn.withdraw(limits())
-        else if (isFirst) await turn.reserve(limits())
-        // After a pause of this process, the lease may be over already.
-        if (token !== undefined && lease.leftMs > 0) return new Lock(name, token, lease)
+        if (token !== undefined) {
+          await this.#turn.withdraw(this.#limits())
+          // After a pause of this process, the lease may be over already.
+          if (this.#lease.leftMs > 0) return new Lock(this.#name, token, this.#lease)
+        } else if (!waits) return undefined
+        else if (isFirst) await this.#turn.reserve(this.#limits())
       } catch (error) {
         if (!isRetryable(error)) throw error
         failure = error
       }
       const nowMs = performance.now()
-      if (nowMs >= deadlineMs) {
-        const message = `The lock "${name}" was not free within ${timeoutMs} ms; try again, or raise timeoutMs`
-        throw failure ?? new SunwiseError('TIMEOUT', message, { outcome: 'none' })
-      }
-      // The lock stays unused until the first waiter polls, so that one polls often at the start.
-      if (!isFirst) sinceMs = nowMs
-      const pauseMs = isFirst ? Math.min(pauseMsMin + (nowMs - sinceMs) / 8, ttlMs / 3, pauseMsMax) : pauseMsMax
-      await sleep(Math.min(deadlineMs - nowMs, Math.random() * pauseMs), signal)
+      if (nowMs >= this.#deadlineMs) throw failure ?? this.#timeoutError()
+      if (!isFirst) firstSinceMs = nowMs
+      const pauseMs = pollPauseMs(isFirst, nowMs - firstSinceMs, this.#lease.ttlMs)
+      await sleep(Math.min(this.#deadlineMs - nowMs, Math.random() * pauseMs), this.#signal)
     }
-  } catch (error) {
-    // The caller does not wait long for a store that fails. The lease and the reservation expire.
-    const removed = Promise.allSettled([lease.mayBeStored && lease.remove(), turn.withdraw(lease.call)])
+  }
+
+  readonly #limits = (): CallOptions => ({
+    timeoutMs: Math.min(this.#lease.call.timeoutMs, Math.max(requestMsMin, this.#deadlineMs - performance.now())),
+    ...(this.#signal && { signal: this.#signal }),
+  })
+
+  #checkSignal(): void {
+    if (!this.#signal?.aborted) return
+    const details = { outcome: 'none', cause: this.#signal.reason } as const
+    throw new SunwiseError('ABORTED', `The caller stopped waiting for the lock "${this.#name}"`, details)
+  }
+
+  #timeoutError(): SunwiseError {
+    const message = `The lock "${this.#name}" was not free within ${this.#timeoutMs} ms; try again, or raise timeoutMs`
+    return new SunwiseError('TIMEOUT', message, { outcome: 'none' })
+  }
+
+  /** Removes the lease and the reservation. It does not wait long for a store that fails, because both expire. */
+  async #abandon(): Promise<void> {
+    const lease = this.#lease
+    const removed = Promise.allSettled([lease.mayBeStored && lease.remove(), this.#turn.withdraw(lease.call)])
     const isRemoved = new AbortController()
     void removed.finally(() => isRemoved.abort())
     await sleep(requestMsMin, isRemoved.signal)
-    throw error
   }
 }
 

@@ -19,7 +19,7 @@ export type BatchSource = {
    * reuse before they are sent.
    * @throws SunwiseError
    */
-  operationAt(index: number, isDelayed: boolean): StoreOperation
+  operationAt(index: number, isDelayed?: boolean): StoreOperation
   send(operations: readonly StoreOperation[], limit: RequestLimits): Promise<readonly OperationResult[]>
   /** Sends a write that is too large for a batch. */
   sendAlone(operation: StoreOperation, limit: RequestLimits): Promise<OperationResult>
@@ -78,10 +78,11 @@ export class LongBatch<Result> {
       const part = this.#partFrom(start)
       if (start === 0 && part.length < source.length) {
         // A malformed operation fails the call before anything is written.
-        for (let index = part.length; index < source.length; index++) source.operationAt(index, false)
+        for (let index = part.length; index < source.length; index++) source.operationAt(index)
       }
       const rounds = roundsOf(part)
-      for (const index of rounds.slice(1).flat()) part[index] = source.operationAt(start + index, true)
+      const isDelayed = true
+      for (const index of rounds.slice(1).flat()) part[index] = source.operationAt(start + index, isDelayed)
       for (const round of rounds) await this.#runRound(part, start, round)
       start += part.length
     } while (start < source.length)
@@ -96,7 +97,7 @@ export class LongBatch<Result> {
     const end = Math.min(this.#source.length, start + Limits.batchOperationsMax)
     const part: StoreOperation[] = []
     for (let index = start, bytes = 0; index < end; index++) {
-      const operation = this.#source.operationAt(index, false)
+      const operation = this.#source.operationAt(index)
       bytes += bytesMaxOf(operation)
       if (bytes > Limits.batchBytesMax && index > start) break
       part.push(operation)

@@ -253,7 +253,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     if (this.#needsTrace()) return this.#traced('update', [key, next, options])
     optionsOf.update.check(options)
     checkFunction('update', next)
-    return await this.#change(key, ([value]) => next(value), true, options)
+    return await this.#change('update', key, ([value]) => next(value), options)
   }
 
   merge<Old extends Content = Content>(
@@ -274,7 +274,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     if (this.#needsTrace()) return this.#traced('merge', [key, next, options])
     optionsOf.merge.check(options)
     checkFunction('merge', next)
-    return await this.#change(key, next, false, options)
+    return await this.#change('merge', key, next, options)
   }
 
   async batch<const Kinds extends OperationKinds>(
@@ -284,7 +284,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     if (this.#needsTrace()) return this.#traced('batch', [operations, options], operations)
     optionsOf.batch.check(options)
     const results = await andThen(this.#checkedOperations(operations, options), (checked) => {
-      const operationAt = (index: number, isDelayed: boolean) => operationOf(checked[index]!, isDelayed)
+      const operationAt = (index: number, isDelayed?: boolean) => operationOf(checked[index]!, isDelayed)
       return this.#runBatch(checked.length, operationAt, options, resultOfOperation)
     })
     if (this.#schema !== undefined) {
@@ -358,7 +358,8 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
       for (const result of await this.#runBatch(keys.length, deleteAt, limits, unchanged)) {
         if ('error' in result) errors.push(result.error)
       }
-      // Not by `existed`, which is false if the client has repeated a delete that had applied.
+      // The count ignores `existed`, which is false if the client has repeated a delete that had
+      // already applied.
       deleted += keys.length - errors.length
       if (errors.length > 0) throw errors.find(({ outcome }) => outcome !== 'none') ?? errors[0]
     }
@@ -501,7 +502,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     })
     const parts: TransactionPart[] = [
       ...conditions,
-      ...operations.map((operation, index) => ({ kind: 'operation', index, operation: operationOf(operation, false) })),
+      ...operations.map((operation, index) => ({ kind: 'operation', index, operation: operationOf(operation) })),
     ]
     const request = { timeoutMs, signal, idempotencyKey: checkIdempotencyKey(options.idempotencyKey) }
     const sent = parts.map(({ operation }) => operation)
@@ -520,9 +521,9 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
   }
 
   async #change(
+    method: 'update' | 'merge',
     key: Key,
     change: Merge<Content, unknown>,
-    needsStrongBucket: boolean,
     options: MergeOptions,
   ): Promise<Entry<Content> | undefined> {
     const report = degradedReporterOf(options)
@@ -548,7 +549,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
         key: own,
         next: (values) => caller.runInAsyncScope(next as UpdateRequest['next'], undefined, values),
         trace: this.#trace,
-        needsStrongBucket,
+        needsStrongBucket: method === 'update',
         options: ownOptions,
       }),
     )

@@ -35,7 +35,7 @@ export function writeRequestOf(options: PutOptions & { readonly key?: Key }, con
 }
 
 /** Encodes an operation. With `isDelayed`, copies the bytes that belong to the application. */
-export function operationOf(operation: BatchOperation, isDelayed: boolean): StoreOperation {
+export function operationOf(operation: BatchOperation, isDelayed = false): StoreOperation {
   checkOperation(operation)
   const key = ownKeyOf(operation.key)
   if (operation.op === 'get') return new StoreOperation('get', key, undefined, noOptions)

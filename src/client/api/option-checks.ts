@@ -120,12 +120,10 @@ function validatorOf(op: OperationName, ownFields: readonly string[]): OptionVal
   return writeValidatorOf<object>(setOf(names.includes('ifMatch') ? [...names, 'ifUnchanged'] : names))
 }
 
+const valueFields: Partial<Record<OperationName, readonly string[]>> = { put: ['value'], edit: editParts }
 const checkValidator = validatorOf('check', ['key'])
 const operationValidators: ReadonlyMap<string, OptionValidator<object>> = new Map(
-  (['get', ...writeKindNames] as const).map((op) => [
-    op,
-    validatorOf(op, ['op', 'key', ...(op === 'put' ? ['value'] : op === 'edit' ? editParts : [])]),
-  ]),
+  (['get', ...writeKindNames] as const).map((op) => [op, validatorOf(op, ['op', 'key', ...(valueFields[op] ?? [])])]),
 )
 
 /**

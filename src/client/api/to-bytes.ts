@@ -76,7 +76,8 @@ export function bufferToBytes(data: BytesLike, name: string, code: ErrorCode, ex
   const isView = ArrayBuffer.isView(data)
   const buffer: unknown = isView ? data.buffer : data
   if (!isBuffer(buffer)) {
-    const type = data === null ? 'null' : Array.isArray(data) ? 'an array' : `of type ${typeof data}`
+    let type = Array.isArray(data) ? 'an array' : `of type ${typeof data}`
+    if (data === null) type = 'null'
     throw new SunwiseError(code, `The ${name} is ${type}; expected ${expected}`)
   }
   if ('detached' in buffer && buffer.detached) {

@@ -21,6 +21,11 @@ function isPlain(value: Value): value is string | BytesLike {
   return typeof value === 'string' || value instanceof Uint8Array || isBytesLike(value)
 }
 
+function formOf(value: Value): keyof typeof DefaultType {
+  if (typeof value === 'string') return 'text'
+  return isPlain(value) ? 'bytes' : 'json'
+}
+
 /** Returns the content type of a value that is stored without one, or undefined for the store's default. */
 export function contentTypeOf(value: Value): string | undefined {
   if (isPlain(value)) return typeof value === 'string' ? DefaultType.text : undefined
@@ -46,7 +51,7 @@ export function encodeReplacement(
   const own = { value: encodeValue(next), contentType: contentTypeOf(next) ?? DefaultType.bytes }
   if (old === undefined || next instanceof ValueResult) return own
   const oldForm = formOfStored(old)
-  const form = typeof next === 'string' ? 'text' : isPlain(next) ? 'bytes' : 'json'
+  const form = formOf(next)
   if (form === oldForm) return { value: own.value, contentType: old.contentType }
   // The readers of a JSON string expect its quotes.
   const isJsonString = form === 'text' && oldForm === 'json' && old.text().trimStart().startsWith('"')

@@ -83,7 +83,8 @@ export class ValueSchema {
    * @throws INVALID_VALUE, TIMEOUT, ABORTED, and BAD_REQUEST if JSON cannot represent the output
    */
   checkWrite(key: Key, value: unknown, options: PutOptions, old?: StoredValue): MaybePromise<StoredValue> {
-    const typeFrom = options.contentType !== undefined ? undefined : value instanceof ValueResult ? value : old
+    const stored = value instanceof ValueResult ? value : old
+    const typeFrom = options.contentType === undefined ? stored : undefined
     const encode = (output: unknown): StoredValue => {
       const encoded = encodeReplacement(output as Value, typeFrom)
       const { contentType = encoded.contentType } = options

@@ -7,7 +7,8 @@ import { keyText } from '../../base/bytes.ts'
 import { keyStateOf } from '../../base/key-state.ts'
 import type { KeyChange, StreamEvent } from './transport.ts'
 
-const deleted = keyStateOf(undefined, 0)
+const absent = { etag: undefined, siblings: 0 }
+const deleted = keyStateOf(absent.etag, absent.siblings)
 /** Marks a state that comes from a degraded read. It is reported again when a quorum confirms it. */
 const unsure = '?'
 
@@ -36,7 +37,7 @@ export class WatchedKeys {
     const gone = [...missing].filter((key) => !isDegraded || this.#expiries.get(key)! <= nowMs)
     return gone.flatMap((text) => {
       const key = Uint8Array.from(text, (character) => character.charCodeAt(0))
-      return this.take({ type: 'change', key, etag: undefined, siblings: 0, isDegraded, found: undefined })
+      return this.take({ type: 'change', key, ...absent, isDegraded, found: undefined })
     })
   }
 
