@@ -97,11 +97,11 @@ export class Admission {
   }
 
   /**
-   * Returns whether there is memory for a large response. One that `isEarly` cannot be sent before
-   * an earlier response of its connection. If such responses could fill the budget, the earlier
-   * ones would wait for memory forever.
+   * Returns whether there is memory for a large response. Suppose a client pipelines reads A and B,
+   * and B finishes first. Its response `isEarly`, because it cannot be sent before that of A. Early
+   * responses must leave half of the budget free, or A could wait for memory forever.
    */
-  admitsResponse(user: string, bytes: number, isEarly: boolean): boolean {
+  admitsResponse(user: string, bytes: number, isEarly = false): boolean {
     const { responses } = this
     const half = responses.max / 2
     return isEarly ? responses.fits(user, bytes + half) : responses.admits(user, Math.min(bytes, half))
@@ -223,7 +223,7 @@ export class Permit {
   /** Counts the memory of a TLS session until the login. */
   addTls(bytes: number): void {
     this.#tlsBytes = bytes
-    this.setBuffered(0, false)
+    this.setBuffered(0)
   }
 
   /**
@@ -237,10 +237,13 @@ export class Permit {
     return this.user !== undefined && buffers.fits(this.user, buffers.max / 2) ? wantedBytes : smallBufferBytes
   }
 
-  /** Sets the size of the input and output that no other budget counts. May close the connection. */
-  setBuffered(bytes: number, isPaused: boolean): void {
+  /**
+   * Sets the size of the input and output that no other budget counts. May close the connection.
+   * `isPaused` means that the connection has stopped reading, but its socket
+   * may hold one more read.
+   */
+  setBuffered(bytes: number, isPaused = false): void {
     if (this.#isReleased) return
-    // `isPaused`: the connection has stopped reading, but its socket may hold one more read.
     const counted = (bytes > smallBufferBytes ? bytes : 0) + (isPaused ? socketReadBytes : 0)
     const hasTried = this.#requestsLeft < ConnectionLimits.unauthenticatedRequestsMax
     if (this.user === undefined)
@@ -271,7 +274,7 @@ export class Permit {
     const { clock, limits } = this.#admission.options
     this.#loginByMs = clock.monotonicMs() + limits.loginMs
     this.#requestsLeft = ConnectionLimits.unauthenticatedRequestsMax
-    this.setBuffered(0, false)
+    this.setBuffered(0)
   }
 
   #leave(): void {

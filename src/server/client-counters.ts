@@ -86,7 +86,10 @@ const blockLength = 16 * Math.ceil((errorsAt + Object.keys(ErrorTable).length + 
 const callsPerTimedCall = 17
 
 /** Returns the index in `results`. Every error has a status, whatever the protocol. */
-const resultOf = (status: number): number => (status < 400 ? 0 : status < 500 ? 1 : 2)
+function resultOf(status: number): number {
+  if (status < 400) return 0
+  return status < 500 ? 1 : 2
+}
 
 export function createCounterMemory(
   protocols: readonly string[],
@@ -194,7 +197,7 @@ export class ClientCounters {
       const operation = Operation[outcome.op]
       const result = 'error' in outcome ? resultOf(outcome.error.status) : 0
       this.add(inBatchesAt + operation * resultCount + result)
-      this.#load.buckets.count(bucketId, BucketColumn.inBatches + result, -1, 0)
+      this.#load.buckets.count(bucketId, BucketColumn.inBatches + result)
     }
   }
 

@@ -122,7 +122,7 @@ function failWithoutPlan(fastify: FastifyInstance, request: NodeHttpRequest): vo
   const allowed = methods.filter((method) => fastify.findRoute({ method, url }) !== null).join(', ')
   if (allowed === '') return request.failWith('ROUTE_NOT_FOUND', 'There is no such route')
   const detail = `The allowed methods for this route are ${allowed}`
-  request.failWith('METHOD_NOT_ALLOWED', detail, undefined, undefined, ['Allow', allowed])
+  request.failWithHeaders('METHOD_NOT_ALLOWED', detail, ['Allow', allowed])
 }
 
 /** Returns the methods of a route. A GET also serves HEAD, unless the path has a HEAD route. */

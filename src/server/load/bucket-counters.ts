@@ -40,7 +40,7 @@ export class BucketCounters {
   }
 
   /** Counts a request. `durationIndex` is its duration bucket, or -1 if it was not timed. */
-  count(bucketId: number, column: number, durationIndex: number, durationMs: number): void {
+  count(bucketId: number, column: number, durationIndex = -1, durationMs = 0): void {
     const row =
       this.#owners[bucketId & (rowCount - 1)] === bucketId + 1 ? bucketId & (rowCount - 1) : this.#find(bucketId)
     // All rows are taken only if many buckets were replaced since the node thread last freed rows.

@@ -4,7 +4,7 @@
  *
  * The replies come from that copy. Only the totals of counters come from the replica that applies
  * the edit, so they include the increments that other clients have made since the copy was read.
- * That replica also has the last word on a SET NX whose key the copy lacks.
+ * If the copy lacks the key of a SET NX, that replica also decides whether the key is still absent.
  */
 import type { Args, CommandEdit, DataCommand } from '../../model/redis/command.ts'
 import { expiryEdit } from '../../model/redis/commands/edits.ts'
@@ -44,6 +44,37 @@ const needsOptIn = (bucket: string): Refusal =>
 
 /** Whether a command is SET NX or SETNX. */
 export const isIfAbsent = ({ merging }: DataCommand, args: Args): boolean => merging?.ifAbsent?.isIn(args) === true
+
+/**
+ * Whether a command needs another type than the earlier edits of its key. Their value then no
+ * longer exists, or the command would have failed with WRONGTYPE. So those edits are dropped.
+ */
+export const changesType = (earlier: Edit['type'], next: Edit['type']): boolean =>
+  earlier !== undefined && next !== undefined && earlier !== next
+
+/** Whether a command that edits `fields`, or replaces `'all'`, removes a counter that has `increments`. */
+export function dropsTotal(increments: Reduced['increments'], fields: CommandEdit['fields'] | 'all'): boolean {
+  const isCounted = (name: string): boolean => Boolean(increments.get(name)?.length)
+  if (fields === 'all') return increments.keys().some(isCounted)
+  return fields.some(([name, { removes }]) => removes && isCounted(name))
+}
+
+/**
+ * Folds what the command number `index` does to a field into the earlier edits of that field. A put
+ * or a removal replaces them, and an increment adds to them.
+ */
+export function foldField(
+  { fields, increments }: Pick<Reduced, 'fields' | 'increments'>,
+  name: string,
+  field: FieldEdit,
+  index: number,
+): void {
+  const known = field.removes ? undefined : fields.get(name)
+  const indices = (known && increments.get(name)) ?? []
+  if (field.amount !== undefined) indices.push(index)
+  fields.set(name, known === undefined ? field : { ...known, amount: (known.amount ?? 0n) + field.amount! })
+  increments.set(name, indices)
+}
 
 export class MergingKeyspace extends Keyspace {
   readonly #bucket: ResolvedBucket
@@ -100,17 +131,9 @@ export class MergingKeyspace extends Keyspace {
     const head = this.headOf(key)
     // An expiry in the past deletes the key, also the value that comes with it.
     const isDeleted = setsExpiry && head === undefined
-    // If earlier edits were for another type, their value no longer exists, or this command would
-    // have failed with WRONGTYPE. So those edits are dropped.
-    const startsOver = clears || isDeleted || (type !== undefined && (before?.type ?? type) !== type)
+    const startsOver = clears || isDeleted || changesType(before?.type, type)
     const earlier = startsOver ? undefined : before
-    if (before !== undefined) {
-      const isCounted = (name: string): boolean => Boolean(before.increments.get(name)?.length)
-      const dropsTotal = startsOver
-        ? before.increments.keys().some(isCounted)
-        : fields.some(([name, { removes }]) => removes && isCounted(name))
-      if (dropsTotal) this.dropsTotalAt ??= index
-    }
+    if (before !== undefined && dropsTotal(before.increments, startsOver ? 'all' : fields)) this.dropsTotalAt ??= index
     // Suppose HDEL removes the last field, and HSET then adds one. In Redis that is a new key
     // without the old expiry. The replica gets both as one edit and never sees the key empty, so
     // the edit must set the expiry.
@@ -123,14 +146,7 @@ export class MergingKeyspace extends Keyspace {
       fields: earlier?.fields ?? new Map(),
       increments: earlier?.increments ?? new Map(),
     }
-    for (const [name, field] of isDeleted ? [] : fields) {
-      // A put or a removal replaces the earlier edits of the field. An increment adds to them.
-      const known = field.removes ? undefined : reduced.fields.get(name)
-      const indices = (known && reduced.increments.get(name)) ?? []
-      if (field.amount !== undefined) indices.push(index)
-      reduced.fields.set(name, known === undefined ? field : { ...known, amount: (known.amount ?? 0n) + field.amount! })
-      reduced.increments.set(name, indices)
-    }
+    if (!isDeleted) for (const [name, field] of fields) foldField(reduced, name, field, index)
     this.#reduced.set(key, reduced)
   }
 

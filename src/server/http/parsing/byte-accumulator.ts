@@ -25,10 +25,10 @@ export class ByteAccumulator {
   /** Whether this object allocated `#buffer`. Otherwise `#buffer` is the caller's first chunk. */
   #owned = false
 
-  /** With `ownsChunks` the caller must not use a chunk after adding it. */
-  constructor(expectedBytes = 0, ownsChunks = false) {
+  /** If the chunks are `'owned'`, the caller must not use a chunk after adding it. */
+  constructor(expectedBytes = 0, chunks: 'borrowed' | 'owned' = 'borrowed') {
     this.#expectedBytes = expectedBytes
-    this.#ownsChunks = ownsChunks
+    this.#ownsChunks = chunks === 'owned'
   }
 
   /** Appends a chunk. Its bytes must not change until `take`. */

@@ -40,6 +40,11 @@ export class HttpCredentials {
     this.#authenticator = authenticator
   }
 
+  /** The caller of all requests in a store that needs no login. */
+  get anonymous(): Caller | undefined {
+    return this.#authenticator.anonymous
+  }
+
   /**
    * Returns the caller of a request whose credentials need no slow check, or the anonymous caller
    * in a store that needs no login. If it returns undefined, call `verify` with the same address.

@@ -77,8 +77,9 @@ export function parseJson(text: Buffer, limits: JsonLimits): unknown {
 
 /** Parses comma-separated JSON elements. Returns undefined if the text is malformed. */
 function parseList(bytes: Buffer): readonly unknown[] | undefined {
-  const text = isAscii(bytes) ? bytes.toString('latin1') : isUtf8(bytes) ? bytes.toString('utf8') : undefined
-  if (text === undefined) return undefined
+  const encoding = isAscii(bytes) ? 'latin1' : 'utf8'
+  if (encoding === 'utf8' && !isUtf8(bytes)) return undefined
+  const text = bytes.toString(encoding)
   try {
     return JSON.parse(`[${text}]`) as readonly unknown[]
   } catch {

@@ -122,12 +122,19 @@ export class JsonSplitter {
 
   /** Handles a byte between elements. Returns false if the next state must read it again. */
   #readBetween(byte: number): boolean {
-    const state = this.#state
     if (this.#form === 'detect' && byte === byteOrderMark[this.#byteOrderBytes]) this.#byteOrderBytes++
     else if (isSpace(byte)) this.#line += byte === newline ? 1 : 0
-    else if (state === 'start') {
+    else {
       if (this.#form === 'detect') this.#form = byte === openBracket ? 'array' : 'lines'
-      if (this.#form === 'lines') return this.#beginElement()
+      return this.#form === 'array' ? this.#readInArray(byte) : this.#beginElement()
+    }
+    return true
+  }
+
+  /** Like `#readBetween`, for the brackets and commas of an array. */
+  #readInArray(byte: number): boolean {
+    const state = this.#state
+    if (state === 'start') {
       if (byte === openBracket) this.#state = 'beforeFirst'
       else this.#stop('notArray')
     } else if (state === 'afterArray') this.#stop('textAfterArray')
@@ -135,7 +142,7 @@ export class JsonSplitter {
     else if (state === 'afterElement') {
       if (byte === comma) this.#state = 'beforeElement'
       else this.#stop('missingComma')
-    } else if (this.#form === 'array' && isDelimiter(byte)) this.#stop('missingElement')
+    } else if (isDelimiter(byte)) this.#stop('missingElement')
     else return this.#beginElement()
     return true
   }
@@ -151,6 +158,7 @@ export class JsonSplitter {
   }
 
   /** Reads to the end of the element or of the chunk, and returns that position. */
+  // biome-ignore lint/complexity/noExcessiveCognitiveComplexity: split into methods, a batch took 13 to 37 % longer
   #readElement(chunk: Buffer, from: number): number {
     const isArray = this.#form === 'array'
     const lineEnd = this.#form === 'lines' ? chunk.indexOf(newline, from) : -1

@@ -21,7 +21,7 @@ export function forbidden(caller: Caller, action: Action, bucket: string | undef
 /** Responds with an error. A 401 also gets the `WWW-Authenticate` header. */
 export function refuse(request: HttpRequest, thrown: unknown): void {
   if (!(thrown instanceof SunwiseError) || thrown.code !== 'UNAUTHENTICATED') request.crash(thrown)
-  else request.failWith(thrown.code, thrown.message, 'none', undefined, ['WWW-Authenticate', challenge])
+  else request.failWithHeaders(thrown.code, thrown.message, ['WWW-Authenticate', challenge])
 }
 
 /**

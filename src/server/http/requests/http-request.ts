@@ -288,13 +288,22 @@ export abstract class HttpRequest implements RecordedRequest {
     this.failWith(error.code, error.message, error.outcome, error.extra)
   }
 
-  /** Responds with a problem document. `headers` can add fields such as a context or an Allow list. */
-  failWith(
+  /** Responds with a problem document. */
+  failWith(code: ErrorCode, detail: string, outcome = ErrorTable[code].outcome, extra?: ProblemFields['extra']): void {
+    this.#respondWithProblem(code, detail, outcome, extra, [])
+  }
+
+  /** Like `failWith`, but with the usual outcome of `code`, and with header fields such as a context. */
+  failWithHeaders(code: ErrorCode, detail: string, headers: string[], extra?: ProblemFields['extra']): void {
+    this.#respondWithProblem(code, detail, ErrorTable[code].outcome, extra, headers)
+  }
+
+  #respondWithProblem(
     code: ErrorCode,
     detail: string,
-    outcome: Outcome = ErrorTable[code].outcome,
-    extra?: ProblemFields['extra'],
-    headers: string[] = [],
+    outcome: Outcome,
+    extra: ProblemFields['extra'],
+    headers: string[],
   ): void {
     const problem = problemOf({ code, detail, outcome, requestId: this.requestId, target: this.target, extra })
     const status = ErrorTable[code].status

@@ -171,7 +171,7 @@ export function collectBody(
   tooLarge: ErrorCode,
   take: (body: Buffer) => void,
 ): void {
-  const body = new ByteAccumulator(Math.max(0, announcedBytesOf(request)), true)
+  const body = new ByteAccumulator(Math.max(0, announcedBytesOf(request)), 'owned')
   readBody(request, bytesMax, tooLarge, {
     chunk: (bytes) => body.add(bytes),
     end: () => take(body.take()),

@@ -4,7 +4,7 @@
  */
 import type { ReadResponse, Receipt } from '../../../model/requests.ts'
 import type { Output } from '../../output.ts'
-import { pushContentType, pushReceipt } from './stored-value.ts'
+import { pushCompleteReceipt, pushContentType, pushReceipt } from './stored-value.ts'
 
 const lineEnd = 0x0a0d
 const etagName = Buffer.from('ETag: "')
@@ -44,13 +44,9 @@ export function writeVersion(lines: Output, { etag, context }: Pick<ReadResponse
   lines.u16(lineEnd)
 }
 
-function encode<Value>(
-  push: (fields: string[], value: Value, isComplete: boolean) => void,
-  value: Value,
-  isComplete = false,
-): Buffer {
+function encode<Value>(push: (fields: string[], value: Value) => void, value: Value): Buffer {
   const fields: string[] = []
-  push(fields, value, isComplete)
+  push(fields, value)
   return Buffer.from(linesOf(fields), 'latin1')
 }
 
@@ -75,12 +71,12 @@ const completeReceiptLines = new WeakMap<Receipt, Buffer>()
 function completeLinesOf(receipt: Receipt): Buffer {
   const known = completeReceiptLines.get(receipt)
   if (known !== undefined) return known
-  const bytes = encode(pushReceipt, receipt, true)
+  const bytes = encode(pushCompleteReceipt, receipt)
   completeReceiptLines.set(receipt, bytes)
   return bytes
 }
 
-/** Writes the lines of `pushReceipt`. */
+/** Writes the lines of `pushCompleteReceipt` if `isComplete`, and otherwise those of `pushReceipt`. */
 export function writeReceipt(lines: Output, receipt: Receipt, isComplete: boolean): void {
   if (isComplete) return lines.raw(completeLinesOf(receipt))
   if (latestReceipt === undefined || !hasSameAcks(receipt, latestReceipt.receipt))

@@ -41,13 +41,18 @@ const acksMembers = Array.from({ length: 8 }, (_, acks) =>
   Array.from({ length: 8 }, (_, replicas) => `,"acks":"${acks}/${replicas}"`),
 )
 
-/** Appends the acknowledgements that a request got. `isComplete` adds the full receipt, which names the replicas. */
-export function pushReceipt(headers: string[], receipt: Receipt, isComplete = false): void {
+/** Appends the acknowledgements that a request got. */
+export function pushReceipt(headers: string[], receipt: Receipt): void {
   headers.push('Sunwise-Acks', `${receipt.acks}/${receipt.replicas}`)
   if (receipt.degraded) headers.push('Sunwise-Degraded', '1')
   if (receipt.linearizable !== undefined) headers.push('Sunwise-Linearizable', receipt.linearizable ? '1' : '0')
+}
+
+/** Like `pushReceipt`, but also appends the full receipt, which names the replicas. */
+export function pushCompleteReceipt(headers: string[], receipt: Receipt): void {
+  pushReceipt(headers, receipt)
   // Node ids are hexadecimal, so the JSON is valid in a header.
-  if (isComplete) headers.push('Sunwise-Receipt', JSON.stringify(receipt))
+  headers.push('Sunwise-Receipt', JSON.stringify(receipt))
 }
 
 /**

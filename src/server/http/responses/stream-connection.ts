@@ -87,6 +87,6 @@ export class StreamConnection implements ProtocolConnection, ScheduledConnection
   advance(): void {}
 
   #countMemory(): void {
-    this.#permit.setBuffered(this.socket.writableLength, false)
+    this.#permit.setBuffered(this.socket.writableLength)
   }
 }

@@ -81,12 +81,14 @@ const noWriteOptions = Object.fromEntries(
 /** The valid fields of each operation. */
 type FieldTable = ReadonlyMap<unknown, readonly string[]>
 
+const valueFields: Partial<Record<OperationName, readonly string[]>> = { put: ['value', 'value64'], edit: editParts }
+
 function fieldTableOf(names: readonly OperationName[], options: typeof allOptions): FieldTable {
   const fieldsOf = (op: OperationName): string[] => [
     'op',
     'key',
     'key64',
-    ...(op === 'put' ? ['value', 'value64'] : op === 'edit' ? editParts : []),
+    ...(valueFields[op] ?? []),
     ...options.filter(({ operations }) => operations!.includes(op)).map(({ http }) => http),
   ]
   return new Map(names.map((op) => [op, fieldsOf(op)]))
@@ -220,10 +222,10 @@ export function batchOperationOf(element: unknown, valueBytesMax: number, isRepe
 
 /** Returns the operation of a transaction. @throws SunwiseError as `batchOperationOf` does */
 export function transactionOperationOf(element: unknown, valueBytesMax: number): TransactOperation {
-  return operationOf(element, transactionFields, valueBytesMax, false)
+  return operationOf(element, transactionFields, valueBytesMax)
 }
 
-function operationOf(element: unknown, table: FieldTable, valueBytesMax: number, isRepeat: boolean): TransactOperation {
+function operationOf(element: unknown, table: FieldTable, valueBytesMax: number, isRepeat = false): TransactOperation {
   if (typeof element !== 'object' || element === null || Array.isArray(element)) {
     refuse('The operation is not a JSON object')
   }

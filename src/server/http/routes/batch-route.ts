@@ -69,7 +69,8 @@ class ResultWriter {
       // of a merging bucket may have run the write, so the client must take a new `writeId`.
       if (existed === false && writeKinds[result.op].needsValue)
         return `{"status":404${receipt}${result.response.isHedged === true ? ',"hedged":true' : ''},${notFound}}`
-      const status = result.response.receipt.degraded ? 202 : value === undefined ? 204 : 200
+      const usualStatus = value === undefined ? 204 : 200
+      const status = result.response.receipt.degraded ? 202 : usualStatus
       return `{"status":${status}${receipt}${writeMembers(result.response)}}`
     }
     const { response } = result
@@ -188,7 +189,7 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
     let next = 0
     // A refused operation may have no valid `op`. It gets `get`, which the response does not show.
     const all = errors.map((error): SentResult => (error === undefined ? results[next++]! : { op: 'get', error }))
-    writeResults(request, outLines, query.receipt, all)
+    writeResults(request, outLines ? 'lines' : 'array', query.receipt, all)
   })
 
   const run = (): void => {
@@ -288,15 +289,19 @@ export const isDegraded = (result: SentResult): boolean => 'response' in result 
 
 export function writeResults(
   request: NodeHttpRequest,
-  lines: boolean,
+  form: 'array' | 'lines',
   withReceipts: boolean,
   results: readonly SentResult[],
 ): void {
+  const lines = form === 'lines'
   const headers = ['Content-Type', lines ? lineType : 'application/json']
   if (results.some(isDegraded)) headers.push('Sunwise-Degraded', '1')
   const stream = new ResponseStream(request, 200, headers)
   const writer = new ResultWriter(withReceipts)
-  const separatorAfter = (index: number): string => (lines ? '\n' : index + 1 < results.length ? ',' : '')
+  const separatorAfter = (index: number): string => {
+    if (lines) return '\n'
+    return index + 1 < results.length ? ',' : ''
+  }
   const textOf = (result: SentResult, index: number): string => writer.text(result) + separatorAfter(index)
   if (!lines) stream.write('[')
   stream.writeEach(results, textOf, () => {

@@ -2,7 +2,7 @@
  * Handles `GET|HEAD|PUT|POST|PATCH|DELETE /v1/kv/{bucket}/{key...}`, which value-routes.ts
  * declares. These routes carry most of the load. The fast path and fastify call the same functions
  * here, which create no promises for a single key. The fast path also takes short pages of lists,
- * such as the latest ten keys of a tag.
+ * such as the latest ten keys of a tag. key-responses.ts encodes the responses.
  *
  * Contexts and preconditions are separate. `Sunwise-Context` names the versions that a write
  * replaces, and a stale one does not fail the write. `If-Match` and `If-None-Match` can fail it.
@@ -22,10 +22,9 @@ import type {
   WriteResponse,
 } from '../../../model/requests.ts'
 import type { WriteMutationKind } from '../../../model/versions/mutation.ts'
-import { incrementOperand, writeKinds } from '../../../model/write-kinds.ts'
+import { incrementOperand } from '../../../model/write-kinds.ts'
 import { countDropped, freeBuffer } from '../../../os/free-memory.ts'
 import { Operation } from '../../client-counters.ts'
-import { Output } from '../../output.ts'
 import type { HttpContext } from '../http-context.ts'
 import {
   acceptsLines,
@@ -39,9 +38,8 @@ import { forbidden, refuse } from '../requests/access.ts'
 import type { HttpRequest, RequestKeys } from '../requests/http-request.ts'
 import type { NodeHttpRequest } from '../requests/node-request.ts'
 import { checkBodyEncoding, collectBody } from '../requests/request-body.ts'
-import { takeFields, writeContentType, writeNumber, writeReceipt, writeVersion } from '../responses/header-lines.ts'
-import { octetStream, siblingsJson, valueBytesOf } from '../responses/stored-value.ts'
 import { identityOf, keyParameters, noQuery, parseQuery, type Query } from '../schemas/query.ts'
+import { discardLines, respondToRead, respondToWrite } from './key-responses.ts'
 import { listOptionsOf, respondWithPage } from './list-page.ts'
 
 /** Start of the paths of single keys. */
@@ -50,8 +48,8 @@ export const keyPathStart = '/v1/kv/'
 /** The fast path writes a page in one piece, so it takes only lists with at most this limit. */
 const fastListKeysMax = 100
 /**
- * Makes the fast path hand over a request without a key, unless it is a short list. That is
- * frequent, so the error is created only once.
+ * Thrown for a request without a key that is not a short list, so that the fast path hands it over
+ * to fastify. That is frequent, so the error is created only once.
  */
 const notForKey = new SunwiseError('ROUTE_NOT_FOUND', 'There is no such route')
 
@@ -60,14 +58,6 @@ const notForKey = new SunwiseError('ROUTE_NOT_FOUND', 'There is no such route')
  * safe because `done` encodes or copies the response at once.
  */
 const plainRead: ReadOptions = Object.freeze({ borrows: true })
-
-/** The header lines of the response that is being built. */
-const lines = new Output({ isScratch: true })
-const siblingsName = Buffer.from('Sunwise-Siblings: ')
-const expiresName = Buffer.from('Sunwise-Expires: ')
-const modifiedName = Buffer.from('Sunwise-Modified: ')
-const hedgedName = Buffer.from('Sunwise-Hedged: ')
-const existedName = Buffer.from('Sunwise-Existed: ')
 
 /**
  * Returns the bucket named by a raw path segment.
@@ -117,26 +107,27 @@ function writeOptionsOf(request: HttpRequest, query: Readonly<Query>): WriteRequ
   }
 }
 
-/** Returns whether a Prefer field requests the stored value in the response (RFC 7240). */
-function prefersRepresentation(prefer: string | undefined): boolean {
-  if (prefer === undefined) return false
-  return prefer.split(',').some((preference) => /^\s*return\s*=\s*"?representation"?\s*(;|$)/i.test(preference))
-}
-
 const routes = {
   get: { op: 'get', operation: Operation.get, parameters: keyParameters.get },
   put: { op: 'put', operation: Operation.put, parameters: keyParameters.put },
   delete: { op: 'delete', operation: Operation.delete, parameters: keyParameters.delete },
   edit: { op: 'edit', operation: Operation.edit, parameters: keyParameters.edit },
-  /** The query says which write it is. */
+  /** A POST is an increment or a touch, depending on its query (`kindOfPost`). */
   post: { op: undefined, operation: undefined, parameters: keyParameters.post },
 } as const
 
-const routeOfOther = (method: string) =>
-  method === 'DELETE' ? routes.delete : method === 'PATCH' ? routes.edit : routes.post
+/** Returns the route of a method other than GET and HEAD. */
+function writeRouteOf(method: string) {
+  if (method === 'PUT') return routes.put
+  if (method === 'DELETE') return routes.delete
+  return method === 'PATCH' ? routes.edit : routes.post
+}
 
 const keyDecoder = new KeyDecoder()
-/** A request may end while the key of another is in use, so it must not overwrite `keyDecoder`. */
+/**
+ * Decodes the key of a request that has ended. That can happen while another request still uses the
+ * buffer of `keyDecoder`.
+ */
 const endedKeyDecoder = new KeyDecoder()
 
 /** A checked request for a key. The fast path reuses it together with its `request`. */
@@ -174,7 +165,7 @@ export class KeyOperation implements RequestKeys {
     const end = questionMark === -1 ? target.length : questionMark
     const slash = target.indexOf('/', keyPathStart.length)
     if (slash === -1 || slash > end) return this.#parseList(questionMark)
-    const route = safe ? routes.get : method === 'PUT' ? routes.put : routeOfOther(method)
+    const route = safe ? routes.get : writeRouteOf(method)
     if (route.op !== undefined) request.operation = route.operation
     const query = parseQuery(target, questionMark, route.parameters)
     this.query = query
@@ -238,10 +229,10 @@ export class KeyOperation implements RequestKeys {
     const { request } = this
     try {
       if (response === undefined) request.crash(error)
-      else if (request.safe) respondToRead(this, response as ReadResponse)
+      else if (request.safe) respondToRead(this, response as ReadResponse, readAgain)
       else respondToWrite(this, response as WriteResponse)
     } catch (thrown) {
-      lines.clear()
+      discardLines()
       request.crash(thrown)
     }
   }
@@ -332,53 +323,6 @@ export function handleKey(request: NodeHttpRequest): void {
   })
 }
 
-function failNotFound(request: HttpRequest): void {
-  request.failWith('NOT_FOUND', 'There is no value under this key', undefined, undefined, takeFields(lines))
-}
-
-function respondToWrite({ request, op, query, options, value }: KeyOperation, response: WriteResponse): void {
-  writeVersion(lines, response)
-  if (response.siblings > 1) writeNumber(lines, siblingsName, response.siblings)
-  writeNumber(lines, expiresName, response.expiresAtMs)
-  writeNumber(lines, modifiedName, response.modifiedAtMs)
-  if (response.existed !== undefined) writeNumber(lines, existedName, response.existed ? 1 : 0)
-  // Hedged means that several replicas of a merging bucket may have applied the write. The client
-  // must then take a new `writeId`, or this write could later count twice.
-  if (response.isHedged === true) writeNumber(lines, hedgedName, 1)
-  writeReceipt(lines, response.receipt, query.receipt)
-  const { degraded } = response.receipt
-  // A touch, which only sets a new expiry, changes nothing if the key has no value.
-  if (response.existed === false && writeKinds[op as WriteMutationKind].needsValue) return failNotFound(request)
-  if (response.value !== undefined) {
-    writeContentType(lines, 'application/json')
-    return request.respondWithLines(degraded ? 202 : 200, lines, response.value)
-  }
-  // Return the body only if it is the key's value. That is not certain if the key has siblings, or
-  // after a retry: the first attempt may have been applied, and another write may have replaced it.
-  const isStored = response.siblings === 1 && !query.isRepeat
-  const returnsValue = op === 'put' && isStored && prefersRepresentation(request.fields.prefer)
-  // The write is already applied, so a lack of memory only omits the value and causes no error.
-  if (!returnsValue || !request.reserveResponse(value!.length))
-    return request.respondWithLines(degraded ? 202 : 204, lines, undefined)
-  lines.rawText('Preference-Applied: return=representation\r\n')
-  writeContentType(lines, options.contentType ?? octetStream)
-  request.respondWithLines(degraded ? 202 : 200, lines, value)
-}
-
-/** Evaluates `If-Match` and `If-None-Match` of a read (RFC 9110 section 13.2.2). */
-function conditionOf(request: HttpRequest, response: ReadResponse): 'proceed' | 'unmodified' | 'failed' {
-  const { ifMatch, ifNoneMatch } = request.fields
-  if (ifMatch !== undefined) {
-    const tags = parseEntityTags('If-Match', ifMatch)
-    if (tags !== '*' && (response.etag === undefined || !tags.includes(response.etag))) return 'failed'
-  }
-  if (ifNoneMatch !== undefined) {
-    const tags = parseEntityTags('If-None-Match', ifNoneMatch)
-    if (tags === '*' || tags.some((tag) => tag === response.etag)) return 'unmodified'
-  }
-  return 'proceed'
-}
-
 /**
  * Reads a key again once there is memory for a response of `bytes`. The value that was read is
  * dropped, because thousands of reads may wait.
@@ -392,42 +336,4 @@ function readAgain(operation: KeyOperation, bytes: number): void {
     .awaitResponseMemory(bytes, request.leftMs)
     .then(() => runLate(operation))
     .catch((error) => request.crash(error))
-}
-
-function respondToRead(operation: KeyOperation, response: ReadResponse): void {
-  const { request } = operation
-  const { siblings, values, receipt: isComplete } = operation.query
-  const { fields } = request
-  const winner = response.values[0]
-  if (winner === undefined) {
-    // An absent key has a context too, which the client can send with its next write.
-    writeVersion(lines, { etag: undefined, context: response.context })
-    writeReceipt(lines, response.receipt, isComplete)
-    return failNotFound(request)
-  }
-  const condition = (fields.ifMatch ?? fields.ifNoneMatch) === undefined ? 'proceed' : conditionOf(request, response)
-  if (condition === 'failed') {
-    const detail = 'The ETag of the key does not match If-Match'
-    writeReceipt(lines, response.receipt, isComplete)
-    return request.failWith('PRECONDITION_FAILED', detail, 'none', { etag: response.etag }, takeFields(lines))
-  }
-  const count = response.values.length
-  const hasBody = condition === 'proceed' && values !== false
-  // Siblings are concurrent values of the key. They are sent as a list, with status 300 unless the
-  // client asked for a list. With `siblings=winner`, the client gets only the first.
-  const isList = hasBody && (siblings === 'all' || (count > 1 && siblings !== 'winner'))
-  // The JSON list of siblings has its values in base64, which is a third larger.
-  const bodyBytes = isList ? Math.ceil((valueBytesOf(response) * 4) / 3) : winner.value.length
-  if (hasBody && !request.reserveResponse(bodyBytes)) return readAgain(operation, bodyBytes)
-  writeVersion(lines, response)
-  if (condition === 'proceed' && count > 1) writeNumber(lines, siblingsName, count)
-  if (condition === 'proceed' && !isList) {
-    writeNumber(lines, expiresName, winner.expiresAtMs)
-    writeNumber(lines, modifiedName, winner.modifiedAtMs)
-    if (hasBody) writeContentType(lines, winner.contentType)
-  }
-  writeReceipt(lines, response.receipt, isComplete)
-  if (isList) request.respondJson(siblings === 'all' ? 200 : 300, takeFields(lines), siblingsJson(response.values))
-  else if (hasBody) request.respondWithLines(200, lines, winner.value)
-  else request.respondWithLines(condition === 'proceed' ? 204 : 304, lines, undefined)
 }

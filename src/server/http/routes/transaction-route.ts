@@ -77,7 +77,7 @@ function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInp
   }
 
   const respond = responding(request, (results: readonly SentResult[]) =>
-    writeResults(request, false, query.receipt, results),
+    writeResults(request, 'array', query.receipt, results),
   )
 
   const run = (): void => {

@@ -36,6 +36,12 @@ function addressOf(host = '', port = 0): string {
  */
 const uncounted = { psub: 0, qbuf: 0, 'qbuf-free': 0, 'argv-mem': 0, obl: 0, oll: 0, omem: 0, 'tot-mem': 0 }
 
+/** Returns the flag of Redis for a subscriber (`P`), a client within MULTI (`x`), or any other (`N`). */
+function flagOf({ subscriptions, transaction }: RedisClient): string {
+  if (subscriptions > 0) return 'P'
+  return transaction?.queued === undefined ? 'N' : 'x'
+}
+
 function fieldsOf(client: RedisClient) {
   const { socket, subscriptions } = client
   const nowMs = client.server.services.clock.monotonicMs()
@@ -47,7 +53,7 @@ function fieldsOf(client: RedisClient) {
     name: client.name,
     age: Math.floor((nowMs - client.connectedAtMs) / 1000),
     idle: Math.floor((nowMs - client.activeAtMs) / 1000),
-    flags: subscriptions > 0 ? 'P' : queued === undefined ? 'N' : 'x',
+    flags: flagOf(client),
     db: client.database,
     sub: subscriptions,
     multi: queued?.length ?? -1,

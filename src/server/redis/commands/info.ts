@@ -74,7 +74,9 @@ async function info(client: RedisClient, args: Args): Promise<Reply> {
   const { keyEstimates } = client.server
   // Many clients send a plain INFO when they connect, so it must neither fail nor wait for an
   // unresponsive node. Only an explicit `INFO keyspace` waits for current sizes.
-  const buckets = wanted.has('keyspace') ? await keyEstimates.current() : wantsAll ? await keyEstimates.soon() : []
+  let buckets: readonly BucketSize[] = []
+  if (wanted.has('keyspace')) buckets = await keyEstimates.current()
+  else if (wantsAll) buckets = await keyEstimates.soon()
   const sections = { ...sectionsOf(client), Keyspace: keyspaceOf(client, buckets) }
   const texts = Object.entries(sections)
     .filter(([title]) => wantsAll || wanted.has(title.toLowerCase()))

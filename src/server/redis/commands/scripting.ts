@@ -13,10 +13,11 @@ import { isError, ok, Refusal, type Reply } from '../../../model/redis/reply.ts'
 import type { ResolvedBucket } from '../../../model/requests.ts'
 import { checkStillAllowed } from '../calls.ts'
 import type { CommandCall, RedisClient, ServerCommand, Watched } from '../client.ts'
-import { inTurn, isDataCall } from '../data-calls.ts'
+import { isDataCall } from '../data-run.ts'
 import { bucketNameOf, ensureBucket, findBucket } from '../databases.ts'
 import { crossSlot } from '../errors.ts'
 import { needsOneOrder } from '../merging-keyspace.ts'
+import { inTurn } from '../parts.ts'
 import { serve } from '../pipelined-command.ts'
 import { isCompileError, isSha, quoted, scriptOf } from '../scripts/script.ts'
 import type { Job, ScriptCall } from '../scripts/task.ts'
@@ -76,22 +77,27 @@ function scriptCallOf(client: RedisClient, args: Args): ScriptCall {
   if (!isBySha(args)) server.scriptCache.add(user, script)
   const isReadOnly = /_ro$/i.test(name!)
   if (isReadOnly && script.writes) throw new Refusal('ERR Can not execute a script with write flag using *_ro command.')
-  const mayWrite = caller?.may('write', bucketNameOf(client))
   // A user who may not write can still run a script. With `forbidden`, only its writes fail.
-  const access = isReadOnly || script.writes === false ? 'read' : mayWrite ? 'write' : 'forbidden'
+  const writeAccess = caller?.may('write', bucketNameOf(client)) ? 'write' : 'forbidden'
+  const access = isReadOnly || script.writes === false ? 'read' : writeAccess
   // Channels belong to no bucket, so publishing needs the right to write to the whole store.
   return { script, keys, args: rest.slice(keyCount), access, lacksChannels: caller?.may('write') !== true }
 }
 
 const limiterAdvice = 'A rate limiter can use INCR and EXPIRE here instead, or in Node the adapter sunwise/rate-limit'
 
+/** The keys that the commands of a job name, whether the job may write, and the keys that it watches. */
+type JobAccess = {
+  readonly named?: readonly string[]
+  readonly mayWrite?: boolean
+  readonly watched?: readonly Watched[]
+}
+
 /** Runs scripts and data commands atomically on keys of one slot. Returns a reply for each. */
 async function runJob(
   client: RedisClient,
   calls: Job['calls'],
-  named: readonly string[],
-  mayWrite: boolean,
-  watched: readonly Watched[],
+  { named = [], mayWrite = false, watched = [] }: JobAccess = {},
 ): Promise<readonly Reply[]> {
   const { server, database, version } = client
   const user = userOf(client)
@@ -165,7 +171,7 @@ async function evaluate(client: RedisClient, args: Args): Promise<Reply> {
     }
   }
   const call = scriptCallOf(client, args)
-  return (await runJob(client, [call], call.keys, call.access === 'write', []))[0]!
+  return (await runJob(client, [call], { named: call.keys, mayWrite: call.access === 'write' }))[0]!
 }
 
 export const isScriptCall = ({ command }: CommandCall): boolean => 'serve' in command && command.serve === evaluate
@@ -192,7 +198,7 @@ export async function runWithScripts(
     calls.some(({ command }) => command.role === 'write') ||
     valid.some((part) => 'script' in part && part.access === 'write')
   const keys = calls.flatMap((call) => call.keys)
-  const replies = (await runJob(client, valid, keys, mayWrite, watched)).values()
+  const replies = (await runJob(client, valid, { named: keys, mayWrite, watched })).values()
   return parts.map((part) => (part instanceof Refusal ? part : replies.next().value!))
 }
 
@@ -201,7 +207,7 @@ async function load(client: RedisClient, args: Args): Promise<Reply> {
   const { scriptCache, heavyWork } = client.server
   const user = userOf(client)
   if (scriptCache.isShared(user, script.sha)) return script.sha
-  const [reply] = await runJob(client, [{ script, keys: [], args: [], access: 'compile' }], [], false, [])
+  const [reply] = await runJob(client, [{ script, keys: [], args: [], access: 'compile' }])
   if (isError(reply!)) return reply
   await heavyWork.run(client, () => scriptCache.share(user, script))
   return script.sha

@@ -20,10 +20,12 @@ import { nullArray, ok, Refusal, type Reply, replyBytes, status } from '../../..
 import type { ReadResponse } from '../../../model/requests.ts'
 import { settled } from '../../../os/settled.ts'
 import type { CommandCall, QueuedTransaction, RedisClient, ServerCommand, Watched } from '../client.ts'
-import { inTurn, isDataCall, runInSlot } from '../data-calls.ts'
+import { runInSlot } from '../data-calls.ts'
+import { isDataCall } from '../data-run.ts'
 import { checkAllowsNonAtomic, databaseOf, findBucket } from '../databases.ts'
 import { crossSlot, refusalOf, StoreRefusal } from '../errors.ts'
 import { needsOneOrder } from '../merging-keyspace.ts'
+import { inTurn } from '../parts.ts'
 import { serve } from '../pipelined-command.ts'
 import { commonSlotOf } from '../slots.ts'
 import { isScriptCall, runWithScripts } from './scripting.ts'
@@ -82,12 +84,11 @@ export function queueInTransaction(client: RedisClient, call: CommandCall | Refu
   if (transaction?.queued === undefined) return undefined
   const mode = call instanceof Refusal || isDataCall(call) ? undefined : (call.command as ServerCommand).inTransaction
   if (mode === 'runs') return undefined
-  const refusal =
-    call instanceof Refusal
-      ? call
-      : mode === 'refused'
-        ? new Refusal(`ERR Command '${call.command.name}' not allowed inside a transaction`)
-        : reserve(client, transaction, callBytes + bytes)
+  let refusal: Refusal | undefined
+  if (call instanceof Refusal) refusal = call
+  else if (mode === 'refused')
+    refusal = new Refusal(`ERR Command '${call.command.name}' not allowed inside a transaction`)
+  else refusal = reserve(client, transaction, callBytes + bytes)
   if (refusal === undefined) transaction.queued.push(call as CommandCall)
   else transaction.isSpoiled = true
   return refusal ?? queued
@@ -101,7 +102,7 @@ const isInSequence = (call: CommandCall): boolean => isScriptCall(call) || (isDa
  * neither. SCRIPT FLUSH and the like count only beside scripts, because they would run after those
  * whatever their place in the transaction.
  */
-function isOutsideSequence(call: CommandCall, hasScripts: boolean): boolean {
+function isOutsideSequence(call: CommandCall, hasScripts = false): boolean {
   const { role, group } = call.command
   if (isDataCall(call) || isScriptCall(call) || role === 'monitor') return false
   return group === 'generic' || group === 'server' || (group === 'scripting' && hasScripts)
@@ -197,7 +198,7 @@ function databasesOf(calls: readonly CommandCall[], selected: number): ReadonlyS
   let database = selected
   for (const call of calls) {
     if (call.command.name === 'select') database = databaseOf(call.args[1]!)
-    else if (isInSequence(call) || isOutsideSequence(call, false)) used.add(database)
+    else if (isInSequence(call) || isOutsideSequence(call)) used.add(database)
   }
   return used.size === 0 ? used.add(selected) : used
 }
@@ -230,8 +231,8 @@ async function runInOrder(
   const deadlineMs = clock.monotonicMs() + RedisLimits.execMsMax
   for (const call of calls) {
     if (client.signal.aborted) break
-    const isLate = clock.monotonicMs() > deadlineMs
-    const refusal = isLate ? tooLate : bytes > RedisLimits.replyBytesMax ? replyTooLarge : undefined
+    const tooLarge = bytes > RedisLimits.replyBytesMax ? replyTooLarge : undefined
+    const refusal = clock.monotonicMs() > deadlineMs ? tooLate : tooLarge
     // A command that has already run keeps its reply even beyond the limits, because a refusal
     // would tell the client that it was not applied.
     const reply = known.has(call)

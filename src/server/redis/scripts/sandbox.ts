@@ -85,7 +85,8 @@ export class Sandbox {
     this.#lua = lua
     this.#memory = Buffer.from(lua.memory.buffer)
     lua.__wasm_call_ctors()
-    lua.set_limits(instructionsMax, 0, 0)
+    const [replyBytes, argumentBytes] = [0, 0]
+    lua.set_limits(instructionsMax, replyBytes, argumentBytes)
     // Like Redis 7.2: no `print` or `os`. The wrapper adds `server`.
     lua.set_compat(0)
     if (lua.init() !== 0) fail('could not start')

@@ -86,6 +86,26 @@ const groupJobsMax = 256
 const waitingCopyBytesMax = 256 * 1024
 const tooLong = new Refusal(`ERR The script was stopped after ${RedisLimits.scriptMsMax} ms, and changed nothing`)
 
+/** The lock of a group on its slot. A group that only reads takes none, because it commits nothing. */
+class GroupLock {
+  /** The options of a transaction that takes the lock, and of one that releases it. */
+  readonly taking: TransactRequestOptions
+  readonly ending: TransactRequestOptions
+  /** Defined while the lock may be held. Any key of the slot will do to release it. */
+  key: string | undefined
+
+  constructor(user: string, mayWrite: boolean) {
+    const slotLock = mayWrite ? { id: Math.floor(Math.random() * Number.MAX_SAFE_INTEGER), ends: false } : undefined
+    this.taking = { user, slotLock }
+    this.ending = { user, slotLock: slotLock && { id: slotLock.id, ends: true } }
+  }
+
+  /** Call this before `keys` are read with `taking`. Without a bucket, nothing is read or locked. */
+  recordRead(bucket: ResolvedBucket | undefined, keys: readonly string[]): void {
+    if (bucket !== undefined && this.taking.slotLock !== undefined) this.key ??= keys[0]
+  }
+}
+
 type RunnerServices = Pick<Services, 'router' | 'clock' | 'limits' | 'authenticator'>
 
 export class ScriptRunner {
@@ -171,32 +191,17 @@ export class ScriptRunner {
    */
   async #runGroup(jobs: readonly Waiting[], found: readonly string[], fixed: Fixed): Promise<void> {
     const writer = jobs.find(({ mayWrite }) => mayWrite)
-    // A group that only reads takes no lock, because it has no commit that could conflict.
-    const slotLock = writer && { id: Math.floor(Math.random() * Number.MAX_SAFE_INTEGER), ends: false }
     const { user } = jobs[0]!
-    const ending = { user, slotLock: slotLock && { id: slotLock.id, ends: true } }
+    const lock = new GroupLock(user, writer !== undefined)
     let bucket: ResolvedBucket | undefined
-    let lockedKey: string | undefined
     try {
       for (let undeclared: readonly string[] | undefined = found; undeclared !== undefined; ) {
         const group = groupOf(jobs, undeclared)
         const keys = [...new Set([...group.flatMap((each) => each.keys), ...undeclared])]
         if (keys.length > 0) bucket ??= await (writer ?? jobs[0]!).bucketOf()
-        // Any key of the slot will do to release the lock.
-        if (bucket !== undefined && slotLock !== undefined) lockedKey ??= keys[0]
-        const read = (): Promise<Copy> => this.#read(bucket, keys, { user, slotLock })
-        let copy: Copy | undefined = await read()
-        // Many groups may wait for a thread, and large copies for all of them would use too much
-        // memory.
-        if (copy.bytes > waitingCopyBytesMax && !this.#threads.hasCapacity(user)) {
-          countDropped(copy.bytes)
-          copy = undefined
-        }
-        const outcome = await this.#threads.run(user, async () => {
-          if (copy === undefined && this.#stillWanted(group).length < group.length) return undefined
-          copy ??= await read()
-          return this.#compute(group, bucket, copy, fixed)
-        })
+        lock.recordRead(bucket, keys)
+        const read = (): Promise<Copy> => this.#read(bucket, keys, lock.taking)
+        const { outcome, copy } = await this.#readAndCompute(group, bucket, read, fixed)
         if (outcome === undefined) return
         if ('missing' in outcome) {
           undeclared = withMissingKeys(jobs[0]!, undeclared, outcome)
@@ -208,29 +213,57 @@ export class ScriptRunner {
           return await this.#foundSlots.run(slot, () => this.#runGroup(jobs, first, fixed))
         }
         const ran = group.slice(0, outcome.results.length)
-        // Do not commit for a client that has disconnected. It may have written the keys through
-        // another node since, and this commit would replace those writes. A job that has only
-        // passed its deadline may still commit.
-        if (this.#stillWanted(ran, Number.NEGATIVE_INFINITY).length < ran.length) return
-        // The wall clock has jumped, so the scripts must run again. They computed their expiries
-        // from the old time: after a jump of an hour, a key set with a TTL of 10 s would be stored
-        // as already expired.
-        if (Math.abs(this.#originMs() - fixed.originMs) > ClusterLimits.clockOffsetMsMax) return
+        if (!this.#mayCommit(ran, fixed)) return
         // Without changes no commit is needed, because the copy was read atomically.
-        if (outcome.changes.size > 0) {
-          const operations = keys.map((key) => commitOf(key, copy!.etags.get(key), outcome.changes))
-          const error = await this.#transact(bucket!, operations, ending)
-          if (error instanceof SunwiseError) return failCommit(ran, error)
-          // The commit has released the lock.
-          lockedKey = undefined
-        }
+        if (outcome.changes.size === 0) return finish(ran, outcome.results)
+        const operations = keys.map((key) => commitOf(key, copy!.etags.get(key), outcome.changes))
+        const error = await this.#transact(bucket!, operations, lock.ending)
+        if (error instanceof SunwiseError) return failCommit(ran, error)
+        // The commit has released the lock.
+        lock.key = undefined
         return finish(ran, outcome.results)
       }
     } finally {
       // Release the slot lock. If this request is lost, the lock expires.
       const check = (key: string): TransactOperation[] => [{ op: 'check', key: toBytes(key), options: {} }]
-      if (lockedKey !== undefined) void this.#transact(bucket!, check(lockedKey), ending)
+      if (lock.key !== undefined) void this.#transact(bucket!, check(lock.key), lock.ending)
     }
+  }
+
+  /** Reads the keys of a group, waits for a thread, and runs the jobs. `outcome` is as for `#compute`. */
+  async #readAndCompute(
+    group: readonly Waiting[],
+    bucket: ResolvedBucket | undefined,
+    read: () => Promise<Copy>,
+    fixed: Fixed,
+  ): Promise<{ readonly outcome: TaskResult | Missing | undefined; readonly copy: Copy | undefined }> {
+    const { user } = group[0]!
+    let copy: Copy | undefined = await read()
+    // Many groups may wait for a thread, and large copies for all of them would use too much
+    // memory.
+    if (copy.bytes > waitingCopyBytesMax && !this.#threads.hasCapacity(user)) {
+      countDropped(copy.bytes)
+      copy = undefined
+    }
+    const outcome = await this.#threads.run(user, async () => {
+      if (copy === undefined && this.#stillWanted(group).length < group.length) return undefined
+      copy ??= await read()
+      return this.#compute(group, bucket, copy, fixed)
+    })
+    return { outcome, copy }
+  }
+
+  /** Returns whether the results of the jobs that `ran` may be used. Fails the jobs that may no longer run. */
+  #mayCommit(ran: readonly Waiting[], fixed: Fixed): boolean {
+    // Do not commit for a client that has disconnected. It may have written the keys through
+    // another node since, and this commit would replace those writes. A job that has only passed
+    // its deadline may still commit.
+    if (this.#stillWanted(ran, Number.NEGATIVE_INFINITY).length < ran.length) return false
+    // If the wall clock has jumped, the scripts must run again. They computed their expiries from
+    // the old time: after a jump of an hour, a key set with a TTL of 10 s would be stored as
+    // already expired.
+    const hasJumped = Math.abs(this.#originMs() - fixed.originMs) > ClusterLimits.clockOffsetMsMax
+    return !hasJumped
   }
 
   async #read(

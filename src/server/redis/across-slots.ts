@@ -1,0 +1,86 @@
+import { Limits } from '../../config.ts'
+import { textOf } from '../../model/redis/binary-text.ts'
+import type { DataCommand } from '../../model/redis/command.ts'
+import { Keyspace } from '../../model/redis/keyspace.ts'
+import { isError, ok, Refusal, type Reply } from '../../model/redis/reply.ts'
+import { needsStrongBucket } from './available-writes.ts'
+import type { RedisClient } from './client.ts'
+import { runInSlot } from './data-calls.ts'
+import { type DataCall, type DataRun, keyspaceOptionsOf, nothingWatched } from './data-run.ts'
+import { findBucket } from './databases.ts'
+import { crossSlot } from './errors.ts'
+import { partlyWritten, writeInParts } from './parts.ts'
+import { renameByCopy } from './rename.ts'
+import { commonSlotOf, slotOf } from './slots.ts'
+
+const runOf = (call: DataCall): DataRun => ({ calls: [call], watched: nothingWatched, mayStop: false })
+
+/** Runs one command, whichever slots its keys have. Rejects with a Refusal or a SunwiseError. */
+export async function runAnywhere(client: RedisClient, call: DataCall): Promise<Reply> {
+  const { command, args, keys } = call
+  if (keys.length === 0) return refusalOfArguments(client, call)
+  const isInOneSlot = commonSlotOf(keys) !== undefined
+  // `acrossSlots` is set if a command may give up atomicity to span slots. `read` fetches all keys
+  // and runs once. A write runs once for each slot, and replies with the `sum` (DEL) or `ok`
+  // (MSET).
+  if (command.acrossSlots === 'move') return move(client, call, isInOneSlot)
+  if (command.acrossSlots === undefined && !isInOneSlot) return crossSlot
+  const { step } = command.keys.range ?? { step: 1 }
+  const fitsOneRun = isInOneSlot && keys.length <= Limits.transactionOperationsMax
+  if (command.acrossSlots === undefined || command.acrossSlots === 'read' || fitsOneRun) return runOne(client, call)
+  // An MSET that lacks its last value must fail before any slot is written.
+  if ((args.length - 1) % step !== 0) return refusalOfArguments(client, call)
+  let sum = 0
+  await writeInParts(client, splitBySlot(call, step), async (parts) => {
+    for (const part of parts) {
+      const reply = await runOne(client, part)
+      // After the first part, some keys of this slot are already written.
+      if (isError(reply)) throw part === parts[0] ? reply : partlyWritten(reply)
+      sum += command.acrossSlots === 'sum' ? integerIn(reply) : 0
+    }
+  })
+  return command.acrossSlots === 'sum' ? sum : ok
+}
+
+/** Runs RENAME, atomically if the bucket can do that. */
+function move(client: RedisClient, call: DataCall, isInOneSlot: boolean): Promise<Reply> {
+  const bucket = findBucket(client)
+  if (bucket?.conflict === 'merge') return renameByCopy(client, call.args)
+  // A copy would lose the siblings of a key.
+  if (bucket?.consistency === 'available') throw needsStrongBucket
+  return isInOneSlot ? runOne(client, call) : renameByCopy(client, call.args)
+}
+
+/**
+ * Returns the error of a command whose keys cannot be found in its arguments. It runs the command
+ * on an empty keyspace, because only the handler knows the exact error of Redis.
+ */
+function refusalOfArguments(client: RedisClient, { command, args }: DataCall): Reply {
+  return new Keyspace(keyspaceOptionsOf(client, 'light', () => undefined)).run(command, args)
+}
+
+function runOne(client: RedisClient, call: DataCall): Promise<Reply> {
+  return new Promise((resolve) =>
+    runInSlot(client, runOf(call), (replies) => resolve(replies instanceof Refusal ? replies : replies[0]!)),
+  )
+}
+
+/** A strong bucket returns its replies already encoded, such as `:3` and a line break. */
+function integerIn(reply: Reply): number {
+  return typeof reply === 'number' ? reply : Number(textOf((reply as { bytes: Uint8Array }).bytes).slice(1))
+}
+
+/** Returns the commands for each slot. A slot with many keys has several, which must run in order. */
+function splitBySlot({ command, args, keys }: DataCall, step: number): DataCall[][] {
+  const slots = new Map<number, { command: DataCommand; args: string[]; keys: string[] }[]>()
+  for (const [index, key] of keys.entries()) {
+    const parts = slots.get(slotOf(key)) ?? []
+    slots.set(slotOf(key), parts)
+    if ((parts.at(-1)?.keys.length ?? Infinity) >= Limits.transactionOperationsMax) {
+      parts.push({ command, args: [args[0]!], keys: [] })
+    }
+    parts.at(-1)!.keys.push(key)
+    parts.at(-1)!.args.push(...args.slice(1 + index * step, 1 + (index + 1) * step))
+  }
+  return [...slots.values()]
+}

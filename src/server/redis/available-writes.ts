@@ -1,0 +1,68 @@
+import { toBytes } from '../../model/redis/binary-text.ts'
+import type { DataCommand } from '../../model/redis/command.ts'
+import { runCommands } from '../../model/redis/command-sequence.ts'
+import { Keyspace } from '../../model/redis/keyspace.ts'
+import { Refusal, type Reply } from '../../model/redis/reply.ts'
+import type { ResolvedBucket } from '../../model/requests.ts'
+import type { Content } from '../../model/versions/mutation.ts'
+import { settled } from '../../os/settled.ts'
+import type { RedisClient } from './client.ts'
+import {
+  type DataRun,
+  distinctKeysOf,
+  fetchKeys,
+  keyspaceOptionsOf,
+  nothingWatched,
+  type WorkLimit,
+} from './data-run.ts'
+import { writeInParts } from './parts.ts'
+import { expiryOptionsOf, writeOptionsOf } from './store-options.ts'
+
+/**
+ * The keyspace of an available bucket. It refuses a write that depends on the stored value, such as
+ * INCR, because another client could change the value between the read and the write. Only a delete
+ * may read its keys, to count them for its reply.
+ */
+class BlindKeyspace extends Keyspace {
+  #isBlind = false
+
+  override run(command: DataCommand, args: readonly string[], replyBytesMax?: number): Reply {
+    // `sum` identifies DEL and UNLINK.
+    this.#isBlind = command.role === 'write' && command.acrossSlots !== 'sum'
+    return super.run(command, args, replyBytesMax)
+  }
+
+  protected override find(key: string): Content | undefined {
+    if (this.#isBlind) throw needsStrongBucket
+    return super.find(key)
+  }
+}
+
+export const needsStrongBucket = new Refusal(
+  'ERR the bucket of this database is available, not strong. It allows only reads, DEL, and SET without conditions',
+)
+
+export async function writeAvailable(
+  client: RedisClient,
+  bucket: ResolvedBucket,
+  run: DataRun,
+  limit: WorkLimit,
+): Promise<readonly Reply[]> {
+  if (run.watched.length > 0) throw needsStrongBucket
+  const { router } = client.server.services
+  const contents = await fetchKeys(client, bucket, distinctKeysOf(run.calls), nothingWatched)
+  const options = keyspaceOptionsOf(client, limit, (key) => contents.get(key))
+  const keyspace = new BlindKeyspace({ ...options, valueBytesMax: bucket.valueBytesMax, ttlMs: bucket.ttlMs })
+  const replies = runCommands(keyspace, run)
+  if (replies.length === 0) return replies
+  await writeInParts(client, [...keyspace.changes], ([key, content]) => {
+    // The keyspace has already applied the bucket's default time to live.
+    const options = {
+      ...writeOptionsOf(client),
+      ...(content && { contentType: content.contentType, ...expiryOptionsOf(content.expiresAtMs) }),
+    }
+    const op = content === undefined ? 'delete' : 'put'
+    return settled((done) => router.mutate(bucket, { op, key: toBytes(key), value: content?.value, options }, done))
+  })
+  return replies
+}

@@ -1,0 +1,117 @@
+/**
+ * A **run** is a list of data commands on keys of one slot. This file has what runs need in all
+ * kinds of buckets: their keys, and a local copy of those keys for a `Keyspace`.
+ */
+import { SunwiseError } from '../../base/errors.ts'
+import { Limits, RedisLimits } from '../../config.ts'
+import { toBytes } from '../../model/redis/binary-text.ts'
+import type { DataCommand } from '../../model/redis/command.ts'
+import { unitsMaxOf } from '../../model/redis/command-sequence.ts'
+import { type KeyspaceOptions, replyTooLarge } from '../../model/redis/keyspace.ts'
+import type { Refusal, Reply } from '../../model/redis/reply.ts'
+import type { CheckOperation, ReadResponse, ResolvedBucket, TransactionResponse } from '../../model/requests.ts'
+import type { Content } from '../../model/versions/mutation.ts'
+import { settled } from '../../os/settled.ts'
+import type { CommandCall, RedisClient, Watched } from './client.ts'
+import { inParts } from './parts.ts'
+import { commonSlotOf } from './slots.ts'
+import { readOptionsOf } from './store-options.ts'
+
+export type DataCall = CommandCall<DataCommand>
+
+/** Commands on keys of one slot. */
+export type DataRun = {
+  readonly calls: readonly DataCall[]
+  readonly watched: readonly Watched[]
+  /**
+   * Whether the later commands may be left for another request if the commands are much work. True
+   * for a pipeline. False for a transaction, whose commands must all run
+   * (model/redis/command-sequence.ts: runCommands).
+   */
+  readonly mayStop: boolean
+}
+
+/**
+ * Receives one reply for each command that has run, or the reason why none has run. That reason is
+ * PRECONDITION_FAILED if a watched key has changed.
+ */
+export type Replied = (replies: readonly Reply[] | Refusal) => void
+
+/** A run first gets the light limit on its work, and only if it exceeds that the full one (heavy-work.ts). */
+export type WorkLimit = 'light' | 'full'
+
+export const nothingWatched: readonly Watched[] = []
+
+export const isDataCall = (call: CommandCall): call is DataCall => 'run' in call.command
+export const isWriteCall = ({ command }: DataCall): boolean => command.role === 'write'
+export const newSeed = (): number => (Math.random() * 0x4000_0000) | 0
+
+export function distinctKeysOf(calls: readonly DataCall[]): readonly string[] {
+  const { keys } = calls[0] ?? { keys: [] }
+  return calls.length === 1 && keys.length === 1 ? keys : [...new Set(calls.flatMap((call) => call.keys))]
+}
+
+/** Returns the operations that fail a transaction if a watched key has changed. */
+export function checksOf(watched: readonly Watched[]): CheckOperation[] {
+  return watched.map(({ key, etag }) => ({
+    op: 'check',
+    key: toBytes(key),
+    options: etag === undefined ? { ifNoneMatch: '*' } : { ifMatch: [etag] },
+  }))
+}
+
+export function contentIn({ values: [stored] }: ReadResponse): Content | undefined {
+  return stored && { value: stored.value, contentType: stored.contentType, expiresAtMs: stored.expiresAtMs ?? 0 }
+}
+
+export function keyspaceOptionsOf(
+  client: RedisClient,
+  limit: WorkLimit,
+  contentOf: KeyspaceOptions['contentOf'],
+): KeyspaceOptions {
+  const { clock, limits } = client.server.services
+  const { valueBytesMax } = limits
+  return { nowMs: clock.epochMs(), valueBytesMax, seed: newSeed(), contentOf, unitsMax: unitsMaxOf(limit === 'full') }
+}
+
+/** Reads keys. The read is atomic if they share a slot and fit into one transaction. */
+export async function fetchKeys(
+  client: RedisClient,
+  bucket: ResolvedBucket,
+  keys: readonly string[],
+  watched: readonly Watched[],
+): Promise<Map<string, Content | undefined>> {
+  const { router } = client.server.services
+  const contents = new Map<string, Content | undefined>()
+  const isAtomic =
+    bucket.consistency === 'strong' &&
+    keys.length <= Limits.transactionOperationsMax &&
+    commonSlotOf(keys) !== undefined
+  if (isAtomic || watched.length > 0) {
+    // A watched key that is also read gets no check, or it would count twice towards the limit of
+    // operations. Its ETag is compared below instead.
+    const checks = checksOf(watched.filter(({ key }) => !keys.includes(key)))
+    const operations = [...keys.map((key) => ({ op: 'get', key: toBytes(key) }) as const), ...checks]
+    const { results } = await settled<TransactionResponse>((done) =>
+      router.transact(bucket, operations, readOptionsOf(client), done),
+    )
+    for (const [index, key] of keys.entries()) {
+      const { response } = results[index] as { readonly response: ReadResponse }
+      const etag = response.values.length > 0 ? response.etag : undefined
+      if (watched.some((each) => each.key === key && each.etag !== etag))
+        throw new SunwiseError('PRECONDITION_FAILED', 'A watched key has changed')
+      contents.set(key, contentIn(response))
+    }
+    return contents
+  }
+  let bytes = 0
+  await inParts(client, 'read', keys, async (key) => {
+    const response = await settled<ReadResponse>((done) =>
+      router.get(bucket, toBytes(key), readOptionsOf(client), done),
+    )
+    contents.set(key, contentIn(response))
+    bytes += response.values[0]?.value.length ?? 0
+    if (bytes > RedisLimits.replyBytesMax) throw replyTooLarge
+  })
+  return contents
+}

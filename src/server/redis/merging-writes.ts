@@ -1,0 +1,147 @@
+/**
+ * Runs Redis commands that write in a merging bucket. It reads their keys, lets a `MergingKeyspace`
+ * reduce the commands to one edit for each key, and stores those edits.
+ *
+ * If the commands cannot share their edits, a pipeline is cut short, and the caller runs the rest
+ * in another request. A MULTI cannot be cut, so it is refused.
+ */
+import { SunwiseError } from '../../base/errors.ts'
+import { toBytes } from '../../model/redis/binary-text.ts'
+import { runCommands } from '../../model/redis/command-sequence.ts'
+import type { Reply } from '../../model/redis/reply.ts'
+import type { ResolvedBucket, WriteResponse } from '../../model/requests.ts'
+import { type Edit, removesValues } from '../../model/versions/merging/edit.ts'
+import type { Content } from '../../model/versions/mutation.ts'
+import { settled } from '../../os/settled.ts'
+import type { RedisClient } from './client.ts'
+import {
+  type DataCall,
+  type DataRun,
+  distinctKeysOf,
+  fetchKeys,
+  isWriteCall,
+  keyspaceOptionsOf,
+  nothingWatched,
+  type WorkLimit,
+} from './data-run.ts'
+import { refusalOf } from './errors.ts'
+import { isIfAbsent, MergingKeyspace, needsOneOrder } from './merging-keyspace.ts'
+import { writeInParts } from './parts.ts'
+import { expiryOptionsOf, writeOptionsOf } from './store-options.ts'
+
+type Edits = MergingKeyspace['edits']
+
+/** Returns a reply for each command that has run. */
+export async function writeMerging(
+  client: RedisClient,
+  bucket: ResolvedBucket,
+  run: DataRun,
+  limit: WorkLimit,
+): Promise<readonly Reply[]> {
+  const { mayStop } = run
+  if (run.watched.length > 0) throw needsOneOrder('WATCH', bucket.name)
+  if (!mayStop && run.calls.length > 1 && run.calls.some(({ command, args }) => isIfAbsent(command, args)))
+    throw needsOneOrder('A MULTI with SET NX', bucket.name, 'Or send SET NX by itself')
+  const calls = mayStop ? untilReadAfterWrite(run.calls) : run.calls
+  const contents = await fetchKeys(client, bucket, distinctKeysOf(calls), nothingWatched)
+  const options = keyspaceOptionsOf(client, limit, (key) => contents.get(key))
+  dropExpired(contents, options.nowMs)
+  const keyspace = new MergingKeyspace(options, bucket)
+  const replies = runCommands(keyspace, { calls, mayStop })
+  if (replies.length === 0) return replies
+  const { edits } = keyspace
+  const cutAt = cutPositionOf(keyspace, calls.length, mayStop)
+  if (cutAt !== undefined) return writeMerging(client, bucket, firstOf(run, cutAt), limit)
+  if (keyspace.dropsTotalAt !== undefined || (!mayStop && removesReadValue(calls, edits))) {
+    throw needsOneOrder(
+      'A MULTI that reads a key and then removes or replaces a value of it',
+      bucket.name,
+      'To drain a counter here, GET it and then DECRBY that amount, or use HGET and HINCRBY for a field',
+    )
+  }
+  try {
+    await writeInParts(client, edits, async ([key, edit]) => {
+      const { totals } = await storeEdit(client, bucket, key, edit)
+      keyspace.correct(replies, key, totals!)
+    })
+  } catch (thrown) {
+    return repliesAfterFailure(client, bucket, run, limit, thrown)
+  }
+  return replies
+}
+
+const firstOf = (run: DataRun, count: number): DataRun => ({ ...run, calls: run.calls.slice(0, count) })
+
+/**
+ * Returns the commands of a pipeline before its first read that follows a write.
+ *
+ * Suppose a pipeline has INCR and then GET. The reply to INCR comes from the replica, and includes
+ * the increments of other clients. GET would read the older copy, and could return less. So the GET
+ * is left for the next request, which fetches the key again.
+ */
+export function untilReadAfterWrite(calls: readonly DataCall[]): readonly DataCall[] {
+  const firstWrite = calls.findIndex(isWriteCall)
+  const end = firstWrite < 0 ? -1 : calls.findIndex((call, at) => at > firstWrite && !isWriteCall(call))
+  return end < 0 ? calls : calls.slice(0, end)
+}
+
+/**
+ * Drops the keys that have expired since they were read. Otherwise, in a MULTI with INCR and
+ * EXPIRE, the incremented value would inherit the past expiry and vanish from the copy. EXPIRE
+ * would find no key, and the edit would create a counter that never expires.
+ */
+export function dropExpired(contents: Map<string, Pick<Content, 'expiresAtMs'> | undefined>, nowMs: number): void {
+  for (const [key, content] of contents) if (content?.expiresAtMs && content.expiresAtMs <= nowMs) contents.delete(key)
+}
+
+/** Returns how many of `count` commands must run without the others, or undefined if they can all share their edits. */
+export function cutPositionOf(
+  { createsAt, dropsTotalAt }: Pick<MergingKeyspace, 'createsAt' | 'dropsTotalAt'>,
+  count: number,
+  mayStop: boolean,
+): number | undefined {
+  // A SET NX runs alone, because the replica may refuse it, and must not refuse its neighbours too.
+  if (createsAt !== undefined && count > 1) return Math.max(1, createsAt)
+  // In a pipeline of INCR and DEL, the DEL waits for the next request, so that INCR gets a true
+  // total.
+  return mayStop ? dropsTotalAt : undefined
+}
+
+/**
+ * Returns whether the commands read a key, and later remove or replace a value of it.
+ *
+ * Suppose a MULTI reads a key and then deletes it, and another client writes the key between this
+ * node's read and its edit. The edit would remove that write too, although no client has ever read
+ * it. An increment reads too, because it returns the total. `dropsTotalAt` reports that case.
+ */
+export function removesReadValue(calls: readonly DataCall[], edits: Edits): boolean {
+  const beforeLastWrite = calls.slice(0, calls.findLastIndex(isWriteCall))
+  const readKeys = distinctKeysOf(beforeLastWrite.filter((call) => !isWriteCall(call)))
+  return edits.some(([key, edit]) => removesValues(edit) && readKeys.includes(key))
+}
+
+function storeEdit(client: RedisClient, bucket: ResolvedBucket, key: string, edit: Edit): Promise<WriteResponse> {
+  const options = { ...writeOptionsOf(client), ...expiryOptionsOf(edit.expiresAtMs) }
+  const write = { op: 'edit', key: toBytes(key), edit, options } as const
+  return settled((done) => client.server.services.router.mutate(bucket, write, done))
+}
+
+/** Returns the replies of a run whose edits have failed with `thrown`. Throws that if it concerns the whole run. */
+function repliesAfterFailure(
+  client: RedisClient,
+  bucket: ResolvedBucket,
+  run: DataRun,
+  limit: WorkLimit,
+  thrown: unknown,
+): readonly Reply[] | Promise<readonly Reply[]> {
+  const isRefused = thrown instanceof SunwiseError && thrown.outcome === 'none' && !thrown.retryable
+  if (!isRefused) throw thrown
+  // Only a SET NX has a precondition, and it has run alone.
+  if (thrown.code === 'PRECONDITION_FAILED') return [run.calls[0]!.command.merging!.ifAbsent!.otherwise]
+  if (!run.mayStop) throw thrown
+  if (run.calls.length === 1) return [refusalOf(thrown)]
+  // The store has refused the combined edit, perhaps because of only one command. That must not
+  // fail the other commands of a pipeline, so retry the first command by itself. The others run
+  // afterwards.
+  return writeMerging(client, bucket, firstOf(run, 1), limit).catch((ofFirst) => [refusalOf(ofFirst)])
+}
