@@ -6,15 +6,18 @@ import { escapeCommands, jsonText, note, styled, type Terminal } from './termina
 /** 0 ok, 1 error, 2 usage, 3 not found, 4 conflict, 5 unavailable, 6 unknown outcome, 7 unwell. */
 export type ExitCode = 0 | 1 | 2 | 3 | 4 | 5 | 6 | 7
 
+/** The exit codes that do not come from the table of errors. */
+export const exitCodes = { ok: 0, failed: 1, unknownOutcome: 6, unwell: 7 } as const
+
 /**
  * Returns the exit code of a failure from the table of errors. If an error code usually means that
  * nothing changed, but this failure may have changed something, the exit code is 6. An example is a
  * connection lost during a write.
  */
 export function exitCodeOf(error: unknown): ExitCode {
-  if (!(error instanceof SunwiseError)) return 1
+  if (!(error instanceof SunwiseError)) return exitCodes.failed
   const row = ErrorTable[error.code]
-  return error.outcome !== 'none' && row.outcome === 'none' ? 6 : row.exit
+  return error.outcome !== 'none' && row.outcome === 'none' ? exitCodes.unknownOutcome : row.exit
 }
 
 /** Prints a failure on stderr, as text or as a JSON object. */

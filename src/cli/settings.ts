@@ -72,7 +72,8 @@ export const integerFrom = (min: number, max = Number.MAX_SAFE_INTEGER) => betwe
 
 function parseBoolean(text: string): boolean | undefined {
   // Tools that are written in Python render booleans as True and False.
-  return /^(true|1)$/i.test(text) ? true : /^(false|0)$/i.test(text) ? false : undefined
+  if (/^(true|1)$/i.test(text)) return true
+  return /^(false|0)$/i.test(text) ? false : undefined
 }
 
 function parseWeight(text: string): number | undefined {

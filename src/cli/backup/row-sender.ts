@@ -174,7 +174,8 @@ export class RowSender {
     const left: Row[] = []
     let reason: SunwiseError | undefined
     for (const { problem, rows: indices } of failures) {
-      const error = errorOfProblem(problem, Number(problem['status']), false)
+      const isRead = false
+      const error = errorOfProblem(problem, Number(problem['status']), isRead)
       if (error.retryable) reason = error
       else if (fatalErrors.includes(error.code)) throw error
       for (const index of indices) {

@@ -22,7 +22,7 @@ function membersTable(members: readonly Row[]): string {
     zone || '-',
     weight,
     state,
-    isAlive === undefined ? '-' : isAlive === true ? 'up' : 'down',
+    livenessText(isAlive),
     isVoter === true ? 'yes' : 'no',
     partitions,
   ])
@@ -106,4 +106,9 @@ export async function clusterExplainCommand(context: CommandContext, key: string
     const head = `partition ${document['partition']}  ${quorums}\n`
     return `${head}${textTable(['node', ...(showsSites ? ['site'] : []), 'values', 'etag'], rows)}`
   })
+}
+
+function livenessText(isAlive: unknown): string {
+  if (isAlive === undefined) return '-'
+  return isAlive === true ? 'up' : 'down'
 }

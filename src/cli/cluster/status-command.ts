@@ -5,13 +5,12 @@ import type { HttpClient } from '../../client/http-client.ts'
 import { buildOf, type ClusterStatus, type NodeStatus, type SiteStatus, type Task } from '../../cluster/status.ts'
 import { type CommandContext, clientOf, durationOption, onSignal } from '../command-context.ts'
 import { readStatus, show } from '../document.ts'
-import { type ExitCode, reportFailure } from '../failure.ts'
+import { type ExitCode, exitCodes, reportFailure } from '../failure.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
 import { clearScreen, escapeCommands, isScreen, print, styled, type Terminal } from '../terminal.ts'
 import { textTable } from '../text-table.ts'
 
 const pollMs = { wait: 250, watch: 1000 }
-const unwell: ExitCode = 7
 const colors = { ok: 'green', busy: 'green', warning: 'yellow', critical: 'red' } as const
 
 export async function statusCommand(context: CommandContext): Promise<ExitCode> {
@@ -23,7 +22,8 @@ export async function statusCommand(context: CommandContext): Promise<ExitCode> 
   if (watches) return await watch(context, client)
   const status = waitMs === undefined ? await readStatus(client) : await waitForRest(client, waitMs)
   await show(context, status, () => statusText(context.terminal, status))
-  return status.health === 'ok' || (status.health === 'busy' && waitMs === undefined) ? 0 : unwell
+  const isWell = status.health === 'ok' || (status.health === 'busy' && waitMs === undefined)
+  return isWell ? exitCodes.ok : exitCodes.unwell
 }
 
 /** Reads the status. Returns a transient error, such as that of a restarting node, instead of rejecting. */
@@ -63,20 +63,35 @@ async function watch(context: CommandContext, client: HttpClient): Promise<ExitC
   try {
     for (let shown = ''; !signal.aborted; await delay(pollMs.watch, undefined, { signal })) {
       const status = await tryStatus(client)
-      const gist = status instanceof SunwiseError ? status.code : status.summary + status.tasks.map(taskText).join('')
+      const gist = gistOf(status)
       if (signal.aborted || (!redraws && gist === shown)) continue
-      if (redraws) await print(terminal.stdout, clearScreen)
-      if (status instanceof SunwiseError) reportFailure(terminal, status, output)
-      else {
-        const text = output === 'json' ? JSON.stringify(status) : statusText(terminal, status)
-        if (!(await print(terminal.stdout, redraws ? text : `${text}\n`))) break
-      }
+      if (!(await showUpdate(context, status, redraws))) break
       shown = gist
     }
   } catch (error) {
     if (!signal.aborted) throw error
   }
-  return 0
+  return exitCodes.ok
+}
+
+/** Returns the part of a status whose change is worth printing to a pipe or a file. */
+function gistOf(status: ClusterStatus | SunwiseError): string {
+  return status instanceof SunwiseError ? status.code : status.summary + status.tasks.map(taskText).join('')
+}
+
+/** Prints one status of `--watch`, or its error. Returns false if the reader of the output has gone. */
+async function showUpdate(
+  { terminal, output }: CommandContext,
+  status: ClusterStatus | SunwiseError,
+  redraws: boolean,
+): Promise<boolean> {
+  if (redraws) await print(terminal.stdout, clearScreen)
+  if (status instanceof SunwiseError) {
+    reportFailure(terminal, status, output)
+    return true
+  }
+  const text = output === 'json' ? JSON.stringify(status) : statusText(terminal, status)
+  return print(terminal.stdout, redraws ? text : `${text}\n`)
 }
 
 function statusText(

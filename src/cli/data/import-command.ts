@@ -8,7 +8,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import { type CommandContext, clientOf, parsedOption } from '../command-context.ts'
-import { type ExitCode, exitCodeOf, reportFailure } from '../failure.ts'
+import { type ExitCode, exitCodeOf, exitCodes, reportFailure } from '../failure.ts'
 import { ProgressBar } from '../progress.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
 import { integerFrom } from '../settings.ts'
@@ -130,5 +130,7 @@ export async function importCommand(context: CommandContext, sourceName: string)
     reportFailure(terminal, failure, output)
     return exitCodeOf(failure)
   }
-  return unknown > 0 ? 6 : failures > 0 || isCutShort || Object.keys(skipped).some(isUnexpected) ? 1 : 0
+  if (unknown > 0) return exitCodes.unknownOutcome
+  const isComplete = failures === 0 && !isCutShort && !Object.keys(skipped).some(isUnexpected)
+  return isComplete ? exitCodes.ok : exitCodes.failed
 }

@@ -57,41 +57,48 @@ const depthMax = 72
 
 export const problem = (text: string): ParsedRecord => ({ kind: 'problem', problem: text })
 
+/** Returns the position of the quote that closes the JSON string at `start`, or a position past the text. */
+function closingQuoteAt(text: string, start: number): number {
+  let at = start + 1
+  for (; at < text.length && text.charCodeAt(at) !== 0x22; at++) if (text.charCodeAt(at) === 0x5c) at++
+  return at
+}
+
 /** Whether brackets nest deeper than `depthMax`. Ignores brackets in strings. */
 function isTooDeep(text: string): boolean {
   let depth = 0
   for (let at = 0; at < text.length; at++) {
     const code = text.charCodeAt(at)
-    if (code === 0x22) {
-      for (at++; at < text.length && text.charCodeAt(at) !== 0x22; at++) if (text.charCodeAt(at) === 0x5c) at++
-    } else if (code === 0x7b || code === 0x5b) {
+    if (code === 0x22) at = closingQuoteAt(text, at)
+    else if (code === 0x7b || code === 0x5b) {
       if (++depth > depthMax) return true
     } else if (code === 0x7d || code === 0x5d) depth--
   }
   return false
 }
 
-/** Returns the source text of the last member `name` in `text`, which must be a valid JSON object. */
-function sourceOfMember(text: string, name: string): string {
-  let source = ''
+/** Returns the position of the comma or the brace that follows the member's value at `start`. */
+function valueEndAt(text: string, start: number): number {
   let depth = 0
-  let start = -1
-  let label = ''
-  for (let at = 0; at < text.length; at++) {
-    const character = text[at]!
-    if (character === '"') {
-      const begin = at
-      for (at++; text[at] !== '"'; at++) if (text[at] === '\\') at++
-      if (depth === 1 && start === -1) label = JSON.parse(text.slice(begin, at + 1))
-    } else if (character === '{' || character === '[') depth++
-    else if (character === ':' && depth === 1) start = at + 1
-    else if (character === '}' || character === ']' || character === ',') {
-      if (depth === 1 && start !== -1) {
-        if (label === name) source = text.slice(start, at).trim()
-        start = -1
-      }
-      if (character !== ',') depth--
-    }
+  for (let at = start; at < text.length; at++) {
+    const character = text[at]
+    if (character === '"') at = closingQuoteAt(text, at)
+    else if (character === '{' || character === '[') depth++
+    else if (depth === 0 && (character === ',' || character === '}')) return at
+    else if (character === '}' || character === ']') depth--
+  }
+  return text.length
+}
+
+/** Returns the source text of the last member `name` in `text`, which must be a valid JSON object. */
+export function sourceOfMember(text: string, name: string): string {
+  let source = ''
+  for (let nameStart = text.indexOf('"'); nameStart !== -1; ) {
+    const nameEnd = closingQuoteAt(text, nameStart) + 1
+    const valueStart = text.indexOf(':', nameEnd) + 1
+    const valueEnd = valueEndAt(text, valueStart)
+    if (JSON.parse(text.slice(nameStart, nameEnd)) === name) source = text.slice(valueStart, valueEnd).trim()
+    nameStart = text.indexOf('"', valueEnd)
   }
   return source
 }

@@ -101,8 +101,9 @@ async function scanItems(redis: RedisConnection, key: Buffer, type: 'hash' | 'se
 async function readString(redis: RedisConnection, key: Buffer, bytesMax: number): Promise<Buffer[] | undefined> {
   if ((await redis.call('STRLEN', key)) > bytesMax) return undefined
   const value = await redis.call('GET', key)
+  if (value === null) return []
   // The value may have grown meanwhile.
-  return value === null ? [] : value.length > bytesMax ? undefined : [value]
+  return value.length > bytesMax ? undefined : [value]
 }
 
 const writeCommands = { string: 'set', hash: 'hset', set: 'sadd' } as const

@@ -30,6 +30,12 @@ export type CertificateRequest = {
   readonly days: number
 }
 
+/** A program must refuse a certificate if it does not know one of its critical extensions. */
+const isCritical = true
+
+const basicConstraints = ({ isAuthority, pathLengthMax }: { isAuthority: boolean; pathLengthMax?: number }) =>
+  new BasicConstraintsExtension(isAuthority, pathLengthMax, isCritical)
+
 export const authorityDays = 3650
 const dayMs = 86_400_000
 /** Certificates are backdated, so that a host whose clock is behind accepts them. */
@@ -57,8 +63,8 @@ export async function createAuthority(): Promise<PemPair> {
     signingAlgorithm: algorithm,
     keys,
     extensions: [
-      new BasicConstraintsExtension(true, 0, true),
-      new KeyUsagesExtension(KeyUsageFlags.keyCertSign | KeyUsageFlags.cRLSign, true),
+      basicConstraints({ isAuthority: true, pathLengthMax: 0 }),
+      new KeyUsagesExtension(KeyUsageFlags.keyCertSign | KeyUsageFlags.cRLSign, isCritical),
       await SubjectKeyIdentifierExtension.create(keys.publicKey),
     ],
   })
@@ -94,8 +100,8 @@ export async function issueCertificate(
     publicKey: keys.publicKey,
     signingKey: await webcrypto.subtle.importKey('pkcs8', issuerKey, algorithm, false, ['sign']),
     extensions: [
-      new BasicConstraintsExtension(false, undefined, true),
-      new KeyUsagesExtension(KeyUsageFlags.digitalSignature, true),
+      basicConstraints({ isAuthority: false }),
+      new KeyUsagesExtension(KeyUsageFlags.digitalSignature, isCritical),
       new ExtendedKeyUsageExtension(purposes),
       new SubjectAlternativeNameExtension([...names]),
       await SubjectKeyIdentifierExtension.create(keys.publicKey),
