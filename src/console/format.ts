@@ -2,7 +2,8 @@
 
 /** Keeps about three digits: 0.25, 7.5, 12, 340. */
 function rounded(value: number): number {
-  return Number(value.toFixed(value < 1 ? 2 : value < 100 ? 1 : 0))
+  if (value < 1) return Number(value.toFixed(2))
+  return Number(value.toFixed(value < 100 ? 1 : 0))
 }
 
 function scaled(value: number, base: number, units: readonly string[]): string {

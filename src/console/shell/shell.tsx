@@ -18,7 +18,7 @@ export function Shell({ user }: { user: SessionUser }) {
     document.title = `${page?.title ?? 'Not found'} · Sunwise`
     // The keyboard and screen readers continue in the new page.
     main.current?.focus({ preventScroll: true })
-    scrollTo(0, 0)
+    scrollTo({ left: 0, top: 0 })
   }, [page])
   return (
     <div class="shell">

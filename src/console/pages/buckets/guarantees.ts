@@ -40,7 +40,8 @@ type Statement = readonly [text: string, isRisk: boolean]
 /** Returns the replicas of one site that a level needs while none is down. */
 function countOf(level: Level, replicas: number): number {
   if (typeof level === 'number') return level
-  return level === 'one' ? 1 : level === 'all' ? replicas : Math.floor(replicas / 2) + 1
+  if (level === 'one') return 1
+  return level === 'all' ? replicas : Math.floor(replicas / 2) + 1
 }
 
 const mayDegrade = (level: Level, replicas: number): boolean => level === 'prefer-quorum' && replicas > 1

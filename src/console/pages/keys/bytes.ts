@@ -39,12 +39,19 @@ const hexOfByte = (byte: number): string => byte.toString(16).padStart(2, '0')
 /** Control, format and unusual space characters, with which two keys could look the same. */
 const invisible = /(?! )[\p{C}\p{Z}]/u
 
+/** Returns the length of the UTF-8 sequence that begins with the byte `first`. */
+function utf8LengthOf(first: number): number {
+  if (first < 0xc0) return 1
+  if (first < 0xe0) return 2
+  return first < 0xf0 ? 3 : 4
+}
+
 /** Returns a key as text. `\xNN` stands for a byte that is not visible UTF-8, `\\` for a backslash. */
 export function formatKey(key: Bytes): string {
   let text = ''
   for (let index = 0; index < key.length; ) {
     const first = key[index]!
-    const length = first < 0xc0 ? 1 : first < 0xe0 ? 2 : first < 0xf0 ? 3 : 4
+    const length = utf8LengthOf(first)
     const character = first < 0x80 ? String.fromCharCode(first) : decodeUtf8(key.subarray(index, index + length))
     const isOuterSpace = character === ' ' && (index === 0 || index === key.length - 1)
     if (character === undefined || isOuterSpace || invisible.test(character)) {

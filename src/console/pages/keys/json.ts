@@ -72,6 +72,7 @@ export type JsonPiece = { readonly text: string; readonly kind?: 'name' | 'strin
 export function jsonPieces(text: string): JsonPiece[] {
   return text.split(/("[^"\\]*(?:\\.[^"\\]*)*":?|[^\s{}[\],:"]+)/).map((piece, index) => {
     if (index % 2 === 0) return { text: piece }
-    return { text: piece, kind: piece.endsWith(':') ? 'name' : piece.startsWith('"') ? 'string' : 'literal' }
+    if (piece.endsWith(':')) return { text: piece, kind: 'name' }
+    return { text: piece, kind: piece.startsWith('"') ? 'string' : 'literal' }
   })
 }

@@ -61,6 +61,7 @@ export function KeyView({ target, onChange }: { target: KeyTarget; onChange(): v
   const isStrong = target.bucket.consistency === 'strong'
   const isMerging = target.bucket.conflict === 'merge'
   const count = read.value?.values.length
+  const editLabel = isMerging ? 'Replace' : 'Edit'
   const isEditing = mayWrite && (mode === 'edit' || (count === 0 && !isMerging && params.new !== undefined))
 
   // The view follows the key, except while the user decides something about the values that it shows.
@@ -135,7 +136,7 @@ export function KeyView({ target, onChange }: { target: KeyTarget; onChange(): v
               <Button isSmall kind="quiet" icon="refresh" label="Reload" onClick={() => reload()} />
               {mayWrite && (count === 1 || (isMerging && count === 0)) && (
                 <Button isSmall icon="edit" onClick={() => setMode('edit')}>
-                  {count === 0 ? 'Write a value' : isMerging ? 'Replace' : 'Edit'}
+                  {count === 0 ? 'Write a value' : editLabel}
                 </Button>
               )}
               {mayWrite && count! > 0 && (

@@ -38,6 +38,7 @@ export function Siblings(props: Props) {
   const isComparable = isSmall && differences * values.length <= cellsMax
   const summary = differences === 0 ? 'Their bytes are equal.' : `They differ in ${plural(differences, 'place')}.`
   const equalJson = format === 'json' && differences === 0 && 'They are the same JSON.'
+  const advice = isComparable ? 'Keep one, or tick the parts to merge.' : 'Download them to see the rest.'
   return (
     <div class="stack">
       <div class="value-bar">
@@ -45,11 +46,7 @@ export function Siblings(props: Props) {
           <h3>Concurrent writes left {values.length} values</h3>
           <p class="muted">
             {isComparable ? equalJson || summary : 'They are too large to compare here.'}{' '}
-            {!props.mayWrite
-              ? 'Resolving them needs the role write.'
-              : isComparable
-                ? 'Keep one, or tick the parts to merge.'
-                : 'Download them to see the rest.'}
+            {props.mayWrite ? advice : 'Resolving them needs the role write.'}
           </p>
         </div>
         <FormatChoice formats={formats} value={format} onChange={setFormat} />

@@ -69,11 +69,15 @@ export function ValueForm({ target, version, base, submitLabel, toBytes, childre
   const [ttl, setTtl] = useState('1h')
   const [isChanged, markChanged] = useChanged(target, version)
   const overwrites = isChanged && !keepsSiblings(target.bucket)
+  const chosenTtl = (): string | undefined => {
+    if (expiry === 'ttl') return ttl.trim()
+    if (expiry === 'never') return 'none'
+    return isNew ? '' : undefined
+  }
   const save = useAction(async () => {
     const bytes = toBytes()
     if (typeof bytes === 'string') throw new Error(bytes)
-    const chosen = expiry === 'ttl' ? ttl.trim() : expiry === 'never' ? 'none' : isNew ? '' : undefined
-    const value = { ...base, bytes, contentType: contentType.trim(), ttl: chosen }
+    const value = { ...base, bytes, contentType: contentType.trim(), ttl: chosenTtl() }
     try {
       on.onSaved(await writeKey(target, overwrites ? undefined : version, value))
     } catch (error) {

@@ -59,7 +59,8 @@ export function changeCluster<Result>(name: string, body: object = {}): Promise<
 }
 
 function joinerOf(change: PreviewedChange): Joiner | undefined {
-  return change.type === 'join' ? change : change.type === 'replace' ? change.joiner : undefined
+  if (change.type === 'join') return change
+  return change.type === 'replace' ? change.joiner : undefined
 }
 
 export const labelOf = ({ name, address }: Joiner): string => name ?? address

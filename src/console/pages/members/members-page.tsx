@@ -87,15 +87,14 @@ export function MembersPage() {
       </Button>
     </>
   )
+  const content = () => {
+    if (status === undefined) return <Loading />
+    if (!isMember) return <NoCluster status={status} open={open} />
+    return <Loaded load={cluster}>{(loaded) => <Members cluster={loaded!} status={status} open={open} />}</Loaded>
+  }
   return (
     <Page title="Members" description="Every change shows its plan and its risks first." actions={actions}>
-      {status === undefined ? (
-        <Loading />
-      ) : isMember ? (
-        <Loaded load={cluster}>{(loaded) => <Members cluster={loaded!} status={status} open={open} />}</Loaded>
-      ) : (
-        <NoCluster status={status} open={open} />
-      )}
+      {content()}
       {dialog}
     </Page>
   )

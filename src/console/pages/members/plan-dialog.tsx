@@ -39,6 +39,7 @@ export function PlanDialog({ name, body, onDone, children, ...dialog }: Props) {
       I accept {risks.length === 1 ? 'this risk' : 'these risks'}
     </label>
   )
+  const placeholder = error ? <ErrorNotice error={error} /> : <Loading />
   return (
     <Dialog
       {...dialog}
@@ -49,10 +50,15 @@ export function PlanDialog({ name, body, onDone, children, ...dialog }: Props) {
     >
       {children}
       <div class="plan stack" aria-live="polite">
-        {plan ? <PlanView plan={plan}>{consent}</PlanView> : error ? <ErrorNotice error={error} /> : <Loading />}
+        {plan ? <PlanView plan={plan}>{consent}</PlanView> : placeholder}
       </div>
     </Dialog>
   )
+}
+
+function receivedText({ receives, bytes }: Share): string {
+  if (receives === 0) return 'nothing'
+  return bytes ? formatBytes(bytes) : formatCount(receives)
 }
 
 /** `children` follow the risks, if there are any. */
@@ -75,7 +81,7 @@ function PlanView({ plan, children }: { plan: Plan; children: ComponentChildren 
     {
       title: 'Receives',
       isRight: true,
-      cell: ({ receives, bytes }) => (receives === 0 ? 'nothing' : bytes ? formatBytes(bytes) : formatCount(receives)),
+      cell: receivedText,
     },
   ]
   return (

@@ -1,6 +1,6 @@
 import { troubleLagMs } from '../../../cluster/load.ts'
 import type { ClusterStatus, NodeStatus, SiteStatus } from '../../../cluster/status.ts'
-import { Badge } from '../../components/badge.tsx'
+import { Badge, type Tone } from '../../components/badge.tsx'
 import { NodeName, NodeState } from '../../components/node-name.tsx'
 import { Card } from '../../components/page.tsx'
 import { formatDuration } from '../../format.ts'
@@ -19,6 +19,17 @@ export function SiteMap({ status: { sites, nodes } }: { status: ClusterStatus })
   )
 }
 
+function toneOf(nodesUp: number, lagMs: number | undefined): Tone {
+  if (nodesUp === 0) return 'critical'
+  if (lagMs === undefined) return 'neutral'
+  return lagMs >= troubleLagMs ? 'warning' : 'ok'
+}
+
+function lagText(lagMs: number | undefined): string {
+  if (lagMs === undefined) return 'unknown'
+  return lagMs < 1000 ? `${lagMs} ms` : formatDuration(lagMs)
+}
+
 function Site({
   site: { name, isHome, nodesUp, lagMs },
   members,
@@ -26,8 +37,8 @@ function Site({
   site: SiteStatus
   members: readonly NodeStatus[]
 }) {
-  const tone = nodesUp === 0 ? 'critical' : lagMs === undefined ? 'neutral' : lagMs >= troubleLagMs ? 'warning' : 'ok'
-  const lag = lagMs === undefined ? 'unknown' : lagMs < 1000 ? `${lagMs} ms` : formatDuration(lagMs)
+  const tone = toneOf(nodesUp, lagMs)
+  const lag = lagText(lagMs)
   return (
     <li class={tone} data-site={name}>
       <div class="site-link figures">

@@ -52,11 +52,11 @@ export function partitionsOf(
   // The ring may be a moment older than the status, and name a node that has left.
   const nodeOf = (nodeId: string): RingNode =>
     nodes[ranks.get(nodeId) ?? -1] ?? { nodeId, name: nodeId, liveness: 'up' }
-  const isDown = (nodeId: string): boolean => nodeOf(nodeId).liveness === 'down'
-  const replicaOf = (nodeId: string, state: RingReplicaState): RingReplica => ({
-    node: nodeOf(nodeId),
-    state: isDown(nodeId) ? 'down' : state === 'held' && nodeOf(nodeId).isBehind ? 'behind' : state,
-  })
+  const replicaOf = (nodeId: string, state: RingReplicaState): RingReplica => {
+    const node = nodeOf(nodeId)
+    if (node.liveness === 'down') return { node, state: 'down' }
+    return { node, state: state === 'held' && node.isBehind ? 'behind' : state }
+  }
   const orderOf = (nodeIds: readonly string[]): string =>
     String.fromCharCode(...nodeIds.map((id) => ranks.get(id) ?? -1))
 
@@ -75,7 +75,8 @@ export function partitionsOf(
       replicas: planned.map((nodeId) => replicaOf(nodeId, replicas.includes(nodeId) ? 'held' : arriving)),
       leaving: leaving.map((nodeId) => replicaOf(nodeId, 'leaving')),
     }
-    const progress = !isMoving ? 0 : arriving === 'copying' ? 1 : 2
+    const progressOfMove = arriving === 'copying' ? 1 : 2
+    const progress = isMoving ? progressOfMove : 0
     return { partition, order: orderOf(planned) + progress + orderOf(leaving) }
   })
   return entries.sort((a, b) => (a.order < b.order ? -1 : Number(a.order > b.order))).map(({ partition }) => partition)

@@ -164,12 +164,13 @@ function Centre({ partitions, shown }: Pick<Props, 'partitions' | 'shown'>) {
   const about = shown ? [shown] : partitions
   const worst = partitionStates.findLast(({ state }) => about.some((partition) => partition.state === state))!
   const count = about.filter(({ state }) => state === worst.state).length
+  const caption = count === 1 ? 'partition is' : 'partitions are'
   return (
     <g class={`ring-centre ${worst.tone}`}>
       <text class="ring-count" y="-6">
         {shown ? `#${shown.id}` : formatCount(count)}
       </text>
-      <text y="22">{shown ? 'This partition is' : count === 1 ? 'partition is' : 'partitions are'}</text>
+      <text y="22">{shown ? 'This partition is' : caption}</text>
       <text class="ring-state" y="47">
         {worst.title.toLowerCase()}
       </text>
