@@ -145,7 +145,7 @@ class StrongRename extends Rename {
 
   protected async readSource(): Promise<ReadResponse> {
     this.#mayHoldLock = true
-    const { results } = await this.#transact({ op: 'get', key: this.source }, readOptionsOf(this.client), false)
+    const { results } = await this.#transact({ op: 'get', key: this.source }, readOptionsOf(this.client), 'acquire')
     return (results[0] as { readonly response: ReadResponse }).response
   }
 
@@ -155,19 +155,18 @@ class StrongRename extends Rename {
 
   protected async deleteSource({ etag }: ReadResponse): Promise<void> {
     const operation = { op: 'delete', key: this.source, options: { ifMatch: [etag!] } } as const
-    await this.#transact(operation, writeOptionsOf(this.client), true)
+    await this.#transact(operation, writeOptionsOf(this.client), 'release')
     this.#mayHoldLock = false
   }
 
   /** Also runs for a client that has disconnected. If the request fails, the lock expires. */
   #releaseLock(): void {
     const operation = { op: 'check', key: this.source, options: {} } as const
-    this.#transact(operation, { user: this.client.caller?.name }, true).catch(() => {})
+    this.#transact(operation, { user: this.client.caller?.name }, 'release').catch(() => {})
   }
 
-  /** Acquires the lock, or releases it if `ends` is set. */
-  #transact(operation: TransactOperation, own: TransactRequestOptions, ends: boolean): Promise<TransactionResponse> {
-    const options = { ...own, slotLock: { id: this.#lockId, ends } }
+  #transact(operation: TransactOperation, own: TransactRequestOptions, lock: 'acquire' | 'release'): Promise<TransactionResponse> {
+    const options = { ...own, slotLock: { id: this.#lockId, ends: lock === 'release' } }
     return settled((done) => this.client.server.services.router.transact(this.bucket, [operation], options, done))
   }
 }
@@ -184,7 +183,8 @@ class MergingRename extends Rename {
 
   /** Sends an edit, because the size limit of a put counts the escapes of binary fields in the JSON. */
   protected replacementOf({ value, contentType }: ResponseValue): Omit<WriteOperation, 'key'> {
-    const edit = editOf({ ...bareMutation('put', value), contentType }, true)
+    const hasExpiry = true
+    const edit = editOf({ ...bareMutation('put', value), contentType }, hasExpiry)
     if (edit instanceof SunwiseError) throw edit
     return { op: 'edit', edit }
   }

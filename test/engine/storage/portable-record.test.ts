@@ -250,7 +250,7 @@ test('RecordCursor converts a single-version record to the same bytes and digest
       assert.deepEqual(portable, encodeSet(set, here))
       assert.ok(cursor.loadPortable(portable, wordsOf(portable), 0, portable.length))
       const sum = { low: 0, high: 0 }
-      cursor.digest(sum, false)
+      cursor.digest(sum)
       assert.deepEqual(sum, digest(set, here))
       cursor.digest(sum, true)
       assert.deepEqual(sum, readDigest(set, here, false))

@@ -50,7 +50,8 @@ export class WaitingCall {
 
 /** Returns the bytes of each key. The transport refuses an invalid key, so any bytes will do for that. */
 function keysOf(subject: Subject): Buffer[] {
-  const keys = Array.isArray(subject) ? subject.map(({ key }) => key) : subject === undefined ? [] : [subject]
+  if (subject === undefined) return []
+  const keys = Array.isArray(subject) ? subject.map(({ key }) => key) : [subject]
   return keys.map((key) => Buffer.from(typeof key === 'string' || key instanceof Uint8Array ? key : ''))
 }
 
