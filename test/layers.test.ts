@@ -327,6 +327,53 @@ test('Layers: no catch-all files, barrels or default exports', () => {
   }
 })
 
+type ClassInfo = { file: string; name: string; base: string | undefined; isExported: boolean; members: string[] }
+
+const protectedMember = /^ +protected (?:(?:static|abstract|override|readonly|async|get|set) )*\*?(\w+)/gm
+
+/** Returns the top-level classes of a file, with the protected members that each declares. */
+function classesIn(file: string, text: string): ClassInfo[] {
+  const declaration = /^(export )?(?:abstract )?class (\w+)([\s\S]*?)\{(?:\}$|$([\s\S]*?)^\})/gm
+  return [...text.matchAll(declaration)].map(([, exported, name, head, body = '']) => {
+    // Type parameters may have an `extends` too, so remove them from the inside out.
+    let plain = head!.replaceAll('=>', '')
+    while (/<[^<>]*>/.test(plain)) plain = plain.replace(/<[^<>]*>/, '')
+    const members = [...body.matchAll(protectedMember)].map(([, member]) => member!)
+    return { file, name: name!, base: /extends\s+(\w+)/.exec(plain)?.[1], isExported: exported !== undefined, members }
+  })
+}
+
+/** Returns the protected members that a class declares or inherits, each once. */
+function protectedMembersOf({ file, base, members }: ClassInfo, classes: readonly ClassInfo[]): Set<string> {
+  const named = classes.filter(({ name }) => name === base)
+  const parent = named.find((each) => each.file === file) ?? named.find(({ isExported }) => isExported)
+  return new Set([...members, ...(parent === undefined ? [] : protectedMembersOf(parent, classes))])
+}
+
+test('Layers: no class sees more than 30 protected members, counting those that it inherits', () => {
+  const texts = files.map((file) => readFileSync(join(root, file), 'utf8'))
+  const classes = files.flatMap((file, at) => classesIn(file, texts[at]!))
+  const declared = texts.flatMap((text) => text.match(protectedMember) ?? [])
+  assert.equal(classes.flatMap(({ members }) => members).length, declared.length, 'The search must miss no member')
+  const counts = classes.map((each) => [each.name, protectedMembersOf(each, classes).size] as const)
+  assert.deepEqual(
+    counts.filter(([, count]) => count > 30),
+    [],
+  )
+})
+
+test('Layers: the count of protected members follows base classes, and counts an override once', () => {
+  const base = 'export abstract class A {\n  protected x = 0\n  protected abstract get y(): number\n}\n'
+  const others = [
+    'class B<T extends Map<A, A>> extends A {\n  protected override x = 1\n  protected z(): void {}\n  open = 0\n}',
+    'class C extends B<never> {}',
+    'class D<T extends A> {\n  protected readonly w = 0\n}',
+  ]
+  const classes = [...classesIn('a.ts', base), ...classesIn('b.ts', others.join('\n'))]
+  const seen = classes.map((each) => [...protectedMembersOf(each, classes)].sort().join(''))
+  assert.deepEqual(seen, ['xy', 'xyz', 'xyz', 'w'])
+})
+
 test('Layers: no two exported types share a name', () => {
   const declaration = /^export (?:abstract )?(?:type|interface|class) (\w+)/gm
   const fileOfName = new Map<string, string>()

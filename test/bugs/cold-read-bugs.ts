@@ -84,7 +84,12 @@ const byTest: Record<string, readonly Row[]> = {
     ],
   ],
   'a coordinator that is not a replica asks again if the bounds disagree': [
-    ['accepts any bounds instead of a digest', 'cluster/coordinator/quorum-read.ts', '!boundsAgree(', 'false && $&'],
+    [
+      'accepts any bounds instead of a digest',
+      'cluster/coordinator/record-comparison.ts',
+      '!boundsAgree(',
+      'false && $&',
+    ],
   ],
   'without exchanges, the dots of tables alone keep different records apart': [
     ['leaves the dots of tables out of the bounds', finder, 'includeTableDots(bounds, i32, base, partition)', ''],

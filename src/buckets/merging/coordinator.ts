@@ -3,7 +3,6 @@
  * joins the siblings that it returns (values.ts). Edits of one key are sent in bundles (edits.ts).
  */
 
-import { QuorumRead } from '../../cluster/coordinator/quorum-read.ts'
 import { Replications } from '../../cluster/coordinator/replications.ts'
 import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
 import { scopeOfLevelCode } from '../../cluster/replica/replica-plan.ts'
@@ -11,11 +10,11 @@ import { FrameKind } from '../../engine/frames/frame.ts'
 import { AvailableReads } from '../available/reads.ts'
 import type { BucketCoordinator } from '../kind.ts'
 import { Edits } from './edits.ts'
+import { ReadBeforeEdit } from './read-before-edit.ts'
 
 export function mergingCoordinator(parts: CoordinatorParts): BucketCoordinator {
   const reads = new AvailableReads(parts, 'forClients')
-  // These reads need no repair, because the edit replicates the merged state anyway.
-  const readsBeforeEdits = parts.poolOf(() => new QuorumRead(parts, { isRequest: false }))
+  const readsBeforeEdits = parts.poolOf(() => new ReadBeforeEdit(parts).read)
   const edits = new Edits(parts, readsBeforeEdits, new Replications(parts))
   return {
     serviceOf(frame) {

@@ -14,7 +14,7 @@ import type { BucketCoordinator } from '../kind.ts'
 import { Leader, type LeaderOptions } from './leader.ts'
 import { LeaderRequests, type LeaderRequestsOptions } from './leader-requests.ts'
 import { Prepares } from './prepare.ts'
-import { StrongRead } from './strong-read.ts'
+import { StrongReads } from './strong-read.ts'
 
 export type StrongOptions = LeaderOptions & LeaderRequestsOptions
 
@@ -23,7 +23,7 @@ export type StrongCoordinator = BucketCoordinator & { readonly leader: Leader }
 export function strongCoordinator(parts: CoordinatorParts & StrongOptions): StrongCoordinator {
   const leader = new Leader(parts, new Prepares(parts), new Replications(parts, 'strong'))
   const leaderRequests = new LeaderRequests(parts, leader)
-  const reads = parts.poolOf(() => new StrongRead(parts, leaderRequests))
+  const reads = new StrongReads(parts, leaderRequests)
   const staleReads = new AvailableReads(parts, 'forClients')
   return {
     leader,

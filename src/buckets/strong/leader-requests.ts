@@ -300,12 +300,12 @@ class LeaderRequest extends Operation {
     return -1
   }
 
-  protected override tick(nowMs: number): void {
+  protected override tick(nowMs: number, previousMs: number): void {
     const { promisedTerms, replicaPlans, reachability } = this.#parts
     const { partition } = this.frame
     const { nodes } = this.#refresh()
     const position = this.#position
-    if (this.tickedMs >= 0) this.#recordWait(nowMs)
+    if (previousMs >= 0) this.#recordWait(previousMs, nowMs)
     // Keep expecting responses from the leader. Otherwise a leader that has responded to other
     // calls since, and then stopped, would not be detected as slow.
     if (position >= 0) reachability.requested(nodes[position]!)
@@ -317,7 +317,7 @@ class LeaderRequest extends Operation {
     else if (this.#retryAtMs <= nowMs || isOvertaken) this.#send(nowMs)
   }
 
-  #recordWait(nowMs: number): void {
+  #recordWait(sinceMs: number, nowMs: number): void {
     // A write that waits for its number is explained by the open writes of its partition.
     if (this.#retryAtMs === Number.POSITIVE_INFINITY) return
     const { replicaPlans, replicaWaits } = this.#parts
@@ -328,7 +328,7 @@ class LeaderRequest extends Operation {
     if (position < 0 && 2 * countOf(missing) >= countOf(candidates)) position = firstPosition(missing)
     if (position < 0 && this.#failure?.code === 'OVERLOADED')
       position = leaderOf(replicaPlans, this.frame.partition, this.#term)
-    replicaWaits.record(this.frame, position < 0 ? newLeader : nodes[position]!, this.tickedMs, nowMs)
+    replicaWaits.record(this.frame, position < 0 ? newLeader : nodes[position]!, sinceMs, nowMs)
   }
 
   protected receive(result: ResponseFrame | SunwiseError, attempt: number): void {

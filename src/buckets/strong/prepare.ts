@@ -10,88 +10,90 @@
  * `unanimous`, and its body is the digest of that record.
  */
 import { assert } from '../../base/assert.ts'
-import type { SunwiseError } from '../../base/errors.ts'
-import { QuorumRead } from '../../cluster/coordinator/quorum-read.ts'
+import { QuorumRead, type ReadOwner } from '../../cluster/coordinator/quorum-read.ts'
 import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
 import { firstPosition } from '../../cluster/masks.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import type { OperationPool } from '../../engine/frames/operation.ts'
 import { type Handler, RequestFlag, type RequestFrame } from '../../engine/frames/request-frame.ts'
-import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
+import { ResponseFlag, type ResponseFrame } from '../../engine/frames/response-frame.ts'
 import { epochOf } from './term.ts'
 
 /** How long a prepare waits for the remaining replicas to be unanimous. Then it uses the majority. */
 const slowMs = 200
 
-class Prepare extends QuorumRead {
-  readonly group = [0]
+class Prepare implements ReadOwner {
+  readonly read: QuorumRead<Prepare>
+  /** Has only the group that is prepared. */
+  readonly groups = [0]
+  readonly #parts: CoordinatorParts
   #hasFullReplica = false
 
   constructor(parts: CoordinatorParts) {
-    super(parts, { isRequest: false, scope: 'strong', mayRetry: () => false })
+    this.read = new QuorumRead<Prepare>(this, parts, { isRequest: false, scope: 'strong', mayRetry: () => false })
+    this.#parts = parts
   }
 
-  protected override groupsOf(): readonly number[] {
-    return this.group
-  }
-
-  protected override beforeCalls(): void {
-    assert(this.frame.hasTerm, 'A prepare must have a term')
+  beforeCalls(): void {
+    assert(this.read.frame.hasTerm, 'A prepare must have a term')
     this.#hasFullReplica = false
   }
 
-  protected override receive(response: ResponseFrame | SunwiseError, position: number): void {
-    if (response instanceof ResponseFrame && response.has(ResponseFlag.full)) this.#hasFullReplica = true
-    super.receive(response, position)
+  onResponse(response: ResponseFrame): void {
+    if (response.has(ResponseFlag.full)) this.#hasFullReplica = true
   }
 
-  protected override onAgreement(acks: number): void {
-    const agreed = this.agreedBy(acks)!
-    const silent = this.group[0]! & ~acks
+  onAgreement(acks: number): void {
+    const { read } = this
+    const agreed = read.comparison.agreedBy(acks)!
+    const silent = this.groups[0]! & ~acks
     if (!this.#mayBeUnanimous(agreed, silent)) return this.#respond(acks, agreed)
-    if (silent !== 0) {
-      this.timer.hedgeAt(this.parts.clock.monotonicMs() + slowMs)
-      return void this.askAll(silent & ~this.votes.waiting)
-    }
-    const digest = this.digestAt(firstPosition(acks))
-    const result = this.result.createDigest(ResponseFlag.same | ResponseFlag.unanimous, digest[0]!, digest[1]!)
-    this.finish(result)
+    if (silent !== 0) return read.awaitAll(silent, slowMs)
+    const digest = read.comparison.digestAt(firstPosition(acks))
+    read.complete(read.result.createDigest(ResponseFlag.same | ResponseFlag.unanimous, digest[0]!, digest[1]!))
   }
 
   #mayBeUnanimous(agreed: ResponseFrame, silent: number): boolean {
+    const { read } = this
     // Do not wait for unanimity if a remaining replica has refused or cannot be reached.
-    if (!this.#hasFullReplica || (silent & ~(this.votes.waiting | this.quorum.askable)) !== 0) return false
-    const { record } = this.parts
+    if (!this.#hasFullReplica || (silent & ~read.outstanding) !== 0) return false
+    const { record } = this.#parts
     record.loadBody(agreed)
     // The partition must not have moved since the record was written. Otherwise a replica of
     // another stage (a phase of a move, or the time between moves) may have a later record that
     // none of the current replicas has seen.
-    return epochOf(record.term) === epochOf(this.frame.term) && this.quorum.plan.groups.length === 1
+    return epochOf(record.term) === epochOf(read.frame.term) && read.quorum.plan.groups.length === 1
   }
 
-  protected override reconcile(): void {
-    const merged = this.merge()
-    if (merged !== undefined) this.#respond(this.votes.acks & ~merged.stale, this.result)
+  onDifference(): void {
+    this.reconcile()
+  }
+
+  reconcile(): void {
+    const { read } = this
+    const merged = read.merge()
+    if (merged !== undefined) this.#respond(read.acks & ~merged.stale, read.result)
   }
 
   /** `holders` are the replicas that have `latest`. */
   #respond(holders: number, latest: ResponseFrame): void {
-    this.finish((holders & this.quorum.plan.self) === 0 ? latest : this.result.create(ResponseFlag.same, 0))
+    const { read } = this
+    read.complete((holders & read.quorum.plan.self) === 0 ? latest : read.result.create(ResponseFlag.same, 0))
   }
 }
 
 export class Prepares {
-  readonly #prepares: OperationPool<Prepare>
+  readonly #prepares: OperationPool<QuorumRead<Prepare>>
 
   constructor(parts: CoordinatorParts) {
-    this.#prepares = parts.poolOf(() => new Prepare(parts))
+    this.#prepares = parts.poolOf(() => new Prepare(parts).read)
   }
 
   /** Prepares the key of any request in its term, on a majority of the replicas in the mask `group`. */
   prepare(frame: RequestFrame, group: number, handler: Handler, token: number): void {
     const prepare = this.#prepares.take()
     prepare.frame.deriveRead(frame, FrameKind.prepare, RequestFlag.inTerm)
-    prepare.group[0] = group
+    prepare.owner.groups[0] = group
     prepare.start(handler, token)
   }
 }

@@ -45,8 +45,9 @@ import { Votes } from './votes.ts'
 export type RetryRule = (failure: SunwiseError, level: number) => boolean
 
 export abstract class QuorumCall extends Operation {
+  /** Which replicas count. The owner of a call may query it, but only the call changes it. */
+  readonly quorum: QuorumTracker
   protected readonly votes = new Votes()
-  protected readonly quorum: QuorumTracker
   protected readonly timer = new CallTimer()
   readonly #parts: CoordinatorParts
   readonly #mayRetry: RetryRule
@@ -218,10 +219,10 @@ export abstract class QuorumCall extends Operation {
 
   // Time.
 
-  protected override tick(nowMs: number): void {
+  protected override tick(nowMs: number, previousMs: number): void {
     if (this.#phase === 'idle') return
     const { quorum, timer } = this
-    if (this.tickedMs >= 0) quorum.recordWaits(this.tickedMs, nowMs)
+    if (previousMs >= 0) quorum.recordWaits(previousMs, nowMs)
     if (timer.deadlineMs <= nowMs) this.#onDeadline()
     else if (this.#phase === 'postponed') {
       if (timer.takeRetry(nowMs)) this.#stopAndStartOver(nowMs)
@@ -263,7 +264,8 @@ export abstract class QuorumCall extends Operation {
     this.fail((waiting === 0 && this.#failure) || new SunwiseError('TIMEOUT', message, { outcome: 'none' }))
   }
 
-  protected fail(error: SunwiseError): void {
+  /** Ends the call with an error. The owner of a call may do so too. */
+  fail(error: SunwiseError): void {
     this.finish(withOutcome(error, 'none'))
   }
 }

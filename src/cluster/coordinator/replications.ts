@@ -294,8 +294,8 @@ class Replication extends Operation {
     return encodeReceipt(plan.epoch, countOf(this.#writers), 0, isDegraded, [...replicas, ...fallbacks])
   }
 
-  protected override tick(nowMs: number): void {
-    if (this.tickedMs >= 0 && !this.hasResponded) this.#quorum.recordWaits(this.tickedMs, nowMs, this.#counted)
+  protected override tick(nowMs: number, previousMs: number): void {
+    if (previousMs >= 0 && !this.hasResponded) this.#quorum.recordWaits(previousMs, nowMs, this.#counted)
     if (this.#timer.deadlineMs <= nowMs) return this.#end()
     // If other replicas count now, the acks so far stay valid, and a second copy of the record
     // would not arrive sooner than the first. So a replication never starts over.

@@ -26,7 +26,7 @@ export abstract class Operation implements Handler {
   pool!: OperationPool<this>
   position = -1
   /** The time of the operation's previous tick, or -1 until its first has ended. */
-  protected tickedMs = -1
+  #tickedMs = -1
   #handler: Handler | undefined = undefined
   #token = 0
   #attempt = 0
@@ -39,8 +39,8 @@ export abstract class Operation implements Handler {
   protected abstract begin(): void
   /** Handles the response to a call of the current attempt. */
   protected abstract receive(result: ResponseFrame | SunwiseError, index: number): void
-  /** Handles deadlines, hedges and retries. */
-  protected tick(_nowMs: number): void {}
+  /** Handles deadlines, hedges and retries. `previousMs` is the previous tick, or -1. */
+  protected tick(_nowMs: number, _previousMs: number): void {}
   /** Releases the buffers and references of the subclass. */
   protected clear(): void {}
 
@@ -56,7 +56,7 @@ export abstract class Operation implements Handler {
   start(handler: Handler, token: number): void {
     this.#handler = handler
     this.#token = token
-    this.tickedMs = -1
+    this.#tickedMs = -1
     this.hold(this.frame.capacity)
     this.#depth++
     try {
@@ -79,8 +79,8 @@ export abstract class Operation implements Handler {
 
   onTick(nowMs: number): void {
     this.#depth++
-    if (!this.hasEnded) this.tick(nowMs)
-    this.tickedMs = nowMs
+    if (!this.hasEnded) this.tick(nowMs, this.#tickedMs)
+    this.#tickedMs = nowMs
     this.#leave()
   }
 
