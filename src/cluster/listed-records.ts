@@ -15,6 +15,8 @@ import type { MergedKey } from './replica/replica-pages.ts'
 const [firstDigest, digest] = [new DigestSum(), new DigestSum()]
 /** A larger buffer is not kept for the next record. */
 const keptBytesMax = 64 * 1024
+/** A list compares whole records, with their version vectors, also in a strong bucket. */
+const isInTerm = false
 
 export class ListedRecords {
   readonly #actors = new ActorRegistry()
@@ -54,7 +56,7 @@ export class ListedRecords {
   #areSame(records: readonly Uint8Array[]): boolean {
     return records.every((bytes, index) => {
       if (this.load(bytes) !== undefined) return false
-      if (records.length > 1) this.record.readDigest(index === 0 ? firstDigest : digest, false)
+      if (records.length > 1) this.record.readDigest(index === 0 ? firstDigest : digest, isInTerm)
       return index === 0 || isSameDigest(firstDigest, digest)
     })
   }

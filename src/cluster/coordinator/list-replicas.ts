@@ -53,14 +53,17 @@ export function isEnough({ groups, level, acks }: ReplicaSetRead, more = 0): boo
   return meetsLevel(groups, level, acks | more)
 }
 
+/** Returns the groups in which too few replicas responded, counting those of `more` too. */
+function shortOf({ groups, level, acks }: ReplicaSetRead, more = 0): number {
+  return shortGroups(groups, level, acks | more)
+}
+
 /**
- * Returns the next replica to query, and marks it as waiting. Prefers this node's own replica, and
- * uses slow or stalled ones last. With `mayHedge`, returns one even if enough replicas are waiting
- * already. That is a hedge: a further request, in case one of them is slow.
+ * Returns the next replica to query among the mask `short`, and marks it as waiting. Prefers this
+ * node's own replica, and uses slow or stalled ones last.
  */
-function takeNext({ slow }: ListRound, read: ReplicaSetRead, self: string, mayHedge: boolean): string | undefined {
-  const { nodes, groups, level, health, acks } = read
-  const short = shortGroups(groups, level, acks | read.waiting) || (mayHedge ? shortGroups(groups, level, acks) : 0)
+function takeNext({ slow }: ListRound, read: ReplicaSetRead, self: string, short: number): string | undefined {
+  const { nodes, health } = read
   const askable = short & health.up & ~read.asked
   if (askable === 0) return undefined
   const fast = askable & ~health.stalled & (slow.size === 0 ? askable : ~maskOf(nodes, [...slow]))
@@ -82,8 +85,10 @@ export function assignReplicas(
   const byRead = new Map<ReplicaSetRead, NodeQuery[]>()
   for (const read of reads) {
     const shares: NodeQuery[] = []
-    // Only the first choice may be a hedge. Otherwise the loop would choose all replicas.
-    for (let node = takeNext(list, read, self, true); node !== undefined; node = takeNext(list, read, self, false)) {
+    // If enough replicas are waiting already, choose one more all the same. That is a hedge: a
+    // further request, in case one of them is slow.
+    let node = takeNext(list, read, self, shortOf(read, read.waiting) || shortOf(read))
+    for (; node !== undefined; node = takeNext(list, read, self, shortOf(read, read.waiting))) {
       const share = byNode.get(node) ?? { reads: [], partitions: [], sendsValues: false }
       byNode.set(node, share)
       // The replica of a hedge or a retry sends values too, because the replica that it replaces

@@ -9,19 +9,13 @@
  * with the same replicas are queried together, so they share one **read** (`ReplicaSetRead`).
  *
  * Only the first replica of a partition sends values. The others send their versions without them,
- * which shows whether they agree. If one has a version that the first lacks, the list continues
- * from that key with values from all.
+ * which shows whether they agree. All replicas skip their **dead** (deleted or expired) keys.
+ * page-filler.ts decides which keys the page shows, and when the replicas must send more.
  *
  * If nodes are slower than usual, one more replica of each pending partition is queried, as for
  * reads (quorum-call.ts). Slow nodes are queried last for the rest of the list. An error concerns
  * only the first partition of a request. The others are read from other replicas, or in the next
  * round. ../quorum.ts: decideQuorum decides whether the list waits for replicas, degrades or fails.
- *
- * Replicas skip their **dead** (deleted or expired) keys, and send only their number. A key that no
- * replica sends is dead or missing on all, so its merged state is dead too. But say A sends a key,
- * and B, which has skipped some, does not. Then either A has missed a delete, or B a write. The
- * list continues from that key, and for a while the replicas also send their dead keys, which
- * decide it.
  *
  * Lists repair nothing. So a list shows the merged state of R replicas, like a read. But
  * after a write that reached too few replicas, a later list may lack a key that an earlier one
@@ -44,26 +38,14 @@ import { WaitQueue } from '../../base/collections/wait-queue.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { SipHash } from '../../base/hashing/siphash.ts'
 import { LatencyEstimate } from '../../base/latency-estimate.ts'
-import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import { Limits } from '../../config.ts'
-import type { KeyRecord } from '../../engine/frames/key-record.ts'
-import {
-  endOfPrefix,
-  greaterKey,
-  type ListBounds,
-  lesserKey,
-  positionBefore,
-  successorOf,
-} from '../../engine/shard/key-range.ts'
+import { endOfPrefix, greaterKey, type ListBounds, lesserKey, successorOf } from '../../engine/shard/key-range.ts'
 import type { Clock } from '../../env.ts'
-import type { Callback, ListRequestOptions, Receipt, ResolvedBucket } from '../../model/requests.ts'
+import type { Callback, ListRequestOptions, ResolvedBucket } from '../../model/requests.ts'
 import { partitionOfSlot, slotOfTag } from '../../model/slots.ts'
-import type { Version } from '../../model/versions/version-set.ts'
-import { isLive } from '../../model/versions/version-set.ts'
 import { badCursor, isRangeList } from '../checks.ts'
-import { CursorCodec, type CursorScope } from '../cursor.ts'
-import type { Found, FoundPage } from '../found.ts'
-import { ListedRecords } from '../listed-records.ts'
+import { CursorCodec } from '../cursor.ts'
+import type { FoundPage } from '../found.ts'
 import { bitOf, countOf, maskOf, nodesIn } from '../masks.ts'
 import {
   acksOfGroups,
@@ -79,23 +61,28 @@ import {
 } from '../quorum.ts'
 import type { StoredPage } from '../replica/local-shards.ts'
 import { healthOf, type ReplicaMap, type ScopeKind } from '../replica/replica-map.ts'
-import { mergePages, type PageRange, type ReplicaPage, readPages } from '../replica/replica-pages.ts'
+import { type PageRange, type ReplicaPage, readPages } from '../replica/replica-pages.ts'
 import { scopeOfLevelCode } from '../replica/replica-plan.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { ReplicaWaits } from '../replica-waits.ts'
 import { isStarting, isTransientForRead, waitedTooLong, withSiteAdvice, wrongEpoch } from '../request-errors.ts'
 import {
-  addsNothing,
   assignReplicas,
   endBefore,
   isEnough,
   isInRound,
-  leastReceipt,
   type NodeQuery,
   type ReplicaSetRead,
   readsOf,
-  receiptOf,
 } from './list-replicas.ts'
+import {
+  isPageFull,
+  keysPerRequest,
+  needsValues,
+  type OpenPage,
+  PageFiller,
+  type ValuesOfRecord,
+} from './page-filler.ts'
 
 export type QuorumListOptions = {
   /** This node. */
@@ -114,8 +101,8 @@ export type QuorumListOptions = {
 export type ListRules = {
   /** The replicas that count. Default: those of the level. */
   readonly scope?: ScopeKind
-  /** For records whose versions do not show whether the key exists: returns its values, or undefined if malformed. */
-  readonly valuesOf?: (record: KeyRecord, nowMs: number) => readonly Pick<Version, 'value'>[] | undefined
+  /** For records whose versions do not show whether the key exists. */
+  readonly valuesOf?: ValuesOfRecord
 }
 
 /** A request to one node. */
@@ -127,17 +114,9 @@ type PageQuery = {
   readonly sentMs: number
 }
 
-/** A page that is being built. */
-type List = {
+/** A page, and the rounds that fill it. The current round begins where the page continues. */
+type List = OpenPage & {
   readonly bucket: ResolvedBucket
-  readonly scope: CursorScope
-  readonly limit: number
-  readonly valuesOf: ListRules['valuesOf']
-  /** Whether all replicas must send their values, because they have differed. */
-  wantsAllValues: boolean
-  /** See `ListRequestOptions`. */
-  readonly wholePartitions: boolean
-  readonly withDeleted: boolean
   /** See quorum.ts: levelCodeOf. */
   readonly level: number
   readonly replicaScope: ScopeKind
@@ -153,9 +132,6 @@ type List = {
   readonly softDeadlineMs: number
   /** The list ends before this partition. */
   readonly endPartition: number
-  /** Where the current round begins. `after` is the last key before it in `partition`. */
-  partition: number
-  after: Uint8Array | undefined
   /** Maximum number of partitions in a round. */
   window: number
   /**
@@ -171,15 +147,8 @@ type List = {
   readonly queries: Set<PageQuery>
   /** Nodes that were slow, and whose response did not arrive within its round. */
   readonly slow: Set<string>
-  readonly keys: Uint8Array[]
-  readonly found: Found[]
-  bytes: number
-  /** Number of dead keys that replicas have sent. They send them while it is below `deadWanted`. */
-  dead: number
-  deadWanted: number
   /** Number of dead keys that replicas have skipped, as the mean of those that were queried. */
   skipped: number
-  receipt: Receipt | undefined
   isEnded: boolean
   readonly done: Callback<FoundPage>
 }
@@ -190,8 +159,6 @@ type List = {
  * keys match most prefixes, and a later page shows that many do.
  */
 const firstWindow = 64
-/** Maximum keys in a response that is merged with others. Merging them takes about a millisecond. */
-const keysPerRequest = 256
 /** Maximum size of the responses to requests that are sent together. */
 const requestBytesMax = 1024 * 1024
 /**
@@ -201,12 +168,9 @@ const requestBytesMax = 1024 * 1024
 const deadKeysMax = 4096
 const skippedKeysMax = 65_536
 
-const liveOf = ({ versions }: KeyRecord, nowMs: number) => versions.filter((version) => isLive(version, nowMs))
-const needsValues = ({ scope, valuesOf }: List): boolean => scope.values || valuesOf !== undefined
-
 export class QuorumList {
-  readonly #records = new ListedRecords()
   readonly #options: QuorumListOptions
+  readonly #filler: PageFiller
   readonly #cursors: CursorCodec
   readonly #lists = new Set<List>()
   /** Needs no bound, because each connection or call of the library requests one page at a time. */
@@ -217,6 +181,7 @@ export class QuorumList {
 
   constructor(options: QuorumListOptions) {
     this.#options = options
+    this.#filler = new PageFiller(options.self, options.clock)
     this.#waiting = new WaitQueue(options.clock)
     this.#cursors = new CursorCodec(new SipHash(options.clusterKey))
   }
@@ -507,8 +472,8 @@ export class QuorumList {
     list.queries.clear()
     const keysBefore = list.keys.length
     for (const read of list.round) {
-      const taken = this.#takePartition(list, read)
-      if (list.isEnded) return
+      const taken = this.#filler.takePartition(list, read)
+      if (taken === 'unreadable') return this.#fail(list, ofPartition(list.partition, unreadable('a replica')))
       // Read the key again now. If the page ended here without a key, the next page would again ask
       // for too little and stop at the same key, forever.
       if (taken === 'undecided' && list.keys.length === 0) return this.#beginRound(list)
@@ -519,61 +484,6 @@ export class QuorumList {
     if (isPageFull(list) || isLate || hasManyDead) return this.#respond(list)
     list.window = nextWindow(list, list.keys.length - keysBefore)
     this.#beginRound(list)
-  }
-
-  /**
-   * Adds the keys of `list.partition` to the page, and advances the position of the list. Returns
-   * how far it got. `undecided`: the responses lack a value or a dead record of the next key.
-   */
-  #takePartition(list: List, read: ReplicaSetRead): 'all' | 'part' | 'undecided' {
-    const { partition } = list
-    // Fast path: most partitions have no keys with the prefix.
-    if (addsNothing(read, partition, list.receipt)) {
-      list.partition++
-      list.after = undefined
-      return 'all'
-    }
-    const pages = read.responses.map((response) => response.pages[partition]!)
-    const receipt = receiptOf(read, pages)
-    list.receipt = list.receipt === undefined ? receipt : leastReceipt(list.receipt, receipt)
-    const { keys, reach } = mergePages(pages, list.scope.bounds?.isReverse)
-    const nowMs = this.#options.clock.epochMs()
-    const mayLackSets = read.nodes.length === 1 && read.nodes[0] === this.#options.self && !needsValues(list)
-    for (let index = 0; index < keys.length; index++) {
-      const { key, sets, mayBeDeleted } = keys[index]!
-      if (mayBeDeleted) {
-        // A replica may have skipped far beyond this key in vain. The growth keeps that rare.
-        list.deadWanted = 4 * list.dead + keysPerRequest
-        return readAgainFrom(list, key)
-      }
-      // If this node is the only replica, it leaves out the set of a key that it knows to be live.
-      if (!mayLackSets || sets[0]!.length > 0) {
-        const record = this.#records.loadJoin(keys[index]!)
-        if (record === 'lacksValue') return readAgainFrom(list, key)
-        const live = record instanceof SunwiseError ? undefined : (list.valuesOf ?? liveOf)(this.#records.record, nowMs)
-        if (record instanceof SunwiseError || live === undefined) {
-          this.#fail(list, ofPartition(partition, unreadable('a replica')))
-          return 'part'
-        }
-        if (live.length === 0 && !list.withDeleted) {
-          list.dead++
-          list.after = key
-          continue
-        }
-        // A view would keep the whole page in memory, with the values of its expired keys.
-        if (list.scope.values) list.found.push({ record: pooledCopyOf(record), receipt })
-        for (const { value } of live) list.bytes += value.length
-      }
-      list.keys.push(key)
-      list.bytes += key.length
-      list.after = key
-      // After the last key of a partition, fall through, so that the cursor moves to the next one.
-      const isLast = index === keys.length - 1 && reach === undefined
-      if (isPageFull(list) && !staysWhole(list, read) && !isLast) return 'part'
-    }
-    if (reach === undefined) list.partition++
-    list.after = reach
-    return reach === undefined ? 'all' : 'part'
   }
 
   // Ending a page.
@@ -637,26 +547,9 @@ function nextWindow({ round, window, keys, limit }: List, added: number): number
   return Math.max(firstWindow, Math.min(most, enough))
 }
 
-/** Makes the next round begin at a key on which replicas differ, after the dead keys before it. */
-function readAgainFrom(list: List, key: Uint8Array): 'undecided' {
-  list.wantsAllValues = true
-  list.after = positionBefore(key, list.scope.bounds?.isReverse)
-  return 'undecided'
-}
-
 function recordResyncing(list: List, partition: number, node: string): void {
   const earlier = list.resyncing?.partition === partition ? list.resyncing.nodes : []
   list.resyncing = { partition, nodes: [...new Set([...earlier, node])] }
-}
-
-/** Returns whether the page takes all keys returned for a partition, even beyond its limit. */
-function staysWhole({ wholePartitions }: List, { nodes }: ReplicaSetRead): boolean {
-  return wholePartitions && nodes.length === 1
-}
-
-/** Returns whether the page has reached its limit of keys or bytes. */
-function isPageFull({ keys, limit, bytes }: List): boolean {
-  return keys.length >= limit || bytes >= Limits.listResponseBytesMax
 }
 
 function ofPartition(partition: number, { code, message }: SunwiseError): SunwiseError {

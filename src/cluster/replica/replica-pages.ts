@@ -31,11 +31,22 @@ export type MergedKey = {
   mayBeDeleted: boolean
 }
 
+type KeyOrder = (a: Uint8Array, b: Uint8Array) => number
+
+const descending: KeyOrder = (a, b) => compareKeys(b, a)
+
 /**
- * Merges pages by key, in order, up to the first `end`. `reach` is that end, or undefined if no
- * page has one. Later keys are left out, because the replica whose page ends there may have newer
- * versions of them.
+ * Returns the key up to which all pages are complete, or undefined if each covers the rest of the
+ * partition. Say the page of A ends at "k" and that of B at "p". The reach is then "k", because A
+ * may have newer versions of the keys after it.
  */
+export function reachOf(pages: readonly Pick<ReplicaPage, 'end'>[], compare: KeyOrder): Uint8Array | undefined {
+  let reach: Uint8Array | undefined
+  for (const { end } of pages) if (end !== undefined && (reach === undefined || compare(end, reach) < 0)) reach = end
+  return reach
+}
+
+/** Merges pages by key, in order, up to their `reach`. */
 export function mergePages(
   pages: readonly ReplicaPage[],
   isReverse = false,
@@ -43,18 +54,13 @@ export function mergePages(
   readonly keys: readonly MergedKey[]
   readonly reach: Uint8Array | undefined
 } {
-  const compare = isReverse ? (a: Uint8Array, b: Uint8Array) => compareKeys(b, a) : compareKeys
-  let reach: Uint8Array | undefined
-  for (const { end } of pages) if (end !== undefined && (reach === undefined || compare(end, reach) < 0)) reach = end
+  const compare = isReverse ? descending : compareKeys
+  const reach = reachOf(pages, compare)
   const decoded = pages.map(entriesOf)
   const positions = pages.map(() => 0)
   const keys: MergedKey[] = []
   for (;;) {
-    let least: Uint8Array | undefined
-    for (const [index, entries] of decoded.entries()) {
-      const key = entries[positions[index]!]?.key
-      if (key !== undefined && (least === undefined || compare(key, least) < 0)) least = key
-    }
+    const least = nextKeyOf(decoded, positions, compare)
     if (least === undefined || (reach !== undefined && compare(least, reach) > 0)) return { keys, reach }
     const merged: MergedKey = { key: least, sets: [], valueless: [], mayBeDeleted: false }
     for (const [index, entries] of decoded.entries()) {
@@ -68,6 +74,20 @@ export function mergePages(
     }
     keys.push(merged)
   }
+}
+
+/** Returns the first of the keys at which the pages stand, or undefined if all are used up. */
+function nextKeyOf(
+  decoded: readonly (readonly PageEntry[])[],
+  positions: readonly number[],
+  compare: KeyOrder,
+): Uint8Array | undefined {
+  let least: Uint8Array | undefined
+  for (let index = 0; index < decoded.length; index++) {
+    const key = decoded[index]![positions[index]!]?.key
+    if (key !== undefined && (least === undefined || compare(key, least) < 0)) least = key
+  }
+  return least
 }
 
 /** The range of keys that was requested from a replica. */

@@ -5,8 +5,10 @@ import {
   mergePages,
   type PageRange,
   type ReplicaPage,
+  reachOf,
   readPages,
 } from '../../../src/cluster/replica/replica-pages.ts'
+import { compareKeys } from '../../../src/engine/shard/key-range.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
 import { toBytes } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
@@ -40,6 +42,20 @@ function pageOf(held: readonly number[], limit: number): ReplicaPage {
 const heldKeys = fc
   .uniqueArray(fc.integer({ min: 0, max: 60 }), { maxLength: 40 })
   .map((keys) => keys.sort((a, b) => a - b))
+
+test('reachOf() is the first end of any page, in the order of the list', () => {
+  const cases: [ends: (string | undefined)[], ascending: string | undefined, descending: string | undefined][] = [
+    [[undefined, undefined], undefined, undefined],
+    [[undefined, 'k'], 'k', 'k'],
+    [['p', undefined, 'k'], 'k', 'p'],
+  ]
+  const bytesOf = (key: string | undefined) => (key === undefined ? undefined : toBytes(key))
+  for (const [ends, ...expected] of cases) {
+    const pages = ends.map((end) => ({ end: bytesOf(end) }))
+    const reaches = [reachOf(pages, compareKeys), reachOf(pages, (a, b) => compareKeys(b, a))]
+    assert.deepEqual(reaches, expected.map(bytesOf), ends.join())
+  }
+})
 
 test('mergePages() returns each key once, in order, with the versions of every replica that has it', () => {
   fc.assert(

@@ -1,0 +1,165 @@
+/**
+ * Adds the keys that replicas have returned to the page of a list (quorum-list.ts). It decides for
+ * each key whether the page shows it, and where the list continues. It sends nothing.
+ *
+ * Replicas skip their **dead** (deleted or expired) keys, and send only their number. A key that no
+ * replica sends is dead or missing on all, so its merged state is dead too. Any other key is shown
+ * if the join of its records has a live value.
+ *
+ * In two cases the responses leave a key **undecided**. The list then reads again from that key,
+ * and asks the replicas for more:
+ *
+ * - A sends the key, and B, which has skipped dead keys, does not. Either A has missed a delete, or
+ *   B a write. So for a while the replicas also send their dead keys.
+ * - A sends values, and B only its versions, one of which A lacks. So from then on all replicas
+ *   send values.
+ */
+import { SunwiseError } from '../../base/errors.ts'
+import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
+import { Limits } from '../../config.ts'
+import type { KeyRecord } from '../../engine/frames/key-record.ts'
+import { positionBefore } from '../../engine/shard/key-range.ts'
+import type { Clock } from '../../env.ts'
+import type { Receipt } from '../../model/requests.ts'
+import { isLive, type Version } from '../../model/versions/version-set.ts'
+import type { CursorScope } from '../cursor.ts'
+import type { Found } from '../found.ts'
+import { ListedRecords } from '../listed-records.ts'
+import { type MergedKey, mergePages } from '../replica/replica-pages.ts'
+import { addsNothing, leastReceipt, type ReplicaSetRead, receiptOf } from './list-replicas.ts'
+
+/** Returns the live values of a record, or undefined if it is malformed. */
+export type ValuesOfRecord = (record: KeyRecord, nowMs: number) => readonly Pick<Version, 'value'>[] | undefined
+
+/** A page that is being filled. */
+export type OpenPage = {
+  readonly scope: CursorScope
+  readonly limit: number
+  /** Undefined if the versions of a record show whether the key exists. */
+  readonly valuesOf: ValuesOfRecord | undefined
+  /** See `ListRequestOptions`. */
+  readonly wholePartitions: boolean
+  readonly withDeleted: boolean
+  /** Where the list continues: in `partition`, after the key `after`. */
+  partition: number
+  after: Uint8Array | undefined
+  /** Whether all replicas must send their values, because they have differed. */
+  wantsAllValues: boolean
+  readonly keys: Uint8Array[]
+  readonly found: Found[]
+  bytes: number
+  /** Number of dead keys that replicas have sent. They send them while it is below `deadWanted`. */
+  dead: number
+  deadWanted: number
+  receipt: Receipt | undefined
+}
+
+/** Why the page cannot take a key. `unreadable`: a replica has sent a malformed record. */
+type Obstacle = 'undecided' | 'unreadable'
+
+/** Maximum keys in a response that is merged with others. Merging takes about a millisecond. */
+export const keysPerRequest = 256
+
+const liveOf: ValuesOfRecord = ({ versions }, nowMs) => versions.filter((version) => isLive(version, nowMs))
+
+export const needsValues = ({ scope, valuesOf }: OpenPage): boolean => scope.values || valuesOf !== undefined
+
+/** Returns whether the page has reached its limit of keys or bytes. */
+export function isPageFull({ keys, limit, bytes }: OpenPage): boolean {
+  return keys.length >= limit || bytes >= Limits.listResponseBytesMax
+}
+
+export class PageFiller {
+  readonly #records = new ListedRecords()
+  readonly #self: string
+  readonly #clock: Pick<Clock, 'epochMs'>
+
+  /** `self` is this node. */
+  constructor(self: string, clock: Pick<Clock, 'epochMs'>) {
+    this.#self = self
+    this.#clock = clock
+  }
+
+  /**
+   * Adds the keys of `page.partition`, and advances the position of the page. Returns whether it
+   * has taken `all` of the partition or a `part`, or why it has stopped before a key.
+   */
+  takePartition(page: OpenPage, read: ReplicaSetRead): 'all' | 'part' | Obstacle {
+    const { partition } = page
+    // Fast path: most partitions have no keys with the prefix.
+    if (addsNothing(read, partition, page.receipt)) return advanceTo(page, undefined)
+    const pages = read.responses.map((response) => response.pages[partition]!)
+    const receipt = receiptOf(read, pages)
+    page.receipt = page.receipt === undefined ? receipt : leastReceipt(page.receipt, receipt)
+    const { keys, reach } = mergePages(pages, page.scope.bounds?.isReverse)
+    const nowMs = this.#clock.epochMs()
+    const mayLackSets = read.nodes.length === 1 && read.nodes[0] === this.#self && !needsValues(page)
+    for (let index = 0; index < keys.length; index++) {
+      const merged = keys[index]!
+      const taken = this.#takeKey(page, merged, receipt, nowMs, mayLackSets)
+      if (taken === 'undecided' || taken === 'unreadable') return taken
+      page.after = merged.key
+      // After the last key of a partition, fall through, so that the cursor moves to the next one.
+      const isLast = index === keys.length - 1 && reach === undefined
+      if (taken === 'shown' && isPageFull(page) && !staysWhole(page, read) && !isLast) return 'part'
+    }
+    return advanceTo(page, reach)
+  }
+
+  #takeKey(
+    page: OpenPage,
+    merged: MergedKey,
+    receipt: Receipt,
+    nowMs: number,
+    mayLackSets: boolean,
+  ): 'shown' | 'dead' | Obstacle {
+    const { key } = merged
+    if (merged.mayBeDeleted) {
+      // Each repeated round wastes the keys that a replica has skipped beyond this one. So ask for
+      // more dead keys each time, which keeps such rounds rare.
+      page.deadWanted = 4 * page.dead + keysPerRequest
+      return readAgainFrom(page, key)
+    }
+    // If this node is the only replica, it leaves out the set of a key that it knows to be live.
+    if (mayLackSets && merged.sets[0]!.length === 0) return show(page, key)
+    const record = this.#records.loadJoin(merged)
+    if (record === 'lacksValue') return readAgainFrom(page, key)
+    if (record instanceof SunwiseError) return 'unreadable'
+    const live = (page.valuesOf ?? liveOf)(this.#records.record, nowMs)
+    if (live === undefined) return 'unreadable'
+    if (live.length === 0 && !page.withDeleted) {
+      page.dead++
+      return 'dead'
+    }
+    // A view would keep the replica's whole response in memory, with the values of expired keys.
+    if (page.scope.values) page.found.push({ record: pooledCopyOf(record), receipt })
+    for (const { value } of live) page.bytes += value.length
+    return show(page, key)
+  }
+}
+
+function show(page: OpenPage, key: Uint8Array): 'shown' {
+  page.keys.push(key)
+  page.bytes += key.length
+  return 'shown'
+}
+
+/** Makes the next round begin at a key on which replicas differ, after the dead keys before it. */
+function readAgainFrom(page: OpenPage, key: Uint8Array): 'undecided' {
+  page.wantsAllValues = true
+  page.after = positionBefore(key, page.scope.bounds?.isReverse)
+  return 'undecided'
+}
+
+/** Continues after the key `reach`. Without one, continues in the next partition. */
+function advanceTo(page: OpenPage, reach: Uint8Array | undefined): 'all' | 'part' {
+  page.after = reach
+  if (reach !== undefined) return 'part'
+  page.partition++
+  return 'all'
+}
+
+/** Returns whether the page takes all keys returned for a partition, even beyond its limit. */
+function staysWhole({ wholePartitions }: OpenPage, { nodes }: ReplicaSetRead): boolean {
+  return wholePartitions && nodes.length === 1
+}
