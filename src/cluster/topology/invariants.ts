@@ -22,6 +22,7 @@ export function invariantsOf(topology: Topology): readonly string[] {
   checkBuckets(topology, problems)
   problems.push(...userProblems(topology))
   checkPartitions(topology, problems)
+  problems.push(...waveProblems(topology))
   return problems
 }
 
@@ -75,39 +76,83 @@ function checkBuckets({ buckets, nextBucketId, replicationFactor }: Topology, pr
 const validWith = new WeakMap<PartitionState, Topology['members']>()
 
 function checkPartitions(topology: Topology, problems: string[]): void {
-  const { partitions, members, epoch, wave, isPlanDue } = topology
+  const { partitions, members, isPlanDue } = topology
   const ids = new Set(members.map(({ nodeId }) => nodeId))
   const placed = new Set(placedMembers(topology).map(({ nodeId }) => nodeId))
   const replicaCount = replicaCountsOf(placedMembers(topology), topology.replicationFactor).reduce((a, b) => a + b, 0)
   const siteOf = siteLookupOf(topology)
   for (const partition of new Set(partitions)) {
-    const { old, new: planned, stage, since, minEpoch } = partition
-    const report = (problem: string): number => problems.push(`Partition ${partitions.indexOf(partition)} ${problem}`)
-    for (const list of validWith.get(partition) === members ? [] : new Set([old, planned])) {
-      const sites = list.map(siteOf)
-      const hasTooMany = sites.some((site, at) => sites[at + Limits.replicasMax] === site)
-      if (list.length < 1 || list.length > ClusterLimits.replicasInAllSitesMax || hasTooMany)
-        report(`has ${list.length} replicas`)
-      if (sites.some((site, at) => site !== sites[at - 1] && sites.indexOf(site) < at))
-        report('does not list the replicas of a site in a row')
-      if (new Set(list).size !== list.length) report('has a replica twice')
-      if (!list.every((nodeId) => ids.has(nodeId))) report('has a replica that is not a member')
+    const report = (found: readonly string[]): void => {
+      for (const problem of found) problems.push(`Partition ${partitions.indexOf(partition)} ${problem}`)
     }
+    if (validWith.get(partition) !== members)
+      for (const list of new Set([partition.old, partition.new])) report(replicaListProblems(list, ids, siteOf))
     if (problems.length === 0) validWith.set(partition, members)
-    if (!(isEpoch(minEpoch) && minEpoch <= since && since <= epoch)) report(`has epochs ${minEpoch} and ${since}`)
-    if (!isPlanDue && planned.length !== replicaCount)
-      report(`has or gets ${planned.length} replicas instead of ${replicaCount}`)
-    if (!isPlanDue && !planned.every((nodeId) => placed.has(nodeId))) report('is placed on a leaving member')
-    if (stage === 'stable') continue
-    if (!isChanging(partition)) report('moves to its current replicas')
-    if (since < wave) report(`has been moving since epoch ${since}, before wave ${wave}`)
+    report(epochProblems(partition, topology.epoch))
+    if (!isPlanDue) report(placementProblems(partition.new, placed, replicaCount))
+    if (partition.stage !== 'stable') report(moveProblems(partition, topology.wave))
   }
+}
+
+/** A list of replicas has only members, each once, and a few of each site in a row. */
+export function replicaListProblems(
+  list: readonly string[],
+  members: ReadonlySet<string>,
+  siteOf: (nodeId: string) => string,
+): string[] {
+  const problems: string[] = []
+  const sites = list.map(siteOf)
+  const hasTooMany = sites.some((site, at) => sites[at + Limits.replicasMax] === site)
+  if (list.length < 1 || list.length > ClusterLimits.replicasInAllSitesMax || hasTooMany)
+    problems.push(`has ${list.length} replicas`)
+  if (sites.some((site, at) => site !== sites[at - 1] && sites.indexOf(site) < at))
+    problems.push('does not list the replicas of a site in a row')
+  if (new Set(list).size !== list.length) problems.push('has a replica twice')
+  if (!list.every((nodeId) => members.has(nodeId))) problems.push('has a replica that is not a member')
+  return problems
+}
+
+/** The epochs of a partition are in order, and none is after that of the topology. */
+export function epochProblems({ minEpoch, since }: PartitionState, epoch: number): string[] {
+  return isEpoch(minEpoch) && minEpoch <= since && since <= epoch ? [] : [`has epochs ${minEpoch} and ${since}`]
+}
+
+/** Unless a plan is overdue, a partition has or gets all its replicas, on members that stay. */
+export function placementProblems(
+  planned: readonly string[],
+  placed: ReadonlySet<string>,
+  replicaCount: number,
+): string[] {
+  const problems: string[] = []
+  if (planned.length !== replicaCount)
+    problems.push(`has or gets ${planned.length} replicas instead of ${replicaCount}`)
+  if (!planned.every((nodeId) => placed.has(nodeId))) problems.push('is placed on a leaving member')
+  return problems
+}
+
+/** A partition that moves changes its replicas, and belongs to the current wave. */
+export function moveProblems(partition: PartitionState, wave: number): string[] {
+  const problems: string[] = []
+  if (!isChanging(partition)) problems.push('moves to its current replicas')
+  if (partition.since < wave) problems.push(`has been moving since epoch ${partition.since}, before wave ${wave}`)
+  return problems
+}
+
+/** There is a wave exactly while partitions move. They are few, and all at the same stage. */
+export function waveProblems({
+  partitions,
+  epoch,
+  wave,
+  isPlanDue,
+}: Pick<Topology, 'partitions' | 'epoch' | 'wave' | 'isPlanDue'>): string[] {
+  const problems: string[] = []
   const moved = partitions.filter(({ stage }) => stage !== 'stable')
   const moving = moved.length
   if (moving > ClusterLimits.movingPartitionsMax) problems.push(`${moving} partitions move at once`)
   if (moving > 0 !== wave > 0 || wave > epoch) problems.push(`${moving} partitions move in wave ${wave}`)
   if (isPlanDue && moving === 0) problems.push('A plan is overdue although no partition is moving')
   if (new Set(moved.map(({ stage }) => stage)).size > 1) problems.push('Partitions of a wave are at different stages')
+  return problems
 }
 
 function isEpoch(value: number): boolean {
