@@ -14,7 +14,7 @@ import { countOf } from '../cluster/masks.ts'
 import { checkLevel, levelCodeOf } from '../cluster/quorum.ts'
 import type { ScopeKind } from '../cluster/replica/replica-map.ts'
 import { ReplicaWaits } from '../cluster/replica-waits.ts'
-import { bucketNotHere, bucketsChanged } from '../cluster/request-errors.ts'
+import { bucketDeleted, bucketsChanged } from '../cluster/request-errors.ts'
 import { ResponseTimes } from '../cluster/response-times.ts'
 import { SiteLinks } from '../cluster/site-links.ts'
 import { Limits, ThreadLimits } from '../config.ts'
@@ -105,7 +105,7 @@ export class Coordinator implements Service {
     // The router has its own copy of the buckets, which may be older or newer than the topology. So
     // the bucket may be missing here, or be of another kind.
     const bucket = this.parts.bucketOf(frame.bucketId)
-    if (bucket === undefined) return handler.onResult(bucketNotHere(frame.bucketId, true), token)
+    if (bucket === undefined) return handler.onResult(bucketDeleted(frame.bucketId), token)
     const coordinator = forKind<BucketCoordinator>(bucket, this.kinds)
     const service = coordinator.serviceOf(frame)
     const problem = this.#checkLevel(frame, bucket)

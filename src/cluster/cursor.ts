@@ -23,6 +23,8 @@ const headBytes = 4
 const macBytes = 8
 /** 'CUR3'. It keeps any other hash under the cluster's key from passing as the mac of a cursor. */
 const macDomain = 0x33525543
+/** The kind of list, as the mac covers it. */
+const ScopeFlag = { values: 1, range: 2, reverse: 4 } as const
 
 /** The parameters that all pages of a list share. */
 export type CursorScope = {
@@ -76,7 +78,9 @@ export class CursorCodec {
 
   #sign({ bucketId, prefix, bounds, values }: CursorScope, bytes: Uint8Array, end: number): void {
     this.#mac.start()
-    const flags = (values ? 1 : 0) | (bounds === undefined ? 0 : bounds.isReverse ? 6 : 2)
+    let flags = values ? ScopeFlag.values : 0
+    if (bounds !== undefined) flags |= ScopeFlag.range
+    if (bounds?.isReverse) flags |= ScopeFlag.reverse
     for (const word of [macDomain, bucketId, flags]) this.#mac.updateU32(word)
     for (const key of bounds === undefined ? [prefix] : [prefix, bounds.from, bounds.to]) {
       this.#mac.updateU32(key.length)

@@ -26,7 +26,9 @@ export const allLevel = 15
 export function levelCodeOf(level: QuorumLevel): number {
   if (level === 'prefer-quorum') return preferQuorumLevel
   if (typeof level === 'number') return level
-  return level === 'quorum' ? quorumLevel : level === 'one' ? 1 : level === 'each' ? eachLevel : allLevel
+  if (level === 'quorum') return quorumLevel
+  if (level === 'one') return 1
+  return level === 'each' ? eachLevel : allLevel
 }
 
 /** Like `acksNeeded`, for the level code of a request frame. */

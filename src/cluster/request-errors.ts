@@ -86,12 +86,15 @@ export function clientGone(): SunwiseError {
   return new SunwiseError('ABORTED', 'The client stopped waiting for the write', { outcome: 'none' })
 }
 
+export function bucketDeleted(id: number): SunwiseError {
+  return new SunwiseError('BUCKET_NOT_FOUND', `The bucket with id ${id} was deleted`)
+}
+
 /**
- * Returns the error for a bucket that was deleted, or that this node has not learned of yet. New
- * buckets reach all nodes within moments.
+ * Returns the error for a bucket that this node has not learned of yet. New buckets reach all nodes
+ * within moments.
  */
-export function bucketNotHere(id: number, isRetired: boolean): SunwiseError {
-  if (isRetired) return new SunwiseError('BUCKET_NOT_FOUND', `The bucket with id ${id} was deleted`)
+export function bucketNotKnownYet(id: number): SunwiseError {
   return new SunwiseError('NOT_READY', `This node does not know the bucket with id ${id} yet; try again`)
 }
 

@@ -25,7 +25,7 @@ import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { ReplicatedWrite, type WriteOwner, type WriteServices } from '../../cluster/coordinator/replicated-write.ts'
 import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
-import { bucketNotHere, clientGone, tooLate } from '../../cluster/request-errors.ts'
+import { bucketDeleted, clientGone, tooLate } from '../../cluster/request-errors.ts'
 import { ResponseTimes } from '../../cluster/response-times.ts'
 import { BucketLimits } from '../../config.ts'
 import type { OperationPool } from '../../engine/frames/operation.ts'
@@ -266,7 +266,7 @@ export class Edits implements Service, WriteServices {
     this.#queues.set(queue.name, queue)
     const [{ frame: first }] = waiting as [Request]
     if (this.#parts.bucketOf(first.bucketId) === undefined) {
-      const error = bucketNotHere(first.bucketId, true)
+      const error = bucketDeleted(first.bucketId)
       for (const request of waiting) this.respond(request, error)
       return this.#nextBundle(queue)
     }

@@ -19,7 +19,7 @@ import { IntMap } from '../../base/collections/int-map.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
 import type { LocalShards } from '../../cluster/replica/local-shards.ts'
-import { bucketNotHere, tooLate } from '../../cluster/request-errors.ts'
+import { bucketNotKnownYet, tooLate } from '../../cluster/request-errors.ts'
 import { Limits, versionSetBytesMax } from '../../config.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import { nobody, Operation, OperationPool } from '../../engine/frames/operation.ts'
@@ -134,7 +134,7 @@ export class Leader implements Service {
     const bucket = bucketOf(bucketId)
     // `false`: the sender may have learned of a new bucket before this node, so it should retry.
     if (bucket?.consistency !== 'strong')
-      return handler.onResult(bucket ? malformed() : bucketNotHere(bucketId, false), token)
+      return handler.onResult(bucket ? malformed() : bucketNotKnownYet(bucketId), token)
     const problem = this.leadership.isTransferring(partition)
       ? notLeader(partition, promisedTerms.of(partition))
       : (refusal(frame.bytes) ?? this.#terms.take(partition, frame.term, frame.silent))

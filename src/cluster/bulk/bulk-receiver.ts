@@ -45,7 +45,8 @@ const loadBytesMax = 2 * rowsPageBytes
 /** Transfers count their ingests from 1. */
 const ingestIdMin = 2 ** 31
 
-const accepted = new ResponseFrame().create(0, 0)
+const noFlags = 0
+const accepted = new ResponseFrame().create(noFlags, 0)
 
 export const cannotLoad = (why: string): SunwiseError =>
   new SunwiseError('NOT_READY', `Cannot load the rows: ${why}; put them instead`, { outcome: 'unknown' })

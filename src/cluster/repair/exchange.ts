@@ -73,6 +73,11 @@ export const responseTimeoutMs = 3000
 /** After this number of keys that it could not repair, an exchange leaves the rest to the next. */
 const failedKeysMax = 64
 
+/** Whether this node (`isHere`) and the peer (`isThere`) now have the other's versions of a key. */
+type RepairedSides = { readonly isHere: boolean; readonly isThere: boolean }
+
+const onNeitherSide: RepairedSides = { isHere: false, isThere: false }
+
 export class ReplicaExchange {
   readonly #options: ExchangeOptions
   readonly #call: ReplicaCall
@@ -253,7 +258,7 @@ export class ReplicaExchange {
       }
       this.#inFlight++
       underWay.keys++
-      this.#repair(bucket, difference, (isHere, isThere) => {
+      this.#repair(bucket, difference, ({ isHere, isThere }) => {
         this.#inFlight--
         underWay.keys--
         if (isHere && isThere) this.repaired++
@@ -275,7 +280,7 @@ export class ReplicaExchange {
    * If there is no space for the first step, the second still runs, so that a full node can hand
    * over its data.
    */
-  #repair(bucket: ResolvedBucket, difference: KeyDifference, done: (isHere: boolean, isThere: boolean) => void): void {
+  #repair(bucket: ResolvedBucket, difference: KeyDifference, done: (repaired: RepairedSides) => void): void {
     const { replicas, durability } = this.#options
     const { own } = replicas
     const peer = replicas.of(this.peer)
@@ -283,7 +288,7 @@ export class ReplicaExchange {
     const merge = { ...where, durability: bucket.durability ?? durability }
     const push = (theirs: Uint8Array, isHere: boolean): void =>
       own.read(where, this.#call, (_error, held) => {
-        if (held === undefined) return done(false, false)
+        if (held === undefined) return done(onNeitherSide)
         const { set } = held
         this.#options.window.record(Math.max(set.length, theirs.length))
         // Do not send back what the peer already has. If the merge here failed for lack of space,
@@ -294,10 +299,10 @@ export class ReplicaExchange {
         // sent if the peer has versions, because its vector may be the only evidence that they were
         // replaced.
         const hasNews = versionCountAt(set, 0) > 0 || (versionCountAt(theirs, 0) > 0 && !isSameBytes(set, emptyRecord))
-        if (!hasNews || isThereToo) return done(isHere, true)
+        if (!hasNews || isThereToo) return done({ isHere, isThere: true })
         peer.merge({ ...merge, set, isRelayed: this.#isRelayed }, this.#call, (error) => {
           if (error !== undefined && lacksCapacity(error.code)) this.#isOneFull = true
-          done(isHere, error === undefined)
+          done({ isHere, isThere: error === undefined })
         })
       })
     const pull = (set: Uint8Array): void =>
@@ -305,7 +310,7 @@ export class ReplicaExchange {
         { ...merge, set },
         this.#call,
         (error) => {
-          if (error !== undefined && !lacksCapacity(error.code)) return done(false, false)
+          if (error !== undefined && !lacksCapacity(error.code)) return done(onNeitherSide)
           if (error !== undefined) this.#isOneFull = true
           if (error?.code === 'VERSION_SET_TOO_LARGE') this.#options.oversized?.record(this.partition)
           push(set, error === undefined)
@@ -320,7 +325,7 @@ export class ReplicaExchange {
       peer.read(where, this.#call, (_error, response) => {
         // With a new boot id, the peer may have lost versions that its earlier dot set covers. A
         // merge under that dot set would delete them here too.
-        if (response === undefined || response.bootId !== this.#theirs.bootId) done(false, false)
+        if (response === undefined || response.bootId !== this.#theirs.bootId) done(onNeitherSide)
         else pull(response.set)
       })
     }

@@ -417,7 +417,7 @@ export class HintStore implements HintSink {
         const set = read.hint?.set
         // An empty set adds nothing to a merge and needs no delivery.
         const own = isEmptySet(held.set) ? undefined : held.set
-        const merged = set === undefined ? own : own === undefined ? set : mergeHintValues(set, own)
+        const merged = set !== undefined && own !== undefined ? mergeHintValues(set, own) : (set ?? own)
         done({ set: merged ?? emptyRecord, isAllLocal: set === undefined })
       })
     })

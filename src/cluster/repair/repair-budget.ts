@@ -109,7 +109,8 @@ export class RepairBudget implements ReadBudget {
         this.#tokens = Math.min(this.#tokensMax, this.#tokens + reserved)
         // The shard continues a read that has timed out, so that costs a full step. Other errors
         // are mostly refusals, which read nothing.
-        this.charge('reads', typeof bytes === 'number' ? bytes : bytes.code === 'TIMEOUT' ? reserved : 0)
+        if (typeof bytes === 'number') this.charge('reads', bytes)
+        else this.charge('reads', bytes.code === 'TIMEOUT' ? reserved : 0)
         // The read may have cost less than it reserved, so the next one need not wait for a tick.
         this.tick()
       })

@@ -189,9 +189,9 @@ export class RepairTracker {
     const entry = this.#entries.get(partition)?.get(peer)
     if (entry === undefined) return unknown
     const { equalAsOfMs, missed, dirtiedAt } = entry
-    const proved = equalAsOfMs === undefined ? 'unknown' : 'equal'
-    const state = dirtiedAt > 0 ? 'dirty' : missed > 0 ? 'behind' : proved
-    return { state, equalAsOfMs }
+    if (dirtiedAt > 0) return { state: 'dirty', equalAsOfMs }
+    if (missed > 0) return { state: 'behind', equalAsOfMs }
+    return { state: equalAsOfMs === undefined ? 'unknown' : 'equal', equalAsOfMs }
   }
 
   #entryOf(partition: number, peer: string): Entry {

@@ -284,7 +284,7 @@ export class LocalShards implements Service {
    * no data for them. `needResync`: it had data and lost it. Calls `done` once every shard knows.
    */
   track(partitions: readonly number[], areEmpty: boolean, timeoutMs: number, done: Done, needResync = false): void {
-    this.#sendToShards(FrameKind.track, partitions, areEmpty, needResync, timeoutMs, done)
+    this.#sendToShards(FrameKind.track, partitions, { areEmpty, needResync }, timeoutMs, done)
   }
 
   /**
@@ -294,14 +294,13 @@ export class LocalShards implements Service {
   drop(partitions: readonly number[], timeoutMs: number, done: Done): void {
     this.drops++
     for (const partition of partitions) this.#lastDrops[partition] = this.drops
-    this.#sendToShards(FrameKind.drop, partitions, false, false, timeoutMs, done)
+    this.#sendToShards(FrameKind.drop, partitions, { areEmpty: false, needResync: false }, timeoutMs, done)
   }
 
   #sendToShards(
     kind: typeof FrameKind.track | typeof FrameKind.drop,
     partitions: readonly number[],
-    areEmpty: boolean,
-    needResync: boolean,
+    { areEmpty, needResync }: { areEmpty: boolean; needResync: boolean },
     timeoutMs: number,
     done: Done,
   ): void {

@@ -7,7 +7,7 @@
  */
 import { keyText, noBytes } from '../../base/bytes.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
-import { DurabilityNumber } from '../../config.ts'
+import { type Durability, DurabilityNumber } from '../../config.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import { type Handler, RequestFlag, RequestFrame } from '../../engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
@@ -87,13 +87,12 @@ export class OwnReplica extends Replica {
     const end = portableBytesAt(body, 0)
     if (!(end < body.length))
       return handler.onResult(new SunwiseError('UNPROCESSABLE', 'The hint names no replica'), token)
-    const level = durability === DurabilityNumber.sync ? 'sync' : durability === DurabilityNumber.os ? 'os' : 'interval'
     this.#hints!.keep(
       keyText(body.subarray(end)),
       bucketId,
       key.slice(),
       body.slice(0, end),
-      level,
+      durabilityOfNumber(durability),
       (error, isDurable) =>
         handler.onResult(error ?? new ResponseFrame().create(isDurable ? ResponseFlag.durable : 0, 0), token),
     )
@@ -133,4 +132,9 @@ export class OwnReplica extends Replica {
       })
     }
   }
+}
+
+function durabilityOfNumber(number: number): Durability {
+  if (number === DurabilityNumber.sync) return 'sync'
+  return number === DurabilityNumber.os ? 'os' : 'interval'
 }

@@ -217,9 +217,10 @@ export class PeerPackets {
         result.copyTo(short.append(result.bytes))
       }
     }
+    const hasRequests = false
     // A packet that is no smaller would not fit into the queue either.
     if (short.length > packetHeaderBytes && short.length < frames.length)
-      this.#options.send(peer.node, short.written, false)
+      this.#options.send(peer.node, short.written, hasRequests)
     short.clear()
     frames.clear()
   }

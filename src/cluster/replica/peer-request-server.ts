@@ -14,7 +14,7 @@ import { decodeList, isWithinLimits, pageBytes, writePage } from '../../engine/s
 import { hasMetadataAt, recordHeaderBytes } from '../../engine/storage/record.ts'
 import type { Clock, Crc32 } from '../../env.ts'
 import { hasPosition } from '../masks.ts'
-import { bucketNotHere, tooLate, wrongEpoch } from '../request-errors.ts'
+import { bucketDeleted, tooLate, wrongEpoch } from '../request-errors.ts'
 import type { Acceptor } from './acceptor.ts'
 import type { Congestion } from './congestion.ts'
 import { upTo } from './local-shards.ts'
@@ -242,7 +242,7 @@ export class PeerRequestServer {
     if (!isHint && !replicaPlans.holds(partition)) return wrongEpoch()
     // A `takeOver` asks this node to lead a whole partition, so its bucket id is only a
     // placeholder.
-    if (kind !== FrameKind.takeOver && isRetiredBucket(bucketId)) return bucketNotHere(bucketId, true)
+    if (kind !== FrameKind.takeOver && isRetiredBucket(bucketId)) return bucketDeleted(bucketId)
     // The coordinator sets `ignoresClock` to resend a request that the check below has refused, but
     // that has time left by its own clock (buckets/strong/leader-requests.ts). The refusal then
     // came from clocks that differ, not from a delay, and would fail every strong request.

@@ -143,6 +143,15 @@ export class ReplicaPlan {
 /** Maximum number of receipts that a replica plan keeps. */
 const receiptsMax = 16
 
+const scopeCount = 4
+
+/** Returns a number below `scopeCount` that no other scope has. */
+function indexOfScope(scope: PlanScope): number {
+  if (scope === 'site') return 0
+  if (scope === 'strong') return 1
+  return scope === 'relay' ? 2 : 3
+}
+
 export class ReplicaPlans {
   readonly #self: string
   readonly #replicaMap: () => ReplicaMap
@@ -166,12 +175,11 @@ export class ReplicaPlans {
     const replicaMap = this.#replicaMap()
     if (replicaMap.epoch !== this.#epoch) {
       this.#epoch = replicaMap.epoch
-      this.#known = new Array(4 * Limits.partitions).fill(undefined)
+      this.#known = new Array(scopeCount * Limits.partitions).fill(undefined)
       this.#byNodes.clear()
       this.#refusingRelays.clear()
     }
-    const at =
-      (scope === 'site' ? 0 : scope === 'strong' ? 1 : scope === 'relay' ? 2 : 3) * Limits.partitions + partition
+    const at = indexOfScope(scope) * Limits.partitions + partition
     this.#known[at] ??= this.#add(replicaMap, partition, scope)
     return this.#known[at]
   }

@@ -75,6 +75,16 @@ const headKeyBytesMax = 176
 export const forRepair = RequestFlag.repair | RequestFlag.handoff
 /** The flags of reads that only confirm the record of another replica. */
 const confirming = RequestFlag.hasDigest | RequestFlag.digestOnly
+const noFlags = 0
+
+/**
+ * Returns the part of the record that a read tries first. Most reads only confirm the record of
+ * another replica, and need not copy the value for that.
+ */
+export function firstWantedBy(frame: RequestFrame): Wanted {
+  if (frame.has(confirming) && frame.keyBytes <= headKeyBytesMax) return 'head'
+  return frame.has(RequestFlag.byDots) ? 'bounds' : 'record'
+}
 
 export class ThreadReads {
   /** The dot bounds of the record that `peek` has found, if they were wanted. Otherwise they are empty. */
@@ -121,9 +131,7 @@ export class ThreadReads {
     const byDots = frame.has(RequestFlag.byDots)
     let result = confirms && byDots && loaded.length === 0 ? this.#confirmByDots(frame, reader) : undefined
     if (result !== undefined) return this.#complete(result, frame, proof, !reader.mayHoldUnsynced)
-    // Most reads only confirm the record of another replica, and need not copy the value for that.
-    let wanted: Wanted = confirms && keyBytes <= headKeyBytesMax ? 'head' : byDots ? 'bounds' : 'record'
-    for (; result === undefined; wanted = 'record') {
+    for (let wanted = firstWantedBy(frame); result === undefined; wanted = 'record') {
       const peeked = this.peek(this.#record, partition, bucketId, u8, keyStart, keyBytes, undefined, wanted, loaded)
       if (peeked !== 'found') return peeked
       result = this.#resultWithoutRecord(frame)
@@ -141,7 +149,7 @@ export class ThreadReads {
     if (theirs?.length === 0) return undefined
     this.#hash.update(bucketId, u8, keyStart, keyStart + keyBytes)
     if (!reader.boundUnread?.(bounds, partition, this.#hash.low, bucketId, u8, keyStart, keyBytes)) return undefined
-    if (theirs === undefined) return this.#read.create(0, 0).setBounds(bounds)
+    if (theirs === undefined) return this.#read.create(noFlags, 0).setBounds(bounds)
     if (!boundsAgree(theirs, bounds)) return undefined
     this.confirmations.dots++
     return this.#read.create(ResponseFlag.same, 0)
@@ -213,7 +221,8 @@ export class ThreadReads {
     const shard = this.#shards.shardOf(frame.partition)
     const reader = this.#shards.readerOf(frame.partition)
     const tables = reader.tables!
-    const id = this.#calls.start(handler, 0, shard, frame.deadline, false)
+    const isWrite = false
+    const id = this.#calls.start(handler, 0, shard, frame.deadline, isWrite)
     const end: OnResult = (result) => this.#calls.end(id, result)
     const blocks: LoadedBlock[] = []
     const loadNext = (): void => {

@@ -124,9 +124,9 @@ export class ClockSync {
     if (round !== undefined && sentMs >= round.beganMs && receivedMs <= round.beganMs + roundMs) {
       round.samples.set(from, sample)
       if (round.samples.size === this.#peers.length) this.#endRound()
-      else this.#agree([...round.samples.values()], false)
+      else this.#agree([...round.samples.values()], { isFinal: false })
     } else if (!time.clock.isConfirmed || compareGenerations(sample.generation, time.generation) > 0)
-      this.#agree([sample], false)
+      this.#agree([sample], { isFinal: false })
     this.#hasCompared = true
   }
 
@@ -161,19 +161,19 @@ export class ClockSync {
     this.#round = undefined
     // After a pause of this node, the samples are out of date.
     if (time.clock.monotonicMs() > beganMs + 2 * roundMs) return
-    this.#agree(samples, true)
+    this.#agree(samples, { isFinal: true })
     const ranges = samples
       .filter((sample) => sample.isConfirmed && compareGenerations(sample.generation, time.generation) === 0)
       .map((sample) => time.rangeOf(sample))
     this.#peersAheadMs = medianOffset(ranges.map(({ least, most }) => Math.min(Math.max(0, least), most)))
   }
 
-  #agree(samples: readonly ClockSample[], isFinal: boolean): void {
+  #agree(samples: readonly ClockSample[], { isFinal }: { isFinal: boolean }): void {
     const { time } = this.#options
     const { generation: before } = time
     const wasConfirmed = time.clock.isConfirmed
     const quorum = ((this.#peers.length + Number(this.#counts)) >>> 1) + 1
-    time.agree(samples, quorum, this.#counts, isFinal)
+    time.agree(samples, { quorum, counts: this.#counts, isFinal })
     // Begin a round to announce a new generation. After a start with a skewed clock, the round also
     // finds out whether a new generation is due.
     if (time.generation !== before || (time.clock.isConfirmed && !wasConfirmed && this.isSkewed)) this.#beginRound()

@@ -48,6 +48,15 @@ const unsavedMsMax = saveIntervalMs + 1000
 /** How long the status shows that the time was changed. */
 const noticeMs = 600_000
 
+type AgreementOptions = {
+  /** This many clocks are a majority. */
+  readonly quorum: number
+  /** Whether this node's clock is one of them. */
+  readonly counts: boolean
+  /** Whether no further samples will come. */
+  readonly isFinal: boolean
+}
+
 export class TimeAgreement {
   readonly clock: StoreClock
   readonly #catalog: Catalog
@@ -111,7 +120,7 @@ export class TimeAgreement {
     clock.isAlone = isAlone
     if (isAlone) {
       clock.absorbJump()
-      this.agree([], 1, true, true)
+      this.agree([], { quorum: 1, counts: true, isFinal: true })
     }
     if (this.#savesPending === 0 && clock.monotonicMs() >= this.#nextSaveMs) this.save()
   }
@@ -130,12 +139,8 @@ export class TimeAgreement {
     })
   }
 
-  /**
-   * Sets the clock from recent samples of other members. `quorum` clocks are a majority, and
-   * `counts` says whether this node's clock is one of them. `isFinal`: no further samples will
-   * come.
-   */
-  agree(peers: readonly ClockSample[], quorum: number, counts: boolean, isFinal: boolean): void {
+  /** Sets the clock from recent samples of other members. */
+  agree(peers: readonly ClockSample[], { quorum, counts, isFinal }: AgreementOptions): void {
     const { clock } = this
     for (const peer of peers) if (compareGenerations(peer.generation, this.#generation) > 0) this.#adopt(peer)
     const current = peers.filter(

@@ -76,10 +76,16 @@ export function planOf(
   return { ...plan, risks: [...unsentRisks(changes, isAlive), ...plan.risks] }
 }
 
+/** Returns the node that a change removes, if any. */
+function leaverOf(change: MemberChange): string | undefined {
+  if (change.type === 'leave') return change.nodeId
+  return change.type === 'replace' ? change.leaver : undefined
+}
+
 /** Returns a risk for each node that leaves while it is unreachable, because it cannot hand over its writes. */
 function unsentRisks(changes: readonly MemberChange[], isAlive: (nodeId: string) => boolean): readonly Risk[] {
   return changes.flatMap((change): Risk[] => {
-    const nodeId = change.type === 'leave' ? change.nodeId : change.type === 'replace' ? change.leaver : undefined
+    const nodeId = leaverOf(change)
     if (nodeId === undefined || isAlive(nodeId)) return []
     const writes = 'acknowledged writes that no other node has: degraded ones, or those with w below a majority'
     return [{ risk: 'DATA_LOSS', why: `${nodeId} does not respond, and may have ${writes}. ${howToSave([nodeId])}` }]

@@ -31,7 +31,8 @@ export type PaxosRequest<Value> = Infer<typeof paxosRequestShape, Value>
 export type PaxosResponse<Value> = Infer<typeof paxosResponseShape, Value>
 
 export function comparePaxosBallots(a: PaxosBallot, b: PaxosBallot): number {
-  return a.counter - b.counter || (a.proposer < b.proposer ? -1 : a.proposer > b.proposer ? 1 : 0)
+  if (a.proposer === b.proposer) return a.counter - b.counter
+  return a.counter - b.counter || (a.proposer < b.proposer ? -1 : 1)
 }
 
 export function newVoter<Value>(): VoterState<Value> {

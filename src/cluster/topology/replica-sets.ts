@@ -36,7 +36,8 @@ export type Group = readonly string[]
 /** Returns how many of a group of `replicas` a level requires, unless it degrades. */
 export function acksNeeded(level: TopologyBucket['r'], replicas: number): number {
   if (typeof level === 'number') return level
-  return level === 'one' ? 1 : level === 'all' ? replicas : Math.floor(replicas / 2) + 1
+  if (level === 'one') return 1
+  return level === 'all' ? replicas : Math.floor(replicas / 2) + 1
 }
 
 /** Returns the scope of a level in an available bucket, for a coordinator in `site`. */
@@ -62,7 +63,8 @@ export function readGroups(partition: PartitionState, scope: Scope, siteOf: Site
 
 /** Returns the lists that writes go to. */
 function writtenLists({ stage }: PartitionState): readonly ('old' | 'new')[] {
-  return stage === 'stable' ? ['old'] : stage === 'cleanUp' ? ['new'] : ['old', 'new']
+  if (stage === 'stable') return ['old']
+  return stage === 'cleanUp' ? ['new'] : ['old', 'new']
 }
 
 /**

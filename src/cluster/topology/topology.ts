@@ -115,7 +115,8 @@ export function memberOperand(nodes: Nodes, nodeId: string): string {
 
 /** Orders members by the epoch in which they joined, then by id. */
 export function compareMembers(a: TopologyMember, b: TopologyMember): number {
-  return a.joinedAt - b.joinedAt || (a.nodeId < b.nodeId ? -1 : a.nodeId > b.nodeId ? 1 : 0)
+  if (a.nodeId === b.nodeId) return a.joinedAt - b.joinedAt
+  return a.joinedAt - b.joinedAt || (a.nodeId < b.nodeId ? -1 : 1)
 }
 
 /** Returns the members that data is placed on: those that are not leaving. */

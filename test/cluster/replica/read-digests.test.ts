@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { firstWantedBy } from '../../../src/cluster/replica/thread-reads.ts'
 import { Limits } from '../../../src/config.ts'
 import { FrameKind } from '../../../src/engine/frames/frame.ts'
 import { handlerOf } from '../../../src/engine/frames/operation.ts'
@@ -42,3 +43,19 @@ for (const keyBytes of [1, 176, 177, Limits.keyBytesMax]) {
     assert.deepEqual(hasSpaceForValue, [keyBytes > 176, keyBytes > 176])
   })
 }
+
+test('firstWantedBy() is the head of a record only for a read that confirms a short key', () => {
+  const { hasDigest, digestOnly, byDots } = RequestFlag
+  const cases = [
+    [0, 1, 'record'],
+    [byDots, 1, 'bounds'],
+    [hasDigest, 176, 'head'],
+    [digestOnly | byDots, 176, 'head'],
+    [hasDigest, 177, 'record'],
+    [hasDigest | byDots, 177, 'bounds'],
+  ] as const
+  for (const [flags, keyBytes, wanted] of cases) {
+    const read = entryOf(FrameKind.read, new Uint8Array(keyBytes), new Uint8Array(8), { flags })
+    assert.equal(firstWantedBy(read), wanted, `flags ${flags}, a key of ${keyBytes} bytes`)
+  }
+})
