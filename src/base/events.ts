@@ -40,7 +40,7 @@ type Traits = {
   readonly isForAdmins?: true
 }
 
-export type EventRow<Fields = never> = Traits & {
+type EventRow<Fields = never> = Traits & {
   readonly level: EventLevel
   readonly summary: string
   readonly text: (fields: Fields) => string

@@ -11,7 +11,7 @@ import { escapeLine } from '../base/control-characters.ts'
 export type OutputStream = Writable & { readonly isTTY?: boolean; readonly columns?: number; readonly rows?: number }
 
 /** An input stream that may be a terminal. */
-export type InputStream = Readable & { readonly isTTY?: boolean }
+type InputStream = Readable & { readonly isTTY?: boolean }
 
 /** The process as seen by commands. */
 export type Terminal = {

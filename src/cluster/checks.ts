@@ -50,7 +50,7 @@ export function checkWrite(
   )
 }
 
-export function checkValue(bucket: ResolvedBucket, value: Uint8Array): SunwiseError | undefined {
+function checkValue(bucket: ResolvedBucket, value: Uint8Array): SunwiseError | undefined {
   if (value.length <= bucket.valueBytesMax) return undefined
   const message = `Cannot store a value of ${value.length} bytes: bucket "${bucket.name}" takes at most ${bucket.valueBytesMax}`
   return new SunwiseError('VALUE_TOO_LARGE', message, { extra: { limit: bucket.valueBytesMax } })

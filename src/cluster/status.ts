@@ -121,7 +121,7 @@ export type NodeFigures = {
 }
 
 /** What a node reports about itself. A node that is down keeps its last known values, but leads nothing. */
-export type NodeFacts = NodeFigures & {
+type NodeFacts = NodeFigures & {
   /**
    * The release that the node runs, with its commit after a "+" if that is known, and the cluster
    * versions that it supports.

@@ -72,7 +72,7 @@ function leastSegmentBytes({ valueBytesMax }: Pick<Config, 'valueBytesMax'>): nu
 }
 
 /** Maximum number of threads in all job pools of a process. */
-export function jobThreads(): number {
+function jobThreads(): number {
   return 1 + compactionThreads()
 }
 

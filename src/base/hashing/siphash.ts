@@ -9,7 +9,7 @@
 import { assert } from '../assert.ts'
 
 /** Bytes of a key. */
-export const sipHashKeyBytes = 16
+const sipHashKeyBytes = 16
 
 /**
  * Computes MACs under one key: call `start()`, any number of updates and `finish()`, then read

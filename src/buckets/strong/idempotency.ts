@@ -71,7 +71,7 @@ export function idempotencyRecordKey(mac: SipHash, user: string, idempotencyKey:
  * `requested`. It hashes the client's time to live instead of the computed expiry. That expiry
  * differs in every attempt, so a retry would look like a different request.
  */
-export function fingerprintOf(
+function fingerprintOf(
   mac: SipHash,
   operations: readonly StrongOperation[],
   requested: readonly TransactOperation[],

@@ -184,7 +184,7 @@ export class ListedResult extends ValueResult implements ListedEntry {
   }
 }
 
-export class EntryResult extends ListedResult implements Entry {
+class EntryResult extends ListedResult implements Entry {
   readonly #found: FoundValues
 
   constructor(key: Key, found: FoundValues) {

@@ -65,7 +65,7 @@ export function writeRow(writer: ByteWriter, key: Uint8Array, values: readonly R
 }
 
 /** Returns views of the values of the current row, or undefined if it is malformed. */
-export function valuesOfRow(rows: Uint8Array, { keyEnd, end }: EntryReader): RowValue[] | undefined {
+function valuesOfRow(rows: Uint8Array, { keyEnd, end }: EntryReader): RowValue[] | undefined {
   const reader = new ByteReader(rows, keyEnd, end)
   const values: RowValue[] = []
   do {

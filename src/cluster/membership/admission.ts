@@ -34,7 +34,7 @@ import type { Random } from '../../env.ts'
 import { nodeShape } from '../topology/topology-shapes.ts'
 import type { NewMember } from '../topology/transitions.ts'
 
-export const clusterKeyBytes = 16
+const clusterKeyBytes = 16
 const nonceBytes = 16
 
 /** Shared by all nodes of a cluster. */

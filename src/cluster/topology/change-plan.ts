@@ -20,7 +20,7 @@ import {
 import { changedFrom, changeHome, changeMembers, changeReplicationFactor, type MemberChange } from './transitions.ts'
 
 /** How many partitions a node holds, before and after the changes. */
-export type NodeShare = {
+type NodeShare = {
   readonly nodeId: string
   readonly before: number
   readonly after: number
@@ -28,7 +28,7 @@ export type NodeShare = {
   readonly receives: number
 }
 
-export type RiskCode =
+type RiskCode =
   /** Fewer nodes are left than the replication factor. */
   | 'TOO_FEW_NODES'
   /** Keys would have fewer replicas, because the replication factor is lowered. */

@@ -73,7 +73,7 @@ export type MoveParameters = {
   readonly abortAfterMs: number
 }
 
-export const moveDefaults: MoveParameters = { requestIntervalMs: 200, abortAfterMs: 60_000 }
+const moveDefaults: MoveParameters = { requestIntervalMs: 200, abortAfterMs: 60_000 }
 
 /** After a request from the driver, this node reports its progress for this many intervals. */
 const reportIntervals = 10

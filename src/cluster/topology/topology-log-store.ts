@@ -18,7 +18,7 @@ import { hexId, type Infer, u32, uint } from '../../base/shape.ts'
 import type { Catalog, Done } from '../../env.ts'
 import { voterStateShape } from './paxos-shapes.ts'
 
-export type TopologyLogRowName = 'topology' | 'vote' | 'ballot' | 'acceptor'
+type TopologyLogRowName = 'topology' | 'vote' | 'ballot' | 'acceptor'
 
 export type TopologyLogRows = { readonly [Name in TopologyLogRowName]?: Uint8Array | undefined }
 

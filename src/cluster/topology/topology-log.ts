@@ -81,7 +81,7 @@ export type TopologyLogParameters = ProposalParameters & {
   readonly queryIntervalMs: number
 }
 
-export const topologyLogDefaults: TopologyLogParameters = {
+const topologyLogDefaults: TopologyLogParameters = {
   resendMs: 200,
   resendsMax: 4,
   backoffMs: { first: 50, max: 2000 },

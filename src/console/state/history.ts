@@ -4,7 +4,7 @@ import type { ClusterStatus, StatusEvent, StatusSample } from '../../cluster/sta
 export const chartSpanMs = 600_000
 const eventsPerNodeMax = 500
 
-export type NodeHistory = {
+type NodeHistory = {
   readonly samples: readonly StatusSample[]
   readonly events: readonly StatusEvent[]
   /** The history is complete up to this time, on the clock of the node. */

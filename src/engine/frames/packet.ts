@@ -20,7 +20,7 @@ import { Frame, FrameKind, isResponseKind } from './frame.ts'
 import { peerFlags, RequestFrame, requestHeaderBytes } from './request-frame.ts'
 import { ResponseFrame, responseHeaderBytes } from './response-frame.ts'
 
-export const packetVersion = 10
+const packetVersion = 10
 export const packetHeaderBytes = 20
 
 /** Appends frames to a growing buffer. */

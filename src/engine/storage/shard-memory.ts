@@ -126,7 +126,7 @@ const oversizedBytes = 1024
 const cacheShareMax = 1 / 2
 
 /** Minimum number of segments with which the recycler can run alongside writers. */
-export const segmentsMin = 8
+const segmentsMin = 8
 
 /**
  * Divides a shard's budget into at least `segmentsMin` segments, and reserves 50% more address

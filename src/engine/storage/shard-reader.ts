@@ -26,7 +26,7 @@ import type { ShardMemory } from './shard-memory.ts'
 import { type LoadedBlock, noBlocks } from './tables/reads/loaded-blocks.ts'
 import { Seek, type TableFinder } from './tables/reads/table-finder.ts'
 
-export type BlockLoader = Pick<TableFinder, 'wanted' | 'load' | 'release' | 'bytesRead'>
+type BlockLoader = Pick<TableFinder, 'wanted' | 'load' | 'release' | 'bytesRead'>
 
 /** The part of a reader that is needed to read keys. */
 export type KeyReader = Pick<

@@ -74,7 +74,7 @@ export function encodeCommandSequence({
 }
 
 /** Returns undefined for any bytes that `encodeCommandSequence` cannot have made. */
-export function decodeCommandSequence(bytes: Uint8Array): CommandSequence | undefined {
+function decodeCommandSequence(bytes: Uint8Array): CommandSequence | undefined {
   const reader = new ByteReader(bytes)
   const version = reader.u8()
   const flags = reader.u8()

@@ -11,7 +11,7 @@ type Finite = { readonly digits: bigint; readonly exponent: number }
 export type Decimal = Finite | 'infinite'
 
 export const zero: Decimal = { digits: 0n, exponent: 0 }
-export const notAFloat = new Refusal('ERR value is not a valid float')
+const notAFloat = new Refusal('ERR value is not a valid float')
 
 const places = 17
 /** The longest text that Redis parses. */

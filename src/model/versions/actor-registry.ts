@@ -5,7 +5,7 @@
  */
 import type { ActorIndex, ActorTable } from './version-set.ts'
 
-export const registeredActorsMax = 65_535
+const registeredActorsMax = 65_535
 
 export class ActorRegistry implements ActorTable {
   readonly #low: number[] = []

@@ -31,7 +31,7 @@ export const boundedActorsMax = 63
 export const boundedCounterMax = 2 ** 31 - 1
 
 const Field = { low: 0, high: 1, seen: 2, highest: 3, count: 4 } as const
-export const boundsWordsMax = Field.count * boundedActorsMax
+const boundsWordsMax = Field.count * boundedActorsMax
 
 /** Encoded bounds. `start` and `length` are in bytes. */
 export type EncodedBounds = { readonly i32: Int32Array; readonly start: number; readonly length: number }

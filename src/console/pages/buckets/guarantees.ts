@@ -3,7 +3,7 @@
 import { BucketLimits } from '../../../config.ts'
 import type { levelNames } from '../../../model/names.ts'
 
-export type Level = (typeof levelNames)[number] | number
+type Level = (typeof levelNames)[number] | number
 
 /** A bucket as `/v1/buckets` returns it. */
 export type BucketJson = {

@@ -18,7 +18,7 @@ export type MemberJson = Joiner & {
   readonly partitions: number
 }
 
-export type EvictedJson = Joiner & { readonly rejoinsUntilMs: number }
+type EvictedJson = Joiner & { readonly rejoinsUntilMs: number }
 
 type PreviewedChange =
   | ({ readonly type: 'join' } & Joiner)

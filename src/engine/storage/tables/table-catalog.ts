@@ -166,7 +166,7 @@ export function tableFileName(tableId: string): string {
 }
 
 /** Returns the key of the catalog row that says up to which segment a shard's log is flushed to tables. */
-export function flushedKey(shard: number): string {
+function flushedKey(shard: number): string {
   return `flushed/${shard}`
 }
 
@@ -176,7 +176,7 @@ export function flushedEdit(shard: number, through: number): CatalogEdit {
 }
 
 /** Decodes that row. Returns 0 without one. @throws CATALOG_CORRUPT */
-export function flushedOf(value: Uint8Array | undefined): number {
+function flushedOf(value: Uint8Array | undefined): number {
   if (value === undefined) return 0
   if (value.length !== 4) {
     throw new SunwiseError('CATALOG_CORRUPT', 'Cannot read the flush position in the catalog; restore a backup')

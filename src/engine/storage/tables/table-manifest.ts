@@ -47,7 +47,7 @@ export const rowFormatVersion = 1
 /** Maximum `level` of a row. */
 export const levelMax = 255
 /** Sequences are u48 on disk. A shard with a thousand flushes per second would need 8,900 years. */
-export const sequenceMax = 2 ** 48 - 1
+const sequenceMax = 2 ** 48 - 1
 
 /** Part of a table that an edit removes or a compaction reads. */
 export type RowPart = PartitionRange & {

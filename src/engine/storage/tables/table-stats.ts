@@ -64,7 +64,7 @@ export type TableStats = PartitionRange & {
   readonly isGrowing?: true
 }
 
-export type BucketCount = { readonly bucketId: number; readonly records: number }
+type BucketCount = { readonly bucketId: number; readonly records: number }
 
 /** Stats of tables by table id. */
 export type StatsById = ReadonlyMap<string, TableStats>

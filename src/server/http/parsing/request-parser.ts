@@ -16,7 +16,7 @@ import { ConnectionLimits } from '../../../config.ts'
 import { RequestFields } from './request-fields.ts'
 
 /** Larger bodies are read piece by piece, within a memory budget (request-body.ts). */
-export const fastBodyBytesMax = 64 * 1024
+const fastBodyBytesMax = 64 * 1024
 /**
  * Larger heads go to Node's parser. This is well below Node's limit, so the fast path never accepts
  * a head that Node would refuse, although the two count its bytes differently.

@@ -43,7 +43,7 @@ import { discardLines, respondToRead, respondToWrite } from './key-responses.ts'
 import { listOptionsOf, respondWithPage } from './list-page.ts'
 
 /** Start of the paths of single keys. */
-export const keyPathStart = '/v1/kv/'
+const keyPathStart = '/v1/kv/'
 
 /** The fast path writes a page in one piece, so it takes only lists with at most this limit. */
 const fastListKeysMax = 100

@@ -39,7 +39,7 @@ function refuse(code: ErrorCode, name: string, text: string, expected: string): 
  * replication factor.
  * @throws SunwiseError `BAD_QUORUM`
  */
-export function parseQuorum(name: string, text: string): QuorumLevel {
+function parseQuorum(name: string, text: string): QuorumLevel {
   const named = levelNames.find((level) => level === text)
   if (named !== undefined) return named
   const level = naturalOf(text)

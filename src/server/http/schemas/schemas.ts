@@ -50,7 +50,7 @@ export function named($id: string, schema: Schema): Schema {
 }
 
 /** The members that describe a value in JSON. */
-export const storedMembers = {
+const storedMembers = {
   value: text,
   value64: base64,
   contentType: text,

@@ -32,7 +32,7 @@ import { checkStillAllowed } from '../calls.ts'
 import type { RedisClient, ServerCommand } from '../client.ts'
 import { findBucket } from '../databases.ts'
 
-export const pageKeys = 1000
+const pageKeys = 1000
 
 /** `next` is undefined at the end of the database. */
 type Page = {

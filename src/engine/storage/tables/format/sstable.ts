@@ -63,7 +63,7 @@ import type { Crc32 } from '../../../../env.ts'
 import { keyBytesAt, recordHeaderBytes, sizeAt } from '../../record.ts'
 
 export const tableFormatVersion = 8
-export const tableMagic = 0x31545753
+const tableMagic = 0x31545753
 export const metaMagic = 0x314d5753
 export const footMagic = 0x31465753
 export const tableHeadBytes = 32

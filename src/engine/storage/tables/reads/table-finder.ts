@@ -527,7 +527,7 @@ export function damagedTable(tableIdLow: number): SunwiseError {
 }
 
 /** Returns the error for a damaged block. */
-export function damagedBlock(tableIdLow: number, block: number, offset: number): SunwiseError {
+function damagedBlock(tableIdLow: number, block: number, offset: number): SunwiseError {
   const low = (tableIdLow >>> 0).toString(16).padStart(8, '0')
   const message = `Cannot read the key: block ${block} at byte ${offset} of table ...${low} is damaged; restore the data directory from a backup`
   return new SunwiseError('TABLE_CORRUPT', message)

@@ -33,7 +33,7 @@ export type ReadTables = StorageTools & {
 }
 
 /** The direction of a read from a key on, and how far it goes. */
-export type ReadExtent = {
+type ReadExtent = {
   /** Reads the records before the key, in descending order. */
   readonly isReverse?: boolean
   /** The read needs only these keys of the bucket. Tables and blocks without them are skipped. */

@@ -71,7 +71,7 @@ const granuleBytes = 4096
  * Maximum size of a record in the record cache, in bytes. Larger records fill much of a frame of
  * the block cache, so that cache serves them well enough.
  */
-export const recordFrameBytes = 256
+const recordFrameBytes = 256
 /** Share of the cache memory for the record cache. It holds hot records from cold blocks. */
 const recordsShare = 1 / 4
 
