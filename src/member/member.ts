@@ -137,7 +137,7 @@ export class ClusterMember {
     this.#resyncList = new ResyncList(catalog)
 
     // The other nodes, and the agreement with them on the topology.
-    const congestion = new Congestion()
+    const congestion = new Congestion((node) => this.#replicaMap?.siteOf(node) !== this.#replicaMap?.siteOf(self))
     this.peers = new ClusterPeers({
       ...options,
       self,

@@ -5,15 +5,19 @@
  *
  * The signal is the time that clients' requests wait for other replicas. It rises whichever
  * resource is short: CPU, disk or network. It is compared with the time before the transfers began.
- * So a cluster that is slow or overloaded anyway still gets its new node at the full rate.
+ * So a cluster that is idle, or slow anyway, still gets its new node at the full rate.
+ *
+ * Each kind of request is compared only with itself, in this site and in others. Say reads take
+ * 0.5 ms, synced writes 20 ms, and requests to another site 80 ms. If a transfer raised the reads
+ * to 8 ms, their clients would notice, but the mean of all requests would hardly change.
  */
 
 /** Latencies are averaged over windows of this length. */
 const windowMs = 200
 /** The baseline is a moving average over about this many windows. */
 const baselineWindows = 16
-/** A node is congested if the latency is above both limits. */
-const tolerated = { ms: 25, timesBaseline: 2 }
+/** A node is congested above `timesBaseline` plus `jitterMs`, which covers the wake-up of a thread. */
+const tolerated = { timesBaseline: 2, jitterMs: 1 }
 /**
  * Transfers have ended after this time without a chunk. Partitions move in groups, and this time
  * spans the gap between two of them.
@@ -21,39 +25,68 @@ const tolerated = { ms: 25, timesBaseline: 2 }
 const transferGapMsMax = 30_000
 
 export class Congestion {
+  readonly #isInOtherSite: (node: string) => boolean
+  /** By the kind of frame. */
+  readonly #inThisSite = new Map<number, Latencies>()
+  readonly #inOtherSites = new Map<number, Latencies>()
   #windowEndMs = 0
-  #sumMs = 0
-  #count = 0
-  /** Mean latency of the last complete window. */
-  #recentMs = 0
-  /** Mean latency without transfers. */
-  #baselineMs = 0
-  #windowsInBaseline = 0
+  #isCongested = false
   #lastChunkMs = Number.NEGATIVE_INFINITY
 
-  /** Records the round trip of a call that this node made for a client. */
-  recordLatency(latencyMs: number, nowMs: number): void {
+  constructor(isInOtherSite: (node: string) => boolean) {
+    this.#isInOtherSite = isInOtherSite
+  }
+
+  /** Records the round trip of a request that this node sent to `node` for a client. `kind` is a `FrameKind`. */
+  recordLatency(latencyMs: number, nowMs: number, node: string, kind: number): void {
     if (nowMs >= this.#windowEndMs) this.#nextWindow(nowMs)
-    this.#sumMs += latencyMs
-    this.#count++
+    const byKind = this.#isInOtherSite(node) ? this.#inOtherSites : this.#inThisSite
+    if (!byKind.has(kind)) byKind.set(kind, new Latencies())
+    byKind.get(kind)!.add(latencyMs)
   }
 
   /** Records that this node sends a chunk. Returns whether the node is congested. */
   recordChunk(nowMs: number): boolean {
     if (nowMs >= this.#windowEndMs) this.#nextWindow(nowMs)
     this.#lastChunkMs = nowMs
-    return this.#recentMs > Math.max(tolerated.ms, tolerated.timesBaseline * this.#baselineMs)
+    return this.#isCongested
   }
 
   #nextWindow(nowMs: number): void {
-    this.#recentMs = this.#sumMs / Math.max(1, this.#count)
-    // A node whose first requests come during a transfer has nothing else to compare with.
-    const lacksBaseline = this.#windowsInBaseline < baselineWindows
-    if (this.#count > 0 && (lacksBaseline || nowMs - this.#lastChunkMs > transferGapMsMax)) {
-      if (lacksBaseline) this.#windowsInBaseline++
-      this.#baselineMs += (this.#recentMs - this.#baselineMs) / this.#windowsInBaseline
-    }
+    const all = [...this.#inThisSite.values(), ...this.#inOtherSites.values()]
+    this.#isCongested = all.some((latencies) => latencies.isUnusual)
+    const isTransferring = nowMs - this.#lastChunkMs <= transferGapMsMax
+    for (const latencies of all) latencies.endWindow(isTransferring)
     this.#windowEndMs = nowMs + windowMs
+  }
+}
+
+/** The round trips of one kind of request. */
+class Latencies {
+  #sumMs = 0
+  #count = 0
+  /** Mean latency without transfers. */
+  #baselineMs = 0
+  #windowsInBaseline = 0
+
+  /** Whether the requests of this window took much longer than those without transfers. */
+  get isUnusual(): boolean {
+    const toleratedMs = tolerated.timesBaseline * this.#baselineMs + tolerated.jitterMs
+    return this.#windowsInBaseline > 0 && this.#sumMs > this.#count * toleratedMs
+  }
+
+  add(latencyMs: number): void {
+    this.#sumMs += latencyMs
+    this.#count++
+  }
+
+  endWindow(isTransferring: boolean): void {
+    // If the first requests come during a transfer, there is nothing else to compare with.
+    const lacksBaseline = this.#windowsInBaseline < baselineWindows
+    if (this.#count > 0 && (lacksBaseline || !isTransferring)) {
+      if (lacksBaseline) this.#windowsInBaseline++
+      this.#baselineMs += (this.#sumMs / this.#count - this.#baselineMs) / this.#windowsInBaseline
+    }
     this.#sumMs = 0
     this.#count = 0
   }

@@ -59,8 +59,9 @@ type Peer = {
   hasRequests: boolean
   /** The id of the first client request in the open packet, or -1. Its round trip is timed (congestion.ts). */
   timedId: number
+  timedKind: number
   /** The timed requests of earlier packets, and when they were sent. */
-  readonly timed: { readonly id: number; readonly sentMs: number }[]
+  readonly timed: { readonly id: number; readonly kind: number; readonly sentMs: number }[]
 }
 
 export class PeerPackets {
@@ -95,6 +96,7 @@ export class PeerPackets {
         epoch: 0,
         hasRequests: false,
         timedId: -1,
+        timedKind: 0,
         timed: [],
       }
       this.#peers.push(peer)
@@ -115,8 +117,10 @@ export class PeerPackets {
     copy.id = this.#calls.start(handler, token, peer.index, frame.deadline, frame.mayWrite)
     // Time only requests that a client waits for. Background requests say nothing about whether
     // transfers slow down clients.
-    if (peer.timedId < 0 && !frame.has(RequestFlag.repair | RequestFlag.handoff | RequestFlag.relay))
+    if (peer.timedId < 0 && !frame.has(RequestFlag.repair | RequestFlag.handoff | RequestFlag.relay)) {
       peer.timedId = copy.id
+      peer.timedKind = frame.kind
+    }
     peer.hasRequests = true
     if (peer.frames.length >= packetBytesMax) this.#send(peer)
   }
@@ -181,7 +185,7 @@ export class PeerPackets {
   }
 
   #send(peer: Peer): void {
-    const { frames, hasRequests, timedId, timed } = peer
+    const { frames, hasRequests, timedId: id, timedKind: kind, timed } = peer
     peer.hasRequests = false
     peer.timedId = -1
     if (!this.#options.send(peer.node, frames.written, hasRequests)) {
@@ -192,8 +196,8 @@ export class PeerPackets {
       return
     }
     frames.clear()
-    if (timedId < 0) return
-    if (timed.push({ id: timedId, sentMs: this.#options.clock.monotonicMs() }) > timedMax) timed.shift()
+    if (id < 0) return
+    if (timed.push({ id, kind, sentMs: this.#options.clock.monotonicMs() }) > timedMax) timed.shift()
   }
 
   /**
@@ -234,7 +238,8 @@ export class PeerPackets {
     for (let at = 0; at < peer.timed.length; at++) {
       if (peer.timed[at]!.id !== id) continue
       const nowMs = this.#options.clock.monotonicMs()
-      this.#options.congestion.recordLatency(nowMs - peer.timed.splice(at, 1)[0]!.sentMs, nowMs)
+      const { sentMs, kind } = peer.timed.splice(at, 1)[0]!
+      this.#options.congestion.recordLatency(nowMs - sentMs, nowMs, node, kind)
     }
     const response = result.orError()
     if (response instanceof ResponseFrame) return this.#calls.end(id, response)

@@ -2,45 +2,61 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Congestion } from '../../../src/cluster/replica/congestion.ts'
+import { FrameKind } from '../../../src/engine/frames/frame.ts'
+
+/** The latency of each kind of request that clients make, in milliseconds. */
+type Load = { readonly read?: number; readonly write?: number; readonly distantRead?: number }
 
 class Sender {
-  readonly #congestion = new Congestion()
+  readonly #congestion = new Congestion((node) => node === 'distant')
   #nowMs = 0
 
   /** Lets a minute pass without a transfer. */
-  serve(latencyMs: number): this {
-    for (let call = 0; call < 600; call++) this.#call(latencyMs)
+  serve(load: Load): this {
+    for (let call = 0; call < 600; call++) this.#call(load)
     return this
   }
 
-  /** Sends chunks for a minute. Returns whether the last one is marked. Undefined: no clients. */
-  transfer(latencyMs: number | undefined): boolean {
+  /** Sends chunks for a minute. Returns whether the last one is marked. */
+  transfer(load: Load): boolean {
     let isMarked = false
     for (let call = 0; call < 600; call++) {
       isMarked = this.#congestion.recordChunk(this.#nowMs)
-      this.#call(latencyMs)
+      this.#call(load)
     }
     return isMarked
   }
 
-  #call(latencyMs: number | undefined): void {
+  #call({ read, write, distantRead }: Load): void {
     this.#nowMs += 100
-    if (latencyMs !== undefined) this.#congestion.recordLatency(latencyMs, this.#nowMs)
+    if (read !== undefined) this.#congestion.recordLatency(read, this.#nowMs, 'near', FrameKind.read)
+    if (write !== undefined) this.#congestion.recordLatency(write, this.#nowMs, 'near', FrameKind.replicate)
+    if (distantRead !== undefined) this.#congestion.recordLatency(distantRead, this.#nowMs, 'distant', FrameKind.read)
   }
 }
 
 test('Congestion lasts as long as requests are much slower than before the transfer', () => {
-  const sender = new Sender().serve(30)
-  const marks = [55, 70, 70, 30, 70, undefined].map((latencyMs) => sender.transfer(latencyMs))
-  assert.deepEqual(marks, [false, true, true, false, true, false])
-  assert.equal(sender.serve(70).transfer(70), false, 'The baseline follows between transfers')
+  const sender = new Sender().serve({ read: 30 })
+  const marks = [55, 70, 70, 30, 70].map((read) => sender.transfer({ read }))
+  assert.deepEqual(marks, [false, true, true, false, true])
+  assert.equal(sender.transfer({}), false, 'A node without clients sends at the full rate')
+  assert.equal(sender.serve({ read: 70 }).transfer({ read: 70 }), false, 'The baseline follows between transfers')
 })
 
-test('Congestion ignores short latencies, however much they have grown', () => {
-  assert.equal(new Sender().serve(1).transfer(20), false)
+test('Congestion of fast requests begins at a few milliseconds, above their jitter', () => {
+  const sender = new Sender().serve({ read: 0.2 })
+  assert.deepEqual([sender.transfer({ read: 1.2 }), sender.transfer({ read: 2 })], [false, true])
+})
+
+test('Congestion is neither hidden nor caused by slow disks and distant sites', () => {
+  const usual = { read: 0.5, write: 20, distantRead: 80 }
+  const sender = new Sender().serve(usual)
+  assert.equal(sender.transfer({ ...usual, read: 8 }), true)
+  assert.equal(sender.transfer({ ...usual, write: 60 }), true)
+  assert.equal(sender.transfer({ distantRead: 80 }), false, 'Only the mix of requests has changed')
 })
 
 test('Congestion takes its baseline from the first requests of a node that starts during a transfer', () => {
   const sender = new Sender()
-  assert.deepEqual([sender.transfer(80), sender.transfer(200)], [false, true])
+  assert.deepEqual([sender.transfer({ read: 80 }), sender.transfer({ read: 200 })], [false, true])
 })
