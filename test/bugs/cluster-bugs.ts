@@ -178,7 +178,7 @@ export const bugs: readonly Bug[] = [
     patch: {
       file: 'src/cluster/topology/transitions.ts',
       find: 'if (isDown && mayHoldOnlyCopy(',
-      replace: 'isDown = false; $&',
+      replace: 'if (false && mayHoldOnlyCopy(',
     },
     test: topologyRegression('reconfiguration in a partition. Where a majority is gone, changes must be forced'),
   },
