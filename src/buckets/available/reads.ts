@@ -14,13 +14,16 @@
  * 4. **Each replica that has responded has the join of the records** (`reconcile`). The read before
  *    a write finds agreement only in this way, because it compares no digests.
  *
+ * Cases 2 and 3 do not apply to a read that needs a quorum in each of several sites.
+ *
  * In all other cases the records are merged, and a quorum gets the merged record before the client
  * does (read-repair.ts).
  *
  * **While a partition moves**, each of the four cases has one more condition (`#outlastsMove`): a
  * majority of the new replicas must have the record too. Say the partition moves from A, B and C to
  * A, B and D, and a write has reached only A and C since D got its copy. If a read returned it, a
- * later read of B and D would go back. So the read also asks B, or repairs B or D.
+ * later read of B and D would go back. So the read also asks B, or repairs B or D. Only a client's
+ * read of a majority has this condition, and not if it is degraded.
  */
 
 import { QuorumRead, type ReadOwner } from '../../cluster/coordinator/quorum-read.ts'
@@ -82,7 +85,8 @@ class AvailableRead implements ReadOwner {
 
   /**
    * Returns whether later reads will still find a record that these replicas have, if the partition
-   * moves. A read that is degraded, or below a majority, does not promise that, so it gets true.
+   * moves. It also returns true for a read that is degraded or below a majority, because such a
+   * read makes no promise about later ones.
    */
   #outlastsMove(holders: number): boolean {
     const { quorum } = this.read

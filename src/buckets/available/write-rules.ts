@@ -15,15 +15,15 @@
  *     a blind x with an earlier stamp        replaces x with y    replicates y
  *     a blind x with a later stamp           keeps x              starts a second pass
  *     an x that is not blind                 keeps x              starts a second pass
- *     anything, but y's stamp is `isClosed`  changes nothing      stamps y again
  *
- * A version is not blind if it was written with a context, or by a single node. A second pass also
- * follows if another replica reports a version that the first has not seen. The **second pass** has
- * a later stamp, and a context that covers x, so it replaces x in each case.
+ * A version is not blind if its client gave a context, or a single node wrote it. A second pass
+ * also follows if another replica reports a version that the first has not seen. The **second
+ * pass** is blind too. It has a later stamp, and a context that covers x, so it replaces x in each
+ * case. If a stamp is too old (`isClosed`), the replica changes nothing, and y gets a new one.
  *
- * So once y is acknowledged, it has replaced every version that its W replicas held, whatever the
- * clocks say. Only an x that none of them held, for example because of a network partition, meets y
- * later, in a repair. If that x is blind, the later stamp wins. Otherwise both stay.
+ * So once y is acknowledged, it has replaced every version that its W replicas held at its first
+ * pass, whatever the clocks say. Any other x, such as one behind a network partition, is concurrent
+ * with y. If that x is blind, the later stamp wins when they meet. Otherwise both stay.
  *
  * `apply` in model/versions/mutation.ts has the replica's rules for any key. The functions here
  * whose names end in `InPlace` pick the common cases, in which the new version simply overwrites

@@ -132,7 +132,7 @@ export class Leader implements Service {
     const { bucketOf, refusal, promisedTerms } = this.#parts
     const { partition, bucketId } = frame
     const bucket = bucketOf(bucketId)
-    // `false`: the sender may have learned of a new bucket before this node, so it should retry.
+    // The sender may have learned of a new bucket before this node, so it should retry.
     if (bucket?.consistency !== 'strong')
       return handler.onResult(bucket ? malformed() : bucketNotKnownYet(bucketId), token)
     const problem = this.leadership.isTransferring(partition)

@@ -12,7 +12,8 @@
  * The owner then ends the read, or waits for C. In that case, these steps are repeated with all
  * three responses. If C is slow or cannot be asked, the owner gets `reconcile` instead.
  *
- * Only one owner ever repairs: buckets/available/reads.ts lists the cases in which it need not.
+ * A repair is up to the owner. Only reads of available buckets make one, and the head of
+ * buckets/available/reads.ts says when they need none.
  */
 
 import { assert } from '../../base/assert.ts'

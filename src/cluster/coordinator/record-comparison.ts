@@ -10,7 +10,8 @@
  * B only for its digest. With `byDots`, B may send dot bounds instead, so that it need not read a
  * table (model/versions/dot-bounds.ts).
  *
- * A replica is in exactly one state, and any transition that is not drawn here fails an assertion:
+ * A replica is in exactly one state. `reset` makes all unknown, and any other transition that is
+ * not drawn here fails an assertion:
  *
  *     unknown ──ask──▶ asked ──receive──┬─▶ held        it has sent its record
  *        │                              ├─▶ matched     it has the record whose digest it got

@@ -247,7 +247,7 @@ export class ThreadReads {
 
   /**
    * Reads a key into `record`, on this thread. The record is valid until the next read. The caller
-   * must check `isResyncing` first. See `KeyRecord.load` for `allocate`.
+   * must check `isResyncing` first. `KeyRecord.load` gets `allocate` as `values`.
    */
   peek(
     record: KeyRecord,

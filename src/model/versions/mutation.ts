@@ -43,7 +43,7 @@ export type Mutation = {
   readonly expiresAtMs: number
   /** Undefined for most writes to a sole replica. */
   readonly stamp: Stamp | undefined
-  /** The client gave no context, so the write is ordered by its stamp. `stamp` must then be set. */
+  /** Whether `stamp` orders the write, as in a cluster if the client gave no context. It must then be set. */
   readonly isBlind: boolean
   readonly context: Context | undefined
   /** The precondition of the write. Only strong buckets support one. */
