@@ -75,7 +75,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'skips read repair',
-    patch: { file: 'src/buckets/available/reads.ts', find: 'stale === 0', replace: 'true' },
+    patch: { file: 'src/buckets/available/reads.ts', find: 'merged.stale === 0', replace: 'true' },
     test: slowRepair,
   },
   {
