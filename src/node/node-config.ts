@@ -1,15 +1,14 @@
 /** Completes and checks the settings of a node. */
-import { availableParallelism } from 'node:os'
 import { SunwiseError } from '../base/errors.ts'
 import { type Config, ConfigDefaults, Limits, ThreadLimits } from '../config.ts'
 import { realPathOf } from '../os/disk/pinned-directory.ts'
-import { machineMemoryBytes } from '../os/machine-memory.ts'
+import { machineCores, machineMemoryBytes } from '../os/machine.ts'
 import { shardsCarriedBy } from '../threads/memory-plan.ts'
 import { checkDirectoryName } from './data-directory/directory-name.ts'
 
 /** Returns the number of shards for the setting `0`: one per core, if memory allows. */
 function defaultShards(options: Pick<Config, 'memoryBytes' | 'valueBytesMax'>): number {
-  return Math.max(1, Math.min(ThreadLimits.shardsMax, availableParallelism(), shardsCarriedBy(options)))
+  return Math.max(1, Math.min(ThreadLimits.shardsMax, machineCores(), shardsCarriedBy(options)))
 }
 
 type Defaulted = 'segmentBytes' | 'compression' | 'scrubBytesPerSecond' | 'repairBytesPerSecond' | 'slowRequestMs'

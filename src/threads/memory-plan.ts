@@ -1,7 +1,7 @@
 /** Divides a node's memory among its shards and jobs, and rejects settings that do not fit. */
-import { availableParallelism } from 'node:os'
 import { SunwiseError } from '../base/errors.ts'
 import { type Config, StorageLimits, ThreadLimits, versionSetBytesMax } from '../config.ts'
+import { machineCores } from '../os/machine.ts'
 
 type Memory = Pick<Config, 'memoryBytes' | 'shards'>
 
@@ -78,5 +78,5 @@ function jobThreads(): number {
 
 /** Number of threads that compact and check tables: half of the CPUs, because the others serve requests. */
 export function compactionThreads(): number {
-  return Math.max(1, Math.floor(availableParallelism() / 2))
+  return Math.max(1, Math.floor(machineCores() / 2))
 }

@@ -15,7 +15,6 @@
  */
 
 import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
-import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
@@ -23,6 +22,7 @@ import type { HttpClient } from '../../client/http-client.ts'
 import type { DevLink } from '../../cluster/status.ts'
 import { EventLog, type LoggedEvent } from '../../node/monitoring/event-log.ts'
 import { type Address, formatAddress } from '../../node/transport/peer-address.ts'
+import { machineCores } from '../../os/machine.ts'
 import { version } from '../../os/version.ts'
 import { databaseCount } from '../../server/redis/databases.ts'
 import { type CommandContext, onSignal, parsedOption } from '../command-context.ts'
@@ -87,7 +87,7 @@ const ownSettings: readonly SettingName[] = ['dataDir', 'name', 'http', 'redis',
 /** Returns the command-line options that all nodes share. They inherit the environment anyway. */
 function commonWords({ options, settings }: CommandContext, count: number): string[] {
   // The nodes share the cores of one machine.
-  const words = settings.shards === 0 ? [`--shards=${Math.max(1, Math.floor(availableParallelism() / count))}`] : []
+  const words = settings.shards === 0 ? [`--shards=${Math.max(1, Math.floor(machineCores() / count))}`] : []
   for (const name of Object.keys(SettingTable) as SettingName[]) {
     const value = options[name]
     if (value === undefined || ownSettings.includes(name)) continue

@@ -8,7 +8,7 @@
 
 import { accessSync, constants, existsSync, readdirSync, readFileSync, statfsSync, statSync } from 'node:fs'
 import type { IncomingMessage } from 'node:http'
-import { availableParallelism, freemem, totalmem } from 'node:os'
+import { freemem, totalmem } from 'node:os'
 import { join, resolve } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { reasonOf, type SunwiseError } from '../../base/errors.ts'
@@ -30,7 +30,7 @@ import { isLoopback, probeBind } from '../../os/address.ts'
 import { HostCatalog } from '../../os/catalog.ts'
 import { HostClock } from '../../os/clock.ts'
 import { existingParent } from '../../os/disk/make-directory.ts'
-import { machineMemoryBytes } from '../../os/machine-memory.ts'
+import { machineCores, machineMemoryBytes } from '../../os/machine.ts'
 import { ReloadingCertificate } from '../../os/reloading-certificate.ts'
 import { listenersOf, type ProtocolName } from '../../server/protocols.ts'
 import { segmentBytesOf } from '../../threads/memory-plan.ts'
@@ -264,7 +264,7 @@ function checkMemory(
   // Throws if `start` would refuse the budget as too small.
   segmentBytesOf({ segmentBytes: 0, memoryBytes: budgetBytes, shards: Math.max(1, shards), valueBytesMax: valueMax })
   const total = machineMemoryBytes()
-  const threads = shards === 0 ? availableParallelism() : shards
+  const threads = shards === 0 ? machineCores() : shards
   // Large request bodies in flight need memory beyond the budget.
   const bodies = httpBytesMax(ConnectionLimits.requestBodiesShare, { memoryBytes: budgetBytes, shards: threads })
   const isMember = peer !== undefined || seeds.length > 0
@@ -279,7 +279,7 @@ function checkMemory(
 }
 
 function checkShards(shards: number): Finding {
-  const cores = availableParallelism()
+  const cores = machineCores()
   const detail = `${shards === 0 ? 'one per core' : `${shards} shards`}, ${cores} cores`
   if (shards <= 2 * cores) return { state: 'ok', detail }
   return { state: 'warning', detail, advice: `use at most ${2 * cores} shards; more would compete for the cores` }
