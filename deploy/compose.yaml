@@ -46,7 +46,8 @@ x-environment: &environment
   SUNWISE_PEER_CA: /etc/sunwise/ca.pem
   SUNWISE_ADMIN_FILE: /etc/sunwise/admin.txt
   SUNWISE_MEMORY: 256mb
-  SUNWISE_SHARDS: "2"
+  # Fixed, because the three nodes share the cores of one host.
+  SUNWISE_SHARDS: "1"
   SUNWISE_DRAIN_TIMEOUT: 20s
 
 services:

@@ -112,7 +112,8 @@ async function openIn(
   { isTemporary }: { readonly isTemporary: boolean },
 ): Promise<LocalStore> {
   const defaults = isTemporary ? temporaryDefaults : ConfigDefaults
-  const config = configOf({
+  const member = memberOf(options)
+  const settings = {
     directory,
     shards: options.shards ?? defaults.shards,
     // Callers often pass a fraction of the machine's memory.
@@ -124,7 +125,8 @@ async function openIn(
     slowRequestMs: options.slowRequestMs,
     scrubBytesPerSecond: options.scrubBytesPerSecond,
     repairBytesPerSecond: options.repairBytesPerSecond,
-  })
+  }
+  const config = configOf(settings, { isMember: member !== undefined })
   const start = {
     isTemporary,
     signal: options.signal,
@@ -132,7 +134,7 @@ async function openIn(
     lockTimeoutMs: timeLimitOf('lockTimeoutMs', options.lockTimeoutMs ?? 0),
     joinTimeoutMs: timeLimitOf('joinTimeoutMs', options.joinTimeoutMs ?? joinTimeoutMsDefault),
   }
-  return new InProcessStore(await EmbeddedStore.open(config, eventWriterOf(options.logger), memberOf(options), start))
+  return new InProcessStore(await EmbeddedStore.open(config, eventWriterOf(options.logger), member, start))
 }
 
 /** A node of the cluster, as seen by this node. */

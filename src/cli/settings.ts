@@ -225,7 +225,7 @@ const rows = {
   },
   shards: {
     argument: '<count>',
-    help: 'number of worker threads. 0 means one per core. It can change at each start',
+    help: 'number of worker threads. 0 means one per core, and one fewer in a cluster. It can change at each start',
     expected: `a number from 0 to ${ThreadLimits.shardsMax}`,
     fallback: String(ConfigDefaults.shards),
     parse: integerFrom(0, ThreadLimits.shardsMax),

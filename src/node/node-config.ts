@@ -6,18 +6,29 @@ import { machineCores, machineMemoryBytes } from '../os/machine.ts'
 import { shardsCarriedBy } from '../threads/memory-plan.ts'
 import { checkDirectoryName } from './data-directory/directory-name.ts'
 
-/** Returns the number of shards for the setting `0`: one per core, if memory allows. */
-function defaultShards(options: Pick<Config, 'memoryBytes' | 'valueBytesMax'>): number {
-  return Math.max(1, Math.min(ThreadLimits.shardsMax, machineCores(), shardsCarriedBy(options)))
+/** Whether the node is a member of a cluster, and the cores that it may use. Default: all. */
+type CoreUse = { readonly isMember: boolean; readonly cores?: number }
+
+/**
+ * Returns how many shards have a core of their own, but at least 1. A member leaves one core to its
+ * node thread, which does all replication. The node thread of a single node is almost idle.
+ */
+export function shardsForCores({ isMember, cores = machineCores() }: CoreUse): number {
+  return Math.max(1, isMember ? cores - 1 : cores)
+}
+
+/** Returns the number of shards for the setting `0`: as many as the cores and the memory allow. */
+export function defaultShards(memory: Pick<Config, 'memoryBytes' | 'valueBytesMax'>, use: CoreUse): number {
+  return Math.max(1, Math.min(ThreadLimits.shardsMax, shardsForCores(use), shardsCarriedBy(memory)))
 }
 
 type Defaulted = 'segmentBytes' | 'compression' | 'scrubBytesPerSecond' | 'repairBytesPerSecond' | 'slowRequestMs'
 
-/** The user's settings. With `shards: 0`, there is one shard per core. */
+/** The user's settings. With `shards: 0`, `defaultShards` chooses the number. */
 export type ConfigOptions = Omit<Config, Defaulted> & { readonly [Name in Defaulted]?: Config[Name] | undefined }
 
 /** Adds defaults to the user's settings and checks them. @throws BAD_CONFIG */
-export function configOf(options: ConfigOptions): Config {
+export function configOf(options: ConfigOptions, use: CoreUse): Config {
   const check = (isGood: boolean, what: string): void => {
     if (!isGood) throw new SunwiseError('BAD_CONFIG', `Cannot start: ${what}`)
   }
@@ -41,7 +52,7 @@ export function configOf(options: ConfigOptions): Config {
       options.valueBytesMax <= Limits.valueBytesMax,
     `the largest value must be 1 to ${Limits.valueBytesMax} bytes`,
   )
-  const shards = options.shards === 0 ? defaultShards(options) : options.shards
+  const shards = options.shards === 0 ? defaultShards(options, use) : options.shards
   check(
     Number.isInteger(shards) && shards >= 1 && shards <= ThreadLimits.shardsMax,
     `shards must be 1 to ${ThreadLimits.shardsMax}`,

@@ -31,8 +31,9 @@ resources:
   limits:
     memory: 1536Mi
 
-# Worker threads of a node. Use one for each requested CPU.
-shards: 2
+# Worker threads of a node. Use one fewer than the requested CPUs, and at least 1, because
+# replication needs a core too.
+shards: 1
 
 tls:
   # A secret with tls.crt, tls.key and ca.crt, for clients. Default: NAME-tls.

@@ -21,6 +21,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import type { DevLink } from '../../cluster/status.ts'
 import { EventLog, type LoggedEvent } from '../../node/monitoring/event-log.ts'
+import { defaultShards } from '../../node/node-config.ts'
 import { type Address, formatAddress } from '../../node/transport/peer-address.ts'
 import { machineCores } from '../../os/machine.ts'
 import { version } from '../../os/version.ts'
@@ -84,10 +85,15 @@ export function devLayoutOf(context: CommandContext): DevLayout {
 /** Settings that differ between the nodes. */
 const ownSettings: readonly SettingName[] = ['dataDir', 'name', 'http', 'redis', 'peer', 'join', 'output', 'logFormat']
 
+/** Returns the default number of shards for each of `count` members, which share this machine's cores. */
+export function devShards(settings: Pick<CommandContext['settings'], 'memory' | 'valueMax'>, count: number): number {
+  const memory = { memoryBytes: settings.memory, valueBytesMax: settings.valueMax }
+  return defaultShards(memory, { isMember: true, cores: Math.floor(machineCores() / count) })
+}
+
 /** Returns the command-line options that all nodes share. They inherit the environment anyway. */
 function commonWords({ options, settings }: CommandContext, count: number): string[] {
-  // The nodes share the cores of one machine.
-  const words = settings.shards === 0 ? [`--shards=${Math.max(1, Math.floor(machineCores() / count))}`] : []
+  const words = settings.shards === 0 ? [`--shards=${devShards(settings, count)}`] : []
   for (const name of Object.keys(SettingTable) as SettingName[]) {
     const value = options[name]
     if (value === undefined || ownSettings.includes(name)) continue

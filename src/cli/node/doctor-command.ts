@@ -25,6 +25,7 @@ import { ControlClient } from '../../node/data-directory/control-socket.ts'
 import { accessError, checkAccess } from '../../node/data-directory/directory-access.ts'
 import { holderOf } from '../../node/data-directory/directory-lock.ts'
 import { NodeRecord } from '../../node/data-directory/node-record.ts'
+import { defaultShards, shardsForCores } from '../../node/node-config.ts'
 import { type Address, formatAddress } from '../../node/transport/peer-address.ts'
 import { isLoopback, probeBind } from '../../os/address.ts'
 import { HostCatalog } from '../../os/catalog.ts'
@@ -256,19 +257,23 @@ type Examined = Partial<Omit<ClientSecurity, ProtocolName>> & {
   readonly join?: readonly unknown[]
 }
 
-/** A running node already has its memory, so free memory says nothing about it. */
-function checkMemory(
-  { memory: budgetBytes, shards, valueMax = ConfigDefaults.valueBytesMax, peer, join: seeds = [] }: Examined,
-  isRunning: boolean,
-): Finding {
-  // Throws if `start` would refuse the budget as too small.
-  segmentBytesOf({ segmentBytes: 0, memoryBytes: budgetBytes, shards: Math.max(1, shards), valueBytesMax: valueMax })
-  const total = machineMemoryBytes()
-  const threads = shards === 0 ? machineCores() : shards
-  // Large request bodies in flight need memory beyond the budget.
-  const bodies = httpBytesMax(ConnectionLimits.requestBodiesShare, { memoryBytes: budgetBytes, shards: threads })
+/** Returns the settings that determine the threads and the memory, as `start` would complete them. */
+function layoutOf({ memory, shards, valueMax = ConfigDefaults.valueBytesMax, peer, join: seeds = [] }: Examined) {
   const isMember = peer !== undefined || seeds.length > 0
-  const needed = (isMember ? memberResidentBytesMax : residentBytesMax)(budgetBytes) + threads * bodies
+  const sizes = { memoryBytes: memory, valueBytesMax: valueMax }
+  return { ...sizes, isMember, shards: shards === 0 ? defaultShards(sizes, { isMember }) : shards }
+}
+
+/** A running node already has its memory, so free memory says nothing about it. */
+function checkMemory(settings: Examined, isRunning: boolean): Finding {
+  const layout = layoutOf(settings)
+  const { memoryBytes: budgetBytes, shards, isMember } = layout
+  // Throws if `start` would refuse the budget as too small.
+  segmentBytesOf({ ...layout, segmentBytes: 0 })
+  const total = machineMemoryBytes()
+  // Large request bodies in flight need memory beyond the budget.
+  const bodies = httpBytesMax(ConnectionLimits.requestBodiesShare, layout)
+  const needed = (isMember ? memberResidentBytesMax : residentBytesMax)(budgetBytes) + shards * bodies
   const detail = `budget ${formatBytes(budgetBytes)}, up to ${formatBytes(needed)} resident, of ${formatBytes(total)}`
   if (needed > total) return { state: 'bad', detail, advice: 'lower --memory' }
   if (!isRunning && total === totalmem() && needed > freemem() + freeBytesMin / 4) {
@@ -278,9 +283,17 @@ function checkMemory(
   return { state: 'ok', detail }
 }
 
-function checkShards(shards: number): Finding {
+function checkShards(settings: Examined): Finding {
+  const { shards, isMember } = layoutOf(settings)
   const cores = machineCores()
-  const detail = `${shards === 0 ? 'one per core' : `${shards} shards`}, ${cores} cores`
+  const detail = `${shards} ${shards === 1 ? 'shard' : 'shards'}, ${cores} ${cores === 1 ? 'core' : 'cores'}`
+  const advised = shardsForCores({ isMember, cores })
+  if (isMember && shards > advised)
+    return {
+      state: 'warning',
+      detail,
+      advice: `use --shards ${advised}, because a member also needs a core for replication`,
+    }
   if (shards <= 2 * cores) return { state: 'ok', detail }
   return { state: 'warning', detail, advice: `use at most ${2 * cores} shards; more would compete for the cores` }
 }
@@ -307,7 +320,7 @@ export async function examine(settings: Examined, deepCheck: DeepCheck | undefin
     await verdictOf('client tls', () => checkTls(settings)),
     await verdictOf('open files', () => checkOpenFiles()),
     await verdictOf('memory', () => checkMemory(settings, !isFree)),
-    await verdictOf('threads', () => checkShards(settings.shards)),
+    await verdictOf('threads', () => checkShards(settings)),
   ]
   const isUsable = verdicts.every(
     ({ check, state }) => !['data directory', 'content'].includes(check) || state !== 'bad',

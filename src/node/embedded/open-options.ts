@@ -27,7 +27,10 @@ export type OpenOptions = MemberOptions &
      * or the process exits. It has one shard and 128 MiB of memory by default.
      */
     readonly temporary?: boolean | undefined
-    /** Number of shard worker threads. Default: one per core. It can be changed without losing data. */
+    /**
+     * Number of shard worker threads. Default: one per core, and one fewer in a cluster. It can be
+     * changed without losing data.
+     */
     readonly shards?: number | undefined
     /** Memory budget in bytes for data in memory, ring buffers, caches and queues. Default 1 GiB. */
     readonly memoryBytes?: number | undefined

@@ -14,6 +14,7 @@ import { ServerProcess } from '../../process/server-process.ts'
 import { createCertificate } from '../../support/certificates.ts'
 import { putVersion } from '../../support/directory-version.ts'
 import { listen } from '../../support/listen.ts'
+import { fakeMachine } from '../../support/machine.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { FakeTerminal } from '../fake-terminal.ts'
 
@@ -60,6 +61,19 @@ test('doctor plans more memory for a member than for a single node', async () =>
   const plannedMiB = async (more: object): Promise<number> =>
     Number(/up to ([\d.]+) MiB/.exec(verdictOf(await examine({ ...single, ...more }, undefined), 'memory').detail)![1])
   assert.ok((await plannedMiB({ peer: { host: '127.0.0.1', port: 0 } })) > 1.1 * (await plannedMiB({})))
+})
+
+test('doctor shows the shards that start would choose, and warns if a member has no core for replication', async (t) => {
+  fakeMachine(t, { cores: 16, groups: '0::/', files: { 'cpu.max': '200000 100000' } })
+  const threadsOf = async (more: object): Promise<string> => {
+    const verdicts = await examine({ ...settings, memory: 2 ** 28, dataDir: folder, ...more }, undefined)
+    const { state, detail } = verdictOf(verdicts, 'threads')
+    return `${state}: ${detail}`
+  }
+  const peer = { host: '127.0.0.1', port: 0 }
+  assert.equal(await threadsOf({ shards: 0 }), 'ok: 2 shards, 2 cores')
+  assert.equal(await threadsOf({ shards: 0, peer }), 'ok: 1 shard, 2 cores')
+  assert.equal(await threadsOf({ shards: 2, peer }), 'warning: 2 shards, 2 cores')
 })
 
 test('doctor checks TLS for clients as start does, and warns of a certificate that expires soon', async () => {
