@@ -2,7 +2,9 @@
  * Three nodes over HTTP, compared with three etcd members over gRPC. A quorum read promises less
  * than etcd's linearizable read. It promises more than a serializable one, which asks one member.
  */
+
 import { type Baseline, type Case, type Settings, type Start, scaled } from '../harness/case.ts'
+import { warmUpLimitsOf } from '../harness/warm-up.ts'
 import { Dataset } from '../load/dataset.ts'
 import { httpGets, httpPuts } from '../load/http-requests.ts'
 import { putMethod, putRequest, rangeMethod, rangeRequest, startEtcd } from '../systems/etcd.ts'
@@ -11,11 +13,7 @@ import { Cluster } from '../systems/sunwise-servers.ts'
 
 const dataOf = (settings: Settings): Dataset => new Dataset(scaled(10_000, settings))
 
-/** V8 needs about 20 s to compile three servers on two cores. */
-export const timingOf = ({ roundMs }: Settings) => ({ roundMs: 2 * roundMs, warmUpMs: 40 * roundMs })
-
-/** A server that is compiled ahead of time only needs to fill its caches. */
-const nativeTimingOf = (settings: Settings) => ({ ...timingOf(settings), warmUpMs: 4 * settings.roundMs })
+export const timingOf = (settings: Settings) => ({ roundMs: 2 * settings.roundMs, warmUp: warmUpLimitsOf(settings) })
 
 /** A merging bucket, which gets counters instead of the values. */
 export const counterBucket = 'counters'
@@ -42,7 +40,7 @@ function etcd(usage: string, grpcMethod: string, requestOf: typeof putRequest): 
     const data = dataOf(settings)
     const requests = Array.from(data.sample, (index) => requestOf(data, index))
     return underLoad(await startEtcd(settings.directory, data), {
-      ...nativeTimingOf(settings),
+      ...timingOf(settings),
       ...unpipelined,
       requests,
       grpcMethodOf: () => grpcMethod,
@@ -68,7 +66,7 @@ export const clusterGet: Case = {
   title: 'Three nodes: read',
   setup: '10K keys, 64 requests in flight. Two of three replicas must respond.',
   unit: 'op/s',
-  estimatedSeconds: 60,
+  estimatedSeconds: 110,
   sunwise: sunwise(httpGets),
   baselines: [etcdGet(3.5), etcd('gRPC, serializable', rangeMethod, (_, index) => rangeRequest(index, true))],
 }
@@ -78,7 +76,7 @@ export const clusterPut: Case = {
   title: 'Three nodes: synced write',
   setup: '10K keys, 64 requests in flight. Two of three replicas must sync each write.',
   unit: 'op/s',
-  estimatedSeconds: 45,
+  estimatedSeconds: 80,
   sunwise: sunwise(httpPuts),
   baselines: [etcdPut(1)],
 }

@@ -1,4 +1,5 @@
 /** All cases, in the order of the help. */
+
 import type { Case } from '../harness/case.ts'
 import { clientGet, clientPut } from './client-get-put.ts'
 import { clusterKill, clusterSlowNode } from './cluster-faults.ts'
@@ -7,6 +8,7 @@ import { clusterGet, clusterPut } from './cluster-get-put.ts'
 import { clusterIdle } from './cluster-idle.ts'
 import { clusterOverload } from './cluster-overload.ts'
 import { coldGetConcurrent } from './cold-get.ts'
+import { everydayCases } from './everyday.ts'
 import { httpGet, httpPut } from './http-get-put.ts'
 import { largeCluster, largeNode, soak } from './long-runs.ts'
 import { memoryGet } from './memory-get.ts'
@@ -17,6 +19,7 @@ import { mixFiveNodes } from './mix-five-nodes.ts'
 import { mixRates } from './mix-rates.ts'
 import { movingData } from './moving-data.ts'
 import { redisCases } from './redis.ts'
+import { shardScaling } from './shard-scaling.ts'
 import { sitesCases } from './sites.ts'
 import { strongGet, strongPut } from './strong.ts'
 import { syncedPut } from './synced-put.ts'
@@ -26,9 +29,10 @@ import { unsyncedPut } from './unsynced-put.ts'
 import { ycsb } from './ycsb.ts'
 
 export const allCases: readonly Case[] = [
+  ...everydayCases,
   ...[memoryGet, tableGet, coldGetConcurrent, syncedPut, unsyncedPut, tableFill1kb],
   ...ycsb,
-  ...[httpGet, httpPut, clientGet, clientPut],
+  ...[httpGet, httpPut, clientGet, clientPut, shardScaling],
   ...[
     clusterGet,
     clusterPut,

@@ -9,7 +9,7 @@ const mergingIncrement: Case = {
   title: 'Three nodes: increments of different keys in a merging bucket',
   setup: '10K keys, 384 requests in flight. Sunwise has 12 connections with 32 requests each.',
   unit: 'op/s',
-  estimatedSeconds: 65,
+  estimatedSeconds: 95,
   sunwise: sunwise(httpIncrements, counterBucket, pipelined),
   baselines: [
     {
@@ -26,7 +26,7 @@ const mergingHotKey: Case = {
   title: 'Three nodes: increments of one key in a merging bucket',
   setup: '64 requests in flight, through all three nodes.',
   unit: 'op/s',
-  estimatedSeconds: 65,
+  estimatedSeconds: 95,
   sunwise: sunwise(httpHotIncrements, counterBucket),
   baselines: [
     { name: 'Sunwise', usage: 'in a strong bucket', target: 0.5, start: sunwise(httpHotIncrements, 'strong') },

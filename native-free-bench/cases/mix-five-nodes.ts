@@ -10,16 +10,25 @@
 import { createHistogram } from 'node:perf_hooks'
 import type { Client, QuorumLevel } from '../../src/client/connect.ts'
 import { connect } from '../harness/build.ts'
-import { type Case, type Measurement, type Metrics, type Settings, type Start, scaled } from '../harness/case.ts'
+import {
+  type Case,
+  type Measurement,
+  type Metrics,
+  type Settings,
+  type Start,
+  scaled,
+  type WarmUp,
+} from '../harness/case.ts'
 import { checkCold, deviceBytes, keepTablesEvicted, machineDeviceReads } from '../harness/page-cache.ts'
 import { threadMicrosOf, threadTimesOf } from '../harness/thread-times.ts'
+import { warmUpLimitsOf, warmUpUntilLevel } from '../harness/warm-up.ts'
 import { closedLoop, openLoop } from '../load/calls.ts'
 import { Dataset, isWriteOfMix, keyText, mixValueBytes } from '../load/dataset.ts'
 import { httpMixRequest } from '../load/http-requests.ts'
 import { fill, putAll } from '../systems/fill.ts'
 import { type NodeWork, readWork, workBetween } from '../systems/node-usage.ts'
 import { pipelined, sendChecked, serverCpu, unpipelined } from '../systems/server-under-load.ts'
-import { untilAtRest, warmUp } from '../systems/steady-state.ts'
+import { untilAtRest } from '../systems/steady-state.ts'
 import { Cluster } from '../systems/sunwise-servers.ts'
 import { fastify } from './mix.ts'
 
@@ -83,6 +92,7 @@ class MixCluster {
   readonly #keys = new Map<string, ColdKeys>()
   readonly #client: Client
   #sent = 0
+  #warmUp: Promise<WarmUp> | undefined
 
   private constructor(cluster: Cluster, settings: Settings) {
     this.#cluster = cluster
@@ -91,7 +101,7 @@ class MixCluster {
     this.#client = connect({ endpoints: cluster.origins, timeoutMs: 30_000 })
   }
 
-  /** Fills the nodes, waits for their compactions, and warms up the code of all settings. */
+  /** Fills the nodes, and waits for their compactions. */
   static async start(settings: Settings): Promise<MixCluster> {
     const { directory, roundMs } = settings
     // With one shard, the node thread would also serve the clients.
@@ -102,15 +112,24 @@ class MixCluster {
     try {
       await mix.#fill()
       await untilAtRest(cluster.nodes, 12 * roundMs, AbortSignal.timeout(settleMsMax))
-      const sendAll = async (): Promise<void> => {
-        for (const setting of mixSettings) await mix.measure(setting, 4 * roundMs)
-      }
-      await warmUp(cluster.nodes, sendAll, AbortSignal.timeout(140 * roundMs))
       return mix
     } catch (error) {
       await mix.close()
       throw error
     }
+  }
+
+  /** Warms up the code of all settings, once. Each step sends them all in turn. */
+  warmUp(): Promise<WarmUp> {
+    const { nodes, processes } = this.#cluster
+    const sendAll = async (stepMs: number): Promise<number> => {
+      using _eviction = keepTablesEvicted(nodes.map(({ directory }) => directory))
+      let requests = 0
+      for (const setting of mixSettings) requests += await this.send(setting, stepMs / 3)
+      return requests
+    }
+    this.#warmUp ??= warmUpUntilLevel(processes, sendAll, warmUpLimitsOf(this.#settings))
+    return this.#warmUp
   }
 
   /** Sends the mix at a fixed rate, or else pipelined at full speed. Returns the number of requests. */
@@ -192,7 +211,8 @@ function sunwise(setting: MixSetting): Start {
       const ofLow = ['op/s', serverCpu, nodeThreadsCpu].map((metric) => [atLowRate(metric), low[metric]])
       return { value: busy[nodeThreadsCpu]!, metrics: { ...busy, ...Object.fromEntries(ofLow) } }
     }
-    return { run, work: (durationMs) => mix.send(setting, durationMs), close: () => mix.close() }
+    const work = (durationMs: number): Promise<number> => mix.send(setting, durationMs)
+    return { warmUp: () => mix.warmUp(), run, work, close: () => mix.close() }
   }
 }
 
@@ -205,7 +225,7 @@ export const mixFiveNodes: Case = {
     "384 requests are in flight. They go to any node over 12 connections, or through `sunwise/client` to a replica. The times leave out V8's helper threads. " +
     'Fastify has 64 connections with one request each.',
   unit: 'µs/op',
-  estimatedSeconds: 340,
+  estimatedSeconds: 400,
   sunwise: sunwise(mixSettings[0]!),
   baselines: [
     ...mixSettings.slice(1).map((setting) => ({ name: 'Sunwise', usage: setting.usage, start: sunwise(setting) })),

@@ -2,14 +2,16 @@
  * What three nodes cost from no load to full load, compared with three etcd members. At a low rate,
  * requests share no wake-up, message or sync, so each costs several times as much as at the peak.
  */
+
 import { setTimeout as delay } from 'node:timers/promises'
 import { type Case, type Measurement, type Settings, type Start, type System, scaled } from '../harness/case.ts'
+import { warmUpLimitsOf } from '../harness/warm-up.ts'
 import { Dataset, isWriteOfMix, mixValueBytes } from '../load/dataset.ts'
 import { httpGets, httpPuts } from '../load/http-requests.ts'
 import type { LoadOptions } from '../load/socket-load.ts'
 import { putMethod, putRequest, rangeMethod, rangeRequest, startEtcd } from '../systems/etcd.ts'
-import { type Servers, sendChecked, unpipelined } from '../systems/server-under-load.ts'
-import { Cluster } from '../systems/sunwise-servers.ts'
+import { type Servers, sendChecked, unpipelined, warmUpWith } from '../systems/server-under-load.ts'
+import { Cluster, type ClusterOptions } from '../systems/sunwise-servers.ts'
 
 /** Requests per second. */
 export const fixedRates = [0, 400, 1100]
@@ -22,12 +24,17 @@ const dataOf = (settings: Settings): Dataset => new Dataset(scaled(2000, setting
 const mixOf = (gets: readonly Uint8Array[], puts: readonly Uint8Array[]): Uint8Array[] =>
   gets.map((get, call) => (isWriteOfMix(call) ? puts[call]! : get))
 
-type Load = Pick<LoadOptions, 'requests' | 'grpcMethodOf'> & { readonly warmUpMs: number }
+/** Starts servers with their data, and returns the requests of the mix for them. */
+export type StartMix = (settings: Settings) => Promise<Mix>
 
-function atEachRate({ ports, processes }: Servers, load: Load, { roundMs }: Settings): System {
+type Mix = { readonly servers: Servers; readonly load: Pick<LoadOptions, 'requests' | 'grpcMethodOf'> }
+
+function atEachRate({ servers: { ports, processes }, load }: Mix, settings: Settings): System {
+  const { roundMs } = settings
+  const options = { ...load, ...unpipelined, ports }
   const send = async (durationMs: number, rate?: number) => {
     const before = processes.cpuMicros()
-    const { responses, perSecond } = await sendChecked({ ...load, ...unpipelined, ports }, durationMs, rate)
+    const { responses, perSecond } = await sendChecked(options, durationMs, rate)
     return { micros: (processes.cpuMicros() - before) / responses, perSecond }
   }
   const busyCores = async (rate: number): Promise<number> => {
@@ -37,41 +44,47 @@ function atEachRate({ ports, processes }: Servers, load: Load, { roundMs }: Sett
     await delay(8 * roundMs)
     return (processes.cpuMicros() - before) / (1000 * (performance.now() - startMs))
   }
-  let isWarm = false
   const run = async (): Promise<Measurement> => {
     const metrics: Record<string, number> = {}
     // The rates rise, so that the work that the peak leaves behind does not count for a low rate.
-    if (isWarm) for (const rate of fixedRates) metrics[coresAt(rate)] = await busyCores(rate)
+    for (const rate of fixedRates) metrics[coresAt(rate)] = await busyCores(rate)
     // Linux counts in steps of 10 ms, which a shorter smoke run may not reach.
-    const peak = await send(isWarm ? Math.max(500, 3 * roundMs) : load.warmUpMs)
-    isWarm = true
+    const peak = await send(Math.max(500, 3 * roundMs))
     return { value: peak.micros, metrics: { ...metrics, 'op/s': peak.perSecond } }
   }
-  return { run, close: () => processes.close() }
+  const warmUp = () => warmUpWith(processes, options, warmUpLimitsOf(settings))
+  return { warmUp, run, close: () => processes.close() }
 }
 
-function sunwise(bucket: 'default' | 'strong' | 'merging'): Start {
+type Bucket = 'default' | 'strong' | 'merging'
+
+export function sunwiseMix(bucket: Bucket, options: ClusterOptions): StartMix {
   return async (settings) => {
     const data = dataOf(settings)
-    const flagsOf = () => ['--shards=2', '--memory=1gb']
-    const cluster = await Cluster.found(settings.directory, { flagsOf })
+    const cluster = await Cluster.found(settings.directory, options)
     await cluster.load(data, bucket, bucket === 'merging' ? { conflict: 'merge' } : undefined)
     const requests = mixOf(httpGets(data, undefined, bucket), httpPuts(data, undefined, bucket))
-    return atEachRate(cluster, { requests, warmUpMs: 70 * settings.roundMs }, settings)
+    return { servers: cluster, load: { requests } }
   }
 }
 
-const etcd: Start = async (settings) => {
+export const etcdMix: StartMix = async (settings) => {
   const data = dataOf(settings)
   const gets = Array.from(data.sample, (index) => rangeRequest(index, false))
   const puts = new Set(Array.from(data.sample, (index) => putRequest(data, index)))
-  const load: Load = {
+  const load: Mix['load'] = {
     requests: mixOf(gets, [...puts]),
     grpcMethodOf: (request) => (puts.has(request) ? putMethod : rangeMethod),
-    warmUpMs: 4 * settings.roundMs,
   }
-  return atEachRate(await startEtcd(settings.directory, data), load, settings)
+  return { servers: await startEtcd(settings.directory, data), load }
 }
+
+function sunwise(bucket: Bucket): Start {
+  const start = sunwiseMix(bucket, { flagsOf: () => ['--shards=2', '--memory=1gb'] })
+  return async (settings) => atEachRate(await start(settings), settings)
+}
+
+const etcd: Start = async (settings) => atEachRate(await etcdMix(settings), settings)
 
 export const mixRates: Case = {
   name: 'mix-rates',
@@ -80,7 +93,7 @@ export const mixRates: Case = {
     '2K keys of 1,000 bytes in memory, 10 reads to 1 synced write. Two shards per node, no pipelining. ' +
     'The peak has 64 requests in flight. The times include all threads.',
   unit: 'µs/op',
-  estimatedSeconds: 390,
+  estimatedSeconds: 560,
   sunwise: sunwise('default'),
   baselines: [
     { name: 'Sunwise', usage: strongUsage, start: sunwise('strong') },

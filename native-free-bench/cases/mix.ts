@@ -2,7 +2,9 @@
  * The mix on three nodes. The servers share the cores with the load generator, so CPU time says
  * more than the peak rate does.
  */
-import { type Baseline, type Case, type Settings, type Start, scaled } from '../harness/case.ts'
+
+import { type Baseline, type Case, type Settings, type Start, scaled, type WarmUp } from '../harness/case.ts'
+import { warmUpLimitsOf, warmUpUntilLevel } from '../harness/warm-up.ts'
 import { Dataset, mixValueBytes } from '../load/dataset.ts'
 import { httpMix } from '../load/http-requests.ts'
 import { percentBelowMs } from '../load/latency.ts'
@@ -28,12 +30,10 @@ const dataOf = (settings: Settings): Dataset => new Dataset(scaled(200_000, sett
 class MixLoad {
   readonly #servers: Servers
   readonly #requests: readonly Uint8Array[]
-  readonly #warmUpMs: number
   /** Each run continues the sample. Otherwise a short one would always use the same few keys. */
   #sent = 0
 
-  constructor(servers: Servers, data: Dataset, warmUpMs: number) {
-    this.#warmUpMs = warmUpMs
+  constructor(servers: Servers, data: Dataset) {
     this.#servers = servers
     this.#requests = httpMix(data)
   }
@@ -43,7 +43,6 @@ class MixLoad {
     return new MixLoad(
       await Cluster.start(settings.directory, data, 'default', { flagsOf: () => ['--memory=1gb'] }),
       data,
-      timingOf(settings).warmUpMs,
     )
   }
 
@@ -67,9 +66,9 @@ class MixLoad {
     return this.#sent - sent
   }
 
-  /** Returns a round's duration. The first round is long, so that V8 can compile the servers. */
-  durationMs(settings: Settings): number {
-    return this.#sent === 0 ? this.#warmUpMs : timingOf(settings).roundMs
+  warmUp(concurrency: Concurrency, settings: Settings): Promise<WarmUp> {
+    const work = (durationMs: number): Promise<number> => this.work(concurrency, durationMs)
+    return warmUpUntilLevel(this.#servers.processes, work, warmUpLimitsOf(settings))
   }
 
   readonly close = (): Promise<void> => this.#servers.processes.close()
@@ -80,18 +79,16 @@ function cpuTime(start: (settings: Settings) => Promise<MixLoad>, concurrency: C
   return async (settings) => {
     const load = await start(settings)
     const run = async () => {
-      const { micros, perSecond } = await load.send(concurrency, load.durationMs(settings))
+      const { micros, perSecond } = await load.send(concurrency, timingOf(settings).roundMs)
       return { value: micros, metrics: { 'op/s': perSecond } }
     }
-    return { run, work: (durationMs) => load.work(concurrency, durationMs), close: load.close }
+    const warmUp = () => load.warmUp(concurrency, settings)
+    return { warmUp, run, work: (durationMs) => load.work(concurrency, durationMs), close: load.close }
   }
 }
 
 export function fastify(target: number): Baseline {
-  const start = async (settings: Settings): Promise<MixLoad> => {
-    // One small process is compiled much sooner than a cluster.
-    return new MixLoad(await startFastify(mixValueBytes), dataOf(settings), 6 * settings.roundMs)
-  }
+  const start = async (settings: Settings) => new MixLoad(await startFastify(mixValueBytes), dataOf(settings))
   return { name: 'bare fastify', usage: 'stores nothing', target, start: cpuTime(start, unpipelined) }
 }
 
@@ -100,7 +97,7 @@ export const mixCpu: Case = {
   title: 'Three nodes: CPU time, 1 KB, 10 reads to 1 write, pipelined',
   setup: `${mix} The time is that of all three nodes, with one shard each. ${connections}`,
   unit: 'µs/op',
-  estimatedSeconds: 50,
+  estimatedSeconds: 90,
   sunwise: cpuTime(MixLoad.ofCluster, pipelined),
   baselines: [fastify(1)],
 }
@@ -110,7 +107,7 @@ export const mixCpuUnpipelined: Case = {
   title: 'Three nodes: CPU time, 1 KB, 10 reads to 1 write, not pipelined',
   setup: `${mix} The time is that of all three nodes, with one shard each. 64 connections with one request each.`,
   unit: 'µs/op',
-  estimatedSeconds: 50,
+  estimatedSeconds: 90,
   sunwise: cpuTime(MixLoad.ofCluster, unpipelined),
   baselines: [fastify(1 / 2.8)],
 }
@@ -120,21 +117,18 @@ export const mixLatency: Case = {
   title: 'Three nodes: latency at 2,000 requests per second, 1 KB, 10 reads to 1 write',
   setup: `${mix} One shard per node, no pipelining. Latency counts from the time when a request was due.`,
   unit: '% below 1 ms',
-  estimatedSeconds: 45,
+  estimatedSeconds: 70,
   limit: 80,
   async sunwise(settings) {
     const load = await MixLoad.ofCluster(settings)
-    const { warmUpMs, roundMs } = timingOf(settings)
-    let isWarm = false
+    const { roundMs } = timingOf(settings)
     const run = async () => {
-      if (!isWarm) await load.send(unpipelined, warmUpMs)
-      isWarm = true
       const { latency, micros } = await load.send(unpipelined, 2 * roundMs, latencyPerSecond)
       const [p50, p99] = [latency.percentile(50) / 1e6, latency.percentile(99) / 1e6]
       const metrics = { 'p50 ms': p50, 'p99 ms': p99, [serverCpu]: micros }
       return { value: percentBelowMs(latency, 1), metrics }
     }
-    return { run, close: load.close }
+    return { warmUp: () => load.warmUp(unpipelined, settings), run, close: load.close }
   },
   baselines: [],
 }

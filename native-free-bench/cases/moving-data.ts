@@ -1,14 +1,15 @@
 /** How fast the commands and a join move all data, what they cost, and how much clients notice them. */
+
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { connect } from '../harness/build.ts'
 import { type Case, type Measurement, type Metrics, type Settings, scaled } from '../harness/case.ts'
 import { cpuMicrosOf, endedChildrenMicros, peakResidentBytes } from '../harness/machine.ts'
+import { warmUpLimitsOf } from '../harness/warm-up.ts'
 import { Dataset, mixValueBytes } from '../load/dataset.ts'
 import { httpGetsAndPuts } from '../load/http-requests.ts'
-import { sendLoad } from '../load/socket-load.ts'
 import { fill } from '../systems/fill.ts'
-import { unpipelined } from '../systems/server-under-load.ts'
+import { unpipelined, warmUpWith } from '../systems/server-under-load.ts'
 import { untilAtRest, untilHealthy } from '../systems/steady-state.ts'
 import { measureSlowdown } from '../systems/sunwise-client.ts'
 import { Cluster, runCommand } from '../systems/sunwise-servers.ts'
@@ -83,8 +84,8 @@ async function measure(cluster: Cluster, settings: Settings): Promise<Measuremen
 
   // Cold code is slow, which would make the steps look harmless in comparison. That includes the client.
   await cluster.load(clientData, 'default')
-  const requests = httpGetsAndPuts(clientData)
-  await sendLoad({ ...unpipelined, ports: cluster.ports, requests }, settings.isSmoke ? 100 : 20_000)
+  const load = { ...unpipelined, ports: cluster.ports, requests: httpGetsAndPuts(clientData) }
+  metrics['warm-up s'] = (await warmUpWith(cluster.processes, load, warmUpLimitsOf(settings))).seconds
   await measureWithClient(cluster, { bytes, run: () => delay(1) }, clientData, settings)
   let failures = 0
   for (const name of stepsWithClient) {
@@ -101,7 +102,7 @@ export const movingData: Case = {
   setup: `300K keys of 1,000 bytes, one shard and 288 MiB of memory per node, no limit on the transfer rate. First alone, then while a client sends ${clientPerSecond} requests per second to another bucket, half of them puts.`,
   unit: 'failed requests',
   limit: 0,
-  estimatedSeconds: 420,
+  estimatedSeconds: 440,
   startsEmpty: true,
   runsOnce: true,
   async sunwise(settings) {

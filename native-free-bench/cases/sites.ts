@@ -1,5 +1,7 @@
 /** Two sites with a slow link: what the link costs, and what happens without it. */
+
 import { type Case, type Settings, scaled } from '../harness/case.ts'
+import { warmUpLimitsOf } from '../harness/warm-up.ts'
 import { inChild } from '../systems/child-process.ts'
 import { roundTripMs, type SitesOptions } from '../systems/sunwise-sites.ts'
 
@@ -15,6 +17,7 @@ const optionsOf = (settings: Settings): SitesOptions => ({
   keys: scaled(10_000, settings),
   perSecond,
   phaseMs: 10 * settings.roundMs,
+  warmUp: warmUpLimitsOf(settings),
 })
 
 const sites = `Two sites of three nodes, ${roundTripMs} ms round trips.`
@@ -27,7 +30,7 @@ const sitesLatency: Case = {
     `${sites} One site gets ${perSecond} gets per second, and then as many puts. The other runs at the lowest CPU ` +
     'priority with its files in memory, because all nodes share one machine.',
   unit: 'x normal p99',
-  estimatedSeconds: 190,
+  estimatedSeconds: 250,
   limit: 1.5,
   sunwise: (settings) => inChild('sunwise-sites', 'latency', optionsOf(settings)),
   baselines: [],
@@ -38,7 +41,7 @@ const sitesLoss: Case = {
   title: 'Two sites: a network partition, and then the loss of a site',
   setup: `${sites} ${load} After a partition of 15 s, the home site is killed, and the other continues for 15 s.`,
   unit: 'failed requests',
-  estimatedSeconds: 70,
+  estimatedSeconds: 160,
   startsEmpty: true,
   runsOnce: true,
   limit: 0,
@@ -71,7 +74,7 @@ const sitesLastNode: Case = {
   title: 'Two sites: the last node of a site',
   setup: `${sites} Two nodes of a site are killed. From 2 s later, the third gets ${load}`,
   unit: 'failed requests',
-  estimatedSeconds: 40,
+  estimatedSeconds: 130,
   startsEmpty: true,
   runsOnce: true,
   limit: 0,
@@ -84,7 +87,7 @@ const sitesStrong: Case = {
   title: 'Two sites: whole round trips within the p99 of a strong increment at home',
   setup: `${sites} 100 increments per second, half of them of new keys.`,
   unit: 'round trips',
-  estimatedSeconds: 80,
+  estimatedSeconds: 100,
   limit: 0,
   metricLimits: { 'round trips from the other site': 1 },
   sunwise: (settings) => inChild('sunwise-sites', 'strongIncrements', { ...optionsOf(settings), perSecond: 100 }),

@@ -8,7 +8,7 @@ export const strongGet: Case = {
   title: 'Three nodes: linearizable read',
   setup: '10K keys in a strong bucket, 64 requests in flight.',
   unit: 'op/s',
-  estimatedSeconds: 80,
+  estimatedSeconds: 110,
   sunwise: sunwise(httpGets, 'strong'),
   baselines: [
     etcdGet(2.5),
@@ -21,7 +21,7 @@ export const strongPut: Case = {
   title: 'Three nodes: linearizable write',
   setup: '10K keys in a strong bucket, 64 requests in flight. Each goes to any node, not to its leader.',
   unit: 'op/s',
-  estimatedSeconds: 45,
+  estimatedSeconds: 80,
   sunwise: sunwise(httpPuts, 'strong'),
   baselines: [etcdPut(1.1)],
 }

@@ -1,9 +1,9 @@
 /** Concurrent writers in the application's process. Each put is on disk before it resolves. */
-import { type Case, type Settings, scaled } from '../harness/case.ts'
+import { type Baseline, type Case, type Settings, scaled } from '../harness/case.ts'
 import { inChild } from '../systems/child-process.ts'
 import * as rocksdb from '../systems/rocksdb.ts'
 
-const writers = 64
+export const writers = 64
 
 const optionsOf = (settings: Settings) => ({
   ...settings,
@@ -11,6 +11,14 @@ const optionsOf = (settings: Settings) => ({
   inFlight: writers,
   isSynced: true,
 })
+
+export const rocksdbSyncedPut: Baseline = {
+  name: 'RocksDB',
+  usage: 'db_bench fillrandom, synced',
+  program: 'db_bench',
+  target: 3,
+  start: (settings) => rocksdb.syncedPut({ ...settings, threads: writers, keys: settings.isSmoke ? 10 : 1000 }),
+}
 
 export const syncedPut: Case = {
   name: 'synced-put',
@@ -20,13 +28,7 @@ export const syncedPut: Case = {
   estimatedSeconds: 30,
   sunwise: (settings) => inChild('sunwise-library', 'put', optionsOf(settings)),
   baselines: [
-    {
-      name: 'RocksDB',
-      usage: 'db_bench fillrandom, synced',
-      program: 'db_bench',
-      target: 3,
-      start: (settings) => rocksdb.syncedPut({ ...settings, threads: writers, keys: settings.isSmoke ? 10 : 1000 }),
-    },
+    rocksdbSyncedPut,
     { name: 'lmdb', usage: 'put, synced', target: 2, start: (settings) => inChild('lmdb', 'put', optionsOf(settings)) },
     {
       name: 'The disk',

@@ -7,10 +7,11 @@ import { isInstalled } from '../harness/run-case.ts'
 const unitsOfCost: readonly Unit[] = ['op/s', 'ns/op', 'µs/op']
 
 /** Returns why the CPU time per operation would not tell what a case measures, if that is so. */
-export function refusalOf({ unit, startsEmpty, startsCold }: Case): string | undefined {
+export function refusalOf({ unit, startsEmpty, startsCold, needsAllCores }: Case): string | undefined {
   if (!unitsOfCost.includes(unit)) return `it measures "${unit}", not the speed of a steady load`
   if (startsEmpty) return 'each of its rounds starts a new store'
   if (startsCold) return 'it measures waiting for the disk'
+  if (needsAllCores) return 'it needs all cores'
   return undefined
 }
 

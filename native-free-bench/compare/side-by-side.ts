@@ -71,7 +71,8 @@ export async function measureSideBySide(
     settings,
   )
   try {
-    // The first round of a system includes its warm-up, which is faster on all cores.
+    // The warm-up is faster on all cores.
+    await together(sides.map((side) => side.warmUp()))
     await together(sides.map((side) => side.run()))
     const pids = sides.map(bind)
     const rounds: Cost[][] = []

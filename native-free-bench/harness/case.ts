@@ -40,8 +40,19 @@ export type Measurement = {
   readonly timeline?: Timeline
 }
 
+/** How a system's cost developed under its first load. */
+export type WarmUp = {
+  readonly seconds: number
+  /** False if the warm-up ended at its limit. */
+  readonly isLevel: boolean
+  /** The servers' CPU time per operation, in steps of equal duration. */
+  readonly stepMicros: readonly number[]
+}
+
 /** A system with its data loaded and its servers listening. It is idle between rounds. */
 export type System = {
+  /** Applies load until the cost is level. Runs before all rounds, one system at a time. */
+  warmUp?(): Promise<WarmUp | undefined>
   /** Measures one round. */
   run(): Promise<Measurement> | Measurement
   /**
@@ -95,6 +106,8 @@ export type Case = {
   readonly startsEmpty?: boolean
   /** Every round starts with an empty page cache. */
   readonly startsCold?: boolean
+  /** The result depends on the number of cores that the system can use. */
+  readonly needsAllCores?: boolean
   /** The case takes so long that it has only one round. */
   readonly runsOnce?: boolean
   /** For a case without baselines: the worst value that the project is content with. */

@@ -2,12 +2,12 @@
  * Measures one case. The systems take turns in every round, so that a change in the machine's speed
  * affects all of them alike.
  */
-import type { Baseline, Case, Measurement, Metrics, Settings, System, Timeline, Unit } from './case.ts'
+import type { Baseline, Case, Measurement, Metrics, Settings, System, Timeline, Unit, WarmUp } from './case.ts'
 import { busyCores, isOnPath } from './machine.ts'
 import { median, ratio, rounded, spread } from './statistics.ts'
 
 /** The medians of one system's rounds. Failed requests are added up, because a median could hide them. */
-export type Medians = { readonly value: number; readonly metrics: Metrics }
+export type Medians = { readonly value: number; readonly metrics: Metrics; readonly warmUp?: WarmUp }
 
 export type BaselineResult = Pick<Baseline, 'name' | 'usage' | 'program' | 'target'> & {
   /** Absent if the baseline's program is not installed. */
@@ -48,12 +48,12 @@ export async function runCase(
   onStep('starting and loading data', 0)
   const systems = await startAll([benchmark.sunwise, ...installed.map(({ start }) => start)], settings)
   const measured = systems.map((): Measurement[] => [])
+  const warmUps: (WarmUp | undefined)[] = []
   let busy = 0
   try {
-    if (!benchmark.startsEmpty) {
-      onStep('warming up', 0)
-      for (const system of systems) await system.run()
-    }
+    onStep('warming up', 0)
+    for (const system of systems) warmUps.push(await system.warmUp?.())
+    if (!benchmark.startsEmpty) for (const system of systems) await system.run()
     if (!settings.isSmoke) busy = await waitUntilIdle()
     for (let round = 0; round < rounds; round++) {
       onStep(`round ${round + 1} of ${rounds}`, round)
@@ -74,17 +74,26 @@ export async function runCase(
   const baselines = benchmark.baselines.map((baseline): BaselineResult => {
     const { start: _, ...description } = baseline
     if (!installed.includes(baseline)) return description
-    const own = measured[installed.indexOf(baseline) + 1]!
+    const index = installed.indexOf(baseline) + 1
+    const own = measured[index]!
     const ratios = own.map(({ value }, round) => ratio(unit, sunwise[round]!.value, value))
-    return { ...description, medians: mediansOf(own), spread: rounded(spread(ratios)) }
+    return { ...description, medians: mediansOf(own, warmUps[index]), spread: rounded(spread(ratios)) }
   })
+  const warning = warningOf(busy, warmUps)
   return {
-    ...{ name, title, setup, unit, sunwise: mediansOf(sunwise), baselines },
+    ...{ name, title, setup, unit, sunwise: mediansOf(sunwise, warmUps[0]), baselines },
     ...(limit === undefined ? {} : { limit }),
     ...(metricLimits && { metricLimits }),
     ...(timeline && { timeline }),
-    ...(busy > busyCoresMax ? { warning: `other processes used ${busy.toFixed(1)} cores` } : {}),
+    ...(warning === undefined ? {} : { warning }),
   }
+}
+
+function warningOf(otherCores: number, warmUps: readonly (WarmUp | undefined)[]): string | undefined {
+  const reasons = []
+  if (otherCores > busyCoresMax) reasons.push(`other processes used ${otherCores.toFixed(1)} cores`)
+  if (warmUps.some((each) => each?.isLevel === false)) reasons.push('a warm-up ended before the cost was level')
+  return reasons.length === 0 ? undefined : reasons.join(', and ')
 }
 
 /** Starts systems concurrently. If one fails, closes the others. */
@@ -113,7 +122,7 @@ async function waitUntilIdle(): Promise<number> {
   }
 }
 
-function mediansOf(rounds: readonly Measurement[]): Medians {
+function mediansOf(rounds: readonly Measurement[], warmUp: WarmUp | undefined): Medians {
   const medianOf = (figure: (round: Measurement) => number): number => rounded(median(rounds.map(figure)))
   const metricOf = (name: string): number =>
     name === 'failed requests'
@@ -123,5 +132,6 @@ function mediansOf(rounds: readonly Measurement[]): Medians {
   return {
     value: medianOf(({ value }) => value),
     metrics: Object.fromEntries(names.map((name) => [name, metricOf(name)])),
+    ...(warmUp && { warmUp }),
   }
 }

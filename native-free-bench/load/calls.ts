@@ -35,6 +35,18 @@ export function nanosPerCall(roundMs: number, call: () => void): Rounds {
   }
 }
 
+/**
+ * Returns rounds that measure the reads per second of a single caller. `readSome` loops by itself,
+ * so that a library pays only for its own `await`, and a synchronous one for none.
+ */
+export function readsPerSecond(roundMs: number, readSome: (count: number) => Promise<void> | void): Rounds {
+  const loop = (durationMs: number) => closedLoop({ durationMs }, 1, () => readSome(callsPerClockRead))
+  return {
+    run: async () => ({ value: callsPerClockRead * (await loop(roundMs)).perSecond }),
+    work: async (durationMs) => callsPerClockRead * (await loop(durationMs)).calls,
+  }
+}
+
 /** Returns rounds that keep `inFlight` calls running, and measure the operations per second. */
 export function operationsPerSecond(
   { roundMs, inFlight }: { readonly roundMs: number; readonly inFlight: number },

@@ -54,6 +54,11 @@ export class Dataset {
     return this.#pool.subarray(start, start + this.valueBytes)
   }
 
+  /** Returns a string of as many bytes as a value, for record `index`. */
+  text(index: number): string {
+    return this.value(index).toString('base64').slice(0, this.valueBytes)
+  }
+
   /** Returns the next record number of the sample. The sample repeats at its end. */
   nextIndex(): number {
     if (this.#position === this.sample.length) this.#position = 0

@@ -35,13 +35,14 @@ export function httpNewPuts(data: Dataset, token?: string, bucket = 'default'): 
 }
 
 /** Returns the request of the mix for record `index`. The number of the `call` decides whether it writes. */
-export function httpMixRequest(data: Dataset, index: number, call: number): Uint8Array {
+export function httpMixRequest(data: Dataset, index: number, call: number, token?: string): Uint8Array {
   const path = pathOf(index, 'default')
-  return isWriteOfMix(call) ? httpRequest('PUT', path, data.value(index)) : httpRequest('GET', path)
+  if (isWriteOfMix(call)) return httpRequest('PUT', path, data.value(index), token)
+  return httpRequest('GET', path, undefined, token)
 }
 
-export function httpMix(data: Dataset): Uint8Array[] {
-  return Array.from(data.sample, (index, call) => httpMixRequest(data, index, call))
+export function httpMix(data: Dataset, token?: string): Uint8Array[] {
+  return Array.from(data.sample, (index, call) => httpMixRequest(data, index, call, token))
 }
 
 /** Returns gets and puts in turn. */

@@ -1,7 +1,9 @@
 /** The charts of the published cases. A chart exists once its case has a stored result. */
+
 import type { CaseResult } from '../harness/run-case.ts'
 import { drawOverloadChart } from './overload-chart.ts'
 import { drawPartitionChart } from './partition-chart.ts'
+import { drawWarmUpChart } from './warm-up-chart.ts'
 
 export type Chart = {
   readonly caseName: string
@@ -12,6 +14,12 @@ export type Chart = {
 }
 
 export const charts: readonly Chart[] = [
+  {
+    caseName: 'everyday-mix',
+    path: 'docs/evidence/warm-up.svg',
+    description: 'CPU time per request while Sunwise and etcd warm up',
+    draw: drawWarmUpChart,
+  },
   {
     caseName: 'sites-partition',
     path: 'docs/evidence/partition.svg',

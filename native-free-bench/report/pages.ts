@@ -1,4 +1,5 @@
 /** Formats the stored results for docs/reference/benchmarks.md and the READMEs. A row without a result is left out. */
+
 import { microCases } from '../cases/micro.ts'
 import { markdownTable, numberText, wrapped } from '../format/text.ts'
 import type { Unit } from '../harness/case.ts'
@@ -6,6 +7,7 @@ import type { CaseResult } from '../harness/run-case.ts'
 import { charts } from './charts.ts'
 import type { PublishedResult } from './published.ts'
 import { type Figures, questions, type Row } from './questions.ts'
+import { readmeRows } from './readme-rows.ts'
 import { type Comparison, comparisonsOf, labelOf, spreadText, valueText } from './terminal.ts'
 
 /** Rounds can agree by chance, so a smaller difference never counts. */
@@ -18,10 +20,11 @@ type MeasuredRow = {
 }
 
 function measuredRows(rows: readonly Row[], results: readonly PublishedResult[]): MeasuredRow[] {
-  return rows.flatMap((row) => {
+  return rows.flatMap((row): MeasuredRow[] => {
     const result = results.find(({ name }) => name === row.caseName)
     if (result === undefined) return []
     const comparisons = comparisonsOf(result).filter(({ baseline }) => row.against?.test(baseline.name))
+    if (row.showsEachBaseline) return comparisons.map((comparison) => ({ row, result, comparison }))
     return [{ row, result, comparison: comparisons.toSorted((left, right) => left.ratio - right.ratio)[0] }]
   })
 }
@@ -106,24 +109,31 @@ function runOf({ environment }: PublishedResult) {
 
 /** Returns the README's figures, each beside another store. */
 export function readmeSummary(results: readonly PublishedResult[]): string {
-  const rows = questions.flatMap((question) => question.rows).filter(({ readmeLabel }) => readmeLabel !== undefined)
-  const measured = measuredRows(rows, results)
+  const measured = readmeRows.flatMap((row) =>
+    measuredRows(row.substitute === undefined ? [row] : [row, row.substitute], results).slice(0, 1),
+  )
   const cells = measured.map(({ row, result: { sunwise, unit }, comparison }) => {
-    const perSecond = unit === 'ns/op' ? 1e9 / sunwise.value : sunwise.value
-    return [row.readmeLabel!, numberText(perSecond), verdictOf(comparison!)]
+    const figure = (value: number): string => plainText(value, unit).replace(' per second', '/s')
+    const { baseline, value } = comparison!
+    return [row.work, figure(sunwise.value), `${baseline.name}: ${figure(value)}`, speedOf(comparison!)]
   })
   const cores = new Set(measured.map(({ result }) => Number.parseInt(runOf(result).machine, 10)))
   const spread = Math.max(...measured.map(({ comparison }) => comparison!.baseline.spread ?? 0))
   const note =
     `Servers and clients shared ${[...cores].join(' or ')} cores. These [comparisons](docs/reference/benchmarks.md) ` +
-    `are rough: their spread was up to ${Math.round(100 * spread)} % between rounds.`
-  return `${markdownTable(['Work', 'Per second', 'Sunwise is'], cells)}\n\n${wrapped(note)}`
+    `are rough: their spread was up to ${Math.round(100 * spread)} % between rounds. ` +
+    'Rows that name their shards did not use the default settings.'
+  return `${markdownTable(['Work', 'Sunwise', 'Compared with', 'Sunwise is'], cells)}\n\n${wrapped(note)}`
 }
 
 const isMicro = (result: CaseResult): boolean => microCases.some(({ name }) => name === result.name)
 
-const setupOf = ({ setup, warning }: CaseResult): string =>
-  warning === undefined ? setup : `${setup} Warning: ${warning}.`
+function setupOf({ setup, sunwise: { warmUp }, warning }: CaseResult): string {
+  const sentences = [setup]
+  if (warmUp !== undefined) sentences.push(`Warm-up: ${numberText(warmUp.seconds)} s.`)
+  if (warning !== undefined) sentences.push(`Warning: ${warning}.`)
+  return sentences.join(' ')
+}
 
 /** Returns the microbenchmarks, and the commits and the machines that measured them. */
 export function microTable(all: readonly PublishedResult[]): string {

@@ -1,4 +1,5 @@
 /** The results in docs/evidence/bench.json. All tables and charts are generated from them. */
+
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { allCases } from '../cases/index.ts'
@@ -7,6 +8,7 @@ import type { Case } from '../harness/case.ts'
 import { root } from '../harness/machine.ts'
 import type { CaseResult } from '../harness/run-case.ts'
 import { questions } from './questions.ts'
+import { readmeRows } from './readme-rows.ts'
 import { sizingInputs } from './sizing.ts'
 
 export type PublishedResult = CaseResult & {
@@ -16,6 +18,7 @@ export type PublishedResult = CaseResult & {
 
 const shown = [
   ...questions.flatMap(({ rows }) => rows),
+  ...readmeRows.flatMap((row) => [row, row.substitute ?? row]),
   ...sizingInputs,
   ...microCases.map(({ name }) => ({ caseName: name, against: undefined })),
 ]

@@ -1,6 +1,5 @@
 /**
- * The rows of docs/reference/benchmarks.md and of the README, grouped by the question that they
- * answer.
+ * The rows of docs/reference/benchmarks.md, grouped by the question that they answer.
  *
  * A sentence takes every figure and every verdict from `Figures`, so that it stays true after a new
  * run.
@@ -24,12 +23,12 @@ export type Row = {
   readonly work: string
   /** Selects baselines by their name. The row shows the fastest of them. */
   readonly against?: RegExp
+  /** Repeats the row for each of these baselines instead. */
+  readonly showsEachBaseline?: boolean
   /** For a row without a baseline: Sunwise's figure, and one to compare it with. */
   readonly cells?: (figures: Figures) => readonly [string, string]
   /** The row's part of the answer. */
   readonly answer?: (figures: Figures) => string
-  /** Puts the row into the README, in words that need no other page. The row must have a baseline. */
-  readonly readmeLabel?: string
 }
 
 export type Question = {
@@ -51,14 +50,34 @@ const nodeFaultCells: Row['cells'] = ({ metric }) => [
 
 export const questions: readonly Question[] = [
   {
+    question: 'How fast is it with default settings?',
+    rows: [
+      {
+        caseName: 'everyday-get',
+        work: '`await get` in the process',
+        against: /lmdb/,
+        answer: ({ verdict }) => `In your process, \`await get\` is ${verdict()}.`,
+      },
+      { caseName: 'everyday-put', work: 'synced write in the process, 64 writers', against: /lmdb|RocksDB/ },
+      { caseName: 'everyday-http', work: 'read over HTTP', against: /fastify/ },
+      { caseName: 'everyday-redis', work: '`GET` over the Redis protocol', against: /Valkey|Redis/ },
+      {
+        caseName: 'everyday-mix',
+        work: 'ten reads to one write of 1 KB, three nodes',
+        against: /etcd/,
+        answer: ({ verdict }) => `Once they are warm, three nodes are ${verdict()}.`,
+      },
+    ],
+  },
+  {
     question: 'How fast is it in my process?',
     rows: [
       {
         caseName: 'memory-get',
-        work: 'read from memory',
-        readmeLabel: 'Reads inside your process',
+        work: 'read from memory with `getSync`',
         against: /lmdb/,
-        answer: ({ value, verdict }) => `A read from memory takes ${numberText(value)} ns, which is ${verdict()}.`,
+        answer: ({ value, verdict }) =>
+          `A read from memory with \`getSync\` takes ${numberText(value)} ns, which is ${verdict()}.`,
       },
       {
         caseName: 'synced-put',
@@ -101,7 +120,6 @@ export const questions: readonly Question[] = [
       {
         caseName: 'client-get',
         work: 'read with the Node client',
-        readmeLabel: 'Reads from one server',
         against: /Redis/,
         answer: ({ verdict }) => `From a Node client, reads are ${verdict()}.`,
       },
@@ -112,6 +130,12 @@ export const questions: readonly Question[] = [
         against: /Valkey|Redis/,
         answer: ({ verdict }) => `Over the Redis protocol, pipelined reads are ${verdict()}.`,
       },
+      {
+        caseName: 'shard-scaling',
+        work: 'pipelined reads and writes, one shard per core',
+        against: /Sunwise/,
+        showsEachBaseline: true,
+      },
     ],
   },
   {
@@ -120,14 +144,12 @@ export const questions: readonly Question[] = [
       {
         caseName: 'strong-get',
         work: 'read in a strong bucket',
-        readmeLabel: 'Strongly consistent reads, three nodes',
         against: /etcd/,
         answer: ({ value, verdict }) => `On three nodes, strong reads reach ${perSecond(value)}, ${verdict()}.`,
       },
       {
         caseName: 'strong-put',
         work: 'synced write in a strong bucket',
-        readmeLabel: 'Strongly consistent writes, three nodes',
         against: /etcd/,
         answer: ({ value, verdict }) => `Strong writes reach ${perSecond(value)}, ${verdict()}.`,
       },
@@ -237,7 +259,6 @@ export const questions: readonly Question[] = [
       {
         caseName: 'cold-get-concurrent',
         work: 'read 1 KB from the disk, 64 at a time',
-        readmeLabel: 'In-process reads from disk',
         against: /RocksDB/,
         answer: ({ value, verdict }) =>
           `In your process, reads that need the disk reach ${perSecond(value)}, ${verdict()}.`,

@@ -1,4 +1,5 @@
 /** Computes the tables of docs/operations/sizing.md from measured CPU times. */
+import { everydayMix } from '../cases/everyday.ts'
 import { latencyPerSecond, mixLatency } from '../cases/mix.ts'
 import {
   atLowRate,
@@ -129,6 +130,16 @@ function settingRow(perSecond: number, metrics: Metrics): string[] {
   ]
 }
 
+/** Returns what `everyday-mix` cost, because `mix-rates` has two shards on every machine. */
+function defaultsComparison(results: readonly CaseResult[]): string {
+  const result = results.find(({ name }) => name === everydayMix.name)
+  if (result === undefined) return ''
+  const [own, etcd] = [result.sunwise, result.baselines[0]!.medians!].map(({ metrics }) =>
+    numberText(metrics[serverCpu]!),
+  )
+  return `In a run with default settings, a strong bucket needed ${own} µs and etcd ${etcd} µs. `
+}
+
 function etcdComparison(perSecond: number, results: readonly CaseResult[]): string {
   const { available, strong, etcd } = rateCostsOf(results)
   const costText = ({ value }: Medians): string =>
@@ -136,6 +147,7 @@ function etcdComparison(perSecond: number, results: readonly CaseResult[]): stri
   return wrapped(
     `**To judge these cores, compare etcd.** With three members and its data in memory, it needs ${costText(etcd)} ` +
       `for these requests. Sunwise then needs ${costText(available)}, or ${costText(strong)} in a strong bucket. ` +
+      defaultsComparison(results) +
       'etcd was not measured with reads from disk.',
   )
 }

@@ -90,6 +90,7 @@ export function metricRows(results: readonly CaseResult[]): string[][] {
   return results.flatMap(({ name, sunwise, baselines }) => {
     const rowOf = (system: string, medians: Medians | undefined): string[][] => {
       const texts = Object.entries(medians?.metrics ?? {}).map(([metric, value]) => `${metric}: ${numberText(value)}`)
+      if (medians?.warmUp !== undefined) texts.push(`warm-up s: ${numberText(medians.warmUp.seconds)}`)
       return texts.length === 0 ? [] : [[name, system, texts.join(', ')]]
     }
     return [...rowOf('Sunwise', sunwise), ...baselines.flatMap((each) => rowOf(labelOf(each), each.medians))]

@@ -4,7 +4,7 @@
  */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
-import type { Measurement, System } from '../harness/case.ts'
+import type { Measurement, System, WarmUp } from '../harness/case.ts'
 import { profilerFlags } from './processes.ts'
 
 /** The files of systems/ whose exported functions start a system. */
@@ -12,6 +12,7 @@ type Modules = {
   disk: typeof import('./disk.ts')
   lmdb: typeof import('./lmdb.ts')
   micro: typeof import('./micro.ts')
+  'mix-generator': typeof import('./mix-generator.ts')
   redis: typeof import('./redis.ts')
   'sunwise-client': typeof import('./sunwise-client.ts')
   'sunwise-library': typeof import('./sunwise-library.ts')
@@ -24,9 +25,14 @@ type OptionsOf<Start> = Start extends (options: infer Options) => unknown ? Opti
 type Request =
   | { readonly type: 'start'; readonly url: string; readonly name: string; readonly options: unknown }
   | { readonly type: 'work'; readonly durationMs: number }
-  | { readonly type: 'run' | 'close' }
+  | { readonly type: 'warmUp' | 'run' | 'close' }
 
-type Response = { readonly measurement?: Measurement; readonly operations?: number; readonly error?: string }
+type Response = {
+  readonly warmUp?: WarmUp | undefined
+  readonly measurement?: Measurement
+  readonly operations?: number
+  readonly error?: string
+}
 
 export type ChildSystem = Required<System> & { readonly pid: number }
 
@@ -37,7 +43,7 @@ export function inChild<Module extends keyof Modules, Name extends keyof Modules
   module: Module,
   name: Name,
   options: OptionsOf<Modules[Module][Name]>,
-): Promise<System> {
+): Promise<ChildSystem> {
   return forkSystem(import.meta.resolve(`./${module}.ts`), name, options)
 }
 
@@ -74,6 +80,7 @@ export async function forkSystem(
   }
   return {
     pid: child.pid!,
+    warmUp: async () => (await call({ type: 'warmUp' })).warmUp,
     run: async () => (await call({ type: 'run' })).measurement!,
     work: async (durationMs) => (await call({ type: 'work', durationMs })).operations!,
     close: async () => void (await call({ type: 'close' }).finally(stop)),
@@ -83,6 +90,7 @@ export async function forkSystem(
 function serve(): void {
   let system: System
   const handle = async (request: Request): Promise<Response> => {
+    if (request.type === 'warmUp') return { warmUp: await system.warmUp?.() }
     if (request.type === 'run') return { measurement: await system.run() }
     if (request.type === 'work') {
       if (system.work === undefined) throw new Error('The system has no steady load. Give it the method `work`')

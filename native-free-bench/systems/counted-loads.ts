@@ -10,7 +10,7 @@ const keys = 10_000
 
 const redis: StartCounted = async (settings, environment, program) => {
   const data = new Dataset(keys)
-  const servers = await startRedisServer(settings.directory, data, environment, program)
+  const servers = await startRedisServer(settings.directory, data, { env: environment, program })
   return { servers, members: [], ...redisSets(data) }
 }
 

@@ -9,8 +9,9 @@ export type LibraryOptions = {
   readonly valueBytes?: number
 }
 
-export type PutOptions = LibraryOptions & {
-  readonly inFlight: number
+export type ConcurrentOptions = LibraryOptions & { readonly inFlight: number }
+
+export type PutOptions = ConcurrentOptions & {
   /** Whether a put resolves only when it is on disk. Otherwise it has reached the kernel. */
   readonly isSynced: boolean
 }

@@ -1,12 +1,14 @@
 /** Measures a server with `redis-benchmark`, which exits with an error at the first error reply. */
+
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import type { Measurement, System } from '../harness/case.ts'
+import { warmUpUntilLevel } from '../harness/warm-up.ts'
 import type { Dataset } from '../load/dataset.ts'
 import { checkNoMisses } from './redis.ts'
 import { type ServerLoad, type Servers, serverCpu } from './server-under-load.ts'
 
-export type BenchmarkLoad = Pick<ServerLoad, 'roundMs' | 'warmUpMs'> & {
+export type BenchmarkLoad = Pick<ServerLoad, 'roundMs' | 'warmUp'> & {
   readonly command: 'get' | 'set'
   readonly connections: number
   /** Commands in a pipeline. */
@@ -44,10 +46,9 @@ export function underRedisBenchmark({ ports, processes }: Servers, load: Benchma
     return requests
   }
   const run = async (): Promise<Measurement> => {
-    if (perSecond === 0) await work(load.warmUpMs)
     const { requests: _, ...measurement } = await send(load.roundMs)
     if (command === 'get') await checkNoMisses(ports[0]!)
     return measurement
   }
-  return { run, work, close: () => processes.close() }
+  return { warmUp: () => warmUpUntilLevel(processes, work, load.warmUp), run, work, close: () => processes.close() }
 }

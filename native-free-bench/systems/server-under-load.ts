@@ -1,5 +1,7 @@
 /** Measures servers with the socket load generator, which runs in this process. */
-import type { Measurement, System } from '../harness/case.ts'
+
+import type { Measurement, System, WarmUp } from '../harness/case.ts'
+import { type WarmUpLimits, warmUpUntilLevel } from '../harness/warm-up.ts'
 import { type LoadOptions, type LoadResult, sendLoad } from '../load/socket-load.ts'
 import type { Processes } from './processes.ts'
 
@@ -14,8 +16,7 @@ export type Servers = {
 
 export type ServerLoad = Omit<LoadOptions, 'ports' | 'ca'> & {
   readonly roundMs: number
-  /** Additional load before the first round, so that V8 can compile the server. */
-  readonly warmUpMs: number
+  readonly warmUp: WarmUpLimits
 }
 
 export type Concurrency = Pick<ServerLoad, 'inFlight' | 'connections'>
@@ -33,13 +34,17 @@ export async function sendChecked(options: LoadOptions, durationMs: number, perS
   return result
 }
 
+/** Warms servers up with requests at full speed. Failures do not matter yet. */
+export function warmUpWith(processes: Processes, load: LoadOptions, limits: WarmUpLimits): Promise<WarmUp> {
+  return warmUpUntilLevel(processes, async (durationMs) => (await sendLoad(load, durationMs)).responses, limits)
+}
+
 /** Each round measures the peak throughput, and then the latency at half of that rate. */
 export function underLoad({ ports, processes, ca }: Servers, load: ServerLoad): System {
   const send = (durationMs: number, perSecond?: number): Promise<LoadResult> =>
     sendChecked({ ...load, ports, ca }, durationMs, perSecond)
   let peak = 0
   const run = async (): Promise<Measurement> => {
-    if (peak === 0) await send(load.warmUpMs)
     const [serversBefore, ownBefore] = [processes.cpuMicros(), process.cpuUsage()]
     const { responses, perSecond } = await send(load.roundMs)
     const [serverMicros, own] = [processes.cpuMicros() - serversBefore, process.cpuUsage(ownBefore)]
@@ -54,5 +59,5 @@ export function underLoad({ ports, processes, ca }: Servers, load: ServerLoad): 
     return { value: perSecond, metrics }
   }
   const work = async (durationMs: number): Promise<number> => (await send(durationMs)).responses
-  return { run, work, close: () => processes.close() }
+  return { warmUp: () => warmUpUntilLevel(processes, work, load.warmUp), run, work, close: () => processes.close() }
 }

@@ -59,8 +59,8 @@ export function untilAtRest(members: readonly SunwiseNode[], quietMs: number, si
 }
 
 /**
- * Calls `sendLoad` until V8 has compiled the nodes' code, or until `signal` aborts. Returns the
- * share of the CPU time that V8's helper threads took during the last call.
+ * Warms up a long run: calls `sendLoad` until V8 has compiled the nodes' code, or until `signal`
+ * aborts. Returns the share of the CPU time that V8's helper threads took during the last call.
  */
 export async function warmUp(
   nodes: readonly SunwiseNode[],

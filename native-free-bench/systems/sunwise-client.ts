@@ -4,13 +4,13 @@ import { createHistogram } from 'node:perf_hooks'
 import { setTimeout as delay } from 'node:timers/promises'
 import { connect } from '../harness/build.ts'
 import type { Measurement, System } from '../harness/case.ts'
+import type { WarmUpLimits } from '../harness/warm-up.ts'
 import { openLoop } from '../load/calls.ts'
 import { Dataset, keyText } from '../load/dataset.ts'
 import { httpGetsAndPuts } from '../load/http-requests.ts'
-import { sendLoad } from '../load/socket-load.ts'
 import { type ClientLoad, clientUnderLoad } from './client-under-load.ts'
 import { Processes } from './processes.ts'
-import { unpipelined } from './server-under-load.ts'
+import { unpipelined, warmUpWith } from './server-under-load.ts'
 import { untilHealthy } from './steady-state.ts'
 import { Cluster, type SunwiseNode, startAlone } from './sunwise-servers.ts'
 
@@ -37,6 +37,7 @@ type ClusterOptions = {
   readonly perSecond: number
   /** Duration of each phase of a round. The first phase is undisturbed. */
   readonly phaseMs: number
+  readonly warmUp: WarmUpLimits
 }
 
 /** Kills one node for a phase, and restarts it in the next. */
@@ -79,15 +80,21 @@ async function withFault(
 ): Promise<System> {
   const data = new Dataset(options.keys)
   const cluster = await Cluster.start(options.directory, data)
+  const load = { ...unpipelined, ports: cluster.ports, requests: httpGetsAndPuts(data) }
+  const warmUp = () => warmUpWith(cluster.processes, load, options.warmUp)
   let round = 0
+  let hasRestarted = false
   const run = async (): Promise<Measurement> => {
     // A node that has just started is slow, which would make the fault look harmless in comparison.
-    await sendLoad({ ...unpipelined, ports: cluster.ports, requests: httpGetsAndPuts(data) }, 2 * options.phaseMs)
+    if (hasRestarted) await warmUp()
     await untilHealthy(cluster.nodes, AbortSignal.timeout(recoveryMsMax))
     const node = cluster.nodes[round++ % cluster.nodes.length]!
-    return measureSlowdown(cluster, data, options, (phase) => fault(node, phase))
+    const { pid } = node
+    const measurement = await measureSlowdown(cluster, data, options, (phase) => fault(node, phase))
+    hasRestarted = node.pid !== pid
+    return measurement
   }
-  return { run, close: () => cluster.processes.close() }
+  return { warmUp, run, close: () => cluster.processes.close() }
 }
 
 /** Returns the client's p99 during `disturb`, divided by its p99 in the phase before. */

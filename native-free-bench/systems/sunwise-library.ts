@@ -1,4 +1,4 @@
-/** Sunwise as a library with one shard, used through its public interface. */
+/** Sunwise as a library with one shard or with its defaults, used through its public interface. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -13,12 +13,14 @@ import {
   measureReads,
   nanosPerCall,
   operationsPerSecond,
+  readsPerSecond,
   repeatSync,
   type Throughput,
 } from '../load/calls.ts'
-import { Dataset, keyBuffer, keyBytes } from '../load/dataset.ts'
+import { Dataset, keyBuffer, keyBytes, keyText } from '../load/dataset.ts'
 import { keysOf, ycsbRounds } from '../load/ycsb.ts'
 import type {
+  ConcurrentOptions,
   LibraryOptions,
   LibraryYcsbOptions,
   PutOptions,
@@ -54,6 +56,23 @@ export async function put(options: PutOptions & InBucket): Promise<System> {
   const { store, bucket, data } = await openLoaded(options)
   const write = (call: number): Promise<unknown> => bucket.put(keyBuffer(data.nextIndex()), data.value(call))
   return { ...operationsPerSecond(options, write), close: () => store.close() }
+}
+
+/** Reads strings as the guides do, with the default settings. */
+export async function getText(options: LibraryOptions): Promise<System> {
+  const { store, data } = await openWithDefaults(options)
+  const nextKey = data.textKeys()
+  const readSome = async (count: number): Promise<void> => {
+    for (let read = 0; read < count; read++) data.checkLength((await store.get(nextKey()))?.text().length)
+  }
+  return { ...readsPerSecond(options.roundMs, readSome), close: () => store.close() }
+}
+
+/** Writes strings with the default settings, which sync each write. */
+export async function putText(options: ConcurrentOptions): Promise<System> {
+  const { store, data } = await openWithDefaults(options)
+  const [nextKey, value] = [data.textKeys(), data.text(0)]
+  return { ...operationsPerSecond(options, () => store.put(nextKey(), value)), close: () => store.close() }
 }
 
 export async function ycsb(options: LibraryYcsbOptions): Promise<System> {
@@ -106,6 +125,13 @@ export async function randomGet(options: RandomReadOptions): Promise<System> {
   await untilCompacted()
   const read = async (): Promise<void> => data.checkLength((await store.get(keyBuffer(data.nextIndex())))?.value.length)
   return { run: () => measureReads(options.reads, options.inFlight, read), close: () => store.close() }
+}
+
+async function openWithDefaults({ directory, keys }: LibraryOptions): Promise<Pick<Opened, 'store' | 'data'>> {
+  const store = await open({ dir: mkdtempSync(join(directory, 'sunwise-')) })
+  const data = new Dataset(keys)
+  await closedLoop({ calls: keys }, 1000, (index) => store.put(keyText(index), data.text(index)))
+  return { store, data }
 }
 
 type OpenOptions = LibraryOptions & InBucket & { readonly memoryBytes?: number; readonly isSynced?: boolean }

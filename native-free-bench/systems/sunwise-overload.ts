@@ -1,6 +1,8 @@
 /** Three nodes, to which one `sunwise/client` offers fewer and more puts than they can serve. */
+
 import { connect } from '../harness/build.ts'
 import type { Measurement, System } from '../harness/case.ts'
+import { type WarmUpLimits, warmUpUntilLevel } from '../harness/warm-up.ts'
 import { closedLoop } from '../load/calls.ts'
 import { Dataset } from '../load/dataset.ts'
 import { offerLoad, type Rates } from '../load/offered-load.ts'
@@ -26,10 +28,11 @@ type Options = {
   readonly peakMs: number
   readonly settleMs: number
   readonly measureMs: number
+  readonly warmUp: WarmUpLimits
 }
 
 /** Each round finds its own peak, because the speed of the machine changes. */
-export async function overload({ directory, keys, peakMs, settleMs, measureMs }: Options): Promise<System> {
+export async function overload({ directory, keys, peakMs, settleMs, measureMs, warmUp }: Options): Promise<System> {
   const data = new Dataset(keys)
   const nextKey = data.textKeys()
   const cluster = await Cluster.start(directory, data)
@@ -56,5 +59,7 @@ export async function overload({ directory, keys, peakMs, settleMs, measureMs }:
     await client.close()
     await cluster.processes.close()
   }
-  return { run, close }
+  const work = async (durationMs: number): Promise<number> =>
+    (await closedLoop({ durationMs }, peakInFlight[0]!, putWith({ timeoutMs: patientMs }))).calls
+  return { warmUp: () => warmUpUntilLevel(cluster.processes, work, warmUp), run, close }
 }

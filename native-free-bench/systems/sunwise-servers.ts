@@ -1,4 +1,4 @@
-/** Processes of `sunwise start`, by default with one shard. They sync every write. */
+/** Processes of `sunwise start`, with one shard unless a case decides otherwise. */
 import { type ChildProcess, execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync } from 'node:fs'
@@ -15,6 +15,14 @@ import { loadRecords } from './redis.ts'
 import type { Servers } from './server-under-load.ts'
 
 const exitMsMax = 120_000
+
+/** Flags that replace default settings. */
+export type Tuning = readonly string[]
+
+export const noTuning: Tuning = []
+/** Makes a result independent of the number of cores. */
+export const oneShard: Tuning = ['--shards=1']
+const smallMember: Tuning = [...oneShard, '--memory=288mb', '--repair-rate=1tb']
 
 export class SunwiseNode {
   readonly directory: string
@@ -41,10 +49,7 @@ export class SunwiseNode {
   ): Promise<SunwiseNode> {
     const port = await unusedPort()
     const own = mkdtempSync(join(directory, 'sunwise-'))
-    const args = [
-      ...['start', `--data-dir=${own}`, `--http=127.0.0.1:${port}`],
-      ...['--shards=1', '--durability=sync', ...flags],
-    ]
+    const args = ['start', `--data-dir=${own}`, `--http=127.0.0.1:${port}`, ...flags]
     return new SunwiseNode(own, port, () => processes.spawnNode(program, args, env))
   }
 
@@ -106,9 +111,10 @@ export async function startAlone(
   processes: Processes,
   directory: string,
   security: Security,
+  tuning = oneShard,
 ): Promise<{ port: number; clientOptions: ConnectOptions & Pick<Servers, 'token' | 'ca'> }> {
   let ca: string | undefined
-  const flags: string[] = []
+  const flags = [...tuning]
   if (security === 'token and TLS') {
     const certs = mkdtempSync(join(directory, 'certs-'))
     await runCommand(['cert', 'localhost', `--dir=${certs}`])
@@ -127,9 +133,9 @@ export async function startAlone(
 }
 
 /** Starts one server that is in no cluster, and loads `data`. */
-export function startServer(directory: string, data: Dataset, security: Security): Promise<Servers> {
+export function startServer(directory: string, data: Dataset, security: Security, tuning = oneShard): Promise<Servers> {
   return Processes.start(async (processes) => {
-    const { port, clientOptions } = await startAlone(processes, directory, security)
+    const { port, clientOptions } = await startAlone(processes, directory, security, tuning)
     await load(clientOptions, data)
     return { ports: [port], processes, token: clientOptions.token, ca: clientOptions.ca }
   })
@@ -139,12 +145,11 @@ export function startServer(directory: string, data: Dataset, security: Security
 export function startRedisServer(
   directory: string,
   data: Dataset,
-  env?: NodeJS.ProcessEnv,
-  program?: string,
+  { tuning = oneShard, env, program }: { tuning?: Tuning; env?: NodeJS.ProcessEnv; program?: string | undefined } = {},
 ): Promise<Servers> {
   return Processes.start(async (processes) => {
     const port = await unusedPort()
-    const node = await SunwiseNode.start(processes, directory, [`--redis=127.0.0.1:${port}`], env, program)
+    const node = await SunwiseNode.start(processes, directory, [...tuning, `--redis=127.0.0.1:${port}`], env, program)
     await node.ready()
     await loadRecords(port, data)
     return { ports: [port], processes }
@@ -153,12 +158,14 @@ export function startRedisServer(
 
 const peerAddress = async (): Promise<string> => `127.0.0.1:${await unusedPort()}`
 
-type ClusterOptions = {
+export type ClusterOptions = {
   /** The number of nodes that found the cluster. Default 3. */
   readonly size?: number
   /** Their peer addresses, instead of `size`. */
   readonly seeds?: readonly string[]
-  /** Returns flags that override the defaults of a node, given by its index. */
+  /** By default one shard, 288 MiB of memory, and no limit on the rate of repair. */
+  readonly tuning?: Tuning
+  /** Returns flags that override the tuning of a node, given by its index. */
   readonly flagsOf?: (node: number) => readonly string[]
   readonly environmentOf?: (node: number) => NodeJS.ProcessEnv
   /** Replaces the built program. */
@@ -239,11 +246,11 @@ export class Cluster implements Servers {
     }
   }
 
-  /** Starts another node. Its share of the data moves to it without a rate limit. */
+  /** Starts another node, to which its share of the data then moves. */
   async addNode(peer?: string): Promise<void> {
     const addresses = [`--peer=${peer ?? (await peerAddress())}`, `--join=${this.#seeds.join(',')}`]
-    const [{ flagsOf, environmentOf, program }, index] = [this.#options, this.nodes.length]
-    const flags = [...addresses, '--memory=288mb', '--repair-rate=1tb', ...(flagsOf?.(index) ?? [])]
+    const [{ tuning = smallMember, flagsOf, environmentOf, program }, index] = [this.#options, this.nodes.length]
+    const flags = [...addresses, ...tuning, ...(flagsOf?.(index) ?? [])]
     this.nodes.push(await SunwiseNode.start(this.processes, this.#directory, flags, environmentOf?.(index), program))
   }
 

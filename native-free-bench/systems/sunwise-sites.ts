@@ -1,4 +1,5 @@
 /** Sunwise servers in two sites. All traffic between nodes passes the proxy of `dev --sites`. */
+
 import { existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { Agent, type IncomingMessage, request } from 'node:http'
 import { constants, setPriority } from 'node:os'
@@ -9,13 +10,14 @@ import { PeerLinks } from '../../src/cli/node/peer-links.ts'
 import type { ClusterStatus } from '../../src/cluster/status.ts'
 import { unusedPort } from '../../test/support/unused-port.ts'
 import { connect } from '../harness/build.ts'
-import type { Measurement, System } from '../harness/case.ts'
+import type { Measurement, System, WarmUp } from '../harness/case.ts'
+import type { WarmUpLimits } from '../harness/warm-up.ts'
 import { Dataset, keyText } from '../load/dataset.ts'
 import { httpGets, httpGetsAndPuts, httpIncrements, httpPuts, httpRequest } from '../load/http-requests.ts'
 import { type LoadOptions, type LoadResult, type RequestSource, sendLoad } from '../load/socket-load.ts'
 import { recordSteps } from '../load/time-series.ts'
 import { waitUntil, waitUntilOk } from './processes.ts'
-import { sendChecked, unpipelined } from './server-under-load.ts'
+import { sendChecked, unpipelined, warmUpWith } from './server-under-load.ts'
 import { Cluster, type SunwiseNode } from './sunwise-servers.ts'
 
 export const roundTripMs = 80
@@ -29,6 +31,7 @@ export type SitesOptions = {
   readonly perSecond: number
   /** Duration of each phase of a round. */
   readonly phaseMs: number
+  readonly warmUp: WarmUpLimits
 }
 
 type Sites = {
@@ -38,6 +41,8 @@ type Sites = {
   readonly west: readonly SunwiseNode[]
   /** Resolves when no site lags, and all nodes reach each other. */
   caughtUp(): Promise<void>
+  /** Sends `load` until its cost is level, and waits until the sites have caught up. */
+  warmUpAt(load: LoadOptions, limits: WarmUpLimits): Promise<WarmUp>
   close(): Promise<void>
 }
 
@@ -67,7 +72,13 @@ async function startSites(directory: string, east: number, west: number, data?: 
     await cluster.processes.close()
     links[Symbol.dispose]()
   }
-  return { links, east: cluster.nodes.slice(0, east), west: cluster.nodes.slice(east), caughtUp, close } satisfies Sites
+  const warmUpAt: Sites['warmUpAt'] = async (load, limits) => {
+    const warmUp = await warmUpWith(cluster.processes, load, limits)
+    await caughtUp()
+    return warmUp
+  }
+  const nodes = { east: cluster.nodes.slice(0, east), west: cluster.nodes.slice(east) }
+  return { links, ...nodes, caughtUp, warmUpAt, close } satisfies Sites
 }
 
 const startBoth = ({ directory, nodesPerSite }: SitesOptions, data?: Dataset): Promise<Sites> =>
@@ -79,6 +90,22 @@ function loadAt(
   concurrency = unpipelined,
 ): LoadOptions {
   return { ports: nodes.map(({ port }) => port), requests, ...concurrency }
+}
+
+/**
+ * Warms up all nodes, and then sends a low rate for a while. The replicas meanwhile compare all
+ * that the peak load has changed, which must not coincide with a fault.
+ */
+async function warmUpAndSettle(
+  sites: Sites,
+  requests: LoadOptions['requests'],
+  options: SitesOptions,
+): Promise<WarmUp> {
+  const load = loadAt([...sites.east, ...sites.west], requests)
+  const warmUp = await sites.warmUpAt(load, options.warmUp)
+  await sendLoad(load, 6 * options.phaseMs, options.perSecond)
+  await sites.caughtUp()
+  return warmUp
 }
 
 const p99MsOf = ({ latency }: LoadResult): number => latency.percentile(99) / 1e6
@@ -101,11 +128,12 @@ export async function latency(options: SitesOptions): Promise<System> {
     startSites(directory, nodesPerSite, nodesPerSite, data, inMemory),
   ])
   // At the moderate rate, V8 would still be compiling the servers in the measured rounds.
-  for (const sites of [one, two]) {
-    await sendLoad(loadAt(sites.east, httpGetsAndPuts(data)), 3 * phaseMs)
-    await sites.caughtUp()
+  const warmUp = async (): Promise<WarmUp> => {
+    const ofOne = await one.warmUpAt(loadAt(one.east, httpGetsAndPuts(data)), options.warmUp)
+    const ofTwo = await two.warmUpAt(loadAt(two.east, httpGetsAndPuts(data)), options.warmUp)
+    for (const node of two.west) runInBackground(node)
+    return ofOne.isLevel ? ofTwo : ofOne
   }
-  for (const node of two.west) runInBackground(node)
   const run = async (): Promise<Measurement> => {
     const metrics: Record<string, number> = {}
     let value = 0
@@ -118,14 +146,15 @@ export async function latency(options: SitesOptions): Promise<System> {
     }
     return { value, metrics }
   }
-  return { run, close: async () => void (await Promise.all([one.close(), two.close()])) }
+  return { warmUp, run, close: async () => void (await Promise.all([one.close(), two.close()])) }
 }
 
 /** Counts the failed requests in both sites around a partition, and in the west around the loss of the east. */
 export async function partitionAndLoss(options: SitesOptions): Promise<System> {
   const { keys, perSecond, phaseMs } = options
   const data = new Dataset(keys)
-  const { links, east, west, caughtUp, close } = await startBoth(options, data)
+  const sites = await startBoth(options, data)
+  const { links, east, west, caughtUp, close } = sites
   /** Starts the fault while requests are in flight. */
   const loadDuring = async (nodes: readonly SunwiseNode[], phases: number, fault: () => Promise<unknown>) => {
     const load = sendLoad(loadAt(nodes, httpGetsAndPuts(data)), phases * phaseMs, perSecond)
@@ -149,7 +178,7 @@ export async function partitionAndLoss(options: SitesOptions): Promise<System> {
       },
     }
   }
-  return { run, close }
+  return { warmUp: () => warmUpAndSettle(sites, httpGetsAndPuts(data), options), run, close }
 }
 
 /** A merging bucket gets increments, and the others get puts. */
@@ -175,9 +204,10 @@ async function writeOnce(agent: Agent, { origin }: SunwiseNode, bucket: string, 
 
 /** Records the writes of both sites to each kind of bucket, before, during and after a network partition. */
 export async function writesAroundPartition(options: SitesOptions & { readonly partitionMs: number }): Promise<System> {
-  const { keys, perSecond, phaseMs, partitionMs } = options
+  const { keys, perSecond, partitionMs } = options
   const data = new Dataset(keys)
-  const { links, east, west, caughtUp, close } = await startBoth(options)
+  const sites = await startBoth(options)
+  const { links, east, west, close } = sites
   const agent = new Agent({ keepAlive: true })
   const loads = Object.entries(bucketsByKind).flatMap(([kind, bucket]) =>
     Object.entries({ east, west }).map(([site, nodes]) => ({
@@ -186,22 +216,19 @@ export async function writesAroundPartition(options: SitesOptions & { readonly p
       write: (call: number) => writeOnce(agent, nodes[call % nodes.length]!, bucket, data),
     })),
   )
-  const warmUp = async (): Promise<void> => {
+  const warmUp = async (): Promise<WarmUp> => {
     await using client = connect({ endpoints: [east[0]!.origin], timeoutMs: 30_000 })
     await client.putBucket(bucketsByKind.merging, { conflict: 'merge' })
     for (const { origin } of [...east, ...west]) await waitUntilOk(`${origin}/v1/buckets/${bucketsByKind.merging}`)
     const others = [httpIncrements(data, undefined, bucketsByKind.merging), httpPuts(data, undefined, 'strong')]
     const writes = httpPuts(data).flatMap((put, index) => [put, ...others.map((each) => each[index]!)])
-    await sendLoad(loadAt([...east, ...west], writes), 12 * phaseMs)
-    await caughtUp()
-    // The replicas then compare all that the peak load has changed, which must not be part of the chart.
-    await sendLoad(loadAt([...east, ...west], writes), 6 * phaseMs, loads.length * perSecond)
+    const result = await warmUpAndSettle(sites, writes, { ...options, perSecond: loads.length * perSecond })
     // A load that cannot succeed at all must fail the case, and not look like an outage.
     for (const { site, kind, write } of loads)
       await waitUntil(`${kind} writes succeed in the ${site}`, () => write(0).then(() => true))
+    return result
   }
   const run = async (): Promise<Measurement> => {
-    await warmUp()
     const [steps, stepMs, startMs] = [3 * stepsPerPhase, partitionMs / stepsPerPhase, performance.now()]
     const callsPerStep = Math.ceil((perSecond * stepMs) / 1000)
     setTimeout(() => links.cutOff('east'), partitionMs)
@@ -226,6 +253,7 @@ export async function writesAroundPartition(options: SitesOptions & { readonly p
     }
   }
   return {
+    warmUp,
     run,
     close() {
       agent.destroy()
@@ -235,9 +263,11 @@ export async function writesAroundPartition(options: SitesOptions & { readonly p
 }
 
 /** Counts the failed requests on the last of three nodes, from 2 s after the others were killed. */
-export async function lastNode({ directory, nodesPerSite, keys, perSecond, phaseMs }: SitesOptions): Promise<System> {
+export async function lastNode(options: SitesOptions): Promise<System> {
+  const { directory, nodesPerSite, keys, perSecond, phaseMs } = options
   const data = new Dataset(keys)
-  const { east, close } = await startSites(directory, 3, nodesPerSite, data)
+  const sites = await startSites(directory, 3, nodesPerSite, data)
+  const { east, close } = sites
   const run = async (): Promise<Measurement> => {
     // The first node received all writes of the data, so no get finds its key missing.
     await Promise.all(east.slice(1).map((node) => node.kill()))
@@ -245,19 +275,18 @@ export async function lastNode({ directory, nodesPerSite, keys, perSecond, phase
     const result = await sendLoad(loadAt(east.slice(0, 1), httpGetsAndPuts(data)), 3 * phaseMs, perSecond)
     return { value: result.failures, metrics: { requests: result.responses, 'p99 ms': p99MsOf(result) } }
   }
-  return { run, close }
+  return { warmUp: () => warmUpAndSettle(sites, httpGetsAndPuts(data), options), run, close }
 }
 
 /** Counts the round trips between the sites that a strong increment waits for. */
 export async function strongIncrements(options: SitesOptions): Promise<System> {
-  const { east, west, caughtUp, close } = await startBoth(options)
+  const { east, west, warmUpAt, close } = await startBoth(options)
   let calls = 0
   // Odd keys are new, and even keys repeat.
   const increments: RequestSource = () =>
     httpRequest('POST', `/v1/kv/strong/${++calls % 2 === 1 ? calls : calls % 100}?increment=1`)
   // The first request of a partition starts its term, which is not the usual cost.
-  await sendLoad(loadAt(east, increments), 6 * options.phaseMs)
-  await caughtUp()
+  const warmUp = () => warmUpAt(loadAt(east, increments), options.warmUp)
   const measure = async (nodes: readonly SunwiseNode[]): Promise<number> =>
     p99MsOf(await sendChecked(loadAt(nodes, increments), options.phaseMs, options.perSecond))
   const run = async (): Promise<Measurement> => {
@@ -271,5 +300,5 @@ export async function strongIncrements(options: SitesOptions): Promise<System> {
       },
     }
   }
-  return { run, close }
+  return { warmUp, run, close }
 }

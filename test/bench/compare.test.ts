@@ -46,7 +46,14 @@ test('Two builds run on the same core, and each is charged its own CPU time (nig
 test('Only cases with a steady load can be compared', () => {
   const isRefused = (name: string): boolean => refusalOf(addCases(name)[0]!) !== undefined
   const steady = ['memory-get', 'table-get', 'http-put', 'client-get', 'redis-get-16', 'cluster-put', 'mix-cpu']
-  const others = ['mix-latency', 'cluster-idle', 'moving-data', 'table-fill-1kb', 'cold-get-concurrent']
+  const others = [
+    'mix-latency',
+    'cluster-idle',
+    'moving-data',
+    'table-fill-1kb',
+    'cold-get-concurrent',
+    'shard-scaling',
+  ]
   assert.deepEqual([...steady, ...others].filter(isRefused), others)
 })
 

@@ -1,8 +1,10 @@
 /** The figures that the benchmarks report are the figures that they measured. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { allCases } from '../../native-free-bench/cases/index.ts'
 import { mixSettings } from '../../native-free-bench/cases/mix-five-nodes.ts'
+import { shardCountsFor } from '../../native-free-bench/cases/shard-scaling.ts'
 import type { Baseline, Case, Start, Unit } from '../../native-free-bench/harness/case.ts'
 import { checkCold } from '../../native-free-bench/harness/page-cache.ts'
 import { type CaseResult, runCase } from '../../native-free-bench/harness/run-case.ts'
@@ -17,6 +19,7 @@ import {
   withNewResults,
 } from '../../native-free-bench/report/published.ts'
 import { questions } from '../../native-free-bench/report/questions.ts'
+import { readmeRows } from '../../native-free-bench/report/readme-rows.ts'
 import { machinesFor, machinesTable, sizingTable } from '../../native-free-bench/report/sizing.ts'
 import { terminalTable } from '../../native-free-bench/report/terminal.ts'
 import { measurementOf } from '../../native-free-bench/systems/rocksdb.ts'
@@ -77,10 +80,33 @@ function memoryGet(unit: Unit, value: number, spread: number, ...others: [string
 }
 
 test('A row shows the fastest of its own baselines, with a ratio in the direction of the unit', () => {
-  const summaryOf = (unit: Unit, spread: number): string =>
-    readmeSummary([memoryGet(unit, 100, spread, ['lmdb', 50], ['lmdb', 400], ['other', 1], ['other', 900])])
-  assert.match(summaryOf('op/s', 0), /\| 100 \| 4 times slower than lmdb/)
-  assert.match(summaryOf('ns/op', 0.2), /\| 10,000,000 \| 2 times slower than lmdb.*\s20 %/s)
+  const summaryOf = (unit: Unit, spread: number): string => {
+    const result = memoryGet(unit, 100, spread, ['lmdb', 50], ['lmdb', 400], ['other', 1], ['other', 900])
+    return readmeSummary([{ ...result, name: 'everyday-get' }])
+  }
+  assert.match(summaryOf('op/s', 0), /\| 100\/s \| lmdb: 400\/s \| 4 times slower \|/)
+  assert.match(summaryOf('ns/op', 0.2), /\| 100 ns \| lmdb: 50 ns \| 2 times slower \|.*\s20 %/s)
+})
+
+test('The README shows a tuned row under its own label, and only until the default settings are measured', () => {
+  const resultOf = (name: string, value: number) => ({ ...memoryGet('op/s', value, 0, ['fastify', 50]), name })
+  const rowsOf = (...results: PublishedResult[]) => readmeSummary(results).match(/^\|.*\/s.*/gm)
+  const [tuned, getSync] = [resultOf('http-get', 100), memoryGet('op/s', 9, 0, ['lmdb', 3])]
+  assert.deepEqual(rowsOf(tuned, getSync), ['| HTTP reads, one shard | 100/s | fastify: 50/s | 2 times as fast |'])
+  assert.deepEqual(rowsOf(tuned, resultOf('everyday-http', 25)), [
+    '| HTTP reads | 25/s | fastify: 50/s | 2 times slower |',
+  ])
+  for (const { caseName, work } of readmeRows.flatMap((row) => [row, row.substitute ?? row]))
+    assert.equal(/ shards?\b/.test(work), !caseName.startsWith('everyday-'), work)
+})
+
+test('shard-scaling doubles the shards up to the cores, and the page has a row for each number', () => {
+  assert.deepEqual(
+    [1, 2, 6, 8, 200].map((cores) => shardCountsFor(cores).join()),
+    ['1,2', '1,2', '1,2,4,6', '1,2,4,8', '1,2,4,8,16,32,64'],
+  )
+  const result = { ...memoryGet('op/s', 300, 0, ['Sunwise', 100], ['Sunwise', 200]), name: 'shard-scaling' }
+  assert.deepEqual(questionSections([result]).match(/[\d.]+ times as fast/g), ['3 times as fast', '1.5 times as fast'])
 })
 
 test('An answer follows its result, and names no winner within the noise', () => {
@@ -219,6 +245,11 @@ test('machinesTable() computes ranges of nodes and cores from the measured CPU t
     '75 % took less than 1 ms, and 99 % less than 4 ms',
   ])
     assert.ok(table.includes(text), `${text} in\n${table}`)
+  const costOf = (micros: number) => ({ value: 1, metrics: { 'server CPU µs/op': micros } })
+  const etcd = { name: 'etcd', usage: '', medians: costOf(250) }
+  const everyday = { ...rates, name: 'everyday-mix', sunwise: costOf(120), baselines: [etcd] }
+  assert.doesNotMatch(table, /default settings/)
+  assert.match(machinesTable([costs, latency, rates, everyday]), /default\ssettings.*120\sµs\sand\setcd\s250\sµs/s)
   assert.match(terminalTable([latency]), /missed/)
   assert.deepEqual(machinesFor({ perSecond: 20_000, readsFrom: 'disk' }, [costs]), {
     nodes: 4,
