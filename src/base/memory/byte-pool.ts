@@ -5,26 +5,49 @@
  *
  * A pool belongs to one thread. Large arrays get a buffer of their own.
  */
-import { copyBytes } from '../bytes.ts'
+import { copyAligned, copyBytes, noBytes, noWords } from '../bytes.ts'
 
 const blockBytes = 64 * 1024
 /** Size of the largest pooled array. It is a sixteenth of a block, which bounds the space lost at a block's end. */
-const pooledBytesMax = 4 * 1024
+export const pooledBytesMax = 4 * 1024
 
 export class BytePool {
-  #block = new ArrayBuffer(blockBytes)
-  #next = 0
+  #block = noBytes.buffer
+  #bytes = noBytes
+  #words = noWords
+  /** Starts beyond the end, so that the first use allocates the first block. */
+  #next = blockBytes + 1
+
+  /** The block of the latest `reserve`. */
+  get block(): Uint8Array {
+    return this.#bytes
+  }
 
   /** Returns `bytes` zeroed bytes. No part of a block is handed out twice. */
   allocate(bytes: number): Uint8Array {
     if (bytes > pooledBytesMax) return new Uint8Array(bytes)
+    const at = this.reserve(bytes)
+    return new Uint8Array(this.#block, at, bytes)
+  }
+
+  /** Returns a copy of at most `pooledBytesMax` bytes, which start at a multiple of 4 in `source`. */
+  copyOfAligned(source: Int32Array, start: number, bytes: number): Uint8Array {
+    const at = this.reserve(bytes)
+    copyAligned(source, start, this.#words, at, bytes)
+    return new Uint8Array(this.#block, at, bytes)
+  }
+
+  /** Reserves at most `pooledBytesMax` bytes without creating a view, and returns their start in `block`. */
+  reserve(bytes: number): number {
     if (bytes > blockBytes - this.#next) {
       this.#block = new ArrayBuffer(blockBytes)
+      this.#bytes = new Uint8Array(this.#block)
+      this.#words = new Int32Array(this.#block)
       this.#next = 0
     }
-    const view = new Uint8Array(this.#block, this.#next, bytes)
+    const at = this.#next
     this.#next += (bytes + 7) & ~7
-    return view
+    return at
   }
 }
 

@@ -3,6 +3,7 @@
 import { copyBytes, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { SipHash } from '../../base/hashing/siphash.ts'
+import { BytePool, pooledBytesMax } from '../../base/memory/byte-pool.ts'
 import { ScratchBytes, scratchBytesMax } from '../../base/memory/scratch-bytes.ts'
 import type { FoundPage } from '../../cluster/found.ts'
 import { ListedRecords } from '../../cluster/listed-records.ts'
@@ -27,9 +28,9 @@ import type {
 import { partitionOfKey } from '../../model/slots.ts'
 import { withoutIndex } from '../../model/versions/collection-format.ts'
 import { contextVectorOf, encodeSeen, macBytes, seenBytes, signContext } from '../../model/versions/context.ts'
-import { DigestSum, digest, digestText } from '../../model/versions/digest.ts'
+import { type Digest, DigestSum, digest, digestText } from '../../model/versions/digest.ts'
 import { metadataModifiedAtMs } from '../../model/versions/strong/key-metadata.ts'
-import { modifiedAtMsOf, returnedVersions } from '../../model/versions/version-set.ts'
+import { type ActorTable, modifiedAtMsOf, returnedVersions, type Seen } from '../../model/versions/version-set.ts'
 
 export type ValueForm = Pick<ReadOptions, 'borrows' | 'isStoredForm'>
 
@@ -50,10 +51,16 @@ export type RecordFormat = {
 }
 
 /** Returns the ETag that is the digest of a record's versions. */
-export function digestETagOf({ set, cursor, actors }: KeyRecord): ETag | undefined {
-  if (set !== undefined) return set.vector.length === 0 ? undefined : digestText(digest(set, actors))
+export function digestETagOf(record: KeyRecord): ETag | undefined {
+  const found = digestOf(record)
+  return found && digestText(found)
+}
+
+/** Returns undefined if the key was never written. The next call may overwrite the result. */
+function digestOf({ set, cursor, actors }: KeyRecord): Digest | undefined {
+  if (set !== undefined) return set.vector.length === 0 ? undefined : digest(set, actors)
   cursor.digest(sum)
-  return digestText(sum)
+  return sum
 }
 
 /**
@@ -73,12 +80,14 @@ export type ResponseBuilderOptions = {
   readonly member: string | undefined
   readonly clock: Clock
   readonly sharedReplicaMap: SharedReplicaMap
-  /** Allocates memory for values and contexts of responses. Default: a new array for each. */
+  /** Allocates the memory of responses that is not in `ResponseBuilder.pool`. Default: a new array for each. */
   readonly allocate?: Allocate | undefined
 }
 
 export class ResponseBuilder {
   readonly allocate: Allocate
+  /** Holds the small values and the contexts of reads that are not borrowed. */
+  readonly pool = new BytePool()
   readonly #options: ResponseBuilderOptions
   #knownMac: SipHash | undefined
   readonly #receipts = new ReceiptCache()
@@ -184,8 +193,7 @@ export class ResponseBuilder {
     if (!cursor.isLive(checksExpiry && expiresAtMs !== 0 ? this.#options.clock.epochMs() : 0)) return noValues
     // Only small values are lent (`ReadOptions.borrows`). The caller may keep a larger one.
     const isBorrowed = form.borrows === true && stored.length <= scratchBytesMax
-    const bytes = isBorrowed ? this.#viewOf(stored) : this.allocate(stored.length)
-    if (!isBorrowed) copyBytes(stored.u8, stored.start, bytes, 0, stored.length)
+    const bytes = isBorrowed ? this.#viewOf(stored) : this.#copyOfSpan(stored)
     const storeMs = writtenAtMs(cursor)
     if (!isBorrowed) return [this.responseValueOf(bytes, contentType, expiresAtMs, storeMs, form)]
     const value = this.#values[0]!
@@ -194,6 +202,13 @@ export class ResponseBuilder {
     value.expiresAtMs = this.wallMs(expiresAtMs)
     value.modifiedAtMs = this.wallMs(storeMs)
     return this.#values
+  }
+
+  #copyOfSpan({ u8, i32, start, length }: Span): Uint8Array {
+    if (length <= pooledBytesMax) return this.pool.copyOfAligned(i32, start, length)
+    const copy = this.allocate(length)
+    copyBytes(u8, start, copy, 0, length)
+    return copy
   }
 
   /**
@@ -308,71 +323,83 @@ class RecordView implements ReadResponse {
     return this.format.etagOf(this.record, this.values.length > 0)
   }
 
+  /** An absent key has a context, too. Otherwise two clients that create it would write blindly. */
   get context(): Uint8Array | undefined {
-    const token = this.#unsignedContext(0)
-    if (token === undefined) return undefined
+    if (!this.format.hasContext) return undefined
+    const seen = seenOf(this.record)
+    const bytes = seenBytes(seen)
+    const token = this.#responses.tokenFor(bytes, this.isBorrowed)
+    encodeSeen(token, 0, this.partition, seen, actorsOf(this.record))
     const { u8, start, length } = this.key
-    signContext(this.#responses.mac, token, token.length - macBytes, this.bucket.id, u8, start, start + length)
+    signContext(this.#responses.mac, token, bytes, this.bucket.id, u8, start, start + length)
     return token
   }
 
   /** Returns a response that stays valid after the next read. */
   toResponse(): ReadResponse {
-    const { values, etag, receipt, key } = this
-    const bytes = this.#unsignedContext(key.length)
-    if (bytes === undefined) return { values, etag, context: undefined, receipt }
-    const keyStart = bytes.length - key.length
-    copyBytes(key.u8, key.start, bytes, keyStart, key.length)
-    return new LazyReadResponse(this.#responses, this.bucket.id, bytes, keyStart, values, etag, receipt)
-  }
-
-  /**
-   * Returns the context, followed by space for its mac and for `spareBytes`. An absent key has a
-   * context, too. Otherwise two clients that create it would write blindly.
-   */
-  #unsignedContext(spareBytes: number): Uint8Array | undefined {
-    if (!this.format.hasContext) return undefined
-    const { set, cursor, actors } = this.record
-    const seen = set === undefined ? cursor.seen : { ...set, vector: contextVectorOf(set) }
-    const token = this.#responses.tokenFor(seenBytes(seen) + spareBytes, this.isBorrowed)
-    encodeSeen(token, 0, this.partition, seen, set === undefined ? cursor : actors)
-    return token
+    if (this.format.hasContext) return new LazyReadResponse(this.#responses, this)
+    const { values, etag, receipt } = this
+    return { values, etag, context: undefined, receipt }
   }
 }
 
-/** The response to a read. It signs the context on demand, since most readers need none. */
+const seenOf = ({ set, cursor }: KeyRecord): Seen =>
+  set === undefined ? cursor.seen : { ...set, vector: contextVectorOf(set) }
+
+const actorsOf = ({ set, cursor, actors }: KeyRecord): ActorTable => (set === undefined ? cursor : actors)
+
+/**
+ * The response to a read that has a context. It signs the context and formats the ETag on demand,
+ * since most readers need neither. The ETag of such a read is always a digest.
+ */
 class LazyReadResponse implements ReadResponse {
   readonly values: readonly ResponseValue[]
-  readonly etag: ETag | undefined
   readonly receipt: Receipt
   readonly #responses: ResponseBuilder
   readonly #bucketId: number
-  /** The context with space for its mac, and then the key. */
-  readonly #bytes: Uint8Array
+  /** A block of the pool. From `#start` on, it has the context with space for its mac, and then the key. */
+  readonly #block: Uint8Array
+  readonly #start: number
   readonly #keyStart: number
+  readonly #keyEnd: number
+  /** The halves of the digest. They are signed, because V8 would box large unsigned numbers. */
+  readonly #low: number
+  readonly #high: number
+  readonly #hasETag: boolean
 
-  constructor(
-    responses: ResponseBuilder,
-    bucketId: number,
-    bytes: Uint8Array,
-    keyStart: number,
-    values: readonly ResponseValue[],
-    etag: ETag | undefined,
-    receipt: Receipt,
-  ) {
+  constructor(responses: ResponseBuilder, { values, receipt, bucket, key, partition, record }: RecordView) {
+    const { pool } = responses
+    const seen = seenOf(record)
+    const tokenBytes = seenBytes(seen) + macBytes
+    const start = pool.reserve(tokenBytes + key.length)
+    encodeSeen(pool.block, start, partition, seen, actorsOf(record))
+    copyBytes(key.u8, key.start, pool.block, start + tokenBytes, key.length)
+    const found = digestOf(record)
     this.values = values
-    this.etag = etag
     this.receipt = receipt
     this.#responses = responses
-    this.#bucketId = bucketId
-    this.#bytes = bytes
-    this.#keyStart = keyStart
+    this.#bucketId = bucket.id
+    this.#block = pool.block
+    this.#start = start
+    this.#keyStart = start + tokenBytes
+    this.#keyEnd = start + tokenBytes + key.length
+    this.#low = (found?.low ?? 0) | 0
+    this.#high = (found?.high ?? 0) | 0
+    this.#hasETag = found !== undefined
+  }
+
+  get etag(): ETag | undefined {
+    if (!this.#hasETag) return undefined
+    sum.low = this.#low >>> 0
+    sum.high = this.#high >>> 0
+    return digestText(sum)
   }
 
   get context(): Uint8Array {
-    const bytes = this.#bytes
-    const keyStart = this.#keyStart
-    signContext(this.#responses.mac, bytes, keyStart - macBytes, this.#bucketId, bytes, keyStart, bytes.length)
-    return bytes.subarray(0, keyStart)
+    const block = this.#block
+    const token = block.subarray(this.#start, this.#keyStart)
+    const { mac } = this.#responses
+    signContext(mac, token, token.length - macBytes, this.#bucketId, block, this.#keyStart, this.#keyEnd)
+    return token
   }
 }

@@ -155,9 +155,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
       if (options.onDegraded === undefined && this.#schema === undefined) {
         return this.#transport.get(own, options, entryOf) as Promise<Entry<Content> | undefined>
       }
-      return this.#find(own, options, degradedReporterOf(options)).then((found) =>
-        this.#checked(entryOf(found, own), options),
-      )
+      return this.#getChecked(own, options, degradedReporterOf(options))
     } catch (error) {
       return Promise.reject(error)
     }
@@ -514,10 +512,14 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     )
   }
 
-  async #find(key: Key, options: GetOptions, report: (found: FoundValues) => void): Promise<FoundValues> {
+  async #getChecked(
+    key: Key,
+    options: GetOptions,
+    report: (found: FoundValues) => void,
+  ): Promise<Entry<Content> | undefined> {
     const found = await this.#transport.get(key, options, unchanged)
     report(found)
-    return found
+    return this.#checked(entryOf(found, key), options)
   }
 
   async #change(

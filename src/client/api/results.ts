@@ -133,6 +133,15 @@ function throwSiblings(key: Key, count: number): never {
   )
 }
 
+/** Gives `values` instead of `value` to code that walks the properties of an entry, such as structuredClone. */
+function exposeSiblings(entry: ListedEntry, key: Key): void {
+  const { values } = entry
+  Object.defineProperties(entry, {
+    value: { enumerable: false, get: () => throwSiblings(key, values.length) },
+    values: { enumerable: true, value: values },
+  })
+}
+
 /** With siblings, `value` throws, and so do `content`, `text` and `json`. */
 export class ListedResult extends ValueResult implements ListedEntry {
   readonly #key: Key
@@ -144,12 +153,7 @@ export class ListedResult extends ValueResult implements ListedEntry {
     super(key, found.values[0]!)
     this.#key = key
     this.#found = found
-    if (found.values.length === 1) return
-    // Code that walks the properties of an entry, such as structuredClone, gets `values` instead.
-    Object.defineProperties(this, {
-      value: { enumerable: false, get: () => throwSiblings(key, found.values.length) },
-      values: { enumerable: true, value: this.values },
-    })
+    if (found.values.length > 1) exposeSiblings(this, key)
   }
 
   get key(): string {

@@ -9,6 +9,7 @@
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import type { Receipt, WriteOperation } from '../../model/requests.ts'
+import type { MaybePromise } from './maybe-async.ts'
 import type { FoundValues, TransportWriteResponse } from './results.ts'
 import type { BatchOptions, GetOptions, Key, KeyRange, ListOptions, PutOptions, TransactionOptions } from './store.ts'
 
@@ -110,7 +111,8 @@ export type Presence = { readonly hasValue: boolean; readonly receipt: Receipt }
 export interface Transport {
   /** Finds out whether a key has a value. */
   has(key: Key, request: GetOptions): Promise<Presence>
-  get<Result>(key: Key, request: GetOptions, resultOf: (found: FoundValues, key: Key) => Result): Promise<Result>
+  /** Returns the result itself if it is known at once, as when an embedded store has the key in memory. */
+  get<Result>(key: Key, request: GetOptions, resultOf: (found: FoundValues, key: Key) => Result): MaybePromise<Result>
   /** `value` is the operand, if the kind of write has one. */
   write<Result>(
     op: WriteKind,

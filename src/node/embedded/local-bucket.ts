@@ -3,19 +3,17 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { StoreBucket, type StoreState } from '../../client/api/bucket.ts'
 import type { BucketOptions, InputOf, Key } from '../../client/api/store.ts'
-import { type BytesLike, bufferToBytes, keyToBytes, malformedText } from '../../client/api/to-bytes.ts'
+import { type BytesLike, bufferToBytes } from '../../client/api/to-bytes.ts'
 import { isTracing, newTrace, recordAttempts, traceSync } from '../../client/api/tracing.ts'
 import { Limits } from '../../config.ts'
 import type { ResolvedBucket } from '../../model/requests.ts'
 import { Operation } from '../../server/client-counters.ts'
+import { borrowedKeyBytes } from './borrowed-key.ts'
 import type { EmbeddedStore } from './embedded-store.ts'
 import type { LocalTransport } from './local-transport.ts'
 
 /** Passed as the duration of a synchronous read, which is counted but not timed. */
 const notTimed = -1
-const encoder = new TextEncoder()
-/** Scratch buffer for the keys of synchronous reads. */
-const keyScratch = new Uint8Array(3 * Limits.keyBytesMax)
 
 /** A bucket of a store in this process. It can also read on the calling thread. */
 export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends StoreBucket<Content, Input> {
@@ -44,8 +42,8 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
 
   #getSync(key: Key): Uint8Array | undefined {
     const bucket = this.#transport.bucket()
-    const keyBytes = typeof key === 'string' ? keyScratch : keyToBytes(key)
-    const bytes = typeof key === 'string' ? this.#keyInto(key) : keyBytes.length
+    const keyBytes = borrowedKeyBytes(key)
+    const bytes = keyBytes.length
     checkKeyBytes(bytes)
     const value = this.#embedded.parts.reads.get(bucket.id, keyBytes, bytes)
     this.#count(bucket, keyBytes, bytes, value === undefined ? 0 : value.length)
@@ -65,8 +63,8 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
   #getInto(key: Key, into: BytesLike): number {
     const target = bufferToBytes(into, 'target', 'BAD_REQUEST')
     const bucket = this.#transport.bucket()
-    const keyBytes = typeof key === 'string' ? keyScratch : keyToBytes(key)
-    const bytes = typeof key === 'string' ? this.#keyInto(key) : keyBytes.length
+    const keyBytes = borrowedKeyBytes(key)
+    const bytes = keyBytes.length
     checkKeyBytes(bytes)
     const length = this.#embedded.parts.reads.getInto(bucket.id, keyBytes, bytes, target)
     this.#count(bucket, keyBytes, bytes, Math.max(0, length))
@@ -82,23 +80,6 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
   #count(bucket: ResolvedBucket, key: Uint8Array, keyBytes: number, valueBytes: number): void {
     const { counters, recordedCall } = this.#embedded
     counters.request(Operation.get, 200, notTimed, valueBytes, recordedCall.ofRead(bucket, key, keyBytes))
-  }
-
-  /**
-   * Encodes a string key into the scratch buffer. Returns its length, or a number above the limit
-   * if it is too long.
-   */
-  #keyInto(key: string): number {
-    if (key.length > Limits.keyBytesMax) return Limits.keyBytesMax + 1
-    for (let index = 0; index < key.length; index++) {
-      const code = key.charCodeAt(index)
-      if (code >= 0x80) {
-        if (!key.isWellFormed()) throw malformedText('key', 'BAD_KEY')
-        return encoder.encodeInto(key, keyScratch).written
-      }
-      keyScratch[index] = code
-    }
-    return key.length
   }
 }
 

@@ -3,10 +3,11 @@
 import { type Outcome, SunwiseError } from '../../base/errors.ts'
 import { addAbortListener, removeAbortListener } from '../../client/api/abort-listeners.ts'
 import type { RequestLimits } from '../../client/api/back-pressure/time-limit.ts'
+import type { MaybePromise } from '../../client/api/maybe-async.ts'
 import { isTimeout } from '../../client/api/option-checks.ts'
 import type { FoundValues, TransportWriteResponse } from '../../client/api/results.ts'
 import type { BatchOptions, GetOptions, Key } from '../../client/api/store.ts'
-import { keyToBytes, keyToOwnBytes } from '../../client/api/to-bytes.ts'
+import { keyToOwnBytes } from '../../client/api/to-bytes.ts'
 import { type CallTrace, recordAttempts } from '../../client/api/tracing.ts'
 import {
   type Committed,
@@ -39,7 +40,9 @@ import type {
 import { clearTimeout, setImmediate, setTimeout } from '../../os/real-time.ts'
 import { Operation as Counted } from '../../server/client-counters.ts'
 import { parseContext } from '../../server/http/parsing/request-fields.ts'
+import { borrowedKeyBytes } from './borrowed-key.ts'
 import type { EmbeddedStore } from './embedded-store.ts'
+import { GetCall } from './get-call.ts'
 import { libraryErrorOf } from './library-errors.ts'
 import { LocalWatch } from './local-watch.ts'
 import type { CallOperation } from './recorded-call.ts'
@@ -51,6 +54,8 @@ export class LocalTransport implements Transport {
   /** The bucket's row in version `#foundVersion` of the bucket table. */
   #found: ResolvedBucket | undefined
   #foundVersion = -1
+  /** A read that has ended within `get`, and that the next one reuses. */
+  #idleGet: GetCall | undefined
 
   constructor(embedded: EmbeddedStore, name: string, trace?: CallTrace) {
     this.embedded = embedded
@@ -62,29 +67,28 @@ export class LocalTransport implements Transport {
     key: Key,
     request: GetOptions & RequestLimits,
     resultOf: (found: FoundValues, key: Key) => Result,
-  ): Promise<Result> {
-    return new Promise((resolve, reject) => {
-      const options = request === noOptions ? noOptions : { r: request.r, timeoutMs: timeoutOf(request) }
-      const bucket = this.#beginRequest()
-      let bytes = keyToBytes(key)
-      let hasEnded = false
-      const { counters, recordedCall } = this.embedded
-      const startedAtMs = counters.beginCall()
-      const done: Callback<FoundValues> = (error, found) => {
-        hasEnded = true
-        const valueBytes = found?.values[0]?.value.length ?? 0
-        counters.call(Counted.get, error, startedAtMs, valueBytes, recordedCall.ofRead(bucket, bytes, bytes.length))
-        return error === undefined ? resolve(resultOf(found!, key)) : reject(libraryErrorOf(error))
-      }
-      this.embedded.parts.router.get(bucket, bytes, options, this.#limited(request, 'none', done))
-      // If `done` runs later, it needs a copy of the key, because the application may reuse its
-      // buffer.
-      if (!hasEnded && typeof key !== 'string') bytes = keyToOwnBytes(key)
-    })
+  ): MaybePromise<Result> {
+    const options = request === noOptions ? noOptions : { r: request.r, timeoutMs: timeoutOf(request) }
+    const bucket = this.#beginRequest()
+    const { embedded } = this
+    const read = this.#idleGet ?? new GetCall(embedded)
+    this.#idleGet = undefined
+    const bytes = borrowedKeyBytes(key)
+    read.begin(bucket, bytes)
+    embedded.parts.router.get(
+      bucket,
+      bytes,
+      options,
+      request === noOptions ? read.done : this.#limited(request, 'none', read.done),
+    )
+    const found = read.takeFound()
+    if (found === undefined) return read.promise(key, resultOf)
+    this.#idleGet = read
+    return resultOf(found, key)
   }
 
   has(key: Key, request: GetOptions): Promise<Presence> {
-    return this.get(key, request, ({ values, receipt }) => ({ hasValue: values.length > 0, receipt }))
+    return Promise.resolve(this.get(key, request, ({ values, receipt }) => ({ hasValue: values.length > 0, receipt })))
   }
 
   write<Result>(

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { connect } from 'node:net'
 import { test } from 'node:test'
-import { GCProfiler, getHeapStatistics } from 'node:v8'
 import type { Callback, ReadResponse, WriteResponse } from '../../../src/model/requests.ts'
+import { allocatedBytes } from '../../support/allocated-bytes.ts'
 import { Harness } from './http-harness.ts'
 
 const depth = 64
@@ -13,17 +13,6 @@ const receipt = { acks: 1, replicas: 1, degraded: false, durable: true, epoch: 1
 const version = { etag: '0123456789abcdef', context: new Uint8Array(20), receipt, expiresAtMs: undefined }
 const read: ReadResponse = { ...version, values: [{ value, contentType: 'text/plain', expiresAtMs: undefined }] }
 const written: WriteResponse = { ...version, siblings: 1 }
-
-async function allocatedBytes(act: () => Promise<void>): Promise<number> {
-  const profiler = new GCProfiler()
-  profiler.start()
-  let bytes = -getHeapStatistics().used_heap_size
-  await act()
-  bytes += getHeapStatistics().used_heap_size
-  for (const { beforeGC, afterGC } of profiler.stop()!.statistics)
-    bytes += beforeGC.heapStatistics.usedHeapSize - afterGC.heapStatistics.usedHeapSize
-  return bytes
-}
 
 for (const [method, rest, bytesMax] of [
   ['GET', '\r\n', 300],

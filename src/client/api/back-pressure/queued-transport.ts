@@ -6,6 +6,7 @@
 
 import type { SunwiseError } from '../../../base/errors.ts'
 import { pooledCopyOf } from '../../../base/memory/byte-pool.ts'
+import { isPromise } from '../maybe-async.ts'
 import type { FoundValues, TransportWriteResponse } from '../results.ts'
 import type { BatchOptions, CallOptions, GetOptions, Key } from '../store.ts'
 import { ownKeyOf } from '../to-bytes.ts'
@@ -79,15 +80,22 @@ export class QueuedTransport implements Transport {
 
   get<Result>(key: Key, request: GetOptions, resultOf: (found: FoundValues, key: Key) => Result): Promise<Result> {
     const { gets } = this.#queuesFor(request)
-    if (gets.isBlocked)
-      return this.#wait(gets, request, key, 1, sizeOf(key), (own) => this.#transport.get(key, own, resultOf))
+    if (gets.isBlocked) return this.#getInTurn(gets, key, request, resultOf)
+    const result = this.#transport.get(key, request, resultOf)
     // An embedded store reads its memory before `get` returns, so most of its reads are never in flight.
-    let isInFlight = true
-    const result = this.#transport.get(key, request, (found) => {
-      isInFlight = false
-      return resultOf(found, key)
-    })
-    return isInFlight ? gets.track(result, key, 1, this.#limitOf(request)) : result
+    return isPromise(result) ? gets.track(result, key, 1, this.#limitOf(request)) : Promise.resolve(result)
+  }
+
+  /** Not part of `get`, because the closure would make every call allocate its variables. */
+  #getInTurn<Result>(
+    gets: CallQueue,
+    key: Key,
+    request: GetOptions,
+    resultOf: (found: FoundValues, key: Key) => Result,
+  ): Promise<Result> {
+    return this.#wait(gets, request, key, 1, sizeOf(key), (own) =>
+      Promise.resolve(this.#transport.get(key, own, resultOf)),
+    )
   }
 
   has(key: Key, request: GetOptions): Promise<Presence> {

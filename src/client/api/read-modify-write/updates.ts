@@ -181,7 +181,7 @@ async function read(call: UpdateCall): Promise<FoundValues> {
   const { key, options, steps, report } = call.request
   const find = async (r: GetOptions['r']): Promise<FoundValues> => {
     const request = { ...call.limits, ...(r !== undefined && { r }) }
-    const found = await steps.read(key, (transport) => transport.get(key, request, unchanged))
+    const found = await steps.read(key, (transport) => Promise.resolve(transport.get(key, request, unchanged)))
     report(found)
     return found
   }
