@@ -1,4 +1,5 @@
 /** Reads the files of deploy/, and checks what all ways to run a node have in common. */
+
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -6,6 +7,7 @@ import { parseAllDocuments } from 'yaml'
 import { parseDurationMs } from '../../src/base/duration.ts'
 import { parseBytes } from '../../src/cli/quantity.ts'
 import { resolveSettings, SettingTable } from '../../src/cli/settings.ts'
+import { memberResidentBytesMax } from '../../src/config.ts'
 import { routes } from '../../src/server/http/routes/routes.ts'
 
 export type Yaml = undefined | string | readonly Yaml[] | YamlMapping
@@ -107,14 +109,13 @@ export function assertSecure(settings: Settings): void {
   for (const path of secretFilesOf(settings)) assert.match(path, /^\/etc\/sunwise\//)
 }
 
-/** Minimum memory limit of a container or service with this memory budget. */
-const residentBytesOf = (memoryBytes: number): number => 1.1 * memoryBytes + 220e6
-
-/** Checks that a memory limit is sufficient, and at most 50% larger than necessary. */
+/**
+ * Checks that a memory limit covers the plan of a member, and is at most 50% larger than necessary.
+ */
 export function assertFits(limit: string, memoryBytes: number): void {
   const bytes = parseBytes(limit.replace(/i$/, ''))
   assert.ok(bytes !== undefined, `${limit} is a size`)
-  const least = residentBytesOf(memoryBytes)
+  const least = memberResidentBytesMax(memoryBytes)
   assert.ok(bytes >= least && bytes <= 1.5 * least, `${limit} for a budget of ${memoryBytes} bytes`)
 }
 

@@ -64,7 +64,7 @@ describe('Helm chart (slow)', needsHelm, () => {
     assert.throws(() => render('replicas=2'), /replicas/)
     assert.throws(() => render('tls.secret=mine'), /secret/)
     assert.throws(() => render('resources.limits.memory=2G'), /memory/)
-    assert.throws(() => render('resources.limits.memory=256Mi'), /at least 512Mi/)
+    assert.throws(() => render('resources.limits.memory=575Mi'), /at least 576Mi/)
     assert.throws(() => render('join={a.example.org:7071}'), /Set site, too/)
     assert.throws(() => render('site=west', 'join={a.example.org}'), /join/)
     assert.throws(() => render(`site=${'x'.repeat(53)}`), /Choose shorter ones/)
@@ -125,7 +125,7 @@ describe('Helm chart (slow)', needsHelm, () => {
     )
     const [, seconds] = list(container, 'lifecycle', 'preStop', 'exec', 'command')
     assertStops(word(pod, 'terminationGracePeriodSeconds'), settings.drainTimeout, Number(seconds) * 1000)
-    for (const limit of ['512Mi', '1536Mi', '64Gi'])
+    for (const limit of ['576Mi', '1536Mi', '64Gi'])
       assertFits(limit, settingsIn(render(`resources.limits.memory=${limit}`)).memory)
   })
 

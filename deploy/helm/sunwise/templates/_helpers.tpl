@@ -61,12 +61,15 @@ app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
 {{ .Values.serviceMonitor.secretName | default (printf "%s-monitor" (include "sunwise.name" .)) }}
 {{- end -}}
 
-{{/* The memory budget. The process needs 1.1 times as much plus 220 MB. The rest caches files. */}}
+{{/*
+The memory budget. A member needs 1.21 times as much plus 242 MB, and the rest caches files. That
+plan counts a budget as at least 256Mi, which is the budget of the lowest limit.
+*/}}
 {{- define "sunwise.memory" -}}
 {{- $limit := .Values.resources.limits.memory -}}
 {{- $mebibytes := mul (regexFind "^[0-9]+" $limit) (ternary 1024 1 (hasSuffix "Gi" $limit)) -}}
-{{- if lt $mebibytes 512 -}}
-{{- fail (printf "resources.limits.memory is %s. A node needs at least 512Mi" $limit) -}}
+{{- if lt $mebibytes 576 -}}
+{{- fail (printf "resources.limits.memory is %s. A node needs at least 576Mi" $limit) -}}
 {{- end -}}
 {{ div (mul (sub $mebibytes 256) 4) 5 }}mb
 {{- end -}}
