@@ -11,7 +11,10 @@ import { nativeCrc32 } from '../../os/native-codecs.ts'
 import { bucketCountersBytes } from './bucket-counters.ts'
 import { type RecordRing, sizeOfRecordRing } from './record-ring.ts'
 
-/** What the slow log shows of a request that lists keys. */
+/**
+ * A request that lists keys. The slow log shows both fields, and the tag of the prefix gets the
+ * load.
+ */
 export type RecordedList = { readonly prefix: Uint8Array | undefined; skippedKeys: number }
 
 /** A request that has just ended. The recorder keeps no reference to it, and never sees a value. */
@@ -43,6 +46,8 @@ export type LoadSample = {
   readonly bucketId: number
   readonly user: string
   readonly key?: RecordedKey | undefined
+  /** The prefix of a list, which has no key. */
+  readonly prefix?: RecordedKey | undefined
   readonly isRead: boolean
   readonly bytes: number
   /** The number of operations for which the sample counts. */
@@ -65,8 +70,19 @@ export type SlowRecord = {
   readonly queueMs: number
 }
 
-/** `keyBytes` is -1 without a key. */
-const SampleWord = { bucketId: 0, weight: 1, isRead: 2, bytes: 3, keyBytes: 4, checksum: 5, userBytes: 6 } as const
+/**
+ * `keyBytes` is -1 without a key. With `isPrefix`, the place of the key has the prefix of a list.
+ */
+const SampleWord = {
+  bucketId: 0,
+  weight: 1,
+  isRead: 2,
+  bytes: 3,
+  keyBytes: 4,
+  checksum: 5,
+  userBytes: 6,
+  isPrefix: 7,
+} as const
 const keyAt = 4 * Object.keys(SampleWord).length
 const userAt = keyAt + LoadLimits.shownKeyBytesMax
 /** This ring fills only after billions of operations between two collections. */
@@ -95,7 +111,7 @@ export function writeSample(
   weight: number,
 ): void {
   const { user } = request
-  const key = request.keyCount === 0 ? undefined : request.keyAt(index)
+  const key = request.keyCount === 0 ? request.list?.prefix : request.keyAt(index)
   const word = start >>> 2
   i32[word + SampleWord.bucketId] = request.bucket!.id
   i32[word + SampleWord.weight] = weight
@@ -104,6 +120,7 @@ export function writeSample(
   i32[word + SampleWord.keyBytes] = key === undefined ? -1 : key.length
   i32[word + SampleWord.checksum] = key === undefined ? 0 : checksumOf(key)
   i32[word + SampleWord.userBytes] = user.length
+  i32[word + SampleWord.isPrefix] = request.keyCount === 0 ? 1 : 0
   const startBytes = key === undefined ? 0 : Math.min(key.length, LoadLimits.shownKeyBytesMax)
   for (let at = 0; at < startBytes; at++) u8[start + keyAt + at] = key![at]!
   for (let at = 0; at < user.length; at++) u8[start + userAt + at] = user.charCodeAt(at)
@@ -114,13 +131,14 @@ export function readSample({ u8, i32 }: RecordRing, start: number): LoadSample {
   const keyBytes = i32[word + SampleWord.keyBytes]!
   const keyEnd = start + keyAt + Math.min(keyBytes, LoadLimits.shownKeyBytesMax)
   const checksum = i32[word + SampleWord.checksum]! >>> 0
+  const recorded =
+    keyBytes < 0 ? undefined : { start64: u8.toString('base64url', start + keyAt, keyEnd), bytes: keyBytes, checksum }
+  const isPrefix = i32[word + SampleWord.isPrefix] === 1
   return {
     bucketId: i32[word + SampleWord.bucketId]!,
     user: u8.toString('latin1', start + userAt, start + userAt + i32[word + SampleWord.userBytes]!),
-    key:
-      keyBytes < 0
-        ? undefined
-        : { start64: u8.toString('base64url', start + keyAt, keyEnd), bytes: keyBytes, checksum },
+    key: isPrefix ? undefined : recorded,
+    prefix: isPrefix ? recorded : undefined,
     isRead: i32[word + SampleWord.isRead] === 1,
     bytes: i32[word + SampleWord.bytes]!,
     weight: i32[word + SampleWord.weight]!,

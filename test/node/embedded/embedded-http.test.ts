@@ -45,7 +45,9 @@ for (const [kind, options] of [
     await withKey((key) => own.get(key))
     own.getSync('hot')
     assert.match(await read('/metrics'), /^sunwise_bucket_requests_total\{bucket="own",result="ok"\} 4$/m)
-    const { keys } = JSON.parse(await read('/v1/load')) as ClusterLoad
+    await own.listPage({ prefix: '{acme}:' })
+    const { keys, tags } = JSON.parse(await read('/v1/load')) as ClusterLoad
+    assert.deepEqual([tags[0]!.key, tags[0]!.writesPerSecond], ['{acme}', 0])
     assert.deepEqual([keys[0]!.key, keys[0]!.readsPerSecond], ['hot', keys[0]!.writesPerSecond])
     assert.equal(cachedDataVersionTag(), v8Flags, 'The flags of V8 belong to the application')
     await store.close()

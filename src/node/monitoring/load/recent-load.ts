@@ -30,7 +30,7 @@ const operationsOf = ({ reads, writes }: LoadTally): number => reads + writes
 const isSignificant = (tally: LoadTally, isExact: boolean): boolean =>
   isExact || (operationsOf(tally) > 1 && operationsOf(tally) ** 2 >= 4 * tally.variance)
 
-/** Returns the tag in its braces, if the recorded start of the key has one. */
+/** Returns the tag in its braces, if the recorded start of a key or a prefix has one. */
 function tagOf({ start64 }: RecordedKey): RecordedKey | undefined {
   const start = Buffer.from(start64, 'base64url')
   const tag = tagOrKeyOf(start)
@@ -53,11 +53,12 @@ export class RecentLoad {
     const window = this.#windowAt(nowMs)
     window.slowCount += slowCount
     for (const sample of samples) {
-      const { bucketId, user, key } = sample
+      const { bucketId, user, key, prefix } = sample
       window.buckets.add(`${bucketId}`, sample)
       window.users.add(user, sample)
       if (key !== undefined) window.keys.add(recordedKeyId(bucketId, key), sample)
-      const tag = key && tagOf(key)
+      const start = key ?? prefix
+      const tag = start && tagOf(start)
       if (tag !== undefined) window.tags.add(recordedKeyId(bucketId, tag), { ...sample, key: tag })
     }
   }

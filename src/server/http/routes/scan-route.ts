@@ -55,6 +55,7 @@ export const scanRoute: Route = {
     request.operation = Operation.list
     const bucket = findBucket(httpContext, params.bucket)
     request.bucket = bucket
+    request.list = { prefix, skippedKeys: 0 }
     if (r !== 'all' && r !== 'each' && r !== 'quorum')
       throw new SunwiseError('BAD_QUORUM', `Cannot scan with r=${r}: use quorum, each or all`)
     const options = { cursor: cursorOf(query.cursor, prefix), prefix, r, limit, localFallback }
