@@ -159,6 +159,13 @@ export function waitedTooLong(what: string): SunwiseError {
   return new SunwiseError('OVERLOADED', message, { outcome: 'none' })
 }
 
+/**
+ * The error of a read whose caller has refused the memory for its value (`ReadOptions.reserve`).
+ */
+export const noMemoryForValue = new SunwiseError('OVERLOADED', 'There is no memory for the value; try again', {
+  outcome: 'none',
+})
+
 /** Tells a router that a record of `bytes` exceeds the allowance of its read (buckets/router/read-memory.ts). */
 export function exceedsAllowance(bytes: number): SunwiseError {
   return new SunwiseError('RESPONSE_LIMIT', 'The record is larger than the read allows', {

@@ -52,13 +52,19 @@ export type ReadOptions = {
    * all fields.
    */
   readonly isStoredForm?: boolean | undefined
+  /**
+   * Called with the approximate size of the value before the read copies it or waits for it. After
+   * a wait it is called with 0, in case the caller no longer needs the value. If it returns false,
+   * the read fails with `noMemoryForValue`.
+   */
+  readonly reserve?: ((bytes: number) => boolean) | undefined
 }
 
 /**
  * All operations of a batch share one deadline. The other options are defaults for operations that
  * do not set their own.
  */
-export type BatchRequestOptions = Pick<ReadOptions, 'r'> &
+export type BatchRequestOptions = Pick<ReadOptions, 'r' | 'reserve'> &
   Pick<WriteRequestOptions, 'w' | 'durability' | 'timeoutMs' | 'signal' | 'timeoutSignal' | 'user'>
 
 /** Identifies a write over all its attempts, so that a repeat counts once. */

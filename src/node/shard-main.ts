@@ -27,6 +27,7 @@ import { DiskTimer, diskTimerWordsOf } from '../os/disk/disk-timer.ts'
 import { GroupCommit } from '../os/group-commit.ts'
 import { nativeCrc32, zstd } from '../os/native-codecs.ts'
 import { HostRandom } from '../os/random.ts'
+import { allocateTracked } from '../os/response-buffers.ts'
 import { runDelayFile } from '../os/run-delay.ts'
 import { settled } from '../os/settled.ts'
 import { idleTickMs, Ticker } from '../os/ticker.ts'
@@ -91,7 +92,7 @@ const memory = init.memories[own.shard]!
 const control = new Int32Array(memory.control)
 Atomics.store(control, ControlWord.runDelayFile, runDelayFile())
 // Responses to clients need Buffers. Small ones come from Node's pool.
-const runtime = new ThreadRuntime(init, calls, Buffer.allocUnsafe)
+const runtime = new ThreadRuntime(init, calls, allocateTracked)
 let buckets = knownBuckets(init)
 const controls = init.memories.map((shared) => new Int32Array(shared.control))
 let listeners: ThreadListeners | undefined

@@ -5,7 +5,7 @@
 import type { Socket } from 'node:net'
 
 /** Freeing smaller buffers is not worth the call. */
-const releasedBytesMin = 16 * 1024
+export const releasedBytesMin = 16 * 1024
 
 /** Frees the memory of a Buffer that is no longer used. Does nothing if the Buffer shares its memory with others. */
 export function freeBuffer(bytes: Uint8Array): void {
@@ -23,9 +23,9 @@ const droppedBytesMax = 16 * 1024 * 1024
 let droppedBytes = 0
 
 /**
- * Counts the bytes of a value that was read for a response that was then refused. Other requests
- * may still use the value, so only a garbage collection can free it. Refusals are fast, and would
- * fill the memory before V8 starts a collection by itself.
+ * Counts the bytes of a refused response that only a garbage collection can free, for example
+ * because other requests may still use them. Refusals are fast, and would fill the memory before V8
+ * starts a collection by itself.
  */
 export function countDropped(bytes: number): void {
   droppedBytes += bytes

@@ -7,8 +7,10 @@
  * `TIMEOUT`, outcome `none`. Reads fail with `RESPONSE_LIMIT` once the values in the response
  * exceed `Limits.responseBytesMax`.
  */
+
 import { copyOf, keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { noMemoryForValue } from '../../cluster/request-errors.ts'
 import { Limits } from '../../config.ts'
 import { type Clock, sharedMsOf } from '../../env.ts'
 import type {
@@ -163,9 +165,10 @@ class Batch {
     const { op, key } = operation
     this.#underWay++
     if (op === 'get') {
-      if (this.#valueBytes > Limits.responseBytesMax) return this.#settle(index, { op, error: responseLimit() })
-      return get(key, { r: this.#options.r, timeoutMs, user: this.#options.user }, (error, response) =>
-        this.#settle(index, error === undefined ? this.#read(response!) : { op, error }),
+      const { r, user } = this.#options
+      if (!this.#reserve(0)) return this.#settle(index, this.#failedRead(noMemoryForValue))
+      return get(key, { r, timeoutMs, user, reserve: this.#reserve }, (error, response) =>
+        this.#settle(index, error === undefined ? this.#read(response!) : this.#failedRead(error)),
       )
     }
     const options = this.#writeOptions(operation.options ?? noOptions, timeoutMs)
@@ -198,6 +201,15 @@ class Batch {
       timeoutSignal,
       beganMs: this.#beganMs,
     } satisfies Record<keyof WriteRequestOptions, unknown>
+  }
+
+  /** Once the response is full, the reads in flight need not fetch or copy their values. */
+  readonly #reserve = (bytes: number): boolean =>
+    this.#valueBytes <= Limits.responseBytesMax && this.#options.reserve?.(bytes) !== false
+
+  #failedRead(error: SunwiseError): DataOperationResult {
+    const isFull = error === noMemoryForValue && this.#valueBytes > Limits.responseBytesMax
+    return { op: 'get', error: isFull ? responseLimit() : error }
   }
 
   #read(response: ReadResponse): DataOperationResult {

@@ -12,7 +12,7 @@ import type { SunwiseError } from '../../base/errors.ts'
 import { checkLevel, levelCodeOf } from '../../cluster/quorum.ts'
 import { epochInWord, isOneEnough, replicasInWord } from '../../cluster/replica/shared-replica-map.ts'
 import type { Peeked } from '../../cluster/replica/thread-reads.ts'
-import { sizeOfRefusedRecord, waitedTooLong } from '../../cluster/request-errors.ts'
+import { noMemoryForValue, sizeOfRefusedRecord, waitedTooLong } from '../../cluster/request-errors.ts'
 import { ResponseTimes } from '../../cluster/response-times.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import { KeyRecord } from '../../engine/frames/key-record.ts'
@@ -146,7 +146,11 @@ export class KeyRead extends ClientRequest<ReadResponse> {
   #repeatWithMemory(bytes: number): void {
     const { bucket, reads } = this
     const { clock, readMemory } = this.parts
-    const [key, options] = [copyOf(this.frame.key), { ...this.options }]
+    const { reserve } = this.options
+    if (reserve?.(bytes) === false) return this.deliver(noMemoryForValue, undefined)
+    const key = copyOf(this.frame.key)
+    // The next attempt must not reserve the value a second time.
+    const options = { ...this.options, reserve: reserve && (() => reserve(0)) }
     const deadlineMs = this.frame.deadlineMs(clock.monotonicMs())
     const owner = `${bucket.id} ${this.frame.user}`
     this.handOver((done) => {
@@ -160,7 +164,8 @@ export class KeyRead extends ClientRequest<ReadResponse> {
             release()
           }
         }
-        reads.get(bucket, key, options, respond, anyOrder, 'reserved')
+        if (reserve?.(0) === false) respond(noMemoryForValue, undefined)
+        else reads.get(bucket, key, options, respond, anyOrder, 'reserved')
       }
       readMemory.wait(owner, bytes, deadlineMs, start, () => done(waitedTooLong('memory'), undefined))
     })

@@ -9,6 +9,7 @@ import type { FoundPage } from '../../cluster/found.ts'
 import { ListedRecords } from '../../cluster/listed-records.ts'
 import { Confirmation, ReceiptCache, ReceiptUse } from '../../cluster/receipts.ts'
 import { epochInWord, replicasInWord, type SharedReplicaMap } from '../../cluster/replica/shared-replica-map.ts'
+import { noMemoryForValue } from '../../cluster/request-errors.ts'
 import { wallMsOf } from '../../cluster/time/store-clock.ts'
 import type { KeyRecord } from '../../engine/frames/key-record.ts'
 import { ResponseFlag, type ResponseFrame } from '../../engine/frames/response-frame.ts'
@@ -32,7 +33,7 @@ import { type Digest, DigestSum, digest, digestText } from '../../model/versions
 import { metadataModifiedAtMs } from '../../model/versions/strong/key-metadata.ts'
 import { type ActorTable, modifiedAtMsOf, returnedVersions, type Seen } from '../../model/versions/version-set.ts'
 
-export type ValueForm = Pick<ReadOptions, 'borrows' | 'isStoredForm'>
+export type ValueForm = Pick<ReadOptions, 'borrows' | 'isStoredForm' | 'reserve'>
 
 /** How a kind of bucket turns its records into responses. */
 export type RecordFormat = {
@@ -70,6 +71,11 @@ function digestOf({ set, cursor, actors }: KeyRecord): Digest | undefined {
 function writtenAtMs({ metadata, hasStamp, stamp }: RecordCursor): number {
   if (metadata.length > 0) return metadataModifiedAtMs(metadata.u8, metadata.start)
   return hasStamp ? Math.floor(stamp.timeUs / 1000) : 0
+}
+
+/** Returns the total size of the values in a record. */
+function storedBytesOf({ set, cursor }: KeyRecord): number {
+  return set === undefined ? cursor.value.length : set.versions.reduce((bytes, { value }) => bytes + value.length, 0)
 }
 
 export const noValues: readonly ResponseValue[] = Object.freeze([])
@@ -157,6 +163,7 @@ export class ResponseBuilder {
     format: RecordFormat,
     form: ValueForm,
   ): ReadResponse | SunwiseError {
+    if (form.reserve?.(storedBytesOf(record)) === false) return noMemoryForValue
     const view = this.#view
     view.bucket = bucket
     view.key.set(key, view.key.i32, keyStart, keyBytes)

@@ -4,10 +4,12 @@
  * isSettled). Such a record cannot be returned as it is. The read then becomes an `apply` request,
  * which is ordered with the key's writes.
  */
+
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { quorumLevel } from '../../cluster/quorum.ts'
 import { isSoleHolder } from '../../cluster/replica/shared-replica-map.ts'
+import { noMemoryForValue } from '../../cluster/request-errors.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import { digestWithTermBytes, RequestFlag, type RequestFrame } from '../../engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
@@ -56,6 +58,8 @@ export class StrongGet extends KeyRead {
     if (results instanceof SunwiseError) return this.deliver(results, undefined)
     if (results.length !== 1)
       return this.deliver(new SunwiseError('INTERNAL', 'The leader has responded to another request'), undefined)
+    if (this.options.reserve?.(results[0]!.returned?.value.length ?? 0) === false)
+      return this.deliver(noMemoryForValue, undefined)
     const confirmation = responses.confirmationOf(result, this.mapWord)
     this.deliver(undefined, strongReadResponse(responses, results[0]!, confirmation, this.options))
   }

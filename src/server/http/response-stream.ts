@@ -8,6 +8,7 @@
  * connection in the middle of the response, so that the client does not mistake it for a complete
  * one.
  */
+import { freeBuffer } from '../../os/free-memory.ts'
 import type { NodeHttpRequest } from './requests/node-request.ts'
 
 const partCharacters = 64 * 1024
@@ -74,7 +75,7 @@ export class ResponseStream {
     const part = Buffer.from(this.#pending)
     this.#pending = ''
     this.#bytesOut += part.length
-    this.#request.response.write(part)
+    this.#request.response.write(part, () => freeBuffer(part))
   }
 
   /** Calls `resume` when the connection can take more data. Never calls it after a disconnect. */

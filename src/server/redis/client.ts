@@ -5,7 +5,7 @@
 
 import type { Args, DataCommand, Declaration } from '../../model/redis/command.ts'
 import type { Reply, RespVersion } from '../../model/redis/reply.ts'
-import type { ClientSignal } from '../../model/requests.ts'
+import type { ClientSignal, ReadOptions } from '../../model/requests.ts'
 import type { Secret } from '../auth/authenticator.ts'
 import type { Caller } from '../auth/caller.ts'
 import type { BodyMemory } from '../body-memory.ts'
@@ -143,4 +143,6 @@ export type CommandCall<Kind extends Command = Command> = {
   readonly command: Kind
   readonly args: Args
   readonly keys: readonly string[]
+  /** Set if the command reads several keys, and can run again if their values find no memory. */
+  readonly reserve?: ReadOptions['reserve']
 }

@@ -97,7 +97,7 @@ function read(client: RedisClient, bucket: ResolvedBucket, run: DataRun, limit: 
       done(response === undefined ? refusalOf(error) : runReads(client, run, limit, () => contentIn(response))),
     )
   }
-  fetchKeys(client, bucket, keys, watched).then(
+  fetchKeys(client, bucket, keys, watched, calls[0]?.reserve).then(
     (contents) => done(runReads(client, run, limit, (key) => contents.get(key))),
     (thrown) => done(refusalOf(thrown)),
   )

@@ -2,15 +2,25 @@
  * A **run** is a list of data commands on keys of one slot. This file has what runs need in all
  * kinds of buckets: their keys, and a local copy of those keys for a `Keyspace`.
  */
+
 import { SunwiseError } from '../../base/errors.ts'
+import { noMemoryForValue } from '../../cluster/request-errors.ts'
 import { Limits, RedisLimits } from '../../config.ts'
 import { toBytes } from '../../model/redis/binary-text.ts'
 import type { DataCommand } from '../../model/redis/command.ts'
 import { unitsMaxOf } from '../../model/redis/command-sequence.ts'
 import { type KeyspaceOptions, replyTooLarge } from '../../model/redis/keyspace.ts'
 import type { Refusal, Reply } from '../../model/redis/reply.ts'
-import type { CheckOperation, ReadResponse, ResolvedBucket, TransactionResponse } from '../../model/requests.ts'
+import type {
+  Callback,
+  CheckOperation,
+  ReadOptions,
+  ReadResponse,
+  ResolvedBucket,
+  TransactionResponse,
+} from '../../model/requests.ts'
 import type { Content } from '../../model/versions/mutation.ts'
+import { discardValues } from '../../os/response-buffers.ts'
 import { settled } from '../../os/settled.ts'
 import type { CommandCall, RedisClient, Watched } from './client.ts'
 import { inParts } from './parts.ts'
@@ -80,6 +90,7 @@ export async function fetchKeys(
   bucket: ResolvedBucket,
   keys: readonly string[],
   watched: readonly Watched[],
+  reserve?: ReadOptions['reserve'],
 ): Promise<Map<string, Content | undefined>> {
   const { router } = client.server.services
   const contents = new Map<string, Content | undefined>()
@@ -104,14 +115,38 @@ export async function fetchKeys(
     }
     return contents
   }
+  return fetchEach(client, bucket, keys, reserve)
+}
+
+/**
+ * Reads keys one by one. It copies no further value once they are too large for a reply, or
+ * `reserveInReply` has refused one.
+ */
+async function fetchEach(
+  client: RedisClient,
+  bucket: ResolvedBucket,
+  keys: readonly string[],
+  reserveInReply: ReadOptions['reserve'],
+): Promise<Map<string, Content | undefined>> {
+  const { router } = client.server.services
+  const contents = new Map<string, Content | undefined>()
   let bytes = 0
-  await inParts(client, 'read', keys, async (key) => {
-    const response = await settled<ReadResponse>((done) =>
-      router.get(bucket, toBytes(key), readOptionsOf(client), done),
-    )
-    contents.set(key, contentIn(response))
-    bytes += response.values[0]?.value.length ?? 0
-    if (bytes > RedisLimits.replyBytesMax) throw replyTooLarge
-  })
-  return contents
+  const reserve = (more: number): boolean => bytes <= RedisLimits.replyBytesMax && reserveInReply?.(more) !== false
+  const options = { ...readOptionsOf(client), reserve }
+  const fetch = (key: string, done: Callback<ReadResponse>): void => {
+    if (!reserve(0)) return done(noMemoryForValue, undefined)
+    router.get(bucket, toBytes(key), options, (error, response) => {
+      contents.set(key, response && contentIn(response))
+      bytes += response?.values[0]?.value.length ?? 0
+      done(error, response)
+    })
+  }
+  try {
+    await inParts(client, 'read', keys, (key) => settled<ReadResponse>((done) => fetch(key, done)))
+    if (bytes <= RedisLimits.replyBytesMax) return contents
+    throw replyTooLarge
+  } catch (thrown) {
+    discardValues([...contents.values()].filter((content) => content !== undefined))
+    throw bytes > RedisLimits.replyBytesMax ? replyTooLarge : thrown
+  }
 }

@@ -2,11 +2,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { runBatch } from '../../../src/buckets/router/batch.ts'
+import { type BatchTarget, runBatch } from '../../../src/buckets/router/batch.ts'
+import { noMemoryForValue } from '../../../src/cluster/request-errors.ts'
 import { Limits } from '../../../src/config.ts'
 import type {
   DataOperation,
   DataOperationResult,
+  ReadOptions,
   ReadResponse,
   WriteOperation,
   WriteResponse,
@@ -193,8 +195,30 @@ test('runBatch() applies the options of the batch unless an operation sets its o
   const common = { durability: 'os', timeoutMs: 50, signal, user: 'ada', beganMs: 0 }
   const given = seen.map((each) => Object.fromEntries(Object.entries(each).filter(([, value]) => value !== undefined)))
   assert.deepEqual(given, [
-    { key: 'a', r: 'all', timeoutMs: 50, user: 'ada' },
+    { key: 'a', r: 'all', timeoutMs: 50, user: 'ada', reserve: (seen[0] as ReadOptions).reserve },
     { key: 'b', w: 'one', contentType: 'text/plain', ...common },
     { key: 'c', w: 2, ...common },
   ])
+})
+
+test('runBatch() lets no read in flight copy its value once the response is full', () => {
+  const value = new Uint8Array(Limits.responseBytesMax / 2)
+  const response = { values: [{ value, contentType: '' }], receipt } as unknown as ReadResponse
+  const inFlight: (() => void)[] = []
+  let copies = 0
+  const target: BatchTarget = {
+    get: (_key, { reserve }, done) =>
+      inFlight.push(() => {
+        if (!reserve!(value.length)) return done(noMemoryForValue, undefined)
+        copies++
+        done(undefined, response)
+      }),
+    write: () => assert.fail(),
+  }
+  let outcomes: string[] = []
+  runBatch(target, new SimClock(), Array(6).fill({ op: 'get', key: toBytes('a') }), {}, (_, results) => {
+    outcomes = results!.map((result) => ('error' in result ? result.error.code : 'value'))
+  })
+  for (const respond of inFlight) respond()
+  assert.deepEqual([copies, outcomes], [3, ['value', 'value', ...Array(4).fill('RESPONSE_LIMIT')]])
 })

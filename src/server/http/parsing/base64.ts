@@ -14,9 +14,18 @@ export function encodeBase64Url(bytes: Uint8Array): string {
   return bufferOf(bytes).toString('base64url')
 }
 
+/**
+ * Node keeps a text of about a megabyte outside the heap, where V8 collects it late. So long texts
+ * are encoded in pieces. A piece has a multiple of 3 bytes, and needs no padding.
+ */
+const pieceBytes = 3 * 2 ** 17
+
 /** Encodes bytes as padded base64. */
 export function encodeBase64(bytes: Uint8Array): string {
-  return bufferOf(bytes).toString('base64')
+  const buffer = bufferOf(bytes)
+  let text = ''
+  for (let at = 0; at < buffer.length; at += pieceBytes) text += buffer.toString('base64', at, at + pieceBytes)
+  return text
 }
 
 /** Decodes canonical base64url without padding into new memory. Returns undefined for other text. */

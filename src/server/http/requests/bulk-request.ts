@@ -3,9 +3,13 @@
  * twice: for capacity before it runs, and for the memory of its response, whose size is known only
  * afterwards. Both waits count against its time limit.
  */
+
 import { waitMsOf } from '../../../base/collections/wait-queue.ts'
 import { clientGone, tooLate } from '../../../cluster/request-errors.ts'
+import { Limits } from '../../../config.ts'
+import type { ReadOptions } from '../../../model/requests.ts'
 import { countDropped } from '../../../os/free-memory.ts'
+import { ReplyMemory } from '../../reply-memory.ts'
 import { type HttpRequest, waitMsMin } from './http-request.ts'
 
 export type BulkRequest<Result> = {
@@ -13,9 +17,12 @@ export type BulkRequest<Result> = {
   readonly expectedBytes: number
   readonly operations: number
   readonly timeoutMs: number
-  readonly run: (timeoutMs: number) => Promise<Result>
+  /** A request that reads its keys one by one must pass `reserve` to the router. */
+  readonly run: (timeoutMs: number, reserve: ReadOptions['reserve']) => Promise<Result>
   /** Returns the memory that the response needs. */
   readonly sizeOf: (result: Result) => number
+  /** Frees the values of a result that is dropped. Returns the number of freed bytes. */
+  readonly discard?: (result: Result) => number
   /**
    * Set if the request writes, and so must not run twice. Returns the result without the values
    * that were read, because the client must learn of its writes even if those values find no
@@ -40,7 +47,7 @@ class BulkRun<Result> {
   readonly #request: HttpRequest
   readonly #bulk: BulkRequest<Result>
   readonly #sinceMs: number
-  /** Size of the latest result. */
+  /** Size of the latest result, or its estimate if the reads were stopped. */
   #bytes = 0
 
   constructor(request: HttpRequest, bulk: BulkRequest<Result>) {
@@ -80,11 +87,11 @@ class BulkRun<Result> {
     }
   }
 
-  #run(): Promise<Result> {
+  #run(reserve?: ReadOptions['reserve']): Promise<Result> {
     const leftMs = this.#leftMs
     if (leftMs <= 0) throw tooLate()
     if (this.#request.gone) throw clientGone()
-    return this.#bulk.run(leftMs)
+    return this.#bulk.run(leftMs, reserve)
   }
 
   #reserve(result: Result): boolean {
@@ -94,8 +101,30 @@ class BulkRun<Result> {
 
   /** Drops the result if there is no memory for it. */
   async #read(): Promise<Result | undefined> {
-    const result = await this.#run()
-    return this.#reserve(result) ? result : void countDropped(this.#bytes)
+    const request = this.#request
+    const memory = new ReplyMemory({
+      admission: request.httpContext.admission,
+      user: request.user,
+      reads: this.#bulk.operations,
+      bytesMax: Limits.responseBytesMax,
+      reservedBytes: this.#bytes,
+      // Only batches reserve their values, and fastify serves one request of a connection at a
+      // time.
+      isEarly: false,
+    })
+    let result: Result
+    let neededBytes: number
+    try {
+      result = await this.#run(memory.reserve)
+    } finally {
+      neededBytes = memory.end()
+    }
+    if (neededBytes === 0 && this.#reserve(result)) return result
+    request.releaseResponse()
+    const freedBytes = this.#bulk.discard?.(result) ?? 0
+    if (neededBytes > 0) this.#bytes = neededBytes
+    else countDropped(Math.max(0, this.#bytes - freedBytes))
+    return undefined
   }
 
   async #write(hasWaited: boolean): Promise<Result> {

@@ -4,6 +4,7 @@
  * that each has a request id and is counted once, and that nothing is written to a closed
  * connection.
  */
+
 import { assert } from '../../../base/assert.ts'
 import { waitMsOf } from '../../../base/collections/wait-queue.ts'
 import { parseTimeoutMs } from '../../../base/duration.ts'
@@ -12,6 +13,7 @@ import { stackOf } from '../../../base/events.ts'
 import { anonymous } from '../../../cluster/topology/requester.ts'
 import { Limits } from '../../../config.ts'
 import type { Requester } from '../../../model/requests.ts'
+import { trackBuffer } from '../../../os/response-buffers.ts'
 import { smallBufferBytes } from '../../admission.ts'
 import { smallRequestBytesMax } from '../../body-memory.ts'
 import { Counter, Operation } from '../../client-counters.ts'
@@ -280,7 +282,7 @@ export abstract class HttpRequest implements RecordedRequest {
   /** Responds with JSON. */
   respondJson(status: number, headers: string[], text: string): void {
     headers.push('Content-Type', 'application/json')
-    this.respond(status, headers, Buffer.from(text))
+    this.respond(status, headers, trackBuffer(Buffer.from(text)))
   }
 
   /** Responds with the problem document of an error. */

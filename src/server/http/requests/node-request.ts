@@ -5,6 +5,7 @@
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { scratchBytesMax } from '../../../base/memory/scratch-bytes.ts'
+import { releaseAfterWrite, retainForWrite } from '../../../os/response-buffers.ts'
 import type { Output } from '../../output.ts'
 import type { HttpContext } from '../http-context.ts'
 import { bufferOf } from '../parsing/base64.ts'
@@ -63,6 +64,7 @@ export class NodeHttpRequest extends HttpRequest {
     // Node sends a string together with the headers in one plain write. A Buffer needs a vectored
     // write.
     else if (bytes <= smallResponseBytesMax) response.end(bufferOf(body).toString('latin1'), 'latin1')
+    else if (retainForWrite(body)) response.end(body, () => releaseAfterWrite(body))
     else response.end(body)
     this.settle(status, this.method === 'HEAD' ? 0 : bytes)
   }

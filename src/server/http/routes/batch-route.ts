@@ -13,6 +13,7 @@ import { checkQuorum } from '../../../cluster/quorum.ts'
 import { ConnectionLimits, Limits } from '../../../config.ts'
 import type { DataOperation, DataOperationResult, TransactOperation } from '../../../model/requests.ts'
 import { writeKinds } from '../../../model/write-kinds.ts'
+import { discardValues } from '../../../os/response-buffers.ts'
 import { settled } from '../../../os/settled.ts'
 import type { Caller } from '../../auth/caller.ts'
 import { Operation } from '../../client-counters.ts'
@@ -198,9 +199,9 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
     const { r, w, durability } = query
     const { signal } = request.connection
     const user = caller.name || undefined
-    const batch = (timeoutMs: number): Promise<readonly DataOperationResult[]> =>
+    const batch: BulkRequest<readonly DataOperationResult[]>['run'] = (timeoutMs, reserve) =>
       settled((done) =>
-        httpContext.router.batch(bucket, operations, { timeoutMs, r, w, durability, user, signal }, done),
+        httpContext.router.batch(bucket, operations, { timeoutMs, r, w, durability, user, signal, reserve }, done),
       )
     runOperations(request, operations, operations.length, batch, respond)
   }
@@ -240,7 +241,7 @@ export function runOperations<Own extends SentResult>(
   request: NodeHttpRequest,
   operations: readonly TransactOperation[],
   weight: number,
-  run: (timeoutMs: number) => Promise<readonly Own[]>,
+  run: BulkRequest<readonly Own[]>['run'],
   done: (error: unknown, results?: readonly (Own | DataOperationResult)[]) => void,
 ): void {
   const { httpContext } = request
@@ -251,6 +252,7 @@ export function runOperations<Own extends SentResult>(
     run,
     // Values beyond the limit are not sent (`ResultWriter`).
     sizeOf: (results) => Math.min(recordReads(httpContext, results), Limits.responseBytesMax),
+    discard: (results) => results.reduce((bytes, result) => bytes + discardRead(result), 0),
     withoutValues: operations.some(({ op }) => op !== 'get' && op !== 'check') ? withoutValues : undefined,
   }
   runBulk(request, bulk, done)
@@ -280,6 +282,9 @@ function recordReads(httpContext: HttpContext, results: readonly SentResult[]): 
 const bytesRead = (result: SentResult): number =>
   result.op === 'get' && 'response' in result ? valueBytesOf(result.response) : 0
 
+const discardRead = (result: SentResult): number =>
+  result.op === 'get' && 'response' in result ? discardValues(result.response.values) : 0
+
 function withoutValues<Own extends SentResult>(results: readonly Own[]): readonly (Own | DataOperationResult)[] {
   const error = new SunwiseError('OVERLOADED', slowClientsDetail)
   return results.map((result) => (bytesRead(result) > 0 ? { op: 'get', error } : result))
@@ -302,7 +307,11 @@ export function writeResults(
     if (lines) return '\n'
     return index + 1 < results.length ? ',' : ''
   }
-  const textOf = (result: SentResult, index: number): string => writer.text(result) + separatorAfter(index)
+  const textOf = (result: SentResult, index: number): string => {
+    const text = writer.text(result) + separatorAfter(index)
+    discardRead(result)
+    return text
+  }
   if (!lines) stream.write('[')
   stream.writeEach(results, textOf, () => {
     if (!lines) stream.write(']')

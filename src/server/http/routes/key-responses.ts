@@ -84,12 +84,11 @@ function conditionOf(request: HttpRequest, response: ReadResponse): 'proceed' | 
   return 'proceed'
 }
 
-/** Responds to a read. If there is no memory for the body, it sends nothing and calls `readAgain`. */
-export function respondToRead<Read extends Operation>(
-  operation: Read,
-  response: ReadResponse,
-  readAgain: (operation: Read, bytes: number) => void,
-): void {
+/**
+ * Responds to a read, and returns 0. If there is no memory for the body, it sends nothing, and
+ * returns the size of the body.
+ */
+export function respondToRead(operation: Operation, response: ReadResponse): number {
   const { request } = operation
   const { siblings, values, receipt: isComplete } = operation.query
   const { fields } = request
@@ -98,13 +97,15 @@ export function respondToRead<Read extends Operation>(
     // An absent key has a context too, which the client can send with its next write.
     writeVersion(lines, { etag: undefined, context: response.context })
     writeReceipt(lines, response.receipt, isComplete)
-    return failNotFound(request)
+    failNotFound(request)
+    return 0
   }
   const condition = (fields.ifMatch ?? fields.ifNoneMatch) === undefined ? 'proceed' : conditionOf(request, response)
   if (condition === 'failed') {
     const detail = 'The ETag of the key does not match If-Match'
     writeReceipt(lines, response.receipt, isComplete)
-    return request.failWithHeaders('PRECONDITION_FAILED', detail, takeFields(lines), { etag: response.etag })
+    request.failWithHeaders('PRECONDITION_FAILED', detail, takeFields(lines), { etag: response.etag })
+    return 0
   }
   const count = response.values.length
   const hasBody = condition === 'proceed' && values !== false
@@ -113,7 +114,7 @@ export function respondToRead<Read extends Operation>(
   const isList = hasBody && (siblings === 'all' || (count > 1 && siblings !== 'winner'))
   // The JSON list of siblings has its values in base64, which is a third larger.
   const bodyBytes = isList ? Math.ceil((valueBytesOf(response) * 4) / 3) : winner.value.length
-  if (hasBody && !request.reserveResponse(bodyBytes)) return readAgain(operation, bodyBytes)
+  if (hasBody && !request.reserveResponse(bodyBytes)) return bodyBytes
   writeVersion(lines, response)
   if (condition === 'proceed' && count > 1) writeNumber(lines, siblingsName, count)
   if (condition === 'proceed' && !isList) {
@@ -125,4 +126,5 @@ export function respondToRead<Read extends Operation>(
   if (isList) request.respondJson(siblings === 'all' ? 200 : 300, takeFields(lines), siblingsJson(response.values))
   else if (hasBody) request.respondWithLines(200, lines, winner.value)
   else request.respondWithLines(condition === 'proceed' ? 204 : 304, lines, undefined)
+  return 0
 }

@@ -24,6 +24,7 @@ import type {
 import type { WriteMutationKind } from '../../../model/versions/mutation.ts'
 import { incrementOperand } from '../../../model/write-kinds.ts'
 import { countDropped, freeBuffer } from '../../../os/free-memory.ts'
+import { discardValues } from '../../../os/response-buffers.ts'
 import { Operation } from '../../client-counters.ts'
 import type { HttpContext } from '../http-context.ts'
 import {
@@ -229,7 +230,7 @@ export class KeyOperation implements RequestKeys {
     const { request } = this
     try {
       if (response === undefined) request.crash(error)
-      else if (request.safe) respondToRead(this, response as ReadResponse, readAgain)
+      else if (request.safe) sendRead(this, response as ReadResponse)
       else respondToWrite(this, response as WriteResponse)
     } catch (thrown) {
       discardLines()
@@ -324,12 +325,22 @@ export function handleKey(request: NodeHttpRequest): void {
 }
 
 /**
- * Reads a key again once there is memory for a response of `bytes`. The value that was read is
- * dropped, because thousands of reads may wait.
+ * Responds to a read, and frees the values that it does not send as they are. If there is no memory
+ * for the response, it drops them, because thousands of reads may wait.
  */
+function sendRead(operation: KeyOperation, response: ReadResponse): void {
+  // Sending may start the next read, which overwrites a borrowed response.
+  const { values } = response
+  const lackingBytes = respondToRead(operation, response)
+  const freedBytes = discardValues(values)
+  if (lackingBytes === 0) return
+  countDropped(Math.max(0, lackingBytes - freedBytes))
+  readAgain(operation, lackingBytes)
+}
+
+/** Reads a key again once there is memory for a response of `bytes`. */
 function readAgain(operation: KeyOperation, bytes: number): void {
   const { request } = operation
-  countDropped(bytes)
   operation.key = Buffer.from(operation.keyAt())
   request.waitedMs = request.httpContext.clock.monotonicMs() - request.startedAtMs
   request

@@ -2,8 +2,10 @@
  * Requests one page of a list within the thread's memory budget, and encodes it as JSON. The fast
  * path (key-routes.ts) and fastify's routes (list-route.ts, clear-route.ts) share this code.
  */
+
 import { Limits } from '../../../config.ts'
 import type { ListPage, ListRequestOptions, ListResponseKey, ResolvedBucket } from '../../../model/requests.ts'
+import { discardValues, trackBuffer } from '../../../os/response-buffers.ts'
 import { encodeBase64Url } from '../parsing/base64.ts'
 import { runBulk } from '../requests/bulk-request.ts'
 import type { HttpRequest } from '../requests/http-request.ts'
@@ -20,8 +22,13 @@ import type { Query } from '../schemas/query.ts'
 const keyObjectBytes = 200
 export const readObjectBytes = 1200
 
+const discardListed = ({ response }: ListResponseKey): number => (response ? discardValues(response.values) : 0)
+
+/** Returns a listed key as JSON, and frees its values. */
 export function listedText(listed: ListResponseKey): string {
-  return `{${keyMember(listed.key)}${listed.response === undefined ? '' : readMembers(listed.response)}}`
+  const text = `{${keyMember(listed.key)}${listed.response === undefined ? '' : readMembers(listed.response)}}`
+  discardListed(listed)
+  return text
 }
 
 const listedItem = (listed: ListResponseKey, index: number): string => (index === 0 ? '' : ',') + listedText(listed)
@@ -71,7 +78,8 @@ export function requestPage(
   const run = (timeoutMs: number): Promise<ListPage> =>
     request.httpContext.services.list(request.user, bucket, { ...options, timeoutMs })
   const { timeoutMs = Limits.timeoutMsDefault } = options
-  runBulk(request, { expectedBytes: pageBytesMax(options), operations: 1, timeoutMs, run, sizeOf }, done)
+  const discard = ({ keys }: ListPage): number => keys.reduce((bytes, listed) => bytes + discardListed(listed), 0)
+  runBulk(request, { expectedBytes: pageBytesMax(options), operations: 1, timeoutMs, run, sizeOf, discard }, done)
 }
 
 export function listOptionsOf(
@@ -104,8 +112,10 @@ export function respondWithPage(request: HttpRequest, bucket: ResolvedBucket, op
     const degraded = page.receipt?.degraded === true ? ',"degraded":true' : ''
     const end = `]${cursor},"complete":${page.cursor === undefined}${degraded}}`
     // The fast path cannot stream. It takes only short lists, so it sends the page in one piece.
-    if (!(request instanceof NodeHttpRequest))
-      return request.respond(200, headers, Buffer.from(`{"keys":[${page.keys.map(listedText).join()}${end}`))
+    if (!(request instanceof NodeHttpRequest)) {
+      const body = Buffer.from(`{"keys":[${page.keys.map(listedText).join()}${end}`)
+      return request.respond(200, headers, trackBuffer(body))
+    }
     const stream = new ResponseStream(request, 200, headers)
     stream.write('{"keys":[')
     stream.writeEach(page.keys, listedItem, () => {

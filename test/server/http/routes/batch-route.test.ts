@@ -274,6 +274,7 @@ test('A batch that fails as a whole returns a single problem document', async ()
     timeoutMs: 2000,
     ...levels,
     user: undefined,
+    reserve: undefined,
     signal: { aborted: false },
   })
   assert.equal((await harness.json('POST', `${path}?w=4`, { body, headers: json }))['code'], 'BAD_QUORUM')
