@@ -165,7 +165,11 @@ class StrongRename extends Rename {
     this.#transact(operation, { user: this.client.caller?.name }, 'release').catch(() => {})
   }
 
-  #transact(operation: TransactOperation, own: TransactRequestOptions, lock: 'acquire' | 'release'): Promise<TransactionResponse> {
+  #transact(
+    operation: TransactOperation,
+    own: TransactRequestOptions,
+    lock: 'acquire' | 'release',
+  ): Promise<TransactionResponse> {
     const options = { ...own, slotLock: { id: this.#lockId, ends: lock === 'release' } }
     return settled((done) => this.client.server.services.router.transact(this.bucket, [operation], options, done))
   }
