@@ -89,6 +89,8 @@ export class CoordinatorFixture {
   readonly merges = new AskedEntries()
   /** The replicas of every key. Two groups mean that it moves. Raise `epoch` with a later change. */
   groups = [['a', 'b', 'c']]
+  /** The nodes of a second site. */
+  west: readonly string[] = []
   epoch = 1
   minEpoch = 0
   fallbacks = ['f', 'g']
@@ -104,7 +106,7 @@ export class CoordinatorFixture {
 
   readonly replicaMap = (): ReplicaMap => ({
     epoch: this.epoch,
-    siteOf: () => 'default',
+    siteOf: (node) => (this.west.includes(node) ? 'west' : 'default'),
     readersOf: () => this.groups[0]!,
     writersOf: () => this.groups,
     fallbacksOf: () => this.fallbacks,

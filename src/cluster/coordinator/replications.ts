@@ -211,12 +211,17 @@ class Replication extends Operation {
    * the earlier write, and A has lost it since. If only A and C respond now, neither reports it.
    */
   #mayMissEarlier(complete: number): boolean {
-    // An earlier write reached a majority of every group, so one group that shows it is enough.
-    return this.#quorum.wanted.every((group) => {
+    const { wanted, level, nodes } = this.#quorum
+    const replicaMap = this.#parts.replicaMap()
+    const mayMissIn = (group: number): boolean => {
       const replicas = countOf(group)
-      const needsMajority = 2 * acksOfLevel(this.#quorum.level, replicas) > replicas
+      const needsMajority = 2 * acksOfLevel(level, replicas) > replicas
       return needsMajority && (group & ~this.#votes.acks) !== 0 && 2 * countOf(group & complete) <= replicas
-    })
+    }
+    // An earlier write may have reached only one site. There, it reached a majority of the old and
+    // of the new replicas of a move, so one group of that site is enough to show it.
+    const bySite = Map.groupBy(wanted, (group) => replicaMap.siteOf(nodes[firstPosition(group)]!))
+    return bySite.values().some((groups) => groups.every(mayMissIn))
   }
 
   #onQuorum(): void {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Replications } from '../../../src/cluster/coordinator/replications.ts'
-import { allLevel, preferQuorumLevel, quorumLevel, retryDelayMs } from '../../../src/cluster/quorum.ts'
+import { allLevel, eachLevel, preferQuorumLevel, quorumLevel, retryDelayMs } from '../../../src/cluster/quorum.ts'
 import { ReceiptCache, ReceiptUse } from '../../../src/cluster/receipts.ts'
 import { FrameKind } from '../../../src/engine/frames/frame.ts'
 import { handlerOf } from '../../../src/engine/frames/operation.ts'
@@ -243,5 +243,19 @@ test('Replications: a check of a majority needs the third replica if the second 
     assert.equal(results.length, 0)
     merges.respond('c', responds ? resultOf(resyncing.flags, emptyRecord) : failure('DISK_FAILED'))
     assert.deepEqual(results, [responds ? 'abc in conflict' : 'RESYNCING partial'])
+  }
+})
+
+test('Replications: a check of all sites needs complete replicas in each, and of a move in one group', () => {
+  for (const isOtherSite of [true, false]) {
+    const fixture = new Fixture()
+    const { results, merges } = fixture
+    fixture.groups.push(['d', 'e', 'f'])
+    fixture.west = isOtherSite ? ['d', 'e', 'f'] : []
+    fixture.start({ level: eachLevel, isChecked: true })
+    for (const node of ['b', 'c', 'd']) merges.respond(node, ack)
+    merges.respond('e', resyncing)
+    merges.respond('f', failure('DISK_FAILED'))
+    assert.deepEqual(results, [isOtherSite ? 'RESYNCING partial' : 'abcde'])
   }
 })
