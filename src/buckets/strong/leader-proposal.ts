@@ -119,7 +119,7 @@ type Phase = 'new' | 'promising' | 'stepping' | 'preparing' | 'windowed' | 'acce
 const phasesAfter: Readonly<Record<Phase, readonly Phase[]>> = {
   new: ['promising', 'stepping'],
   promising: ['stepping'],
-  stepping: ['accepting', 'preparing', 'windowed'],
+  stepping: ['accepting', 'preparing', 'windowed', 'stepping'],
   preparing: ['stepping'],
   windowed: ['accepting'],
   accepting: ['stepping'],
@@ -328,6 +328,10 @@ export class LeaderProposal extends Operation {
       result instanceof ResponseFrame ? result.has(ResponseFlag.needsPrepare) : result.outcome === 'none'
     // Once the intent is stored, the transaction may still complete although this step has failed.
     if (hasWrittenNothing && !this.#followsIntent) this.#mayHaveWritten = false
+    if (this.#isTooLargeTogether(result)) {
+      this.#keepRequests(Math.ceil(this.requests.length / 2))
+      return this.#continues(undefined) ? this.#step(StepKind.run, 'unprepared') : undefined
+    }
     if (!this.#succeeded(result)) return
     if (result.has(ResponseFlag.needsPrepare)) {
       assert(!this.#followsIntent, 'The keys of an intent must need no prepare')
@@ -347,16 +351,25 @@ export class LeaderProposal extends Operation {
         excessBytes += frame.bodyBytes
       }
     }
-    // The shard may end a step before it has run all requests. The rest go to the next proposal.
-    if (this.#kind === StepKind.run && responses < this.requests.length) {
-      this.followers = [...this.requests.slice(responses), ...(this.followers ?? [])]
-      this.requests = this.requests.slice(0, responses)
-    }
+    // The shard may end a step before it has run all requests.
+    if (this.#kind === StepKind.run && responses < this.requests.length) this.#keepRequests(responses)
     // A step without records still needs one call, in which a majority confirms the term. Otherwise
     // a deposed leader could respond with an old value.
     this.#callCount = Math.max(1, records)
     if (excessBytes <= smallRecordsBytesMax) this.#beginRound('accepting', this.#callCount)
     else this.#enterWindow()
+  }
+
+  /** Whether the shard has run nothing, because the values of several requests do not fit into its memory at once. */
+  #isTooLargeTogether(result: ResponseFrame | SunwiseError): boolean {
+    const isTooLarge = !(result instanceof ResponseFrame) && result.code === 'REQUEST_TOO_LARGE'
+    return isTooLarge && this.#kind === StepKind.run && this.requests.length > 1
+  }
+
+  /** Keeps the first `count` requests. The rest go to the next proposal. */
+  #keepRequests(count: number): void {
+    this.followers = [...this.requests.slice(count), ...(this.followers ?? [])]
+    this.requests = this.requests.slice(0, count)
   }
 
   #enterWindow(): void {

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { keyText } from '../../../src/base/bytes.ts'
+import { SunwiseError } from '../../../src/base/errors.ts'
 import { StepKind } from '../../../src/buckets/strong/step-frame.ts'
 import { positionOf } from '../../../src/buckets/strong/term.ts'
 import { nextOf, type PartitionState } from '../../../src/cluster/topology/topology.ts'
@@ -52,6 +53,25 @@ test('LeaderProposal: a record that misses its majority fails only its own reque
   accept()
   client.put(second, a, 'later')
   assert.deepEqual(sim.nodes.map(termAt), [term, term, term])
+})
+
+test('LeaderProposal: requests do not fail because their values are too large together', () => {
+  const { sim, client, leader } = simCluster('too large together')
+  for (const name of [a, b]) client.put(leader, name, 'old')
+  // The shard takes only a step with one of these transactions.
+  let bytesMax: number | undefined
+  let refusals = 0
+  refuseEntries(leader, ({ kind, bodyBytes }) => {
+    if (kind !== FrameKind.step) return undefined
+    bytesMax ??= bodyBytes
+    if (bodyBytes <= bytesMax) return undefined
+    refusals++
+    return new SunwiseError('REQUEST_TOO_LARGE', 'The values of the keys do not fit into memory')
+  })
+  const attempts = Array.from({ length: 6 }, () => transact(client, leader, get(a), get(b)))
+  sim.pass(500)
+  for (const { error, read } of attempts) assert.deepEqual([error, read], [undefined, ['old', 'old']])
+  assert.ok(refusals > 0)
 })
 
 test('LeaderProposal: a read or a repeat responds only once a majority has the record that it saw', () => {
