@@ -107,7 +107,7 @@ export const bugs: readonly Bug[] = [
     },
     test: {
       file: 'test/process/clients/transactions.test.ts',
-      name: 'Transfers keep their sum, and count once, while nodes are killed and paused (slow)',
+      name: 'Transfers keep their sum, and count once, while nodes are killed and paused',
     },
   },
   {
