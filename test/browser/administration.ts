@@ -20,7 +20,7 @@ browserTest(
     await dialog.getByLabel('Read level').selectOption({ label: 'one' })
     await dialog.getByText('A read may miss an acknowledged write').waitFor()
     await dialog.getByLabel('Concurrent writes').selectOption({ label: 'Last write wins' })
-    await dialog.getByLabel('Name').fill('default')
+    await dialog.getByLabel('Name', { exact: true }).fill('default')
     await page.keyboard.press('Enter')
     await dialog.getByText('The bucket default exists already').waitFor()
     await dialog.getByLabel('Name').fill('views')
