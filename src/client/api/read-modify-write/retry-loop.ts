@@ -21,6 +21,12 @@ import type { KeyTurn } from './turns.ts'
 /** The pause after a conflict is at most a multiple of the attempt's duration, within these bounds. */
 const pauseFactor = { first: 1, max: 32 } as const
 
+/**
+ * A conflict shows that the store serves another writer, so the first ones start a default time
+ * limit again. On a slow store, a call could otherwise fail after losing just a few times.
+ */
+export const conflictsMin = 16
+
 /** Whether a request has changed nothing, because a key is no longer as it was read. */
 export const isConflict = (error: unknown): boolean =>
   error instanceof SunwiseError && error.code === 'PRECONDITION_FAILED' && error.outcome === 'none'
@@ -105,6 +111,7 @@ export class RetryLoop<Call extends RetriedCall> implements CallOwner {
       if (losers.length === 0) return this.turn.leave()
       if (!isInTurn || this.turn.wait !== undefined) return
       for (const call of losers) call.conflicts++
+      if (oldest.conflicts <= conflictsMin) this.recordProgress()
       await pause(oldest, awakeNow() - beganMs)
     } catch (error) {
       oldest.reject(error)
