@@ -18,9 +18,10 @@ async function contentsOf(strong: StrongBucket, ...keys: string[]): Promise<unkn
   return (await strong.getMany(keys)).map((entry) => entry?.content)
 }
 
-export function transactionSuite(name: string, open: () => Promise<Store>): void {
+/** `tier` ends each title, such as ` (slow)`. */
+export function transactionSuite(name: string, open: () => Promise<Store>, tier = ''): void {
   const transactionTest = (title: string, run: (strong: StrongBucket, store: Store) => Promise<void>): void => {
-    test(`${name}: a transaction function ${title}`, async () => {
+    test(`${name}: a transaction function ${title}${tier}`, async () => {
       const store = await open()
       await run(store.bucket('strong'), store)
     })

@@ -29,7 +29,7 @@ async function newClient(options: { readonly timeoutMs?: number } = patient): Pr
 
 const numberAt = async (tx: Transaction, key: string): Promise<number> => (await tx.get(key))?.json<number>() ?? 0
 
-transactionSuite('A cluster (slow)', newClient)
+transactionSuite('A cluster', newClient, ' (slow)')
 
 test('Three clients that contend for one record all finish with the default time limit (slow)', async (t) => {
   const clients = await Promise.all([newClient({}), newClient({}), newClient({})])
