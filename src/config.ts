@@ -380,7 +380,7 @@ export const ConnectionLimits = {
    * half of them.
    */
   descriptorsKeptShare: 1 / 4,
-  /** Time for which the connections of a thread start work, before its shard and its timers run. */
+  /** Usual time for which the connections of a thread start work, before its shard and its timers run. */
   turnMs: 5,
   /** The part of a shared budget that one user can get (server/shared-budget.ts). */
   userShare: 3 / 4,

@@ -97,6 +97,7 @@ test('Transfers keep their sum, and count once, while nodes are killed and pause
     const [first, second, third] = cluster.nodes
     await progress()
     cluster.pause(first!)
+    // The length of the fault: enough for the others to replace the leaders on that node.
     await sleep(2500)
     cluster.resume(first!)
     await progress()

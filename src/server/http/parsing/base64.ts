@@ -15,16 +15,16 @@ export function encodeBase64Url(bytes: Uint8Array): string {
 }
 
 /**
- * Node keeps a text of about a megabyte outside the heap, where V8 collects it late. So long texts
- * are encoded in pieces. A piece has a multiple of 3 bytes, and needs no padding.
+ * Node allocates strings of about a megabyte or more outside the heap, where V8 frees them late.
+ * Large values are therefore encoded in chunks, whose size is a multiple of 3 to avoid padding.
  */
-const pieceBytes = 3 * 2 ** 17
+const chunkBytes = 3 * 2 ** 17
 
 /** Encodes bytes as padded base64. */
 export function encodeBase64(bytes: Uint8Array): string {
   const buffer = bufferOf(bytes)
   let text = ''
-  for (let at = 0; at < buffer.length; at += pieceBytes) text += buffer.toString('base64', at, at + pieceBytes)
+  for (let at = 0; at < buffer.length; at += chunkBytes) text += buffer.toString('base64', at, at + chunkBytes)
   return text
 }
 
