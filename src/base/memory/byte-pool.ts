@@ -5,44 +5,55 @@
  *
  * A pool belongs to one thread. Large arrays get a buffer of their own.
  */
-import { copyAligned, copyBytes, noBytes, noWords } from '../bytes.ts'
+import { copyAligned, copyBytes } from '../bytes.ts'
 
 const blockBytes = 64 * 1024
 /** Size of the largest pooled array. It is a sixteenth of a block, which bounds the space lost at a block's end. */
 export const pooledBytesMax = 4 * 1024
 
+/** A block of a pool, with a view for each size of number. */
+export class PoolBlock {
+  readonly buffer: ArrayBuffer
+  readonly u8: Uint8Array
+  readonly i32: Int32Array
+  readonly f64: Float64Array
+
+  constructor(bytes: number) {
+    this.buffer = new ArrayBuffer(bytes)
+    this.u8 = new Uint8Array(this.buffer)
+    this.i32 = new Int32Array(this.buffer)
+    this.f64 = new Float64Array(this.buffer)
+  }
+}
+
 export class BytePool {
-  #block = noBytes.buffer
-  #bytes = noBytes
-  #words = noWords
+  #block = new PoolBlock(0)
   /** Starts beyond the end, so that the first use allocates the first block. */
   #next = blockBytes + 1
 
   /** The block of the latest `reserve`. */
-  get block(): Uint8Array {
-    return this.#bytes
+  get block(): PoolBlock {
+    return this.#block
   }
 
   /** Returns `bytes` zeroed bytes. No part of a block is handed out twice. */
   allocate(bytes: number): Uint8Array {
     if (bytes > pooledBytesMax) return new Uint8Array(bytes)
     const at = this.reserve(bytes)
-    return new Uint8Array(this.#block, at, bytes)
+    return new Uint8Array(this.#block.buffer, at, bytes)
   }
 
   /** Returns a copy of at most `pooledBytesMax` bytes, which start at a multiple of 4 in `source`. */
   copyOfAligned(source: Int32Array, start: number, bytes: number): Uint8Array {
     const at = this.reserve(bytes)
-    copyAligned(source, start, this.#words, at, bytes)
-    return new Uint8Array(this.#block, at, bytes)
+    copyAligned(source, start, this.#block.i32, at, bytes)
+    return new Uint8Array(this.#block.buffer, at, bytes)
   }
 
-  /** Reserves at most `pooledBytesMax` bytes without creating a view, and returns their start in `block`. */
+  /** Reserves at most `pooledBytesMax` bytes without creating a view. Returns their start in `block`, a multiple of 8. */
   reserve(bytes: number): number {
     if (bytes > blockBytes - this.#next) {
-      this.#block = new ArrayBuffer(blockBytes)
-      this.#bytes = new Uint8Array(this.#block)
-      this.#words = new Int32Array(this.#block)
+      this.#block = new PoolBlock(blockBytes)
       this.#next = 0
     }
     const at = this.#next

@@ -3,7 +3,7 @@
 import { copyBytes, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { SipHash } from '../../base/hashing/siphash.ts'
-import { BytePool, pooledBytesMax } from '../../base/memory/byte-pool.ts'
+import { BytePool, type PoolBlock, pooledBytesMax } from '../../base/memory/byte-pool.ts'
 import { ScratchBytes, scratchBytesMax } from '../../base/memory/scratch-bytes.ts'
 import type { FoundPage } from '../../cluster/found.ts'
 import { ListedRecords } from '../../cluster/listed-records.ts'
@@ -11,7 +11,7 @@ import { Confirmation, ReceiptCache, ReceiptUse } from '../../cluster/receipts.t
 import { epochInWord, replicasInWord, type SharedReplicaMap } from '../../cluster/replica/shared-replica-map.ts'
 import { noMemoryForValue } from '../../cluster/request-errors.ts'
 import { wallMsOf } from '../../cluster/time/store-clock.ts'
-import type { KeyRecord } from '../../engine/frames/key-record.ts'
+import { KeyRecord } from '../../engine/frames/key-record.ts'
 import { ResponseFlag, type ResponseFrame } from '../../engine/frames/response-frame.ts'
 import type { Allocate } from '../../engine/storage/record.ts'
 import { type RecordCursor, Span } from '../../engine/storage/record-cursor.ts'
@@ -29,9 +29,15 @@ import type {
 import { partitionOfKey } from '../../model/slots.ts'
 import { withoutIndex } from '../../model/versions/collection-format.ts'
 import { contextVectorOf, encodeSeen, macBytes, seenBytes, signContext } from '../../model/versions/context.ts'
-import { type Digest, DigestSum, digest, digestText } from '../../model/versions/digest.ts'
+import { DigestSum, digest, digestText } from '../../model/versions/digest.ts'
 import { metadataModifiedAtMs } from '../../model/versions/strong/key-metadata.ts'
-import { type ActorTable, modifiedAtMsOf, returnedVersions, type Seen } from '../../model/versions/version-set.ts'
+import {
+  type ActorTable,
+  modifiedAtMsOf,
+  returnedVersions,
+  type Seen,
+  type VersionSet,
+} from '../../model/versions/version-set.ts'
 
 export type ValueForm = Pick<ReadOptions, 'borrows' | 'isStoredForm' | 'reserve'>
 
@@ -51,17 +57,11 @@ export type RecordFormat = {
   etagOf(record: KeyRecord, hasValue: boolean): ETag | undefined
 }
 
-/** Returns the ETag that is the digest of a record's versions. */
-export function digestETagOf(record: KeyRecord): ETag | undefined {
-  const found = digestOf(record)
-  return found && digestText(found)
-}
-
-/** Returns undefined if the key was never written. The next call may overwrite the result. */
-function digestOf({ set, cursor, actors }: KeyRecord): Digest | undefined {
-  if (set !== undefined) return set.vector.length === 0 ? undefined : digest(set, actors)
+/** Returns the ETag that is the digest of a record's versions, or undefined if the key was never written. */
+export function digestETagOf({ set, cursor, actors }: KeyRecord): ETag | undefined {
+  if (set !== undefined) return set.vector.length === 0 ? undefined : digestText(digest(set, actors))
   cursor.digest(sum)
-  return sum
+  return digestText(sum)
 }
 
 /**
@@ -92,7 +92,7 @@ export type ResponseBuilderOptions = {
 
 export class ResponseBuilder {
   readonly allocate: Allocate
-  /** Holds the small values and the contexts of reads that are not borrowed. */
+  /** Holds the small values, the keys and the dots of reads that are not borrowed. */
   readonly pool = new BytePool()
   readonly #options: ResponseBuilderOptions
   #knownMac: SipHash | undefined
@@ -293,6 +293,17 @@ export class ResponseBuilder {
     return isBorrowed ? this.#valueBytes.of(bytes) : this.allocate(bytes)
   }
 
+  /** Returns the signed context that covers a record. If it is borrowed, the next one overwrites it. */
+  contextOf(record: KeyRecord, bucketId: number, partition: number, key: Span, isBorrowed: boolean): Uint8Array {
+    const { set, cursor, actors } = record
+    const seen: Seen = set === undefined ? cursor.seen : { ...set, vector: contextVectorOf(set) }
+    const bytes = seenBytes(seen)
+    const token = this.tokenFor(bytes, isBorrowed)
+    encodeSeen(token, 0, partition, seen, set === undefined ? cursor : actors)
+    signContext(this.mac, token, bytes, bucketId, key.u8, key.start, key.start + key.length)
+    return token
+  }
+
   /** Returns memory for a context that has `bytes` before its mac. */
   tokenFor(bytes: number, isBorrowed: boolean): Uint8Array {
     return isBorrowed ? this.#contextBytes.of(bytes + macBytes) : this.allocate(bytes + macBytes)
@@ -333,13 +344,7 @@ class RecordView implements ReadResponse {
   /** An absent key has a context, too. Otherwise two clients that create it would write blindly. */
   get context(): Uint8Array | undefined {
     if (!this.format.hasContext) return undefined
-    const seen = seenOf(this.record)
-    const bytes = seenBytes(seen)
-    const token = this.#responses.tokenFor(bytes, this.isBorrowed)
-    encodeSeen(token, 0, this.partition, seen, actorsOf(this.record))
-    const { u8, start, length } = this.key
-    signContext(this.#responses.mac, token, bytes, this.bucket.id, u8, start, start + length)
-    return token
+    return this.#responses.contextOf(this.record, this.bucket.id, this.partition, this.key, this.isBorrowed)
   }
 
   /** Returns a response that stays valid after the next read. */
@@ -350,63 +355,66 @@ class RecordView implements ReadResponse {
   }
 }
 
-const seenOf = ({ set, cursor }: KeyRecord): Seen =>
-  set === undefined ? cursor.seen : { ...set, vector: contextVectorOf(set) }
-
-const actorsOf = ({ set, cursor, actors }: KeyRecord): ActorTable => (set === undefined ? cursor : actors)
+/** The record and the key of the `LazyReadResponse` that was used last. */
+const restored = { record: new KeyRecord(), key: new Span() }
 
 /**
- * The response to a read that has a context. It signs the context and formats the ETag on demand,
- * since most readers need neither. The ETag of such a read is always a digest.
+ * The response to a read that has a context. It keeps only the key and the dots of the record, and
+ * computes the context and the ETag on demand, since most readers need neither. The ETag of such a
+ * read is always a digest.
  */
 class LazyReadResponse implements ReadResponse {
   readonly values: readonly ResponseValue[]
   readonly receipt: Receipt
   readonly #responses: ResponseBuilder
   readonly #bucketId: number
-  /** A block of the pool. From `#start` on, it has the context with space for its mac, and then the key. */
-  readonly #block: Uint8Array
-  readonly #start: number
+  /** As in `KeyRecord`. Neither a set nor the id of an actor ever changes. */
+  readonly #set: VersionSet | undefined
+  readonly #actors: ActorTable
+  /** Has the dots of the cursor if there is no set, and the key. */
+  readonly #block: PoolBlock
+  readonly #dotsStart: number
   readonly #keyStart: number
-  readonly #keyEnd: number
-  /** The halves of the digest. They are signed, because V8 would box large unsigned numbers. */
-  readonly #low: number
-  readonly #high: number
-  readonly #hasETag: boolean
+  readonly #keyBytes: number
 
-  constructor(responses: ResponseBuilder, { values, receipt, bucket, key, partition, record }: RecordView) {
+  constructor(responses: ResponseBuilder, { values, receipt, bucket, key, record }: RecordView) {
     const { pool } = responses
-    const seen = seenOf(record)
-    const tokenBytes = seenBytes(seen) + macBytes
-    const start = pool.reserve(tokenBytes + key.length)
-    encodeSeen(pool.block, start, partition, seen, actorsOf(record))
-    copyBytes(key.u8, key.start, pool.block, start + tokenBytes, key.length)
-    const found = digestOf(record)
+    const { set, cursor } = record
+    const dotsBytes = set === undefined ? cursor.savedDotsBytes : 0
+    const start = pool.reserve(dotsBytes + key.length)
+    const { block } = pool
+    if (set === undefined) cursor.saveDots(block.f64, start >>> 3)
+    copyBytes(key.u8, key.start, block.u8, start + dotsBytes, key.length)
     this.values = values
     this.receipt = receipt
     this.#responses = responses
     this.#bucketId = bucket.id
-    this.#block = pool.block
-    this.#start = start
-    this.#keyStart = start + tokenBytes
-    this.#keyEnd = start + tokenBytes + key.length
-    this.#low = (found?.low ?? 0) | 0
-    this.#high = (found?.high ?? 0) | 0
-    this.#hasETag = found !== undefined
+    this.#set = set
+    this.#actors = record.actors
+    this.#block = block
+    this.#dotsStart = start
+    this.#keyStart = start + dotsBytes
+    this.#keyBytes = key.length
   }
 
   get etag(): ETag | undefined {
-    if (!this.#hasETag) return undefined
-    sum.low = this.#low >>> 0
-    sum.high = this.#high >>> 0
-    return digestText(sum)
+    return digestETagOf(this.#restoreRecord())
   }
 
   get context(): Uint8Array {
-    const block = this.#block
-    const token = block.subarray(this.#start, this.#keyStart)
-    const { mac } = this.#responses
-    signContext(mac, token, token.length - macBytes, this.#bucketId, block, this.#keyStart, this.#keyEnd)
-    return token
+    const { u8, i32 } = this.#block
+    const { key } = restored
+    key.set(u8, i32, this.#keyStart, this.#keyBytes)
+    const partition = partitionOfKey(u8.subarray(key.start, key.start + key.length))
+    const isBorrowed = false
+    return this.#responses.contextOf(this.#restoreRecord(), this.#bucketId, partition, key, isBorrowed)
+  }
+
+  #restoreRecord(): KeyRecord {
+    const { record } = restored
+    record.set = this.#set
+    record.actors = this.#actors
+    if (record.set === undefined) record.cursor.loadDots(this.#block.f64, this.#dotsStart >>> 3)
+    return record
   }
 }

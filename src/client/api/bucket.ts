@@ -41,7 +41,7 @@ import {
   entryOf,
   type FoundValues,
   KeyResult,
-  ListedResult,
+  listedEntryOf,
   type TransportWriteResponse,
   textOfContext,
   WatchResult,
@@ -432,7 +432,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
 
   #listed({ key, response }: Page['keys'][number], limits: CallOptions): MaybePromise<ListedKey> {
     // Copies the key, so that an application that keeps it does not keep the whole page.
-    return response === undefined ? new KeyResult(copyOf(key)) : this.#checked(new ListedResult(key, response), limits)
+    return response === undefined ? new KeyResult(copyOf(key)) : this.#checked(listedEntryOf(response, key), limits)
   }
 
   watch(options: WatchOptions & { readonly values: false }): AsyncGenerator<KeyEvent, void, undefined>

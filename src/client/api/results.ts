@@ -142,17 +142,30 @@ function exposeSiblings(entry: ListedEntry, key: Key): void {
   })
 }
 
-/** With siblings, `value` throws, and so do `content`, `text` and `json`. */
-export class ListedResult extends ValueResult implements ListedEntry {
+/**
+ * With siblings, `value` throws, and so do `content`, `text` and `json`. It does not extend
+ * `ValueResult`, because constructing a subclass would add a tenth to a read from memory.
+ */
+class EntryResult implements ListedEntry {
+  readonly value: Uint8Array
+  readonly contentType: string
+  readonly expiresAtMs: number | undefined
+  readonly modifiedAtMs: number
   readonly #key: Key
-  readonly #found: Omit<FoundValues, 'receipt'>
-  #values: readonly StoredValue[] | undefined
+  readonly #found: FoundValues
+  readonly #receipt: Receipt | undefined
+  #values: readonly ValueResult[] | undefined
 
-  /** `found` must have a value. `key` must not change. */
-  constructor(key: Key, found: Omit<FoundValues, 'receipt'>) {
-    super(key, found.values[0]!)
+  /** `found` must have a value. `key` must not change. An entry of a list has no `receipt`. */
+  constructor(key: Key, found: FoundValues, receipt: Receipt | undefined) {
+    const { value, contentType, expiresAtMs, modifiedAtMs = 0 } = found.values[0]!
+    this.value = value
+    this.contentType = contentType
+    this.expiresAtMs = expiresAtMs
+    this.modifiedAtMs = modifiedAtMs
     this.#key = key
     this.#found = found
+    this.#receipt = receipt
     if (found.values.length > 1) exposeSiblings(this, key)
   }
 
@@ -164,7 +177,7 @@ export class ListedResult extends ValueResult implements ListedEntry {
     return keyToBytes(this.#key)
   }
 
-  get values(): readonly StoredValue[] {
+  get values(): readonly ValueResult[] {
     this.#values ??= this.#found.values.map((value) => new ValueResult(this.#key, value))
     return this.#values
   }
@@ -177,37 +190,43 @@ export class ListedResult extends ValueResult implements ListedEntry {
     return textOfContext(this.#found.context)
   }
 
-  override toJSON(): object {
-    const { keyBytes, etag, context, values } = this
-    return { ...keyMember(keyBytes), ...(values.length === 1 ? super.toJSON() : { values }), etag, context }
+  get receipt(): Receipt | undefined {
+    return this.#receipt
+  }
+
+  get content(): unknown {
+    return this.#onlyValue().content
+  }
+
+  text(): string {
+    return decoder.decode(this.value)
+  }
+
+  json<Result = unknown>(): Result {
+    // Only an existing `ValueResult` can have the output of a schema.
+    return this.#values === undefined ? (parseStored(this, this.#key) as Result) : this.#onlyValue().json()
+  }
+
+  toJSON(): object {
+    const { keyBytes, etag, context, values, receipt } = this
+    const shown = values.length === 1 ? values[0]!.toJSON() : { values }
+    return { ...keyMember(keyBytes), ...shown, etag, context, ...(receipt && { receipt }) }
   }
 
   [inspect](): object {
-    const { keyBytes, etag, context, values } = this
-    return { key: shownKey(keyBytes), ...(this as PlainValue), etag, context, values }
+    const { keyBytes, etag, context, values, receipt } = this
+    return { key: shownKey(keyBytes), ...(this as PlainValue), etag, context, values, ...(receipt && { receipt }) }
+  }
+
+  #onlyValue(): ValueResult {
+    const { values } = this
+    return values.length === 1 ? values[0]! : throwSiblings(this.#key, values.length)
   }
 }
 
-class EntryResult extends ListedResult implements Entry {
-  readonly #found: FoundValues
-
-  constructor(key: Key, found: FoundValues) {
-    super(key, found)
-    this.#found = found
-  }
-
-  get receipt(): Receipt {
-    return this.#found.receipt
-  }
-
-  override toJSON(): object {
-    return { ...super.toJSON(), receipt: this.receipt }
-  }
-
-  override [inspect](): object {
-    return { ...super[inspect](), receipt: this.receipt }
-  }
-}
+/** Whether a value is an entry that a store has returned, or one of its values. */
+export const isStoredValue = (value: unknown): value is StoredValue =>
+  value instanceof ValueResult || value instanceof EntryResult
 
 export class WatchResult extends KeyResult implements KeyEvent {
   readonly type: KeyEvent['type']
@@ -230,9 +249,12 @@ export class WatchResult extends KeyResult implements KeyEvent {
   }
 }
 
+/** Returns an item of a list with values. `found` must have a value. */
+export const listedEntryOf = (found: FoundValues, key: Key): ListedEntry => new EntryResult(key, found, undefined)
+
 /** Returns the result of `get`. */
 export function entryOf(found: FoundValues, key: Key): Entry | undefined {
-  return found.values.length === 0 ? undefined : new EntryResult(key, found)
+  return found.values.length === 0 ? undefined : (new EntryResult(key, found, found.receipt) as Entry)
 }
 
 /** Returns the result of `put` or `delete`. */

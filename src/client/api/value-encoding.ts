@@ -6,7 +6,7 @@
 
 import { SunwiseError } from '../../base/errors.ts'
 import { DefaultType } from '../../model/versions/content-types.ts'
-import { ValueResult } from './results.ts'
+import { isStoredValue } from './results.ts'
 import type { StoredValue, Value } from './store.ts'
 import { TextEncoder } from './text-codecs.ts'
 import { type BytesLike, isBytesLike, valueToBytes } from './to-bytes.ts'
@@ -29,13 +29,13 @@ function formOf(value: Value): keyof typeof DefaultType {
 /** Returns the content type of a value that is stored without one, or undefined for the store's default. */
 export function contentTypeOf(value: Value): string | undefined {
   if (isPlain(value)) return typeof value === 'string' ? DefaultType.text : undefined
-  return value instanceof ValueResult ? value.contentType : DefaultType.json
+  return isStoredValue(value) ? value.contentType : DefaultType.json
 }
 
 /** Returns the bytes to store. Text is encoded, and bytes are a view of the caller's memory. @throws BAD_REQUEST */
 export function encodeValue(value: Value): Uint8Array {
   if (isPlain(value)) return valueToBytes(value)
-  return value instanceof ValueResult ? value.value : valueToBytes(jsonOf(value))
+  return isStoredValue(value) ? value.value : valueToBytes(jsonOf(value))
 }
 
 /**
@@ -49,7 +49,7 @@ export function encodeReplacement(
   old: StoredValue | undefined,
 ): Pick<StoredValue, 'value' | 'contentType'> {
   const own = { value: encodeValue(next), contentType: contentTypeOf(next) ?? DefaultType.bytes }
-  if (old === undefined || next instanceof ValueResult) return own
+  if (old === undefined || isStoredValue(next)) return own
   const oldForm = formOfStored(old)
   const form = formOf(next)
   if (form === oldForm) return { value: own.value, contentType: old.contentType }

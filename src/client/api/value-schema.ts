@@ -14,7 +14,7 @@ import { nowFor, onDeadline } from './back-pressure/time-limit.ts'
 import { quotedKey } from './key-bytes.ts'
 import { andThen, isPromise, type MaybePromise, mapInOrder } from './maybe-async.ts'
 import { checkTimeout } from './option-checks.ts'
-import { shownKey, ValueResult } from './results.ts'
+import { isStoredValue, shownKey, ValueResult } from './results.ts'
 import type {
   CallOptions,
   Key,
@@ -60,7 +60,6 @@ export class ValueSchema {
     const checks = mapInOrder(values, (value) => this.checkRead(keyBytes, value, limits))
     return andThen(checks, (contents) => {
       for (const [index, value] of values.entries()) ValueResult.setChecked(value, contents[index])
-      if (values.length === 1) ValueResult.setChecked(entry, contents[0])
     })
   }
 
@@ -83,7 +82,7 @@ export class ValueSchema {
    * @throws INVALID_VALUE, TIMEOUT, ABORTED, and BAD_REQUEST if JSON cannot represent the output
    */
   checkWrite(key: Key, value: unknown, options: PutOptions, old?: StoredValue): MaybePromise<StoredValue> {
-    const stored = value instanceof ValueResult ? value : old
+    const stored = isStoredValue(value) ? value : old
     const typeFrom = options.contentType === undefined ? stored : undefined
     const encode = (output: unknown): StoredValue => {
       const encoded = encodeReplacement(output as Value, typeFrom)
@@ -149,7 +148,7 @@ export class ValueSchema {
   #validate(key: Key, value: unknown, { timeoutMs = this.#timeoutMs, signal }: CallOptions): MaybePromise<Verdict> {
     if (timeoutMs !== undefined) checkTimeout(timeoutMs)
     // Reading the bytes of an entry with siblings throws HAS_SIBLINGS, which is not an issue of the schema.
-    const stored = value instanceof ValueResult ? new ValueResult(key, value) : undefined
+    const stored = isStoredValue(value) ? new ValueResult(key, value) : undefined
     let work: MaybePromise<Verdict>
     try {
       work = this.#standard.validate(stored === undefined ? value : decodeValue(stored, key))

@@ -36,6 +36,8 @@ import {
 
 /** A record with a longer vector does not count as a single-version record. */
 const actorsMax = 32
+/** The numbers that `saveDots` writes before the vector. */
+const savedFields = 4
 const texts = new AsciiStringCache()
 
 const vectorOfPositions = (length: number) => Array.from({ length }, (_, actor) => ({ actor, counter: 0 }))
@@ -317,6 +319,40 @@ export class RecordCursor implements ActorTable {
       addDotDigest(into, highs[entry]!, lows[entry]!, this.counters[entry]!, isTombstone)
     }
     keepFromZero(into)
+  }
+
+  get savedDotsBytes(): number {
+    return 8 * (savedFields + 3 * this.count)
+  }
+
+  /** Copies all that `seen` and `digest` need to `savedDotsBytes` of `numbers`, from index `at` on. */
+  saveDots(numbers: Float64Array, at: number): void {
+    numbers[at++] = this.count | (this.writer << 8) | (this.isTombstone ? 1 << 16 : 0) | (this.isBlind ? 1 << 17 : 0)
+    numbers[at++] = this.counter
+    numbers[at++] = this.stamp.timeUs
+    numbers[at++] = this.stamp.id
+    for (let entry = 0; entry < this.count; entry++) {
+      numbers[at++] = this.lows[entry]!
+      numbers[at++] = this.highs[entry]!
+      numbers[at++] = this.counters[entry]!
+    }
+  }
+
+  /** Loads what `saveDots` has copied. Afterwards only `seen` and `digest` are valid. */
+  loadDots(numbers: Float64Array, at: number): void {
+    const packed = numbers[at++]!
+    this.count = packed & 0xff
+    this.writer = (packed >>> 8) & 0xff
+    this.isTombstone = (packed & (1 << 16)) !== 0
+    this.isBlind = (packed & (1 << 17)) !== 0
+    this.counter = numbers[at++]!
+    this.stamp.timeUs = numbers[at++]!
+    this.stamp.id = numbers[at++]!
+    for (let entry = 0; entry < this.count; entry++) {
+      this.lows[entry] = numbers[at++]!
+      this.highs[entry] = numbers[at++]!
+      this.counters[entry] = numbers[at++]!
+    }
   }
 
   get #isSimple(): boolean {

@@ -6,7 +6,6 @@
 
 import type { SunwiseError } from '../../../base/errors.ts'
 import { pooledCopyOf } from '../../../base/memory/byte-pool.ts'
-import { isPromise } from '../maybe-async.ts'
 import type { FoundValues, TransportWriteResponse } from '../results.ts'
 import type { BatchOptions, CallOptions, GetOptions, Key } from '../store.ts'
 import { ownKeyOf } from '../to-bytes.ts'
@@ -83,7 +82,10 @@ export class QueuedTransport implements Transport {
     if (gets.isBlocked) return this.#getInTurn(gets, key, request, resultOf)
     const result = this.#transport.get(key, request, resultOf)
     // An embedded store reads its memory before `get` returns, so most of its reads are never in flight.
-    return isPromise(result) ? gets.track(result, key, 1, this.#limitOf(request)) : Promise.resolve(result)
+    // Unlike `isPromise`, a test in this place tells V8 the class of the entry, which it then resolves faster.
+    if (result === undefined) return Promise.resolve(result)
+    if ((result as Promise<Result>).then === undefined) return Promise.resolve(result)
+    return gets.track(result as Promise<Result>, key, 1, this.#limitOf(request))
   }
 
   /** Not part of `get`, because the closure would make every call allocate its variables. */

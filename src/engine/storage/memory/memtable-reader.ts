@@ -111,7 +111,7 @@ export class MemtableReader {
 
   /** Whether the result of a read may not be on stable storage yet. Query after the read. */
   get mayHoldUnsynced(): boolean {
-    return Atomics.load(this.#control, ControlWord.mayHoldUnsynced) !== 0
+    return this.#load(this.#control, ControlWord.mayHoldUnsynced) !== 0
   }
 
   /** Log position at which the shard's recovery ended. Valid while the shard is up. */
