@@ -139,7 +139,7 @@ const avoidMs = 5000
 /** The threshold of `hasCopiedMuch`, unless the repair rate allows fewer bytes per second. */
 const muchBytes = 8 * 1024 * 1024
 /** Congestion divides the rate by this factor. One chunk adds a pause of at most `secondsMax`. */
-const slowdown = { factor: 32, secondsMax: 0.25 }
+const slowdown = { factor: 16, secondsMax: 0.25 }
 const saveIntervalMs = 1000
 const beginning: TransferCursor = { bucketId: 0, after: undefined }
 

@@ -19,6 +19,11 @@ const baselineWindows = 16
 /** A node is congested above `timesBaseline` plus `jitterMs`, which covers the wake-up of a thread. */
 const tolerated = { timesBaseline: 2, jitterMs: 1 }
 /**
+ * Congestion lasts this long after the latest slow window. The requests recover as soon as the
+ * transfers yield, so without it, half of all windows would be slow.
+ */
+const holdMs = 4 * windowMs
+/**
  * Transfers have ended after this time without a chunk. Partitions move in groups, and this time
  * spans the gap between two of them.
  */
@@ -30,7 +35,7 @@ export class Congestion {
   readonly #inThisSite = new Map<number, Latencies>()
   readonly #inOtherSites = new Map<number, Latencies>()
   #windowEndMs = 0
-  #isCongested = false
+  #congestedUntilMs = 0
   #lastChunkMs = Number.NEGATIVE_INFINITY
 
   constructor(isInOtherSite: (node: string) => boolean) {
@@ -49,12 +54,12 @@ export class Congestion {
   recordChunk(nowMs: number): boolean {
     if (nowMs >= this.#windowEndMs) this.#nextWindow(nowMs)
     this.#lastChunkMs = nowMs
-    return this.#isCongested
+    return nowMs < this.#congestedUntilMs
   }
 
   #nextWindow(nowMs: number): void {
     const all = [...this.#inThisSite.values(), ...this.#inOtherSites.values()]
-    this.#isCongested = all.some((latencies) => latencies.isUnusual)
+    if (all.some((latencies) => latencies.isUnusual)) this.#congestedUntilMs = this.#windowEndMs + holdMs
     const isTransferring = nowMs - this.#lastChunkMs <= transferGapMsMax
     for (const latencies of all) latencies.endWindow(isTransferring)
     this.#windowEndMs = nowMs + windowMs

@@ -119,13 +119,27 @@ export function hasMajority(group: Group, isCounted: (nodeId: string) => boolean
   return count * 2 > group.length
 }
 
-/** Returns the partitions without a majority of a site's replicas that respond. */
-export function quorumsMissing(topology: Topology, isResponsive: (nodeId: string) => boolean, site: string): number[] {
-  if (topology.members.every(({ nodeId }) => isResponsive(nodeId))) return []
+const noPartitions: readonly number[] = []
+/** The latest result of `quorumsMissing`, which takes milliseconds and is needed on every tick. */
+const missingQuorums = new WeakMap<Topology, { readonly inputs: string; readonly missing: readonly number[] }>()
+
+/** Returns the partitions without a majority of a site's replicas that respond. Repeated calls return the same array. */
+export function quorumsMissing(
+  topology: Topology,
+  isResponsive: (nodeId: string) => boolean,
+  site: string,
+): readonly number[] {
+  let inputs = site
+  for (const { nodeId } of topology.members) if (!isResponsive(nodeId)) inputs += `\n${nodeId}`
+  if (inputs === site) return noPartitions
+  const known = missingQuorums.get(topology)
+  if (known?.inputs === inputs) return known.missing
   const siteOf = siteLookupOf(topology)
   const hasQuorum = (partition: PartitionState): boolean =>
     ackGroups(partition, { kind: 'site', site }, siteOf).every((group) => hasMajority(group, isResponsive))
-  return topology.partitions.flatMap((partition, id) => (hasQuorum(partition) ? [] : id))
+  const missing = topology.partitions.flatMap((partition, id) => (hasQuorum(partition) ? [] : id))
+  missingQuorums.set(topology, { inputs, missing })
+  return missing
 }
 
 /** One node's view of a partition. Requests carry the sender's epochs, and the replica compares them with its own. */

@@ -17,8 +17,8 @@ const noPartitions: readonly number[] = []
 export class SharedStatus {
   readonly #values: Float64Array
   readonly #lacksQuorum: Uint8Array
-  /** The epoch and the unreachable members of the latest `updateQuorums`. */
-  #quorumInputs = ''
+  /** The partitions of the latest `updateQuorums`. */
+  #published = noPartitions
 
   static create(): SharedArrayBuffer {
     return new SharedArrayBuffer(8 * valueCount + Limits.partitions)
@@ -61,14 +61,12 @@ export class SharedStatus {
   updateQuorums(member: ClusterMember, self: string): void {
     const { topology } = member
     if (topology === undefined) return
-    let inputs = String(topology.epoch)
-    for (const { nodeId } of topology.members) if (!member.isAlive(nodeId)) inputs += ` ${nodeId}`
-    if (inputs === this.#quorumInputs) return
-    this.#quorumInputs = inputs
     const site = topology.members.find(({ nodeId }) => nodeId === self)?.site
-    const missing = new Set(
-      site === undefined ? [] : quorumsMissing(topology, (nodeId) => member.isAlive(nodeId), site),
-    )
+    const latest =
+      site === undefined ? noPartitions : quorumsMissing(topology, (nodeId) => member.isAlive(nodeId), site)
+    if (latest === this.#published) return
+    this.#published = latest
+    const missing = new Set(latest)
     this.#lacksQuorum.set(this.#lacksQuorum.map((_, partition) => Number(missing.has(partition))))
     this.#values[3] = missing.size
   }

@@ -27,6 +27,17 @@ class Sender {
     return isMarked
   }
 
+  /** Sends chunks for a minute, and only those at the full rate slow the reads down. Returns their share. */
+  yieldingTransfer(usual: number, slowed: number): number {
+    let unmarked = 0
+    for (let call = 0; call < 600; call++) {
+      const isMarked = this.#congestion.recordChunk(this.#nowMs)
+      if (!isMarked) unmarked++
+      this.#call({ read: isMarked ? usual : slowed })
+    }
+    return unmarked / 600
+  }
+
   #call({ read, write, distantRead }: Load): void {
     this.#nowMs += 100
     if (read !== undefined) this.#congestion.recordLatency(read, this.#nowMs, 'near', FrameKind.read)
@@ -41,6 +52,11 @@ test('Congestion lasts as long as requests are much slower than before the trans
   assert.deepEqual(marks, [false, true, true, false, true])
   assert.equal(sender.transfer({}), false, 'A node without clients sends at the full rate')
   assert.equal(sender.serve({ read: 70 }).transfer({ read: 70 }), false, 'The baseline follows between transfers')
+})
+
+test('A transfer that yields leaves most requests at their usual latency, and still probes for the full rate', () => {
+  const share = new Sender().serve({ read: 0.5 }).yieldingTransfer(0.5, 8)
+  assert.ok(share > 0.1 && share < 0.3, `${share} of the time at the full rate`)
 })
 
 test('Congestion of fast requests begins at a few milliseconds, above their jitter', () => {
