@@ -17,7 +17,7 @@ const windowMs = 200
 /** The baseline is a moving average over about this many windows. */
 const baselineWindows = 16
 /** A node is congested above `timesBaseline` plus `jitterMs`, which covers the wake-up of a thread. */
-const tolerated = { timesBaseline: 2, jitterMs: 1 }
+const tolerated = { timesBaseline: 2, jitterMs: 0.5 }
 /**
  * Congestion lasts this long after the latest slow window. The requests recover as soon as the
  * transfers yield, so without it, half of all windows would be slow.
@@ -66,22 +66,25 @@ export class Congestion {
   }
 }
 
-/** The round trips of one kind of request. */
+/**
+ * The round trips of one kind of request. They are compared by their geometric mean, which is near
+ * the median. A few pauses would raise an arithmetic baseline so far that it hid a slower median.
+ */
 class Latencies {
-  #sumMs = 0
+  #sumOfLogs = 0
   #count = 0
-  /** Mean latency without transfers. */
-  #baselineMs = 0
+  /** The mean logarithm without transfers. */
+  #baseline = 0
   #windowsInBaseline = 0
 
   /** Whether the requests of this window took much longer than those without transfers. */
   get isUnusual(): boolean {
-    const toleratedMs = tolerated.timesBaseline * this.#baselineMs + tolerated.jitterMs
-    return this.#windowsInBaseline > 0 && this.#sumMs > this.#count * toleratedMs
+    const limit = this.#baseline + Math.log(tolerated.timesBaseline)
+    return this.#windowsInBaseline > 0 && this.#sumOfLogs > this.#count * limit
   }
 
   add(latencyMs: number): void {
-    this.#sumMs += latencyMs
+    this.#sumOfLogs += Math.log(latencyMs + tolerated.jitterMs)
     this.#count++
   }
 
@@ -90,9 +93,9 @@ class Latencies {
     const lacksBaseline = this.#windowsInBaseline < baselineWindows
     if (this.#count > 0 && (lacksBaseline || !isTransferring)) {
       if (lacksBaseline) this.#windowsInBaseline++
-      this.#baselineMs += (this.#sumMs / this.#count - this.#baselineMs) / this.#windowsInBaseline
+      this.#baseline += (this.#sumOfLogs / this.#count - this.#baseline) / this.#windowsInBaseline
     }
-    this.#sumMs = 0
+    this.#sumOfLogs = 0
     this.#count = 0
   }
 }

@@ -11,9 +11,9 @@ class Sender {
   readonly #congestion = new Congestion((node) => node === 'distant')
   #nowMs = 0
 
-  /** Lets a minute pass without a transfer. */
-  serve(load: Load): this {
-    for (let call = 0; call < 600; call++) this.#call(load)
+  /** Lets a minute pass without a transfer. Every twentieth call has the latencies of `rare`. */
+  serve(load: Load, rare = load): this {
+    for (let call = 0; call < 600; call++) this.#call(call % 20 === 0 ? rare : load)
     return this
   }
 
@@ -59,9 +59,13 @@ test('A transfer that yields leaves most requests at their usual latency, and st
   assert.ok(share > 0.1 && share < 0.3, `${share} of the time at the full rate`)
 })
 
-test('Congestion of fast requests begins at a few milliseconds, above their jitter', () => {
+test('Congestion of fast requests begins at about a millisecond, above their jitter', () => {
   const sender = new Sender().serve({ read: 0.2 })
-  assert.deepEqual([sender.transfer({ read: 1.2 }), sender.transfer({ read: 2 })], [false, true])
+  assert.deepEqual([sender.transfer({ read: 0.8 }), sender.transfer({ read: 1.2 })], [false, true])
+})
+
+test('Congestion is not hidden by rare pauses before the transfer', () => {
+  assert.equal(new Sender().serve({ read: 0.5 }, { read: 50 }).transfer({ read: 3 }), true)
 })
 
 test('Congestion is neither hidden nor caused by slow disks and distant sites', () => {
