@@ -14,6 +14,8 @@
 
 /** Latencies are averaged over windows of this length. */
 const windowMs = 200
+/** With fewer requests of a kind, their window goes on. Otherwise a single slow one would decide it. */
+const samplesMin = 8
 /** The baseline is a moving average over about this many windows. */
 const baselineWindows = 16
 /** A node is congested above `timesBaseline` plus `jitterMs`, which covers the wake-up of a thread. */
@@ -58,7 +60,7 @@ export class Congestion {
   }
 
   #nextWindow(nowMs: number): void {
-    const all = [...this.#inThisSite.values(), ...this.#inOtherSites.values()]
+    const all = [...this.#inThisSite.values(), ...this.#inOtherSites.values()].filter((each) => each.hasEnough)
     if (all.some((latencies) => latencies.isUnusual)) this.#congestedUntilMs = this.#windowEndMs + holdMs
     const isTransferring = nowMs - this.#lastChunkMs <= transferGapMsMax
     for (const latencies of all) latencies.endWindow(isTransferring)
@@ -77,6 +79,10 @@ class Latencies {
   #baseline = 0
   #windowsInBaseline = 0
 
+  get hasEnough(): boolean {
+    return this.#count >= samplesMin
+  }
+
   /** Whether the requests of this window took much longer than those without transfers. */
   get isUnusual(): boolean {
     const limit = this.#baseline + Math.log(tolerated.timesBaseline)
@@ -91,7 +97,7 @@ class Latencies {
   endWindow(isTransferring: boolean): void {
     // If the first requests come during a transfer, there is nothing else to compare with.
     const lacksBaseline = this.#windowsInBaseline < baselineWindows
-    if (this.#count > 0 && (lacksBaseline || !isTransferring)) {
+    if (lacksBaseline || !isTransferring) {
       if (lacksBaseline) this.#windowsInBaseline++
       this.#baseline += (this.#sumOfLogs / this.#count - this.#baseline) / this.#windowsInBaseline
     }

@@ -9,7 +9,12 @@ type Load = { readonly read?: number; readonly write?: number; readonly distantR
 
 class Sender {
   readonly #congestion = new Congestion((node) => node === 'distant')
+  readonly #requestsPerCall: number
   #nowMs = 0
+
+  constructor(requestsPerSecond = 100) {
+    this.#requestsPerCall = requestsPerSecond / 10
+  }
 
   /** Lets a minute pass without a transfer. Every twentieth call has the latencies of `rare`. */
   serve(load: Load, rare = load): this {
@@ -27,22 +32,24 @@ class Sender {
     return isMarked
   }
 
-  /** Sends chunks for a minute, and only those at the full rate slow the reads down. Returns their share. */
-  yieldingTransfer(usual: number, slowed: number): number {
+  /** Sends chunks for a minute. Returns the share that is not marked. */
+  shareAtFullRate(loadOf: (isMarked: boolean, call: number) => Load): number {
     let unmarked = 0
     for (let call = 0; call < 600; call++) {
       const isMarked = this.#congestion.recordChunk(this.#nowMs)
       if (!isMarked) unmarked++
-      this.#call({ read: isMarked ? usual : slowed })
+      this.#call(loadOf(isMarked, call))
     }
     return unmarked / 600
   }
 
   #call({ read, write, distantRead }: Load): void {
     this.#nowMs += 100
-    if (read !== undefined) this.#congestion.recordLatency(read, this.#nowMs, 'near', FrameKind.read)
-    if (write !== undefined) this.#congestion.recordLatency(write, this.#nowMs, 'near', FrameKind.replicate)
-    if (distantRead !== undefined) this.#congestion.recordLatency(distantRead, this.#nowMs, 'distant', FrameKind.read)
+    for (let request = 0; request < this.#requestsPerCall; request++) {
+      if (read !== undefined) this.#congestion.recordLatency(read, this.#nowMs, 'near', FrameKind.read)
+      if (write !== undefined) this.#congestion.recordLatency(write, this.#nowMs, 'near', FrameKind.replicate)
+      if (distantRead !== undefined) this.#congestion.recordLatency(distantRead, this.#nowMs, 'distant', FrameKind.read)
+    }
   }
 }
 
@@ -55,7 +62,7 @@ test('Congestion lasts as long as requests are much slower than before the trans
 })
 
 test('A transfer that yields leaves most requests at their usual latency, and still probes for the full rate', () => {
-  const share = new Sender().serve({ read: 0.5 }).yieldingTransfer(0.5, 8)
+  const share = new Sender().serve({ read: 0.5 }).shareAtFullRate((isMarked) => ({ read: isMarked ? 0.5 : 8 }))
   assert.ok(share > 0.1 && share < 0.3, `${share} of the time at the full rate`)
 })
 
@@ -66,6 +73,14 @@ test('Congestion of fast requests begins at about a millisecond, above their jit
 
 test('Congestion is not hidden by rare pauses before the transfer', () => {
   assert.equal(new Sender().serve({ read: 0.5 }, { read: 50 }).transfer({ read: 3 }), true)
+})
+
+test('Congestion is not caused by single slow requests of a nearly idle node', () => {
+  const sender = new Sender(10).serve({ read: 0.5 }, { read: 8 })
+  assert.equal(
+    sender.shareAtFullRate((_, call) => ({ read: call % 20 === 0 ? 8 : 0.5 })),
+    1,
+  )
 })
 
 test('Congestion is neither hidden nor caused by slow disks and distant sites', () => {
