@@ -53,8 +53,8 @@ export class LoadBalancer {
   /** When the latest survey began, and the latest that has ended. */
   #surveyBeganMs = Number.NEGATIVE_INFINITY
   #surveyedMs = Number.NEGATIVE_INFINITY
-  /** When an endpoint last named a store while no other did. */
-  #firstNamedMs = Number.NEGATIVE_INFINITY
+  /** When an endpoint last responded while none had named a store. */
+  #firstResponseMs = Number.POSITIVE_INFINITY
 
   constructor(endpoints: readonly Endpoint[], get: Get) {
     this.#endpoints = endpoints
@@ -109,23 +109,19 @@ export class LoadBalancer {
 
   /**
    * Whether a request waits before the client chooses its first store. If each client took the
-   * store that responded first, several could take the same lock, each in another store.
+   * store that responded first, several could take the same lock, each in another store. Before any
+   * response, a request could only be refused, and a server refuses a burst one by one.
    */
-  #awaitsFirstSurvey({ timeoutMs }: Request, nowMs: number): boolean {
-    if (this.#stores.isChosen || this.#surveyedMs === this.#surveyBeganMs) return false
-    return nowMs < Math.max(this.#surveyBeganMs, this.#firstNamedMs) + Math.min(surveyWaitMs, timeoutMs / 8)
+  #awaitsFirstSurvey(request: Request, nowMs: number): boolean {
+    if (this.#stores.isChosen || this.#surveyedMs === this.#surveyBeganMs || request.isLate(nowMs)) return false
+    return nowMs < Math.max(this.#surveyBeganMs, this.#firstResponseMs) + Math.min(surveyWaitMs, request.timeoutMs / 8)
   }
 
   /** Call this when a server has refused a request with WRONG_STORE. Returns whether it has named its store. */
   recordWrongStore(endpoint: Endpoint, error: SunwiseError): boolean {
     const id = storeIdIn(error.extra)
-    if (id !== undefined && this.#recordStore(endpoint, id)) this.#ringDueAtMs = 0
+    if (id !== undefined && this.#stores.record(endpoint, id)) this.#ringDueAtMs = 0
     return id !== undefined && this.#endpoints.length > 1
-  }
-
-  #recordStore(endpoint: Endpoint, id: string | undefined): boolean {
-    if (id !== undefined && !this.#stores.isNamed) this.#firstNamedMs = performance.now()
-    return this.#stores.record(endpoint, id)
   }
 
   #chooseNext(request: Request, nowMs: number): Endpoint {
@@ -219,6 +215,7 @@ export class LoadBalancer {
 
   /** Call this for every response, also that of a probe. */
   recordResponse({ endpoint, startedAtMs }: RequestAttempt, response: HttpResponse, nowMs: number): void {
+    if (!this.#stores.isNamed) this.#firstResponseMs = nowMs
     const { liveness } = endpoint
     liveness.responded(nowMs)
     if (response.status >= 500) return
@@ -272,7 +269,7 @@ export class LoadBalancer {
         const document = documentOf(response)
         const id = storeIdIn(document)
         // After a refusal such as 401, the store that the endpoint has named before is still valid.
-        if (id !== undefined || response === undefined || response.status >= 500) this.#recordStore(endpoint, id)
+        if (id !== undefined || response === undefined || response.status >= 500) stores.record(endpoint, id)
         const identity = identityIn(document)
         if (identity !== undefined) {
           endpoint.nodeId = identity.nodeId

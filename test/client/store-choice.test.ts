@@ -1,5 +1,6 @@
 /** A client whose endpoints belong to different stores, or whose store is replaced. */
 import assert from 'node:assert/strict'
+import { createServer as createHttpServer, type RequestListener } from 'node:http'
 import { createServer, connect as dial, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { after, describe, type TestContext, test } from 'node:test'
@@ -51,6 +52,26 @@ test('A client chooses a store that all name, keeps it while most have it, and c
     }
     assert.equal(result, expected, surveys)
   }
+})
+
+test('The first calls are not sent before an endpoint has responded, even after the application was busy', async (t) => {
+  const named: unknown[] = []
+  const handle: RequestListener = ({ method, headers }, response) => {
+    if (method === 'PUT') named.push(headers['sunwise-store'])
+    if (method === 'PUT') response.writeHead(204).end()
+    else response.end(JSON.stringify({ clusterId: 'one' }))
+  }
+  const servers = [createHttpServer(handle), createHttpServer(handle)]
+  t.after(() => servers.map((server) => server.close()))
+  const ports = await Promise.all(servers.map((server) => listen(server)))
+  const client = clientOf(
+    t,
+    ports.map((port) => ({ url: `http://127.0.0.1:${port}` })),
+  )
+  const first = client.put('a', 'v')
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 300)
+  await Promise.all([first, client.put('b', 'v')])
+  assert.deepEqual(named, ['one', 'one'])
 })
 
 type Target = { readonly url: string | undefined } | 'dead' | 'hangs'
