@@ -63,7 +63,7 @@ test('package.json exports exactly the entries that are built', () => {
   assert.deepEqual(typesVersions, { '*': Object.fromEntries(subpaths) })
 })
 
-test('An application that only connects bundles to at most 132 KB', async (t) => {
+test(`An application that only connects bundles to at most ${clientBytesMax / 1000} KB`, async (t) => {
   const bytes = Buffer.byteLength(await bundleOf(`export * from 'sunwise/client'`))
   t.diagnostic(`${bytes} of ${clientBytesMax} bytes`)
   assert.ok(bytes <= clientBytesMax, `The minified bundle has ${bytes} bytes`)

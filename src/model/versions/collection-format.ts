@@ -18,9 +18,9 @@ import { contentTypeCodeOf, mergingContentType } from './content-types.ts'
 
 export const hashContentType = 'application/vnd.sunwise.hash+json'
 export const setContentType = 'application/vnd.sunwise.set+json'
-const hashCode = contentTypeCodeOf(hashContentType)
-const setCode = contentTypeCodeOf(setContentType)
-const mergingCode = contentTypeCodeOf(mergingContentType)
+const hashCode = /* @__PURE__ */ contentTypeCodeOf(hashContentType)
+const setCode = /* @__PURE__ */ contentTypeCodeOf(setContentType)
+const mergingCode = /* @__PURE__ */ contentTypeCodeOf(mergingContentType)
 
 const version = 1
 const headerBytes = 5

@@ -40,9 +40,13 @@ export const DefaultType = {
 } as const
 
 export const contentTypeSpelledOut = 1
-const codeOfType: ReadonlyMap<string, number> = new Map(
-  ContentTypes.map((type, code) => [type, code] as const).filter(([, code]) => code !== contentTypeSpelledOut),
-)
+/** The annotation lets a bundler drop the table from an application that only connects. */
+const codeOfType = /* @__PURE__ */ codesByType()
+
+function codesByType(): ReadonlyMap<string, number> {
+  const pairs = ContentTypes.map((type, code) => [type, code] as const)
+  return new Map(pairs.filter(([, code]) => code !== contentTypeSpelledOut))
+}
 
 /** Returns the code of a content type, or `contentTypeSpelledOut` if it has none. */
 export function contentTypeCodeOf(type: string): number {
