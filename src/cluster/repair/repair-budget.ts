@@ -52,6 +52,8 @@ export class RepairBudget implements ReadBudget {
   readonly #shares: Record<RepairKind, number> = { hints: 0, exchanges: 0, moves: 0, reads: 0 }
   /** Total bytes of each kind. */
   readonly used: Record<RepairKind, number> = { hints: 0, exchanges: 0, moves: 0, reads: 0 }
+  /** The time that the budget has lost through `forfeit`. */
+  yieldedMs = 0
 
   constructor(clock: Clock, bytesPerSecond: number) {
     assert(bytesPerSecond > 0, 'The repair rate must be positive')
@@ -128,6 +130,7 @@ export class RepairBudget implements ReadBudget {
   forfeit(bytes: number): void {
     this.#fill()
     this.#tokens -= bytes
+    this.yieldedMs += bytes / this.#bytesPerMs
   }
 
   tick(): void {

@@ -90,6 +90,16 @@ test('RepairBudget: a request larger than the bucket passes, and delays those af
   assert.deepEqual(fixture.order, ['moves', 'moves', 'hints'])
 })
 
+test('RepairBudget: forfeited tokens delay the next request, and count as time but not as bytes', () => {
+  const fixture = new Fixture()
+  fixture.budget.forfeit(bytesPerSecond)
+  fixture.request('moves', 1000)
+  fixture.pass(750)
+  assert.deepEqual([fixture.total, fixture.budget.used.moves, fixture.budget.yieldedMs], [0, 0, 1000])
+  fixture.pass(100)
+  assert.equal(fixture.total, 1000)
+})
+
 test('RepairBudget: received responses are charged to the budget', () => {
   const fixture = new Fixture()
   fixture.budget.charge('exchanges', 5 * bytesPerSecond)

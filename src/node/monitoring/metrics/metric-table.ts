@@ -467,6 +467,11 @@ export const metricTable = {
       (member, { kind }) => member.repairBudget.used[kind],
       { kind: repairKinds },
     ),
+    cluster(
+      'sunwise_repair_yielded_seconds_total',
+      'Time by which transfers to this node were delayed for clients',
+      (member) => member.repairBudget.yieldedMs / 1000,
+    ),
     cluster('sunwise_hints', 'Hints that wait for their node or site', (member) => member.repair.hints.count),
     cluster('sunwise_hint_bytes', 'Bytes of the hint budget in use', (member) => member.repair.hints.bytes),
     cluster(
