@@ -109,9 +109,7 @@ function runOf({ environment }: PublishedResult) {
 
 /** Returns the README's figures, each beside another store. */
 export function readmeSummary(results: readonly PublishedResult[]): string {
-  const measured = readmeRows.flatMap((row) =>
-    measuredRows(row.substitute === undefined ? [row] : [row, row.substitute], results).slice(0, 1),
-  )
+  const measured = measuredRows(readmeRows, results)
   const cells = measured.map(({ row, result: { sunwise, unit }, comparison }) => {
     const figure = (value: number): string => plainText(value, unit).replace(' per second', '/s')
     const { baseline, value } = comparison!
@@ -122,7 +120,8 @@ export function readmeSummary(results: readonly PublishedResult[]): string {
   const note =
     `Servers and clients shared ${[...cores].join(' or ')} cores. These [comparisons](docs/reference/benchmarks.md) ` +
     `are rough: their spread was up to ${Math.round(100 * spread)} % between rounds. ` +
-    'Rows that name their shards did not use the default settings.'
+    'Unless a row names its shards, Sunwise has its default settings. A single server then uses every core, ' +
+    'whereas fastify and Valkey use one.'
   return `${markdownTable(['Work', 'Sunwise', 'Compared with', 'Sunwise is'], cells)}\n\n${wrapped(note)}`
 }
 

@@ -18,7 +18,7 @@ export type PublishedResult = CaseResult & {
 
 const shown = [
   ...questions.flatMap(({ rows }) => rows),
-  ...readmeRows.flatMap((row) => [row, row.substitute ?? row]),
+  ...readmeRows,
   ...sizingInputs,
   ...microCases.map(({ name }) => ({ caseName: name, against: undefined })),
 ]

@@ -88,15 +88,8 @@ test('A row shows the fastest of its own baselines, with a ratio in the directio
   assert.match(summaryOf('ns/op', 0.2), /\| 100 ns \| lmdb: 50 ns \| 2 times slower \|.*\s20 %/s)
 })
 
-test('The README shows a tuned row under its own label, and only until the default settings are measured', () => {
-  const resultOf = (name: string, value: number) => ({ ...memoryGet('op/s', value, 0, ['fastify', 50]), name })
-  const rowsOf = (...results: PublishedResult[]) => readmeSummary(results).match(/^\|.*\/s.*/gm)
-  const [tuned, getSync] = [resultOf('http-get', 100), memoryGet('op/s', 9, 0, ['lmdb', 3])]
-  assert.deepEqual(rowsOf(tuned, getSync), ['| HTTP reads, one shard | 100/s | fastify: 50/s | 2 times as fast |'])
-  assert.deepEqual(rowsOf(tuned, resultOf('everyday-http', 25)), [
-    '| HTTP reads | 25/s | fastify: 50/s | 2 times slower |',
-  ])
-  for (const { caseName, work } of readmeRows.flatMap((row) => [row, row.substitute ?? row]))
+test('The README names the shards of each row that does not use the default settings', () => {
+  for (const { caseName, work } of readmeRows)
     assert.equal(/ shards?\b/.test(work), !caseName.startsWith('everyday-'), work)
 })
 
