@@ -12,6 +12,8 @@ import { type Comparison, comparisonsOf, labelOf, spreadText, valueText } from '
 
 /** Rounds can agree by chance, so a smaller difference never counts. */
 const differenceMin = 0.1
+/** The page says that a case has this many rounds, unless its setup names another number. */
+const usualRounds = 5
 
 type MeasuredRow = {
   readonly row: Row
@@ -154,18 +156,17 @@ export function setupTable(all: readonly PublishedResult[]): string {
   const results = all.filter((result) => !isMicro(result))
   const machineOf = (result: PublishedResult): string => `${runOf(result).machine}. ${runOf(result).versions}.`
   const machines = [...new Set(results.map(machineOf))]
+  const runTextOf = (result: PublishedResult): string =>
+    `commit ${runOf(result).commit}, machine ${machines.indexOf(machineOf(result)) + 1}.`
+  const runs = [...new Set(results.map(runTextOf))]
   const rows = results.map((result) => {
-    const { commit, rounds } = runOf(result)
-    return [
-      `\`${result.name}\``,
-      setupOf(result),
-      commit,
-      String(machines.indexOf(machineOf(result)) + 1),
-      String(rounds),
-    ]
+    const { rounds } = runOf(result)
+    const setup = rounds === usualRounds ? setupOf(result) : `${setupOf(result)} Rounds: ${rounds}.`
+    return [`\`${result.name}\``, setup, String(runs.indexOf(runTextOf(result)) + 1)]
   })
   return [
-    markdownTable(['Case', 'Setup', 'Commit and date', 'Machine', 'Rounds'], rows),
+    markdownTable(['Case', 'Setup', 'Run'], rows),
+    wrapped(runs.map((run, index) => `Run ${index + 1}: ${run}`).join(' ')),
     ...machines.map((machine, index) => wrapped(`Machine ${index + 1}: ${machine}`)),
   ].join('\n\n')
 }

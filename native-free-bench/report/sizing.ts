@@ -137,7 +137,7 @@ function defaultsComparison(results: readonly CaseResult[]): string {
   const [own, etcd] = [result.sunwise, result.baselines[0]!.medians!].map(({ metrics }) =>
     numberText(metrics[serverCpu]!),
   )
-  return `In a run with default settings, a strong bucket needed ${own} µs and etcd ${etcd} µs. `
+  return `In another run, with default settings, a strong bucket needed ${own} µs and etcd ${etcd} µs. `
 }
 
 function etcdComparison(perSecond: number, results: readonly CaseResult[]): string {
@@ -146,7 +146,7 @@ function etcdComparison(perSecond: number, results: readonly CaseResult[]): stri
     `${numberText(value)} µs (${numberText(coresFor(perSecond, value))} cores)`
   return wrapped(
     `**To judge these cores, compare etcd.** With three members and its data in memory, it needs ${costText(etcd)} ` +
-      `for these requests. Sunwise then needs ${costText(available)}, or ${costText(strong)} in a strong bucket. ` +
+      `for these requests. Sunwise with two shards needs ${costText(available)}, or ${costText(strong)} in a strong bucket. ` +
       defaultsComparison(results) +
       'etcd was not measured with reads from disk.',
   )

@@ -234,7 +234,7 @@ test('machinesTable() computes ranges of nodes and cores from the measured CPU t
     '| client, defaults | 104 to 312 | 40 to 80 | **11 to 22** |',
     '| client, R=1, W=all | 101 to 303 | 10 to 20 | **3 to 6** |',
     '| client, R=1, W=quorum | 100 to 300 | 1 to 2 | **3** |',
-    'it needs 500 µs (132 cores) for these requests. Sunwise then needs 300 µs (80 cores), or 400 µs',
+    'it needs 500 µs (132 cores) for these requests. Sunwise with two shards needs 300 µs (80 cores), or 400 µs',
     '75 % took less than 1 ms, and 99 % less than 4 ms',
   ])
     assert.ok(table.includes(text), `${text} in\n${table}`)
