@@ -50,3 +50,28 @@ test('A read of a key that 500 actors wrote returns a bounded context that cover
   const decoded = decodeContext(responses.mac, context, bucket.id, key, partitionOfKey(key))
   assert.ok(typeof decoded !== 'string' && decoded.vector.some(({ low, counter }) => low === 3 && counter === 9))
 })
+
+test('A kept response has the context and the ETag of a borrowed one, even after its record was overwritten', () => {
+  const options = { member: undefined, clock: new SimClock(), sharedReplicaMap: new SharedReplicaMap() }
+  const responses = new ResponseBuilder(options)
+  const actors = { lowOf: (index: number) => 0xffff_fff0 + index, highOf: (index: number) => 2 ** 31 - index }
+  const [bucket, key, record] = [bucketOf({ name: 'some' }), new Uint8Array(3), new KeyRecord()]
+  const { cursor } = record
+  record.set = undefined
+  const read = (borrows: boolean) => {
+    const [partition, own] = [partitionOfKey(key), responses.own(0, true)]
+    const response = responses.ofRecord(bucket, key, 0, 3, partition, record, own, availableFormat, { borrows })
+    assert.ok(!(response instanceof Error))
+    return response
+  }
+  const reads = [0, 1, 2, 3, 4, 5, 6, 7].map((step) => {
+    key.fill(step)
+    cursor.setDot(step % 3, 2 ** 40 + step, actors)
+    cursor.isTombstone = step % 2 === 1
+    cursor.isBlind = cursor.hasStamp = step % 4 >= 2
+    Object.assign(cursor.stamp, { timeUs: 2 ** 50 + step, id: 2 ** 45 + step })
+    const { etag, context } = read(true)
+    return { borrowed: { etag, context: [...context!] }, kept: read(false) }
+  })
+  for (const { borrowed, kept } of reads) assert.deepEqual({ etag: kept.etag, context: [...kept.context!] }, borrowed)
+})

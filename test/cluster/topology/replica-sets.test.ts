@@ -3,7 +3,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { beginMoves } from '../../../src/cluster/topology/moves.ts'
-import { ackGroups, checkEpochs, epochsAt, readSet, replicasOf } from '../../../src/cluster/topology/replica-sets.ts'
+import {
+  ackGroups,
+  checkEpochs,
+  epochsAt,
+  quorumsMissing,
+  readSet,
+  replicasOf,
+} from '../../../src/cluster/topology/replica-sets.ts'
 import { everySite } from '../../../src/cluster/topology/sites.ts'
 import { type PartitionState, type Stage, stages, type Topology } from '../../../src/cluster/topology/topology.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
@@ -91,4 +98,15 @@ test('checkEpochs(): if a request is accepted, read and write majorities overlap
     }
   }
   assert.ok(pairs > 10_000)
+})
+
+test('quorumsMissing(): the result follows the members that are down, and is computed once for them', () => {
+  const topology = clusterOf(3)
+  const [first, second] = topology.members
+  const missingWithout = (...down: string[]) =>
+    quorumsMissing(topology, (nodeId) => !down.includes(nodeId), first!.site)
+  const [one, two] = [[first!.nodeId], [first!.nodeId, second!.nodeId]]
+  const counts = [[], one, two, one, []].map((down) => missingWithout(...down).length)
+  assert.deepEqual(counts, [0, 0, topology.partitions.length, 0, 0])
+  assert.equal(missingWithout(...two), missingWithout(...two))
 })
