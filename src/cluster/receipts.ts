@@ -10,7 +10,7 @@
  */
 import { AsciiStringCache } from '../base/ascii-string-cache.ts'
 import { ByteReader, ByteWriter, pad4 } from '../base/bytes.ts'
-import { Span } from '../engine/storage/record-cursor.ts'
+import { Span } from '../engine/storage/span.ts'
 import type { Receipt, ReceiptNode } from '../model/requests.ts'
 import { hasPosition } from './masks.ts'
 

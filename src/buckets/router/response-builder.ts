@@ -14,7 +14,8 @@ import { wallMsOf } from '../../cluster/time/store-clock.ts'
 import { KeyRecord } from '../../engine/frames/key-record.ts'
 import { ResponseFlag, type ResponseFrame } from '../../engine/frames/response-frame.ts'
 import type { Allocate } from '../../engine/storage/record.ts'
-import { type RecordCursor, Span } from '../../engine/storage/record-cursor.ts'
+import type { RecordCursor } from '../../engine/storage/record-cursor.ts'
+import { Span } from '../../engine/storage/span.ts'
 import type { Clock } from '../../env.ts'
 import type {
   ETag,

@@ -52,7 +52,7 @@ import { type Handler, RequestFlag, RequestFrame, type Service } from '../../eng
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
 import { intentKeyOf } from '../../engine/shard/reserved-keys.ts'
 import { emptyRecord } from '../../engine/storage/portable-record.ts'
-import { Span } from '../../engine/storage/record-cursor.ts'
+import { Span } from '../../engine/storage/span.ts'
 import type { Prepares } from './prepare.ts'
 import { notLeader } from './promised-terms.ts'
 import { StepKind } from './step-frame.ts'

@@ -8,7 +8,7 @@
  */
 import type { Outcome, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import type { Span } from '../../engine/storage/record-cursor.ts'
+import type { Span } from '../../engine/storage/span.ts'
 import { countOf, hasPosition, maskOf, nodesIn } from '../masks.ts'
 import { acksOfLevel, eachLevel, meetsLevel, nodesOf } from '../quorum.ts'
 import { encodeReceipt, receiptNodes } from '../receipts.ts'

@@ -18,7 +18,8 @@ import {
 } from '../../model/versions/version-set.ts'
 import { decodeSet, emptyRecord, encodeSet } from '../storage/portable-record.ts'
 import { type DecodedValues, decodeRecord } from '../storage/record.ts'
-import { RecordCursor, Span } from '../storage/record-cursor.ts'
+import { RecordCursor } from '../storage/record-cursor.ts'
+import { Span } from '../storage/span.ts'
 import type { ResponseFrame } from './response-frame.ts'
 
 /** Decodes a portable record that a replica sent, or returns INTERNAL. */

@@ -37,7 +37,7 @@ import type { SunwiseError } from '../../base/errors.ts'
 import type { FrameTarget } from '../../env.ts'
 import { partitionOfSlot, slotOfKey } from '../../model/slots.ts'
 import type { EncodedBounds } from '../../model/versions/dot-bounds.ts'
-import type { Span } from '../storage/record-cursor.ts'
+import type { Span } from '../storage/span.ts'
 import { Frame, FrameKind } from './frame.ts'
 import type { ResponseFrame } from './response-frame.ts'
 

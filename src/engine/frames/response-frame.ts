@@ -17,7 +17,7 @@ import { type ErrorCode, ErrorTable, messageOf, type Outcome, SunwiseError } fro
 import { tryParseJson } from '../../base/json.ts'
 import type { FrameTarget } from '../../env.ts'
 import type { EncodedBounds } from '../../model/versions/dot-bounds.ts'
-import type { Span } from '../storage/record-cursor.ts'
+import type { Span } from '../storage/span.ts'
 import { Frame, FrameKind } from './frame.ts'
 
 export const responseHeaderBytes = 36

@@ -9,7 +9,7 @@
  */
 
 import { AsciiStringCache } from '../../base/ascii-string-cache.ts'
-import { copyWords, noBytes, noWords, pad4, putTwoWords, twoWordsAt, u16At } from '../../base/bytes.ts'
+import { noBytes, pad4, putTwoWords, twoWordsAt, u16At } from '../../base/bytes.ts'
 import { sequenceOfStamp, storeBallotIn, termOfStamp } from '../../model/versions/ballot.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from '../../model/versions/content-types.ts'
 import { addDotDigest, keepFromZero, type MutableDigest } from '../../model/versions/digest.ts'
@@ -33,6 +33,7 @@ import {
   valuePadding,
   versionHeaderBytes,
 } from './record.ts'
+import { Span } from './span.ts'
 
 /** A record with a longer vector does not count as a single-version record. */
 const actorsMax = 32
@@ -41,34 +42,6 @@ const savedFields = 4
 const texts = new AsciiStringCache()
 
 const vectorOfPositions = (length: number) => Array.from({ length }, (_, actor) => ({ actor, counter: 0 }))
-
-/** A range of memory that starts at a multiple of 4, and is padded with zeros to one. */
-export class Span {
-  u8: Uint8Array = noBytes
-  i32: Int32Array = noWords
-  start = 0
-  length = 0
-
-  set(u8: Uint8Array, i32: Int32Array, start: number, length: number): void {
-    this.u8 = u8
-    this.i32 = i32
-    this.start = start
-    this.length = length
-  }
-
-  /** Whether the padding has only zeros. */
-  get isPadded(): boolean {
-    const rest = this.length & 3
-    return rest === 0 || this.i32[(this.start + this.length) >>> 2]! >>> (8 * rest) === 0
-  }
-
-  /** Copies the bytes and their padding to `word`, and returns the next word. */
-  copyTo(i32: Int32Array, word: number): number {
-    const words = (this.length + 3) >>> 2
-    copyWords(this.i32, this.start >>> 2, i32, word, words)
-    return word + words
-  }
-}
 
 export class RecordCursor implements ActorTable {
   // The vector, in any order. `actors` has the indices in a shard's actor table, and `lows` and

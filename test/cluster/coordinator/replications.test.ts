@@ -8,7 +8,7 @@ import { handlerOf } from '../../../src/engine/frames/operation.ts'
 import { RequestFlag, RequestFrame } from '../../../src/engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../../src/engine/frames/response-frame.ts'
 import { emptyRecord } from '../../../src/engine/storage/portable-record.ts'
-import { Span } from '../../../src/engine/storage/record-cursor.ts'
+import { Span } from '../../../src/engine/storage/span.ts'
 import { ack, CoordinatorFixture, conflict, failure, nodesIn, resultOf } from '../../buckets/coordinator-fixture.ts'
 import { textOf } from '../../support/bytes.ts'
 
