@@ -203,16 +203,18 @@ function transferMs(lagMs: readonly [number, number], hasClients = true): number
   const fixture = new Fixture('congestion', { ...slow, repairBytesPerSecond: 1_000_000 })
   const { sim, client, chunks } = fixture
   const members = sim.nodes.slice(0, 2)
-  const pass = (durationMs: number): void => {
+  let writes = 0
+  // Each window of congestion.ts needs eight requests. Writes to one key would wait for each other.
+  const pass = (): void => {
     for (const [index, member] of members.entries()) {
       sim.network.lag(member.name, members[1 - index]!.name, lagMs[chunks.length === 0 ? 0 : 1])
-      if (hasClients) client.begin(member, `key of ${member.name}`, 'value')
+      if (hasClients) client.begin(member, `{moved} new ${writes++}`, 'value')
     }
-    sim.pass(durationMs)
+    sim.pass(25)
   }
-  for (let round = 0; round < 30; round++) pass(200)
+  for (let round = 0; round < 320; round++) pass()
   fixture.join()
-  for (let round = 0; round < 1000 && fixture.bytesSent < dataBytes; round++) pass(50)
+  for (let round = 0; round < 2000 && fixture.bytesSent < dataBytes; round++) pass()
   assert.ok(fixture.bytesSent >= dataBytes, `${fixture.bytesSent} bytes were sent: ${sim.explain()}`)
   return chunks.at(-1)!.atMs - chunks[0]!.atMs
 }
