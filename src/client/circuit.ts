@@ -6,6 +6,7 @@
  *
  * A node that is cut off from its peers passes probes and some requests, but stalls on the others.
  * So after a stall only a probe closes the circuit, and the pause also doubles if it stalls again.
+ * A node that tells its clients to leave also needs a probe, because it still serves their requests.
  */
 import { backoffDelay } from '../base/backoff.ts'
 
@@ -22,9 +23,10 @@ export class Circuit {
   #failures = 0
   #probesFailed = 0
   #probeAtMs = 0
-  /** Number of stalls in a row, and whether the last one keeps the circuit open. */
+  /** Number of stalls in a row. */
   #stalls = 0
-  #isStalled = false
+  /** Whether only a probe closes the circuit. */
+  #needsProbe = false
   #probedAtMs = Number.NEGATIVE_INFINITY
 
   /** `random` returns a number from 0 (included) to 1 (excluded). */
@@ -38,7 +40,7 @@ export class Circuit {
 
   /** Call this when the endpoint responded to a request. */
   succeeded(): void {
-    if (this.#isStalled) return
+    if (this.#needsProbe) return
     this.#failures = 0
     this.#probesFailed = 0
   }
@@ -55,6 +57,7 @@ export class Circuit {
 
   /** Call this when the endpoint announced that it is stopping, or that clients should leave it. */
   leaves(nowMs: number): void {
+    this.#needsProbe = true
     if (this.isOpen) return
     this.#failures = failuresMax
     this.#pause(nowMs)
@@ -62,8 +65,8 @@ export class Circuit {
 
   /** Call this when the endpoint has finished no request of some kind for too long. */
   stalled(nowMs: number): void {
-    if (this.#isStalled) return
-    this.#isStalled = true
+    if (this.#needsProbe) return
+    this.#needsProbe = true
     this.#stalls = nowMs - this.#probedAtMs < relapseMs ? this.#stalls + 1 : 0
     this.#failures = failuresMax
     this.#probesFailed = this.#stalls
@@ -81,7 +84,7 @@ export class Circuit {
   }
 
   probeSucceeded(nowMs: number): void {
-    this.#isStalled = false
+    this.#needsProbe = false
     this.#probedAtMs = nowMs
     this.succeeded()
   }

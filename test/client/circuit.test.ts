@@ -52,3 +52,13 @@ test('Circuit: only a probe ends a stall, and the pause doubles while the endpoi
   nowMs += 2000
   assert.equal(pauseAfterStall(), 250)
 })
+
+test('Circuit: after an endpoint has told its clients to leave, its other responses do not close it', () => {
+  const circuit = new Circuit(() => 1)
+  circuit.leaves(0)
+  circuit.succeeded()
+  assert.ok(circuit.isOpen)
+  assert.ok(circuit.claimProbe(250))
+  circuit.probeSucceeded(250)
+  assert.ok(!circuit.isOpen)
+})
