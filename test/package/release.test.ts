@@ -67,7 +67,7 @@ test('A release whose tarball fails its test leaves no change and no tarball (ni
   const { cwd, git, release } = createRepository({ 'test/all.sh': 'exit 1' })
   const { code, stderr } = await release('9.0.1')
   assert.equal(code, 1)
-  assert.match(stderr, /test\/package\.test\.ts\. All files are restored/)
+  assert.match(stderr, /test\/package\/package\.test\.ts\. All files are restored/)
   assert.deepEqual([git('status', '--porcelain'), existsSync(join(cwd, 'sunwise-9.0.1.tgz'))], ['', false])
 })
 
