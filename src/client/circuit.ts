@@ -6,7 +6,7 @@
  *
  * A node that is cut off from its peers passes probes and some requests, but stalls on the others.
  * So after a stall only a probe closes the circuit, and the pause also doubles if it stalls again.
- * A node that tells its clients to leave also needs a probe, because it still serves their requests.
+ * A node that tells its clients to leave also needs a probe, because it still serves requests.
  */
 import { backoffDelay } from '../base/backoff.ts'
 
