@@ -8,7 +8,7 @@
 
 import type { SunwiseError } from '../base/errors.ts'
 import { ByteBudget } from '../base/memory/byte-budget.ts'
-import { Relays } from '../cluster/coordinator/replications.ts'
+import { Relays } from '../cluster/coordinator/relays.ts'
 import { type CoordinatorOptions, type CoordinatorParts, noSettlements } from '../cluster/coordinator-parts.ts'
 import { countOf } from '../cluster/masks.ts'
 import { checkLevel, levelCodeOf } from '../cluster/quorum.ts'

@@ -1,7 +1,7 @@
 /**
  * Sends records to the other sites, in the background. A record crosses each link once: it goes to
  * one replica there, the **relay**, which replicates it within its site and keeps the hints for the
- * other replicas there (coordinator/replications.ts).
+ * other replicas there (coordinator/relays.ts).
  *
  * No client waits for these records, and they have their own memory budget. So they can wait for
  * the next tick, and the other site then needs only one message and one sync for all of them.

@@ -3,7 +3,7 @@
 import { copyBytes, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { SipHash } from '../../base/hashing/siphash.ts'
-import { BytePool, type PoolBlock, pooledBytesMax } from '../../base/memory/byte-pool.ts'
+import { BytePool, pooledBytesMax } from '../../base/memory/byte-pool.ts'
 import { ScratchBytes, scratchBytesMax } from '../../base/memory/scratch-bytes.ts'
 import type { FoundPage } from '../../cluster/found.ts'
 import { ListedRecords } from '../../cluster/listed-records.ts'
@@ -11,14 +11,13 @@ import { Confirmation, ReceiptCache, ReceiptUse } from '../../cluster/receipts.t
 import { epochInWord, replicasInWord, type SharedReplicaMap } from '../../cluster/replica/shared-replica-map.ts'
 import { noMemoryForValue } from '../../cluster/request-errors.ts'
 import { wallMsOf } from '../../cluster/time/store-clock.ts'
-import { KeyRecord } from '../../engine/frames/key-record.ts'
+import type { KeyRecord } from '../../engine/frames/key-record.ts'
 import { ResponseFlag, type ResponseFrame } from '../../engine/frames/response-frame.ts'
 import type { Allocate } from '../../engine/storage/record.ts'
 import type { RecordCursor } from '../../engine/storage/record-cursor.ts'
 import { Span } from '../../engine/storage/span.ts'
 import type { Clock } from '../../env.ts'
 import type {
-  ETag,
   ListPage,
   ListResponseKey,
   ReadOptions,
@@ -30,24 +29,16 @@ import type {
 import { partitionOfKey } from '../../model/slots.ts'
 import { withoutIndex } from '../../model/versions/collection-format.ts'
 import { contextVectorOf, encodeSeen, macBytes, seenBytes, signContext } from '../../model/versions/context.ts'
-import { DigestSum, digest, digestText } from '../../model/versions/digest.ts'
 import { metadataModifiedAtMs } from '../../model/versions/strong/key-metadata.ts'
-import {
-  type ActorTable,
-  modifiedAtMsOf,
-  returnedVersions,
-  type Seen,
-  type VersionSet,
-} from '../../model/versions/version-set.ts'
+import { modifiedAtMsOf, returnedVersions, type Seen } from '../../model/versions/version-set.ts'
+import { noValues, RecordView, type VersionFormat } from './record-view.ts'
 
 export type ValueForm = Pick<ReadOptions, 'borrows' | 'isStoredForm' | 'reserve'>
 
 /** How a kind of bucket turns its records into responses. */
-export type RecordFormat = {
+export type RecordFormat = VersionFormat & {
   /** A `ReceiptUse`. */
   readonly use: number
-  /** Whether a read returns a causal context. */
-  readonly hasContext: boolean
   /** Returns undefined if the record is malformed. */
   valuesOf(
     responses: ResponseBuilder,
@@ -55,14 +46,6 @@ export type RecordFormat = {
     form: ValueForm,
     bucket: ResolvedBucket,
   ): readonly ResponseValue[] | undefined
-  etagOf(record: KeyRecord, hasValue: boolean): ETag | undefined
-}
-
-/** Returns the ETag that is the digest of a record's versions, or undefined if the key was never written. */
-export function digestETagOf({ set, cursor, actors }: KeyRecord): ETag | undefined {
-  if (set !== undefined) return set.vector.length === 0 ? undefined : digestText(digest(set, actors))
-  cursor.digest(sum)
-  return digestText(sum)
 }
 
 /**
@@ -78,9 +61,6 @@ function writtenAtMs({ metadata, hasStamp, stamp }: RecordCursor): number {
 function storedBytesOf({ set, cursor }: KeyRecord): number {
   return set === undefined ? cursor.value.length : set.versions.reduce((bytes, { value }) => bytes + value.length, 0)
 }
-
-export const noValues: readonly ResponseValue[] = Object.freeze([])
-const sum = new DigestSum()
 
 export type ResponseBuilderOptions = {
   /** Id of this node in its cluster. Undefined if it is in none. */
@@ -319,103 +299,5 @@ export class ResponseBuilder {
     const copy = this.allocate(bytes.length)
     copy.set(bytes)
     return copy
-  }
-}
-
-/** The response to the latest read. It computes the ETag and the context on demand. */
-class RecordView implements ReadResponse {
-  values = noValues
-  receipt!: Receipt
-  bucket!: ResolvedBucket
-  format!: RecordFormat
-  readonly key = new Span()
-  partition = 0
-  record!: KeyRecord
-  isBorrowed = false
-  readonly #responses: ResponseBuilder
-
-  constructor(responses: ResponseBuilder) {
-    this.#responses = responses
-  }
-
-  get etag(): ETag | undefined {
-    return this.format.etagOf(this.record, this.values.length > 0)
-  }
-
-  /** An absent key has a context, too. Otherwise two clients that create it would write blindly. */
-  get context(): Uint8Array | undefined {
-    if (!this.format.hasContext) return undefined
-    return this.#responses.contextOf(this.record, this.bucket.id, this.partition, this.key, this.isBorrowed)
-  }
-
-  /** Returns a response that stays valid after the next read. */
-  toResponse(): ReadResponse {
-    if (this.format.hasContext) return new LazyReadResponse(this.#responses, this)
-    const { values, etag, receipt } = this
-    return { values, etag, context: undefined, receipt }
-  }
-}
-
-/** The record and the key of the `LazyReadResponse` that was used last. */
-const restored = { record: new KeyRecord(), key: new Span() }
-
-/**
- * The response to a read that has a context. It keeps only the key and the dots of the record, and
- * computes the context and the ETag on demand, since most readers need neither. The ETag of such a
- * read is always a digest.
- */
-class LazyReadResponse implements ReadResponse {
-  readonly values: readonly ResponseValue[]
-  readonly receipt: Receipt
-  readonly #responses: ResponseBuilder
-  readonly #bucketId: number
-  /** As in `KeyRecord`. Neither a set nor the id of an actor ever changes. */
-  readonly #set: VersionSet | undefined
-  readonly #actors: ActorTable
-  /** Has the dots of the cursor if there is no set, and the key. */
-  readonly #block: PoolBlock
-  readonly #dotsStart: number
-  readonly #keyStart: number
-  readonly #keyBytes: number
-
-  constructor(responses: ResponseBuilder, { values, receipt, bucket, key, record }: RecordView) {
-    const { pool } = responses
-    const { set, cursor } = record
-    const dotsBytes = set === undefined ? cursor.savedDotsBytes : 0
-    const start = pool.reserve(dotsBytes + key.length)
-    const { block } = pool
-    if (set === undefined) cursor.saveDots(block.f64, start >>> 3)
-    copyBytes(key.u8, key.start, block.u8, start + dotsBytes, key.length)
-    this.values = values
-    this.receipt = receipt
-    this.#responses = responses
-    this.#bucketId = bucket.id
-    this.#set = set
-    this.#actors = record.actors
-    this.#block = block
-    this.#dotsStart = start
-    this.#keyStart = start + dotsBytes
-    this.#keyBytes = key.length
-  }
-
-  get etag(): ETag | undefined {
-    return digestETagOf(this.#restoreRecord())
-  }
-
-  get context(): Uint8Array {
-    const { u8, i32 } = this.#block
-    const { key } = restored
-    key.set(u8, i32, this.#keyStart, this.#keyBytes)
-    const partition = partitionOfKey(u8.subarray(key.start, key.start + key.length))
-    const isBorrowed = false
-    return this.#responses.contextOf(this.#restoreRecord(), this.#bucketId, partition, key, isBorrowed)
-  }
-
-  #restoreRecord(): KeyRecord {
-    const { record } = restored
-    record.set = this.#set
-    record.actors = this.#actors
-    if (record.set === undefined) record.cursor.loadDots(this.#block.f64, this.#dotsStart >>> 3)
-    return record
   }
 }

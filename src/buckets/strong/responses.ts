@@ -7,8 +7,8 @@ import { isReservedKey } from '../../engine/shard/reserved-keys.ts'
 import type { ETag, ListPage, ReadResponse, ResolvedBucket, WriteResponse } from '../../model/requests.ts'
 import { etagText, metadataEtag } from '../../model/versions/strong/key-metadata.ts'
 import type { StrongOperationResult } from '../../model/versions/strong/request-codec.ts'
+import { noValues } from '../router/record-view.ts'
 import type { RecordFormat, ResponseBuilder, ValueForm } from '../router/response-builder.ts'
-import { noValues } from '../router/response-builder.ts'
 
 /** The ETag is the ballot of the key's last change. */
 function etagOf({ set, cursor }: KeyRecord, hasValue: boolean): ETag | undefined {

@@ -23,12 +23,10 @@
  */
 
 import { SunwiseError } from '../../base/errors.ts'
-import { ByteBudget } from '../../base/memory/byte-budget.ts'
-import { RepairLimits } from '../../config.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import { decodedSet } from '../../engine/frames/key-record.ts'
 import { Operation, type OperationPool } from '../../engine/frames/operation.ts'
-import { type Handler, RequestFlag, type RequestFrame, type Service } from '../../engine/frames/request-frame.ts'
+import { type Handler, RequestFlag, type RequestFrame } from '../../engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
 import { emptyRecord, encodeSet } from '../../engine/storage/portable-record.ts'
 import type { Span } from '../../engine/storage/span.ts'
@@ -36,7 +34,7 @@ import { laterStamp } from '../../model/versions/stamp.ts'
 import { emptyVersionSet, joinVectors, type VersionSet } from '../../model/versions/version-set.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, maskOf, nodesIn, positionsIn, positionsMax } from '../masks.ts'
-import { acksOfLevel, bypassedReplicas, meetsLevel, preferQuorumLevel } from '../quorum.ts'
+import { acksOfLevel, bypassedReplicas, meetsLevel } from '../quorum.ts'
 import { encodeReceipt, receiptNodes } from '../receipts.ts'
 import type { ScopeKind } from '../replica/replica-map.ts'
 import type { PlanScope } from '../replica/replica-plan.ts'
@@ -48,8 +46,6 @@ import { Votes } from './votes.ts'
 
 /** Replicas that are silent for this long get hints, and are not waited for if the level is met without them. */
 const lateMs = 1000
-/** Memory for the records that this node relays: as much as four senders may have in flight. */
-const relayBytesMax = 4 * RepairLimits.siteBytesPendingMax
 
 /** What the replicas that reported a conflict have said. */
 type Conflict = {
@@ -59,7 +55,7 @@ type Conflict = {
   closedMs: number
 }
 
-class Replication extends Operation {
+export class Replication extends Operation {
   readonly #parts: CoordinatorParts
   readonly #isRelay: boolean
   readonly #votes = new Votes()
@@ -388,35 +384,6 @@ export class Replications {
     replication.holder = holder
     replication.holderFlags = holderFlags
     replication.stampUs = stampUs
-    replication.start(handler, token)
-  }
-}
-
-/**
- * Receives records from other sites, and replicates them within this site (../site-links.ts). This
- * node's own replica must store them.
- */
-export class Relays implements Service {
-  readonly #relays: OperationPool<Replication>
-
-  constructor(parts: CoordinatorParts) {
-    // They have their own budget, so that a site that catches up cannot crowd out clients.
-    this.#relays = parts.poolOf(() => new Replication(parts, 'relay'), new ByteBudget(relayBytesMax))
-  }
-
-  submit(frame: RequestFrame, handler: Handler, token: number): void {
-    const { running, budget } = this.#relays
-    if (running.length >= RepairLimits.siteWritesPendingMax || !budget!.admits(frame.bytes)) {
-      const message = 'Cannot relay the write: too many writes of other sites are in progress'
-      return handler.onResult(new SunwiseError('OVERLOADED', message, { outcome: 'none' }), token)
-    }
-    const replication = this.#relays.take()
-    const own = replication.frame.copy(frame)
-    // Keep only the purpose. With the flag `relay`, each replica would relay the record again. The
-    // term is cleared because a relayed record is not part of a strong bucket's majority.
-    own.flags &= RequestFlag.repair | RequestFlag.handoff
-    own.level = preferQuorumLevel
-    own.term = 0
     replication.start(handler, token)
   }
 }

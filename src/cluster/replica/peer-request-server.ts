@@ -35,7 +35,7 @@ export type PeerRequestServerOptions = {
   readonly promisedTerms: Pick<Acceptor, 'admit'>
   /** Runs `apply` and `takeOver` requests (buckets/strong/leader.ts). */
   readonly leader: Service
-  /** Runs requests with the flag `relay` (../coordinator/replications.ts). */
+  /** Runs requests with the flag `relay` (../coordinator/relays.ts). */
   readonly relays: Service
   /** Runs `load` requests (../bulk/bulk-receiver.ts). */
   readonly bulkLoads: Service
