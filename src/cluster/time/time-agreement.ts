@@ -3,8 +3,8 @@
  *
  * The wall time changes only when a majority of the machines differ from it in the same direction.
  * The first node to see that begins a new **clock generation**, and the others adopt the latest
- * generation. A single node is its own majority. Within a generation, a node only corrects its own
- * error.
+ * generation. A single node is its own majority. A majority that restarts begins a generation, too.
+ * Within a generation, a node only corrects its own error.
  *
  * The catalog row `time` is JSON, because a single node does not load the codec: { generation,
  * timeMs }.
@@ -17,7 +17,7 @@ import { offsetsMax, type StoreClock, type StoreTimeOffset, storeTimeOffsetMsOf 
 export type ClockGeneration = {
   /** The store time at which the generation began. It orders generations. */
   readonly sinceMs: number
-  /** How far the wall time was set forward when the generation began. Negative if it was set back. */
+  /** How far the wall time was set forward when the generation began. Negative: set back. 0: a restart. */
   readonly jumpMs: number
   readonly offsets: readonly StoreTimeOffset[]
 }
@@ -208,7 +208,8 @@ export class TimeAgreement {
     if (samples.length === 0) return
     const { clock } = this
     const { least, most } = this.#majorityRange(samples, Math.min(quorum, samples.length))
-    const floorMs = Math.max(...samples.map((sample) => sample.floorMs)) - clock.steadyMs
+    const reachedMs = Math.max(...samples.map((sample) => sample.floorMs))
+    const floorMs = reachedMs - clock.steadyMs
     const roundTripMs = Math.max(...samples.map(({ sentMs, receivedMs }) => receivedMs - sentMs))
     const earliest = { least, most: least + roundTripMs }
     const machinesMs = isNear(clock.deviationMs, earliest) ? clock.deviationMs : least
@@ -216,6 +217,9 @@ export class TimeAgreement {
     const wasSetBack = hasMajority && most < floorMs - toleranceMs
     clock.shift(wasSetBack ? floorMs + unsavedMsMax : Math.max(machinesMs, floorMs))
     clock.isConfirmed = hasMajority && (isFinal || isNear(most, earliest))
+    // An isolated member may still have the time of the previous run. Within one generation, this
+    // node could take the difference for its own error, and move the store time back.
+    if (clock.isConfirmed && quorum > 1 && reachedMs > 0) this.#beginGeneration(0, 0)
   }
 
   #follow(samples: readonly ClockSample[], quorum: number): void {
@@ -253,7 +257,7 @@ export class TimeAgreement {
       generation.jumpMs * this.#generation.jumpMs > 0
     this.#generation = generation
     this.clock.setOffsets(generation.offsets)
-    if (isKnown || !this.clock.isConfirmed) return
+    if (isKnown || generation.jumpMs === 0 || !this.clock.isConfirmed) return
     const seconds = Math.round(Math.abs(generation.jumpMs) / 1000)
     this.#logger.emit(generation.jumpMs > 0 ? 'clock.setForward' : 'clock.setBack', { seconds })
   }

@@ -224,6 +224,22 @@ test('Clocks: the store time catches up with a horizon that is later than the sa
   assert.ok(clocks.store.every((seconds) => seconds >= 3597))
 })
 
+test('Clocks: a member that missed a restart at a later time does not move the store time back', () => {
+  const clocks = new Clocks([0, 0, 0])
+  const [, second, third] = clocks.members
+  third!.isCutOff = true
+  clocks.set([hourMs, hourMs, 0])
+  clocks.restart(0)
+  clocks.restart(1)
+  clocks.pass(3000)
+  assert.deepEqual(clocks.store, [3600, 3600, 0])
+  second!.isCutOff = true
+  third!.isCutOff = false
+  clocks.set([0, 0, 0])
+  clocks.pass(3000)
+  assert.deepEqual([clocks.store, clocks.wall[0], third!.logged], [[3600, 3600, 3600], 0, ['clock.setBack']])
+})
+
 test('Clocks: after any jumps, cuts and restarts, all nodes agree and the store time has not gone back (slow)', () => {
   for (let run = seed; run < seed + 15 * scale; run++) {
     const random = new SeededRandom(`clocks ${run}`)
