@@ -65,7 +65,9 @@ for (const consistency of ['available', 'strong'] as const) {
 
   test(`Disks that hang at random break no guarantee of ${consistency} buckets (slow)`, () => {
     let seedsWithStalls = 0
-    for (const number of seeds(4)) {
+    // A run may kill each node before its disk counts as stalled. It is checked, but does not count.
+    for (const number of seeds(16)) {
+      if (seedsWithStalls === cases(4)) break
       const seed = `stalled-${number}`
       const sim = new ClusterSim({
         seed,
@@ -97,8 +99,7 @@ for (const consistency of ['available', 'strong'] as const) {
       if (stalls > 0) seedsWithStalls++
       sim.dispose()
     }
-    // A run may kill each node before its disk counts as stalled.
-    assert.ok(seedsWithStalls >= cases(3), `Only ${seedsWithStalls} runs had a stalled disk`)
+    assert.equal(seedsWithStalls, cases(4), `Only ${seedsWithStalls} runs had a stalled disk`)
   })
 }
 
