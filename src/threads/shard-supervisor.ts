@@ -343,6 +343,7 @@ export class ShardWorkers {
     }, this.#options.handlersOf(shard.shard))
     shard.worker = worker
     shard.calls = calls
+    shard.hangWatch = new HangDetector()
     worker.on('message', (message: FromThread) => {
       if (shard.worker !== worker) return
       if (message.type === 'call' || message.type === 'response') calls.receive(message)

@@ -3,7 +3,8 @@ import { EventEmitter } from 'node:events'
 import { test } from 'node:test'
 import { setImmediate as nextIteration } from 'node:timers/promises'
 import type { Worker } from 'node:worker_threads'
-import type { ShardMemory } from '../../src/engine/storage/shard-memory.ts'
+import { ThreadLimits } from '../../src/config.ts'
+import { ControlWord, type ShardMemory } from '../../src/engine/storage/shard-memory.ts'
 import type { NodeHandlers, ToThread } from '../../src/threads/messages.ts'
 import { ShardWorkers } from '../../src/threads/shard-supervisor.ts'
 
@@ -50,4 +51,34 @@ test('ShardWorkers.setMetadata() resolves when every running worker uses the met
   second.emit('exit', 1)
   await nextIteration()
   assert.deepEqual(reported, [1, 2])
+})
+
+test('ShardWorkers.checkHangs() does not blame a new worker for the hang of its predecessor', async () => {
+  const threads: FakeWorker[] = []
+  const workers = new ShardWorkers({
+    createMemory: () => {
+      const control = new SharedArrayBuffer(4096)
+      new Int32Array(control)[ControlWord.runDelayFile] = -1
+      return { control, tables: { pins: new SharedArrayBuffer(4096) } } as ShardMemory
+    },
+    startThread: () => {
+      threads.push(new FakeWorker())
+      return threads.at(-1) as unknown as Worker
+    },
+    handlersOf: () => ({}) as NodeHandlers,
+    receive: () => {},
+    beforeRestart: async () => {},
+    logger: { emit: () => {} },
+    onFatal: assert.ifError,
+  })
+  void workers.start(1)
+  threads[0]!.respond({ records: 0, droppedBytes: 0 })
+  const hungMs = ThreadLimits.workerHangMs + 1
+  workers.checkHangs(0)
+  workers.checkHangs(hungMs)
+  await nextIteration()
+  // The new worker is up before the next check, and has the same heartbeat by chance.
+  threads[1]!.respond({ records: 0, droppedBytes: 0 })
+  workers.checkHangs(hungMs + 500)
+  assert.equal(workers.crashes, 1)
 })

@@ -106,7 +106,7 @@ for (const [fault, message] of [
     assert.match(server.stderr, new RegExp(`Shard 1 crashed: .*${message}`))
     for (const code of refusals.keys()) assert.equal(code, 'SHARD_UNAVAILABLE')
     assert.deepEqual(await readBack(server, witness), [])
-    assert.equal((await server.stop()).code, 0)
+    assert.equal((await server.stop()).code, 0, server.stderr)
     await using again = await start(paths)
     assert.deepEqual(await readBack(again, witness), [])
   })
@@ -161,7 +161,7 @@ test('A worker with data in tables restarts after a crash without losing acknowl
   assert.deepEqual(await readBack(server, witness), [])
   await until('writes go on', async () => (await write(keys[0]!, true)) && (await write(keysOf(1, 1)[0]!, true)))
   assert.deepEqual(await readBack(server, witness), [])
-  assert.equal((await server.stop()).code, 0)
+  assert.equal((await server.stop()).code, 0, server.stderr)
   await using again = await start(paths, ...flags)
   assert.deepEqual(await readBack(again, witness), [])
 })
@@ -188,7 +188,7 @@ test('Two workers that crash at the same time both restart and reach each other 
     }
   }
   assert.deepEqual(await readBack(server, witness), [])
-  assert.equal((await server.stop()).code, 0)
+  assert.equal((await server.stop()).code, 0, server.stderr)
 })
 
 test('A worker in an endless loop is detected and restarted while the other shard keeps serving (nightly)', {
@@ -229,7 +229,7 @@ test('A worker in an endless loop is detected and restarted while the other shar
   const now = await server.request('GET', pathOf(hung!))
   assert.ok(['before', 'during'].includes(now.body.toString()))
   assert.equal((await server.request('PUT', pathOf(hung!), 'after')).status, 204)
-  assert.equal((await server.stop()).code, 0)
+  assert.equal((await server.stop()).code, 0, server.stderr)
 })
 
 test('SIGTERM ends a server with a worker in an endless loop, and nothing acknowledged is lost (nightly)', {
