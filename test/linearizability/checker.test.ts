@@ -259,7 +259,9 @@ describe('the linearizability checker', () => {
   it('agrees with brute force on small random histories (slow)', () => {
     const random = new SeededRandom(seed)
     const counts = { linearizable: 0, violation: 0, undecided: 0 }
-    for (let round = 0; round < 600 * scale; round++) {
+    const hasEnough = (): boolean => counts.violation > 60 * scale && counts.linearizable > 60 * scale
+    // Violations are rare, so some seeds need more histories.
+    for (let round = 0; round < (hasEnough() ? 600 : 1200) * scale; round++) {
       const history = randomHistory(random, 6, 3, 0.3)
       const index = random.below(history.length)
       const { outcome, ...victim } = history[index]!
@@ -276,7 +278,7 @@ describe('the linearizability checker', () => {
       assert.equal(kind, expected, history.map(describeCall).join('\n'))
       counts[kind] += 1
     }
-    assert.ok(counts.violation > 60 * scale && counts.linearizable > 60 * scale, JSON.stringify(counts))
+    assert.ok(hasEnough(), JSON.stringify(counts))
   })
 
   it('needs few steps for a long history of 64 clients, some with unknown outcomes (slow)', () => {
