@@ -60,7 +60,7 @@ export type ShardWorker = {
   recoveredRecords: number
   /** Calls to the latest thread of the shard. They fail once that thread has crashed. */
   calls: ThreadCalls<WorkerHandlers, NodeHandlers> | undefined
-  hangWatch: HangDetector
+  hangDetector: HangDetector
 }
 
 /** What the workers need from the node. */
@@ -128,7 +128,7 @@ export class ShardWorkers {
         hasEnded: false,
         recoveredRecords: 0,
         calls: undefined,
-        hangWatch: new HangDetector(),
+        hangDetector: new HangDetector(),
       })
     }
     const links = this.all.map(() => [] as Link[])
@@ -260,11 +260,11 @@ export class ShardWorkers {
       // A thread cannot be ended inside a disk call, and its successor would wait for the same disk.
       const waitsForDisk = !this.isStopping && isBlockedOnDisk(diskTimerWordsOf(shard.memory.control))
       if (pausedMs > ownPauseMs || waitsForDisk || shard.worker === undefined || file === 0) {
-        shard.hangWatch = new HangDetector()
+        shard.hangDetector = new HangDetector()
         continue
       }
       const heartbeat = Atomics.load(control, ControlWord.heartbeat)
-      const stuckMs = shard.hangWatch.stuckMs(heartbeat, nowMs, runDelayMs(file))
+      const stuckMs = shard.hangDetector.stuckMs(heartbeat, nowMs, runDelayMs(file))
       this.isStalled ||= stuckMs > ThreadLimits.workerStallMs
       if (stuckMs > ThreadLimits.workerHangMs)
         this.#crashed(shard, shard.worker, new Error(`it was unresponsive for ${Math.round(stuckMs / 1000)} s`))
@@ -343,7 +343,7 @@ export class ShardWorkers {
     }, this.#options.handlersOf(shard.shard))
     shard.worker = worker
     shard.calls = calls
-    shard.hangWatch = new HangDetector()
+    shard.hangDetector = new HangDetector()
     worker.on('message', (message: FromThread) => {
       if (shard.worker !== worker) return
       if (message.type === 'call' || message.type === 'response') calls.receive(message)
