@@ -9,7 +9,7 @@ import type { HostCatalog } from '../os/catalog.ts'
 import { catalogFileName } from '../os/catalog-file.ts'
 import type { HostDisk } from '../os/disk/disk.ts'
 import type { PinnedDirectory } from '../os/disk/pinned-directory.ts'
-import type { ShardWorkers } from '../threads/shard-supervisor.ts'
+import type { ShardSupervisor } from '../threads/shard-supervisor.ts'
 import { type ControlNode, type ControlSocket, openControlSocket } from './data-directory/control-socket.ts'
 import { missingLogParts } from './data-directory/data-directory.ts'
 import { missingLog } from './data-directory/log-files.ts'
@@ -28,7 +28,7 @@ export type NodeFiles = {
 export type NodeControlOptions = Pick<ControlNode, 'version' | 'serveApi'> &
   Pick<PinnableNode, 'problem'> & {
     readonly files: NodeFiles
-    readonly workers: Pick<ShardWorkers, 'crashes' | 'pin' | 'sendToWorkers'>
+    readonly workers: Pick<ShardSupervisor, 'crashes' | 'pin' | 'sendToWorkers'>
     readonly isMember: boolean
     readonly identity: () => Identity
   }

@@ -50,8 +50,8 @@ import {
   type BellPort,
   frontEndThread,
   type Mailbox,
+  ShardSupervisor,
   type ShardWorker,
-  ShardWorkers,
 } from '../threads/shard-supervisor.ts'
 import { createBroadcastMemory, droppedBroadcastsOf } from '../threads/thread-broadcasts.ts'
 import { workerFailure } from '../threads/thread-errors.ts'
@@ -139,7 +139,7 @@ export class Node {
   /** Seed of the hash tables in memory. */
   readonly hashSeed = randomWords()
   readonly #threads: ShardThreads
-  readonly workers: Readonly<ShardWorkers> = new ShardWorkers({
+  readonly workers: Readonly<ShardSupervisor> = new ShardSupervisor({
     createMemory: (shard) => this.#createMemory(shard),
     startThread: (shard, links) => this.#startThread(shard, links),
     handlersOf: (shard) => ({

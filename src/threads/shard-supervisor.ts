@@ -64,7 +64,7 @@ export type ShardWorker = {
 }
 
 /** What the workers need from the node. */
-export type ShardWorkersOptions = {
+export type ShardSupervisorOptions = {
   /** Creates the memory of a shard, at its first start and at each restart. */
   readonly createMemory: (shard: number) => ShardMemory
   /** Starts the shard's thread with its current memory and these ring buffers. */
@@ -87,8 +87,8 @@ const ownPauseMs = 2000
 /** Delay before another attempt to start a shard when the system has no descriptor or thread left. */
 const shortageRetryMs = 2000
 
-export class ShardWorkers {
-  readonly #options: ShardWorkersOptions
+export class ShardSupervisor {
+  readonly #options: ShardSupervisorOptions
   /** All workers, ordered by shard number. */
   readonly all: ShardWorker[] = []
   #frontEnd: Mailbox | undefined
@@ -109,7 +109,7 @@ export class ShardWorkers {
   /** Worker crashes since the start. */
   crashes = 0
 
-  constructor(options: ShardWorkersOptions) {
+  constructor(options: ShardSupervisorOptions) {
     this.#options = options
   }
 

@@ -6,7 +6,7 @@ import type { Worker } from 'node:worker_threads'
 import { ThreadLimits } from '../../src/config.ts'
 import { ControlWord, type ShardMemory } from '../../src/engine/storage/shard-memory.ts'
 import type { NodeHandlers, ToThread } from '../../src/threads/messages.ts'
-import { ShardWorkers } from '../../src/threads/shard-supervisor.ts'
+import { ShardSupervisor } from '../../src/threads/shard-supervisor.ts'
 
 /** A thread that responds to its oldest call when the test says so. */
 class FakeWorker extends EventEmitter {
@@ -23,9 +23,9 @@ class FakeWorker extends EventEmitter {
   async terminate(): Promise<void> {}
 }
 
-test('ShardWorkers.setMetadata() resolves when every running worker uses the metadata', async () => {
+test('ShardSupervisor.setMetadata() resolves when every running worker uses the metadata', async () => {
   const threads = [new FakeWorker(), new FakeWorker(), new FakeWorker()] as const
-  const workers = new ShardWorkers({
+  const workers = new ShardSupervisor({
     createMemory: () => ({ control: new SharedArrayBuffer(4096) }) as ShardMemory,
     startThread: ({ shard }) => threads[shard] as unknown as Worker,
     handlersOf: () => ({}) as NodeHandlers,
@@ -53,9 +53,9 @@ test('ShardWorkers.setMetadata() resolves when every running worker uses the met
   assert.deepEqual(reported, [1, 2])
 })
 
-test('ShardWorkers.checkHangs() does not blame a new worker for the hang of its predecessor', async () => {
+test('ShardSupervisor.checkHangs() does not blame a new worker for the hang of its predecessor', async () => {
   const threads: FakeWorker[] = []
-  const workers = new ShardWorkers({
+  const workers = new ShardSupervisor({
     createMemory: () => {
       const control = new SharedArrayBuffer(4096)
       new Int32Array(control)[ControlWord.runDelayFile] = -1
