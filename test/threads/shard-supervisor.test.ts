@@ -71,6 +71,8 @@ test('ShardSupervisor.checkHangs() does not blame a new worker for the hang of i
     logger: { emit: () => {} },
     onFatal: assert.ifError,
   })
+  // Earlier tests block this thread for seconds, and the first check after such a pause is skipped.
+  workers.checkHangs(0)
   void workers.start(1)
   threads[0]!.respond({ records: 0, droppedBytes: 0 })
   const hungMs = ThreadLimits.workerHangMs + 1
