@@ -138,7 +138,7 @@ async function acceptedBy(client: Store): Promise<string[]> {
     put: (options) => client.put('k', 'v', options),
     delete: (options) => client.delete('k', options),
     update: (options) => strong.update('k', () => 1, options),
-    merge: (options) => client.merge('k', () => 1, options),
+    resolve: (options) => client.resolve('k', () => 1, options),
     batch: (options) => client.batch([{ op: 'get', key: 'k' }], options),
     touch: (options) => strong.touch('k', 1000, options),
     increment: (options) => strong.increment('k', 1, options),

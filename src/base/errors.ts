@@ -154,7 +154,7 @@ export const ErrorTitles: Readonly<Record<ErrorCode, string>> = {
   UNPROCESSABLE: 'A field of the request has an invalid value',
   INVALID_VALUE: 'The schema of the bucket refuses the value of a write',
   IDEMPOTENCY_KEY_REUSED: 'A different request has used the idempotency key',
-  HAS_SIBLINGS: 'The key has several values; use values or merge',
+  HAS_SIBLINGS: 'The key has several values; use values or resolve',
   TOO_MANY_SIBLINGS: 'The key has too many siblings; read it and write with its context',
   VERSION_SET_TOO_LARGE: 'The siblings of the key are too large together; read it and write with its context',
   TOO_MANY_BUCKETS: 'The cluster has the maximum number of buckets',

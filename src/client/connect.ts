@@ -12,7 +12,7 @@
  * http-sender.ts). Failures are SunwiseErrors with the codes of the servers. Their `outcome` is
  * reliable: `none` means that nothing was written.
  *
- * The client does not cache, merges siblings only in `merge`, and contacts only its endpoints.
+ * The client does not cache, replaces siblings only in `resolve`, and contacts only its endpoints.
  *
  * @module sunwise/client
  */

@@ -28,13 +28,13 @@ type OptionRow = {
 const writes = ['put', 'delete', 'touch', 'increment', 'edit'] as const
 /** An edit needs a merging bucket, which has neither conditions nor idempotency keys. */
 const strongWrites = ['put', 'delete', 'touch', 'increment'] as const
-const dataCalls = ['get', ...writes, 'update', 'merge', 'batch', 'transaction', 'list', 'clear'] as const
+const dataCalls = ['get', ...writes, 'update', 'resolve', 'batch', 'transaction', 'list', 'clear'] as const
 
 const callsAndRoutes = <const Calls extends readonly CallName[]>(...calls: Calls) => ({ calls, routes: calls })
 
-const ofQuorumWrites = callsAndRoutes(...writes, 'merge', 'batch', 'clear')
+const ofQuorumWrites = callsAndRoutes(...writes, 'resolve', 'batch', 'clear')
 const ofExpiry = {
-  calls: ['put', 'increment', 'edit', 'update', 'merge'],
+  calls: ['put', 'increment', 'edit', 'update', 'resolve'],
   routes: ['put', 'touch', 'increment', 'edit'],
   operations: ['put', 'touch', 'increment', 'edit'],
 } as const
@@ -49,9 +49,9 @@ const table = {
   signal: { type: 'signal', calls: [...dataCalls, 'watch'] },
 
   // Replicas.
-  r: { type: 'quorum', ...callsAndRoutes('get', 'merge', 'batch', 'list', 'clear') },
+  r: { type: 'quorum', ...callsAndRoutes('get', 'resolve', 'batch', 'list', 'clear') },
   w: { type: 'quorum', ...ofQuorumWrites },
-  onDegraded: { type: 'callback', calls: ['get', 'merge', 'batch', 'list', 'clear', 'watch'] },
+  onDegraded: { type: 'callback', calls: ['get', 'resolve', 'batch', 'list', 'clear', 'watch'] },
   durability: { type: 'durability', ...ofQuorumWrites },
 
   // Contexts and conditions.
@@ -63,7 +63,7 @@ const table = {
   // Values.
   ttlMs: { type: 'ttl', http: 'ttl', ...ofExpiry },
   expiresAtMs: { type: 'expiry', ...ofExpiry },
-  contentType: { type: 'contentType', calls: ['put', 'update', 'merge'], operations: ['put'] },
+  contentType: { type: 'contentType', calls: ['put', 'update', 'resolve'], operations: ['put'] },
   increment: { type: 'counter', routes: ['increment'] },
   by: { type: 'counter', operations: ['increment'] },
   min: ofIncrement,

@@ -133,7 +133,7 @@ test('Client calls settle by their deadline with the correct outcome (slow)', as
     rejectsWith(client.list().next(), 'TIMEOUT', 'none'),
     rejectsWith(client.batch([{ op: 'get', key: 'k' }]), 'TIMEOUT', 'none'),
     rejectsWith(
-      client.merge('k', () => 'v'),
+      client.resolve('k', () => 'v'),
       'TIMEOUT',
       'none',
     ),
@@ -146,7 +146,7 @@ test('Client calls settle by their deadline with the correct outcome (slow)', as
   assert.ok(error instanceof SunwiseError && error.code === 'TIMEOUT')
   fixture.intercept(undefined)
   await rejectsWith(
-    client.merge('k', () => new Promise(() => {})),
+    client.resolve('k', () => new Promise(() => {})),
     'TIMEOUT',
     'none',
   )
@@ -165,7 +165,7 @@ test('An aborted client call rejects at once', async () => {
   fixture.intercept(undefined)
   await rejectsWith(fixture.client.put('k', 'v', { signal }), 'ABORTED', 'none')
   await rejectsWith(
-    fixture.client.merge('k', () => new Promise(() => {}), { signal }),
+    fixture.client.resolve('k', () => new Promise(() => {}), { signal }),
     'ABORTED',
     'none',
   )
@@ -452,26 +452,26 @@ test('Client sends a key to its replica, and reloads the ring when the epoch cha
   assert.equal(await requested(1), keys.length)
 })
 
-test('Client.merge() merges siblings and writes with their context', async () => {
+test('Client.resolve() merges siblings and writes with their context', async () => {
   await using fixture = await Fixture.start(2)
   const { client } = fixture
   const union = (values: readonly string[], added: string): string =>
     [...new Set([...values.flatMap((value) => value.split(' ')), added])].sort().join(' ')
   const foreignPromise = (value: string) => runInNewContext('Promise.resolve(value)', { value }) as Promise<string>
-  const made = await client.merge<string>('new', (values) => foreignPromise(union(values, 'x')))
+  const made = await client.resolve<string>('new', (values) => foreignPromise(union(values, 'x')))
   assert.equal(textOf(made?.value), 'x')
   fixture.set('cart', 'a b', 'b c')
-  const entry = await client.merge<string>('cart', (values) => union(values, 'd'))
+  const entry = await client.resolve<string>('cart', (values) => union(values, 'd'))
   assert.equal(textOf(entry?.value), 'a b c d')
   const sent = fixture.servers
     .flatMap(({ requests }) => requests)
     .find(({ path, method }) => path.endsWith('/cart') && method === 'PUT')!
   assert.deepEqual([sent.headers['if-match'], sent.headers['sunwise-context']], [undefined, 'ctx-a b,b c'])
-  assert.equal(textOf((await client.merge('cart', () => undefined))?.value), 'a b c d')
-  assert.equal(await client.merge('cart', async () => null), undefined)
+  assert.equal(textOf((await client.resolve('cart', () => undefined))?.value), 'a b c d')
+  assert.equal(await client.resolve('cart', async () => null), undefined)
   assert.equal(await client.get('cart'), undefined)
   await assert.rejects(
-    client.merge('cart', () => {
+    client.resolve('cart', () => {
       throw new RangeError('of the caller')
     }),
     RangeError,
@@ -513,7 +513,7 @@ test('Hundreds of concurrent merges of one key all succeed with few retries (slo
   const count = 300
   let merges = 0
   const updates = Array.from({ length: count }, () =>
-    client.merge<number>('counter', ([held = 0]) => {
+    client.resolve<number>('counter', ([held = 0]) => {
       merges++
       return held + 1
     }),
@@ -581,15 +581,15 @@ test('An update that gives up waiting does not let the next one overtake a runni
   await using fixture = await Fixture.start(1)
   const { client } = fixture
   const impatient = Promise.withResolvers<unknown>()
-  const slow = client.merge('k', () => impatient.promise.then(() => client.get('other')).then(() => 'slow'))
+  const slow = client.resolve('k', () => impatient.promise.then(() => client.get('other')).then(() => 'slow'))
   impatient.resolve(
     rejectsWith(
-      client.merge('k', () => 'never', { timeoutMs: 20 }),
+      client.resolve('k', () => 'never', { timeoutMs: 20 }),
       'TIMEOUT',
       'none',
     ),
   )
-  const next = client.merge('k', ([held]) => `${held}, next`)
+  const next = client.resolve('k', ([held]) => `${held}, next`)
   await slow
   assert.equal((await next)!.text(), 'slow, next')
 })
@@ -598,7 +598,7 @@ test('In a strong bucket, an update merges only what a majority has', async () =
   await using fixture = await Fixture.startStrong(1)
   const { requests } = fixture.servers[0]!
   const merge = (): string => `after ${requests.map(({ query }) => query.get('r'))}`
-  assert.equal((await fixture.client.merge('k', merge, { r: 'one' }))!.text(), 'after one,quorum')
+  assert.equal((await fixture.client.resolve('k', merge, { r: 'one' }))!.text(), 'after one,quorum')
   assert.equal(requests.at(-1)!.headers['if-none-match'], '*')
 })
 
@@ -606,9 +606,9 @@ test('An update whose merge never ends times out and does not block later update
   await using fixture = await Fixture.start(1)
   const { client } = fixture
   const signal = AbortSignal.timeout(50)
-  const blocked = client.merge('k', () => new Promise<string>(() => {}), { timeoutMs: 300 })
-  const waiting = client.merge('k', () => 'never', { signal })
-  const next = client.merge('k', () => 'next')
+  const blocked = client.resolve('k', () => new Promise<string>(() => {}), { timeoutMs: 300 })
+  const waiting = client.resolve('k', () => 'never', { signal })
+  const next = client.resolve('k', () => 'next')
   await Promise.all([rejectsWith(blocked, 'TIMEOUT', 'none'), rejectsWith(waiting, 'ABORTED', 'none'), next])
   assert.equal(textOf((await client.get('k'))?.value), 'next')
 })
@@ -711,7 +711,7 @@ test('Client sends typed arrays, views and buffers as the bytes that they cover'
     await Promise.all([client.put('two', form), client.put(form, 'by its bytes')])
     await client.put('three', form, { w: 'all' })
     await client.batch([{ op: 'put', key: 'four', value: form }])
-    await client.merge('five', () => form)
+    await client.resolve('five', () => form)
     for (const key of ['one', 'two', 'three', 'four', 'five']) {
       assert.deepEqual(Buffer.from((await client.get(key))!.value), wanted, `${form.constructor.name} ${key}`)
     }
@@ -736,7 +736,7 @@ test('The caller may reuse the buffer of a key as soon as a client call has retu
     key[4] = 0x30 + index
     return client.put(key, `value ${index}`)
   })
-  const update = client.merge(key, async ([held]) => `${held}, updated`)
+  const update = client.resolve(key, async ([held]) => `${held}, updated`)
   key.fill(0)
   await Promise.all(puts)
   await update
@@ -771,7 +771,7 @@ test('Client accepts fractional timeouts and TTLs', async () => {
     await client.put('k', 'v', { ...options, ttlMs: 3_600_000 / 7, w: 'all' })
     await client.get('k', { ...options, r: 'one' })
     await client.batch([{ op: 'put', key: 'k', value: 'v', ttlMs: 3_600_000 / 7 }], options)
-    await client.merge('k', () => 'w', options)
+    await client.resolve('k', () => 'w', options)
     await client.delete('k', options)
   }
   for (const { path } of fixture.servers.flatMap(({ requests }) => requests)) assert.doesNotMatch(path, /=\d*\.\d/)
@@ -779,7 +779,7 @@ test('Client accepts fractional timeouts and TTLs', async () => {
     const options = { timeoutMs: wrong as number }
     await rejectsWith(client.get('k', { ...options, r: 'one' }), 'BAD_TIMEOUT', 'none')
     await rejectsWith(
-      client.merge('k', () => 'w', options),
+      client.resolve('k', () => 'w', options),
       'BAD_TIMEOUT',
       'none',
     )

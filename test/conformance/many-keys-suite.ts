@@ -77,7 +77,7 @@ export function manyKeysSuite(name: string, storeOf: () => Store): void {
     await timeOf(() => bucket.put('modified', 'v', { ttlMs: 60_000, contentType: 'x/y' }))
     let updated: Entry | undefined
     const modifiedAtMs = await timeOf(async () => {
-      updated = await bucket.merge('modified', () => 'w')
+      updated = await bucket.resolve('modified', () => 'w')
     })
     const others = [
       updated,
@@ -105,7 +105,7 @@ export function manyKeysSuite(name: string, storeOf: () => Store): void {
     const expiresAtMs = Date.now() + 3_600_000
     assert.equal((await bucket.put('until', 'v', { expiresAtMs })).expiresAtMs, expiresAtMs)
     assert.equal((await bucket.get('until'))!.expiresAtMs, expiresAtMs)
-    await bucket.merge('until', () => 'w', { expiresAtMs: expiresAtMs + 1 })
+    await bucket.resolve('until', () => 'w', { expiresAtMs: expiresAtMs + 1 })
     assert.equal((await bucket.get('until'))!.expiresAtMs, expiresAtMs + 1)
     await bucket.batch([{ op: 'put', key: 'until', value: 'x', expiresAtMs: expiresAtMs + 2 }])
     assert.equal((await bucket.get('until'))!.expiresAtMs, expiresAtMs + 2)

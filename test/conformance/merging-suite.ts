@@ -214,13 +214,13 @@ export function mergingSuite(name: string, open: () => Promise<Store>): void {
       ['NEEDS_STRONG_BUCKET', () => shop.delete(text, { idempotencyKey: 'once' })],
       ['NEEDS_STRONG_BUCKET', () => shop.increment(counter, -1, { min: 0 })],
       ['NEEDS_STRONG_BUCKET', () => shop.update(text, () => 'other')],
-      ['NEEDS_STRONG_BUCKET', () => shop.merge(text, () => 'other')],
+      ['NEEDS_STRONG_BUCKET', () => shop.resolve(text, () => 'other')],
       ['NEEDS_STRONG_BUCKET', () => shop.transaction([], [{ op: 'delete', key: text }])],
     ] as const) {
       await rejectsWith(call(), code, 'none')
       assert.deepEqual(await contents(), before, String(call))
     }
-    await rejectsWith(shop.merge(text, String), 'NEEDS_STRONG_BUCKET', 'none', /^Cannot merge .*increment or edit/)
+    await rejectsWith(shop.resolve(text, String), 'NEEDS_STRONG_BUCKET', 'none', /^Cannot resolve .*increment or edit/)
     await rejectsWith(shop.update(text, String), 'NEEDS_STRONG_BUCKET', 'none', /^Cannot update .*increment or edit/)
     await rejectsWith(edit({ increment: { note: 1 } }), 'NOT_AN_INTEGER', 'none', /^A field .* remove it/)
     await rejectsWith(shop.edit(text, { set: { a: 'b' } }), 'WRONG_TYPE', 'none', /plain JSON, take no edit/)

@@ -214,7 +214,7 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
       await rejectsWith(store.put(key, 'v'), 'BAD_KEY', 'none')
       await rejectsWith(store.delete(key), 'BAD_KEY', 'none')
       await rejectsWith(
-        store.merge(key, () => 'v'),
+        store.resolve(key, () => 'v'),
         'BAD_KEY',
         'none',
       )
@@ -229,7 +229,7 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
       await rejectsWith(store.put('mistakes', 'v', { timeoutMs }), 'BAD_TIMEOUT', 'none')
       await rejectsWith(store.batch([{ op: 'get', key: 'mistakes' }], { timeoutMs }), 'BAD_TIMEOUT', 'none')
       await rejectsWith(
-        store.merge('mistakes', () => 'v', { timeoutMs }),
+        store.resolve('mistakes', () => 'v', { timeoutMs }),
         'BAD_TIMEOUT',
         'none',
       )
@@ -257,7 +257,7 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     await refused(store.delete('options', untyped({ ifmatch: '*' })), /did you mean 'ifMatch'/)
     await refused(store.delete('options', untyped({ ttl: 5 })), /'ttl'; valid names are/)
     await refused(
-      store.merge('options', () => 'v', untyped({ ttl: 5 })),
+      store.resolve('options', () => 'v', untyped({ ttl: 5 })),
       /'ttlMs'/,
     )
     await refused(store.batch([], untyped({ timeout: 5 })), /'timeoutMs'/)
@@ -285,7 +285,7 @@ export function closedStoreSuite(name: string, open: () => Promise<Store>): void
       ofAnyKind(store).edit('key', { add: ['member'] }),
       ofAnyKind(store).transaction([], [{ op: 'get', key: 'key' }]),
       store.bucket('strong').update('key', () => 'value'),
-      store.merge('key', () => 'value'),
+      store.resolve('key', () => 'value'),
       store.batch([{ op: 'get', key: 'key' }]),
       store.list().next(),
       store.buckets(),

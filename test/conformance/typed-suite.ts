@@ -48,7 +48,7 @@ export function typedSuite(name: string, open: () => Store): void {
       await users.batch([{ op: 'put', key: `${prefix}w:batch`, value: given }])
       await users.transaction([], [{ op: 'put', key: `${prefix}w:transaction`, value: given }])
       assert.deepEqual((await users.update(`${prefix}w:update`, () => given)).content, ada)
-      assert.deepEqual((await users.merge(`${prefix}w:merge`, async () => given)).content, ada)
+      assert.deepEqual((await users.resolve(`${prefix}w:merge`, async () => given)).content, ada)
       await plain.put(`${prefix}source`, given, { contentType: 'application/ld+json' })
       await users.put(`${prefix}w:copy`, (await plain.get(`${prefix}source`)) as never)
       const stored = await Array.fromAsync(plain.list({ prefix: `${prefix}w:` }), (entry) => entry.text())
@@ -69,7 +69,7 @@ export function typedSuite(name: string, open: () => Store): void {
         () => users.batch(operations),
         () => users.transaction([], operations),
         () => users.update(key, () => invalid),
-        () => users.merge(key, async () => invalid),
+        () => users.resolve(key, async () => invalid),
       ]) {
         const { extra } = await rejectsWith(write(), 'INVALID_VALUE', 'none', /refused.*name: Invalid type/)
         assert.deepEqual([extra?.['key'], (extra!['issues'] as SchemaIssue[]).length], [key, 1])
@@ -89,7 +89,7 @@ export function typedSuite(name: string, open: () => Store): void {
         (await users.batch([{ op: 'get', key }]))[0].entry,
         (await users.transaction([], [{ op: 'get', key }]))[0].entry,
         await users.update(key, (user) => void given.push(user)),
-        await users.merge(key, (all) => void given.push(...all)),
+        await users.resolve(key, (all) => void given.push(...all)),
       ]
       const contents = entries.map((entry) => [entry?.content, entry?.json(), entry?.values[0]?.content])
       assert.deepEqual(contents, Array(7).fill([ada, ada, ada]))
@@ -109,7 +109,7 @@ export function typedSuite(name: string, open: () => Store): void {
           () => Array.fromAsync(users.list({ prefix: key })),
           () => users.transaction([], [{ op: 'get', key }]),
           () => users.update(key, never),
-          () => users.merge(key, never),
+          () => users.resolve(key, never),
         ]) {
           await rejectsWith(read(), 'INVALID_STORED_VALUE', 'none', /bad.*application\/json/)
         }
@@ -125,23 +125,23 @@ export function typedSuite(name: string, open: () => Store): void {
       assert.equal(await users.clear({ prefix: key }), 1)
     })
 
-    typedTest(`update and merge keep the fields that a ${kind} schema drops`, async (store) => {
+    typedTest(`update and resolve keep the fields that a ${kind} schema drops`, async (store) => {
       const key = `${prefix}newer`
       const unseen = JSON.parse('{"plan":"pro","__proto__":{"a":1}}')
       for (const [bucket, call] of [
         ['strong', 'update'],
-        ['strong', 'merge'],
-        ['default', 'merge'],
+        ['strong', 'resolve'],
+        ['default', 'resolve'],
       ] as const) {
         await store.bucket(bucket).put(key, { ...ada, ...unseen })
-        const entry = await store.bucket(bucket, { schema })[call as 'merge'](key, () => ({ ...ada, visits: 1 }))
+        const entry = await store.bucket(bucket, { schema })[call as 'resolve'](key, () => ({ ...ada, visits: 1 }))
         assert.deepEqual(entry.content, { ...ada, visits: 1 })
         assert.deepEqual((await store.bucket(bucket).get(key))?.content, { ...ada, visits: 1, ...unseen })
       }
       const merged = async (...siblings: object[]) => {
         const { context } = await store.put(key, ada)
         for (const fields of siblings) await store.put(key, { ...ada, ...fields }, { context })
-        await store.bucket('default', { schema }).merge(key, () => ada)
+        await store.bucket('default', { schema }).resolve(key, () => ada)
         return (await store.get(key))?.content
       }
       assert.deepEqual(await merged({ plan: 'pro' }, { plan: 'pro', age: 36 }), { ...ada, plan: 'pro', age: 36 })

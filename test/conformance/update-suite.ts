@@ -1,4 +1,4 @@
-/** Tests of `update`, `merge` and entries with siblings. The library and the client must both pass. */
+/** Tests of `update`, `resolve` and entries with siblings. The library and the client must both pass. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -42,11 +42,11 @@ export function updateSuite(name: string, open: () => Promise<Store>): void {
         ofAnyKind(store).update(key, never),
         'NEEDS_STRONG_BUCKET',
         'none',
-        /bucket\('strong'\), or merge\(/,
+        /bucket\('strong'\), or resolve\(/,
       )
     }
     await rejectsWith(strong.update('not strong', 5 as never), 'BAD_REQUEST', 'none', /expected a function/)
-    await rejectsWith(store.merge('not strong', 5 as never), 'BAD_REQUEST', 'none', /expected a function/)
+    await rejectsWith(store.resolve('not strong', 5 as never), 'BAD_REQUEST', 'none', /expected a function/)
   })
 
   updateTest('update() gets what put() was given, and then what it returned itself', async (strong) => {
@@ -121,22 +121,25 @@ export function updateSuite(name: string, open: () => Promise<Store>): void {
     }
   })
 
-  updateTest('update() starts again if the key has changed, and merge() leaves a sibling', async (strong, store) => {
-    const textsAfter = async (bucket: StrongBucket, call: 'update' | 'merge', disturb: () => Promise<unknown>) => {
+  updateTest('update() starts again if the key has changed, and resolve() leaves a sibling', async (strong, store) => {
+    const textsAfter = async (bucket: StrongBucket, call: 'update' | 'resolve', disturb: () => Promise<unknown>) => {
       await bucket.put('raced', 'old')
       const next = async (value: unknown): Promise<string> => {
         if (value === 'old') await disturb()
         return `${value}!`
       }
-      await (call === 'update' ? bucket.update('raced', next) : bucket.merge('raced', ([value]) => next(value)))
+      await (call === 'update' ? bucket.update('raced', next) : bucket.resolve('raced', ([value]) => next(value)))
       return (await bucket.get('raced'))!.values.map((value) => value.text()).sort()
     }
-    for (const call of ['update', 'merge'] as const) {
+    for (const call of ['update', 'resolve'] as const) {
       assert.deepEqual(await textsAfter(strong, call, () => strong.put('raced', 'other')), ['other!'])
       assert.deepEqual(await textsAfter(strong, call, () => strong.delete('raced')), ['undefined!'])
     }
-    assert.deepEqual(await textsAfter(ofAnyKind(store), 'merge', () => store.put('raced', 'other')), ['old!', 'other'])
-    assert.deepEqual(await textsAfter(ofAnyKind(store), 'merge', () => store.delete('raced')), ['old!'])
+    assert.deepEqual(await textsAfter(ofAnyKind(store), 'resolve', () => store.put('raced', 'other')), [
+      'old!',
+      'other',
+    ])
+    assert.deepEqual(await textsAfter(ofAnyKind(store), 'resolve', () => store.delete('raced')), ['old!'])
   })
 
   updateTest('concurrent updates apply in order, and each gets its own entry', async (strong) => {
@@ -202,25 +205,25 @@ export function updateSuite(name: string, open: () => Promise<Store>): void {
     assert.equal((await strong.get('aborted'))!.text(), 'abd')
   })
 
-  updateTest('merge() joins siblings, creates, deletes and leaves alone', async (_, store) => {
+  updateTest('resolve() joins siblings, creates, deletes and leaves alone', async (_, store) => {
     await putSiblings(store, 'team', ['Ada', 'Grace'], ['Ada', 'Edith'])
-    const union = (await store.merge<string[]>('team', (teams) => [...new Set(teams.flat())].sort()))!
+    const union = (await store.resolve<string[]>('team', (teams) => [...new Set(teams.flat())].sort()))!
     const entry = (await store.get('team'))!
     assert.deepEqual([union.json(), entry.json()], Array(2).fill(['Ada', 'Edith', 'Grace']))
     assert.deepEqual([union.etag, union.contentType, union.key], [entry.etag, 'application/json', 'team'])
-    assert.equal((await store.merge('team', () => undefined))!.etag, entry.etag)
+    assert.equal((await store.resolve('team', () => undefined))!.etag, entry.etag)
     for (const next of [null, null, undefined]) {
-      assert.equal(await store.merge('team', () => next), undefined)
+      assert.equal(await store.resolve('team', () => next), undefined)
       assert.equal(await store.has('team'), false)
     }
-    const again = (await store.merge('team', async (values) => values.length, { ttlMs: 60_000 }))!
+    const again = (await store.resolve('team', async (values) => values.length, { ttlMs: 60_000 }))!
     assert.deepEqual([again.json(), again.expiresAtMs], [0, (await store.get('team'))!.expiresAtMs])
   })
 
-  updateTest('merge() keeps the latest expiry of the siblings, and not that of the bucket', async (_, store) => {
+  updateTest('resolve() keeps the latest expiry of the siblings, and not that of the bucket', async (_, store) => {
     const bucket = await store.putBucket('kept', { ttlMs: 60_000 })
     const expiryAfter = async (options = {}): Promise<number | undefined> => {
-      await bucket.merge('key', () => 'merged', options)
+      await bucket.resolve('key', () => 'merged', options)
       return (await bucket.get('key'))!.expiresAtMs
     }
     const { context } = await bucket.put('key', 'first')
@@ -233,7 +236,7 @@ export function updateSuite(name: string, open: () => Promise<Store>): void {
   })
 
   updateTest('concurrent merges of one store lose nothing', async (_, store) => {
-    await Promise.all(Array.from({ length: 20 }, () => store.merge<number>('count', ([count = 0]) => count + 1)))
+    await Promise.all(Array.from({ length: 20 }, () => store.resolve<number>('count', ([count = 0]) => count + 1)))
     assert.equal((await store.get('count'))!.json(), 20)
   })
 
@@ -241,13 +244,13 @@ export function updateSuite(name: string, open: () => Promise<Store>): void {
     await putSiblings(store, 'siblings/cart', ['pear'], ['plum'])
     const entries: (ListedEntry | undefined)[] = [
       await store.get('siblings/cart'),
-      await store.merge('siblings/cart', () => undefined),
+      await store.resolve('siblings/cart', () => undefined),
       ...(await store.getMany(['siblings/cart'])),
       (await store.batch([{ op: 'get', key: 'siblings/cart' }]))[0]!.entry,
       ...(await Array.fromAsync(store.list({ prefix: 'siblings/' }))),
     ]
     assert.equal(entries.length, 5)
-    const refusal = { code: 'HAS_SIBLINGS', message: /siblings\/cart. has 2 values.*entry\.values.*merge\(/ }
+    const refusal = { code: 'HAS_SIBLINGS', message: /siblings\/cart. has 2 values.*entry\.values.*resolve\(/ }
     for (const entry of entries as ListedEntry[]) {
       for (const read of [() => entry.value, () => entry.text(), () => entry.json()]) assert.throws(read, refusal)
       await assert.rejects(store.put('copy of siblings', entry), refusal)

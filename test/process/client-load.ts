@@ -42,7 +42,7 @@ export class ClientLoad implements AsyncDisposable {
       this.#acknowledged.set(key, value)
     })
     await this.#attempt(`get ${key}`, () => this.#client.get(key))
-    await this.#attempt(`merge ${lane}`, () => this.#client.merge(`set ${lane}`, union(`${index % 10}`)))
+    await this.#attempt(`merge ${lane}`, () => this.#client.resolve(`set ${lane}`, union(`${index % 10}`)))
   }
 
   async #attempt(what: string, work: () => Promise<unknown>): Promise<void> {

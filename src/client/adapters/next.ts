@@ -91,7 +91,7 @@ class TaggedCache {
     const added = { staleAtMs, deadlineMs, expiredAtMs: 0 }
     const add = (earlier: readonly Revalidation[]) => merge([...earlier, added])
     const { bucket, limits } = this.#keys
-    await Promise.all(tags.map((tag) => bucket.merge(this.#keyOf('tag', tag), add, { ...limits, ttlMs: tagMs })))
+    await Promise.all(tags.map((tag) => bucket.resolve(this.#keyOf('tag', tag), add, { ...limits, ttlMs: tagMs })))
   }
 
   #keyOf(kind: 'entry' | 'tag', name: string): string {

@@ -245,7 +245,7 @@ class Sessions {
   ): Promise<void> {
     const key = this.#keys.storedKey(id)
     const options = { ...this.#keys.limits, ttlMs }
-    if ((await this.#kind()) !== 'merging') return void (await this.#bucket.merge(key, next, options))
+    if ((await this.#kind()) !== 'merging') return void (await this.#bucket.resolve(key, next, options))
     const records = await this.#read(id)
     const record = next(records)
     if (record === undefined) return

@@ -57,16 +57,16 @@ import type {
   Changes,
   Check,
   ClearOptions,
-  Deleted,
   DeleteOptions,
+  DeleteResult,
   EditOptions,
   EditResult,
   Entries,
   Entry,
   EntryPage,
   GetOptions,
-  Incremented,
   IncrementOptions,
+  IncrementResult,
   InputOf,
   Key,
   KeyEvent,
@@ -74,14 +74,14 @@ import type {
   ListedKey,
   ListOptions,
   ListPageOptions,
-  Merge,
-  MergeOptions,
   NextValue,
   OperationKinds,
   OperationsOf,
   PresentValue,
   PutOptions,
   PutResult,
+  Resolve,
+  ResolveOptions,
   StoredValue,
   TouchOptions,
   Transaction,
@@ -199,11 +199,17 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     }
   }
 
-  delete(key: Key, options: DeleteOptions = noOptions): Promise<Deleted> {
+  delete(key: Key, options: DeleteOptions = noOptions): Promise<DeleteResult> {
     if (this.#needsTrace()) return this.#traced('delete', [key, options])
     try {
       if (options !== noOptions) optionsOf.delete.check(options)
-      return this.#transport.write('delete', key, undefined, writeRequestOf(options), writtenOf) as Promise<Deleted>
+      return this.#transport.write(
+        'delete',
+        key,
+        undefined,
+        writeRequestOf(options),
+        writtenOf,
+      ) as Promise<DeleteResult>
     } catch (error) {
       return Promise.reject(error)
     }
@@ -217,7 +223,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     return await this.#transport.write('touch', key, undefined, request, writtenIfExisted)
   }
 
-  increment(key: Key, by = 1, options: IncrementOptions = noOptions): Promise<Incremented> {
+  increment(key: Key, by = 1, options: IncrementOptions = noOptions): Promise<IncrementResult> {
     if (this.#needsTrace()) return this.#traced('increment', [key, by, options])
     try {
       if (options !== noOptions) optionsOf.increment.check(options)
@@ -254,25 +260,25 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     return await this.#change('update', key, ([value]) => next(value), options)
   }
 
-  merge<Old extends Content = Content>(
+  resolve<Old extends Content = Content>(
     key: Key,
-    next: Merge<Old, PresentValue<Input>>,
-    options?: MergeOptions,
+    next: Resolve<Old, PresentValue<Input>>,
+    options?: ResolveOptions,
   ): Promise<Entry<Content>>
-  merge<Old extends Content = Content>(
+  resolve<Old extends Content = Content>(
     key: Key,
-    next: Merge<Old, NextValue<Input>>,
-    options?: MergeOptions,
+    next: Resolve<Old, NextValue<Input>>,
+    options?: ResolveOptions,
   ): Promise<Entry<Content> | undefined>
-  async merge(
+  async resolve(
     key: Key,
-    next: Merge<Content, unknown>,
-    options: MergeOptions = noOptions,
+    next: Resolve<Content, unknown>,
+    options: ResolveOptions = noOptions,
   ): Promise<Entry<Content> | undefined> {
-    if (this.#needsTrace()) return this.#traced('merge', [key, next, options])
-    optionsOf.merge.check(options)
-    checkFunction('merge', next)
-    return await this.#change('merge', key, next, options)
+    if (this.#needsTrace()) return this.#traced('resolve', [key, next, options])
+    optionsOf.resolve.check(options)
+    checkFunction('resolve', next)
+    return await this.#change('resolve', key, next, options)
   }
 
   async batch<const Kinds extends OperationKinds>(
@@ -523,10 +529,10 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
   }
 
   async #change(
-    method: 'update' | 'merge',
+    method: 'update' | 'resolve',
     key: Key,
-    change: Merge<Content, unknown>,
-    options: MergeOptions,
+    change: Resolve<Content, unknown>,
+    options: ResolveOptions,
   ): Promise<Entry<Content> | undefined> {
     const report = degradedReporterOf(options)
     const limits = this.#limitsOf(options)
@@ -595,7 +601,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
 
 const totalOf = ({ value }: TransportWriteResponse): number => Number(String.fromCharCode(...value!))
 
-const incrementedOf = (response: TransportWriteResponse): Incremented =>
+const incrementedOf = (response: TransportWriteResponse): IncrementResult =>
   Object.assign(writtenOf(response) as PutResult, { total: totalOf(response) })
 
 const totalsOf = ({ value }: TransportWriteResponse): EditResult['totals'] =>

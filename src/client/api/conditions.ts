@@ -16,7 +16,8 @@ const prefixAdvice = 'pass a prefix that is not empty, or only { all: true } to 
 export const guardsOfWrite = {
   ifMatch: conditionAdvice,
   ifNoneMatch: conditionAdvice,
-  context: 'use merge if the key may be absent, or ifUnchanged in a strong bucket. Leave it out to replace all values',
+  context:
+    'use resolve if the key may be absent, or ifUnchanged in a strong bucket. Leave it out to replace all values',
   idempotencyKey: 'leave it out if a repeated call may count again',
   min: boundAdvice,
   max: boundAdvice,

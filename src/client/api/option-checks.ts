@@ -24,8 +24,8 @@ import type {
   IncrementOptions,
   ListOptions,
   ListPageOptions,
-  MergeOptions,
   PutOptions,
+  ResolveOptions,
   TouchOptions,
   TransactionOptions,
   UpdateOptions,
@@ -59,7 +59,7 @@ export const optionsOf = {
   put: writeValidatorOf<PutOptions>(namesOf('put')),
   delete: writeValidatorOf<DeleteOptions>(namesOf('delete')),
   update: new OptionValidator<UpdateOptions>(namesOf('update'), elsewhere),
-  merge: new OptionValidator<MergeOptions>(namesOf('merge'), elsewhere),
+  resolve: new OptionValidator<ResolveOptions>(namesOf('resolve'), elsewhere),
   batch: new OptionValidator<BatchOptions>(namesOf('batch'), elsewhere),
   touch: writeValidatorOf<TouchOptions>(namesOf('touch')),
   increment: writeValidatorOf<IncrementOptions>(namesOf('increment')),
@@ -140,7 +140,7 @@ export function checkOperation(input: BatchOperation): void {
 }
 
 /** @throws BAD_REQUEST */
-export function checkFunction(call: 'update' | 'merge', next: unknown): void {
+export function checkFunction(call: 'update' | 'resolve', next: unknown): void {
   if (typeof next === 'function') return
   const message = `The second argument of ${call} is of type ${typeof next}; expected a function that returns the next value`
   throw new SunwiseError('BAD_REQUEST', message)

@@ -129,7 +129,7 @@ function throwSiblings(key: Key, count: number): never {
   throw new SunwiseError(
     'HAS_SIBLINGS',
     `The key ${quotedKey(key)} has ${count} values (siblings), because it was written concurrently. ` +
-      'Read them all from entry.values, or replace them with merge(key, (values) => next)',
+      'Read them all from entry.values, or replace them with resolve(key, (values) => next)',
   )
 }
 

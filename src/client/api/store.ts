@@ -147,7 +147,7 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * @throws NEEDS_STRONG_BUCKET for a condition or an idempotency key in another kind of bucket
    * @throws BAD_CONTEXT if the context is unreadable, or belongs to another key
    */
-  delete(key: Key, options?: DeleteOptions): Promise<Deleted>
+  delete(key: Key, options?: DeleteOptions): Promise<DeleteResult>
 
   /**
    * Deletes all keys with a prefix, or with `all: true` every key, and returns their number. It is
@@ -184,7 +184,7 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    *   the bounds may move towards them
    * @throws PRECONDITION_FAILED if a condition does not hold
    */
-  increment(this: BucketOfNumbers, key: Key, by?: number, options?: IncrementOptions): Promise<Incremented>
+  increment(this: BucketOfNumbers, key: Key, by?: number, options?: IncrementOptions): Promise<IncrementResult>
 
   /**
    * Changes members of a set or fields of a map, atomically. It needs a merging bucket. `get`
@@ -214,8 +214,8 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * and its content type if that fits the new value, unless `options` has others.
    *
    * `next` can run several times, and only the result of its last run is written. If it throws, the
-   * update rejects with that error and changes nothing. The updates and merges of one store on one
-   * key run one after another, so `next` must not wait for another of them. If other writers come
+   * update rejects with that error and changes nothing. The updates of one store on one key run one
+   * after another, so `next` must not wait for another of them. If other writers come
    * first until the time limit, the update fails with PRECONDITION_FAILED and changes nothing.
    *
    * ```ts
@@ -246,31 +246,31 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * Reads all values of a key, calls `next`, and replaces those values with its result. In a strong
    * bucket there is at most one value, and it works like `update`.
    *
-   * In an available bucket it is not exact. Merges of different processes leave siblings, which the
-   * next merge gets, and one that overlaps a delete keeps its value. With `conflict: 'lww'` they
+   * In an available bucket it is not exact. Calls of different processes leave siblings, which the
+   * next call gets, and one that overlaps a delete keeps its value. With `conflict: 'lww'` they
    * overwrite each other instead. `next` should not depend on the order of the values. A merging
    * bucket refuses it: use `edit` there.
    *
    * ```ts
-   * await store.merge<string[]>('cart', (carts) => [...new Set([...carts.flat(), 'pear'])])
+   * await store.resolve<string[]>('cart', (carts) => [...new Set([...carts.flat(), 'pear'])])
    * ```
    *
    * @returns the resulting entry
    * @throws NEEDS_STRONG_BUCKET in a merging bucket
    */
-  merge<Old extends Content = Content>(
+  resolve<Old extends Content = Content>(
     key: Key,
-    next: Merge<Old, PresentValue<Input>>,
-    options?: MergeOptions,
+    next: Resolve<Old, PresentValue<Input>>,
+    options?: ResolveOptions,
   ): Promise<Entry<Content>>
   /**
-   * Like the other form of `merge`, but `next` may return null to delete the key, or undefined to
+   * Like the other form of `resolve`, but `next` may return null to delete the key, or undefined to
    * leave it unchanged. Returns undefined if the key then has no value.
    */
-  merge<Old extends Content = Content>(
+  resolve<Old extends Content = Content>(
     key: Key,
-    next: Merge<Old, NextValue<Input>>,
-    options?: MergeOptions,
+    next: Resolve<Old, NextValue<Input>>,
+    options?: ResolveOptions,
   ): Promise<Entry<Content> | undefined>
 
   /**
@@ -429,7 +429,7 @@ export interface StrongBucket<Content = unknown, Input = InputOf<Content>>
 
 /** A bucket with `conflict: 'merge'`. */
 export interface MergingBucket<Content = unknown, Input = InputOf<Content>>
-  extends Omit<Bucket<Content, Input>, 'update' | 'merge' | 'transaction'> {}
+  extends Omit<Bucket<Content, Input>, 'update' | 'resolve' | 'transaction'> {}
 
 /** Properties of a bucket. Omitted ones stay unchanged. `consistency` and `conflict` cannot be changed later. */
 export type BucketProperties = {
@@ -523,7 +523,7 @@ export type BucketOptions<Content = unknown, Input = unknown> = {
   /**
    * Checks each value that this bucket object writes or reads. The server does not know the schema.
    *
-   * `update` and `merge` keep the stored fields that the schema drops.
+   * `update` and `resolve` keep the stored fields that the schema drops.
    *
    * A write stores the schema's output, or fails with INVALID_VALUE. A read gives the schema's
    * output, or fails with INVALID_STORED_VALUE. The server computes the results of `increment` and
@@ -601,7 +601,7 @@ export type Preconditions = {
    * The context of an earlier result about the key. The write replaces exactly the values of that
    * result, and leaves concurrent ones as siblings. A write without a context replaces all earlier
    * values, and of concurrent ones only one stays. Buckets with `conflict: 'lww'` ignore contexts.
-   * Strong and merging buckets have none. Neither has an absent key, so use `merge` for it.
+   * Strong and merging buckets have none. Neither has an absent key, so use `resolve` for it.
    */
   readonly context?: string | undefined
   /**
@@ -673,8 +673,8 @@ export type NextValue<Input = Value> = Input | null | undefined | Promise<Input 
 /** The function of `update`. It gets the `content` of the key, or undefined if there is no value. */
 export type Update<Content = unknown, Next = NextValue> = (value: Content | undefined) => Next
 
-/** The function of `merge`. It gets the `content` of none, one or several values. */
-export type Merge<Content = unknown, Next = NextValue> = (values: Content[]) => Next
+/** The function of `resolve`. It gets the `content` of none, one or several values. */
+export type Resolve<Content = unknown, Next = NextValue> = (values: Content[]) => Next
 
 /**
  * The options of `edit`. An expiry applies to the whole key. Without one, the key keeps its own.
@@ -686,8 +686,8 @@ export type EditOptions = WriteOptions & ExpiryOptions
 /** The options of `update`. The time limit covers all its attempts. @interface */
 export type UpdateOptions = CallOptions & ValueOptions
 
-/** The options of `merge`. `r` applies to its read, and `w` to its write. @interface */
-export type MergeOptions = GetOptions & WriteOptions & ValueOptions
+/** The options of `resolve`. `r` applies to its read, and `w` to its write. @interface */
+export type ResolveOptions = GetOptions & WriteOptions & ValueOptions
 
 /** The options of a `transaction` with checks and operations. @interface */
 export type TransactionOptions = CallOptions & Pick<Preconditions, 'idempotencyKey'>
@@ -809,7 +809,7 @@ export type ListedEntry<Content = unknown> = ListedKey &
   StoredValue<Content> & {
     /**
      * All values, the winner first, in the same order on every node. There are several only if a
-     * `merge`, or a write with a context, was concurrent with another write. `merge` replaces them.
+     * `resolve`, or a write with a context, was concurrent with another write. `resolve` replaces them.
      */
     readonly values: readonly StoredValue<Content>[]
     /**
@@ -868,7 +868,7 @@ export type Written = {
 export type PutResult = Written & { readonly etag: string }
 
 /** The result of `delete`. */
-export type Deleted = Written & {
+export type DeleteResult = Written & {
   /**
    * Whether the key had a value. It is exact in a strong bucket. In an available one, concurrent
    * deletes can both see the value, and a delete that had to be repeated may see none.
@@ -877,7 +877,7 @@ export type Deleted = Written & {
 }
 
 /** The result of `increment`. `total` is the value of the counter after it. @interface */
-export type Incremented = PutResult & { readonly total: number }
+export type IncrementResult = PutResult & { readonly total: number }
 
 /**
  * The result of `edit`. `totals` has the new values of the fields that it has incremented.
@@ -987,7 +987,7 @@ type ResultFields<Content> = {
   /** `entry` is undefined if the key has no value. */
   get: { readonly entry: Entry<Content> | undefined }
   put: { readonly written: PutResult }
-  delete: { readonly written: Deleted }
+  delete: { readonly written: DeleteResult }
   /** `written` is undefined if the key has no value. */
   touch: { readonly written: PutResult | undefined }
   increment: { readonly written: PutResult; readonly total: number }

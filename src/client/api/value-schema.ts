@@ -107,7 +107,7 @@ export class ValueSchema {
   }
 
   /**
-   * Checks the result of the function of an update or a merge like `checkWrite`, and adds the
+   * Checks the result of the function of `update` or `resolve` like `checkWrite`, and adds the
    * fields of the `replaced` values that the schema has hidden from that function.
    *
    * @throws as `checkWrite` does

@@ -3,7 +3,7 @@
  * a line marked as an error compiles.
  */
 import * as v from 'valibot'
-import type { Bucket, Deleted, Entry, PutResult, Store, Value } from '../../../src/client/api/store.ts'
+import type { Bucket, DeleteResult, Entry, PutResult, Store, Value } from '../../../src/client/api/store.ts'
 import type { Client } from '../../../src/client/connect.ts'
 import type { LocalStore } from '../../../src/index.ts'
 
@@ -45,7 +45,7 @@ export async function typeArgument(): Promise<void> {
   // @ts-expect-error: a result of another type
   await users.update('a', () => 1)
   // @ts-expect-error: a result of another type
-  await users.merge('a', async () => 'Ada')
+  await users.resolve('a', async () => 'Ada')
   // @ts-expect-error: the key may have no value
   await users.update('a', (user) => ({ name: user.name, role: 'guest' }))
   // @ts-expect-error: a read of another type
@@ -100,12 +100,12 @@ export async function noTypeArgument(): Promise<void> {
   typeOf(await strong.update('a', async () => [1])).is<Entry>()
   typeOf(await strong.update('a', async () => undefined)).is<Entry | undefined>()
   typeOf(await strong.update('a', () => Promise.resolve(undefined))).is<Entry | undefined>()
-  typeOf(await store.merge('a', async () => null)).is<Entry | undefined>()
+  typeOf(await store.resolve('a', async () => null)).is<Entry | undefined>()
 }
 
 export async function kinds(): Promise<void> {
   for (const available of [store, local, client, store.bucket('default'), await local.putBucket('b')] as const) {
-    await available.merge('a', () => 1)
+    await available.resolve('a', () => 1)
   }
   type Lacks<Handle> = Exclude<keyof Bucket, keyof Handle>
   type OfOtherKinds = 'touch' | 'increment' | 'edit' | 'update' | 'transaction'
@@ -117,7 +117,7 @@ export async function kinds(): Promise<void> {
   lacks(await local.putBucket('b', { conflict: 'lww' })).is<OfOtherKinds>()
   lacks(local.bucket('strong')).is<'edit'>()
   lacks(await client.putBucket<User>('b', { consistency: 'strong', ttlMs: 1 })).is<'edit'>()
-  lacks(await store.putBucket('b', { conflict: 'merge' })).is<'update' | 'merge' | 'transaction'>()
+  lacks(await store.putBucket('b', { conflict: 'merge' })).is<'update' | 'resolve' | 'transaction'>()
   lacks(store.bucket('b')).is<never>()
 
   const counters = await local.putBucket('b', { consistency: 'strong' }, { schema: v.number() })
@@ -158,8 +158,8 @@ export async function presentResults(): Promise<void> {
   typeOf(await users.update('a', (user = ada) => ({ ...user, role: 'guest' }))).is<Entry<User>>()
   typeOf(await users.update('a', async () => ada)).is<Entry<User>>()
   typeOf(await users.update('a', (user) => user)).is<Entry<User> | undefined>()
-  typeOf(await users.merge('a', ([first = ada]) => first)).is<Entry<User>>()
-  typeOf(await users.merge('a', () => null)).is<Entry<User> | undefined>()
+  typeOf(await users.resolve('a', ([first = ada]) => first)).is<Entry<User>>()
+  typeOf(await users.resolve('a', () => null)).is<Entry<User> | undefined>()
 
   const [read, put, counted, deleted] = await users.transaction(
     [{ key: 'a', ifUnchanged: await users.get('a') }],
@@ -173,7 +173,7 @@ export async function presentResults(): Promise<void> {
   typeOf(read.entry).is<Entry<User> | undefined>()
   typeOf(put.written).is<PutResult>()
   typeOf(counted.total).is<number>()
-  typeOf(deleted.written).is<Deleted>()
+  typeOf(deleted.written).is<DeleteResult>()
 
   const [result] = await users.batch([{ op: 'put', key: 'a', value: ada }])
   typeOf(result.written).is<PutResult | undefined>()

@@ -45,15 +45,15 @@ test('Client and server understand each other (nightly)', async () => {
   const held = (await client.get(bytes))!
   assert.deepEqual(held.values.map(({ value }) => textOf(value)).sort(), ['left', 'right'])
   await assert.rejects(client.put(bytes, 'late', { ifMatch: etag! }), { code: 'NEEDS_STRONG_BUCKET', outcome: 'none' })
-  assert.equal((await client.merge(bytes, union('mine')))!.text(), 'left mine right')
+  assert.equal((await client.resolve(bytes, union('mine')))!.text(), 'left mine right')
   assert.equal((await client.get(bytes))!.values.length, 1)
 
   // The merges of one client run one after another.
-  await Promise.all(Array.from({ length: 6 }, () => client.merge<number>('count', ([count = 0]) => count + 1)))
+  await Promise.all(Array.from({ length: 6 }, () => client.resolve<number>('count', ([count = 0]) => count + 1)))
   assert.equal((await client.get('count'))!.text(), '6')
-  assert.equal(await client.merge('count', () => null), undefined)
+  assert.equal(await client.resolve('count', () => null), undefined)
   assert.equal(await client.get('count'), undefined)
-  await client.merge('count', () => 'again')
+  await client.resolve('count', () => 'again')
 
   let listed = 0
   for await (const entry of client.list({ prefix: 'key/' })) {

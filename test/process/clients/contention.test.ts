@@ -64,7 +64,7 @@ test('Clients of three nodes compete for the same keys (nightly)', { timeout: 24
   })
 
   await t.test('overlapping puts without a context never make json() throw', async () => {
-    await clients[0]!.merge('hot', () => -1, { w: 'all' })
+    await clients[0]!.resolve('hot', () => -1, { w: 'all' })
     const lanes = Array.from({ length: 12 }, async (_, lane) => {
       const client = clients[lane % 3]!
       const level = lane % 2 === 0 ? 'one' : 'quorum'

@@ -80,7 +80,7 @@ test('The client reports a degraded response in its receipt, and to onDegraded a
       has: (options) => client.has('absent', options),
       getMany: (options) => client.getMany(['absent'], options),
       batch: (options) => client.batch([{ op: 'get', key: 'absent' }], options),
-      merge: (options) => client.merge('absent', () => undefined, options),
+      resolve: (options) => client.resolve('absent', () => undefined, options),
       list: (options) => client.list({ ...options, prefix: 'absent' }).next(),
       clear: (options) => client.clear({ ...options, prefix: 'absent' }),
     }

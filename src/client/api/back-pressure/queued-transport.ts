@@ -162,7 +162,7 @@ export class QueuedTransport implements Transport {
     return this.#transport.watch(request)
   }
 
-  /** Runs an update or a merge in its turn among the writes. */
+  /** Runs a call of `update` or `resolve` in its turn among the writes. */
   update<Result>(key: Key, limits: CallOptions & Levels, run: (steps: CallSteps) => Promise<Result>): Promise<Result> {
     const { writes } = this.#queuesFor(limits)
     const start = (): Promise<Result> => this.#runSteps(writes, key, limits, run)

@@ -1,5 +1,5 @@
 /**
- * One call of `update`, `merge` or a transaction that is a function. The call ends at its own time
+ * One call of `update`, `resolve` or a transaction that is a function. The call ends at its own time
  * limit or signal, even while it waits for other calls.
  */
 

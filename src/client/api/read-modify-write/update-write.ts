@@ -1,7 +1,7 @@
 /** Turns the new value of a key into a write that keeps its expiry, and applies only to what was read. */
 import { lastExpiryOf } from '../../../base/key-state.ts'
 import { type FoundValues, type PlainValue, textOfContext } from '../results.ts'
-import type { ExpiryOptions, MergeOptions, PutOptions, StoredValue, Value } from '../store.ts'
+import type { ExpiryOptions, PutOptions, ResolveOptions, StoredValue, Value } from '../store.ts'
 import { encodeReplacement, encodeValue } from '../value-encoding.ts'
 
 /** A put, or a delete if `value` is undefined. */
@@ -35,7 +35,7 @@ export function replace(
   state: UpdateKeyState,
   winner: StoredValue | undefined,
   next: Value,
-  options: MergeOptions,
+  options: ResolveOptions,
 ): { write: Replacement; state: UpdateKeyState } {
   const { ttlMs, expiresAtMs, contentType: givenType, w, durability } = options
   const { value: bytes, contentType } =
@@ -52,13 +52,13 @@ export function replace(
 /** Like `replace`, for a delete. */
 export function remove(
   { guard }: UpdateKeyState,
-  { w, durability }: MergeOptions,
+  { w, durability }: ResolveOptions,
 ): { write: Replacement; state: UpdateKeyState } {
   return { write: { value: undefined, options: { w, durability, ...guard } }, state: emptyState }
 }
 
 /**
- * Returns the latest expiry of the values, so that a merge shortens the life of no sibling. It is a
+ * Returns the latest expiry of the values, so that `resolve` shortens the life of no sibling. It is a
  * point in time: a remaining time to live would grow with each change, by the latency and by the
  * difference between the clocks of client and server.
  */

@@ -1,5 +1,5 @@
 /**
- * Implements `update` and `merge`. The calls of one store wait in a queue for each key. An attempt
+ * Implements `update` and `resolve`. The calls of one store wait in a queue for each key. An attempt
  * reads the key, calls the application's function, and writes the result. In a strong bucket the
  * write has a condition, and another attempt follows if that fails (retry-loop.ts). In an available
  * bucket the write has the context of the read. The receipt of the read tells the kind of the
@@ -17,7 +17,7 @@ import { quotedKey } from '../key-bytes.ts'
 import { isPromise } from '../maybe-async.ts'
 import { writeRequestOf } from '../operations.ts'
 import { entryOf, type FoundValues, type TransportWriteResponse, ValueResult, writtenOf } from '../results.ts'
-import type { CallOptions, Entry, GetOptions, MergeOptions, NextValue, StoredValue, Written } from '../store.ts'
+import type { CallOptions, Entry, GetOptions, NextValue, ResolveOptions, StoredValue, Written } from '../store.ts'
 import type { OwnKey } from '../to-bytes.ts'
 import { type CallTrace, recordAttempts } from '../tracing.ts'
 import { type Page, StoreOperation, type Transport, unchanged } from '../transport.ts'
@@ -37,7 +37,7 @@ export type UpdateRequest = CallLimits & {
   /** Calls the application's function with the values of the key. */
   readonly next: (values: readonly StoredValue[]) => NextValue
   readonly needsStrongBucket: boolean
-  readonly options: MergeOptions
+  readonly options: ResolveOptions
   readonly steps: CallSteps
   /** Gets each response, to report a degraded one. */
   readonly report: (response: Pick<Page, 'receipt'>) => void
@@ -66,14 +66,14 @@ type Decision = {
   readonly thrown?: { readonly error: unknown }
 }
 
-/** Runs the updates and merges of one store. */
+/** Runs the calls of `update` and `resolve` of one store. */
 export class Updates {
   /** Its transactions take the same turns. */
   readonly turns = new TurnQueues()
   /** By `idOfKey`. Only keys with calls in progress have a queue. */
   readonly #queues = new Map<string, UpdateQueue>()
 
-  /** Runs one call. See `Bucket.update` and `Bucket.merge`. @throws BAD_TIMEOUT, ABORTED */
+  /** Runs one call. See `Bucket.update` and `Bucket.resolve`. @throws BAD_TIMEOUT, ABORTED */
   run(request: UpdateRequest): Promise<Entry | undefined> {
     checkLimits(request)
     const { bucketName, key } = request
@@ -283,12 +283,12 @@ function notStrong({ bucketName, key }: UpdateRequest): SunwiseError {
   return new SunwiseError(
     'NEEDS_STRONG_BUCKET',
     `Cannot update ${quotedKey(key)}: the bucket "${bucketName}" is available, so concurrent updates would not ` +
-      `see each other. Use a strong bucket, such as store.bucket('strong'), or merge(key, (values) => next)`,
+      `see each other. Use a strong bucket, such as store.bucket('strong'), or resolve(key, (values) => next)`,
   )
 }
 
 function mergesByItself({ bucketName, key, needsStrongBucket }: UpdateRequest): SunwiseError {
-  const [call, other] = needsStrongBucket ? ['update', 'a strong bucket'] : ['merge', 'a bucket that keeps siblings']
+  const [call, other] = needsStrongBucket ? ['update', 'a strong bucket'] : ['resolve', 'a bucket that keeps siblings']
   return new SunwiseError(
     'NEEDS_STRONG_BUCKET',
     `Cannot ${call} ${quotedKey(key)} with a function: the bucket "${bucketName}" merges concurrent writes by ` +

@@ -119,7 +119,7 @@ test('Writes of all kinds wait in order, with copies of their buffers', async (t
     bucket.put(key, value),
     store.bucket().delete(key),
     bucket.batch([{ op: 'put', key, value }]),
-    bucket.merge(key, () => '2'),
+    bucket.resolve(key, () => '2'),
   ]
   for (const buffer of [key, value]) buffer.fill('x')
   assert.equal(store.sent.length, firstWindow)
@@ -211,9 +211,9 @@ test('Large values, and a burst over many buckets, have fewer requests in flight
 test('Merges wait for their key while it advances, and their functions may wait for other writes', async (t) => {
   const store = new HeldStore(t)
   const bucket = store.bucket()
-  const ofOneKey = burst(20, () => bucket.merge('hot', () => 'v'))
+  const ofOneKey = burst(20, () => bucket.resolve('hot', () => 'v'))
   await store.respondToAll(1000)
-  const nested = burst(300, (key) => bucket.merge(key, () => bucket.put('log', key).then(() => 'v')))
+  const nested = burst(300, (key) => bucket.resolve(key, () => bucket.put('log', key).then(() => 'v')))
   await store.respondToAll()
   assert.deepEqual([await ofOneKey, await nested], [{ ok: 20 }, { ok: 300 }])
 })
@@ -242,7 +242,7 @@ test('Merges whose functions throw advance their queue', async (t) => {
   const store = new HeldStore(t)
   const bucket = store.bucket()
   const soldOut = { code: 'SOLD_OUT', outcome: 'none' }
-  const ends = burst(600, (key) => bucket.merge(key, () => Promise.reject(soldOut)))
+  const ends = burst(600, (key) => bucket.resolve(key, () => Promise.reject(soldOut)))
   await store.respondToAll(3000)
   assert.deepEqual(await ends, { 'SOLD_OUT none': 600 })
 })
@@ -251,8 +251,8 @@ test('Merges whose functions return together wait for the window, and keep their
   const store = new HeldStore(t)
   const bucket = store.bucket()
   const value = Promise.withResolvers<Uint8Array>()
-  const ends = burst(100, (key) => bucket.merge(key, () => value.promise))
-  const hasty = burst(1, () => bucket.merge('hasty', () => value.promise, { timeoutMs: 1000 }))
+  const ends = burst(100, (key) => bucket.resolve(key, () => value.promise))
+  const hasty = burst(1, () => bucket.resolve('hasty', () => value.promise, { timeoutMs: 1000 }))
   await store.respondToAll()
   const reads = store.sent.length
   value.resolve(new Uint8Array(64 * 1024))
@@ -393,7 +393,7 @@ test('Time in which the application blocks its thread counts only against an exp
   const ends = [
     puts(store.bucket(), 1000),
     puts(urgent, 1000),
-    burst(300, (key) => store.bucket('merges').merge(key, () => 'v')),
+    burst(300, (key) => store.bucket('merges').resolve(key, () => 'v')),
     puts(store.bucket('explicit'), 300, { timeoutMs: 10_000 }),
   ]
   const sent = store.limits.filter((limitMs) => limitMs === 10_000).length
